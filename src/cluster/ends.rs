@@ -30,8 +30,9 @@ struct Due {
 }
 
 /// Whether an entry is there for clients. A hash is not if all its fields have ended.
+#[inline]
 pub(super) fn is_there(entry: EntryRef<'_>, now: WallMillis) -> bool {
-    let has_ended = || match entry.record().body {
+    let has_ended = || match entry.body() {
         BodyRef::Collection(Kind::Hash, blocks) => has_ended(blocks, now),
         _ => false,
     };

@@ -49,6 +49,8 @@ use crate::tasks::TaskGroup;
 use copies::repair;
 use ownership::{fence, reconcile};
 
+/// What the commands will do that [`Cache::warm`] prepares for.
+pub use crate::store::Access;
 /// Made by the front end's [`Cache::warm`], carried by its commands.
 pub use crate::store::KeyPlace;
 pub use assemble::ClusterParts;

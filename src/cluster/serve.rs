@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
 use crate::command::{self, Row};
-use crate::limits::READ_AHEAD_MAX;
 use crate::peers::{BulkStream, Caller, Serve, Served};
 use crate::resp::Proto;
-use crate::store::KeyPlace;
+use crate::store::Access;
 use crate::types::Instant;
+use crate::wire::bundle;
 use crate::wire::message::{Request, Response, Run};
 use crate::wire::raw::Raw;
 
@@ -168,10 +167,9 @@ impl Serve for PeerService {
 
     fn prepare(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
         let store = &self.cache.shared.store;
-        let keys = requests.filter_map(Run::first_key);
-        let places: SmallVec<[KeyPlace; READ_AHEAD_MAX]> =
-            keys.map(|(slot, db, key)| store.place_in(slot, db, key)).collect();
-        store.warm(places.iter());
+        let keys = requests.filter_map(|it| Run::first_key(it).or_else(|| bundle::only_key(it)));
+        let spots = keys.map(|(slot, db, key)| store.place_in(slot, db, key).spot());
+        store.warm(spots, Access::Write);
     }
 
     fn wake(&self, now: Instant) {

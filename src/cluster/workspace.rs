@@ -206,7 +206,7 @@ mod tests {
     fn run<'a>(args: &[&'a [u8]]) -> (&'static Row, Run<'a>) {
         let row = parse::resolve(args).expect("it is a command");
         let (command, slot) = (row.id.wire(), slot_of(args[1]));
-        let args = Args(args.iter().copied().collect());
+        let args = Args::Own(args.iter().copied().collect());
         let (db, resp3, failover, term, room) = (Db::default(), false, false, 0, u64::MAX);
         (row, Run { command, db, resp3, failover, term, slot, room, args })
     }

@@ -84,14 +84,15 @@ pub fn place(row: &Row) -> Option<usize> {
 
 /// The row of the command with this number; subcommands that never travel have none.
 pub fn by_wire(wire: u16) -> Option<&'static Row> {
-    by_number(wire).filter(|row| !row.name.contains('|') || row.runs == Runs::Slot)
+    by_number(wire).filter(|row| row.runs == Runs::Slot || !row.name.contains('|'))
 }
 
 /// The row of the command or subcommand with this number.
 pub fn by_number(number: u16) -> Option<&'static Row> {
     let place = usize::from(*PLACE.get(usize::from(number))?).checked_sub(1)?;
     let row = ROWS.get(place)?;
-    std::iter::once(row).chain(row.subcommands).find(|row| row.id.wire() == number)
+    let is_it = |row: &&Row| row.id.wire() == number;
+    Some(row).filter(is_it).or_else(|| row.subcommands.iter().find(is_it))
 }
 
 /// The row of a subcommand by the name that a client sends, in any case of letters.

@@ -5,7 +5,7 @@
 use crate::command::error::CommandError;
 use crate::command::expiry::{Expiry, ExpiryArgument};
 use crate::command::number::parse_integer;
-use crate::command::row::{Flags, Row};
+use crate::command::row::{Flags, Keys, Row};
 use crate::command::string::SetOptions;
 use crate::command::table::{self, Id};
 use crate::command::transaction;
@@ -99,15 +99,19 @@ pub fn streams<'s, 'a>(row: &Row, args: Part<'s, 'a>) -> Option<(Part<'s, 'a>, P
     (keys.len() == ids.len()).then_some((keys, ids))
 }
 
+/// Where the options begin, if one of them may name a key under which the result is stored.
+const fn store_options_at(row: &Row) -> Option<usize> {
+    match row.id {
+        Id::Sort => Some(2),
+        Id::GeoRadius => Some(6),
+        Id::GeoRadiusByMember => Some(5),
+        _ => None,
+    }
+}
+
 /// Where SORT or GEORADIUS stores what comes of it, if it does.
 fn stored_at<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
-    let first = match row.id {
-        Id::Sort => 2,
-        Id::GeoRadius => 6,
-        Id::GeoRadiusByMember => 5,
-        _ => return None,
-    };
-    let options = args.get(first..)?;
+    let options = args.get(store_options_at(row)?..)?;
     let is_store = |option: &&[u8]| {
         option.eq_ignore_ascii_case(b"STORE")
             || row.id != Id::Sort && option.eq_ignore_ascii_case(b"STOREDIST")
@@ -125,6 +129,12 @@ pub fn keys<'s, 'a>(
     let has_target = row.keys.counted_at > 0 && row.keys.first > 0;
     let counted = if has_target { counted(row, args) } else { &[] };
     named.chain(counted.iter().copied()).chain(stored_at(row, args))
+}
+
+/// The key of a request whose command never has another one.
+pub fn only_key<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    let Keys { first: 1, last: 1, counted_at: 0, .. } = row.keys else { return None };
+    args.get(1).copied().filter(|_| store_options_at(row).is_none())
 }
 
 /// The first key of a request.

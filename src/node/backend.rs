@@ -15,7 +15,7 @@ use crate::ring::slot_of;
 use crate::server::{
     Awaited, Backend, DatabaseFacts, ServerFacts, SlotRange, Topology, TopologyNode,
 };
-use crate::store::{KeyPlace, Store, Totals};
+use crate::store::{Access, KeyPlace, Store, Totals};
 use crate::tasks::{BoxFuture, lock};
 use crate::types::{ByteSize, Db, Instant, MemberState, Phase, Slot};
 
@@ -101,11 +101,11 @@ impl Backend for FrontEnd {
 
     fn warm(
         &self,
-        db: Db,
-        keys: &mut dyn Iterator<Item = Option<&[u8]>>,
+        shape: (Db, Access),
+        keys: &[Option<&[u8]>],
         places: &mut Vec<Option<KeyPlace>>,
     ) {
-        self.cache.warm(db, keys, places);
+        self.cache.warm(shape, keys.iter().copied(), places);
     }
 
     fn channels(&self) -> &Arc<Channels> {

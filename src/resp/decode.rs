@@ -114,14 +114,22 @@ impl Request {
     }
 
     /// The argument with this number, 0 being the command's name.
+    #[inline]
     pub fn arg<'a>(&'a self, buf: &'a [u8], index: usize) -> Option<&'a [u8]> {
         self.unquoted.as_deref().unwrap_or(buf).get(range(*self.spans.get(index)?))
     }
 
     /// The arguments, as slices of the buffer that the request was found in.
+    #[inline]
     pub fn args<'a>(&'a self, buf: &'a [u8]) -> Args<'a> {
+        self.each_arg(buf).collect()
+    }
+
+    /// The same, one by one.
+    #[inline]
+    pub fn each_arg<'a>(&'a self, buf: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         let source = self.unquoted.as_deref().unwrap_or(buf);
-        self.spans.iter().map(|&span| source.get(range(span)).unwrap_or_default()).collect()
+        self.spans.iter().map(|span| source.get(range(*span)).unwrap_or_default())
     }
 }
 
@@ -183,12 +191,35 @@ impl RequestParser {
     }
 
     /// Reads the request at the start of `buf`.
+    #[inline]
     pub fn next(&mut self, buf: &[u8]) -> Result<Parsed, ProtocolError> {
         match buf.first() {
             None => Ok(Parsed::Incomplete(1)),
-            Some(b'*') => self.multibulk(buf),
+            Some(b'*') => match self.usual(buf) {
+                Some(request) => Ok(Parsed::Request(request)),
+                None => self.multibulk(buf),
+            },
             Some(_) => self.inline(buf),
         }
+    }
+
+    /// Reads a request of few arguments that is there as a whole, and has no fault: nearly all
+    /// are such. It need not remember how far it came, nor say what is wrong.
+    #[inline]
+    fn usual(&self, buf: &[u8]) -> Option<Request> {
+        let (count, mut at) = usual_line(buf, 0, b'*')?;
+        if !matches!(self.partial, Partial::Nothing) || count > self.limits.args_max {
+            return None;
+        }
+        let mut spans = [(0, 0); 8];
+        for place in spans.get_mut(..count)? {
+            let (length, start) = usual_line(buf, at, b'$')?;
+            let end = start.checked_add(length).filter(|_| length <= self.limits.bulk_max)?;
+            *place = span(start..end).ok()?;
+            at = end.checked_add(2)?;
+        }
+        let spans = SmallVec::from_buf_and_len(spans, count);
+        (at <= buf.len()).then_some(Request { spans, unquoted: None, consumed: at })
     }
 
     fn inline(&mut self, buf: &[u8]) -> Result<Parsed, ProtocolError> {
@@ -322,6 +353,23 @@ pub(super) fn span(at: Range<usize>) -> Result<Span, ProtocolError> {
         (Ok(start), Ok(end)) => Ok((start, end)),
         _ => Err(ProtocolError::TooBig),
     }
+}
+
+/// The number from 1 to 99,999 of the line at `at` that begins with `mark`, and where the next
+/// line begins.
+#[inline]
+fn usual_line(buf: &[u8], at: usize, mark: u8) -> Option<(usize, usize)> {
+    let [first, digit @ b'1'..=b'9', rest @ ..] = buf.get(at..)?.first_chunk::<7>()? else {
+        return None;
+    };
+    let mut number = usize::from(digit & 0xf);
+    for (length, byte) in (4..).zip(rest) {
+        if !byte.is_ascii_digit() {
+            return (*byte == b'\r' && *first == mark).then_some((number, at.wrapping_add(length)));
+        }
+        number = number.wrapping_mul(10).wrapping_add(usize::from(byte & 0xf));
+    }
+    None
 }
 
 fn find(buf: &[u8], from: usize, byte: u8) -> Option<usize> {

@@ -42,6 +42,8 @@ impl Proto {
 
 /// Bytes around a value: its kind, its length, and two line breaks.
 const FRAME: usize = 16;
+/// Bytes of the longest line with a number.
+const NUMBER_LINE_MAX: usize = 23;
 
 /// Says whether a reply may become longer by so many bytes.
 pub type Grows<'a> = &'a mut (dyn FnMut(usize) -> bool + Send);
@@ -163,7 +165,7 @@ impl<'a> Encoder<'a> {
         let length = value.len().saturating_add(FRAME);
         if self.has_room(length) {
             self.out.reserve(length);
-            self.put_line(b'$', itoa::Buffer::new().format(value.len()).as_bytes());
+            self.put_number(b'$', value.len());
             self.out.extend_from_slice(value);
             self.out.extend_from_slice(b"\r\n");
         }
@@ -296,6 +298,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Bytes that are a reply in this protocol already.
+    #[inline]
     pub fn encoded(&mut self, bytes: &[u8]) {
         if self.has_room(bytes.len()) {
             self.out.extend_from_slice(bytes);
@@ -303,6 +306,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Whether so many more bytes fit. Once something did not, nothing does.
+    #[inline]
     fn has_room(&mut self, more: usize) -> bool {
         let length = self.out.len().saturating_add(more);
         if length > self.granted && !self.is_over {
@@ -352,8 +356,23 @@ impl<'a> Encoder<'a> {
         self.number(kind, len);
     }
 
-    fn number(&mut self, kind: u8, value: impl itoa::Integer) {
-        self.line(kind, itoa::Buffer::new().format(value).as_bytes());
+    fn number(&mut self, kind: u8, value: impl itoa::Integer + TryInto<u8>) {
+        if self.has_room(NUMBER_LINE_MAX) {
+            self.put_number(kind, value);
+        }
+    }
+
+    /// Most numbers are short: their lines are written in one piece of a known length.
+    #[inline]
+    fn put_number(&mut self, kind: u8, value: impl itoa::Integer + TryInto<u8>) {
+        let digit = |value: u8| b'0' + value % 10;
+        match value.try_into() {
+            Ok(it @ ..10) => self.out.extend_from_slice(&[kind, digit(it), b'\r', b'\n']),
+            Ok(it @ 10..100) => {
+                self.out.extend_from_slice(&[kind, digit(it / 10), digit(it), b'\r', b'\n']);
+            }
+            _ => self.put_line(kind, itoa::Buffer::new().format(value).as_bytes()),
+        }
     }
 }
 

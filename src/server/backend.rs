@@ -13,7 +13,7 @@ use crate::tasks::BoxFuture;
 use crate::types::{ByteSize, Db, Instant, MemberState, NodeId, NodeName, Slot};
 
 pub use crate::cluster::{
-    Awaited, Bundles, Came, CommandCall, InBundle, KeyPlace, Port, Queued, Sent, Started,
+    Access, Awaited, Bundles, Came, CommandCall, InBundle, KeyPlace, Port, Queued, Sent, Started,
     Transaction, Turns, Watched, acknowledgements,
 };
 
@@ -64,12 +64,7 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Prepares for commands that are about to start, by the first key of each if it has one. May
     /// note where their entries are, for [`CommandCall::place`].
-    fn warm(
-        &self,
-        db: Db,
-        keys: &mut dyn Iterator<Item = Option<&[u8]>>,
-        places: &mut Vec<Option<KeyPlace>>,
-    );
+    fn warm(&self, shape: (Db, Access), keys: &[Option<&[u8]>], places: &mut Vec<Option<KeyPlace>>);
 
     /// Who listens to which channels at this node.
     fn channels(&self) -> &Arc<Channels>;

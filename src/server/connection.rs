@@ -20,11 +20,11 @@ use crate::channels::Mail;
 use crate::command::{Flags, Row, Runs};
 use crate::limits;
 use crate::metrics::UnderWay;
-use crate::resp::{Encoder, ProtocolError, errors, is_null};
+use crate::resp::{Args, Encoder, ProtocolError, errors, is_null};
 use crate::server::clients::Client;
 use crate::server::exchange::Exchange;
 use crate::server::local::After;
-use crate::server::parts::{Blocked, Parts};
+use crate::server::parts::{Blocked, Parts, Readings};
 use crate::server::permission::{admit, renew};
 use crate::server::redirects::Redirects;
 use crate::server::replies::Replies;
@@ -36,7 +36,7 @@ use crate::server::stats::{BatchCounts, Route};
 use crate::server::transaction::waits;
 use crate::server::{Awaited, Backend, Bundles, Port, Server, Turns};
 use crate::tasks::BoxFuture;
-use crate::types::{Instant, WallMillis};
+use crate::types::Instant;
 
 /// Why a connection ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -118,8 +118,7 @@ pub(super) struct Connection<'a, B, S> {
     under_way_max: usize,
     /// How often the node had stood still when the connection had not yet been made.
     stops: u64,
-    /// When the group began that runs now.
-    now: WallMillis,
+    readings: Readings,
     redirects: Redirects,
     counts: BatchCounts,
     blocked: Option<Blocked>,
@@ -151,7 +150,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             is_wide: false,
             under_way_max: limits::UNDER_WAY_FIRST,
             stops,
-            now: WallMillis::default(),
+            readings: Readings::default(),
             redirects: Redirects::default(),
             counts: BatchCounts::default(),
             blocked: None,
@@ -368,26 +367,26 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Runs what was read ahead.
     async fn run_ahead(&mut self, last: &mut Option<&'static Row>) -> Ran {
-        self.now = self.server.clock.wall();
+        self.readings = Readings::of(self.server);
         self.renew();
         let mut stood_still = self.has_stood_still();
         let mut ahead = mem::take(&mut self.requests.ahead);
         let authenticated = self.session.authenticated;
         let mut ran = Ran::All;
-        for (at, one) in ahead.drain(..).enumerate() {
+        for (at, one) in ahead.iter().enumerate() {
             if ran != Ran::All {
                 break;
             }
-            let (room, pauses) = (self.has_to_wait(&one), self.has_to_pause(&one));
+            let (room, pauses) = (self.has_to_wait(one), self.has_to_pause(one));
             let is_first = self.replies.ready.is_empty() && self.replies.all_at_once();
-            if (room.is_some() || pauses || self.may_block(&one)) && !is_first {
+            if (room.is_some() || pauses || self.may_block(one)) && !is_first {
                 // Those before it may have the room that it needs. And a client does not wait for
                 // their replies as long as for something to take.
                 ran = Ran::Until(one.range.start);
                 break;
             }
-            if room.is_some() || pauses || self.must_wait(&one) {
-                if pauses && !self.pause(&one).await {
+            if room.is_some() || pauses || self.must_wait(one) {
+                if pauses && !self.pause(one).await {
                     return Ran::End(Ended::Told);
                 }
                 if let Some(room) = room {
@@ -396,7 +395,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 if !self.settle().await {
                     return Ran::End(Ended::Output);
                 }
-                self.now = self.server.clock.wall();
+                self.readings = Readings::of(self.server);
                 stood_still = self.has_stood_still();
             }
             if stood_still {
@@ -404,7 +403,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     .error(errors::STOOD_STILL);
                 return Ran::End(Ended::StoodStill);
             }
-            let (row, after) = self.start(at, &one);
+            let (row, after) = self.start(at, one);
             *last = row.or(*last);
             if row.is_some_and(|row| matches!(row.runs, Runs::Connection | Runs::Node)) {
                 // It may have been AUTH, or ACL LOAD.
@@ -422,6 +421,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 ran = Ran::UpTo(one.range.end);
             }
         }
+        ahead.clear();
         self.requests.ahead = ahead;
         ran
     }
@@ -504,7 +504,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// is.
     fn has_to_wait(&self, one: &Ahead) -> Option<BoxFuture<'static, ()>> {
         one.row.filter(|row| self.backend.is_busy() && !self.session.is_queueing(row))?;
-        self.backend.has_to_wait(&one.args(&self.io.input))
+        self.backend.has_to_wait(&one.args(&self.io.input).collect::<Args<'_>>())
     }
 
     /// Whether the request waits if there is nothing for it to take.
@@ -534,7 +534,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let was_off = self.session.answers == Answers::Off;
         let mut wanted = self.session.answers_next();
         let from = self.replies.ready.len();
-        let args = one.args(&self.io.input);
+        let mut args = Args::new();
+        args.extend(one.args(&self.io.input));
         if is_attack(&args) {
             self.server.refuse_browser(&self.client);
             return (None, After::Close);
@@ -555,7 +556,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     session: &mut self.session,
                     replies: &mut self.replies,
                     turns: &self.turns,
-                    now: self.now,
+                    readings: &mut self.readings,
                     place: self.requests.place(at),
                     bundles: &self.bundles,
                     redirects: &mut self.redirects,

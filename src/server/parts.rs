@@ -1,6 +1,7 @@
 //! What running a request needs of its connection.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -23,6 +24,23 @@ pub(super) struct Blocked {
     pub(super) bytes: usize,
 }
 
+/// Clocks and settings, read once for all requests that run without a pause.
+#[derive(Default)]
+pub(super) struct Readings {
+    /// When the first of them began.
+    pub(super) now: WallMillis,
+    /// When the last one ended and the next one begins, by the rough clock.
+    pub(super) lap: Duration,
+    /// Bytes that all replies which wait may have.
+    pub(super) room: usize,
+}
+
+impl Readings {
+    pub(super) fn of(server: &Server) -> Self {
+        Self { now: server.clock.wall(), lap: server.clock.roughly(), room: server.reply_room(0) }
+    }
+}
+
 /// What running one request needs of its connection, while its arguments lie in the input.
 pub(super) struct Parts<'p, B> {
     pub(super) server: &'p Server,
@@ -32,7 +50,7 @@ pub(super) struct Parts<'p, B> {
     pub(super) session: &'p mut Session,
     pub(super) replies: &'p mut Replies,
     pub(super) turns: &'p Arc<Turns>,
-    pub(super) now: WallMillis,
+    pub(super) readings: &'p mut Readings,
     pub(super) place: Option<&'p KeyPlace>,
     pub(super) bundles: &'p Bundles,
     pub(super) redirects: &'p mut Redirects,

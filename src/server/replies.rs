@@ -129,11 +129,9 @@ impl Replies {
     /// write's outcome is not known gives way to what it says.
     pub(super) async fn count(&mut self, mut of: impl FnMut(&Awaited) -> Option<Bytes>) {
         acknowledgements(&self.written).await;
-        let unknown = self.written.drain(..).map(|awaited| of(&awaited));
-        let unknown: Vec<_> = unknown.zip(self.places.drain(..)).collect();
         // The last one first: what is before it stays in its place.
-        for (text, place) in unknown.into_iter().rev() {
-            let Some(text) = text.filter(|_| !place.is_empty()) else { continue };
+        for (awaited, place) in self.written.drain(..).zip(self.places.drain(..)).rev() {
+            let Some(text) = of(&awaited).filter(|_| !place.is_empty()) else { continue };
             for behind in self.waiting.iter_mut().filter(|waiting| waiting.at >= place.end) {
                 behind.at = behind.at - place.len() + text.len();
             }
@@ -173,11 +171,11 @@ impl Replies {
         let Self { together, waiting, parent, .. } = self;
         together.retain_mut(|Together { sent, alarm }| {
             let Poll::Ready(came) = alarm.poll(&mut sent.replies) else { return true };
-            let mut came: Vec<_> = came.into_iter().map(Some).collect();
+            let mut came = came.into_iter().enumerate();
             for waiting in &mut *waiting {
                 let State::InBundle(InBundle { bundle, at }) = waiting.state else { continue };
                 if bundle == sent.number {
-                    waiting.state = match came.get_mut(at).and_then(Option::take) {
+                    waiting.state = match came.find(|(nth, _)| *nth == at).map(|(_, came)| came) {
                         Some(Came::GoesOn(reply)) => State::Pending(reply, Alarm::new(parent)),
                         Some(Came::Reply(reply)) if waiting.wanted => State::Done(reply),
                         _ => State::Done(Bytes::new()),

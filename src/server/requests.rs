@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use crate::command::{Row, Runs, parse};
 use crate::limits;
-use crate::resp::{Args, Parsed, ProtocolError, Request, RequestLimits, RequestParser};
-use crate::server::backend::KeyPlace;
+use crate::resp::{Parsed, ProtocolError, Request, RequestLimits, RequestParser};
+use crate::server::backend::{Access, KeyPlace};
 use crate::server::session::Session;
 use crate::server::{Backend, Server};
 use crate::types::Db;
@@ -42,8 +42,9 @@ pub(super) struct Requests {
 }
 
 impl Ahead {
-    pub(super) fn args<'a>(&'a self, input: &'a [u8]) -> Args<'a> {
-        self.request.args(input.get(self.range.clone()).unwrap_or_default())
+    #[inline]
+    pub(super) fn args<'a>(&'a self, input: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+        self.request.each_arg(input.get(self.range.clone()).unwrap_or_default())
     }
 
     /// The first key, if it is a command on keys.
@@ -86,6 +87,9 @@ impl Requests {
         self.ahead.clear();
         self.places.clear();
         let stop = loop {
+            if at == all.len() {
+                break Stop::Incomplete(1);
+            }
             if self.ahead.len() >= limits::READ_AHEAD_MAX {
                 break Stop::Full;
             }
@@ -103,9 +107,14 @@ impl Requests {
                 Err(error) => break Stop::Broken(error),
             }
         };
-        if self.ahead.len() > 1 {
-            let mut keys = self.ahead.iter().map(|one| one.first_key(all));
-            backend.warm(db, &mut keys, &mut self.places);
+        let (mut keys, mut writes) = ([None; limits::READ_AHEAD_MAX], false);
+        for (key, one) in keys.iter_mut().zip(&self.ahead) {
+            *key = one.first_key(all);
+            writes |= one.row.is_some_and(Row::is_write);
+        }
+        let keys = &keys[..self.ahead.len()];
+        if keys.iter().any(Option::is_some) {
+            backend.warm((db, Access::of(writes)), keys, &mut self.places);
         }
         (at, stop)
     }

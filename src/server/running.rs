@@ -21,11 +21,11 @@ impl<B: Backend> Parts<'_, B> {
     ) -> (Route, After) {
         if self.server.monitors.any() {
             let from = self.client.from().to_string();
-            self.server.monitors.show(row, args, self.now, (self.session.db, &from));
+            self.server.monitors.show(row, args, self.readings.now, (self.session.db, &from));
         }
-        let began = self.server.clock.roughly();
         let done = self.start(row, args, wanted);
-        let took = self.server.clock.roughly().saturating_sub(began);
+        let began = mem::replace(&mut self.readings.lap, self.server.clock.roughly());
+        let took = self.readings.lap.saturating_sub(began);
         if self.server.slow.wants(took) && !has_secrets(row) {
             let client = (self.client.from().to_string(), self.client.shown().name);
             self.server.slow.add((self.server.clock.wall(), took), args, client);
@@ -35,7 +35,7 @@ impl<B: Backend> Parts<'_, B> {
 
     fn start(&mut self, row: &'static Row, args: &[&[u8]], wanted: bool) -> (Route, After) {
         let from = self.replies.ready.len();
-        let room = self.server.reply_room(from);
+        let room = self.readings.room.saturating_sub(from);
         match row.runs {
             Runs::Transaction => self.run_transaction(row, args, wanted),
             Runs::Connection | Runs::Node => {
@@ -68,7 +68,7 @@ impl<B: Backend> Parts<'_, B> {
             tracking.note(row, args);
         }
         let (db, proto) = (self.session.db, self.session.proto);
-        let (port, now, turns, place) = (self.port, self.now, self.turns, self.place);
+        let (port, now, turns, place) = (self.port, self.readings.now, self.turns, self.place);
         let bundles = Some(self.bundles);
         let may_redirect = self.may_redirect(row);
         let call = CommandCall {

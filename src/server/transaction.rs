@@ -60,6 +60,7 @@ impl Queue {
 
 impl Session {
     /// Keeps a command of a transaction for later and answers it; `false` if it runs at once.
+    #[inline]
     pub(super) fn keeps(&mut self, row: &'static Row, args: &[&[u8]], out: &mut Vec<u8>) -> bool {
         let is_queueing = self.is_queueing(row);
         let Some(queue) = self.queue.as_mut().filter(|_| is_queueing) else { return false };

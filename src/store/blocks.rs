@@ -118,6 +118,14 @@ impl BlocksMut for Editing<'_> {
 
     fn splice(&mut self, splice: Splice<'_>) {
         let Collection { blocks, extents, bytes, .. } = &mut *self.collection;
+        // Most changes are of counts, or of values that keep their length.
+        if splice.removed == splice.part.len()
+            && let Some(Block { extent, length }) = blocks.get_mut(splice.block)
+            && let Some(rest) = extent[..*length].get_mut(splice.at..)
+            && let Some(place) = rest.get_mut(..splice.removed)
+        {
+            return place.copy_from_slice(splice.part);
+        }
         if splice.block >= blocks.len() + GAP_MAX {
             return;
         }

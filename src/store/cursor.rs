@@ -6,7 +6,7 @@
 
 use super::digest::hashes_of;
 use super::entry::EntryRef;
-use super::pages::Handle;
+use super::handle::Handle;
 use super::shard::Shard;
 use super::table::Keys;
 use crate::types::{Db, Slot};

@@ -1,20 +1,19 @@
 //! Changes a part of a value, or when it expires, without a copy of the rest.
 //!
-//! What stands outside the pages is changed where it is. Its entry is out of the table meanwhile,
-//! so that making room for a longer value cannot take the value itself.
+//! What stands outside the pages is changed where it is. The entry of a string is out of the table
+//! meanwhile, so that making room for a longer value cannot take the value itself.
 
-use super::blocks::Editing;
 use super::digest::db_of;
-use super::entry::{EntryRef, Shape};
+use super::entry::{EntryRef, Shape, head};
+use super::handle::Handle;
 use super::outside::{self, Kept, Outer};
-use super::pages::Handle;
 use super::place::KeyPlace;
 use super::queue::Target;
 use super::shard::{Merged, Shard};
 use super::slabs::Extent;
 use crate::types::{
-    BLOCK, Blocks, BlocksMut, BlocksRef, BodyRef, ChangeRef, Kind, OwnBlocks, RecordRef, Slot,
-    Splices, Version, WallMillis,
+    BLOCK, Blocks, BlocksMut, BlocksRef, BodyRef, ChangeRef, Kind, RecordRef, Slot, Splices,
+    Version, WallMillis,
 };
 
 /// Bytes for which a large collection has room made before a change: a few blocks.
@@ -85,7 +84,7 @@ impl Shard {
         let Some(old) = self.find_at(place) else { return Edited::Absent };
         let entry = self.log.entry(old);
         let (base, expires_at) = (entry.version(), edit.expires_at);
-        let value = match entry.record().body {
+        let value = match entry.body() {
             BodyRef::String(value) => value,
             BodyRef::Collection(..) if edit.part.is_empty() => {
                 return self.change(place, expires_at, &mut |_| true, make_room, stamp);
@@ -131,29 +130,58 @@ impl Shard {
             old = there;
         }
         let entry = self.log.entry(old);
-        let (base, expiry, uses) = (entry.version(), entry.expires_at(), entry.uses() + 1);
-        let BodyRef::Collection(kind, blocks) = entry.record().body else { return Edited::Absent };
+        let base = entry.version();
+        let BodyRef::Collection(kind, blocks) = entry.body() else { return Edited::Absent };
         if !is_large {
-            let mut blocks = OwnBlocks::from(blocks);
-            if !change(&mut blocks) {
-                return Edited::Done(base, base);
+            let mut draft = std::mem::take(&mut self.draft);
+            draft.begin(blocks.block(0));
+            let mut edited = Edited::Done(base, base);
+            if change(&mut draft) {
+                let body = BodyRef::Collection(kind, draft.view());
+                edited = self.rewrite((place, old), (body, expires_at), make_room, stamp);
             }
-            let body = BodyRef::Collection(kind, blocks.view());
-            return self.rewrite((place, old), (body, expires_at), make_room, stamp);
+            if draft.is_small() {
+                self.draft = draft;
+            }
+            return edited;
         }
-        let (slot, hash) = (place.slot(), place.hash());
-        let shape = self.log.head_shape(Some(kind), (base, expires_at), 0);
-        let target = Target::End(self.queue_for(slot, hash, Some(old), shape));
-        let Some(Kept::Blocks(mut collection)) = self.take_value(slot, hash, old) else {
-            return Edited::Absent;
-        };
-        let pool = self.budget.pool();
-        let is_changed = change(&mut Editing { pool: &pool, collection: &mut collection });
-        let (version, expires_at) = if is_changed {
+        self.change_large((place, old), (kind, expires_at), change, stamp)
+    }
+
+    /// Changes a collection of several blocks where it is. Its entry stays too, if it can.
+    fn change_large(
+        &mut self,
+        (place, old): (&KeyPlace, Handle),
+        (kind, expires_at): (Kind, Option<WallMillis>),
+        change: &mut dyn FnMut(&mut dyn BlocksMut) -> bool,
+        stamp: impl FnOnce(&mut Self, Version) -> Version,
+    ) -> Edited {
+        let ((slot, hash), entry) = (place.spot(), self.log.entry(old));
+        let (base, expiry, uses) = (entry.version(), entry.expires_at(), entry.uses() + 1);
+        self.uncount(slot, hash, old);
+        let (version, expires_at) = if self.log.change_outside(old, change) {
             (self.stamp_at(place, base, stamp), expires_at)
         } else {
             (base, expiry)
         };
+        let shape = self.log.head_shape(Some(kind), (version, expires_at), 0);
+        let (queue, entry) = (self.queue_for(slot, hash, Some(old), shape), self.log.entry(old));
+        let stays = self.log.queue_of(old) == queue
+            && entry.has_head(shape)
+            && matches!(entry.outside(), Some(Outer::Blocks(blocks)) if blocks.count() > 1);
+        if stays {
+            self.sweep.note(expires_at);
+            self.log.overwrite(old, &head(Some(kind), version, expires_at), shape);
+        }
+        self.recount(slot, hash, old);
+        if stays {
+            self.settle();
+            return Edited::Done(base, version);
+        }
+        let Some(Kept::Blocks(collection)) = self.take_value(slot, hash, old) else {
+            return Edited::Absent;
+        };
+        let target = Target::End(queue);
         if collection.count() > 1 {
             let head = Head { kind: Some(kind), target, uses, version, expires_at };
             self.put_down(place, Kept::Blocks(collection), head);
@@ -169,6 +197,20 @@ impl Shard {
             self.settle();
         }
         Edited::Done(base, version)
+    }
+
+    /// Takes an entry out of the sums of its slot, while it changes.
+    fn uncount(&mut self, slot: Slot, hash: u64, handle: Handle) {
+        let entry = self.log.entry(handle);
+        let (share, bytes) = (self.seeds.share(hash, &entry.record()), entry.charged());
+        self.header_mut(slot).subtract(&share, bytes);
+    }
+
+    /// Takes an entry into the sums of its slot again.
+    fn recount(&mut self, slot: Slot, hash: u64, handle: Handle) {
+        let entry = self.log.entry(handle);
+        let (share, bytes) = (self.seeds.share(hash, &entry.record()), entry.charged());
+        self.header_mut(slot).add(&share, bytes);
     }
 
     /// The version of a change, above the floors.

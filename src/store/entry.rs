@@ -14,7 +14,7 @@
 //! a key of more than 255 bytes, stands in an allocation of its own ([`super::outside`]), and its
 //! entry keeps the place in the order. Numbers are little-endian and unaligned.
 
-use super::outside::{self, Outer};
+use super::outside::{self, Outer, Outside};
 use super::stamps::{Stamp, Stamps};
 use crate::types::{BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis};
 
@@ -46,8 +46,6 @@ const STAMP_LEN: usize = TERM_LEN + 4;
 const DEAD_LEN_MIN: usize = CLOCK_AT;
 /// Bytes of an outside value's number.
 const NUMBER_LEN: usize = 4;
-/// Bytes that the processor takes from memory at once.
-const LINE: usize = 64;
 /// From this size on the allocator maps whole pages.
 const MAPPED_FROM: usize = 128 * 1024;
 /// Uses that are counted.
@@ -92,6 +90,7 @@ pub(super) struct Numbers {
 impl Shape {
     /// The shape of a record where an entry has at most `inside_max` bytes; `numbered` says whether
     /// its stamp has a number.
+    #[inline]
     pub(super) fn of(record: &RecordRef<'_>, inside_max: usize, numbered: bool) -> Self {
         let mut flags = match record.body {
             BodyRef::String(_) | BodyRef::Collection(..) => expiry_flags(record.expires_at),
@@ -179,6 +178,17 @@ impl Shape {
     }
 }
 
+/// The head of what stands outside: it has neither key nor value.
+pub(super) fn head(
+    kind: Option<Kind>,
+    version: Version,
+    expires_at: Option<WallMillis>,
+) -> RecordRef<'static> {
+    let none = BlocksRef::One(&[]);
+    let body = kind.map_or(BodyRef::String(&[]), |kind| BodyRef::Collection(kind, none));
+    RecordRef { key: &[], version, expires_at, body }
+}
+
 fn expiry_flags(expires_at: Option<WallMillis>) -> u8 {
     match expires_at {
         None => 0,
@@ -210,7 +220,13 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     array
 }
 
+/// A number of six bytes. It is read as eight, with the two bytes before it.
+fn six_bytes(bytes: &[u8], at: usize) -> u64 {
+    u64::from_le_bytes(array(bytes, at - 2)) >> u16::BITS
+}
+
 /// The bytes that an entry takes in its page, dead or not.
+#[inline]
 pub(super) fn len(bytes: &[u8]) -> usize {
     let length = usize::from(u16::from_le_bytes(array(bytes, VALUE_LENGTH_AT)));
     let flags = bytes[0];
@@ -273,41 +289,41 @@ pub(super) fn set_uses(bytes: &mut [u8], uses: u8) {
     bytes[0] = bytes[0] & !USES | uses.min(USES_MAX) << USES.trailing_zeros();
 }
 
+/// What the entries of a shard name by their [`Numbers`].
+#[derive(Debug)]
+pub(super) struct Named {
+    pub(super) stamps: Stamps,
+    pub(super) outside: Outside,
+}
+
 /// A stored entry, borrowed from its shard.
 #[derive(Clone, Copy)]
 pub struct EntryRef<'a> {
     /// From its start on, at least to its end.
     bytes: &'a [u8],
-    /// Key and value where they stand outside.
-    outside: Option<Outer<'a>>,
-    stamps: &'a Stamps,
+    named: &'a Named,
 }
 
 impl<'a> EntryRef<'a> {
-    pub(super) const fn new(
-        bytes: &'a [u8],
-        outside: Option<Outer<'a>>,
-        stamps: &'a Stamps,
-    ) -> Self {
-        Self { bytes, outside, stamps }
+    pub(super) const fn new(bytes: &'a [u8], named: &'a Named) -> Self {
+        Self { bytes, named }
     }
 
     fn has(self, flag: u8) -> bool {
         self.bytes[0] & flag != 0
     }
 
-    /// Reads a byte of each of the first lines of memory that the entry covers.
-    pub(super) fn warm(self) -> u8 {
-        let byte = |at: usize| self.bytes.get(at).copied().unwrap_or_default();
-        byte(0) ^ byte(LINE) ^ byte(2 * LINE)
+    /// Whether its head has the same fields as that of this shape.
+    pub(super) fn has_head(self, shape: Shape) -> bool {
+        self.bytes[0] & !USES == shape.flags
     }
 
     /// Whether it can be written over by a record of this shape.
+    #[inline]
     pub(super) fn has_shape(self, shape: Shape) -> bool {
-        let flags = self.bytes[0] & !USES;
-        flags == shape.flags
+        self.has_head(shape)
             && !shape.is_outside()
-            && self.key().len() == shape.key
+            && usize::from(self.bytes[KEY_LENGTH_AT]) == shape.key
             && len(self.bytes) == shape.len
     }
 
@@ -319,69 +335,80 @@ impl<'a> EntryRef<'a> {
             && len(self.bytes) >= shape.len + DEAD_LEN_MIN
     }
 
-    fn parts(self) -> (&'a [u8], BlocksRef<'a>) {
-        if let Some(outside) = self.outside {
-            return outside.parts();
+    #[inline]
+    fn blocks(self) -> BlocksRef<'a> {
+        if let Some(outside) = self.outside() {
+            return outside.parts().1;
         }
-        let start = head_len(self.bytes[0]);
-        let middle = start + usize::from(self.bytes[KEY_LENGTH_AT]);
-        (&self.bytes[start..middle], BlocksRef::One(&self.bytes[middle..len(self.bytes)]))
+        let start = head_len(self.bytes[0]) + usize::from(self.bytes[KEY_LENGTH_AT]);
+        BlocksRef::One(&self.bytes[start..len(self.bytes)])
     }
 
     /// The type of the value; `None` for a string and a tombstone.
+    #[inline]
     pub fn kind(self) -> Option<Kind> {
         Kind::numbered(self.bytes[VALUE_LENGTH_AT + 1] >> (LENGTH_BITS - u8::BITS))
     }
 
     /// The stored key: database byte and name.
+    #[inline]
     pub fn key(self) -> &'a [u8] {
-        if let Some(outside) = self.outside {
-            return outside.parts().0;
+        if let Some(number) = outside_number(self.bytes) {
+            return self.named.outside.key(number);
         }
         let start = head_len(self.bytes[0]);
         &self.bytes[start..start + usize::from(self.bytes[KEY_LENGTH_AT])]
     }
 
     /// Everything as a record.
+    #[inline]
     pub fn record(self) -> RecordRef<'a> {
-        let (key, value) = self.parts();
-        let body = match self.kind() {
-            _ if self.is_tombstone() => BodyRef::Tombstone,
-            Some(kind) => BodyRef::Collection(kind, value),
-            None => BodyRef::String(value.block(0)),
-        };
+        let (key, body) = (self.key(), self.body());
         RecordRef { key, version: self.version(), expires_at: self.expires_at(), body }
     }
 
-    /// The version.
-    pub fn version(self) -> Version {
-        let mut clock = [0; 8];
-        clock[..CLOCK_LEN].copy_from_slice(&self.bytes[CLOCK_AT..STAMP_AT]);
-        self.stamp().at(u64::from_le_bytes(clock))
+    /// The value, or that it is a tombstone. It may have expired.
+    #[inline]
+    pub fn body(self) -> BodyRef<'a> {
+        let blocks = self.blocks();
+        match self.kind() {
+            _ if self.is_tombstone() => BodyRef::Tombstone,
+            Some(kind) => BodyRef::Collection(kind, blocks),
+            None => BodyRef::String(blocks.block(0)),
+        }
     }
 
+    /// The version.
+    #[inline]
+    pub fn version(self) -> Version {
+        self.stamp().at(six_bytes(self.bytes, CLOCK_AT))
+    }
+
+    #[inline]
     fn stamp(self) -> Stamp {
         stamp_number(self.bytes).map_or_else(
             || Stamp {
                 term: u16::from_le_bytes(array(self.bytes, STAMP_AT)),
                 origin: u32::from_le_bytes(array(self.bytes, STAMP_AT + TERM_LEN)),
             },
-            |number| self.stamps.get(number),
+            |number| self.named.stamps.get(number),
         )
     }
 
     /// When the value stops being served; `None` for never and for a tombstone.
+    #[inline]
     pub fn expires_at(self) -> Option<WallMillis> {
-        let length = expiry_len(self.bytes[0]);
-        let mut bytes = [0; 8];
         let at = expiry_at(self.bytes[0]);
-        bytes[..length].copy_from_slice(&self.bytes[at..at + length]);
-        (length > 0).then(|| WallMillis(u64::from_le_bytes(bytes)))
+        match (self.has(EXPIRES), self.has(LATE)) {
+            (false, _) => None,
+            (true, false) => Some(WallMillis(six_bytes(self.bytes, at))),
+            (true, true) => Some(WallMillis(u64::from_le_bytes(array(self.bytes, at)))),
+        }
     }
 
     /// The string; `None` for a tombstone and for other types. It may have expired.
     pub fn value(self) -> Option<&'a [u8]> {
-        match self.record().body {
+        match self.body() {
             BodyRef::String(value) => Some(value),
             BodyRef::Collection(..) | BodyRef::Tombstone => None,
         }
@@ -393,11 +420,13 @@ impl<'a> EntryRef<'a> {
     }
 
     /// Whether the value's time is over by `now`; never for a tombstone.
+    #[inline]
     pub fn is_expired(self, now: WallMillis) -> bool {
         self.expires_at().is_some_and(|expiry| expiry <= now)
     }
 
     /// Whether there is a value whose time is not over by `now`.
+    #[inline]
     pub fn is_live(self, now: WallMillis) -> bool {
         !self.is_tombstone() && !self.is_expired(now)
     }
@@ -408,8 +437,9 @@ impl<'a> EntryRef<'a> {
     }
 
     /// What stands outside, if anything does.
-    pub(super) const fn outside(self) -> Option<Outer<'a>> {
-        self.outside
+    #[inline]
+    pub(super) fn outside(self) -> Option<Outer<'a>> {
+        outside_number(self.bytes).map(|number| self.named.outside.get(number))
     }
 
     /// Bytes in its page.
@@ -419,14 +449,19 @@ impl<'a> EntryRef<'a> {
 
     /// The bytes it takes, its place in the table not included.
     pub fn charged(self) -> usize {
-        len(self.bytes) + self.outside.map_or(0, Outer::charged)
+        len(self.bytes) + self.outside().map_or(0, Outer::charged)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::slabs::SlabPool;
     use proptest::prelude::*;
+
+    fn named(stamps: Stamps) -> Named {
+        Named { stamps, outside: Outside::new(SlabPool::new(4096).into()) }
+    }
 
     proptest! {
         #[test]
@@ -461,7 +496,8 @@ mod tests {
             shape.write(&mut page, &record, uses, Numbers { stamp, outside: 0 });
             prop_assert_eq!(stamp_number(&page), numbered.then_some(stamp));
             prop_assert_eq!(len(&page), shape.len);
-            let entry = EntryRef::new(&page, None, &stamps);
+            let named = named(stamps);
+            let entry = EntryRef::new(&page, &named);
             prop_assert_eq!(entry.record(), record);
             prop_assert_eq!(entry.key(), &key[..]);
             prop_assert_eq!(entry.uses(), uses);
@@ -509,6 +545,6 @@ mod tests {
         }
         set_uses(&mut page, 1);
         assert_eq!(uses(&page), 1);
-        assert_eq!(EntryRef::new(&page, None, &Stamps::default()).record(), record);
+        assert_eq!(EntryRef::new(&page, &named(Stamps::default())).record(), record);
     }
 }

@@ -15,8 +15,8 @@ use std::ops::AddAssign;
 
 use super::Policy;
 use super::gone::{Gone, OnGone, Remains};
+use super::handle::Handle;
 use super::header::SlotHeader;
-use super::pages::Handle;
 use super::queue::{Queue, Target};
 use super::shard::Shard;
 use super::table::NEVER;

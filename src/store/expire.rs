@@ -8,7 +8,7 @@
 //! Where clients want to hear what expires, each expiry is worth a look (`sweep_promptly`).
 
 use super::gone::OnGone;
-use super::pages::Handle;
+use super::handle::Handle;
 use super::shard::Shard;
 use super::table::NEVER;
 use crate::types::WallMillis;

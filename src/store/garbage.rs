@@ -7,8 +7,9 @@
 use std::mem;
 
 use super::entry::charged_for;
+use super::handle::Handle;
 use super::outside;
-use super::pages::{Handle, Log};
+use super::pages::Log;
 use super::shard::Shard;
 use super::slabs::Extent;
 use super::table::SlotTable;

@@ -90,6 +90,7 @@ impl SlotHeader {
     }
 
     /// The version at or below which no key of `db` exists.
+    #[inline]
     pub fn floor(&self, db: Db) -> Version {
         let own = self.floors.dbs.iter().find(|(of, _)| *of == db);
         own.map_or(self.floors.all, |(_, floor)| self.floors.all.max(*floor))
@@ -101,16 +102,19 @@ impl SlotHeader {
         all.into_iter().chain(self.floors.dbs.iter().map(|(db, floor)| (Some(*db), *floor)))
     }
 
-    /// Reads a little of everything that operations look at, which lies in several lines of memory.
+    /// Reads a little of what every operation looks at.
     pub(super) fn warm(&self) -> u8 {
-        let sums = self.sums.first().is_some_and(|(_, sums)| sums.keys == 0);
-        let watermark = self.watermarks.first().is_some_and(|(_, clock)| *clock == 0);
-        u8::from(self.copy.is_primary())
-            ^ u8::from(self.copy.term().counter == 0)
-            ^ u8::from(self.followers.is_empty())
+        u8::from(self.copy.is_primary()) ^ u8::from(self.copy.term().counter == 0)
+    }
+
+    /// Reads a little of what writes look at besides. The length of a list lies with its items.
+    pub(super) fn warm_sums(&self) -> u8 {
+        let is_unused = |(_, sums): &(Db, Sums)| (sums.keys == 0) ^ (sums.digest == 0);
+        u8::from(self.sums.first().is_some_and(is_unused))
+            ^ u8::from(self.watermarks.last().is_some_and(|(_, clock)| *clock == 0))
             ^ u8::from(self.floors.dbs.is_empty())
-            ^ u8::from(sums)
-            ^ u8::from(watermark)
+            ^ u8::from(self.floors.all.term == 0)
+            ^ u8::from(self.followers.is_empty())
     }
 
     /// Adds the counts to those of the whole store.
@@ -143,6 +147,7 @@ impl SlotHeader {
     }
 
     /// Takes an entry of so many bytes into the sums.
+    #[inline]
     pub(super) fn add(&mut self, share: &Share, bytes: usize) {
         let sums = self.sums_mut(share.db);
         sums.digest ^= share.digest;
@@ -157,6 +162,7 @@ impl SlotHeader {
     }
 
     /// Takes an entry of so many bytes out of the sums.
+    #[inline]
     pub(super) fn subtract(&mut self, share: &Share, bytes: usize) {
         let sums = self.sums_mut(share.db);
         sums.digest ^= share.digest;
@@ -207,6 +213,7 @@ impl SlotHeader {
         self.sums.iter().find(|(of, _)| *of == db).map_or_else(Sums::default, |(_, sums)| *sums)
     }
 
+    #[inline]
     fn sums_mut(&mut self, db: Db) -> &mut Sums {
         let known = self.sums.iter().position(|(of, _)| *of == db);
         let index = known.unwrap_or_else(|| {

@@ -31,6 +31,7 @@ mod expire;
 mod garbage;
 mod ghost;
 mod gone;
+mod handle;
 mod header;
 mod outside;
 mod pages;
@@ -42,14 +43,13 @@ mod stamps;
 mod table;
 #[cfg(test)]
 mod tests;
+mod warm;
 
 use std::ops::{AddAssign, Deref, DerefMut};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use smallvec::SmallVec;
-
-use crate::limits::{READ_AHEAD_MAX, STORE_SHARD_MIN, STORE_SHARDS_MAX, TOMBSTONES_MAX_PART};
+use crate::limits::{STORE_SHARD_MIN, STORE_SHARDS_MAX, TOMBSTONES_MAX_PART};
 use crate::types::{ByteSize, Db, SLOTS, Slot, SlotSet, WallMillis};
 use budget::Budget;
 use digest::Seeds;
@@ -64,6 +64,7 @@ pub use gone::{Gone, OnGone, Remains};
 pub use header::SlotHeader;
 pub use place::KeyPlace;
 pub use shard::{Merged, Reads, Shard};
+pub use warm::Access;
 
 /// Bytes that one shard moves under one lock to leave a slab, if they are not of one value.
 const LEAVE_STEP: usize = 512 * 1024;
@@ -164,7 +165,7 @@ impl Store {
 
     /// The shard of a slot.
     pub const fn shard_index(&self, slot: Slot) -> usize {
-        slot.index() % self.shards.len()
+        slot.index() & (self.shards.len() - 1)
     }
 
     /// Slots by the shard that has them.
@@ -175,57 +176,29 @@ impl Store {
     }
 
     /// Locks the shard of a slot.
+    #[inline]
     pub fn lock(&self, slot: Slot) -> ShardGuard<'_> {
         self.lock_shard(self.shard_index(slot))
     }
 
     /// Locks the shard of this number, taken modulo the number of shards.
+    #[inline]
     pub fn lock_shard(&self, index: usize) -> ShardGuard<'_> {
-        let shard = self.shards[index % self.shards.len()].lock();
+        let shard = self.shards[index & (self.shards.len() - 1)].lock();
         // A panic ends the process, but in a test that expects one the store must go on.
         ShardGuard(shard.unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Where a key of a database has its entry.
+    #[inline]
     pub fn place(&self, db: Db, name: &[u8]) -> KeyPlace {
         self.place_in((self.slot_of)(name), db, name)
     }
 
     /// The same for a key whose slot is known.
+    #[inline]
     pub fn place_in(&self, slot: Slot, db: Db, name: &[u8]) -> KeyPlace {
         KeyPlace::new(self.seeds, slot, db, name)
-    }
-
-    /// The same for a stored key of a slot.
-    pub fn place_of(&self, slot: Slot, stored_key: &[u8]) -> KeyPlace {
-        KeyPlace::of_stored(self.seeds, slot, stored_key)
-    }
-
-    /// Reads what operations on these keys will read: the processor waits for the memory of several
-    /// at a time, where the operations would wait for one after the other.
-    ///
-    /// All locks are taken first, because a lock waits for the reads before it (measured: a lock
-    /// between any two reads makes them three times as slow). One that another thread holds is
-    /// passed over: nothing waits here, so that nothing can wait in a circle.
-    pub fn warm<'p>(&self, places: impl Iterator<Item = &'p KeyPlace>) {
-        let mut shards: SmallVec<[(usize, ShardGuard<'_>); READ_AHEAD_MAX]> = SmallVec::new();
-        let mut wanted: SmallVec<[(usize, &KeyPlace); READ_AHEAD_MAX]> = SmallVec::new();
-        for place in places {
-            let index = self.shard_index(place.slot());
-            let mut at = shards.iter().position(|(locked, _)| *locked == index);
-            if at.is_none()
-                && let Ok(shard) = self.shards[index].try_lock()
-            {
-                at = Some(shards.len());
-                shards.push((index, ShardGuard(shard)));
-            }
-            wanted.extend(at.map(|at| (at, place)));
-        }
-        let read = wanted.iter().fold(0, |read, (at, place)| {
-            read ^ shards.get(*at).map_or(0, |(_, shard)| shard.warm(place))
-        });
-        // It means nothing, but without a use for it nothing would be read.
-        std::hint::black_box(read);
     }
 
     /// The hash by which a stored key is found and ordered: the same at every node. The number of

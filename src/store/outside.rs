@@ -8,9 +8,9 @@
 
 use std::sync::Arc;
 
-use super::blocks::{self, Collection};
+use super::blocks::{self, Collection, Editing};
 use super::slabs::{Extent, SlabPool, extent_len};
-use crate::types::{BlocksRef, BodyRef, RecordRef};
+use crate::types::{BlocksMut, BlocksRef, BodyRef, RecordRef};
 
 /// Bytes of a length before key and value.
 const LENGTH_LEN: usize = 4;
@@ -179,7 +179,7 @@ impl Outside {
             self.largest = charged.max().filter(|_| self.values.len() > self.vacant.len());
         }
         let (bytes, number) = self.largest?;
-        Some((bytes, self.get(number).parts().0))
+        Some((bytes, self.key(number)))
     }
 
     /// Bytes charged for all of them.
@@ -222,6 +222,31 @@ impl Outside {
             }
             Kept::Blocks(collection) => Outer::Blocks(collection),
         }
+    }
+
+    /// The key of a number.
+    #[inline(never)]
+    pub(super) fn key(&self, number: u32) -> &[u8] {
+        self.get(number).parts().0
+    }
+
+    /// Changes the collection of a number. Gives what `change` says; `false` for another value.
+    pub(super) fn change(
+        &mut self,
+        number: u32,
+        change: &mut dyn FnMut(&mut dyn BlocksMut) -> bool,
+    ) -> bool {
+        let Kept::Blocks(collection) = &mut self.values[number as usize] else { return false };
+        let before = collection.charged() + LISTED;
+        let is_changed = change(&mut Editing { pool: &self.pool, collection });
+        let after = collection.charged() + LISTED;
+        self.bytes = self.bytes + after - before;
+        match self.largest {
+            Some((largest, _)) if after >= largest => self.largest = Some((after, number)),
+            Some((_, of)) if of == number => self.largest = None,
+            Some(_) | None => {}
+        }
+        is_changed
     }
 
     /// Takes a value out: it is the caller's, who gives its bytes back.

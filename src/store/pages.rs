@@ -15,41 +15,19 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::entry::{self, EntryRef, Numbers, Shape};
+use super::entry::{self, EntryRef, Named, Numbers, Shape, head};
+use super::handle::{Handle, PAGES_MAX};
 use super::outside::{Kept, Outside};
 use super::queue::{Queue, Target};
 use super::slabs::{Extent, SlabPool};
 use super::stamps::{Stamp, Stamps};
 use super::table::NEVER;
-use crate::types::{BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis};
+use crate::types::{BlocksMut, Kind, RecordRef, Version, WallMillis};
 
 /// An entry takes at most this part of its page; what is larger stands outside.
 const INSIDE_PART: usize = 8;
-/// Bits of a handle for the place within a page.
-const OFFSET_BITS: u32 = 16;
-/// The most pages of a shard.
-const PAGES_MAX: usize = 1 << (u32::BITS - OFFSET_BITS);
 /// Pages kept for what is to stay of others and for what other nodes send.
 const PAGES_MARGIN: usize = 4096;
-
-/// Names an entry of a shard: its page and its place there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Handle(pub(super) u32);
-
-impl Handle {
-    fn new(page: u16, offset: usize) -> Self {
-        Self(u32::from(page) << OFFSET_BITS | u32::try_from(offset).unwrap_or_default())
-    }
-
-    /// The number of its page.
-    pub(super) const fn page(self) -> u16 {
-        (self.0 >> OFFSET_BITS) as u16
-    }
-
-    const fn offset(self) -> usize {
-        (self.0 & ((1 << OFFSET_BITS) - 1)) as usize
-    }
-}
 
 /// A page and what is known of it.
 #[derive(Debug)]
@@ -89,8 +67,7 @@ pub(super) struct Log {
     dead: usize,
     in_use: usize,
     opened: u64,
-    outside: Outside,
-    stamps: Stamps,
+    named: Named,
 }
 
 impl Log {
@@ -107,8 +84,7 @@ impl Log {
             dead: 0,
             in_use: 0,
             opened: 0,
-            outside,
-            stamps: Stamps::default(),
+            named: Named { outside, stamps: Stamps::default() },
         }
     }
 
@@ -119,7 +95,7 @@ impl Log {
 
     /// Bytes charged: pages, and what stands outside.
     pub(super) fn bytes(&self) -> usize {
-        self.in_use * self.page_cost() + self.outside.bytes()
+        self.in_use * self.page_cost() + self.named.outside.bytes()
     }
 
     /// Bytes of dead entries and of unused ends in pages that are not open.
@@ -139,7 +115,7 @@ impl Log {
 
     /// Bytes charged for the largest value outside, and its key.
     pub(super) fn largest(&mut self) -> Option<(usize, &[u8])> {
-        self.outside.largest()
+        self.named.outside.largest()
     }
 
     /// The pages of a queue.
@@ -163,8 +139,9 @@ impl Log {
     }
 
     /// The shape of a record in pages of this size.
+    #[inline]
     pub(super) fn shape(&self, record: &RecordRef<'_>) -> Shape {
-        let numbered = self.stamps.fits(Stamp::of(record.version));
+        let numbered = self.named.stamps.fits(Stamp::of(record.version));
         Shape::of(record, self.pool.page_size() / INSIDE_PART, numbered)
     }
 
@@ -176,14 +153,19 @@ impl Log {
         outside: usize,
     ) -> Shape {
         let head = head(kind, version, expires_at);
-        Shape::of(&head, 0, self.stamps.fits(Stamp::of(version))).with_outside(outside)
+        Shape::of(&head, 0, self.named.stamps.fits(Stamp::of(version))).with_outside(outside)
     }
 
     /// The entry of a handle.
+    #[inline]
     pub(super) fn entry(&self, handle: Handle) -> EntryRef<'_> {
-        let bytes = &self.pages[usize::from(handle.page())].bytes[handle.offset()..];
-        let outside = entry::outside_number(bytes).map(|number| self.outside.get(number));
-        EntryRef::new(bytes, outside, &self.stamps)
+        EntryRef::new(self.bytes_from(handle), &self.named)
+    }
+
+    /// The bytes of a page from an entry on.
+    #[inline]
+    pub(super) fn bytes_from(&self, handle: Handle) -> &[u8] {
+        &self.pages[usize::from(handle.page())].bytes[handle.offset()..]
     }
 
     fn bytes_mut(&mut self, handle: Handle) -> &mut [u8] {
@@ -210,14 +192,27 @@ impl Log {
         self.note(handle.page(), record.expires_at, record.version.clock);
         let old = entry::stamp_number(self.bytes_mut(handle));
         let stamp = Stamp::of(record.version);
-        let kept = old.filter(|number| self.stamps.get(*number) == stamp);
+        let kept = old.filter(|number| self.named.stamps.get(*number) == stamp);
         let number = kept.unwrap_or_else(|| self.number(stamp, shape));
         let bytes = self.bytes_mut(handle);
-        let uses = entry::uses(bytes) + 1;
-        shape.write(bytes, record, uses, Numbers { stamp: number, outside: 0 });
+        let (uses, outside) = (entry::uses(bytes) + 1, entry::outside_number(bytes).unwrap_or(0));
+        shape.write(bytes, record, uses, Numbers { stamp: number, outside });
         if let Some(old) = old.filter(|_| kept.is_none()) {
-            self.stamps.give_back(old);
+            self.named.stamps.give_back(old);
         }
+    }
+
+    /// Changes the blocks that an entry has outside. Gives what `change` says.
+    pub(super) fn change_outside(
+        &mut self,
+        handle: Handle,
+        change: &mut dyn FnMut(&mut dyn BlocksMut) -> bool,
+    ) -> bool {
+        let Some(number) = entry::outside_number(self.bytes_from(handle)) else { return false };
+        let (queue, before) = (self.queue_of(handle).index(), self.named.outside.bytes());
+        let is_changed = self.named.outside.change(number, change);
+        self.weight[queue] = self.weight[queue] + self.named.outside.bytes() - before;
+        is_changed
     }
 
     /// Writes a shorter record over an entry, and counts a use. What it takes less is dead.
@@ -231,7 +226,7 @@ impl Log {
 
     /// The number of a stamp for one more entry of this shape; 0 if it needs none.
     fn number(&mut self, stamp: Stamp, shape: Shape) -> u16 {
-        let number = if shape.is_numbered() { self.stamps.take(stamp) } else { Some(0) };
+        let number = if shape.is_numbered() { self.named.stamps.take(stamp) } else { Some(0) };
         number.expect("BUG: a shape has a number that no stamp has")
     }
 
@@ -321,7 +316,7 @@ impl Log {
         shape: Shape,
         uses: u8,
     ) -> Handle {
-        let outside = if shape.is_outside() { self.outside.add(record) } else { 0 };
+        let outside = if shape.is_outside() { self.named.outside.add(record) } else { 0 };
         self.append_with(target, record, shape, uses, outside)
     }
 
@@ -334,7 +329,7 @@ impl Log {
         uses: u8,
         (kind, value): (Option<Kind>, Kept),
     ) -> Handle {
-        let outside = self.outside.put(value);
+        let outside = self.named.outside.put(value);
         self.append_with(target, &head(kind, version, expires_at), shape, uses, outside)
     }
 
@@ -396,17 +391,17 @@ impl Log {
 
     /// Frees an outside value that was taken out.
     pub(super) fn give_back(&mut self, value: Kept) {
-        self.outside.give_back(value);
+        self.named.outside.give_back(value);
     }
 
     /// Whether collections that are gone wait to be freed.
     pub(super) const fn is_freeing(&self) -> bool {
-        self.outside.is_freeing()
+        self.named.outside.is_freeing()
     }
 
     /// Frees up to so many blocks of them; `false` if there are none.
     pub(super) fn free_blocks(&mut self, blocks: usize) -> bool {
-        self.outside.free(blocks)
+        self.named.outside.free(blocks)
     }
 
     /// As [`Log::kill`], but what the entry had outside is the caller's.
@@ -417,10 +412,10 @@ impl Log {
         let length = entry::len(bytes);
         entry::kill(bytes);
         if let Some(number) = stamp {
-            self.stamps.give_back(number);
+            self.named.stamps.give_back(number);
         }
         self.lose(handle.page(), length);
-        outside.map(|number| self.outside.take(number))
+        outside.map(|number| self.named.outside.take(number))
     }
 
     fn lose(&mut self, number: u16, length: usize) {
@@ -484,7 +479,8 @@ impl Log {
     /// Moves pages and what stands outside, about so many bytes, out of a slab that is to be left.
     pub(super) fn leave_slab(&mut self, slab: u32, limit: usize) {
         let pages = self.pages.iter_mut().map(|page| &mut page.bytes);
-        let leaving = pages.chain(self.outside.extents_mut()).filter(|extent| extent.is_of(slab));
+        let leaving =
+            pages.chain(self.named.outside.extents_mut()).filter(|extent| extent.is_of(slab));
         let mut moved = 0;
         for extent in leaving {
             if moved >= limit {
@@ -580,19 +576,8 @@ impl Log {
     /// All pages, to be given back, and all outside values, to be freed, one by one.
     pub(super) fn into_parts(self) -> (Vec<Extent>, Vec<Extent>) {
         let pages = self.pages.into_iter().map(|page| page.bytes).filter(|page| !page.is_empty());
-        (pages.collect(), self.outside.into_extents())
+        (pages.collect(), self.named.outside.into_extents())
     }
-}
-
-/// The head of what stands outside: it has neither key nor value.
-fn head(
-    kind: Option<Kind>,
-    version: Version,
-    expires_at: Option<WallMillis>,
-) -> RecordRef<'static> {
-    let none = BlocksRef::One(&[]);
-    let body = kind.map_or(BodyRef::String(&[]), |kind| BodyRef::Collection(kind, none));
-    RecordRef { key: &[], version, expires_at, body }
 }
 
 #[cfg(test)]
@@ -623,8 +608,11 @@ mod tests {
                 assert!(page.is_open || page.live > 0 || taken_out == Some(*number));
                 dead += if page.is_open { 0 } else { self.pool.page_size() - bytes };
             }
-            assert_eq!((weight, dead, outside), (self.weight, self.dead, self.outside.count()));
-            for (number, count) in self.stamps.counts() {
+            assert_eq!(
+                (weight, dead, outside),
+                (self.weight, self.dead, self.named.outside.count())
+            );
+            for (number, count) in self.named.stamps.counts() {
                 assert_eq!(stamped.get(&Some(number)).copied().unwrap_or(0), count);
             }
             let queued = self.queues.iter().map(VecDeque::len).sum::<usize>();

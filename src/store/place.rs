@@ -1,7 +1,5 @@
 //! Where a key has its entry.
 
-use smallvec::SmallVec;
-
 use super::digest::Seeds;
 use crate::types::{Db, Slot};
 
@@ -11,20 +9,34 @@ use crate::types::{Db, Slot};
 pub struct KeyPlace {
     slot: Slot,
     hash: u64,
-    /// The number of the database and the name; no allocation where they are not long.
-    stored: SmallVec<[u8; 64]>,
+    stored: Stored,
+}
+
+/// Bytes of a stored key that needs no allocation.
+const SHORT_MAX: usize = 62;
+
+/// The number of the database and the name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Stored {
+    Short { length: u8, bytes: [u8; SHORT_MAX] },
+    Long(Box<[u8]>),
 }
 
 impl KeyPlace {
+    #[inline]
     pub(super) fn new(seeds: Seeds, slot: Slot, db: Db, name: &[u8]) -> Self {
-        let mut stored = SmallVec::with_capacity(name.len() + 1);
-        stored.push(db.get());
-        stored.extend_from_slice(name);
-        Self { slot, hash: seeds.key_hash(&stored), stored }
-    }
-
-    pub(super) fn of_stored(seeds: Seeds, slot: Slot, stored: &[u8]) -> Self {
-        Self { slot, hash: seeds.key_hash(stored), stored: stored.into() }
+        let (hash, stored) = match u8::try_from(name.len() + 1) {
+            Ok(length) if name.len() < SHORT_MAX => {
+                let mut bytes = [db.get(); SHORT_MAX];
+                bytes[1..=name.len()].copy_from_slice(name);
+                (seeds.key_hash(&bytes[..=name.len()]), Stored::Short { length, bytes })
+            }
+            _ => {
+                let bytes = [&[db.get()], name].concat();
+                (seeds.key_hash(&bytes), Stored::Long(bytes.into()))
+            }
+        };
+        Self { slot, hash, stored }
     }
 
     /// The key's slot.
@@ -37,13 +49,23 @@ impl KeyPlace {
         self.hash
     }
 
+    /// Slot and hash: enough to fetch the key's memory.
+    pub const fn spot(&self) -> (Slot, u64) {
+        (self.slot, self.hash)
+    }
+
     /// The stored key: database byte and name.
+    #[inline]
     pub fn stored(&self) -> &[u8] {
-        &self.stored
+        match &self.stored {
+            Stored::Short { length, bytes } => &bytes[..usize::from(*length)],
+            Stored::Long(bytes) => bytes,
+        }
     }
 
     /// Whether it is the place of this name in this database.
+    #[inline]
     pub fn is_of(&self, db: Db, name: &[u8]) -> bool {
-        self.stored.split_first() == Some((&db.get(), name))
+        self.stored().split_first() == Some((&db.get(), name))
     }
 }

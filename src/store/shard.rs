@@ -15,15 +15,16 @@ use super::evict::Eviction;
 use super::expire::Sweep;
 use super::garbage::Garbage;
 use super::ghost::Ghost;
+use super::handle::Handle;
 use super::header::SlotHeader;
 use super::outside::Kept;
-use super::pages::{Handle, Log};
+use super::pages::Log;
 use super::place::KeyPlace;
 use super::queue::{Queue, Target};
 use super::table::{Keys, SlotTable};
 use super::{MemoryKinds, Policy, ShardPlace};
 use crate::hlc::{self, Hlc};
-use crate::types::{BodyRef, Db, RecordRef, Slot, Version, WallMillis};
+use crate::types::{BodyRef, Db, OwnBlocks, RecordRef, Slot, Version, WallMillis};
 
 /// What [`Shard::merge`] did with a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +79,8 @@ pub struct Shard {
     pub(super) garbage: Garbage,
     pub(super) eviction: Eviction,
     pub(super) sweep: Sweep,
+    /// Where a small collection is changed. Its memory is used again for the next one.
+    pub(super) draft: OwnBlocks,
 }
 
 impl Shard {
@@ -105,6 +108,7 @@ impl Shard {
             garbage: Garbage::default(),
             eviction: Eviction::default(),
             sweep: Sweep::default(),
+            draft: OwnBlocks::default(),
         }
     }
 
@@ -149,6 +153,7 @@ impl Shard {
     }
 
     /// The live value of a key, and counts the use for the eviction and the read for the metrics.
+    #[inline]
     pub fn get(&mut self, place: &KeyPlace, now: WallMillis) -> Option<EntryRef<'_>> {
         let found = self.find_at(place);
         let Some(handle) = found.filter(|handle| self.log.entry(*handle).is_live(now)) else {
@@ -161,18 +166,13 @@ impl Shard {
     }
 
     /// Whatever is stored at a place: a tombstone or an expired value too. Not counted as a use.
+    #[inline]
     pub fn look(&self, place: &KeyPlace) -> Option<EntryRef<'_>> {
         self.find_at(place).map(|handle| self.log.entry(handle))
     }
 
     pub(super) fn find_at(&self, place: &KeyPlace) -> Option<Handle> {
         self.data(place.slot()).table.find(&self.log, place.hash(), place.stored())
-    }
-
-    /// Reads what an operation on a key will read.
-    pub(super) fn warm(&self, place: &KeyPlace) -> u8 {
-        let data = self.data(place.slot());
-        data.header.warm() ^ data.table.warm(&self.log, place.hash())
     }
 
     /// Reads since the store was made.
@@ -203,10 +203,11 @@ impl Shard {
         // What is to be replaced may go for its own successor, which then takes more.
         for _ in 0..2 {
             let need = self.room_beside(slot, hash, old, &record);
-            if need > made {
-                make_room(self, need);
-                (old, made) = (self.find_at(place), need);
+            if need <= made {
+                break;
             }
+            make_room(self, need);
+            (old, made) = (self.find_at(place), need);
         }
         let stored = old.map_or(Version::ZERO, |handle| self.log.entry(handle).version());
         record.version = stamp(self, stored);
@@ -365,7 +366,7 @@ impl Shard {
 
     /// Bytes that writes of so many bytes of records add to the budget at most.
     pub fn room_for_bytes(&self, bytes: usize) -> usize {
-        let queues = [Queue::Small, Queue::Main, Queue::Tombstones];
+        let queues = [Queue::Tombstones, Queue::Main, Queue::Small];
         let fits = |queue: &Queue| self.log.room(Target::End(*queue)) >= bytes;
         if self.log.is_inside(bytes) && queues.iter().all(fits) {
             0
@@ -526,7 +527,7 @@ impl Shard {
         (self.place.slot_of)(stored_key.get(1..).unwrap_or_default())
     }
 
-    fn data(&self, slot: Slot) -> &SlotData {
+    pub(super) fn data(&self, slot: Slot) -> &SlotData {
         debug_assert!(self.place.has(slot), "BUG: {slot} is a slot of another shard");
         &self.slots[self.place.local(slot)]
     }

@@ -18,7 +18,8 @@ use smallvec::SmallVec;
 
 use super::digest::Seeds;
 use super::entry::charged_for;
-use super::pages::{Handle, Log};
+use super::handle::Handle;
+use super::pages::Log;
 use crate::limits::STORE_PART_MAX;
 
 /// A table whose entries are one part in this many fewer than it could hold is not made larger.
@@ -141,11 +142,22 @@ impl SlotTable {
         part.handles.find(table_hash(hash), |handle| log.entry(*handle).key() == key).copied()
     }
 
-    /// Reads what finding this hash will read: its place, and the entry that is probably meant.
-    pub(super) fn warm(&self, log: &Log, hash: u64) -> u8 {
-        let part = self.parts.get(self.part_index(hash));
-        let handle = part.and_then(|part| part.handles.find(table_hash(hash), |_| true));
-        handle.map_or(0, |handle| log.entry(*handle).warm())
+    /// Reads where the buckets are.
+    pub(super) fn warm(&self) -> u8 {
+        u8::from(self.parts.first().is_some_and(|part| part.handles.is_empty()))
+    }
+
+    /// Reads the bucket at which the search for a hash begins.
+    pub(super) fn warm_bucket(&self, hash: u64) -> u8 {
+        let Some(Part { handles, .. }) = self.parts.get(self.part_index(hash)) else { return 0 };
+        let bucket = table_hash(hash) & (handles.num_buckets() as u64).saturating_sub(1);
+        u8::from(handles.get_bucket(usize::try_from(bucket).unwrap_or(0)).is_some())
+    }
+
+    /// The entry that a hash probably means: no key is compared.
+    pub(super) fn probable(&self, hash: u64) -> Option<Handle> {
+        let part = self.parts.get(self.part_index(hash))?;
+        part.handles.find(table_hash(hash), |_| true).copied()
     }
 
     /// The entry of this key hash has moved.
@@ -232,6 +244,7 @@ impl SlotTable {
     }
 
     /// The index of the part in whose range the hash is.
+    #[inline]
     pub(super) fn part_index(&self, hash: u64) -> usize {
         if self.parts.len() <= 1 {
             return 0;

@@ -32,7 +32,7 @@ impl Kind {
 
     /// The type of a number; `None` if there is none.
     pub fn numbered(number: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.number() == number)
+        Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
     }
 
     /// The name of the type, as `TYPE` gives it.
@@ -96,11 +96,12 @@ impl<'a> BlocksRef<'a> {
     }
 
     /// The bytes of one; none if there is no such block.
+    #[inline]
     pub fn block(self, number: usize) -> &'a [u8] {
         match self {
             Self::One(block) if number == 0 => block,
             Self::One(_) => &[],
-            Self::Encoded(bytes) => encoded(bytes).nth(number).unwrap_or_default(),
+            Self::Encoded(bytes) => encoded_block(bytes, number),
             Self::Kept(blocks) => blocks.block(number),
             Self::Over(layer, blocks) => layer.block(number, blocks),
         }
@@ -119,7 +120,8 @@ impl<'a> BlocksRef<'a> {
     pub fn bytes(self) -> usize {
         match self {
             Self::Kept(blocks) => blocks.bytes(),
-            Self::One(_) | Self::Encoded(_) | Self::Over(..) => self.iter().map(<[u8]>::len).sum(),
+            Self::One(block) => block.len(),
+            Self::Encoded(_) | Self::Over(..) => self.iter().map(<[u8]>::len).sum(),
         }
     }
 }
@@ -133,6 +135,11 @@ fn encoded(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
         bytes = rest;
         Some(block)
     })
+}
+
+#[cold]
+fn encoded_block(bytes: &[u8], number: usize) -> &[u8] {
+    encoded(bytes).nth(number).unwrap_or_default()
 }
 
 /// Appends a block behind its length, as [`BlocksRef::Encoded`] has it.
@@ -173,6 +180,20 @@ impl Splice<'_> {
     pub fn length(&self, before: usize) -> usize {
         let behind = before.saturating_sub(self.at.saturating_add(self.removed));
         self.at.saturating_add(self.part.len()).saturating_add(behind)
+    }
+
+    fn apply(&self, block: &mut Vec<u8>) {
+        let (before, after) = (block.len(), self.length(block.len()));
+        let tail = self.at.saturating_add(self.removed).min(before)..before;
+        let end = after - tail.len();
+        if after != before {
+            block.resize(after.max(before), 0);
+            block.copy_within(tail, end);
+            block.truncate(after);
+        }
+        if let Some(place) = block.get_mut(self.at..end) {
+            place.copy_from_slice(self.part);
+        }
     }
 }
 
@@ -231,6 +252,21 @@ const GROWTH: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnBlocks(pub Vec<Vec<u8>>);
 
+impl OwnBlocks {
+    /// Becomes a copy of a value that is one block, in the memory that it has.
+    pub fn begin(&mut self, block: &[u8]) {
+        self.0.resize_with(1, Vec::new);
+        if let Some(own) = self.0.first_mut() {
+            block.clone_into(own);
+        }
+    }
+
+    /// Whether it takes no more memory than a value of one block may need.
+    pub fn is_small(&self) -> bool {
+        matches!(&self.0[..], [block] if block.capacity() <= 2 * BLOCK)
+    }
+}
+
 impl Blocks for OwnBlocks {
     fn count(&self) -> usize {
         self.0.len()
@@ -265,16 +301,13 @@ impl BlocksMut for OwnBlocks {
         }
     }
 
-    fn splice(&mut self, Splice { block, at, removed, part }: Splice<'_>) {
+    fn splice(&mut self, splice: Splice<'_>) {
+        let block = splice.block;
         if block >= self.0.len() {
             self.0.resize_with(block + 1, Vec::new);
         }
         let Some(bytes) = self.0.get_mut(block) else { return };
-        if bytes.len() < at {
-            bytes.resize(at, 0);
-        }
-        let end = at.saturating_add(removed).min(bytes.len());
-        bytes.splice(at..end, part.iter().copied());
+        splice.apply(bytes);
         if self.0.last().is_some_and(Vec::is_empty) && self.0.iter().skip(1).all(Vec::is_empty) {
             self.0.truncate(1);
         }
@@ -307,6 +340,7 @@ impl Layer {
         self.changed.values().map(Vec::len).sum()
     }
 
+    #[inline(never)]
     fn block<'a>(&'a self, number: usize, kept: &'a dyn Blocks) -> &'a [u8] {
         match self.changed.get(&number) {
             Some(block) => block,
@@ -321,14 +355,11 @@ impl BlocksMut for LayerMut<'_> {
         BlocksRef::Over(self.layer, self.kept)
     }
 
-    fn splice(&mut self, Splice { block, at, removed, part }: Splice<'_>) {
+    fn splice(&mut self, splice: Splice<'_>) {
+        let block = splice.block;
         let kept = self.kept;
         let bytes = self.layer.changed.entry(block).or_insert_with(|| kept.block(block).to_vec());
-        if bytes.len() < at {
-            bytes.resize(at, 0);
-        }
-        let end = at.saturating_add(removed).min(bytes.len());
-        bytes.splice(at..end, part.iter().copied());
+        splice.apply(bytes);
         self.layer.count = self.layer.count.max(block + 1);
         let (view, count) = (self.view(), self.layer.count);
         if view.block(count - 1).is_empty() && (1..count).all(|it| view.block(it).is_empty()) {

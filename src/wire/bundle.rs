@@ -1,8 +1,17 @@
 //! Several operations in one request, and their answers in one response: parts, each behind its
 //! length.
 
+use bytes::{Buf, BufMut};
+use smallvec::SmallVec;
+
+use super::message::{RUN_ALL, Run};
+use super::raw::{Args, Raw};
+use crate::types::{Db, Slot};
+
 /// Bytes of a part's length.
 const HEAD: usize = 4;
+/// Bytes of an operation before its arguments.
+const RUN_HEAD: usize = 16;
 
 /// Appends a part that `write` makes.
 pub fn put<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
@@ -15,6 +24,45 @@ pub fn put<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         head.copy_from_slice(&length.to_le_bytes());
     }
     made
+}
+
+impl<'a> Run<'a> {
+    /// Appends the operation, as the content of a part: `command u16 | db u8 | flags u8 | term u16
+    /// | slot u16 | room u64`, then each argument as a part.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        out.put_u16_le(self.command);
+        out.put_slice(&[self.db.get(), u8::from(self.resp3) | u8::from(self.failover) << 1]);
+        out.put_u16_le(self.term);
+        out.put_u16_le(self.slot.get());
+        out.put_u64_le(self.room);
+        for arg in self.args.iter() {
+            put(out, |out| out.extend_from_slice(arg));
+        }
+    }
+
+    /// Reads the operation that a part has; `None` if it is damaged.
+    #[inline]
+    pub fn read(part: &'a [u8]) -> Option<Self> {
+        let (mut head, rest) = part.split_at_checked(RUN_HEAD)?;
+        let (command, db, flags) = (head.get_u16_le(), Db::new(head.get_u8())?, head.get_u8());
+        let (term, slot) = (head.get_u16_le(), Slot::new(head.get_u16_le())?);
+        let (resp3, failover, room) = (flags & 1 != 0, flags & 2 != 0, head.get_u64_le());
+        let (mut args, mut left) = (SmallVec::new(), rest.len());
+        for arg in parts(rest) {
+            left = left.saturating_sub(arg.len()).saturating_sub(HEAD);
+            args.push(arg);
+        }
+        let args = Args::Own(args);
+        (left == 0).then_some(Self { command, db, resp3, failover, term, slot, room, args })
+    }
+}
+
+/// The same as [`Run::first_key`], of a request that is a bundle of one operation.
+pub fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
+    let ((RUN_ALL, Raw(bundle)), _) = postcard::take_from_bytes(request).ok()? else { return None };
+    let mut parts = parts(bundle);
+    let run = Run::read(parts.next().filter(|_| parts.next().is_none())?)?;
+    Some((run.slot, run.db, run.args.get(1)?))
 }
 
 /// The parts, up to the end or to where the bundle is damaged.
@@ -32,6 +80,19 @@ pub fn parts(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_operation_comes_back_and_a_cut_argument_is_seen() {
+        let (db, slot) = (Db::new(3).unwrap(), Slot::new(16_000).unwrap());
+        let mut part = Vec::new();
+        let args = Args::Borrowed(&[b"set", b"", b"value"]);
+        let run =
+            Run { command: 300, db, resp3: true, failover: false, term: 7, slot, room: 9, args };
+        run.put(&mut part);
+        assert_eq!(Run::read(&part), Some(run));
+        assert_eq!(Run::read(part.split_last().unwrap().1), None);
+        assert_eq!(Run::read(&[0; RUN_HEAD - 1]), None);
+    }
 
     #[test]
     fn parts_come_back_as_they_were_put() {

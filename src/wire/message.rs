@@ -59,19 +59,6 @@ pub struct Run<'a> {
     pub args: Args<'a>,
 }
 
-impl<'a> Run<'a> {
-    /// Appends the operation, as a part of a bundle.
-    pub fn put(&self, out: &mut Vec<u8>) {
-        // Serialising plain data into memory cannot fail.
-        *out = postcard::to_extend(self, std::mem::take(out)).unwrap_or_default();
-    }
-
-    /// Reads an operation that is a part of a bundle.
-    pub fn read(part: &'a [u8]) -> Option<Self> {
-        postcard::from_bytes(part).ok()
-    }
-}
-
 impl Run<'_> {
     /// The slot of an encoded request to run a command, its database and its first argument, which
     /// is a key of most commands. `None` for any other request.
@@ -82,6 +69,9 @@ impl Run<'_> {
         (kind == 0 && count > 1).then_some((slot, db, key.0))
     }
 }
+
+/// The number of [`Request::RunAll`] on the wire.
+pub(super) const RUN_ALL: u8 = 2;
 
 /// What a node asks another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -528,7 +518,7 @@ impl Request<'_> {
     /// The same for `RunAll`.
     pub fn run_all_in_place(bytes: &mut [u8]) -> usize {
         let length = bytes.len().saturating_sub(HEAD_MAX);
-        put_head(bytes, &(2_u8, length))
+        put_head(bytes, &(RUN_ALL, length))
     }
 }
 
@@ -581,7 +571,7 @@ mod tests {
             term: 3,
             slot: Slot::new(12_182).unwrap(),
             room: 1024,
-            args: Args(args.iter().copied().collect()),
+            args: Args::Own(args.iter().copied().collect()),
         })
     }
 

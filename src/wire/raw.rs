@@ -1,6 +1,7 @@
 //! Byte strings that pass through serde as one piece, not byte by byte.
 
 use std::fmt;
+use std::ops::Deref;
 
 use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
@@ -36,13 +37,35 @@ impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
 }
 
 /// The arguments of a command, the command's name first.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Args<'a>(pub SmallVec<[&'a [u8]; 4]>);
+#[derive(Clone, Debug, Eq)]
+pub enum Args<'a> {
+    /// The list of a client's request.
+    Borrowed(&'a [&'a [u8]]),
+    /// A list of its own.
+    Own(SmallVec<[&'a [u8]; 6]>),
+}
+
+impl<'a> Deref for Args<'a> {
+    type Target = [&'a [u8]];
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::Borrowed(args) => args,
+            Self::Own(args) => args,
+        }
+    }
+}
+
+impl PartialEq for Args<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
 
 impl Serialize for Args<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut list = serializer.serialize_seq(Some(self.0.len()))?;
-        for arg in &self.0 {
+        let mut list = serializer.serialize_seq(Some(self.len()))?;
+        for arg in self.iter() {
             list.serialize_element(&Raw(arg))?;
         }
         list.end()
@@ -64,11 +87,11 @@ impl<'de: 'a, 'a> Deserialize<'de> for Args<'a> {
                 while let Some(Raw(arg)) = list.next_element()? {
                     args.push(arg);
                 }
-                Ok(Args(args))
+                Ok(Args::Own(args))
             }
         }
         deserializer.deserialize_seq(List).map(|args: Args<'de>| {
-            Args(args.0.into_iter().map(|arg| -> &'a [u8] { arg }).collect())
+            Args::Own(args.iter().copied().map(|arg| -> &'a [u8] { arg }).collect())
         })
     }
 }

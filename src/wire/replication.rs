@@ -179,7 +179,7 @@ pub fn items(batch: &[u8]) -> impl Iterator<Item = Result<Item<'_>, DecodeError>
 pub fn groups(batch: &[u8]) -> impl Iterator<Item = Result<Group<'_>, DecodeError>> {
     read(batch, |reader| {
         let (first, mut after) = read_item(reader)?;
-        let mut items = SmallVec::from_iter([first]);
+        let mut items = SmallVec::from_buf([first]);
         while after == After::Item {
             let next;
             (next, after) = read_item(reader)?;
@@ -229,6 +229,7 @@ enum After {
     Nothing,
 }
 
+#[inline]
 fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, After), DecodeError> {
     let kind = reader.u8()?;
     let (kind, marks) = (kind & !(GOES_ON | NUMBERED), kind & (GOES_ON | NUMBERED));

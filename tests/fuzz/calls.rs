@@ -245,7 +245,7 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
             term: 0,
             slot: slot_of(b"k"),
             room: 1 << 20,
-            args: Args(args.into_iter().collect()),
+            args: Args::Own(args.into_iter().collect()),
         })
     };
     let (slot, slots) = (slot_of(b"k"), SlotSet::full);

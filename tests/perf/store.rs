@@ -9,7 +9,7 @@
 use std::hint::black_box;
 
 use chickadee::ring::slot_of;
-use chickadee::store::{KeyPlace, Moment, Policy, Remains, Shard, Store, StoreOptions};
+use chickadee::store::{Access, KeyPlace, Moment, Policy, Remains, Shard, Store, StoreOptions};
 use chickadee::types::{BodyRef, ByteSize, Db, NodeId, Slot, Version, WallMillis};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 
@@ -85,7 +85,7 @@ fn reads(criterion: &mut Criterion) {
         bench.iter(|| {
             let places: [KeyPlace; GROUP] =
                 std::array::from_fn(|_| place(&store, numbers.next().unwrap()));
-            store.warm(places.iter());
+            store.warm(places.iter().map(KeyPlace::spot), Access::Read);
             for place in &places {
                 black_box(is_hit(&store, place));
             }

@@ -26,7 +26,7 @@ use chickadee::server::{
     Admission, Backend, CommandCall, DatabaseFacts, Entrance, Passwords, Port, Queued, Server,
     ServerFacts, SlotRange, Started, Topology, TopologyNode, Transaction, Users, Watched,
 };
-use chickadee::store::KeyPlace;
+use chickadee::store::{Access, KeyPlace};
 use chickadee::tasks::{BoxFuture, TaskGroup};
 use chickadee::types::{
     ByteSize, Db, Instant, MemberState, NodeId, NodeName, Notices, Slot, Version,
@@ -209,8 +209,8 @@ impl Backend for Memory {
 
     fn warm(
         &self,
-        _db: Db,
-        _keys: &mut dyn Iterator<Item = Option<&[u8]>>,
+        _shape: (Db, Access),
+        _keys: &[Option<&[u8]>],
         _places: &mut Vec<Option<KeyPlace>>,
     ) {
     }

@@ -118,8 +118,7 @@ impl Cache {
             _ => return unsupported,
         };
         let Some(kind) = Kind::numbered(asked.kind) else { return unsupported };
-        let keys: Vec<_> =
-            asked.keys.0.iter().copied().zip(asked.marks.0.iter().copied()).collect();
+        let keys: Vec<_> = asked.keys.iter().copied().zip(asked.marks.iter().copied()).collect();
         // At once: it may leave with the next request.
         let joined = self.shared.join(asked.ticket, asked.slot, kind, &keys);
         let (shared, slot) = (Arc::clone(&self.shared), asked.slot);
@@ -161,7 +160,7 @@ impl Shared {
             let (db, name) = key.split_first()?;
             let place = self.store.place_in(slot, Db::new(*db)?, name);
             let entry = shard.look(&place).filter(|entry| entry.is_live(now))?;
-            match entry.record().body {
+            match entry.body() {
                 BodyRef::Collection(kind, blocks) => Some((kind, blocks)),
                 _ => None,
             }
@@ -351,7 +350,7 @@ impl Blocked {
         let mut views = cache.shared.view_changes();
         let (keys, marks) = keys.iter().copied().unzip();
         let (ticket, kind, keys, marks) =
-            (self.ticket, self.kind.number(), Args(keys), Args(marks));
+            (self.ticket, self.kind.number(), Args::Own(keys), Args::Own(marks));
         let request = Request::Await(AwaitedKeys { ticket, slot, kind, keys, marks }).encode();
         let answers = cache.answers_of(node);
         let mut afar = Afar { blocked: self, node, slot, has_answered: false };

@@ -21,7 +21,7 @@ use crate::command::{Row, Runs, parse, table};
 use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, READ_AHEAD_MAX};
 use crate::peers::{Answer, Call, CallError, Served};
 use crate::resp::Proto;
-use crate::store::KeyPlace;
+use crate::store::{Access, KeyPlace};
 use crate::tasks::{BoxFuture, lock};
 use crate::types::{NodeId, WallMillis};
 use crate::wire::bundle::{parts, put};
@@ -39,6 +39,9 @@ use super::turns::{End, Route, Turn};
 const REPLY: u8 = 0;
 const RESPONSE: u8 = 1;
 
+/// Bytes for which a request or an answer has room at first: enough for a usual pipeline.
+const FIRST_ROOM: usize = 2048;
+
 /// What a connection has gathered.
 #[derive(Debug, Default)]
 pub struct Bundles(Mutex<Gathered>);
@@ -46,7 +49,7 @@ pub struct Bundles(Mutex<Gathered>);
 #[derive(Debug, Default)]
 struct Gathered {
     /// One for each node at most.
-    open: SmallVec<[Bundle; 2]>,
+    open: Vec<Bundle>,
     sent: Vec<Sent>,
     /// The number of the next one.
     next: u32,
@@ -120,8 +123,10 @@ impl Cache {
         let index = open.iter().position(|bundle| bundle.to == route.node).unwrap_or_else(|| {
             let number = *next;
             *next = next.wrapping_add(1);
-            let request = vec![0; HEAD_MAX];
-            open.push(Bundle { number, to: route.node, request, members: Vec::new() });
+            let mut request = Vec::with_capacity(FIRST_ROOM);
+            request.extend_from_slice(&[0; HEAD_MAX]);
+            let members = Vec::with_capacity(READ_AHEAD_MAX);
+            open.push(Bundle { number, to: route.node, request, members });
             open.len() - 1
         });
         let bundle = open.get_mut(index)?;
@@ -136,11 +141,8 @@ impl Cache {
 
     /// Sends what a connection has gathered.
     pub(in crate::cluster) fn send_open(&self, bundles: &Bundles) {
-        let mut gathered = lock(&bundles.0);
-        for bundle in mem::take(&mut gathered.open) {
-            let sent = self.send_bundle(bundle);
-            gathered.sent.push(sent);
-        }
+        let Gathered { open, sent, .. } = &mut *lock(&bundles.0);
+        sent.extend(open.drain(..).map(|bundle| self.send_bundle(bundle)));
     }
 
     /// Sends what a connection has gathered, and gives all that is under way.
@@ -238,27 +240,29 @@ impl Cache {
     pub(in crate::cluster) fn run_all(&self, bundle: &[u8]) -> Served {
         let store = &self.shared.store;
         let mut answering = Answering {
-            out: Vec::with_capacity(HEAD_MAX + 2 * bundle.len()),
+            out: Vec::with_capacity(FIRST_ROOM.max(2 * bundle.len())),
             rooms: Vec::new(),
             written: Vec::new(),
             numbers: Vec::new(),
         };
         answering.out.resize(HEAD_MAX, 0);
-        let (mut runs, mut number) = (parts(bundle).map(Run::read).peekable(), 0);
+        let (mut runs, mut number) = (parts(bundle).peekable(), 0);
+        let mut next: SmallVec<[Option<(&Row, Run<'_>)>; READ_AHEAD_MAX]> = SmallVec::new();
+        let mut places: SmallVec<[Option<KeyPlace>; READ_AHEAD_MAX]> = SmallVec::new();
+        let read = |part| Run::read(part).and_then(|run| Some((table::by_wire(run.command)?, run)));
+        let place = |one: &Option<(&Row, Run<'_>)>| {
+            let (row, run) = one.as_ref()?;
+            Some(store.place_in(run.slot, run.db, parse::first_key(row, &run.args)?))
+        };
         while runs.peek().is_some() {
-            let next: SmallVec<[Option<(&Row, Run<'_>)>; READ_AHEAD_MAX]> = runs
-                .by_ref()
-                .take(READ_AHEAD_MAX)
-                .map(|run| run.and_then(|run| Some((table::by_wire(run.command)?, run))))
-                .collect();
-            let place = |one: &Option<(&Row, Run<'_>)>| {
-                let (row, run) = one.as_ref()?;
-                let key = parse::first_key(row, &run.args.0)?;
-                Some(store.place_in(run.slot, run.db, key))
-            };
-            let places: SmallVec<[Option<KeyPlace>; READ_AHEAD_MAX]> =
-                next.iter().map(place).collect();
-            store.warm(places.iter().flatten());
+            next.clear();
+            next.extend(runs.by_ref().take(READ_AHEAD_MAX).map(read));
+            places.clear();
+            places.extend(next.iter().map(place));
+            let writes = next.iter().flatten().filter(|(row, _)| row.is_write()).count();
+            answering.written.reserve(writes);
+            answering.numbers.reserve(writes);
+            store.warm(places.iter().flatten().map(KeyPlace::spot), Access::of(writes > 0));
             let now = self.shared.clock.wall();
             for (one, place) in next.iter().zip(&places) {
                 self.run_one((number, now), one.as_ref(), place.as_ref(), &mut answering);

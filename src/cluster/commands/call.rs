@@ -83,6 +83,7 @@ pub enum Started {
 }
 
 /// The operation of a command whose keys are all in `slot`.
+#[inline]
 pub(in crate::cluster) fn run_of<'a>(call: &CommandCall<'a>, slot: Slot) -> Run<'a> {
     Run {
         command: call.row.id.wire(),
@@ -92,7 +93,7 @@ pub(in crate::cluster) fn run_of<'a>(call: &CommandCall<'a>, slot: Slot) -> Run<
         term: 0,
         slot,
         room: call.room as u64,
-        args: Args(call.args.iter().copied().collect()),
+        args: Args::Borrowed(call.args),
     }
 }
 

@@ -79,7 +79,7 @@ impl Cache {
             term: 0,
             slot: slot_of(name),
             room: u64::MAX,
-            args: Args([&b"hdel"[..], name].into_iter().chain(fields).collect()),
+            args: Args::Own([&b"hdel"[..], name].into_iter().chain(fields).collect()),
         };
         let (now, mut out) = (self.shared.clock.wall(), Vec::new());
         let operation = Operation { row: &DROP_ENDED, run: &run, now, place: None };
@@ -98,7 +98,7 @@ impl Shared {
             let (mut found, shard) = (Vec::new(), self.store.lock(at));
             let mut visit = |_, entry: EntryRef<'_>| {
                 entries = entries.saturating_sub(1);
-                if let BodyRef::Collection(Kind::Hash, blocks) = entry.record().body
+                if let BodyRef::Collection(Kind::Hash, blocks) = entry.body()
                     && HashRef::new(blocks, 0, now).is_timed()
                 {
                     found.push(entry.key().to_vec());
@@ -122,7 +122,7 @@ impl Shared {
         let shard = store.lock(slot);
         let place = store.place_in(slot, Db::new(*db)?, name);
         let entry = shard.look(&place).filter(|entry| entry.is_live(now))?;
-        let BodyRef::Collection(Kind::Hash, blocks) = entry.record().body else { return None };
+        let BodyRef::Collection(Kind::Hash, blocks) = entry.body() else { return None };
         if !shard.header(slot).copy.is_primary() {
             return None;
         }

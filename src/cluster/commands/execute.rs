@@ -9,6 +9,7 @@ use crate::cluster::copies::quorum::Awaited;
 use crate::cluster::view::View;
 use crate::cluster::{Cache, Shared};
 use crate::command::{Row, transaction};
+use crate::limits::LANE_PAYLOAD_MAX;
 use crate::resp::{Encoder, Grows, errors};
 use crate::store::{KeyPlace, Shard, SlotHeader};
 use crate::types::{Slot, WallMillis};
@@ -72,7 +73,9 @@ impl Cache {
     ) -> Executed {
         let mut to_drive = ToDrive::new();
         let executed = self.shared.execute(operation, reply, &mut to_drive);
-        self.drive(to_drive);
+        if !to_drive.is_empty() {
+            self.drive(to_drive);
+        }
         executed
     }
 }
@@ -85,7 +88,7 @@ impl Shared {
         reply: ReplyTo<'_>,
         to_drive: &mut ToDrive,
     ) -> Executed {
-        if transaction::writes(operation.row, &operation.run.args.0) {
+        if transaction::writes(operation.row, &operation.run.args) {
             self.write(operation, reply, to_drive)
         } else {
             self.read(operation, reply)
@@ -105,6 +108,7 @@ impl Shared {
 
     /// Executes an operation that may write. What it needs beside its arguments is known when it
     /// runs: it may have to run once more, with more room.
+    #[inline(never)]
     fn write(
         &self,
         operation: Operation<'_, '_>,
@@ -112,16 +116,17 @@ impl Shared {
         to_drive: &mut ToDrive,
     ) -> Executed {
         let Operation { row, run, .. } = operation;
-        let (start, view) = (reply.out.len(), self.view.load());
+        let start = reply.out.len();
         let refuse = |out: &mut Vec<u8>, text| {
             out.truncate(start);
             Encoder::new(out, proto_of(run)).error(text);
             Executed::Done
         };
-        if let Some(refusal) = self.refusal(&view, run.slot) {
+        if let Some(refusal) = self.refusal(run.slot) {
             return refuse(reply.out, refusal);
         }
-        let sent = if view.is_alone() { 0 } else { room_for(run) };
+        let bytes = room_for(run);
+        let sent = if bytes > LANE_PAYLOAD_MAX && self.view.load().is_alone() { 0 } else { bytes };
         let Ok(mut room) = self.workspace.take_if_large(sent) else { return Executed::Crowded };
         let (mut evictions, mut more, mut has_made_way) = (Evictions::default(), 0, false);
         loop {
@@ -139,7 +144,7 @@ impl Shared {
                 let mut keyspace = SlotKeyspace::new(self, &mut shard, operation);
                 (keyspace.evictions, keyspace.room) = (evictions, room);
                 keyspace.may_repeat = more == 0;
-                keyspace.is_replicated_in(&view, run);
+                keyspace.is_replicated_in(&view, bytes);
                 keyspace.run(row, run, reply.again());
                 let Some(short) = keyspace.short else {
                     let written = keyspace.end();
@@ -161,10 +166,10 @@ impl Shared {
             // Other shards can give what this one cannot; their locks are taken without this one.
             drop(shard);
             self.make_way(&mut evictions);
-            self.queue_evictions(&view, &std::mem::take(&mut evictions), to_drive);
+            self.queue_evictions(&self.view(), &std::mem::take(&mut evictions), to_drive);
             has_made_way = true;
         }
-        self.queue_evictions(&view, &evictions, to_drive);
+        self.queue_evictions(&self.view(), &evictions, to_drive);
         self.metrics.store.refused.increment(1);
         refuse(reply.out, errors::OOM)
     }
@@ -194,6 +199,7 @@ impl Shared {
     /// The answer if this node may not execute the operation. Either it is not the primary, or its
     /// term is not the one that the coordinator knows. Under that term it may have refused an
     /// earlier command.
+    #[inline]
     pub(in crate::cluster) fn elsewhere(
         &self,
         header: &SlotHeader,

@@ -131,7 +131,7 @@ impl Cache {
         let view = shared.view.load();
         for slot in slots.iter().copied() {
             let header = shard.header(slot);
-            if !header.copy.is_primary() || shared.refusal(&view, slot).is_some() {
+            if !header.copy.is_primary() || shared.refusal(slot).is_some() {
                 continue;
             }
             if is_whole && header.is_flushed(db) && shared.is_copied(&view, slot) {

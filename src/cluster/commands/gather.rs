@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::cluster::workspace::{CROWDED, Room};
 use crate::cluster::{Cache, CommandCall, Port, Started};
-use crate::command::parse::keys;
+use crate::command::parse::{keys, only_key};
 use crate::command::{self, HeldByKey, HeldKeyspace, Id, table, transaction};
 use crate::limits::FAN_OUT_STEP;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
@@ -126,13 +126,17 @@ impl Cache {
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
     ) -> Started {
+        if let Some(name) = only_key(call.row, call.args) {
+            let place = call.place.filter(|place| place.is_of(call.db, name));
+            let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
+            return self.start_run(call, run_of(call, slot), out);
+        }
         let mut names = keys(call.row, call.args);
         let Some(first) = names.next() else {
             // Its function knows what is wrong with them.
             return self.start_run(call, run_of(call, slot_of(b"")), out);
         };
-        let place = call.place.filter(|place| place.is_of(call.db, first));
-        let slot = place.map_or_else(|| slot_of(first), KeyPlace::slot);
+        let slot = slot_of(first);
         if names.any(|other| slot_of(other) != slot) {
             drop(names);
             if let Some(started) = self.start_gathered(call) {

@@ -100,7 +100,7 @@ impl Cache {
                     }
                 }
                 Ok(Some(Response::Names(names))) => {
-                    all.names.extend(names.0.into_iter().map(Bytes::copy_from_slice));
+                    all.names.extend(names.iter().copied().map(Bytes::copy_from_slice));
                 }
                 _ => shared.metrics.cluster.channels_unanswered.increment(1),
             }
@@ -134,9 +134,7 @@ impl Shared {
             Request::ChannelNames { kind, pattern } => {
                 ChannelCommand::Names { kind: *kind, pattern: pattern.map(|it| it.0) }
             }
-            Request::Listeners { kind, names } => {
-                ChannelCommand::Listeners { kind: *kind, names: &names.0 }
-            }
+            Request::Listeners { kind, names } => ChannelCommand::Listeners { kind: *kind, names },
             _ => return Response::Unsupported.encode(),
         };
         if !command.is_bounded() {
@@ -149,7 +147,7 @@ impl Shared {
         if names.iter().map(Bytes::len).sum::<usize>() > CHANNEL_NAMES_BYTES {
             return Response::Crowded.encode();
         }
-        Response::Names(Args(names.iter().map(|name| &**name).collect())).encode()
+        Response::Names(Args::Own(names.iter().map(|name| &**name).collect())).encode()
     }
 }
 
@@ -163,7 +161,7 @@ fn request<'a>(command: &ChannelCommand<'_, 'a>) -> Request<'a> {
             Request::ChannelNames { kind, pattern: pattern.map(Raw) }
         }
         ChannelCommand::Listeners { kind, names } => {
-            Request::Listeners { kind, names: Args(names.iter().copied().collect()) }
+            Request::Listeners { kind, names: Args::Own(names.iter().copied().collect()) }
         }
         ChannelCommand::PatternCount => {
             Request::ChannelNames { kind: ChannelKind::Pattern, pattern: None }

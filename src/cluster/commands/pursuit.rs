@@ -79,9 +79,9 @@ impl Cache {
         take_turn: impl FnOnce(usize) -> Turn,
     ) -> Pursuit {
         let (slot, proto) = (run.slot, proto_of(&run));
-        let repeatable = is_repeatable(row, &run.args.0) || Rule::RepeatOnlyHarmless.is_broken();
+        let repeatable = is_repeatable(row, &run.args) || Rule::RepeatOnlyHarmless.is_broken();
         let stored = if repeatable { 0 } else { self.shared.edited_len(row, &run) };
-        let room = self.shared.workspace.charge(args_len(&run.args.0));
+        let room = self.shared.workspace.charge(args_len(&run.args));
         let request = Request::Run(run).encode();
         let bytes = request.len() + stored;
         let patience = self.shared.patience(bytes);

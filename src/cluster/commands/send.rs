@@ -24,6 +24,7 @@ use super::turns::{Before, Route, Turn};
 impl Cache {
     /// Starts an operation in one of three ways. It runs here, if nothing of the connection is
     /// under way on the slot that it could overtake. Or it is sent behind that. Or it waits.
+    #[inline]
     pub(in crate::cluster) fn start_run(
         &self,
         call: &CommandCall<'_>,
@@ -34,6 +35,9 @@ impl Cache {
         let before =
             if Rule::Turns.is_broken() { Before::Nothing } else { call.turns.before(slot) };
         let mut target = match before {
+            Before::Nothing if self.shared.hints.is_own(slot) => {
+                Target { node: Some(me), ..Target::default() }
+            }
             Before::Nothing => self.route(slot),
             Before::Sent(Route { node, term }) => {
                 Target { node: Some(node), term, failover: false }
@@ -51,6 +55,19 @@ impl Cache {
                 }
             }
         }
+        self.send_run(call, run, target, before)
+    }
+
+    /// Sends an operation to `target`, or has it wait for what is under way `before` it.
+    #[inline(never)]
+    fn send_run(
+        &self,
+        call: &CommandCall<'_>,
+        mut run: Run<'_>,
+        target: Target,
+        before: Before,
+    ) -> Started {
+        let (slot, row) = (run.slot, call.row);
         (run.failover, run.term) = (target.failover, target.term);
         if let Some(place) = self.add_to_bundle(call, &run, target.route()) {
             return Started::Gathered(place);
@@ -66,8 +83,8 @@ impl Cache {
             goes_now |= route.is_some();
             call.turns.join(slot, route)
         });
+        let fails_over = target.failover && row.is_write();
         let first = target.node.filter(|_| goes_now).map(|node| {
-            let fails_over = target.failover && row.is_write();
             let answers = self.answers_of(node);
             (target, answers, self.call(node, &pursuit.request, fails_over, pursuit.transfer))
         });

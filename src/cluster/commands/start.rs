@@ -5,9 +5,10 @@ use crate::cluster::workspace::CROWDED;
 use crate::cluster::{Cache, CommandCall, Started};
 use crate::command::row::Group;
 use crate::command::{Runs, waiting};
+use crate::limits::READ_AHEAD_MAX;
 use crate::resp::{Encoder, errors};
-use crate::store::KeyPlace;
-use crate::types::Db;
+use crate::store::{Access, KeyPlace};
+use crate::types::{Db, Slot};
 
 impl Cache {
     /// Starts a command on keys. Its reply is appended to `out`, or given by the future.
@@ -45,14 +46,21 @@ impl Cache {
     /// [`Store::warm`]: crate::store::Store::warm
     pub fn warm<'k>(
         &self,
-        db: Db,
+        (db, access): (Db, Access),
         names: impl Iterator<Item = Option<&'k [u8]>>,
         places: &mut Vec<Option<KeyPlace>>,
     ) {
         let store = &self.shared.store;
         places.extend(names.map(|name| name.map(|name| store.place(db, name))));
         // What others will be asked for is not read here.
-        let is_own = self.shared.hints.are_of(self.shared.options.me);
-        store.warm(places.iter().flatten().filter(|place| is_own(place.slot())));
+        let (mut own, mut count) = ([(Slot::from_hash(0), 0); READ_AHEAD_MAX], 0);
+        for place in places.iter().flatten().take(READ_AHEAD_MAX) {
+            // Without a branch: the processor cannot guess whose a slot is.
+            own[count] = place.spot();
+            count += usize::from(self.shared.hints.is_own(place.slot()));
+        }
+        if count > 0 {
+            store.warm(own[..count].iter().copied(), access);
+        }
     }
 }

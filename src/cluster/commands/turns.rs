@@ -11,7 +11,7 @@
 
 use std::future::poll_fn;
 use std::iter::successors;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
@@ -82,6 +82,8 @@ pub(in crate::cluster) enum May {
 #[derive(Debug, Default)]
 pub struct Turns {
     places: Mutex<Places>,
+    /// Places whose command is not over. Changed under the lock, read without it by every command.
+    open: AtomicUsize,
     /// Whether a command has found nothing, and waits.
     waits: AtomicBool,
     /// Whether it is to end.
@@ -95,8 +97,6 @@ struct Places {
     all: Vec<Place>,
     /// The last place of each slot.
     last: HashTable<u32>,
-    /// Places whose command is not over.
-    open: usize,
 }
 
 #[derive(Debug)]
@@ -143,7 +143,7 @@ fn hash(slot: Slot) -> u64 {
 impl Turns {
     /// How many commands, or parts of them, are under way.
     pub fn len(&self) -> usize {
-        lock(&self.places).open
+        self.open.load(Ordering::Acquire)
     }
 
     /// Has a command that waits end as if its time were over. One that takes something comes to its
@@ -198,6 +198,9 @@ impl Turns {
 
     /// What is under way before a new command on `slot`.
     pub(in crate::cluster) fn before(&self, slot: Slot) -> Before {
+        if self.is_empty() {
+            return Before::Nothing;
+        }
         let places = lock(&self.places);
         let Some(last) = places.last_of(slot) else { return Before::Nothing };
         match places.at(last) {
@@ -211,7 +214,7 @@ impl Turns {
     /// that is right only if all before it went the same way.
     pub(in crate::cluster) fn join(self: &Arc<Self>, slot: Slot, route: Option<Route>) -> Turn {
         let mut places = lock(&self.places);
-        if places.open == 0 {
+        if self.is_empty() {
             places.all.clear();
             places.last.clear();
         }
@@ -230,7 +233,7 @@ impl Turns {
         let place = Place { slot, route, previous, next: None, is_first, state, waker: None };
         places.all.push(place);
         places.note_last(slot, at);
-        places.open += 1;
+        self.open.store(self.len() + 1, Ordering::Release);
         drop(places);
         Turn { turns: Arc::clone(self), at, end: End::NotRun }
     }
@@ -271,7 +274,6 @@ impl Places {
     /// A command is over. Those behind it on the slot that are over as well are passed by; the next
     /// one has its turn.
     fn leave(&mut self, at: u32, end: End) {
-        self.open -= 1;
         self.at_mut(at).state = State::Over(end);
         let mut place = self.at(at);
         while let Place { is_first: true, state: State::Over(_), next: Some(next), .. } = *place {
@@ -359,7 +361,9 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        lock(&self.turns.places).leave(self.at, self.end);
+        let mut places = lock(&self.turns.places);
+        places.leave(self.at, self.end);
+        self.turns.open.store(self.turns.len() - 1, Ordering::Release);
     }
 }
 

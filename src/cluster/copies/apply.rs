@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use crate::cluster::Shared;
 use crate::cluster::breakage::Rule;
 use crate::limits::READ_AHEAD_MAX;
-use crate::store::{KeyPlace, Merged, Shard};
+use crate::store::{Access, Merged, Shard};
 use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis};
 use crate::wire::message::{Applied, Response};
 use crate::wire::replication::{self, Group, Happened, Item};
@@ -20,23 +20,23 @@ impl Shared {
             Happened::Changed(change) => Some((item.slot, change.key)),
             _ => None,
         });
-        let places: SmallVec<[KeyPlace; READ_AHEAD_MAX]> =
-            keys.map(|(slot, key)| self.store.place_of(slot, key)).take(READ_AHEAD_MAX).collect();
-        if places.len() > 1 {
-            self.store.warm(places.iter());
-        }
+        self.store.warm(keys.map(|(slot, key)| (slot, self.store.key_hash(key))), Access::Write);
     }
 
     /// Applies a batch of `from`, group by group. An empty answer says that all were applied, by a
     /// replica in sync. Nothing of a damaged batch is acknowledged.
     pub(in crate::cluster) fn apply_batch(&self, from: NodeId, batch: &[u8]) -> Response<'static> {
-        let (mut outcomes, mut records) = (Vec::new(), 0);
-        let mut groups = replication::groups(batch).peekable();
-        while groups.peek().is_some() {
-            let next: SmallVec<[_; READ_AHEAD_MAX]> =
-                groups.by_ref().take(READ_AHEAD_MAX).collect();
+        let (mut outcomes, mut count, mut records) = (Vec::new(), 0, 0);
+        let (mut groups, wall) = (replication::groups(batch), self.clock.wall());
+        let mut next: SmallVec<[_; READ_AHEAD_MAX]> = SmallVec::new();
+        loop {
+            next.clear();
+            next.extend(groups.by_ref().take(READ_AHEAD_MAX));
+            if next.is_empty() {
+                break;
+            }
             self.warm(next.iter().flatten().flat_map(|group| &group.items));
-            for group in next {
+            for group in &next {
                 let group = match group {
                     Ok(group) => group,
                     Err(error) => {
@@ -44,21 +44,23 @@ impl Shared {
                         return Response::Unsupported;
                     }
                 };
-                let before = outcomes.len();
-                self.apply(from, &group, &mut |outcome| outcomes.push(outcome));
-                for (item, outcome) in group.items.iter().zip(&outcomes[before..]) {
+                let mut items = group.items.iter();
+                self.apply((from, wall), group, &mut |outcome| {
                     let merged =
                         matches!(outcome, Applied::InSync | Applied::Gap | Applied::OutOfSync);
-                    let is_record =
-                        matches!(item.happened, Happened::Record(_) | Happened::Changed(_));
+                    let is_record = items.next().is_some_and(|item| {
+                        matches!(item.happened, Happened::Record(_) | Happened::Changed(_))
+                    });
                     records += u64::from(merged && is_record);
-                }
+                    if outcome != Applied::InSync || !outcomes.is_empty() {
+                        outcomes.resize(count, Applied::InSync);
+                        outcomes.push(outcome);
+                    }
+                    count += 1;
+                });
             }
         }
         self.metrics.store.writes_replica.increment(records);
-        if outcomes.iter().all(|outcome| *outcome == Applied::InSync) {
-            outcomes.clear();
-        }
         Response::Replicated(outcomes)
     }
 
@@ -66,14 +68,13 @@ impl Shared {
     /// sees half of an operation here. Tells the outcome of each item.
     pub(in crate::cluster) fn apply(
         &self,
-        from: NodeId,
+        (from, wall): (NodeId, WallMillis),
         group: &Group<'_>,
         outcomes: &mut dyn FnMut(Applied),
     ) {
         let Group { items, number } = group;
         let Some(item) = items.first() else { return };
         let mut all = |outcome: Applied| items.iter().for_each(|_| outcomes(outcome));
-        let wall = self.clock.wall();
         let slot = item.slot;
         let mut shard = self.store.lock(slot);
         let header = shard.header_mut(slot);
@@ -221,9 +222,9 @@ impl Shared {
 /// Whether a group changes a version of a value that is neither here nor comes before it in the
 /// group.
 fn lacks(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
-    let mut left: BTreeMap<&[u8], Version> = BTreeMap::new();
     let mut changes = group.iter().filter(|item| matches!(item.happened, Happened::Changed(_)));
     let Some(last) = changes.next_back() else { return false };
+    let mut left: BTreeMap<&[u8], Version> = BTreeMap::new();
     group.iter().any(|item| {
         let (key, version) = match item.happened {
             Happened::Record(record) => (record.key, record.version),

@@ -38,12 +38,12 @@ pub(in crate::cluster) fn args_len(args: &[&[u8]]) -> usize {
 
 /// The room that an operation may need: all of its arguments, as entries.
 pub(in crate::cluster) fn room_for(run: &Run<'_>) -> usize {
-    args_len(&run.args.0) + ENTRY_OVERHEAD * run.args.0.len().div_ceil(2)
+    args_len(&run.args) + ENTRY_OVERHEAD * run.args.len().div_ceil(2)
 }
 
 /// The commands of an operation.
 fn steps<'s, 'a>(row: &'s Row, run: &'s Run<'a>) -> impl Iterator<Item = Step<'s, 'a>> {
-    transaction::steps(row, run.db, &run.args.0)
+    transaction::steps(row, run.db, &run.args)
 }
 
 /// Whether an operation must be refused when there is no memory for it.
@@ -232,7 +232,7 @@ mod tests {
             term: 0,
             slot: crate::ring::slot_of(args[1]),
             room: u64::MAX,
-            args: Args(args.iter().copied().collect()),
+            args: Args::Own(args.iter().copied().collect()),
         };
         let (mut out, now) = (Vec::new(), shared.clock.wall());
         let operation = Operation { row, run: &run, now, place: None };
@@ -293,7 +293,7 @@ mod tests {
             let step = command.iter().map(|arg| bytes::Bytes::copy_from_slice(arg));
             transaction::put(&mut args, row, Db::default(), step);
         }
-        let args = Args(args.iter().map(|arg| &**arg).collect());
+        let args = Args::Own(args.iter().map(|arg| &**arg).collect());
         let (command, slot) = (Id::Exec.wire(), crate::ring::slot_of(b"k"));
         let (db, room) = (Db::default(), u64::MAX);
         let run = Run { command, db, resp3: false, failover: false, term: 0, slot, room, args };

@@ -19,7 +19,7 @@ pub(in crate::cluster) struct Group {
     pub(in crate::cluster) count: usize,
     /// Bytes of the values that it changes.
     lacking: usize,
-    pub(in crate::cluster) alone: Option<Batch>,
+    pub(in crate::cluster) alone: Option<Box<Batch>>,
 }
 
 impl Group {
@@ -50,7 +50,7 @@ impl Group {
     /// Appends an item.
     pub(in crate::cluster) fn put(&mut self, item: &Item<'_>) {
         if self.bytes.is_empty() {
-            self.bytes.resize(HEAD_MAX, 0);
+            self.bytes.extend_from_slice(&[0; HEAD_MAX]);
         }
         let start = self.bytes.len();
         put_item(&mut self.bytes, item);
@@ -96,7 +96,7 @@ impl Group {
             let start = Request::replicate_in_place(&mut bytes);
             let bytes = room.hold(bytes);
             let (items, request) = (bytes.slice(HEAD_MAX..), bytes.slice(start..));
-            self.alone = Some(Batch { items, request });
+            self.alone = Some(Box::new(Batch { items, request }));
         }
     }
 

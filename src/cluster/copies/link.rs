@@ -91,7 +91,7 @@ struct Queued {
     /// Where the group ends in `waiting`.
     end: usize,
     /// The group itself, if it travels alone.
-    alone: Option<Batch>,
+    alone: Option<Box<Batch>>,
     /// How many items it has.
     count: usize,
     /// The tally that waits for its outcome.
@@ -338,6 +338,8 @@ impl Link {
         rest: &mut Vec<usize>,
     ) -> Option<Message> {
         let mut message = Message::default();
+        message.parts.reserve(queues.len());
+        message.bytes.reserve(HEAD_MAX + self.queued_bytes().min(JOINED_MAX));
         queues.retain(|index| {
             let mut queue = lock(&self.queues[*index]);
             match queue.take_batch(&mut message, *index) {
@@ -409,7 +411,7 @@ impl Link {
             }
             Some(_) => {}
         }
-        let mut ended = Vec::new();
+        let mut ended = Vec::with_capacity(2 * message.parts.len());
         for index in &message.parts {
             let mut queue = lock(&self.queues[*index]);
             queue.ended += queue.sent.len() as u64;

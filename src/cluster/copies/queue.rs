@@ -17,10 +17,11 @@ use super::quorum::{Awaited, Tally};
 
 impl Shared {
     /// Why a write is refused before it is executed: too few copies where that is an error.
-    pub(in crate::cluster) fn refusal(&self, view: &View, slot: Slot) -> Option<&'static str> {
+    pub(in crate::cluster) fn refusal(&self, slot: Slot) -> Option<&'static str> {
         if self.options.acks_shortfall == AcksShortfall::Accept {
             return None;
         }
+        let view = self.view.load();
         let needed = usize::from(self.options.acks.needed(view.table.facts.replicas));
         let replicas = view
             .replica_set(slot)
@@ -48,6 +49,12 @@ impl Shared {
             }
         }
         let needed = self.options.acks.needed(view.table.facts.replicas) - 1;
+        // A node without others has nothing to send, and nothing to wait for.
+        let is_lone = view.table.members.len() == 1 && items.is_empty();
+        if is_lone && self.options.acks_shortfall == AcksShortfall::Accept {
+            self.metrics.cluster.shortfalls.increment(u64::from(needed > 0));
+            return None;
+        }
         if needed == 0 || Rule::Acks.is_broken() {
             self.queue(view, shard, Outgoing::untallied(slot, items), to_drive);
             return None;

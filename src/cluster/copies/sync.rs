@@ -377,7 +377,7 @@ impl Shared {
                 Ok(item) => {
                     keys += u64::from(matches!(item.happened, Happened::Record(_)));
                     let group = replication::Group { items: SmallVec::from([item]), number: None };
-                    self.apply(source, &group, &mut |outcome| {
+                    self.apply((source, self.clock.wall()), &group, &mut |outcome| {
                         if matches!(outcome, Applied::Deposed { .. }) {
                             self.syncs.cut_off(session, item.slot);
                         }

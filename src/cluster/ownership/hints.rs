@@ -15,17 +15,17 @@ pub(in crate::cluster) struct Hints {
     /// Index + 1 into `nodes` in the upper half, 0 for unknown; the counter of the term in the
     /// lower one, 0 for unknown.
     slots: Box<[AtomicU32]>,
-    /// Nodes ever named; only grows, by one for each node id that was ever a primary.
+    /// This node, then every other that was ever named as a primary; only grows.
     nodes: ArcSwap<Vec<NodeId>>,
     adding: Mutex<()>,
 }
 
 impl Hints {
-    /// Nothing known.
-    pub(in crate::cluster) fn new() -> Self {
+    /// Nothing known yet to the node `me`.
+    pub(in crate::cluster) fn new(me: NodeId) -> Self {
         Self {
             slots: (0..SLOTS).map(|_| AtomicU32::new(0)).collect(),
-            nodes: ArcSwap::default(),
+            nodes: ArcSwap::from_pointee(vec![me]),
             adding: Mutex::default(),
         }
     }
@@ -39,11 +39,9 @@ impl Hints {
         Some((node, u16::from_be_bytes(term)))
     }
 
-    /// Tells of slots whether `node` was last heard to be their primary.
-    pub(in crate::cluster) fn are_of(&self, node: NodeId) -> impl Fn(Slot) -> bool + '_ {
-        let index = self.nodes.load().iter().position(|known| *known == node);
-        let index = index.and_then(|index| u32::try_from(index + 1).ok());
-        move |slot| Some(self.slots[slot.index()].load(Ordering::Relaxed) >> 16) == index
+    /// Whether this node itself was last heard to be the primary.
+    pub(in crate::cluster) fn is_own(&self, slot: Slot) -> bool {
+        self.slots[slot.index()].load(Ordering::Relaxed) >> 16 == 1
     }
 
     /// The node that was last heard to be the primary.
@@ -114,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_hint_is_what_was_last_heard() {
-        let hints = Hints::new();
+        let hints = Hints::new(NodeId(99));
         let slot = Slot::new(5).unwrap();
         assert_eq!(hints.get(slot), None);
         hints.set(slot, NodeId(1), 7);

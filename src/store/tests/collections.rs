@@ -22,7 +22,7 @@ impl BlocksMut for Noted<'_> {
 }
 
 fn blocks(shard: &Shard, of: Slot, key: &Key) -> OwnBlocks {
-    match shard.find(of, key.stored()).unwrap().record().body {
+    match shard.find(of, key.stored()).unwrap().body() {
         BodyRef::Collection(Kind::Hash, blocks) => blocks.into(),
         other => panic!("{other:?}"),
     }

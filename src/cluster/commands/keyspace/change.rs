@@ -1,8 +1,9 @@
 //! Changes a value that is no string where it is, and notes how, for the replicas.
 
+use crate::cluster::ends::is_there;
 use crate::command::{self, CommandError};
 use crate::store::{Edited, KeyPlace, Shard};
-use crate::types::{BLOCK, BlocksMut, BlocksRef, ChangeRef, Splice, Splices};
+use crate::types::{BLOCK, BlocksMut, BlocksRef, ChangeRef, Kind, Splice, Splices};
 use crate::value;
 use crate::wire::replication::Happened;
 
@@ -35,10 +36,15 @@ impl SlotKeyspace<'_> {
     pub(super) fn change_there(
         &mut self,
         place: &KeyPlace,
+        kind: Kind,
         change: &mut dyn FnMut(&mut dyn BlocksMut),
     ) -> Result<Changed, CommandError> {
-        let Some(entry) = self.shard.look(place) else { return Ok(Changed::Gone) };
-        let (length, expires_at) = (entry.record().body.len(), entry.expires_at());
+        let live = self.shard.look(place).filter(|entry| is_there(*entry, self.now));
+        let Some(entry) = live else { return Ok(Changed::Gone) };
+        if entry.kind() != Some(kind) {
+            return Err(CommandError::WrongType);
+        }
+        let (length, expires_at) = (entry.body().len(), entry.expires_at());
         let sends_whole = self.heard && length < LARGE && !self.is_change(length, 0);
         if sends_whole {
             self.reserve_beside(length)?;
@@ -70,7 +76,7 @@ impl SlotKeyspace<'_> {
                     (self.wrote, self.written) = (true, self.written + length.min(BLOCK));
                     return Ok(Changed::Done);
                 }
-                let length = self.shard.look(place).map_or(0, |entry| entry.record().body.len());
+                let length = self.shard.look(place).map_or(0, |entry| entry.body().len());
                 let is_small = splices.len() <= length / 2;
                 if notes && is_small && length >= CHANGED_MIN {
                     let (key, part) = (place.stored(), &splices[..]);
@@ -94,6 +100,6 @@ pub(super) enum Changed {
     Nothing,
     /// No items are left.
     Emptied,
-    /// The value went to make room, before it could be changed.
+    /// There is no value, or it went to make room before it could be changed.
     Gone,
 }

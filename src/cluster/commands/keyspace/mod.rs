@@ -12,7 +12,7 @@ use change::Changed;
 
 use crate::cluster::Shared;
 use crate::cluster::breakage::Rule;
-use crate::cluster::copies::eviction::{Evictions, room_for};
+use crate::cluster::copies::eviction::Evictions;
 use crate::cluster::copies::group::Group;
 use crate::cluster::copies::watermarks;
 use crate::cluster::ends::is_there;
@@ -86,6 +86,7 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
 
 impl<'a> SlotKeyspace<'a> {
     /// The slot of an operation, as a read sees it.
+    #[inline]
     pub(in crate::cluster) fn new(
         shared: &'a Shared,
         shard: &'a mut Shard,
@@ -114,19 +115,21 @@ impl<'a> SlotKeyspace<'a> {
         }
     }
 
-    /// Notes which other nodes must hear of what is written.
-    pub(in crate::cluster) fn is_replicated_in(&mut self, view: &'a View, run: &Run<'_>) {
+    /// Notes which other nodes must hear of what is written, which is about so many bytes.
+    pub(in crate::cluster) fn is_replicated_in(&mut self, view: &'a View, bytes: usize) {
         self.view = Some(view);
         // With one copy of each slot another node may be about to have it, or may have had it.
         self.copies = view.table.facts.replicas > 1 || view.table.members.len() > 1;
         self.heard = !self.shard.header(self.slot).followers.is_empty()
-            || view.replica_set(self.slot).any(|placed| placed.link.is_some());
+            || view.table.members.len() > 1
+                && view.replica_set(self.slot).any(|placed| placed.link.is_some());
         if self.heard {
-            self.items = Group::with_room(room_for(run));
+            self.items = Group::with_room(bytes);
         }
     }
 
     /// Runs the operation and appends its reply, which has the room that came with it.
+    #[inline]
     pub(in crate::cluster) fn run(
         &mut self,
         row: &Row,
@@ -140,10 +143,11 @@ impl<'a> SlotKeyspace<'a> {
         if let Some(grows) = grows {
             reply = reply.asking(grows);
         }
-        command::execute(row, &run.args.0, self, &mut reply);
+        command::execute(row, &run.args, self, &mut reply);
     }
 
     /// What was written, if anything was, and what was evicted for it.
+    #[inline]
     pub(in crate::cluster) fn end(mut self) -> (Option<Group>, Evictions) {
         if self.wrote {
             self.items.end(self.shard.header_mut(self.slot).copy.count_write());
@@ -228,6 +232,7 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     /// Where a key of the slot has its entry.
+    #[inline]
     fn place(&self, name: &[u8]) -> Cow<'a, KeyPlace> {
         match self.known.filter(|place| place.is_of(self.db, name)) {
             Some(place) => Cow::Borrowed(place),
@@ -286,7 +291,7 @@ impl<'a> SlotKeyspace<'a> {
             return Ok(());
         };
         let had_expiry = entry.expires_at().is_some();
-        let length = edit.length(entry.record().body.len());
+        let length = edit.length(entry.body().len());
         let is_change = self.heard && self.is_change(length, edit.part.len());
         if self.heard && !is_change && !has_begun {
             self.reserve_beside(length)?;
@@ -356,7 +361,7 @@ impl<'a> SlotKeyspace<'a> {
         let Self { shard, items, .. } = self;
         let Some(entry) = shard.look(place) else { return };
         self.wrote = true;
-        self.written += entry.record().body.len();
+        self.written += entry.body().len();
         if self.heard {
             let happened = Happened::Record(entry.record());
             items.put(&Item { slot: self.slot, term: self.term, happened });
@@ -475,15 +480,7 @@ impl Keyspace for SlotKeyspace<'_> {
         if self.short.is_some() {
             return Err(CommandError::OutOfMemory);
         }
-        let found = self.live(name).map(EntryRef::kind);
-        if found.is_some_and(|found| found != Some(kind)) {
-            return Err(CommandError::WrongType);
-        }
-        let changed = match found {
-            Some(_) => self.change_there(&self.place(name), change)?,
-            None => Changed::Gone,
-        };
-        match changed {
+        match self.change_there(&self.place(name), kind, change)? {
             Changed::Nothing => {}
             Changed::Done => self.tell_written(name),
             Changed::Emptied => {
@@ -579,8 +576,9 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 }
 
+#[inline]
 fn entry_view(entry: EntryRef<'_>) -> Option<EntryView<'_>> {
-    let value = match entry.record().body {
+    let value = match entry.body() {
         BodyRef::String(value) => Value::String(value),
         BodyRef::Collection(kind, blocks) => Value::Collection(kind, blocks),
         BodyRef::Tombstone => return None,

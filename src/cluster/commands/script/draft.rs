@@ -124,7 +124,7 @@ impl Value {
 
 /// The blocks of a large value where they are stored.
 fn kept<'s>(shard: &'s Shard, slot: Slot, db: Db, name: &[u8]) -> Option<&'s dyn Blocks> {
-    match shard.look(&shard.place(slot, db, name))?.record().body {
+    match shard.look(&shard.place(slot, db, name))?.body() {
         BodyRef::Collection(_, BlocksRef::Kept(blocks)) => Some(blocks),
         _ => None,
     }
@@ -228,7 +228,7 @@ impl<'d, 'a> Draft<'d, 'a> {
         let found = shard.get(&place, now).filter(|entry| is_there(*entry, now));
         let value = found.and_then(|entry| {
             let expires_at = entry.expires_at();
-            match entry.record().body {
+            match entry.body() {
                 BodyRef::String(value) => Some(Value::Own(Held::string(value, expires_at))),
                 BodyRef::Collection(kind, BlocksRef::Kept(blocks)) => {
                     let layer = Layer::over(blocks);

@@ -184,7 +184,7 @@ impl Cache {
             return Some(Executed::Done);
         }
         let row = table::by_wire(Id::Exec.wire())?;
-        let args = Args(steps.iter().map(|step| &**step).collect());
+        let args = Args::Own(steps.iter().map(|step| &**step).collect());
         let command = row.id.wire();
         let run = Run { command, resp3: false, room: u64::MAX, args, ..*run };
         let (start, mut replies) = (out.len(), Vec::new());
@@ -231,11 +231,11 @@ impl Shared {
         pace: Pace,
     ) -> Drafted {
         let proto = proto_of(run);
-        let Some(text) = run.args.0.get(1) else { return Drafted::Elsewhere };
+        let Some(text) = run.args.get(1) else { return Drafted::Elsewhere };
         if text.len() > script::SHORT_MAX && matches!(pace, Pace::Brief) {
             return Drafted::Long;
         }
-        let parts = match Parts::of(&run.args.0) {
+        let parts = match Parts::of(&run.args) {
             Ok(parts) => parts,
             Err(error) => return Drafted::Failed(error_reply(proto, error).to_vec()),
         };
@@ -292,7 +292,7 @@ mod tests {
             term: 0,
             slot,
             room: 1024,
-            args: Args(args.iter().copied().collect()),
+            args: Args::Own(args.iter().copied().collect()),
         }
     }
 

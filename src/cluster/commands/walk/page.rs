@@ -54,7 +54,7 @@ impl Page {
     /// The page as it is sent.
     pub(super) fn to_wire(&self) -> KeysPage<'_> {
         KeysPage {
-            names: Args(self.names.iter().map(|name| &**name).collect()),
+            names: Args::Own(self.names.iter().map(|name| &**name).collect()),
             count: self.count,
             next: self.next,
             refused: self.refused.clone(),
@@ -64,7 +64,7 @@ impl Page {
 
 impl From<KeysPage<'_>> for Page {
     fn from(page: KeysPage<'_>) -> Self {
-        let names = page.names.0.iter().map(|name| name.to_vec()).collect();
+        let names = page.names.iter().map(|name| name.to_vec()).collect();
         let KeysPage { count, next, refused, .. } = page;
         Self { names, count, next, refused, bytes: 0 }
     }
