@@ -30,8 +30,8 @@ fn score(text: &[u8]) -> Option<f64> {
         return None;
     }
     let number: f64 = digits.parse().ok()?;
-    let mantissa = digits.split(['e', 'E']).next().unwrap_or_default();
-    let is_lost = number == 0.0 && mantissa.contains(|digit: char| ('1'..='9').contains(&digit));
+    let mantissa = || digits.split(['e', 'E']).next().unwrap_or_default();
+    let is_lost = number == 0.0 && mantissa().contains(|digit: char| ('1'..='9').contains(&digit));
     let is_sound = !number.is_nan() && !is_lost && (number.is_finite() || is_infinite);
     is_sound.then_some(sign * number)
 }

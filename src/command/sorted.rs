@@ -29,7 +29,9 @@ impl Options {
     fn parse(args: Args<'_>) -> Result<(Self, Args<'_>), CommandError> {
         let mut options = Self::default();
         let mut rest = args;
-        while let Some((option, behind)) = rest.split_first() {
+        while let Some((option, behind)) = rest.split_first()
+            && option.first().is_some_and(u8::is_ascii_alphabetic)
+        {
             match option.to_ascii_lowercase().as_slice() {
                 b"nx" => options.absent = true,
                 b"xx" => options.present = true,
@@ -86,9 +88,8 @@ pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
     let (mut added, mut changed) = (0_usize, 0_usize);
     call.keyspace.change_sorted(key, |sorted| {
         for (score, member) in pairs {
-            let old = sorted.view().score(member);
+            let old = sorted.put_if(member, score, |old| options.allow(old, score));
             if options.allow(old, score) {
-                sorted.put(member, score);
                 added = added.saturating_add(usize::from(old.is_none()));
                 let is_other = old.is_some_and(|old| old.total_cmp(&score).is_ne());
                 changed = changed.saturating_add(usize::from(is_other));

@@ -120,13 +120,13 @@ impl<'a> Asked<'a> {
         let Ok(skipped) = usize::try_from(self.skipped) else { return Vec::new() };
         let count = range.len().saturating_sub(skipped);
         let count = usize::try_from(self.most).map_or(count, |most| most.min(count));
-        if count == 0 {
-            Vec::new()
-        } else if self.reversed {
-            sorted.before(range.end.saturating_sub(skipped)).take(count).collect()
-        } else {
-            sorted.from(range.start.saturating_add(skipped)).take(count).collect()
+        let mut chosen = Vec::with_capacity(count);
+        if count > 0 && self.reversed {
+            chosen.extend(sorted.before(range.end.saturating_sub(skipped)).take(count));
+        } else if count > 0 {
+            chosen.extend(sorted.from(range.start.saturating_add(skipped)).take(count));
         }
+        chosen
     }
 }
 

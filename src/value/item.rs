@@ -37,6 +37,7 @@ pub(super) struct Item<'a> {
 
 impl Layout {
     /// The first item of some bytes. None at their end, and where they are damaged.
+    #[inline]
     pub(super) fn first(self, bytes: &[u8]) -> Option<Item<'_>> {
         let none = &[][..];
         let (before, rest) = match self {
@@ -69,21 +70,41 @@ impl Layout {
 
     /// The item of a name: where it begins, and all of it.
     pub(super) fn find<'a>(self, bytes: &'a [u8], name: &[u8]) -> Option<(usize, Item<'a>)> {
-        let (mut at, before) = (0, if self == Self::Ranked { SCORE } else { 0 });
-        let wanted = u8::try_from(name.len()).ok().filter(|length| *length < TIMED);
-        while let Some(length) = bytes.get(at + before) {
-            if *length == wanted.unwrap_or(LONG)
-                && let Some(item) = self.first(&bytes[at..])
-                && item.name == name
-            {
-                return Some((at, item));
+        // A loop for each layout: it runs for dozens of items.
+        let at = match self {
+            Self::Text => self.search(bytes, name, |at| Self::Text.end(bytes, at)),
+            Self::Pair => self.search(bytes, name, |at| Self::Pair.end(bytes, at)),
+            Self::Scored => self.search(bytes, name, |at| Self::Scored.end(bytes, at)),
+            Self::Ranked => self.search(bytes, name, |at| Self::Ranked.end(bytes, at)),
+        }?;
+        Some((at, self.first(&bytes[at..])?))
+    }
+
+    /// Where the item of a name begins. Names often differ only at their ends, so their last two
+    /// bytes are compared first.
+    fn search(
+        self,
+        bytes: &[u8],
+        name: &[u8],
+        end: impl Fn(usize) -> Option<usize>,
+    ) -> Option<usize> {
+        let before = if self == Self::Ranked { SCORE } else { 0 };
+        let length_len = if name.len() < usize::from(TIMED) { 1 } else { 5 };
+        let (last, last_at) =
+            (name.last_chunk::<2>(), before + length_len + name.len().saturating_sub(2));
+        let mut at = 0;
+        while at < bytes.len() {
+            let may_be = last.is_none() || bytes.get(at + last_at..)?.first_chunk() == last;
+            if may_be && self.first(&bytes[at..])?.name == name {
+                return Some(at);
             }
-            at = self.end(bytes, at)?;
+            at = end(at)?;
         }
         None
     }
 
     /// Where the item ends that begins at a place: most items are only passed by.
+    #[inline]
     pub(super) fn end(self, bytes: &[u8], at: usize) -> Option<usize> {
         let behind = |at: usize| match bytes.get(at) {
             Some(&(TIMED..=LONG)) | None => None,
@@ -95,7 +116,12 @@ impl Layout {
             Self::Scored => behind(at).map(|end| end + SCORE),
             Self::Ranked => behind(at + SCORE),
         };
-        end.or_else(|| Some(at + self.first(bytes.get(at..)?)?.len))
+        end.or_else(|| self.end_of_long(bytes, at))
+    }
+
+    #[cold]
+    fn end_of_long(self, bytes: &[u8], at: usize) -> Option<usize> {
+        Some(at + self.first(bytes.get(at..)?)?.len)
     }
 
     /// Where the items begin.
@@ -152,6 +178,7 @@ impl Layout {
 }
 
 /// A text at the start of some bytes, and what is behind it.
+#[inline]
 fn text(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first()?;
     if *length < TIMED {

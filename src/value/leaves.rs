@@ -28,13 +28,14 @@ struct Halves {
 }
 
 impl Leaves<'_> {
+    #[inline]
     pub(super) fn view(&self) -> Sequence<'_> {
         Sequence { blocks: self.blocks.view(), shape: self.shape }
     }
 
     pub(super) fn splice(&mut self, block: usize, at: usize, removed: usize, part: &[u8]) {
         // Damaged tables name any block.
-        if block <= self.blocks.view().count().max(LEAVES) {
+        if block <= LEAVES || block <= self.blocks.view().count() {
             self.blocks.splice(Splice { block, at, removed, part });
         }
     }

@@ -26,7 +26,7 @@ impl<'a> Sequence<'a> {
     /// The item of a name and its place; or the place for a new one.
     pub(super) fn find(self, name: &[u8]) -> (Place, Option<Item<'a>>) {
         let leaf = if self.is_small() { 0 } else { self.leaf_of(self.shape.key_of(name)) };
-        let items = self.leaf(leaf);
+        let items = self.fetch_leaf(leaf);
         match self.shape.layout.find(items, name) {
             Some((at, item)) => (Place { leaf, at, nth: 0 }, Some(item)),
             None => (Place { leaf, at: items.len(), nth: 0 }, None),

@@ -3,7 +3,8 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::item::{Item, Layout};
-use crate::types::BlocksRef;
+use crate::limits::CACHE_LINE;
+use crate::types::{BLOCK, BlocksRef};
 
 /// The bits of the first byte of block 0. This one says that the value is large.
 pub(super) const LARGE: u8 = 1;
@@ -81,11 +82,13 @@ pub(super) struct Place {
 
 impl<'a> Sequence<'a> {
     /// What the first byte says.
+    #[inline]
     pub(super) fn flags(self) -> u8 {
         self.blocks.block(0).first().copied().unwrap_or(0)
     }
 
     /// Whether all items lie in block 0.
+    #[inline]
     pub(super) fn is_small(self) -> bool {
         self.flags() & LARGE == 0
     }
@@ -100,32 +103,46 @@ impl<'a> Sequence<'a> {
     }
 
     /// The numbers of the leaves' blocks.
+    #[inline]
     pub(super) fn numbers(self) -> &'a [[u8; 4]] {
         self.blocks.block(self.shape.tables).as_chunks().0
     }
 
     /// How many items each leaf has.
+    #[inline]
     pub(super) fn counts(self) -> &'a [[u8; 2]] {
         self.blocks.block(self.shape.tables + 1).as_chunks().0
     }
 
     /// How many items a leaf has.
+    #[inline]
     pub(super) fn count(self, leaf: usize) -> usize {
         self.counts().get(leaf).copied().map_or(0, count_of)
     }
 
     /// How many leaves there are.
+    #[inline]
     pub(super) fn leaves(self) -> usize {
         if self.is_small() { 1 } else { self.numbers().len() }
     }
 
     /// The items of a leaf.
+    #[inline]
     pub(super) fn leaf(self, index: usize) -> &'a [u8] {
         if self.is_small() {
             return self.blocks.block(0).get(1..).filter(|_| index == 0).unwrap_or_default();
         }
         let number = self.numbers().get(index);
         number.map_or(&[], |number| self.blocks.block(u32::from_le_bytes(*number) as usize))
+    }
+
+    /// The same, for a walk over them. Each item tells where the next one is, so a walk would wait
+    /// for one line of memory after the other. Here all lines are asked for at once.
+    pub(super) fn fetch_leaf(self, index: usize) -> &'a [u8] {
+        let leaf = self.leaf(index);
+        let lines = leaf[..leaf.len().min(BLOCK)].chunks(CACHE_LINE);
+        std::hint::black_box(lines.fold(0, |read, line| read ^ line[0]));
+        leaf
     }
 
     /// The place of the item that so many others are before. Behind the last one is a place too.
@@ -216,7 +233,7 @@ impl<'a> Sequence<'a> {
             }
         }
         let leaf = low.saturating_sub(1);
-        let items = layout.items(self.leaf(leaf)).take_while(is_before);
+        let items = layout.items(self.fetch_leaf(leaf)).take_while(is_before);
         let (nth, at) = items.fold((0, 0), |(nth, at), item| (nth + 1, at + item.len));
         Place { leaf, at, nth }
     }

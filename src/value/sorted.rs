@@ -1,8 +1,6 @@
 //! Sorted sets: members in the order of their scores, and of their bytes where those are equal.
 
-use std::cmp::Ordering;
-
-use super::item::{Item, Layout};
+use super::item::{Item, Layout, SCORE};
 use super::leaves::Leaves;
 use super::members::Scanned;
 use super::score;
@@ -103,10 +101,10 @@ impl<'a> SortedRef<'a> {
 
     /// Where a member of this score is, or would be.
     fn place(self, score: &[u8], member: &[u8]) -> Place {
-        self.by_score().partition(|item| {
-            let order = item.other.cmp(score).then_with(|| item.name.cmp(member));
-            order == Ordering::Less
-        })
+        // As a number it compares as its bytes do, and without a call.
+        let number = |score: &[u8]| score.first_chunk().copied().map(u64::from_be_bytes);
+        let wanted = (number(score), member);
+        self.by_score().partition(|item| (number(item.other), item.name) < wanted)
     }
 
     /// How many members are before an end of a range.
@@ -162,24 +160,39 @@ impl<'b> SortedMut<'b> {
 
     /// Gives a member a score. The score it had, if it was there.
     pub fn put(&mut self, member: &[u8], score: f64) -> Option<f64> {
+        self.put_if(member, score, |_| true)
+    }
+
+    /// The same, if `allows` agrees. It is told the score that the member has.
+    pub fn put_if(
+        &mut self,
+        member: &[u8],
+        score: f64,
+        allows: impl FnOnce(Option<f64>) -> bool,
+    ) -> Option<f64> {
         let (view, bytes) = (self.view(), score::to_bytes(score));
-        let old = view.by_name().find(member).1.map(|item| item.other.to_vec());
-        if old.as_deref() == Some(&bytes[..]) {
-            return old.map(|old| score::from_bytes(&old));
+        let ((named, found), is_small) = (view.by_name().find(member), view.by_score().is_small());
+        let old = found.and_then(|item| Some((*item.other.first_chunk::<SCORE>()?, item.len)));
+        let had = old.map(|(old, _)| score::from_bytes(&old));
+        if !allows(had) || old.is_some_and(|(old, _)| old == bytes) {
+            return had;
         }
-        if let Some(old) = &old {
-            self.take(old, member);
+        match old {
+            Some((_, length)) if is_small => self.by_score().remove(named, length, 1),
+            Some((old, length)) => {
+                let place = Place { at: named.at + length - SCORE, ..named };
+                self.by_name().replace(place, SCORE, &bytes);
+                self.take(&old, member);
+            }
+            None if is_small => {}
+            None => self.by_name().insert(named, &Layout::Scored.item(member, &bytes)),
         }
         let place = self.view().place(&bytes, member);
-        let item = Layout::Ranked.item(member, &bytes);
-        self.by_score().insert(place, &item);
-        if !self.view().by_score().is_small() {
-            self.by_name().put(member, &bytes);
-        }
+        self.by_score().insert(place, &Layout::Ranked.item(member, &bytes));
         if self.by_score().is_outgrown() {
             self.outgrow();
         }
-        old.map(|old| score::from_bytes(&old))
+        had
     }
 
     /// Takes a member out of the order.
