@@ -61,6 +61,12 @@ pub(super) const TURN: Duration = Duration::from_micros(50);
 /// Room that must be left in the read buffer, so that few reads split a frame.
 const READ_ROOM: usize = 16 * 1024;
 
+/// Turns of the thread for which a call waits for others at most.
+const GATHER_TURNS: usize = 8;
+
+/// Bytes of calls that wait for no others.
+const GATHER_BYTES: usize = 4 * 1024;
+
 /// A lane to one peer. Shared by its callers and its task.
 pub(super) struct Lane {
     node: NodeId,
@@ -358,14 +364,27 @@ impl Lane {
         loop {
             if !self.encode_waiting(connection, &mut out) {
                 self.work.notified().await;
-                // Lets the tasks that were woken with this one add their calls to the batch.
-                tokio::task::yield_now().await;
+                self.gather().await;
             }
             if !out.is_empty() {
                 if let Err(error) = send.write_all(&out).await {
                     return error.into();
                 }
                 out.clear();
+            }
+        }
+    }
+
+    /// Lets other tasks add their calls to the next packet, as long as each turn brings more. A
+    /// packet costs as much as several commands. An idle thread sends after one turn.
+    async fn gather(&self) {
+        let mut calls = 1;
+        for _ in 0..GATHER_TURNS {
+            tokio::task::yield_now().await;
+            let state = self.lock();
+            let before = std::mem::replace(&mut calls, state.waiting.len());
+            if calls <= before || state.waiting_bytes >= GATHER_BYTES {
+                return;
             }
         }
     }
