@@ -112,6 +112,16 @@ impl Tried {
 }
 
 impl Cache {
+    /// Whether a node answers a ping. A write that asks for a failover may take a second, and
+    /// cannot be called back. So it is sent only to a node that is there: the primary may be well,
+    /// and silent because it waits for this very node.
+    async fn answers_ping(&self, node: NodeId) -> bool {
+        let answers = self.answers_of(node);
+        let answer = self.call(node, &Request::Present.encode(), false, Duration::ZERO).await;
+        self.note_call(node, answers, &answer);
+        answer.is_ok()
+    }
+
     /// Notes whether a node answered. `answers` is how many it had given when it was asked.
     pub(in crate::cluster) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
         if let Some(link) = self.shared.link(node)
@@ -204,7 +214,7 @@ impl Pursuit {
                 }
             }
             Tried::Failed(error) => {
-                if let Some(end) = self.judge(&error) {
+                if let Some(end) = self.end_after(&error) {
                     return ControlFlow::Break(end);
                 }
             }
@@ -265,7 +275,7 @@ impl Pursuit {
     }
 
     /// Whether a failed try ends the command.
-    fn judge(&mut self, error: &CallError) -> Option<Bytes> {
+    fn end_after(&mut self, error: &CallError) -> Option<Bytes> {
         if !self.row.is_write() {
             return None;
         }
@@ -324,6 +334,9 @@ impl Pursuit {
                 (executed, out) = self.cache.run_script_patiently(request, true).await;
             }
             return self.finish_here(executed, out).await;
+        }
+        if fails_over && (!self.cache.answers_ping(node).await || self.is_over()) {
+            return Tried::Elsewhere(None);
         }
         let request = self.addressed(target);
         let answers = self.cache.answers_of(node);
@@ -418,5 +431,56 @@ impl Pursuit {
         }
         self.cache.shared.metrics.cluster.proxied_failed.increment(1);
         error_reply(self.proto, &errors::try_again(&text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::cluster::CommandCall;
+    use crate::cluster::tests::{cache_beside, node, table};
+    use crate::command::parse::resolve;
+    use crate::peers::memory::MemoryNetwork;
+    use crate::peers::{BulkStream, Caller, Serve, Served};
+    use crate::ring::slot_of;
+    use crate::types::Phase;
+
+    /// A peer that gives this reply to everything, or never answers.
+    struct Says(Option<&'static [u8]>);
+
+    impl Serve for Says {
+        fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> Served {
+            match self.0 {
+                Some(reply) => Served::Now(Response::Reply(Raw(reply)).encode()),
+                None => Served::Later(Box::pin(std::future::pending())),
+            }
+        }
+
+        fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+    }
+
+    /// A primary waited for its dead replica, and seemed dead itself. The next write asked that
+    /// replica for a failover, waited for a second, and its outcome was not known.
+    #[tokio::test(start_paused = true)]
+    async fn a_failover_is_asked_only_of_a_node_that_answers() {
+        let (network, [primary, dead]) = (MemoryNetwork::new(), [1, 2].map(NodeId));
+        let members = table(&[0, 1, 2].map(|node| (node, Phase::Active)));
+        let cache = cache_beside(node(Arc::clone(&members)), &network);
+        cache.shared.publish(members);
+        network.join(primary, Arc::new(Says(Some(b":1\r\n"))));
+        network.join(dead, Arc::new(Says(None)));
+        cache.shared.link(primary).unwrap().set_unresponsive();
+        let view = cache.view();
+        let is_theirs =
+            |key: &[u8; 1]| view.placement.replica_set(slot_of(key)).eq([primary, dead]);
+        let key = (0..u8::MAX).map(|byte| [byte]).find(is_theirs).unwrap();
+
+        let (args, turns, began) = ([&b"incr"[..], &key], Arc::default(), cache.shared.clock.now());
+        let call = CommandCall::alone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
+        let started = cache.start(&call, &mut Vec::new());
+        assert_eq!(cache.finish(started, Vec::new(), Proto::Resp2).await, ":1\r\n");
+        assert!(cache.shared.clock.now() < began + FAILOVER_PATIENCE / 2);
     }
 }

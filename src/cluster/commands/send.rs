@@ -83,10 +83,11 @@ impl Cache {
             goes_now |= route.is_some();
             call.turns.join(slot, route)
         });
+        // The pursuit pings a node before it asks for a failover.
         let fails_over = target.failover && row.is_write();
-        let first = target.node.filter(|_| goes_now).map(|node| {
+        let first = target.node.filter(|_| goes_now && !fails_over).map(|node| {
             let answers = self.answers_of(node);
-            (target, answers, self.call(node, &pursuit.request, fails_over, pursuit.transfer))
+            (target, answers, self.call(node, &pursuit.request, false, pursuit.transfer))
         });
         Started::Waiting(match first {
             Some(first) => Box::pin(pursuit.run(first)),
