@@ -105,7 +105,7 @@ pub(super) fn expire(call: &mut Call<'_, '_>) -> Done {
     let condition = condition.unwrap_or(Condition::Always);
 
     let hash = call.keyspace.hash(key)?;
-    let outcomes = judged(hash, fields, |ends_at| match ends_at {
+    let outcomes = outcomes_of(hash, fields, |ends_at| match ends_at {
         ends_at if !condition.is_met(ends_at, at) => (NOT_MET, Some(ends_at)),
         _ if at <= now => (GONE, None),
         _ => (SET, Some(Some(at))),
@@ -131,19 +131,19 @@ pub(super) fn expire(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// What becomes of each field that is there. It may be named several times: `judge` is told when it
+/// What becomes of each field that is there. It may be named several times: `decide` is told when it
 /// ends, and gives with the outcome when it ends then, or that it is gone.
-fn judged(
+fn outcomes_of(
     hash: HashRef<'_>,
     fields: Args<'_>,
-    judge: impl Fn(Option<WallMillis>) -> (i64, Option<Option<WallMillis>>),
+    decide: impl Fn(Option<WallMillis>) -> (i64, Option<Option<WallMillis>>),
 ) -> Vec<i64> {
     let mut changed = BTreeMap::new();
     let outcomes = fields.iter().map(|field| {
         let Some(ends_at) = *changed.entry(*field).or_insert_with(|| hash.ends_at(field)) else {
             return NO_FIELD;
         };
-        let (outcome, then) = judge(ends_at);
+        let (outcome, then) = decide(ends_at);
         changed.insert(field, then);
         outcome
     });
@@ -215,7 +215,7 @@ pub(super) fn persist(call: &mut Call<'_, '_>) -> Done {
     let ([key], rest) = call.first()?;
     let hash = call.keyspace.hash(key)?;
     let fields = fields(rest, "ERR Number of fields must be a positive integer")?;
-    let outcomes = judged(hash, fields, |ends_at| match ends_at {
+    let outcomes = outcomes_of(hash, fields, |ends_at| match ends_at {
         None => (STAYS, Some(None)),
         Some(_) => (SET, Some(None)),
     });

@@ -166,7 +166,7 @@ impl Vm<'_> {
         if let Some((at, wanted)) = self.calls.waits.take() {
             let since = self.given.len();
             self.given.extend(passed);
-            self.settle(at, wanted, since)?;
+            self.place_results(at, wanted, since)?;
         } else {
             self.reach(passed.len() + 1)?;
             self.put(0, function);

@@ -398,7 +398,7 @@ impl Vm<'_> {
                     self.given.extend(frame.rest.values().iter().take(most).cloned());
                 }
                 self.work((self.given.len() - since) / 8)?;
-                self.settle(register(to), wanted, since)?;
+                self.place_results(register(to), wanted, since)?;
             }
             _ => {}
         }
@@ -474,7 +474,7 @@ impl Vm<'_> {
             let since = self.given.len();
             let results = self.call(&function, &arguments)?;
             self.given.extend(results);
-            self.settle(call, count.max(1), since)?;
+            self.place_results(call, count.max(1), since)?;
         }
         let first = self.at(call).clone();
         if first.is_nil() {

@@ -357,7 +357,7 @@ impl<'h> Vm<'h> {
         let outcome = (native.run)(self, Arguments { at: at + 1, count, native });
         self.is_native = is_native;
         match outcome {
-            Ok(()) => self.settle(at, wanted, given),
+            Ok(()) => self.place_results(at, wanted, given),
             Err(error) => {
                 self.given.truncate(given);
                 if matches!(error, Error::Yielded) {
@@ -369,7 +369,7 @@ impl<'h> Vm<'h> {
     }
 
     /// Puts what was given since then where somebody waits for it.
-    pub(super) fn settle(&mut self, at: usize, wanted: u8, since: usize) -> Outcome {
+    pub(super) fn place_results(&mut self, at: usize, wanted: u8, since: usize) -> Outcome {
         let count = self.given.len().saturating_sub(since);
         self.end = at + count;
         let wanted = if wanted == OPEN { count } else { usize::from(wanted) };

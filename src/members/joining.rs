@@ -89,7 +89,7 @@ impl Task {
         alive.filter_map(|m| self.metas.get(m.identity.node).map(|meta| meta.peer)).collect()
     }
 
-    pub(super) fn take_asked(&mut self, now: Instant, index: Option<usize>, asked: Asked) {
+    pub(super) fn handle_asked(&mut self, now: Instant, index: Option<usize>, asked: Asked) {
         let Asked { myself, present, answers, strangers, failure } = asked;
         let mut who = myself.then_some(self.own.node);
         let mut state = SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
@@ -100,7 +100,7 @@ impl Task {
             if matches!(answer, MemberAnswer::Joined(_)) {
                 who = Some(node);
             }
-            state = self.take_answer(now, (at, node), answer);
+            state = self.handle_answer(now, (at, node), answer);
         }
         if myself {
             state = SeedState::Myself;
@@ -118,14 +118,14 @@ impl Task {
     }
 
     /// Takes in what one node answered to the question whether this one may join.
-    fn take_answer(
+    fn handle_answer(
         &mut self,
         now: Instant,
         (at, node): (SocketAddr, NodeId),
         answer: MemberAnswer,
     ) -> SeedState {
         let (sign, why) = match answer {
-            MemberAnswer::Joined(cluster) => match self.take_joined(now, node, *cluster) {
+            MemberAnswer::Joined(cluster) => match self.handle_joined(now, node, *cluster) {
                 Ok(()) => return SeedState::Starter,
                 Err(why) => (Sign::Member, why.to_owned()),
             },
@@ -167,7 +167,7 @@ impl Task {
     }
 
     /// Takes in the cluster that a seed is a member of, or says why it cannot.
-    fn take_joined(
+    fn handle_joined(
         &mut self,
         now: Instant,
         seed: NodeId,
@@ -343,7 +343,7 @@ impl Task {
 
     /// Another node answers at the address of a member: that member is dead, whatever gossip says
     /// yet.
-    pub(super) fn take_successor(&mut self, now: Instant, at: SocketAddr, node: NodeId) {
+    pub(super) fn handle_successor(&mut self, now: Instant, at: SocketAddr, node: NodeId) {
         for dead in self.others_at(at, node).collect::<Vec<_>>() {
             tracing::info!(node = %dead, successor = %node, %at, "another node answers at its address");
             self.core.declare_dead(now, dead);

@@ -229,24 +229,24 @@ impl Task {
         let mut buffer = vec![0; GOSSIP_DATAGRAM_MAX + 1];
         loop {
             self.keep_time();
-            self.settle().await;
+            self.drain_core().await;
             let wake = self.next_wake();
             let listening = self.socket_pause.is_none();
             tokio::select! {
                 biased;
                 () = stop.stopped() => return,
                 got = datagrams.receive(&mut buffer), if listening => {
-                    self.take_datagrams(got, &mut buffer);
+                    self.handle_datagrams(got, &mut buffer);
                 }
-                Some(outcome) = outcomes.recv() => self.take_outcome(outcome),
-                Some(command) = commands.recv() => self.take_command(command),
+                Some(outcome) = outcomes.recv() => self.handle_outcome(outcome),
+                Some(command) = commands.recv() => self.handle_command(command),
                 () = sleep_until(&*clock, wake) => {}
             }
             // The order above lets a flood of datagrams come first for ever; the others get their
             // share here.
             for _ in 0..INPUT_BATCH {
-                let outcome = outcomes.try_recv().map(|outcome| self.take_outcome(outcome));
-                let command = commands.try_recv().map(|command| self.take_command(command));
+                let outcome = outcomes.try_recv().map(|outcome| self.handle_outcome(outcome));
+                let command = commands.try_recv().map(|command| self.handle_command(command));
                 if outcome.is_err() && command.is_err() {
                     break;
                 }
@@ -264,7 +264,7 @@ impl Task {
 
     /// Takes in a datagram and those that wait behind it: what is here already counts before any
     /// timer does.
-    pub(super) fn take_datagrams(
+    pub(super) fn handle_datagrams(
         &mut self,
         first: io::Result<(usize, SocketAddr)>,
         buffer: &mut [u8],
@@ -289,11 +289,11 @@ impl Task {
         }
     }
 
-    pub(super) fn take_outcome(&mut self, outcome: Outcome) {
+    pub(super) fn handle_outcome(&mut self, outcome: Outcome) {
         self.in_flight = self.in_flight.saturating_sub(1);
         let now = self.now();
         match outcome {
-            Outcome::Asked { seed, asked } => self.take_asked(now, seed, asked),
+            Outcome::Asked { seed, asked } => self.handle_asked(now, seed, asked),
             Outcome::PushPull { with, answer } => match answer {
                 Ok(MemberAnswer::Same) => self.parts.metrics.push_pulls.increment(1),
                 Ok(MemberAnswer::State(state)) => {
@@ -312,14 +312,14 @@ impl Task {
                     self.core.handle_ping_answer(now, token, pong);
                 }
             }
-            Outcome::Successor { at, node } => self.take_successor(now, at, node),
+            Outcome::Successor { at, node } => self.handle_successor(now, at, node),
             Outcome::Keys(Ok(MemberAnswer::Keys(theirs))) => self.merge_keys(&theirs),
             // An older program does not know the question; the next push-pull asks again.
             Outcome::Keys(Ok(_) | Err(_)) | Outcome::Told => {}
         }
     }
 
-    pub(super) fn take_command(&mut self, command: Command) {
+    pub(super) fn handle_command(&mut self, command: Command) {
         let now = self.now();
         match command {
             Command::Serve(from, request, answer) => {
@@ -408,7 +408,7 @@ impl Task {
 
     /// Drains the core and publishes what changed. A later generation is on disk before the first
     /// datagram under it. Until then this node is dead to the others, so it need not send anything.
-    async fn settle(&mut self) {
+    async fn drain_core(&mut self) {
         loop {
             while let Some(event) = self.core.poll_event() {
                 if let Event::Identity(identity) = &event
@@ -416,7 +416,7 @@ impl Task {
                 {
                     (self.on_generation)(identity.generation).await;
                 }
-                self.take_event(event);
+                self.handle_event(event);
             }
             let Some(transmit) = self.core.poll_transmit() else { break };
             if let Err(error) = self.parts.datagrams.send(transmit.to, &transmit.bytes) {
@@ -428,9 +428,9 @@ impl Task {
         }
     }
 
-    pub(super) fn take_event(&mut self, event: Event) {
+    pub(super) fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Member { node, before } => self.take_member(node, before),
+            Event::Member { node, before } => self.handle_member(node, before),
             Event::Removed { node, generation } => {
                 self.changed = true;
                 let node = self.name(node);
@@ -467,7 +467,7 @@ impl Task {
         self.metas.get(node).map_or_else(|| node.to_string(), |meta| meta.name.to_string())
     }
 
-    pub(super) fn take_member(&mut self, node: NodeId, before: Option<MemberState>) {
+    pub(super) fn handle_member(&mut self, node: NodeId, before: Option<MemberState>) {
         self.changed = true;
         let Some(member) = self.core.member(node) else { return };
         let (state, phase) = (member.state, member.identity.phase);

@@ -10,7 +10,7 @@ use crate::membership::codec::header_bytes;
 use crate::membership::engine::{Event, Life, Membership, Pong};
 use crate::membership::identity::{renewed, with_phase};
 use crate::membership::member::Member;
-use crate::membership::merge::{Verdict, judge};
+use crate::membership::merge::{Verdict, compare};
 use crate::membership::seal::KeyRing;
 use crate::membership::timers::Due;
 use crate::metrics::level;
@@ -62,7 +62,7 @@ impl Membership {
                 }
                 continue;
             }
-            match judge(self.table.get(node), record) {
+            match compare(self.table.get(node), record) {
                 Verdict::Apply if self.table.get(node).is_none() && room == 0 => {}
                 Verdict::Apply => {
                     if self.table.get(node).is_none() {

@@ -310,7 +310,9 @@ impl Membership {
             match due {
                 Due::Foca(timer) => self.fire(now, late, timer),
                 Due::Housekeeping => self.keep_house(now),
-                Due::Judge(suspect, incarnation) => self.judge(now, late, suspect, incarnation),
+                Due::Judge(suspect, incarnation) => {
+                    self.decide_suspicion(now, late, suspect, incarnation);
+                }
                 Due::Remove(node, generation) => self.remove_if_due(now, late, node, generation),
                 Due::Renew => self.renew_if_wanted(now),
                 Due::Leave => self.say_goodbye(now),
@@ -422,7 +424,7 @@ impl Membership {
         let mut ahead = None;
         for member in self.swim.iter_membership_state() {
             if member.id().node != own.node {
-                changes.extend(self.table.take_over(now, member));
+                changes.extend(self.table.adopt(now, member));
             } else if order(member.id(), &own).is_gt() {
                 ahead = Some(member.id().generation);
             }

@@ -58,7 +58,7 @@ pub(super) struct Table {
 
 impl Table {
     /// Adopts one of foca's members; says what changed.
-    pub(super) fn take_over(
+    pub(super) fn adopt(
         &mut self,
         now: Instant,
         theirs: &foca::Member<Identity>,

@@ -23,7 +23,7 @@ pub(super) enum Verdict {
 }
 
 /// Judges a record about a member that is not this node.
-pub(super) fn judge(ours: Option<&Member>, theirs: &MemberRecord) -> Verdict {
+pub(super) fn compare(ours: Option<&Member>, theirs: &MemberRecord) -> Verdict {
     let Some(ours) = ours else { return Verdict::Apply };
     let theirs_gone = matches!(theirs.state, MemberState::Dead | MemberState::Left);
     // At one incarnation a suspicion outweighs the older word that the member is alive.
@@ -51,10 +51,10 @@ mod tests {
     #[test]
     fn an_unknown_or_newer_member_is_taken_over() {
         for state in MemberState::ALL {
-            assert_eq!(judge(None, &record(identity(1, 5), state)), Verdict::Apply);
+            assert_eq!(compare(None, &record(identity(1, 5), state)), Verdict::Apply);
             for ours in MemberState::ALL {
                 let ours = member(identity(1, 4), ours);
-                assert_eq!(judge(Some(&ours), &record(identity(1, 5), state)), Verdict::Apply);
+                assert_eq!(compare(Some(&ours), &record(identity(1, 5), state)), Verdict::Apply);
             }
         }
     }
@@ -63,13 +63,13 @@ mod tests {
     fn a_newer_revision_counts_as_newer() {
         let ours = member(identity(1, 5), Dead);
         let theirs = Identity { revision: 1, ..identity(1, 5) };
-        assert_eq!(judge(Some(&ours), &record(theirs, Alive)), Verdict::Apply);
+        assert_eq!(compare(Some(&ours), &record(theirs, Alive)), Verdict::Apply);
     }
 
     #[test]
     fn an_older_record_is_ignored() {
         let ours = member(identity(1, 5), Alive);
-        assert_eq!(judge(Some(&ours), &record(identity(1, 4), Dead)), Verdict::Ignore);
+        assert_eq!(compare(Some(&ours), &record(identity(1, 4), Dead)), Verdict::Ignore);
     }
 
     #[test]
@@ -77,26 +77,26 @@ mod tests {
         let same = identity(1, 5);
         for (ours, theirs) in [(Alive, Dead), (Suspect, Dead), (Dead, Alive), (Dead, Suspect)] {
             let ours = member(same.clone(), ours);
-            assert_eq!(judge(Some(&ours), &record(same.clone(), theirs)), Verdict::Dispute);
+            assert_eq!(compare(Some(&ours), &record(same.clone(), theirs)), Verdict::Dispute);
         }
     }
 
     #[test]
     fn what_is_known_already_is_no_news() {
         let (ours, theirs) = (member(identity(1, 5), Alive), record(identity(1, 5), Alive));
-        assert_eq!(judge(Some(&ours), &theirs), Verdict::Ignore);
+        assert_eq!(compare(Some(&ours), &theirs), Verdict::Ignore);
         let suspected = record(identity(1, 5), Suspect);
-        assert_eq!(judge(Some(&ours), &suspected), Verdict::Apply);
+        assert_eq!(compare(Some(&ours), &suspected), Verdict::Apply);
         let refuted = MemberRecord { incarnation: 1, ..theirs };
-        assert_eq!(judge(Some(&member(identity(1, 5), Suspect)), &refuted), Verdict::Apply);
+        assert_eq!(compare(Some(&member(identity(1, 5), Suspect)), &refuted), Verdict::Apply);
     }
 
     #[test]
     fn left_is_the_members_own_word() {
         let leaving = Identity { phase: Phase::Leaving, ..identity(1, 5) };
         let ours = member(leaving.clone(), Alive);
-        assert_eq!(judge(Some(&ours), &record(leaving.clone(), Left)), Verdict::Apply);
+        assert_eq!(compare(Some(&ours), &record(leaving.clone(), Left)), Verdict::Apply);
         let ours = member(leaving.clone(), Left);
-        assert_eq!(judge(Some(&ours), &record(leaving, Alive)), Verdict::Ignore);
+        assert_eq!(compare(Some(&ours), &record(leaving, Alive)), Verdict::Ignore);
     }
 }

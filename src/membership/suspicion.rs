@@ -58,7 +58,7 @@ impl Membership {
     /// Decides a suspicion that was heard of. In foca only the node whose probe failed does; one
     /// that misses its word would hold the dead for suspect until it comes to probe it itself, a
     /// minute later in a cluster of a hundred.
-    pub(super) fn judge(
+    pub(super) fn decide_suspicion(
         &mut self,
         now: Instant,
         late: Duration,

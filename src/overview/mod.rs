@@ -30,7 +30,7 @@ pub use verdict::Verdict;
 
 use history::History;
 use journal::Journal;
-use verdict::{Watched, judge};
+use verdict::{Watched, verdict_on};
 
 /// Placements differ for a moment whenever a member comes or goes.
 const DISAGREE_MILLIS: u64 = 10_000;
@@ -219,7 +219,7 @@ impl Observer {
         let whole_in = self.whole_in(&scene);
         let (failures, loss) = (self.history.failures(), self.loss);
         let watched = Watched { disagree, is_lost, unserved, loss, whole_in, failures };
-        let verdict = judge(&scene, watched);
+        let verdict = verdict_on(&scene, watched);
         let own = scene.members.iter().find(|member| member.is_self);
         let present = Present {
             now: now.0,

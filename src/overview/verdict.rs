@@ -44,7 +44,7 @@ pub(super) struct Watched {
 const NOT_NOW: &str = "Do not restart another node now.";
 
 /// Judges a scene.
-pub(super) fn judge(scene: &Scene, watched: Watched) -> Verdict {
+pub(super) fn verdict_on(scene: &Scene, watched: Watched) -> Verdict {
     let rules = [
         looks_for_cluster,
         lacks_data,
@@ -353,7 +353,7 @@ mod tests {
     use super::*;
 
     fn said(scene: &Scene) -> (Level, String) {
-        let Verdict { level, said, cost, advice } = judge(scene, Watched::default());
+        let Verdict { level, said, cost, advice } = verdict_on(scene, Watched::default());
         (level, format!("{said} | {cost} | {advice}"))
     }
 
@@ -375,7 +375,7 @@ mod tests {
         assert_eq!(said(&scene), (Level::Care, dead.to_owned()));
         scene.members[2].is_placed = false;
         let watched = Watched { whole_in: Some(Duration::from_secs(38)), ..Watched::default() };
-        let cost = judge(&scene, watched).cost;
+        let cost = verdict_on(&scene, watched).cost;
         assert_eq!(cost, "5,461 of 16,384 slots have one copy; whole again in about 40 s.");
         (scene.slots.single, scene.slots.short) = (0, 0);
         let whole = "All well: 2 nodes, every key has 2 copies. | node3 died at 2026-11-18T11:06:40Z; all data \
@@ -383,7 +383,7 @@ mod tests {
                      restarted, one at a time.";
         assert_eq!(said(&scene), (Level::Well, whole.to_owned()));
         scene.members[0].since.0 += 1;
-        let cost = judge(&scene, Watched::default()).cost;
+        let cost = verdict_on(&scene, Watched::default()).cost;
         assert_eq!(cost, "node3 died at 2026-11-18T11:06:40Z.", "this node came later");
     }
 
@@ -395,7 +395,7 @@ mod tests {
         }
         (scene.slots.gone, scene.slots.unserved, scene.slots.short) = (4_784, 4_784, 16_384);
         let watched = Watched { unserved: true, ..Watched::default() };
-        let Verdict { level, said, cost, advice } = judge(&scene, watched);
+        let Verdict { level, said, cost, advice } = verdict_on(&scene, watched);
         let text = format!("{said} | {cost} | {advice}");
         assert_eq!(level, Level::Bad);
         assert_eq!(
@@ -439,7 +439,7 @@ mod tests {
         let mut scene = scene(1);
         scene.waiting_for = Some("looking for members: 10.0.0.1:7401 (no answer)".to_owned());
         let watched = Watched { is_lost: true, ..Watched::default() };
-        let lost = judge(&scene, watched);
+        let lost = verdict_on(&scene, watched);
         assert_eq!((lost.level, &*lost.said), (Level::Care, "node1 has not found its cluster."));
         assert_eq!(lost.cost, "It is looking for members: 10.0.0.1:7401 (no answer).");
         assert_eq!(scene.now, NOW);

@@ -175,7 +175,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let mut next = Next::Read;
         loop {
             while next == Next::Run && !self.io.is_blocked() {
-                if !self.take_mail() {
+                if !self.send_mail() {
                     return Ended::Output;
                 }
                 self.server.buffers_have_room().await;
@@ -205,7 +205,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 next = Next::Run;
                 continue;
             }
-            if !self.take_mail() {
+            if !self.send_mail() {
                 return Ended::Output;
             }
             let mailbox = self.session.mailbox.clone();
@@ -235,7 +235,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         // Once it has found nothing.
         let (mut unblocked, mut ended, proto) = (None, None, self.session.proto);
         let reply = loop {
-            if !self.take_mail() {
+            if !self.send_mail() {
                 return Err(Ended::Output);
             }
             self.note_held(bytes);
@@ -280,7 +280,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Sends messages, as far as the client takes them; `false` if some were lost because it does
     /// not.
-    fn take_mail(&mut self) -> bool {
+    fn send_mail(&mut self) -> bool {
         let Some(mailbox) = &self.session.mailbox else { return true };
         let most = if self.io.is_blocked() { 0 } else { limits::BATCH_REPLY_BYTES };
         let Mail::Messages(messages) = mailbox.take(most) else {
@@ -330,7 +330,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
         }
         self.io.forget_input(consumed);
-        if !self.settle().await {
+        if !self.await_replies().await {
             return Next::End(Ended::Output);
         }
         self.measure_replies();
@@ -392,7 +392,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 if let Some(room) = room {
                     room.await;
                 }
-                if !self.settle().await {
+                if !self.await_replies().await {
                     return Ran::End(Ended::Output);
                 }
                 self.readings = Readings::of(self.server);
@@ -452,7 +452,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Waits for all replies; `false` if they are more than a client may let pile up, and then none
     /// is sent any more.
-    async fn settle(&mut self) -> bool {
+    async fn await_replies(&mut self) -> bool {
         self.is_wide = false;
         for sent in self.backend.send(&self.bundles) {
             self.replies.wait_for_all(sent);
@@ -460,9 +460,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let limit = self.server.live().config.output_buffer_limit.0;
         let Self { replies, io, session, .. } = self;
         let queued = session.queued_bytes();
-        let settled = replies.settle(limit, |bytes| io.holds_beside(bytes + queued));
+        let all = replies.await_all(limit, |bytes| io.holds_beside(bytes + queued));
         // Each poll may bring large ones.
-        let within = self.server.as_buffers_allow(settled).await;
+        let within = self.server.as_buffers_allow(all).await;
         if within {
             let (backend, stats, proto) = (self.backend, &self.server.stats, self.session.proto);
             let unknown = |awaited: &Awaited| {

@@ -112,7 +112,7 @@ impl Server {
             };
             match accepted {
                 Ok((stream, from)) => {
-                    if let Some(accepted) = self.take_in(stream, from, (entrance, stops)).await {
+                    if let Some(accepted) = self.admit(stream, from, (entrance, stops)).await {
                         give(accepted);
                     }
                 }
@@ -140,7 +140,7 @@ impl Server {
         sleep_until(&*self.clock, self.clock.now() + PAUSE).await;
     }
 
-    async fn take_in(
+    async fn admit(
         &self,
         stream: TcpStream,
         from: SocketAddr,

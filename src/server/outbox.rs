@@ -64,7 +64,7 @@ impl Outbox {
     }
 
     /// Takes what `buffer` has and leaves it an empty one.
-    pub(super) fn take(&mut self, buffer: &mut Vec<u8>) {
+    pub(super) fn append(&mut self, buffer: &mut Vec<u8>) {
         if !buffer.is_empty() {
             let spare = self.buffer();
             self.length += buffer.len();
@@ -99,13 +99,13 @@ impl Outbox {
         };
         for message in messages {
             if joined.len() + message.len() > BUFFER_KEPT_MAX {
-                self.take(&mut joined);
+                self.append(&mut joined);
                 self.push(message);
             } else {
                 joined.extend_from_slice(&message);
             }
         }
-        self.take(&mut joined);
+        self.append(&mut joined);
     }
 
     /// Gives the stream what it takes; ready once everything has left.
@@ -156,10 +156,10 @@ mod tests {
         let (mut near, mut far) = tokio::io::duplex(3);
         let mut outbox = Outbox::default();
         let mut buffer = b"one".to_vec();
-        outbox.take(&mut buffer);
+        outbox.append(&mut buffer);
         outbox.push(Bytes::from_static(b"large"));
         buffer.extend_from_slice(b"two");
-        outbox.take(&mut buffer);
+        outbox.append(&mut buffer);
         assert_eq!((outbox.len(), buffer.len()), (11, 0));
         let mut read = vec![0; 11];
         let written = poll_fn(|context| outbox.poll_write(&mut near, context));
@@ -173,7 +173,7 @@ mod tests {
     async fn a_message_leaves_together_with_the_reply_before_it() {
         let (mut near, mut far) = tokio::io::duplex(100);
         let mut outbox = Outbox::default();
-        outbox.take(&mut b"reply".to_vec());
+        outbox.append(&mut b"reply".to_vec());
         outbox.push_all(vec![Bytes::from_static(b"message")]);
         assert_eq!((outbox.parts.len(), outbox.len()), (1, 12));
         poll_fn(|context| outbox.poll_write(&mut near, context)).await.unwrap();

@@ -1,7 +1,7 @@
 //! Replies of one batch in the order of the requests, some of them still under way.
 //!
 //! What is answered at once is appended to one buffer. What is under way is a future with its
-//! place in that buffer; [`Replies::settle`] polls those which were woken, and only those, until
+//! place in that buffer; [`Replies::await_all`] polls those which were woken, and only those, until
 //! all are there, so that a retry of one never waits for another.
 
 use std::future::poll_fn;
@@ -152,15 +152,15 @@ impl Replies {
     /// Waits until every reply is there; `false` as soon as those that are there exceed `max`
     /// bytes together. `holds` is told how many bytes they are meanwhile.
     #[must_use]
-    pub(super) async fn settle(&mut self, max: u64, mut holds: impl FnMut(usize)) -> bool {
+    pub(super) async fn await_all(&mut self, max: u64, mut holds: impl FnMut(usize)) -> bool {
         if !self.waiting.is_empty() {
-            return poll_fn(|context| self.poll_settle(context, max, &mut holds)).await;
+            return poll_fn(|context| self.poll_all(context, max, &mut holds)).await;
         }
         holds(self.ready.len());
         self.ready.len() as u64 <= max
     }
 
-    fn poll_settle(
+    fn poll_all(
         &mut self,
         context: &Context<'_>,
         max: u64,
@@ -217,11 +217,11 @@ impl Replies {
         self.ready.len() + self.late().map(Bytes::len).sum::<usize>()
     }
 
-    /// Gives the settled replies to the outbox, in one piece unless some are large, and forgets
+    /// Gives the replies to the outbox, in one piece unless some are large, and forgets
     /// them.
     pub(super) fn leave(&mut self, outbox: &mut Outbox) {
         if self.waiting.is_empty() {
-            return outbox.take(&mut self.ready);
+            return outbox.append(&mut self.ready);
         }
         let (mut joined, mut from) = (outbox.buffer(), 0);
         for waiting in self.waiting.drain(..) {
@@ -229,7 +229,7 @@ impl Replies {
             from = waiting.at;
             let State::Done(reply) = waiting.state else { continue };
             if joined.len() + reply.len() > limits::BUFFER_KEPT_MAX {
-                outbox.take(&mut joined);
+                outbox.append(&mut joined);
                 outbox.push(reply);
             } else {
                 joined.extend_from_slice(&reply);
@@ -237,7 +237,7 @@ impl Replies {
         }
         joined.extend_from_slice(self.ready.get(from..).unwrap_or_default());
         self.ready.clear();
-        outbox.take(&mut joined);
+        outbox.append(&mut joined);
     }
 
     /// Forgets all replies; what is under way goes on without anyone waiting for it.
@@ -280,7 +280,7 @@ mod tests {
             tokio::task::yield_now().await;
             first.send("1").unwrap();
         };
-        let (within, ()) = tokio::join!(replies.settle(5, |_| {}), late);
+        let (within, ()) = tokio::join!(replies.await_all(5, |_| {}), late);
         assert!(within);
         let (mut outbox, mut out) = (Outbox::default(), Vec::new());
         assert_eq!(replies.len(), 5);
@@ -299,7 +299,7 @@ mod tests {
         replies.wait_for(reply(never_reply), true);
         large.send("more than that").unwrap();
         let mut held = 0;
-        assert!(!replies.settle(5, |bytes| held = bytes).await);
+        assert!(!replies.await_all(5, |bytes| held = bytes).await);
         assert_eq!(held, 14);
     }
 }

@@ -175,7 +175,7 @@ impl Shard {
         }
         self.recount(slot, hash, old);
         if stays {
-            self.settle();
+            self.charge();
             return Edited::Done(base, version);
         }
         let Some(Kept::Blocks(collection)) = self.take_value(slot, hash, old) else {
@@ -194,7 +194,7 @@ impl Shard {
                 &RecordRef { key: place.stored(), version, expires_at, body },
             );
             self.log.give_back(Kept::Blocks(collection));
-            self.settle();
+            self.charge();
         }
         Edited::Done(base, version)
     }
@@ -302,7 +302,7 @@ impl Shard {
         self.open_for(target, shape.len);
         let new = self.log.append_value(target, (version, expires_at), shape, uses, (kind, kept));
         self.insert(slot, hash, new);
-        self.settle();
+        self.charge();
     }
 
     /// Where the head of an outside value goes that is edited, and the bytes that this adds to the

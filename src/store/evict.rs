@@ -343,13 +343,13 @@ impl Shard {
         for _ in 0..limit {
             let Some(handle) = self.log.next_entry(victim.page, &mut victim.at) else {
                 self.log.free(victim.page);
-                self.settle();
+                self.charge();
                 return Progress::Emptied;
             };
             self.pass(&victim, handle, whose, evicted);
         }
         self.eviction.victim = Some(victim);
-        self.settle();
+        self.charge();
         Progress::Going
     }
 
@@ -527,7 +527,7 @@ impl Shard {
             return false;
         }
         self.log.open(target, self.present(), Some(place));
-        self.settle();
+        self.charge();
         true
     }
 

@@ -151,7 +151,7 @@ impl Shard {
                 self.sweep.look = Some(look);
             }
         }
-        self.settle();
+        self.charge();
         removed
     }
 
@@ -239,7 +239,7 @@ impl Shard {
             self.log.set_oldest(page, oldest);
         }
         self.sweep.reaped += removed as u64;
-        self.settle();
+        self.charge();
         removed
     }
 

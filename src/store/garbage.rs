@@ -73,7 +73,7 @@ impl Shard {
         if self.held == 0 {
             self.discard_pages();
         }
-        self.settle();
+        self.charge();
     }
 
     /// No entry of this shard is in a table: no page is worth a look.
@@ -126,7 +126,7 @@ impl Shard {
         } else {
             return false;
         }
-        self.settle();
+        self.charge();
         true
     }
 }

@@ -255,7 +255,7 @@ impl Shard {
                 }
                 if entry.can_shrink_to(shape) {
                     self.log.shrink(handle, record, shape);
-                    return self.settle();
+                    return self.charge();
                 }
             }
         }
@@ -271,7 +271,7 @@ impl Shard {
         } else {
             self.insert(slot, hash, new);
         }
-        self.settle();
+        self.charge();
     }
 
     /// Puts a handle into its slot's table.
@@ -393,7 +393,7 @@ impl Shard {
             return false;
         };
         self.take_away(slot, hash, handle);
-        self.settle();
+        self.charge();
         true
     }
 
@@ -429,7 +429,7 @@ impl Shard {
                 self.drop_below(slot, *of, floor);
             }
         }
-        self.settle();
+        self.charge();
         true
     }
 
@@ -469,7 +469,7 @@ impl Shard {
     }
 
     /// Charges what has changed, out of the reservation first.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn charge(&mut self) {
         let tombstones = self.log.weight(Queue::Tombstones);
         self.budget.note_tombstones(self.tombstones, tombstones);
         self.tombstones = tombstones;

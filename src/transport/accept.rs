@@ -184,7 +184,7 @@ async fn arrive(context: &Arc<Context>, incoming: Incoming) -> Result<Arrived, S
     let connection = connecting.await.map_err(reason)?;
     let (mut send, mut recv) = connection.accept_bi().await.map_err(reason)?;
     let judged = match stream::read_hello(&mut recv).await {
-        Ok(bytes) => judge(context, &connection, &bytes),
+        Ok(bytes) => check_hello(context, &connection, &bytes),
         Err(ReadError::Connection(error)) => return Err(reason(error)),
         Err(_) => Err(Refusal::Malformed),
     };
@@ -207,14 +207,14 @@ async fn arrive(context: &Arc<Context>, incoming: Incoming) -> Result<Arrived, S
     Ok(Arrived { registered, send, recv, from, purpose: hello.purpose })
 }
 
-fn judge(
+fn check_hello(
     context: &Context,
     connection: &Connection,
     bytes: &[u8],
 ) -> Result<(Hello, u16), Refusal> {
     let hello: Hello = hello::decode(bytes)?;
     let proved = context.proved_node(connection, hello.node).ok_or(Refusal::Malformed)?;
-    let protocol = hello.judge(context.protocols, &context.cluster, proved)?;
+    let protocol = hello.negotiate(context.protocols, &context.cluster, proved)?;
     if !context.possession.is_shown(connection, Side::Dialler, &hello.code) {
         return Err(Refusal::Secret);
     }

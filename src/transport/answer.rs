@@ -54,7 +54,7 @@ pub(super) async fn serve_lane(
         biased;
         error = lane.read_requests(recv) => error,
         error = lane.write_answers(send) => error,
-        error = lane.take_large_requests() => error,
+        error = lane.accept_large_requests() => error,
     };
     if let ReadError::Frame(broken) = &error {
         let reason = broken.to_string();
@@ -269,7 +269,7 @@ impl Answering {
     }
 
     /// Serves requests that come on streams of their own; QUIC bounds how many at a time.
-    async fn take_large_requests(&self) -> ReadError {
+    async fn accept_large_requests(&self) -> ReadError {
         loop {
             let (send, recv) = match self.connection.accept_bi().await {
                 Ok(streams) => streams,

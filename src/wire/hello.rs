@@ -137,7 +137,7 @@ pub enum Refusal {
 impl Hello {
     /// The highest version that both speak, if the dialler belongs here, to a node that speaks
     /// `ours`; `proved` is the node id of its certificate.
-    pub fn judge(
+    pub fn negotiate(
         &self,
         ours: Protocols,
         cluster: &ClusterName,
@@ -223,15 +223,15 @@ mod tests {
     #[test]
     fn a_stranger_is_told_why() {
         let (own, ours) = (Protocols::OWN, "flock".parse().unwrap());
-        assert_eq!(hello().judge(own, &ours, NodeId(5)), Ok(1));
-        let text = hello().judge(own, &ours, NodeId(6)).unwrap_err().to_string();
+        assert_eq!(hello().negotiate(own, &ours, NodeId(5)), Ok(1));
+        let text = hello().negotiate(own, &ours, NodeId(6)).unwrap_err().to_string();
         assert!(text.contains("certificate says"), "{text}");
-        let text = hello().judge(own, &"other".parse().unwrap(), NodeId(5)).unwrap_err();
+        let text = hello().negotiate(own, &"other".parse().unwrap(), NodeId(5)).unwrap_err();
         let text = text.to_string();
         assert_eq!(text, "peer belongs to cluster \"flock\", this node to \"other\"");
         let speaks = |oldest, newest| Protocols { oldest, newest };
         let newer = Hello { protocols: speaks(2, 3), ..hello() };
-        let text = newer.judge(own, &ours, NodeId(5)).unwrap_err().to_string();
+        let text = newer.negotiate(own, &ours, NodeId(5)).unwrap_err().to_string();
         assert!(text.ends_with("peer speaks 2 to 3, this node 1 to 1"), "{text}");
     }
 

@@ -13,10 +13,10 @@ const CHECK: &str = "certificates";
 
 /// Each file of certificates is there and counts today, and for some days more.
 pub(super) fn certificates(facts: &Facts) -> Vec<Finding> {
-    facts.certificates.iter().map(|file| judged(file, facts)).collect()
+    facts.certificates.iter().map(|file| finding_of(file, facts)).collect()
 }
 
-fn judged(file: &CertificateFile, facts: &Facts) -> Finding {
+fn finding_of(file: &CertificateFile, facts: &Facts) -> Finding {
     let named = format!("{} {}", file.key, file.path.display());
     let exchange = "put a new one in its place, then `systemctl reload chickadee`";
     let (from, until) = match &file.validity {

@@ -16,7 +16,12 @@ pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
         // Settings with a gossip or peer address beyond loopback are refused without one.
         return vec![Finding::ok(CHECK, "none: nodes listen to each other on loopback only")];
     };
-    vec![judged(CHECK, state, &path, "chickadee keygen --out FILE, the same file on every node")]
+    vec![finding_of(
+        CHECK,
+        state,
+        &path,
+        "chickadee keygen --out FILE, the same file on every node",
+    )]
 }
 
 /// Who reaches a client port may read and write everything.
@@ -25,7 +30,12 @@ pub(super) fn password(facts: &Facts) -> Vec<Finding> {
     let client = &facts.config().client;
     let path = client.password_file.as_ref().map(|path| path.display().to_string());
     if let (Some(state), Some(path)) = (&facts.password, path) {
-        return vec![judged(CHECK, state, &path, "write one line to it, the same on every node")];
+        return vec![finding_of(
+            CHECK,
+            state,
+            &path,
+            "write one line to it, the same on every node",
+        )];
     }
     let beyond = |address: &&SocketAddr| !address.ip().is_loopback();
     let open = client.listen.iter().chain(&client.cluster_listen).find(beyond);
@@ -39,7 +49,7 @@ pub(super) fn password(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-fn judged(check: &'static str, state: &Readable, path: &str, make: &str) -> Finding {
+fn finding_of(check: &'static str, state: &Readable, path: &str, make: &str) -> Finding {
     match state {
         Readable::Good => Finding::ok(check, format!("{path} is good")),
         Readable::Denied => Finding::warn(

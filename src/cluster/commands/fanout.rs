@@ -38,7 +38,7 @@ impl Cache {
         let arg = |at| call.args.get(at).copied().unwrap_or_default();
         while under_way.len() < FAN_OUT_MAX
             && parts.given() < FAN_OUT_STEP
-            && !is_settled(call.row, &merged)
+            && !is_in_vain(call.row, &merged)
             && let Some(part) = parts.next(arg)
         {
             if part.places.len() == total {
@@ -57,7 +57,7 @@ impl Cache {
                 Started::Gathered(_) => merged.add(&part.places, not_sent(call.proto)),
             }
         }
-        let slots = parts.slots().filter(|_| !is_settled(call.row, &merged));
+        let slots = parts.slots().filter(|_| !is_in_vain(call.row, &merged));
         let turns: Vec<Turn> = slots.map(|slot| call.turns.join(slot, None)).collect();
         if under_way.is_empty() && written.is_empty() && turns.is_empty() {
             merged.encode(out);
@@ -71,7 +71,7 @@ impl Cache {
             later.as_ref().and_then(|_| self.shared.workspace.charge(args_len(call.args)));
         Started::Waiting(Box::pin(async move {
             let (mut turns, mut looked_at) = (turns.into_iter(), 0);
-            while !is_settled(row, &merged) {
+            while !is_in_vain(row, &merged) {
                 if under_way.len() < FAN_OUT_MAX
                     && let Some((turn, args)) = turns.next().zip(later.as_ref())
                     && let Some(part) = parts.next(|at| args.get(at))
@@ -113,7 +113,7 @@ impl Cache {
 }
 
 /// Whether the other parts need not run: they change nothing, and their replies are not wanted.
-const fn is_settled(row: &Row, merged: &Merged) -> bool {
+const fn is_in_vain(row: &Row, merged: &Merged) -> bool {
     merged.has_failed() && !row.is_write()
 }
 

@@ -13,12 +13,12 @@ impl Cache {
     /// Waits for a write's acknowledgements; or says why its outcome is not known.
     pub(in crate::cluster) async fn verdict(&self, awaited: Awaited) -> Result<(), &'static str> {
         acknowledgements(std::slice::from_ref(&awaited)).await;
-        self.judge(&awaited)
+        self.outcome_of(&awaited)
     }
 
     /// Whether a write has its acknowledgements, after it was waited for; or why its outcome is not
     /// known.
-    fn judge(&self, awaited: &Awaited) -> Result<(), &'static str> {
+    fn outcome_of(&self, awaited: &Awaited) -> Result<(), &'static str> {
         match awaited.verdict() {
             Some(Verdict::Enough) => Ok(()),
             Some(Verdict::Short) => {
@@ -36,7 +36,7 @@ impl Cache {
     /// What takes the place of a write's reply if its outcome is not known. To be asked once
     /// [`acknowledgements`] were waited for.
     pub fn unknown_outcome(&self, awaited: &Awaited, proto: Proto) -> Option<Bytes> {
-        let why = self.judge(awaited).err()?;
+        let why = self.outcome_of(awaited).err()?;
         self.shared.metrics.cluster.outcome_unknown.increment(1);
         Some(error_reply(proto, &errors::outcome_unknown(why)))
     }

@@ -157,7 +157,7 @@ impl Pursuit {
         loop {
             let was_sent = tried.is_some();
             let failed = matches!(tried, Some(Tried::Failed(_)));
-            match tried.map(|tried| self.take_in(asked, tried)) {
+            match tried.map(|tried| self.handle_tried(asked, tried)) {
                 Some(ControlFlow::Break(reply)) => return reply,
                 Some(ControlFlow::Continue(elsewhere)) => next = elsewhere,
                 None => {}
@@ -200,7 +200,7 @@ impl Pursuit {
 
     /// What to do after a try: to answer the client, or to go on, at a certain node if one is
     /// given.
-    fn take_in(&mut self, asked: Target, tried: Tried) -> ControlFlow<Bytes, Option<Target>> {
+    fn handle_tried(&mut self, asked: Target, tried: Tried) -> ControlFlow<Bytes, Option<Target>> {
         match tried {
             Tried::Reply(reply) => return ControlFlow::Break(self.served(reply)),
             Tried::Elsewhere(hint) => return ControlFlow::Continue(self.follow(asked, hint)),

@@ -309,7 +309,7 @@ impl Cache {
             let Some(Response::Listed(listed, next, floors)) = Response::decode(&answer) else {
                 return Err(not_understood());
             };
-            self.take_floors(slot, &floors);
+            self.merge_floors(slot, &floors);
             theirs.extend(listed);
             from = next.filter(|next| *next > hash);
         }
@@ -318,7 +318,7 @@ impl Cache {
     }
 
     /// Takes in the flushes that a replica heard of. A primary tells the other replicas.
-    fn take_floors(&self, slot: Slot, floors: &[(Option<Db>, Version)]) {
+    fn merge_floors(&self, slot: Slot, floors: &[(Option<Db>, Version)]) {
         let (shared, view, wall) = (&self.shared, self.shared.view(), self.shared.clock.wall());
         let mut to_drive = ToDrive::new();
         for (db, version) in floors.iter().copied() {
@@ -352,7 +352,7 @@ impl Cache {
             let Some(Response::Fetched(Raw(records))) = Response::decode(&answer) else {
                 return Err(not_understood());
             };
-            let last = self.take_in(slot, records)?;
+            let last = self.merge_fetched(slot, records)?;
             // An answer ends early where its values are large. If it brought nothing, none of the
             // hashes may exist any more.
             let came = last.and_then(|last| chunk.iter().position(|hash| *hash == last));
@@ -362,7 +362,7 @@ impl Cache {
     }
 
     /// Merges fetched records; gives the hash of the last one.
-    fn take_in(&self, slot: Slot, records: &[u8]) -> Result<Option<u64>, CallError> {
+    fn merge_fetched(&self, slot: Slot, records: &[u8]) -> Result<Option<u64>, CallError> {
         let (shared, mut reader) = (&self.shared, Reader::new(records));
         let (mut to_drive, mut last) = (ToDrive::new(), None);
         let (view, wall) = (shared.view(), shared.clock.wall());

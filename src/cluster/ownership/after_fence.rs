@@ -28,7 +28,7 @@ impl Shared {
 
     /// Judges this node's copy of a slot by the terms that the others follow. Tells whether it is
     /// stale.
-    fn judge(&self, slot: Slot, others: impl Iterator<Item = HeldCopy>) -> bool {
+    fn end_fence_of(&self, slot: Slot, others: impl Iterator<Item = HeldCopy>) -> bool {
         let mut shard = self.store.lock(slot);
         let copy = &mut shard.header_mut(slot).copy;
         // The same primary may have begun a new term: who has all of its writes lacks nothing.
@@ -59,7 +59,7 @@ impl Shared {
         let mut lost = 0;
         for (index, slot) in slots.iter().enumerate() {
             let others = terms.values().filter_map(|said| said.held.get(index).copied().flatten());
-            lost += usize::from(self.judge(slot, others));
+            lost += usize::from(self.end_fence_of(slot, others));
         }
         if self.fence.lift(count) {
             self.reports.changed();

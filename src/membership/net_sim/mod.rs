@@ -166,7 +166,7 @@ impl Network {
             let after = every.mul_f64(self.rng.random_range(0.0..1.0));
             self.queue_in(after, Happening::PushPull { node, life, with_dead });
         }
-        self.settle(node);
+        self.drain_core(node);
     }
 
     /// The hello of a joining node: it brings the members, and the seed learns of the new node.
@@ -188,7 +188,7 @@ impl Network {
     fn with<T>(&mut self, node: usize, f: impl FnOnce(&mut Membership, Instant) -> T) -> T {
         let now = self.now;
         let result = f(self.hosts[node].core.as_mut().unwrap(), now);
-        self.settle(node);
+        self.drain_core(node);
         result
     }
 
@@ -219,7 +219,7 @@ impl Network {
     }
 
     /// Drains a core, as its owner must after every call.
-    fn settle(&mut self, node: usize) {
+    fn drain_core(&mut self, node: usize) {
         let Some(mut core) = self.hosts[node].core.take() else { return };
         let own_addr = core.identity().gossip;
         while let Some(Transmit { to, bytes }) = core.poll_transmit() {

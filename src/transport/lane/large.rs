@@ -37,7 +37,10 @@ impl Lane {
     }
 
     /// Takes answers that come on streams of their own.
-    pub(super) async fn take_large_answers(self: &Arc<Self>, connection: &Connection) -> ReadError {
+    pub(super) async fn accept_large_answers(
+        self: &Arc<Self>,
+        connection: &Connection,
+    ) -> ReadError {
         loop {
             let mut recv = match connection.accept_uni().await {
                 Ok(recv) => recv,
@@ -46,14 +49,14 @@ impl Lane {
             let lane = Arc::clone(self);
             self.context.tasks.spawn("large answer", async move {
                 if let Ok(header) = stream::read_header(&mut recv).await {
-                    lane.take_large_answer(header, recv).await;
+                    lane.read_large_answer(header, recv).await;
                 }
             });
         }
     }
 
     /// An answer has begun to come on a stream of its own: its call has no deadline any more.
-    async fn take_large_answer(&self, header: FrameHeader, mut recv: RecvStream) {
+    async fn read_large_answer(&self, header: FrameHeader, mut recv: RecvStream) {
         let waiter = {
             let mut state = self.lock();
             let waiter = state.in_flight.remove(header.id);

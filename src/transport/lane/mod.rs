@@ -309,7 +309,7 @@ impl Lane {
             biased;
             error = self.read_answers(recv) => error,
             error = self.write_calls(connection, send) => error,
-            error = self.take_large_answers(connection) => error,
+            error = self.accept_large_answers(connection) => error,
             () = self.quiet() => return,
         };
         tracing::debug!(node = %self.node, %error, "lane was lost");
