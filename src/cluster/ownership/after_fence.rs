@@ -28,14 +28,15 @@ impl Shared {
 
     /// Judges this node's copy of a slot by the terms that the others follow. Tells whether it is
     /// stale.
-    fn end_fence_of(&self, slot: Slot, others: impl Iterator<Item = HeldCopy>) -> bool {
+    fn end_fence_of(&self, slot: Slot, others: impl Iterator<Item = HeldCopy> + Clone) -> bool {
         let mut shard = self.store.lock(slot);
         let copy = &mut shard.header_mut(slot).copy;
         // The same primary may have begun a new term: who has all of its writes lacks nothing.
         let same = |other: &HeldCopy| copy.goes_on_as(other.term, other.writes);
         let term_of = |other: HeldCopy| if same(&other) { copy.term() } else { other.term };
-        let known: Vec<Term> = others.filter(|other| !other.is_stale).map(term_of).collect();
-        let highest = known.iter().copied().max().unwrap_or_default();
+        let in_sync = others.filter(|other| !other.is_stale);
+        let highest = in_sync.clone().map(|other| other.term).max().unwrap_or_default();
+        let known: Vec<Term> = in_sync.map(term_of).collect();
         copy.end_fence(highest, overruling(copy.term(), &known))
     }
 }
@@ -66,5 +67,25 @@ impl Shared {
             self.kick();
             tracing::info!(slots = slots.len(), lost, "fence lifted");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::{node, table};
+    use crate::store::SlotCopy;
+    use crate::types::Phase;
+
+    #[test]
+    fn a_copy_that_lacks_nothing_still_hears_of_a_renewed_term() {
+        let (shared, slot) = (node(table(&[(0, Phase::Active)])), Slot::from_hash(7));
+        let [old, term] = [3, 4].map(|counter| Term { counter, node: 9 });
+        let mut copy = SlotCopy::IN_SYNC.under(old);
+        copy.fence();
+        shared.store.lock(slot).header_mut(slot).copy = copy;
+        let other = HeldCopy { term, digest: 0, writes: 0, is_stale: false };
+        assert!(!shared.end_fence_of(slot, [other].into_iter()), "it is not stale");
+        assert_eq!(shared.store.lock(slot).header(slot).copy.highest_term(), term);
     }
 }
