@@ -20,14 +20,35 @@ use tempfile::TempDir;
 use support::resp::{Client, Reply};
 use support::{Cluster, free_port, now, wait_for};
 
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 9;
 /// The lengths of pipelines, and how many commands one round sends with each.
-const PIPELINES: [(u32, u32); 3] = [(1, 40_000), (16, 300_000), (64, 500_000)];
+const PIPELINES: [(u32, u32); 3] = [(1, 20_000), (16, 150_000), (64, 300_000)];
 const KEYS: &str = "200000";
 const CLIENTS: &str = "50";
 const VALUE: &str = "100";
 /// The time that servers have for what is on its way between them.
-const AFTERWARDS: Duration = Duration::from_millis(200);
+const AFTERWARDS: Duration = Duration::from_millis(50);
+
+/// Commands on many collections of about ten items.
+const SMALL: [&str; 7] = [
+    "HSET h# f #",
+    "HGET h# f",
+    "LPUSH l# #",
+    "RPOP l#",
+    "SADD s# m#",
+    "ZADD z# # f",
+    "ZRANGE z# 0 9",
+];
+/// The same on one collection of each type.
+const LARGE: [&str; 7] = [
+    "HSET h f# #",
+    "HGET h f#",
+    "LPUSH l #",
+    "RPOP l",
+    "SADD s m#",
+    "ZADD z # m#",
+    "ZRANGE z 1000 1009",
+];
 
 /// Server processes that answer at a port.
 struct Servers {
@@ -67,8 +88,7 @@ impl Servers {
 
     /// CPU time of all processes so far.
     fn cpu(&self) -> Duration {
-        let ticks: u64 = self.pids.iter().map(|pid| ticks(*pid)).sum();
-        Duration::from_micros(ticks * 1_000_000 / rustix::param::clock_ticks_per_second())
+        Duration::from_nanos(self.pids.iter().map(|pid| cpu_nanos(*pid)).sum())
     }
 
     /// Microseconds of CPU time for one of `count` commands.
@@ -88,15 +108,25 @@ impl Servers {
     }
 }
 
-fn ticks(pid: u32) -> u64 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("the server runs");
-    let (_, rest) = stat.rsplit_once(") ").expect("a name in brackets");
-    rest.split(' ').skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum()
+/// For how long all threads of a process have run. Its ticks would be too coarse for a round.
+fn cpu_nanos(pid: u32) -> u64 {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the server runs").flatten();
+    let stats = threads.filter_map(|it| fs::read_to_string(it.path().join("schedstat")).ok());
+    stats.filter_map(|stat| stat.split(' ').next()?.parse::<u64>().ok()).sum()
 }
 
 /// Prints what `ours` costs of `others`, for each length of pipelines.
-fn compare(what: &str, (ours, others): (&Servers, &Servers), commands: [&[&str]; 2]) {
-    for (pipeline, count) in PIPELINES {
+fn compare(what: &str, servers: (&Servers, &Servers), commands: [&[&str]; 2]) {
+    compare_at(&PIPELINES, what, servers, commands);
+}
+
+fn compare_at(
+    pipelines: &[(u32, u32)],
+    what: &str,
+    (ours, others): (&Servers, &Servers),
+    commands: [&[&str]; 2],
+) {
+    for (pipeline, count) in pipelines.iter().copied() {
         let ratio = |_| {
             let of = others.cost(pipeline, count, commands[1]);
             ours.cost(pipeline, count, commands[0]) / of
@@ -105,6 +135,28 @@ fn compare(what: &str, (ours, others): (&Servers, &Servers), commands: [&[&str];
         ratios.sort_by(f64::total_cmp);
         let (least, median, most) = (ratios[0], ratios[ROUNDS / 2], ratios[ROUNDS - 1]);
         println!("{what:<44} P{pipeline:<3} {median:.2} ({least:.2} to {most:.2})");
+    }
+}
+
+/// Compares commands on collections, 16 in a pipeline. `#` stands for a random number.
+fn compare_collections(what: &str, servers: (&Servers, &Servers), commands: &[&str]) {
+    for command in commands {
+        let text = command.replace('#', "__rand_int__");
+        let words: Vec<&str> = text.split(' ').collect();
+        compare_at(
+            &PIPELINES[1..2],
+            &format!("{}, {what}, of Redis", words[0]),
+            servers,
+            [&words; 2],
+        );
+    }
+}
+
+/// Has nearly all keys of a command written at both servers.
+fn fill((ours, others): (&Servers, &Servers), command: &str) {
+    let text = command.replace('#', "__rand_int__");
+    for servers in [ours, others] {
+        servers.cost(64, 800_000, &text.split(' ').collect::<Vec<_>>());
     }
 }
 
@@ -126,10 +178,17 @@ fn main() {
     let server = redis(port, &[]);
     let alone = Servers { port, pids: vec![server.process.id()] };
     let one = Cluster::started(1, &[]);
+    let servers = (&Servers::of(&one, 0), &alone);
+    fill(servers, "-t set");
     for test in [["-t", "set"], ["-t", "get"]] {
         let name = format!("{}, one node, of Redis", test[1].to_uppercase());
-        compare(&name, (&Servers::of(&one, 0), &alone), [&test; 2]);
+        compare(&name, servers, [&test; 2]);
     }
+    compare("PING, of a GET at Redis", servers, [&["PING"], &["-t", "get"]]);
+    fill(servers, "HSET h# a # b # c # d # e # f # g # h # i # j #");
+    fill(servers, "ZADD z# # a # b # c # d # e # f # g # h # i # j");
+    compare_collections("many small values", servers, &SMALL);
+    compare_collections("one large value", servers, &LARGE);
     drop((server, one));
 
     let primary = redis(port, &[]);
@@ -148,6 +207,7 @@ fn main() {
     let two = Cluster::started(2, &["cluster.replicas=2"]);
     let both = Servers::of(&two, 0);
     let (set, get) = (["-t", "set"], ["-t", "get"]);
+    fill((&both, &pair), "-t set");
     compare("SET, two copies, of Redis with a replica", (&both, &pair), [&set; 2]);
     compare("GET at any of two nodes, of Redis", (&both, &pair), [&get; 2]);
 
