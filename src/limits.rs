@@ -407,9 +407,6 @@ pub const UNDER_WAY_FIRST: usize = 32;
 /// fetch memory for all at once; more gain nothing.
 pub const READ_AHEAD_MAX: usize = 16;
 
-/// Bytes that the processor takes from memory at once.
-pub const CACHE_LINE: usize = 64;
-
 /// Bytes of replies at which a connection stops starting requests and writes.
 pub const BATCH_REPLY_BYTES: usize = 256 * 1024;
 

@@ -131,8 +131,8 @@ pub(super) fn expire(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// What becomes of each field that is there. It may be named several times: `decide` is told when it
-/// ends, and gives with the outcome when it ends then, or that it is gone.
+/// What becomes of each field that is there. It may be named several times: `decide` is told when
+/// it ends, and gives with the outcome when it ends then, or that it is gone.
 fn outcomes_of(
     hash: HashRef<'_>,
     fields: Args<'_>,

@@ -16,8 +16,8 @@ use smallvec::SmallVec;
 
 use super::shard::{Shard, SlotData};
 use super::{Store, entry};
-use crate::limits::{CACHE_LINE, READ_AHEAD_MAX, STORE_SHARDS_MAX};
-use crate::types::Slot;
+use crate::limits::{READ_AHEAD_MAX, STORE_SHARDS_MAX};
+use crate::types::{CACHE_LINE, Slot};
 
 /// Lines of an entry that are read before its length is known.
 const FIRST_LINES: usize = 3;

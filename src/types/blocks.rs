@@ -53,6 +53,9 @@ const LENGTH: usize = 4;
 /// Bytes of a full block. Few have more: those with one long item.
 pub const BLOCK: usize = 2 * 1024;
 
+/// Bytes that the processor takes from memory at once.
+pub const CACHE_LINE: usize = 64;
+
 /// Blocks that somebody keeps.
 pub trait Blocks: Send + Sync {
     /// How many there are.

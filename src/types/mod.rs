@@ -19,8 +19,8 @@ pub mod units;
 pub mod version;
 
 pub use blocks::{
-    BLOCK, Blocks, BlocksMut, BlocksRef, Damaged, Kind, Layer, LayerMut, OwnBlocks, Splice,
-    Splices, put_block,
+    BLOCK, Blocks, BlocksMut, BlocksRef, CACHE_LINE, Damaged, Kind, Layer, LayerMut, OwnBlocks,
+    Splice, Splices, put_block,
 };
 pub use event::Event;
 pub use figures::{Figures, SPAN_SECONDS, Span};

@@ -3,8 +3,7 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::item::{Item, Layout};
-use crate::limits::CACHE_LINE;
-use crate::types::{BLOCK, BlocksRef};
+use crate::types::{BLOCK, BlocksRef, CACHE_LINE};
 
 /// The bits of the first byte of block 0. This one says that the value is large.
 pub(super) const LARGE: u8 = 1;
