@@ -545,6 +545,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         match admitted {
             Ok(row) if self.session.keeps(row, &args, &mut self.replies.ready) => {
                 self.counts.count(row, Route::Local);
+                self.readings.end_lap(self.server);
             }
             Ok(row) => {
                 let is_alone = one.range == (0..self.io.input.len());
@@ -570,6 +571,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 wanted |= was_off && self.session.answers == Answers::On;
             }
             Err(ref refused) => {
+                self.readings.end_lap(self.server);
                 if let Some(queue) = &mut self.session.queue {
                     queue.refuse();
                 }

@@ -30,7 +30,7 @@ pub(super) struct Readings {
     /// When the first of them began.
     pub(super) now: WallMillis,
     /// When the last one ended and the next one begins, by the rough clock.
-    pub(super) lap: Duration,
+    lap: Duration,
     /// Bytes that all replies which wait may have.
     pub(super) room: usize,
 }
@@ -38,6 +38,12 @@ pub(super) struct Readings {
 impl Readings {
     pub(super) fn of(server: &Server) -> Self {
         Self { now: server.clock.wall(), lap: server.clock.roughly(), room: server.reply_room(0) }
+    }
+
+    /// A request has run, or was queued or refused. Gives how long it took.
+    pub(super) fn end_lap(&mut self, server: &Server) -> Duration {
+        let began = std::mem::replace(&mut self.lap, server.clock.roughly());
+        self.lap.saturating_sub(began)
     }
 }
 

@@ -24,8 +24,7 @@ impl<B: Backend> Parts<'_, B> {
             self.server.monitors.show(row, args, self.readings.now, (self.session.db, &from));
         }
         let done = self.start(row, args, wanted);
-        let began = mem::replace(&mut self.readings.lap, self.server.clock.roughly());
-        let took = self.readings.lap.saturating_sub(began);
+        let took = self.readings.end_lap(self.server);
         if self.server.slow.wants(took) && !has_secrets(row) {
             let client = (self.client.from().to_string(), self.client.shown().name);
             self.server.slow.add((self.server.clock.wall(), took), args, client);
