@@ -40,6 +40,12 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// Bytes that the operation takes in a bundle.
+    pub fn part_len(&self) -> usize {
+        let add = |sum: usize, arg: &&[u8]| sum.saturating_add(HEAD).saturating_add(arg.len());
+        self.args.iter().fold(HEAD + RUN_HEAD, add)
+    }
+
     /// Reads the operation that a part has; `None` if it is damaged.
     #[inline]
     pub fn read(part: &'a [u8]) -> Option<Self> {
@@ -89,6 +95,7 @@ mod tests {
         let run =
             Run { command: 300, db, resp3: true, failover: false, term: 7, slot, room: 9, args };
         run.put(&mut part);
+        assert_eq!(run.part_len(), HEAD + part.len());
         assert_eq!(Run::read(&part), Some(run));
         assert_eq!(Run::read(part.split_last().unwrap().1), None);
         assert_eq!(Run::read(&[0; RUN_HEAD - 1]), None);

@@ -13,12 +13,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::cluster::copies::eviction::args_len;
 use crate::cluster::copies::quorum::{Awaited, acknowledgements};
 use crate::cluster::workspace::Room;
 use crate::cluster::{Cache, CommandCall};
 use crate::command::{Row, Runs, parse, table};
-use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, READ_AHEAD_MAX};
+use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use crate::peers::{Answer, Call, CallError, Served};
 use crate::resp::Proto;
 use crate::store::{Access, KeyPlace};
@@ -38,6 +37,9 @@ use super::turns::{End, Route, Turn};
 /// The first byte of an answer's part: a reply follows, or a response.
 const REPLY: u8 = 0;
 const RESPONSE: u8 = 1;
+
+// A longer bundle would travel beside the lane, and later commands would overtake it.
+const _: () = assert!(BUNDLE_MAX + BUNDLE_PART_MAX <= LANE_PAYLOAD_MAX);
 
 /// Bytes for which a request or an answer has room at first: enough for a usual pipeline.
 const FIRST_ROOM: usize = 2048;
@@ -111,10 +113,7 @@ impl Cache {
         route: Option<Route>,
     ) -> Option<InBundle> {
         let (bundles, route) = (call.bundles?, route?);
-        if call.row.runs != Runs::Slot
-            || call.row.lengthens()
-            || args_len(call.args) > BUNDLE_PART_MAX
-        {
+        if call.row.runs != Runs::Slot || call.row.lengthens() || run.part_len() > BUNDLE_PART_MAX {
             return None;
         }
         let member = Member { row: call.row, turn: call.turns.join(run.slot, Some(route)) };
