@@ -242,3 +242,18 @@ fn fields_that_have_ended_leave_no_key_behind() {
     wait_for("it takes no memory any more", || (keys() < 2.5).then_some(()));
     assert_eq!(run(&mut client, "sadd {h}b member"), Reply::Int(1));
 }
+
+/// Its arguments have no bytes, so the command passed for small. It then travelled beside the lane.
+#[test]
+fn a_command_of_very_many_empty_arguments_keeps_its_place_in_a_pipeline() {
+    let cluster = Cluster::started(2, &[]);
+    let (mut client, elements) = (cluster.client(0), "$0\r\n\r\n".repeat(70_000));
+    for key in 'a'..='l' {
+        // From now on the node knows the primary's term.
+        assert_eq!(run(&mut client, &format!("LLEN {key}")), Reply::Int(0));
+        let both = format!("*70002\r\n$5\r\nRPUSH\r\n$1\r\n{key}\r\n{elements}LLEN {key}\r\n");
+        client.send_raw(both.as_bytes()).unwrap();
+        assert_eq!(client.receive().unwrap(), Reply::Int(70_000));
+        assert_eq!(client.receive().unwrap(), Reply::Int(70_000), "the length of {key}");
+    }
+}
