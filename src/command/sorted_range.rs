@@ -15,6 +15,9 @@ use crate::resp::Proto;
 use crate::types::{BlocksMut, Kind, OwnBlocks};
 use crate::value::{Bound, SortedMut, SortedRef};
 
+/// Members for which room is taken before they are found: a damaged value may claim billions.
+const RESERVED_MAX: usize = 1024;
+
 /// By what members are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
@@ -120,7 +123,7 @@ impl<'a> Asked<'a> {
         let Ok(skipped) = usize::try_from(self.skipped) else { return Vec::new() };
         let count = range.len().saturating_sub(skipped);
         let count = usize::try_from(self.most).map_or(count, |most| most.min(count));
-        let mut chosen = Vec::with_capacity(count);
+        let mut chosen = Vec::with_capacity(count.min(RESERVED_MAX));
         if count > 0 && self.reversed {
             chosen.extend(sorted.before(range.end.saturating_sub(skipped)).take(count));
         } else if count > 0 {
