@@ -141,5 +141,6 @@ fn many_long_values_of_zeros_hold_nobody_up() {
     }
     for node in &cluster.nodes {
         assert!(node.metric("chickadee_fences_total", "") < 1.0);
+        assert!(node.metric("chickadee_replication_ops_total", "lacking") < 1.0);
     }
 }

@@ -177,6 +177,13 @@ pub fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
     row.flags.has(Flags::READONLY) || row.flags.has(Flags::REPEATABLE)
 }
 
+/// The byte from which SETRANGE writes: its value is at least so long afterwards. 0 for other
+/// commands, and for an offset that will be refused.
+pub fn offset(row: &Row, args: &[&[u8]]) -> usize {
+    let offset = args.get(2).filter(|_| row.id == Id::SetRange);
+    offset.and_then(|offset| usize::try_from(parse_integer(offset).ok()?).ok()).unwrap_or(0)
+}
+
 /// Whether a command certainly gives its keys other values, whatever they had, unless it is refused
 /// for want of memory.
 pub(super) fn sets_anew(row: &Row, args: &[&[u8]]) -> bool {

@@ -112,6 +112,8 @@ impl Shared {
             (true, true) => Applied::Gap,
             (false, _) => Applied::OutOfSync,
         };
+        // Never within the group: a later item may change what an earlier one wrote.
+        self.shed_replicas(&mut shard);
         if !Rule::Bases.is_broken() && lacks(&shard, slot, items) {
             // None of it: the primary sends all of it whole.
             all(Applied::Lacks);
@@ -147,7 +149,6 @@ impl Shared {
         record: RecordRef<'_>,
     ) -> Option<Applied> {
         shard.clock_mut().observe(wall, record.version.clock);
-        self.shed_replicas(shard);
         if Rule::HigherVersion.is_broken() && shard.find(slot, record.key).is_some() {
             return None;
         }
@@ -166,11 +167,9 @@ impl Shared {
             change.base = there.version();
         }
         shard.clock_mut().observe(wall, change.version.clock);
-        self.shed_replicas(shard);
         match shard.merge_change(slot, &change) {
             Merged::Applied | Merged::Equal => None,
             Merged::Older => Some(self.superseded(shard, slot, change.key, change.version.origin)),
-            // It went a moment ago, to make room.
             Merged::Lacks => Some(Applied::Lacks),
         }
     }

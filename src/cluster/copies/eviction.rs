@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use crate::cluster::Shared;
 use crate::cluster::view::View;
 use crate::command::transaction::{self, Step};
-use crate::command::{Id, Row};
+use crate::command::{Id, Row, parse};
 use crate::store::{EntryRef, Gone, Remains, Shard, Whose};
 use crate::types::{Event, Slot};
 use crate::wire::message::Run;
@@ -78,17 +78,15 @@ impl Shared {
         self.make_room(shard, need, evictions)
     }
 
-    /// Bytes of the values that an operation edits, as far as this node has them: a replica may be
-    /// sent all of them.
+    /// Bytes of the values that an operation edits, as far as this node has them or the arguments
+    /// tell: a replica may be sent all of them.
     pub(in crate::cluster) fn edited_len(&self, row: &Row, run: &Run<'_>) -> usize {
-        let names = steps(row, run).filter(|step| step.row.edits());
-        let mut names = names.filter_map(|step| Some((step.db, *step.args.get(1)?))).peekable();
-        if names.peek().is_none() {
-            return 0;
-        }
-        let shard = self.store.lock(run.slot);
-        let found = names.filter_map(|(db, name)| shard.look(&shard.place(run.slot, db, name)));
-        found.map(EntryRef::charged).sum()
+        let length = |step: Step<'_, '_>| {
+            let place = self.store.place_in(run.slot, step.db, step.args.get(1)?);
+            let stored = self.store.lock(run.slot).look(&place).map_or(0, EntryRef::charged);
+            Some(stored.max(parse::offset(step.row, step.args).min(self.options.max_value())))
+        };
+        steps(row, run).filter(|step| step.row.edits()).filter_map(length).sum()
     }
 
     /// By how much the table may grow for the operation's first key, where nothing makes room for
@@ -216,13 +214,13 @@ mod tests {
     use crate::cluster::commands::execute::{Executed, Operation};
     use crate::cluster::copies::link::ToDrive;
     use crate::cluster::tests::{node, table};
-    use crate::command::{self, parse};
+    use crate::command;
     use crate::store::SlotCopy;
-    use crate::types::{BodyRef, Db, Phase, RecordRef, Version};
+    use crate::types::{BodyRef, ChangeRef, Db, NodeId, Phase, RecordRef, Term, Version};
+    use crate::wire::message::Response;
     use crate::wire::raw::Args;
 
-    /// Runs a command of this node's slot and gives the start of its reply.
-    fn run(shared: &Shared, args: &[&[u8]]) -> String {
+    fn operation<'a>(args: &[&'a [u8]]) -> (&'static Row, Run<'a>) {
         let row = parse::resolve(args).expect("it is a command");
         let run = Run {
             command: row.id.wire(),
@@ -234,6 +232,12 @@ mod tests {
             room: u64::MAX,
             args: Args::Own(args.iter().copied().collect()),
         };
+        (row, run)
+    }
+
+    /// Runs a command of this node's slot and gives the start of its reply.
+    fn run(shared: &Shared, args: &[&[u8]]) -> String {
+        let (row, run) = operation(args);
         let (mut out, now) = (Vec::new(), shared.clock.wall());
         let operation = Operation { row, run: &run, now, place: None };
         let executed = shared.execute(operation, (&mut out).into(), &mut ToDrive::new());
@@ -283,6 +287,38 @@ mod tests {
         // Should this node become the primary, an older version of what went must not come back.
         let forgetful = Slot::all().filter(|it| shared.store.lock(*it).header(*it).forgotten > 0);
         assert!(forgetful.count() > 1);
+    }
+
+    /// A replica dropped the first item of a group to make room for the second, which changes it.
+    /// Then it had half of the group, and was sent the long value whole.
+    #[test]
+    fn a_replica_makes_no_room_within_a_group() {
+        let (shared, key, slot) = (one_of_two(), &b"\0k"[..], crate::ring::slot_of(b"k"));
+        shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+        let [base, version] = [1, 2].map(|clock| Version { clock, ..Version::ZERO });
+        let (value, expires_at) = (vec![7; 2 << 20], None);
+        let record = RecordRef { key, version: base, expires_at, body: BodyRef::String(&value) };
+        let change = ChangeRef { key, base, version, expires_at, at: 0, part: b"x" };
+        let mut group = Group::default();
+        for happened in [Happened::Record(record), Happened::Changed(change)] {
+            group.put(&Item { slot, term: Term::default(), happened });
+        }
+        let answer = shared.apply_batch(NodeId(1), group.items());
+        assert!(matches!(&answer, Response::Replicated(odd) if odd.is_empty()), "{answer:?}");
+        assert_eq!(shared.store.lock(slot).find(slot, key).map(EntryRef::version), Some(version));
+    }
+
+    /// The coordinator gave up after a call's time, while the primary sent a replica the zeros.
+    #[test]
+    fn a_value_that_is_not_there_yet_is_as_long_as_its_offset() {
+        let shared = one_of_two();
+        let length = |offset: &str| {
+            let (row, run) = operation(&[b"SETRANGE", b"k", offset.as_bytes(), b"x"]);
+            shared.edited_len(row, &run)
+        };
+        assert_eq!(length("600000"), 600_000);
+        assert_eq!(length("9000000000"), shared.options.max_value());
+        assert_eq!((length("-1"), length("far")), (0, 0));
     }
 
     /// Runs a transaction on the slot of `{k}`.
