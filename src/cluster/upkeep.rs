@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::clock::within;
 use crate::hlc;
 use crate::limits::TOMBSTONES_PART;
 use crate::metrics::level;
@@ -19,6 +20,8 @@ use super::{Cache, Shared};
 
 /// How often expired entries are looked for.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a sweep waits for the writes before it to arrive at the replicas.
+const SWEEP_PATIENCE: Duration = Duration::from_millis(250);
 /// Entries that one sweep of one shard looks at, at most.
 const SWEEP_STEP: usize = 512;
 /// Every so many sweeps the slower chores run.
@@ -92,11 +95,13 @@ impl Cache {
 
 impl Shared {
     /// Removes what has expired. Where a replica may have an older value of the key a tombstone
-    /// remains.
+    /// remains: else a repair would bring that value back. A value may expire before it has
+    /// arrived, so the sweep waits for the writes that are on their way.
     async fn sweep(&self) {
         let now = self.clock.wall();
-        let incomplete = self.incomplete.load(Ordering::Relaxed);
-        let remains = if incomplete { Remains::Tombstone } else { Remains::Nothing };
+        let is_seen = !self.incomplete.load(Ordering::Relaxed)
+            && within(SWEEP_PATIENCE, self.has_all_arrived()).await == Some(true);
+        let remains = if is_seen { Remains::Nothing } else { Remains::Tombstone };
         for index in 0..self.store.shards() {
             self.free_garbage(index).await;
             let expired = self.sweep_shard(index, now, remains);
@@ -234,6 +239,47 @@ fn waiting_grace(configured: u64, bytes: u64, limit: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::copies::group::Group;
+    use crate::cluster::copies::link::{Link, Outgoing};
+    use crate::cluster::tests::{node, table};
+    use crate::store::SlotCopy;
+    use crate::types::{BodyRef, NodeId, Phase, RecordRef, Term, Version};
+    use crate::wire::replication::{Happened, Item};
+
+    /// Lets a value expire whose record waits for the replica; `fate` is what becomes of the
+    /// record. Gives how many values and tombstones are left.
+    async fn left_after(fate: impl Fn(&Link, usize)) -> (u32, u32) {
+        let members = || table(&[(0, Phase::Active), (1, Phase::Active)]);
+        let (shared, slot) = (node(members()), crate::ring::slot_of(b"k"));
+        shared.publish(members());
+        shared.incomplete.store(false, Ordering::Relaxed);
+        let (version, body) = (Version { clock: 1, ..Version::ZERO }, BodyRef::String(b"v"));
+        let record = RecordRef { key: b"\0k", version, expires_at: Some(shared.wall()), body };
+        shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+        shared.store.lock(slot).merge(slot, record);
+        shared.reports.changed();
+        let item = Item { slot, term: Term::default(), happened: Happened::Record(record) };
+        let (link, queue) = (shared.link(NodeId(1)).unwrap(), shared.store.shard_index(slot));
+        link.push(queue, Outgoing::untallied(slot, &Group::of(&item)));
+        fate(&link, queue);
+        shared.sweep().await;
+        let shard = shared.store.lock(slot);
+        (shard.header(slot).keys(), shard.header(slot).tombstones())
+    }
+
+    /// A replica stood still and missed a `SET … PX 700`. The value expired without a trace before
+    /// the replica was suspected. Then a repair brought back the value from before that write.
+    #[tokio::test(start_paused = true)]
+    async fn an_expired_value_leaves_a_tombstone_unless_it_has_arrived() {
+        let ends = |outcomes| {
+            move |link: &Link, queue| {
+                link.end(&link.take(&mut vec![queue], &mut Vec::new()).unwrap(), outcomes);
+            }
+        };
+        assert_eq!(left_after(ends(Some(&[]))).await, (0, 0), "it has arrived");
+        assert_eq!(left_after(|_, _| {}).await, (0, 1), "it is on its way");
+        assert_eq!(left_after(ends(None)).await, (0, 1), "it was given up");
+    }
 
     #[test]
     fn tombstones_beyond_their_part_go_after_a_minute() {

@@ -57,6 +57,22 @@ impl Shared {
             && self.are_all_in_sync(&view)
     }
 
+    /// Waits until the replicas have everything that this node has written so far. Gives `false`
+    /// if one has missed something, or does not answer.
+    pub(in crate::cluster) async fn has_all_arrived(&self) -> bool {
+        let queues: Vec<usize> = (0..self.store.shards()).collect();
+        for link in self.links.load_full().values() {
+            let drops = link.drops();
+            if link.is_unresponsive() && !link.is_gone()
+                || self.is_owed(&self.view(), link)
+                || !link.drain(&link.ends(&queues), drops).await
+            {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Whether every other member said last that it has all slots in sync that it is to hold. This
     /// node may be the next primary of any of them.
     fn are_all_in_sync(&self, view: &View) -> bool {
