@@ -124,6 +124,15 @@ impl Stop {
     pub async fn stopped(&mut self) {
         let _gone_counts_as_stopped = self.0.wait_for(|stopped| *stopped).await;
     }
+
+    /// Sleeps for a span. Gives `false` at once when the group is told to stop.
+    pub async fn sleep(&mut self, span: Duration) -> bool {
+        tokio::select! {
+            biased;
+            () = self.stopped() => false,
+            () = tokio::time::sleep(span) => true,
+        }
+    }
 }
 
 /// Runs `future` as a named task of the current runtime.

@@ -210,7 +210,7 @@ impl Shared {
     /// Sets this node's clock after a round in which all were asked.
     pub(super) fn set_clock(&self, view: &View) {
         let clocks = &self.clocks;
-        let others: Vec<NodeId> = view.others().map(|member| member.identity.node).collect();
+        let others: Vec<NodeId> = view.peers().collect();
         lock(&clocks.told).retain(|node, _| others.contains(node));
         let placed: Vec<NodeId> = (view.table.members.iter())
             .filter(|member| member.is_placed() && member.identity.node != view.me)

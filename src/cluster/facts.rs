@@ -151,10 +151,9 @@ impl Shared {
         let view = self.view.load();
         let has_heir = |slot: &Slot| {
             view.replica_set(*slot).any(|placed| {
-                let phase = view.table.get(placed.node).map(|member| member.identity.phase);
                 placed.node != view.me
                     && placed.standing != Standing::Gone
-                    && phase != Some(Phase::Paused)
+                    && view.phase_of(placed.node) != Some(Phase::Paused)
             })
         };
         let awaited = unclaimed.iter().filter(has_heir).count();
@@ -163,9 +162,7 @@ impl Shared {
 
     /// Of how many slots this node is the primary or has a copy in sync.
     pub fn own_held(&self) -> usize {
-        let mut held = self.own_report();
-        held.primary.union_with(&held.in_sync);
-        held.primary.len()
+        self.own_report().in_sync.len()
     }
 
     /// How often slots moved to this node since its start.
@@ -276,8 +273,7 @@ impl Cache {
         let budget = self.shared.options.op_timeout;
         let calls: Vec<_> = self
             .view()
-            .others()
-            .map(|member| member.identity.node)
+            .peers()
             .map(|node| (node, self.peers.call(node, request.clone(), budget)))
             .collect();
         let own = self.shared.explain_here(slot, key.stored());
@@ -285,7 +281,7 @@ impl Cache {
         for (node, call) in calls {
             let copy = call.await.and_then(|bytes| match Response::decode(&bytes) {
                 Some(Response::Explained(copy)) => Ok(copy),
-                _ => Err(CallError::Refused("the answer was not understood".to_owned())),
+                _ => Err(CallError::not_understood()),
             });
             copies.push(CopyFacts { node, copy });
         }

@@ -57,7 +57,7 @@ impl Cache {
         while channels.want_events() {
             let view = self.view();
             let is_there = |node| view.standing(node) != Standing::Gone;
-            let others = view.others().map(|member| member.identity.node);
+            let others = view.peers();
             for node in others.chain([view.me]).filter(|node| is_there(*node)) {
                 if asked.insert(node) {
                     answers.push(self.ask_events(node, EventsFrom::default(), Duration::ZERO));

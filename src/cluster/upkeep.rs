@@ -34,12 +34,7 @@ pub(super) async fn run(cache: Cache, mut stop: Stop) {
     let shared = Arc::clone(&cache.shared);
     let mut sweeps = 0u32;
     let mut shown = None;
-    loop {
-        tokio::select! {
-            biased;
-            () = stop.stopped() => return,
-            () = tokio::time::sleep(SWEEP_INTERVAL) => {}
-        }
+    while stop.sleep(SWEEP_INTERVAL).await {
         if shared.clocks.is_set() {
             shared.sweep().await;
         }
@@ -53,7 +48,7 @@ pub(super) async fn run(cache: Cache, mut stop: Stop) {
         if sweeps.is_multiple_of(CHORES_EVERY) {
             shared.reap_tombstones().await;
             cache.drop_ended_fields().await;
-            shared.forget_followers();
+            shared.forget_done_followers(&shared.view());
             shared.forget_told(&shared.view());
             shared.show_store();
         }
@@ -174,7 +169,6 @@ impl Shared {
         {
             return;
         }
-        self.note_sync_progress();
         let counts = self.slot_counts();
         let gauges = &self.metrics.view;
         gauges.primary.set(level(counts.primary));

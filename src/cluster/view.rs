@@ -205,6 +205,16 @@ impl View {
             .filter(|member| standing(member) != Standing::Gone)
     }
 
+    /// The ids of those members.
+    pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> {
+        self.others().map(|member| member.identity.node)
+    }
+
+    /// The links to the other members of a slot's replica set.
+    pub(super) fn links(&self, slot: Slot) -> impl Iterator<Item = &Arc<Link>> {
+        self.replica_set(slot).filter_map(|placed| placed.link.as_ref())
+    }
+
     /// Whether there are other members, and none of them is known to be well.
     pub(super) fn is_alone(&self) -> bool {
         let mut others = self.table.members.iter().filter(|it| it.identity.node != self.me);

@@ -95,12 +95,7 @@ impl Inner {
         self.tasks.spawn_on(control, "certificate", async move {
             // It was looked at when it was read.
             let mut next = inner.clock.now() + CERTIFICATE_WARNING.1;
-            loop {
-                tokio::select! {
-                    biased;
-                    () = stop.stopped() => return,
-                    () = tokio::time::sleep(LOOK_INTERVAL) => {}
-                }
+            while stop.sleep(LOOK_INTERVAL).await {
                 let (now, wall) = (inner.clock.now(), inner.clock.wall());
                 if now < next {
                     continue;

@@ -52,6 +52,11 @@ pub enum CallError {
 }
 
 impl CallError {
+    /// The peer answered with something else than was asked for.
+    pub fn not_understood() -> Self {
+        Self::Refused("the answer was not understood".to_owned())
+    }
+
     /// Whether the call was certainly not executed by the peer.
     pub const fn is_certain(&self) -> bool {
         match self {

@@ -53,6 +53,11 @@ struct Sums {
 }
 
 impl SlotHeader {
+    /// Whether the slot has values or tombstones.
+    pub fn has_entries(&self) -> bool {
+        self.sums.iter().any(|(_, sums)| sums.keys > 0 || sums.tombstones > 0)
+    }
+
     /// Something of this clock went without a trace.
     pub fn forget(&mut self, clock: u64) {
         self.forgotten = self.forgotten.max(clock);

@@ -189,6 +189,24 @@ impl Store {
         ShardGuard(shard.unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Visits the header of every slot, under the lock of its shard. One lock is held at a time.
+    pub fn each_header(&self, mut visit: impl FnMut(Slot, &mut SlotHeader)) {
+        for index in 0..self.shards() {
+            self.lock_shard(index).headers_mut().for_each(|(slot, header)| visit(slot, header));
+        }
+    }
+
+    /// The slots whose headers pass a test. Takes every shard lock in turn.
+    pub fn slots_where(&self, test: impl Fn(&SlotHeader) -> bool) -> SlotSet {
+        let mut slots = SlotSet::new();
+        self.each_header(|slot, header| {
+            if test(header) {
+                slots.insert(slot);
+            }
+        });
+        slots
+    }
+
     /// Where a key of a database has its entry.
     #[inline]
     pub fn place(&self, db: Db, name: &[u8]) -> KeyPlace {

@@ -132,6 +132,11 @@ impl Shard {
         (0..).zip(&self.slots).map(|(local, data)| (self.place.slot(local), &data.header))
     }
 
+    /// The same, to change the facts in them.
+    pub(super) fn headers_mut(&mut self) -> impl Iterator<Item = (Slot, &mut SlotHeader)> {
+        (0..).zip(&mut self.slots).map(|(local, data)| (self.place.slot(local), &mut data.header))
+    }
+
     /// The header of a slot.
     pub fn header(&self, slot: Slot) -> &SlotHeader {
         &self.data(slot).header

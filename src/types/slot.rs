@@ -154,6 +154,14 @@ impl SlotSet {
         }
     }
 
+    /// The slots that are in `other` too.
+    #[must_use]
+    pub fn intersection(&self, other: &Self) -> Self {
+        let mut both = self.clone();
+        both.intersect_with(other);
+        both
+    }
+
     /// Takes out every slot of `other`.
     pub fn subtract(&mut self, other: &Self) {
         for (mine, theirs) in self.0.iter_mut().zip(other.0.iter()) {

@@ -203,9 +203,9 @@ impl Cache {
                     Some(Response::NotPrimary(hint)) => Tried::Elsewhere(hint),
                     Some(Response::Crowded) => Tried::Crowded,
                     Some(Response::Long) => Tried::Long,
-                    _ => Tried::not_understood(),
+                    _ => Tried::Failed(CallError::not_understood()),
                 },
-                (Ok(_), _) => Tried::not_understood(),
+                (Ok(_), _) => Tried::Failed(CallError::not_understood()),
                 (Err(CallError::Busy), _) => Tried::Crowded,
                 (Err(error), _) => Tried::Failed(error.clone()),
             };

@@ -63,17 +63,15 @@ impl Cache {
         // A node that does not answer must not use up the time of those that take its slots over.
         let patience = patience.min(shared.options.op_timeout / FLUSH_TRIES);
         let request = Request::Flush { db, slots: slots.clone() }.encode();
-        let nodes = view.others().map(|member| member.identity.node);
-        let calls: Vec<_> = nodes
+        let calls: Vec<_> = view
+            .peers()
             .filter(|node| shared.is_answering(&view, *node))
             .map(|node| (node, self.peers.call(node, request.clone(), patience)))
             .collect();
         let mut flushed = self.flush_here(db, slots, patience).await;
         for (node, call) in calls {
             let answer = call.await;
-            if let Some(link) = shared.link(node) {
-                shared.note_answer(&link, &answer);
-            }
+            shared.note_answer(node, &answer);
             if let Ok(Some(Response::Flushed(slots))) = answer.as_deref().map(Response::decode) {
                 flushed.union_with(&slots);
             }

@@ -80,8 +80,8 @@ impl Cache {
         }
         let request = request(command).encode();
         let patience = shared.options.call_timeout + transfer_time(request.len());
-        let others = view.others().map(|member| member.identity.node);
-        let calls = others.map(|node| (node, self.peers.call(node, request.clone(), patience)));
+        let calls =
+            view.peers().map(|node| (node, self.peers.call(node, request.clone(), patience)));
         let calls: Vec<_> = calls.collect();
         calls.into_iter().filter(|(node, _)| shared.is_answering(&view, *node)).collect()
     }
@@ -90,9 +90,7 @@ impl Cache {
         let (shared, mut all) = (&self.shared, own);
         for (node, call) in calls {
             let answer = call.await;
-            if let Some(link) = shared.link(node) {
-                shared.note_answer(&link, &answer);
-            }
+            shared.note_answer(node, &answer);
             match answer.as_deref().map(Response::decode) {
                 Ok(Some(Response::Listeners(counts))) => {
                     for (sum, count) in all.counts.iter_mut().zip(counts) {

@@ -31,6 +31,10 @@ use super::turns::{Effect, End, May, Turn};
 /// The first pause before a command is tried again, and the longest.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
 
+/// Why a command ends that must not run behind a later command of its connection.
+const OVERTAKEN: &str =
+    "the connection to the node was lost, and a later command may have run there";
+
 /// A command on its way to another node, or waiting until its slot has a primary.
 pub(in crate::cluster) struct Pursuit {
     cache: Cache,
@@ -103,15 +107,7 @@ impl Cache {
             pause: PAUSES.0,
         }
     }
-}
 
-impl Tried {
-    pub(in crate::cluster) fn not_understood() -> Self {
-        Self::Failed(CallError::Refused("the answer was not understood".to_owned()))
-    }
-}
-
-impl Cache {
     /// Whether a node answers a ping. A write that asks for a failover may take a second, and
     /// cannot be called back. So it is sent only to a node that is there: the primary may be well,
     /// and silent because it waits for this very node.
@@ -124,11 +120,9 @@ impl Cache {
 
     /// Notes whether a node answered. `answers` is how many it had given when it was asked.
     pub(in crate::cluster) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
-        if let Some(link) = self.shared.link(node)
-            // A node that answers others waits for copies of this write: another node is gone.
-            && (answer.is_ok() || link.answers() == answers)
-        {
-            self.shared.note_answer(&link, answer);
+        // A node that answers others waits for copies of this write: another node is gone.
+        if answer.is_ok() || self.answers_of(node) == answers {
+            self.shared.note_answer(node, answer);
         }
     }
 }
@@ -168,7 +162,7 @@ impl Pursuit {
                         self.deadline = self.cache.shared.clock.now() + self.patience;
                     }
                     May::Go { .. } => {}
-                    May::Overtaken => return self.overtaken(),
+                    May::Overtaken => return self.fail(OVERTAKEN),
                 }
                 (has_turn, needs_primary) = (true, self.needs_primary());
             }
@@ -263,10 +257,8 @@ impl Pursuit {
         reply
     }
 
-    /// Ends the command because a later command of the connection ran, or may have: this one must
-    /// not run behind it.
-    fn overtaken(&mut self) -> Bytes {
-        let why = "the connection to the node was lost, and a later command may have run there";
+    /// Ends the command without its reply. The error says whether it may have been executed.
+    fn fail(&mut self, why: &str) -> Bytes {
         if self.perhaps_executed {
             return self.outcome_unknown(why);
         }
@@ -280,15 +272,8 @@ impl Pursuit {
             return None;
         }
         self.perhaps_executed |= !error.is_certain();
-        let is_refused = *error == CallError::TooLarge;
-        if is_refused && !self.perhaps_executed {
-            self.cache.shared.metrics.cluster.proxied_failed.increment(1);
-            return Some(error_reply(self.proto, &errors::try_again(&error.to_string())));
-        }
-        if !is_refused && (error.is_certain() || self.repeatable) {
-            return None;
-        }
-        Some(self.outcome_unknown(&error.to_string()))
+        let may_repeat = *error != CallError::TooLarge && (error.is_certain() || self.repeatable);
+        (!may_repeat).then(|| self.fail(&error.to_string()))
     }
 
     fn outcome_unknown(&mut self, why: &str) -> Bytes {
@@ -346,16 +331,12 @@ impl Pursuit {
     }
 
     /// The request as it is to be sent to `target`.
-    fn addressed(&self, target: Target) -> Bytes {
+    fn addressed(&self, Target { term, failover, .. }: Target) -> Bytes {
         match Request::decode(&self.request) {
             Some(Request::Run(run)) if self.is_long => {
-                let Target { term, failover, .. } = target;
                 Request::RunLong(Run { failover, term, ..run }).encode()
             }
-            Some(Request::Run(run))
-                if (run.failover, run.term) != (target.failover, target.term) =>
-            {
-                let Target { term, failover, .. } = target;
+            Some(Request::Run(run)) if (run.failover, run.term) != (failover, term) => {
                 Request::Run(Run { failover, term, ..run }).encode()
             }
             _ => self.request.clone(),
@@ -389,7 +370,7 @@ impl Pursuit {
             Some(Response::NotPrimary(hint)) => Tried::Elsewhere(hint),
             Some(Response::Crowded) => Tried::Crowded,
             Some(Response::Long) => Tried::Long,
-            _ => Tried::not_understood(),
+            _ => Tried::Failed(CallError::not_understood()),
         }
     }
 
@@ -421,16 +402,10 @@ impl Pursuit {
     }
 
     fn give_up(&mut self) -> Bytes {
-        let text = if self.is_crowded {
-            CROWDED.to_owned()
-        } else {
-            format!("slot {} has no primary at the moment", self.slot)
-        };
-        if self.perhaps_executed {
-            return self.outcome_unknown(&text);
+        if self.is_crowded {
+            return self.fail(CROWDED);
         }
-        self.cache.shared.metrics.cluster.proxied_failed.increment(1);
-        error_reply(self.proto, &errors::try_again(&text))
+        self.fail(&format!("slot {} has no primary at the moment", self.slot))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Applies what the primary of a slot replicated, at a replica.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use smallvec::SmallVec;
 
@@ -11,6 +12,8 @@ use crate::store::{Access, Merged, Shard};
 use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis};
 use crate::wire::message::{Applied, Response};
 use crate::wire::replication::{self, Group, Happened, Item};
+
+use super::syncing::SyncEnd;
 
 impl Shared {
     /// Fetches the memory that these items will need, for all of them together.
@@ -174,6 +177,14 @@ impl Shared {
         }
     }
 
+    fn end_sync(&self, shard: &mut Shard, slot: Slot, session: u64, end: SyncEnd) {
+        if let Some(as_of) = self.syncs.note_end(slot, session, end) {
+            shard.header_mut(slot).copy.synced(as_of);
+            self.synced.fetch_add(1, Ordering::Relaxed);
+            self.reports.changed();
+        }
+    }
+
     /// `Some` where a newer version is there already.
     fn apply_happened(
         &self,
@@ -198,11 +209,9 @@ impl Shared {
             }
             Happened::Synced { session, as_of, forgotten } => {
                 shard.header_mut(slot).forget(forgotten);
-                self.syncs.note_synced(self, shard, slot, session, as_of);
+                self.end_sync(shard, slot, session, SyncEnd::Queue { as_of });
             }
-            Happened::CursorEnd { session } => {
-                self.syncs.note_cursor_end(self, shard, slot, session);
-            }
+            Happened::CursorEnd { session } => self.end_sync(shard, slot, session, SyncEnd::Cursor),
             Happened::Declined => self.syncs.declined(slot),
             // The term was taken from the item already.
             Happened::Primary => {}

@@ -24,6 +24,20 @@ use super::quorum::Lacking;
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 impl Cache {
+    /// Sends one replica what happened to a slot. Called under the slot's shard lock.
+    pub(super) fn tell_one(&self, link: &Arc<Link>, outgoing: Outgoing<'_>) {
+        let mut to_drive = ToDrive::new();
+        self.shared.queue_for(link, outgoing, &mut to_drive);
+        self.drive(to_drive);
+    }
+
+    /// The same for all its replicas and followers.
+    pub(super) fn tell_all(&self, shard: &Shard, slot: Slot, group: &Group) {
+        let mut to_drive = ToDrive::new();
+        self.shared.queue(&self.view(), shard, Outgoing::untallied(slot, group), &mut to_drive);
+        self.drive(to_drive);
+    }
+
     /// Starts sending these queues, together with those of all commands that this thread runs until
     /// the sending task begins.
     pub(in crate::cluster) fn drive(&self, queues: ToDrive) {
@@ -45,14 +59,9 @@ impl Cache {
     async fn send_gathered(&self) {
         let mut gathered = std::mem::take(&mut *lock(&self.gathered));
         while let Some((link, index)) = gathered.pop() {
-            let mut queues = vec![index];
-            gathered.retain(|(other, index)| {
-                let is_same = Arc::ptr_eq(other, &link);
-                if is_same {
-                    queues.push(*index);
-                }
-                !is_same
-            });
+            let same = gathered.iter().filter(|(other, _)| Arc::ptr_eq(other, &link));
+            let queues = std::iter::once(index).chain(same.map(|(_, index)| *index)).collect();
+            gathered.retain(|(other, _)| !Arc::ptr_eq(other, &link));
             if gathered.is_empty() {
                 self.send(link, queues).await;
             } else {
@@ -78,9 +87,7 @@ impl Cache {
             }
         })
     }
-}
 
-impl Cache {
     async fn deliver(&self, link: &Arc<Link>, message: &Message) {
         let (shared, budget) = (&self.shared, self.shared.options.call_timeout);
         let started = shared.clock.now();
@@ -88,7 +95,7 @@ impl Cache {
         let missed = link.missed().changes();
         loop {
             let answer = self.peers.call(link.node, message.request.clone(), budget).await;
-            shared.note_answer(link, &answer);
+            shared.note_answer(link.node, &answer);
             match answer.as_deref().map(Response::decode) {
                 Ok(Some(Response::Replicated(outcomes))) => {
                     shared.note_outcomes(link, missed, (&message.items, &outcomes));
@@ -117,17 +124,14 @@ impl Cache {
         shared.metrics.cluster.replicated_missed.increment(items as u64);
         shared.kick();
     }
-}
 
-impl Cache {
     /// Sends a replica whole what it lacked for changes. Whoever waits for a change waits for this.
     fn send_whole(&self, link: &Arc<Link>, items: &[u8], lacking: Vec<Lacking>) {
         if lacking.is_empty() {
             return;
         }
-        let (shared, mut to_drive) = (&self.shared, ToDrive::new());
         let items: Vec<Item<'_>> = replication::items(items).flatten().collect();
-        let mut sent = BTreeSet::new();
+        let (shared, mut sent) = (&self.shared, BTreeSet::new());
         for Lacking { items: range, tally } in lacking {
             let changed = items.get(range).unwrap_or_default();
             let (Some(slot), tally) = (changed.first().map(|item| item.slot), tally.as_ref())
@@ -147,12 +151,8 @@ impl Cache {
                 continue;
             };
             group.travel_alone(room);
-            let index = shared.store.shard_index(slot);
-            if link.push(index, Outgoing { slot, group: &group, tally }) {
-                to_drive.push((Arc::clone(link), index));
-            }
+            self.tell_one(link, Outgoing { slot, group: &group, tally });
         }
-        self.drive(to_drive);
     }
 }
 

@@ -51,15 +51,6 @@ pub(in crate::cluster) fn needs_memory(row: &Row, run: &Run<'_>) -> bool {
     row.needs_memory() || row.id == Id::Exec && steps(row, run).any(|step| step.row.needs_memory())
 }
 
-impl Evictions {
-    fn note(&mut self, gone: &Gone<'_>) -> Remains {
-        let happened = Happened::Evicted { key: gone.key, version: gone.version };
-        let item = Item { slot: gone.slot, term: gone.header.copy.term(), happened };
-        self.0.push((gone.slot, Group::of(&item)));
-        Remains::Nothing
-    }
-}
-
 impl Shared {
     /// Makes sure that an operation will have room in a shard for its arguments and `more` bytes;
     /// `false` if it cannot be had now.
@@ -71,9 +62,7 @@ impl Shared {
         more: usize,
         evictions: &mut Evictions,
     ) -> bool {
-        let before = evictions.0.len();
         shard.go_ahead(&mut |gone| self.evicted(gone, evictions));
-        self.count_evictions(evictions.0.len() - before);
         let need = shard.room_for_bytes(room_for(run) + more) + self.table_growth(shard, row, run);
         self.make_room(shard, need, evictions)
     }
@@ -109,19 +98,18 @@ impl Shared {
         need: usize,
         evictions: &mut Evictions,
     ) -> bool {
-        let before = evictions.0.len();
-        let fits = shard.make_room(need, &mut |gone| self.evicted(gone, evictions));
-        self.count_evictions(evictions.0.len() - before);
-        fits
+        shard.make_room(need, &mut |gone| self.evicted(gone, evictions))
     }
 
     /// Brings every shard that holds more than its share back under the budget. Entries of which
     /// this node is the primary go first; if that is not enough, replicas. Each lock is held for a
     /// step, and there are at most so many rounds over all shards.
     pub(in crate::cluster) fn trim(&self, rounds: usize, evictions: &mut Evictions) {
-        let rounds = std::iter::repeat_with(|| self.trim_round(evictions)).take(rounds);
-        let gone: usize = rounds.take_while(|gone| *gone > 0).sum();
-        self.count_evictions(gone);
+        for _ in 0..rounds {
+            if self.trim_round(evictions) == 0 {
+                break;
+            }
+        }
         if self.is_far_over() {
             for index in 0..self.store.shards() {
                 self.shed_replicas(&mut self.store.lock_shard(index));
@@ -156,10 +144,7 @@ impl Shared {
     /// Gathers a little of what is left in hollow pages of a shard; `false` if there is nothing to
     /// do.
     pub(in crate::cluster) fn tidy(&self, index: usize, evictions: &mut Evictions) -> bool {
-        let before = evictions.0.len();
-        let tidied = self.store.lock_shard(index).tidy(&mut |gone| self.evicted(gone, evictions));
-        self.count_evictions(evictions.0.len() - before);
-        tidied
+        self.store.lock_shard(index).tidy(&mut |gone| self.evicted(gone, evictions))
     }
 
     /// Drops replicas of a shard while the node is far over its budget.
@@ -193,7 +178,11 @@ impl Shared {
     fn evicted(&self, gone: &Gone<'_>, evictions: &mut Evictions) -> Remains {
         self.events.note(Event::Evicted, gone.key);
         self.waits.gone(gone.key);
-        evictions.note(gone)
+        self.count_evictions(1);
+        let happened = Happened::Evicted { key: gone.key, version: gone.version };
+        let item = Item { slot: gone.slot, term: gone.header.copy.term(), happened };
+        evictions.0.push((gone.slot, Group::of(&item)));
+        Remains::Nothing
     }
 
     fn is_far_over(&self) -> bool {
@@ -201,10 +190,8 @@ impl Shared {
     }
 
     fn count_evictions(&self, count: usize) {
-        if count > 0 {
-            self.evicted.fetch_add(count as u64, Ordering::Relaxed);
-            self.metrics.store.evicted_memory.increment(count as u64);
-        }
+        self.evicted.fetch_add(count as u64, Ordering::Relaxed);
+        self.metrics.store.evicted_memory.increment(count as u64);
     }
 }
 

@@ -28,8 +28,7 @@ impl Shared {
     ) -> bool {
         let (primary, mut is_waiting) = (self.own_report().primary, false);
         for (node, word) in peers.iter().filter(|(_, word)| word.fresh && word.is_sure()) {
-            let mut held = word.report.in_sync.clone();
-            held.intersect_with(&primary);
+            let held = word.report.in_sync.intersection(&primary);
             let is_outside = |slot: &Slot| !view.placement.holds(*node, *slot);
             let held: SlotSet = held.iter().filter(is_outside).collect();
             if held.is_empty() {
@@ -64,12 +63,10 @@ impl Shared {
     /// Has a former replica drop its copy.
     fn dismiss(&self, node: NodeId, slot: Slot, to_drive: &mut ToDrive) {
         let Some(link) = self.link(node) else { return };
-        let (shard, index) = (self.store.lock(slot), self.store.shard_index(slot));
+        let shard = self.store.lock(slot);
         if shard.header(slot).copy.is_primary() {
             let group = Group::of_primary(slot, shard.header(slot), Happened::Dismissed);
-            if link.push(index, Outgoing::untallied(slot, &group)) {
-                to_drive.push((link, index));
-            }
+            self.queue_for(&link, Outgoing::untallied(slot, &group), to_drive);
         }
     }
 
@@ -114,22 +111,15 @@ impl Shared {
 
     /// Removes followers that are done. Those that are members of the replica set by now get the
     /// writes as such; those that are gone get none.
-    pub(in crate::cluster) fn forget_followers(&self) {
-        let view = self.view.load_full();
-        let is_done = |node: NodeId, slot: Slot| {
+    pub(in crate::cluster) fn forget_done_followers(&self, view: &View) {
+        self.forget_followers(|node, slot| {
             view.placement.holds(node, slot) || view.standing(node) == Standing::Gone
-        };
-        for index in 0..self.store.shards() {
-            let mut shard = self.store.lock_shard(index);
-            let followed: Vec<Slot> = shard
-                .headers()
-                .filter(|(_, header)| !header.followers.is_empty())
-                .map(|(slot, _)| slot)
-                .collect();
-            for slot in followed {
-                shard.header_mut(slot).followers.retain(|node| !is_done(*node, slot));
-            }
-        }
+        });
+    }
+
+    /// Removes the followers that `goes` names, from all slots.
+    pub(in crate::cluster) fn forget_followers(&self, goes: impl Fn(NodeId, Slot) -> bool) {
+        self.store.each_header(|slot, header| header.followers.retain(|node| !goes(*node, slot)));
     }
 }
 

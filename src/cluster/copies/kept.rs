@@ -114,7 +114,7 @@ impl Shared {
         let shard = self.store.lock(slot);
         let header = shard.header(slot);
         let floors: Vec<_> = header.floors().collect();
-        let is_empty = header.keys() + header.tombstones() == 0 && floors.is_empty();
+        let is_empty = !header.has_entries() && floors.is_empty();
         let is_kept = self.kept.until() != 0 && header.copy.as_of() != 0;
         if is_empty || !(header.copy.is_in_sync() || is_kept) {
             return (0, None);

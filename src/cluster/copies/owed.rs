@@ -15,8 +15,7 @@ impl Shared {
     pub(in crate::cluster) fn lagging(&self, view: &View) -> SlotSet {
         let (mut lagging, primary) = (SlotSet::new(), self.own_report().primary);
         for link in self.links.load().values().filter(|link| !link.is_gone()) {
-            let mut lacking = link.missed().lacking();
-            lacking.intersect_with(&primary);
+            let lacking = link.missed().lacking().intersection(&primary);
             let is_replica = |slot: &Slot| {
                 let mut replicas = view.replica_set(*slot);
                 replicas.any(|it| it.node == link.node && it.standing != Standing::Gone)
@@ -31,8 +30,7 @@ impl Shared {
     pub(in crate::cluster) fn mind_doubts(&self, peers: &BTreeMap<NodeId, PeerReport>) {
         let primary = self.own_report().primary;
         for (node, word) in peers.iter().filter(|(_, word)| word.fresh && word.is_sure()) {
-            let mut doubtful = word.report.doubtful.clone();
-            doubtful.intersect_with(&primary);
+            let mut doubtful = word.report.doubtful.intersection(&primary);
             if let Some(link) = self.link(*node).filter(|_| !doubtful.is_empty()) {
                 let mut missed = link.missed();
                 doubtful.subtract(&missed.all());
@@ -77,7 +75,7 @@ impl Shared {
     /// node may be the next primary of any of them.
     fn are_all_in_sync(&self, view: &View) -> bool {
         let peers = self.reports.peers();
-        view.others().map(|member| member.identity.node).all(|node| {
+        view.peers().all(|node| {
             let word = peers.get(&node).filter(|word| word.is_sure()).map(|word| &word.report);
             word.is_some_and(|word| {
                 let has = |slot| !view.placement.holds(node, slot) || word.in_sync.contains(slot);

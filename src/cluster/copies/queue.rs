@@ -24,8 +24,7 @@ impl Shared {
         let view = self.view.load();
         let needed = usize::from(self.options.acks.needed(view.table.facts.replicas));
         let replicas = view
-            .replica_set(slot)
-            .filter_map(|placed| placed.link.as_ref())
+            .links(slot)
             .filter(|link| link.is_waited_for() && self.reports.is_in_sync(link.node, slot))
             .count();
         (replicas + 1 < needed).then_some(errors::NOREPLICAS)
@@ -59,8 +58,7 @@ impl Shared {
             self.queue(view, shard, Outgoing::untallied(slot, items), to_drive);
             return None;
         }
-        let replicas = view.replica_set(slot).filter(|placed| placed.link.is_some()).count();
-        let waiting = u8::try_from(replicas).unwrap_or(u8::MAX);
+        let waiting = u8::try_from(view.links(slot).count()).unwrap_or(u8::MAX);
         let tally = Tally::new(needed, waiting);
         let outgoing = Outgoing { slot, group: items, tally: Some(&tally) };
         self.queue(view, shard, outgoing, to_drive);
@@ -77,21 +75,23 @@ impl Shared {
         to_drive: &mut ToDrive,
     ) {
         let slot = outgoing.slot;
-        let index = self.store.shard_index(slot);
-        let mut push = |link: &Arc<Link>, outgoing: Outgoing<'_>| {
-            if link.push(index, outgoing) {
-                to_drive.push((Arc::clone(link), index));
-            }
-        };
-        for link in view.replica_set(slot).filter_map(|placed| placed.link.as_ref()) {
-            push(link, outgoing);
+        for link in view.links(slot) {
+            self.queue_for(link, outgoing, to_drive);
         }
         for follower in &shard.header(slot).followers {
             if !view.placement.holds(*follower, slot)
                 && let Some(link) = self.link(*follower)
             {
-                push(&link, Outgoing { tally: None, ..outgoing });
+                self.queue_for(&link, Outgoing { tally: None, ..outgoing }, to_drive);
             }
+        }
+    }
+
+    /// The same for one of them.
+    pub(super) fn queue_for(&self, link: &Arc<Link>, what: Outgoing<'_>, to_drive: &mut ToDrive) {
+        let index = self.store.shard_index(what.slot);
+        if link.push(index, what) {
+            to_drive.push((Arc::clone(link), index));
         }
     }
 }

@@ -32,14 +32,14 @@ use crate::metrics::level;
 use crate::peers::CallError;
 use crate::store::{Merged, Shard};
 use crate::tasks::Stop;
-use crate::types::{Db, Event, Generation, NodeId, RecordRef, Slot, SlotSet, Term, Version};
+use crate::types::{Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version};
 use crate::wire::message::{Listed, Request, Response};
 use crate::wire::raw::Raw;
 use crate::wire::replication::{Happened, Item};
 use crate::wire::snapshot::{Reader, put_record};
 
 use super::group::Group;
-use super::link::{Link, Outgoing, ToDrive};
+use super::link::{Link, Outgoing};
 use super::watermarks;
 
 /// How often dirty slots are looked for.
@@ -79,12 +79,7 @@ struct Round {
 pub(in crate::cluster) async fn run(cache: Cache, mut stop: Stop) {
     let mut last_full = cache.shared.clock.now();
     let mut lives = lives_in(&cache.view());
-    loop {
-        tokio::select! {
-            biased;
-            () = stop.stopped() => return,
-            () = tokio::time::sleep(DIRTY_INTERVAL) => {}
-        }
+    while stop.sleep(DIRTY_INTERVAL).await {
         let last_lives = std::mem::replace(&mut lives, lives_in(&cache.view()));
         let has_ended = |(node, life): (&NodeId, &Generation)| lives.get(node) != Some(life);
         let full = cache.shared.clock.now().saturating_since(last_full) >= FULL_INTERVAL
@@ -109,8 +104,7 @@ impl Cache {
     async fn repair_round(&self, full: bool) -> Round {
         let view = self.view();
         let mut round = Round::default();
-        for member in view.others() {
-            let node = member.identity.node;
+        for node in view.peers() {
             let Some(link) = self.shared.link(node) else { continue };
             if view.standing(node) != Standing::Alive || (!full && link.missed().is_empty()) {
                 continue;
@@ -153,7 +147,8 @@ impl Cache {
         Ok(divergent)
     }
 
-    /// Repairs some slots, and takes those that are done out of `dirty`. Gives how many differed.
+    /// Repairs some slots, which ascend, and takes those that are done out of `dirty`. Gives how
+    /// many differed.
     async fn repair_chunk(
         &self,
         node: NodeId,
@@ -162,49 +157,48 @@ impl Cache {
         dirty: &mut SlotSet,
     ) -> Result<usize, CallError> {
         let shared = &self.shared;
-        let fetching = Semaphore::new(1);
-        let fetching = &fetching;
+        let fetching = &Semaphore::new(1);
         let (mut divergent, mut mends, mut failed) = (0, FuturesUnordered::new(), None);
-        let as_of: BTreeMap<Slot, u64> =
-            chunk.iter().map(|slot| (*slot, shared.arrived_clock())).collect();
-        let was_dirty = dirty.clone();
+        let (as_of, was_dirty) = (shared.arrived_clock(), dirty.clone());
         let request = Request::Digests { slots: chunk.iter().copied().collect() };
         let answer = self.ask(node, &request).await?;
         let Some(Response::Digests(theirs)) = Response::decode(&answer) else {
-            return Err(not_understood());
+            return Err(CallError::not_understood());
         };
-        let mut equal = |slot, as_of| {
-            watermarks::raise(shared.store.lock(slot).header_mut(slot), node, as_of);
-            if dirty.remove(slot) {
-                self.tell_equal(link, slot);
+        let mut equal = |slot| {
+            let mut shard = shared.store.lock(slot);
+            let header = shard.header_mut(slot);
+            watermarks::raise(header, node, as_of);
+            if dirty.remove(slot) && header.copy.is_primary() {
+                let group = Group::of_primary(slot, header, Happened::Equal);
+                self.tell_one(link, Outgoing::untallied(slot, &group));
             }
         };
-        let mut theirs = theirs.into_iter();
+        let mut theirs = theirs.into_iter().filter(|(slot, ..)| chunk.binary_search(slot).is_ok());
         loop {
             while failed.is_none()
                 && mends.len() < MENDS_AT_ONCE
                 && let Some((slot, digest, term)) = theirs.next()
             {
-                let Some(as_of) = as_of.get(&slot).copied() else { continue };
                 // Otherwise the higher term would show only with the next write.
                 shared.deposed(slot, term, None);
                 let Some(own) = self.assert_term(link, slot, term) else { continue };
                 if own == digest {
-                    equal(slot, as_of);
+                    equal(slot);
                     continue;
                 }
                 divergent += 1;
                 let up_to =
                     if was_dirty.contains(slot) { u64::MAX } else { shared.arrived_clock() };
-                mends.push(async move {
-                    (slot, as_of, self.mend((node, link), slot, up_to, fetching).await)
-                });
+                mends.push(
+                    async move { (slot, self.mend((node, link), slot, up_to, fetching).await) },
+                );
             }
             // After an error those that have begun come to their end.
             match mends.next().await {
-                Some((slot, as_of, Ok(true))) => equal(slot, as_of),
-                Some((_, _, Ok(false))) => {}
-                Some((_, _, Err(error))) => failed = Some(error),
+                Some((slot, Ok(true))) => equal(slot),
+                Some((_, Ok(false))) => {}
+                Some((_, Err(error))) => failed = Some(error),
                 None => return failed.map_or(Ok(divergent), Err),
             }
         }
@@ -216,48 +210,20 @@ impl Cache {
     /// Where both terms have the same counter this node takes the next term, and tells all
     /// replicas. Of two such terms no replica follows the other before something is written.
     fn assert_term(&self, link: &Arc<Link>, slot: Slot, theirs: Term) -> Option<u64> {
-        let (shared, view) = (&self.shared, self.view());
-        let acts_too = shared.reports.last_primary(link.node).contains(slot);
-        let mut to_drive = ToDrive::new();
-        let digest = {
-            let mut shard = shared.store.lock(slot);
-            let header = shard.header_mut(slot);
-            if !header.copy.is_primary() {
-                return None;
-            }
-            let own = header.copy.term();
-            let is_tie = theirs.counter == own.counter && !theirs.is_hollow();
-            if theirs < own && is_tie && !acts_too {
-                header.copy.go_above(own, shared.options.me);
-                let group = Group::of_primary(slot, header, Happened::Primary);
-                shared.queue(&view, &shard, Outgoing::untallied(slot, &group), &mut to_drive);
-            } else if theirs < own {
-                let (group, index) = (
-                    Group::of_primary(slot, header, Happened::Primary),
-                    shared.store.shard_index(slot),
-                );
-                if link.push(index, Outgoing::untallied(slot, &group)) {
-                    to_drive.push((Arc::clone(link), index));
-                }
-            }
-            shard.header(slot).digest()
-        };
-        self.drive(to_drive);
-        Some(digest)
-    }
-
-    /// Tells a replica that it has everything, and which write was the last.
-    fn tell_equal(&self, link: &Arc<Link>, slot: Slot) {
-        let (shared, mut to_drive) = (&self.shared, ToDrive::new());
-        {
-            let shard = shared.store.lock(slot);
-            let (header, index) = (shard.header(slot), shared.store.shard_index(slot));
-            let group = Group::of_primary(slot, header, Happened::Equal);
-            if header.copy.is_primary() && link.push(index, Outgoing::untallied(slot, &group)) {
-                to_drive.push((Arc::clone(link), index));
-            }
+        let acts_too = self.shared.reports.last_primary(link.node).contains(slot);
+        let mut shard = self.shared.store.lock(slot);
+        let header = shard.header_mut(slot);
+        let own = header.copy.is_primary().then(|| header.copy.term())?;
+        let is_tie = theirs.counter == own.counter && !theirs.is_hollow();
+        if theirs < own && is_tie && !acts_too {
+            header.copy.go_above(own, self.shared.options.me);
+            let group = Group::of_primary(slot, header, Happened::Primary);
+            self.tell_all(&shard, slot, &group);
+        } else if theirs < own {
+            let group = Group::of_primary(slot, header, Happened::Primary);
+            self.tell_one(link, Outgoing::untallied(slot, &group));
         }
-        self.drive(to_drive);
+        Some(shard.header(slot).digest())
     }
 
     async fn ask(&self, node: NodeId, request: &Request<'_>) -> Result<bytes::Bytes, CallError> {
@@ -307,7 +273,7 @@ impl Cache {
         while let Some(hash) = from {
             let answer = self.ask(node, &Request::List { slot, from: hash }).await?;
             let Some(Response::Listed(listed, next, floors)) = Response::decode(&answer) else {
-                return Err(not_understood());
+                return Err(CallError::not_understood());
             };
             self.merge_floors(slot, &floors);
             theirs.extend(listed);
@@ -319,21 +285,20 @@ impl Cache {
 
     /// Takes in the flushes that a replica heard of. A primary tells the other replicas.
     fn merge_floors(&self, slot: Slot, floors: &[(Option<Db>, Version)]) {
-        let (shared, view, wall) = (&self.shared, self.shared.view(), self.shared.clock.wall());
-        let mut to_drive = ToDrive::new();
         for (db, version) in floors.iter().copied() {
-            let mut shard = shared.store.lock(slot);
-            shard.clock_mut().observe(wall, version.clock);
-            let (is_primary, term) =
-                (shard.header(slot).copy.is_primary(), shard.header(slot).copy.term());
-            if shard.set_floor(slot, db, version) && is_primary {
-                shared.events.note_all();
-                let item = Item { slot, term, happened: Happened::Floor { db, version } };
-                let group = Group::of(&item);
-                shared.queue(&view, &shard, Outgoing::untallied(slot, &group), &mut to_drive);
+            let mut shard = self.shared.store.lock(slot);
+            shard.clock_mut().observe(self.shared.clock.wall(), version.clock);
+            if shard.set_floor(slot, db, version) && shard.header(slot).copy.is_primary() {
+                self.shared.events.note_all();
+                self.pass_on(&shard, slot, Happened::Floor { db, version });
             }
         }
-        self.drive(to_drive);
+    }
+
+    /// Tells all replicas what this primary has learned from one of them.
+    fn pass_on(&self, shard: &Shard, slot: Slot, happened: Happened<'_>) {
+        let term = shard.header(slot).copy.term();
+        self.tell_all(shard, slot, &Group::of(&Item { slot, term, happened }));
     }
 
     /// Fetches records and merges them here. If this node is the primary it sends the other
@@ -350,7 +315,7 @@ impl Cache {
         {
             let answer = self.ask(node, &Request::Fetch { slot, hashes: chunk.to_vec() }).await?;
             let Some(Response::Fetched(Raw(records))) = Response::decode(&answer) else {
-                return Err(not_understood());
+                return Err(CallError::not_understood());
             };
             let last = self.merge_fetched(slot, records)?;
             // An answer ends early where its values are large. If it brought nothing, none of the
@@ -364,27 +329,21 @@ impl Cache {
     /// Merges fetched records; gives the hash of the last one.
     fn merge_fetched(&self, slot: Slot, records: &[u8]) -> Result<Option<u64>, CallError> {
         let (shared, mut reader) = (&self.shared, Reader::new(records));
-        let (mut to_drive, mut last) = (ToDrive::new(), None);
-        let (view, wall) = (shared.view(), shared.clock.wall());
+        let (wall, mut last) = (shared.clock.wall(), None);
         while !reader.is_empty() {
-            let record = reader.record().map_err(|_| not_understood())?;
+            let record = reader.record().map_err(|_| CallError::not_understood())?;
             last = Some(shared.store.key_hash(record.key));
             let mut shard = shared.store.lock(slot);
             shard.clock_mut().observe(wall, record.version.clock);
             if shard.merge(slot, record) == Merged::Applied {
                 if shard.header(slot).copy.is_primary() {
                     shared.events.note(Event::Set, record.key);
-                    let term = shard.header(slot).copy.term();
-                    let item = Item { slot, term, happened: Happened::Record(record) };
-                    let group = Group::of(&item);
-                    let outgoing = Outgoing::untallied(slot, &group);
-                    shared.queue(&view, &shard, outgoing, &mut to_drive);
+                    self.pass_on(&shard, slot, Happened::Record(record));
                 }
                 shared.metrics.cluster.repaired_pulled.increment(1);
                 shared.metrics.store.writes_repair.increment(1);
             }
         }
-        self.drive(to_drive);
         Ok(last)
     }
 
@@ -397,9 +356,7 @@ impl Cache {
     /// - other commands have the memory that a large value takes.
     fn send_to(&self, link: &Arc<Link>, slot: Slot, difference: &Difference) -> bool {
         let shared = &self.shared;
-        let index = shared.store.shard_index(slot);
-        let mut to_drive = ToDrive::new();
-        let mut send = |what: &dyn Fn(&Shard, Term) -> Group| {
+        let send = |what: &dyn Fn(&Shard, Term) -> Group| {
             let shard = shared.store.lock(slot);
             let header = shard.header(slot);
             let is_primary = header.copy.is_primary();
@@ -410,13 +367,12 @@ impl Cache {
                 // The slot stays dirty: the next round, in a second, goes on.
                 Err(Crowded) => return false,
             }
-            if !group.is_empty() && link.push(index, Outgoing::untallied(slot, &group)) {
-                to_drive.push((Arc::clone(link), index));
+            if !group.is_empty() {
+                self.tell_one(link, Outgoing::untallied(slot, &group));
             }
             is_primary
         };
-        let floors = shared.floors(slot);
-        let whole = floors.into_iter().all(|(db, version)| {
+        shared.floors(slot).into_iter().all(|(db, version)| {
             let happened = Happened::Floor { db, version };
             send(&|_, term| Group::of(&Item { slot, term, happened }))
         }) && difference.send.iter().all(|hash| {
@@ -434,14 +390,8 @@ impl Cache {
         }) && difference.absent.iter().all(|(hash, version)| {
             let happened = Happened::Absent { hash: *hash, version: *version };
             send(&|_, term| Group::of(&Item { slot, term, happened }))
-        });
-        self.drive(to_drive);
-        whole
+        })
     }
-}
-
-pub(in crate::cluster) fn not_understood() -> CallError {
-    CallError::Refused("the answer was not understood".to_owned())
 }
 
 /// Where the replica's list differs from the primary's. Entries stamped after `up_to` are left
@@ -537,8 +487,7 @@ impl Shared {
             }
             self.store.lock(slot).scan(slot, *hash, 1, &mut |at, entry| {
                 if at == *hash {
-                    let record: RecordRef<'_> = entry.record();
-                    put_record(&mut out, record);
+                    put_record(&mut out, entry.record());
                 }
             });
         }

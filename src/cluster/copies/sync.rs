@@ -19,7 +19,6 @@
 //! - If they still differ after two tries the source sends the whole slot, and a repair follows.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -30,15 +29,16 @@ use smallvec::SmallVec;
 use crate::cluster::breakage::Rule;
 use crate::cluster::{Cache, Shared};
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
-use crate::metrics::{UnderWay, level};
+use crate::metrics::UnderWay;
 use crate::peers::{BulkMessage, BulkStream, CallError, Caller};
+use crate::store::SlotHeader;
 use crate::tasks;
 use crate::types::{Instant, NodeId, Slot, SlotSet, Term};
 use crate::wire::message::Applied;
 use crate::wire::replication::{self, Happened, Item, put_item};
 
 use super::group::Group;
-use super::link::{Outgoing, ToDrive};
+use super::link::Outgoing;
 use super::watermarks;
 
 /// The age of what was read first at which a message is closed, full or not. The target gives up a
@@ -232,41 +232,34 @@ impl Cache {
         let shared = &self.shared;
         let Some(link) = shared.link(target) else { return false };
         let wall = shared.clock.wall();
-        let index = shared.store.shard_index(slot);
-        let mut to_drive = ToDrive::new();
+        let mut shard = shared.store.lock(slot);
+        let as_of = shard.clock_mut().last(wall);
+        let header = shard.header_mut(slot);
+        // The target may have said meanwhile, of an older copy, that it has none. Then it was
+        // sent nothing since.
+        let follows =
+            header.followers.contains(&target) || shared.view.load().placement.holds(target, slot);
+        if !header.copy.is_primary()
+            || !follows
+            || header.copy.term() != term
+            || link.losses() != drops
         {
-            let mut shard = shared.store.lock(slot);
-            let as_of = shard.clock_mut().last(wall);
-            let header = shard.header_mut(slot);
-            // The target may have said meanwhile, of an older copy, that it has none. Then it was
-            // sent nothing since.
-            let follows = header.followers.contains(&target)
-                || shared.view.load().placement.holds(target, slot);
-            if !header.copy.is_primary()
-                || !follows
-                || header.copy.term() != term
-                || link.losses() != drops
-            {
-                return false;
-            }
-            if let Part::Repaired(until) = part {
-                link.set_dirty(slot);
-                if !term.is_hollow() {
-                    // A target whose clock was wrong must not pull the stamps of the slot with it.
-                    watermarks::raise(header, target, until.min(as_of));
-                }
-            } else {
-                watermarks::raise(header, target, as_of);
-            }
-            let (session, forgotten) = (request.session, header.forgotten);
-            let happened = Happened::Synced { session, as_of, forgotten };
-            let mut group = Group::of(&Item { slot, term: header.copy.term(), happened });
-            group.end(header.copy.writes());
-            if link.push(index, Outgoing::untallied(slot, &group)) {
-                to_drive.push((Arc::clone(&link), index));
-            }
+            return false;
         }
-        self.drive(to_drive);
+        if let Part::Repaired(until) = part {
+            link.set_dirty(slot);
+            if !term.is_hollow() {
+                // A target whose clock was wrong must not pull the stamps of the slot with it.
+                watermarks::raise(header, target, until.min(as_of));
+            }
+        } else {
+            watermarks::raise(header, target, as_of);
+        }
+        let (session, forgotten) = (request.session, header.forgotten);
+        let happened = Happened::Synced { session, as_of, forgotten };
+        let mut group = Group::of(&Item { slot, term: header.copy.term(), happened });
+        group.end(header.copy.writes());
+        self.tell_one(&link, Outgoing::untallied(slot, &group));
         true
     }
 }
@@ -327,8 +320,7 @@ impl Sender<'_> {
 impl Shared {
     /// What this node has already of the slots that it asks for.
     fn had(&self, slots: &SlotSet) -> BTreeMap<Slot, Had> {
-        let mut synced = self.slots_with_entries();
-        synced.intersect_with(slots);
+        let synced = self.store.slots_where(SlotHeader::has_entries).intersection(slots);
         let had = synced.iter().map(|slot| {
             let may_try = self.syncs.may_try(slot);
             let shard = self.store.lock(slot);
@@ -392,37 +384,13 @@ impl Shared {
         self.metrics.cluster.sync_keys_received.increment(keys);
         self.metrics.store.writes_sync.increment(keys);
     }
-
-    /// Shows how many of this node's assigned slots are in sync. Takes every shard lock in turn.
-    pub(in crate::cluster) fn note_sync_progress(&self) {
-        let view = self.view();
-        let own = self.own_report();
-        let assigned = Slot::all().filter(|slot| view.target.holds(view.me, *slot)).count();
-        let in_sync = own.in_sync.iter().filter(|slot| view.target.holds(view.me, *slot)).count();
-        let ratio = if assigned == 0 { 1.0 } else { level(in_sync) / level(assigned) };
-        self.metrics.cluster.sync_progress.set(ratio);
-    }
-}
-
-impl Shared {
-    /// The slots of which this node has entries.
-    pub(in crate::cluster) fn slots_with_entries(&self) -> SlotSet {
-        let mut slots = SlotSet::new();
-        for index in 0..self.store.shards() {
-            let shard = self.store.lock_shard(index);
-            for (slot, header) in shard.headers() {
-                if header.keys() > 0 || header.tombstones() > 0 {
-                    slots.insert(slot);
-                }
-            }
-        }
-        slots
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use tokio::sync::mpsc;
+
+    use std::sync::Arc;
 
     use super::*;
     use crate::cluster::copies::syncing::TRIES_MAX;

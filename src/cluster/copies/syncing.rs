@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cluster::Shared;
-use crate::store::Shard;
 use crate::tasks::lock;
 use crate::types::{Slot, SlotSet};
 
@@ -26,6 +24,15 @@ struct Syncing {
     session: u64,
     cursor_ended: bool,
     synced: Option<u64>,
+}
+
+/// The ends of a slot's sync. They travel by different ways.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum SyncEnd {
+    /// The stream has brought all entries.
+    Cursor,
+    /// The replication queue has brought all writes up to this clock.
+    Queue { as_of: u64 },
 }
 
 impl Syncs {
@@ -77,47 +84,19 @@ impl Syncs {
         lock(&self.slots).remove(&slot);
     }
 
-    pub(in crate::cluster) fn note_synced(
-        &self,
-        shared: &Shared,
-        shard: &mut Shard,
-        slot: Slot,
-        session: u64,
-        as_of: u64,
-    ) {
-        self.note(shared, shard, slot, session, |syncing| syncing.synced = Some(as_of));
-    }
-
-    pub(in crate::cluster) fn note_cursor_end(
-        &self,
-        shared: &Shared,
-        shard: &mut Shard,
-        slot: Slot,
-        session: u64,
-    ) {
-        self.note(shared, shard, slot, session, |syncing| syncing.cursor_ended = true);
-    }
-
-    fn note(
-        &self,
-        shared: &Shared,
-        shard: &mut Shard,
-        slot: Slot,
-        session: u64,
-        note: impl FnOnce(&mut Syncing),
-    ) {
+    /// One of the two ends of a slot's sync has arrived. Once both are there the sync is over:
+    /// gives the clock up to which the copy has everything.
+    pub(super) fn note_end(&self, slot: Slot, session: u64, end: SyncEnd) -> Option<u64> {
         let mut slots = lock(&self.slots);
-        let Some(syncing) = slots.get_mut(&slot).filter(|syncing| syncing.session == session)
-        else {
-            return;
-        };
-        note(syncing);
-        let (true, Some(as_of)) = (syncing.cursor_ended, syncing.synced) else { return };
+        let syncing = slots.get_mut(&slot).filter(|syncing| syncing.session == session)?;
+        match end {
+            SyncEnd::Cursor => syncing.cursor_ended = true,
+            SyncEnd::Queue { as_of } => syncing.synced = Some(as_of),
+        }
+        let as_of = syncing.synced.filter(|_| syncing.cursor_ended)?;
         slots.remove(&slot);
         drop(slots);
         lock(&self.tries).remove(&slot);
-        shard.header_mut(slot).copy.synced(as_of);
-        shared.synced.fetch_add(1, Ordering::Relaxed);
-        shared.reports.changed();
+        Some(as_of)
     }
 }

@@ -14,18 +14,6 @@ use crate::wire::message::{HeldCopy, Terms};
 use super::terms::overruling;
 
 impl Shared {
-    /// The slots that were in sync here when this node was fenced.
-    pub(super) fn fenced_slots(&self) -> SlotSet {
-        let mut slots = SlotSet::new();
-        for index in 0..self.store.shards() {
-            let shard = self.store.lock_shard(index);
-            for (slot, _) in shard.headers().filter(|(_, header)| header.copy.is_fenced()) {
-                slots.insert(slot);
-            }
-        }
-        slots
-    }
-
     /// Judges this node's copy of a slot by the terms that the others follow. Tells whether it is
     /// stale.
     fn end_fence_of(&self, slot: Slot, others: impl Iterator<Item = HeldCopy> + Clone) -> bool {
@@ -39,9 +27,7 @@ impl Shared {
         let known: Vec<Term> = in_sync.map(term_of).collect();
         copy.end_fence(highest, overruling(copy.term(), &known))
     }
-}
 
-impl Shared {
     /// The others have said which copies they have of the slots that were in sync here at the fence
     /// of that number. If they could be asked, the fence ends. The next round takes the slots that
     /// are free.

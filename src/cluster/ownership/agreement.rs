@@ -41,8 +41,7 @@ impl Cache {
         let (shared, view) = (&self.shared, self.view());
         let heard = view.heard_fingerprint();
         let calls: Vec<_> = view
-            .others()
-            .map(|member| member.identity.node)
+            .peers()
             .map(|node| {
                 let request = Request::SlotReport { known: None, heard };
                 (node, self.peers.call(node, request.encode(), REPORT_TIMEOUT))

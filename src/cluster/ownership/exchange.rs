@@ -16,9 +16,7 @@ impl Shared {
         answer: &Answer,
         asked_at: WallMillis,
     ) {
-        if let Some(link) = self.link(node) {
-            self.note_answer(&link, answer);
-        }
+        self.note_answer(node, answer);
         let Ok(answer) = answer else { return };
         let (word, aside) = match Response::decode(answer) {
             Some(Response::SlotReport(report, aside)) => (Some(report), aside),

@@ -41,11 +41,10 @@ impl Shared {
     /// Whether there is nothing to wait for any more: this node is the primary, this node is out of
     /// sync, or the old primary answers.
     fn is_decided(&self, slot: Slot, primary: NodeId) -> bool {
-        let (in_sync, is_primary) = {
-            let shard = self.store.lock(slot);
-            let header = shard.header(slot);
-            (header.copy.is_in_sync(), header.copy.is_primary())
-        };
-        is_primary || !in_sync || self.link(primary).is_none_or(|link| !link.is_unresponsive())
+        let shard = self.store.lock(slot);
+        let copy = &shard.header(slot).copy;
+        copy.is_primary()
+            || !copy.is_in_sync()
+            || self.link(primary).is_none_or(|link| !link.is_unresponsive())
     }
 }

@@ -183,20 +183,12 @@ impl Shared {
         // Before the roles are dropped: a thread that takes one later sees it under the shard lock.
         self.fence.set(why);
         let mut dropped = 0;
-        for index in 0..self.store.shards() {
-            let mut shard = self.store.lock_shard(index);
-            let in_sync: Vec<Slot> = shard
-                .headers()
-                .filter(|(_, header)| header.copy.is_in_sync())
-                .map(|(slot, _)| slot)
-                .collect();
-            for slot in in_sync {
-                if shard.header_mut(slot).copy.fence() {
-                    self.hints.clear_if(slot, self.options.me);
-                    dropped += 1;
-                }
+        self.store.each_header(|slot, header| {
+            if header.copy.fence() {
+                self.hints.clear_if(slot, self.options.me);
+                dropped += 1;
             }
-        }
+        });
         self.fence.has_dropped();
         // A write that was queued under a role is in its queue by the time the role is dropped.
         for link in self.links.load().values() {
@@ -218,10 +210,8 @@ pub(in crate::cluster) async fn run(cache: Cache, mut stop: crate::tasks::Stop) 
         cache.shared.tick(now);
         let worst = lateness.note(now);
         cache.shared.metrics.cluster.tick_delay.set(worst.as_secs_f64());
-        tokio::select! {
-            biased;
-            () = stop.stopped() => return,
-            () = tokio::time::sleep(TICK) => {}
+        if !stop.sleep(TICK).await {
+            return;
         }
     }
 }

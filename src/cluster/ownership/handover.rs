@@ -1,5 +1,6 @@
 //! Handover: the next primary of a slot asks the present one for the role.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -141,16 +142,9 @@ impl Shared {
         attempt: Attempt,
         to_drive: &mut ToDrive,
     ) {
-        for given in handed_over {
-            let nobody_else = {
-                let shard = self.store.lock(given.slot);
-                let copy = &shard.header(given.slot).copy;
-                copy.successor() == Some(asker) && copy.term() == given.term
-            };
-            if nobody_else {
-                // This node was not the primary when a placement told who is new in the set.
-                self.take_and_repair(given.slot, attempt, |_| true, to_drive);
-            }
+        for given in handed_over.iter().filter(|given| self.is_given(given, asker)) {
+            // This node was not the primary when a placement told who is new in the set.
+            self.take_and_repair(given.slot, attempt, |_| true, to_drive);
         }
     }
 
@@ -219,19 +213,15 @@ impl Shared {
         queues: &[usize],
     ) {
         let me = self.options.me;
-        let mut nodes: Vec<NodeId> =
+        let nodes: BTreeSet<NodeId> =
             handed_over.iter().flat_map(|given| given.followers.iter().map(|(n, _)| *n)).collect();
-        nodes.sort_unstable();
-        nodes.dedup();
         let deadline = self.clock.now() + FOLLOWERS_DRAIN;
         let mut arrived = vec![me];
         for node in nodes.into_iter().filter(|node| *node != me) {
             let Some(link) = self.link(node) else { continue };
             let left = deadline.saturating_since(self.clock.now());
             let drops = link.drops();
-            let ends = link.ends(queues);
-            let drain = link.drain(&ends, drops);
-            if within(left, drain).await == Some(true) {
+            if within(left, link.drain(&link.ends(queues), drops)).await == Some(true) {
                 arrived.push(node);
             }
         }
@@ -249,12 +239,8 @@ impl Shared {
 /// everything is not known yet.
 fn followers(view: &View, slot: Slot, followers: &[NodeId], asker: NodeId) -> Vec<(NodeId, bool)> {
     let set = view.replica_set(slot).map(|placed| placed.node);
-    let mut nodes: Vec<NodeId> = set.chain(followers.iter().copied()).collect();
-    nodes.push(view.me);
-    nodes.retain(|node| *node != asker);
-    nodes.sort_unstable();
-    nodes.dedup();
-    nodes.into_iter().map(|node| (node, node == view.me)).collect()
+    let nodes: BTreeSet<NodeId> = set.chain(followers.iter().copied()).chain([view.me]).collect();
+    nodes.into_iter().filter(|node| *node != asker).map(|node| (node, node == view.me)).collect()
 }
 
 /// Whether the primary role is the asker's, by this node's own view. It is if the asker comes

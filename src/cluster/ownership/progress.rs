@@ -25,6 +25,8 @@ impl Shared {
     pub(super) fn show_plan(&self, plan: &Plan) {
         let Plan { assigned, in_sync, under_replicated, .. } = *plan;
         self.metrics.view.under_replicated.set(level(under_replicated));
+        let ratio = if assigned == 0 { 1.0 } else { level(in_sync) / level(assigned) };
+        self.metrics.cluster.sync_progress.set(ratio);
         *lock(&self.progress) = Progress { assigned, in_sync, under_replicated };
     }
 

@@ -23,7 +23,9 @@ use crate::wire::message::{Request, Response};
 
 impl Shared {
     /// Notes whether a peer answered. A refusal, or a request that never left, says nothing.
-    pub(in crate::cluster) fn note_answer(&self, link: &Link, answer: &Answer) {
+    pub(in crate::cluster) fn note_answer(&self, node: NodeId, answer: &Answer) {
+        let links = self.links.load();
+        let Some(link) = links.get(&node) else { return };
         match answer {
             Ok(_) => link.answered(),
             Err(CallError::TimedOut | CallError::Lost | CallError::Unreachable(_)) => {
@@ -55,16 +57,13 @@ impl Shared {
 
     /// The members that are unresponsive now.
     pub(super) fn unresponsive(&self, view: &View) -> Vec<Arc<Link>> {
-        view.others()
-            .filter_map(|member| self.link(member.identity.node))
-            .filter(|link| link.is_unresponsive())
-            .collect()
+        let links = view.peers().filter_map(|node| self.link(node));
+        links.filter(|link| link.is_unresponsive()).collect()
     }
 
     /// The members through which one that does not answer is pinged: some of those that answer.
     pub(super) fn witnesses(&self, view: &View, node: NodeId) -> Vec<NodeId> {
-        let others = view.others().map(|member| member.identity.node);
-        let mut witnesses: Vec<NodeId> = others.filter(|other| *other != node).collect();
+        let mut witnesses: Vec<NodeId> = view.peers().filter(|other| *other != node).collect();
         if !witnesses.is_empty() {
             let first = self.rng.below(witnesses.len() as u64);
             witnesses.rotate_left(usize::try_from(first).unwrap_or_default());

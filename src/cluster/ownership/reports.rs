@@ -77,39 +77,21 @@ impl SlotReports {
         if let Some(known) = cached.as_ref().filter(|known| known.revision == revision) {
             return known.clone();
         }
-        let (mut primary, mut in_sync) = (SlotSet::new(), SlotSet::new());
-        let (mut kept_slots, mut doubtful) = (SlotSet::new(), SlotSet::new());
-        for index in 0..store.shards() {
-            let shard = store.lock_shard(index);
-            for (slot, header) in shard.headers() {
-                if header.copy.is_primary() {
-                    primary.insert(slot);
-                }
-                if header.copy.is_doubtful() {
-                    doubtful.insert(slot);
-                }
-                if header.copy.is_in_sync() {
-                    in_sync.insert(slot);
-                } else if keeps
-                    && header.copy.as_of() != 0
-                    && header.keys() + header.tombstones() > 0
-                {
-                    kept_slots.insert(slot);
-                }
+        let mut own = SlotReport { generation: self.generation, revision, ..SlotReport::default() };
+        store.each_header(|slot, header| {
+            if header.copy.is_primary() {
+                own.primary.insert(slot);
             }
-        }
-        let generation = self.generation;
-        let fresh = SlotReport {
-            generation,
-            revision,
-            primary,
-            in_sync,
-            doubtful,
-            kept_slots,
-            ..SlotReport::default()
-        };
-        *cached = Some(fresh.clone());
-        fresh
+            if header.copy.is_doubtful() {
+                own.doubtful.insert(slot);
+            }
+            if header.copy.is_in_sync() {
+                own.in_sync.insert(slot);
+            } else if keeps && header.copy.as_of() != 0 && header.has_entries() {
+                own.kept_slots.insert(slot);
+            }
+        });
+        cached.insert(own).clone()
     }
 
     /// The last reports of the peers.
@@ -180,8 +162,7 @@ impl SlotReports {
         by_node: &mut BTreeMap<NodeId, SlotSet>,
     ) {
         for (node, word) in lock(&self.peers).iter() {
-            let mut its = word.report.primary.clone();
-            its.intersect_with(slots);
+            let its = word.report.primary.intersection(slots);
             if !its.is_empty() {
                 slots.subtract(&its);
                 by_node.entry(*node).or_default().union_with(&its);

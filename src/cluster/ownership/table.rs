@@ -18,19 +18,16 @@ impl Shared {
         let _one_at_a_time = lock(&self.publishing);
         let links = self.follow_links(&table);
         let last = self.view.load_full();
-        let view = View::build(table, &links, Some(&last));
+        let view = Arc::new(View::build(table, &links, Some(&last)));
+        self.view.store(Arc::clone(&view));
         if view.placement.id() != last.placement.id() {
+            self.suspect_newcomers(&last, &view);
             self.metrics.view.ring_changes.increment(1);
             tracing::info!(
                 placement_id = %view.placement.id(),
                 nodes = view.placement.members().len(),
                 "placement changed"
             );
-        }
-        let view = Arc::new(view);
-        self.view.store(Arc::clone(&view));
-        if view.placement.id() != last.placement.id() {
-            self.suspect_newcomers(&last, &view);
         }
         if let Some(why) = was_away(&last, &self.view()) {
             self.fence_off(why);
@@ -42,35 +39,12 @@ impl Shared {
     /// Marks the slots of this primary as dirty for members that are new in their replica sets and
     /// did not follow them so far. So they are repaired before anything is handed to them.
     fn suspect_newcomers(&self, last: &View, view: &View) {
-        for index in 0..self.store.shards() {
-            let shard = self.store.lock_shard(index);
-            for (slot, header) in shard.headers().filter(|(_, header)| header.copy.is_primary()) {
-                view.replica_set(slot)
-                    .filter(|placed| !last.placement.holds(placed.node, slot))
-                    .filter(|placed| !header.followers.contains(&placed.node))
-                    .filter_map(|placed| placed.link.as_ref())
-                    .for_each(|link| link.set_dirty(slot));
-            }
-        }
-    }
-
-    /// Takes members that this node hears of only now, or anew, out of the followers of its slots.
-    /// What it would have sent them meanwhile went nowhere.
-    fn forget_strangers(&self, strangers: &[NodeId]) {
-        if strangers.is_empty() {
-            return;
-        }
-        for index in 0..self.store.shards() {
-            let mut shard = self.store.lock_shard(index);
-            let followed: Vec<Slot> = shard
-                .headers()
-                .filter(|(_, header)| header.followers.iter().any(|node| strangers.contains(node)))
-                .map(|(slot, _)| slot)
-                .collect();
-            for slot in followed {
-                shard.header_mut(slot).followers.retain(|node| !strangers.contains(node));
-            }
-        }
+        self.store.each_header(|slot, header| {
+            view.links(slot)
+                .filter(|link| header.copy.is_primary() && !header.followers.contains(&link.node))
+                .filter(|link| !last.placement.holds(link.node, slot))
+                .for_each(|link| link.set_dirty(slot));
+        });
     }
 
     /// Makes one link for each member, and keeps old ones. Tells those of members that are gone.
@@ -103,8 +77,11 @@ impl Shared {
                 link.set_standing(false, true);
             }
         }
-        // Before anything can be sent to them: each of them follows a slot from its sync on.
-        self.forget_strangers(&strangers);
+        // What was sent to a member without a link went nowhere. It follows a slot again from its
+        // next sync on.
+        if !strangers.is_empty() {
+            self.forget_followers(|node, _| strangers.contains(&node));
+        }
         let links = Arc::new(links);
         self.links.store(Arc::clone(&links));
         links

@@ -12,6 +12,7 @@ use crate::cluster::Shared;
 use crate::cluster::copies::group::Group;
 use crate::cluster::copies::link::{Outgoing, ToDrive};
 use crate::cluster::view::View;
+use crate::store::Shard;
 use crate::tasks::lock;
 use crate::types::{MemberState, NodeId, Slot, SlotSet, Term};
 use crate::wire::replication::Happened;
@@ -24,23 +25,22 @@ impl Shared {
     /// The replicas are told of the term at once. The next failover must go above it, even if
     /// nothing was written under it.
     fn take(&self, slot: Slot, attempt: Attempt, to_drive: &mut ToDrive) {
-        let me = self.options.me;
-        let term = {
-            let mut shard = self.store.lock(slot);
-            let header = shard.header_mut(slot);
-            let newest = header.newest_term();
-            if self.is_fenced_since(attempt) || !header.copy.take(me, newest, attempt.since) {
-                return;
-            }
+        let mut shard = self.store.lock(slot);
+        let header = shard.header_mut(slot);
+        let (me, newest) = (self.options.me, header.newest_term());
+        if !self.is_fenced_since(attempt) && header.copy.take(me, newest, attempt.since) {
             // Nobody has told what happened to its keys before.
             self.events.note_all();
-            let (term, group) =
-                (header.copy.term(), Group::of_primary(slot, header, Happened::Primary));
-            self.queue(&self.view.load(), &shard, Outgoing::untallied(slot, &group), to_drive);
-            term
-        };
-        self.hints.set(slot, me, term.counter);
-        self.reports.changed();
+            self.announce_term(&shard, slot, to_drive);
+            self.reports.changed();
+        }
+    }
+
+    /// Tells the replicas of a slot, and this node's routes, the term that it has begun.
+    fn announce_term(&self, shard: &Shard, slot: Slot, to_drive: &mut ToDrive) {
+        let group = Group::of_primary(slot, shard.header(slot), Happened::Primary);
+        self.queue(&self.view.load(), shard, Outgoing::untallied(slot, &group), to_drive);
+        self.hints.set(slot, self.options.me, shard.header(slot).copy.term().counter);
     }
 
     /// Begins a new term of this primary where a node left the replica set. Should that node come
@@ -50,18 +50,14 @@ impl Shared {
         if last.id() == view.placement.id() {
             return;
         }
-        let me = self.options.me;
         let is_left =
             |slot: &Slot| last.replica_set(*slot).any(|node| !view.placement.holds(node, *slot));
         for slot in self.own_report().primary.iter().filter(is_left) {
             let mut shard = self.store.lock(slot);
             let header = shard.header_mut(slot);
             if header.copy.is_primary() && !header.copy.term().is_hollow() {
-                header.copy.go_above(Term::default(), me);
-                let (term, group) =
-                    (header.copy.term(), Group::of_primary(slot, header, Happened::Primary));
-                self.queue(view, &shard, Outgoing::untallied(slot, &group), to_drive);
-                self.hints.set(slot, me, term.counter);
+                header.copy.go_above(Term::default(), view.me);
+                self.announce_term(&shard, slot, to_drive);
             }
         }
     }
@@ -99,8 +95,7 @@ impl Shared {
         to_drive: &mut ToDrive,
     ) {
         let mark_dirty = |view: &View| {
-            let links = view.replica_set(slot).filter_map(|placed| placed.link.as_ref());
-            links.filter(|link| lacks(link.node)).for_each(|link| link.set_dirty(slot));
+            view.links(slot).filter(|link| lacks(link.node)).for_each(|link| link.set_dirty(slot));
         };
         let view = self.view();
         mark_dirty(&view);
@@ -127,30 +122,24 @@ impl Shared {
     ) -> bool {
         let some_are_dead =
             view.table.members.iter().any(|member| member.state == MemberState::Dead);
-        let hollow = {
-            let mut shard = self.store.lock(slot);
-            let header = shard.header_mut(slot);
-            if self.is_fenced_since(attempt) || header.copy.is_in_sync() {
-                return false;
-            }
-            let hollow = some_are_dead && header.keys() + header.tombstones() == 0;
-            if hollow {
-                if !header.copy.begin_hollow(view.me, attempt.since) {
-                    return false;
-                }
-                self.events.note_all();
-            } else {
-                header.copy.declare_in_sync();
-            }
-            hollow
-        };
-        if hollow {
+        let mut shard = self.store.lock(slot);
+        let header = shard.header_mut(slot);
+        if self.is_fenced_since(attempt) || header.copy.is_in_sync() {
+            return false;
+        }
+        if header.has_entries() || !some_are_dead {
+            header.copy.declare_in_sync();
+            drop(shard);
+            self.take_free(slot, attempt, to_drive);
+            return false;
+        }
+        let has_begun = header.copy.begin_hollow(view.me, attempt.since);
+        if has_begun {
+            self.events.note_all();
             self.hints.set(slot, view.me, Term::HOLLOW);
             self.reports.changed();
-        } else {
-            self.take_free(slot, attempt, to_drive);
         }
-        hollow
+        has_begun
     }
 
     /// Declares copies in sync, and takes the primary role of their slots.

@@ -374,7 +374,7 @@ impl<'a> SlotKeyspace<'a> {
         let Some(view) = self.view.filter(|_| value >= CHANGED_MIN && part <= value / 2) else {
             return false;
         };
-        let replicas = view.replica_set(self.slot).filter_map(|placed| placed.link.as_ref());
+        let replicas = view.links(self.slot);
         let followers = &self.shard.header(self.slot).followers;
         replicas
             .map(|link| link.node)

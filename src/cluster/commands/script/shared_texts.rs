@@ -138,7 +138,7 @@ impl Cache {
         request: &Request<'_>,
     ) -> impl Future<Output = Vec<Bytes>> + Send + use<> {
         let (view, request) = (self.view(), request.encode());
-        let others = view.others().map(|member| member.identity.node);
+        let others = view.peers();
         let calls: Vec<_> =
             others.map(|node| self.peers.call(node, request.clone(), REPORT_TIMEOUT)).collect();
         async move {

@@ -365,9 +365,7 @@ impl<'a> Walk<'a> {
 
     fn read(&self, node: NodeId, answer: Answer) -> Option<Page> {
         let shared = &self.cache.shared;
-        if let Some(link) = shared.link(node) {
-            shared.note_answer(&link, &answer);
-        }
+        shared.note_answer(node, &answer);
         match Response::decode(&answer.ok()?) {
             Some(Response::Keys(page)) => Some(page.into()),
             _ => None,

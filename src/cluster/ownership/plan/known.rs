@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cluster::Shared;
 use crate::cluster::ownership::reports::PeerReport;
 use crate::cluster::view::View;
+use crate::store::SlotHeader;
 use crate::types::{NodeId, SlotSet};
 use crate::wire::message::SlotReport;
 
@@ -28,7 +29,7 @@ impl Shared {
             unreachable,
             asking: &self.asked.slots(),
             syncing: &self.syncs.under_way(),
-            synced: &self.slots_with_entries(),
+            synced: &self.store.slots_where(SlotHeader::has_entries),
             lagging: &self.lagging(view),
         });
         if self.kept.is_loading() {

@@ -224,8 +224,7 @@ impl Round {
 
     /// The members that are to answer.
     fn reachable(&self) -> Vec<NodeId> {
-        let others = self.view.others().map(|member| member.identity.node);
-        others.filter(|node| !self.unreachable.contains(node)).collect()
+        self.view.peers().filter(|node| !self.unreachable.contains(node)).collect()
     }
 }
 
@@ -274,7 +273,7 @@ impl Round {
 impl Round {
     fn ask_reports(&mut self, shared: &Shared) {
         let view = Arc::clone(&self.view);
-        let present: Vec<NodeId> = view.others().map(|member| member.identity.node).collect();
+        let present: Vec<NodeId> = view.peers().collect();
         shared.reports.begin_round(&present);
         self.step = Step::Reports(shared.clock.wall());
         let reachable = self.reachable();
@@ -336,7 +335,7 @@ impl Round {
             self.acts.push_back(Act::Sync(*source, slots.clone()));
         }
         for (of, slots) in &plan.handovers {
-            let both = slots.iter().filter(|slot| primary.contains(*slot)).collect();
+            let both = slots.intersection(primary);
             let slots = shared.asked.begin(*of, slots.clone());
             self.acts.push_back(Act::AskHandover { of: *of, slots, both });
         }
@@ -385,7 +384,7 @@ impl Round {
     fn ask_after_fence(&mut self, shared: &Shared) {
         // Another thread may still be dropping roles.
         let Some(count) = shared.fence.dropped() else { return self.end() };
-        let slots = shared.fenced_slots();
+        let slots = shared.store.slots_where(|header| header.copy.is_fenced());
         self.step = Step::Fence(count, slots.clone());
         self.ask_terms(slots, false);
         if self.awaited == 0 {
