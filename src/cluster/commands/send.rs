@@ -104,14 +104,13 @@ impl Cache {
     ) -> BoxFuture<'static, Bytes> {
         Box::pin(self.pursuit(call.row, run_of(call, slot), |_| turn).go_on(None))
     }
-}
 
-impl Cache {
-    /// Runs an operation at a slot, wherever its primary is.
+    /// Runs an operation at a slot, wherever its primary is. The steps of an `EXEC` name their own
+    /// databases.
     pub(in crate::cluster) async fn run_at(
         &self,
         id: Id,
-        slot: Slot,
+        (slot, db): (Slot, Db),
         args: &[Bytes],
         (proto, port, room): (Proto, Port, usize),
     ) -> Bytes {
@@ -123,7 +122,7 @@ impl Cache {
             if !self.shared.workspace.has_room(args_len(&args)) {
                 return error_reply(proto, &errors::try_again(CROWDED));
             }
-            let (db, now, turns) = (Db::default(), self.shared.clock.wall(), &Arc::default());
+            let (now, turns) = (self.shared.clock.wall(), &Arc::default());
             let alone = CommandCall::alone(row, &args, turns, now);
             let call = CommandCall { db, proto, port, room, ..alone };
             let mut out = Vec::new();

@@ -257,7 +257,7 @@ impl Execution {
 
     async fn run_part(&self, slot: Slot, args: &[Bytes]) -> Ran {
         let shape = (self.proto, self.port, self.room);
-        let reply = self.cache.run_at(Id::Exec, slot, args, shape).await;
+        let reply = self.cache.run_at(Id::Exec, (slot, Db::default()), args, shape).await;
         if is_null(&reply) {
             return Ran::Changed;
         }

@@ -39,7 +39,8 @@ impl Cache {
             let mut watched = Vec::with_capacity(names.len());
             for key in names {
                 let args = [Bytes::from_static(b"watch"), key.clone()];
-                let reply = cache.run_at(Id::Watch, slot_of(&key), &args, (proto, port, 0)).await;
+                let reply =
+                    cache.run_at(Id::Watch, (slot_of(&key), db), &args, (proto, port, 0)).await;
                 let seen = match Reply::decode(&reply) {
                     Ok(Some((Reply::Bulk(seen), _))) => Seen::from_bytes(&seen),
                     _ => None,

@@ -182,7 +182,8 @@ impl Cache {
         let mut args = watches(&[]);
         if step.row.is_write() {
             for (other, watched) in looked.of_slots.iter().filter(|(other, _)| **other != slot) {
-                if is_null(&self.run_at(Id::Exec, *other, &watches(watched), shape).await) {
+                let (at, args) = ((*other, Db::default()), watches(watched));
+                if is_null(&self.run_at(Id::Exec, at, &args, shape).await) {
                     return None;
                 }
             }
@@ -194,7 +195,7 @@ impl Cache {
             let look = [Bytes::from_static(b"watch"), name.clone()];
             transaction::put(&mut args, watch, step.db, look.into_iter());
         }
-        let reply = self.run_at(Id::Exec, slot, &args, shape).await;
+        let reply = self.run_at(Id::Exec, (slot, Db::default()), &args, shape).await;
         if is_null(&reply) {
             return None;
         }
