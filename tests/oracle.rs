@@ -540,8 +540,15 @@ fn keys_and_times() {
          expire none 5 foo
          expire none 5
          del a a none
-         unlink z y
-         del
+         unlink z y",
+    );
+}
+
+#[test]
+fn wrong_commands_are_refused_in_the_same_words() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.script(
+        "del
          foo bar baz
          get
          client foo",

@@ -94,6 +94,23 @@ fn shape(vm: &Vm<'_>, rest: &mut &[u8]) -> Result<Shape, super::error::Error> {
     Ok(shape)
 }
 
+/// Appends a number without a sign, in the base that the letter names.
+fn unsigned(integer: u64, letter: u8, shape: Shape, out: &mut Vec<u8>) {
+    let digits = match letter {
+        b'u' => integer.to_string(),
+        b'o' => format!("{integer:o}"),
+        b'x' => format!("{integer:x}"),
+        _ => format!("{integer:X}"),
+    };
+    let prefix = match letter {
+        b'x' if shape.is_alternate && integer != 0 => "0x",
+        b'X' if shape.is_alternate && integer != 0 => "0X",
+        b'o' if shape.is_alternate && integer != 0 => "0",
+        _ => "",
+    };
+    whole(prefix, digits, shape, out);
+}
+
 /// Appends one value.
 fn write(
     vm: &mut Vm<'_>,
@@ -115,19 +132,7 @@ fn write(
         }
         b'u' | b'o' | b'x' | b'X' => {
             let integer = vm.integer(arguments, number)?.cast_unsigned();
-            let digits = match letter {
-                b'u' => integer.to_string(),
-                b'o' => format!("{integer:o}"),
-                b'x' => format!("{integer:x}"),
-                _ => format!("{integer:X}"),
-            };
-            let prefix = match letter {
-                b'x' if shape.is_alternate && integer != 0 => "0x",
-                b'X' if shape.is_alternate && integer != 0 => "0X",
-                b'o' if shape.is_alternate && integer != 0 => "0",
-                _ => "",
-            };
-            whole(prefix, digits, shape, out);
+            unsigned(integer, letter, shape, out);
         }
         b'e' | b'E' | b'f' | b'g' | b'G' => {
             let value = vm.number(arguments, number)?;

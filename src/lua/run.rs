@@ -1,11 +1,12 @@
 //! The loop that runs a script's instructions.
 
+use std::ops::{Add as _, Div as _, Mul as _, Sub as _};
 use std::rc::Rc;
 
 use super::code::{CONSTANTS, Code, OPEN, Op, Operand, Register};
 use super::coroutine::Frame;
 use super::error::Error;
-use super::library::Event;
+use super::library::Event::{self, Add, Divide, Modulo, Multiply, Power, Subtract};
 use super::value::{Captured, Function, Value};
 use super::vm::{BYTES_AT_ONCE, Outcome, Vm};
 
@@ -28,22 +29,6 @@ fn read<'v>(stack: &'v [Value], code: &'v Code, base: usize, operand: Operand) -
 
 fn jump(next: usize, by: i32) -> usize {
     next.wrapping_add_signed(by as isize)
-}
-
-macro_rules! arithmetic {
-    ($vm:ident, $code:ident, $base:ident, $next:ident, $to:ident, $one:ident, $other:ident,
-     $event:ident, |$a:ident, $b:ident| $result:expr) => {{
-        let stack = &$vm.calls.stack;
-        let operands = (read(stack, $code, $base, $one), read(stack, $code, $base, $other));
-        let value = if let (Value::Number($a), Value::Number($b)) = operands {
-            Value::Number($result)
-        } else {
-            let (one, other) = (operands.0.clone(), operands.1.clone());
-            $vm.pause($next);
-            $vm.arithmetic(Event::$event, &one, &other)?
-        };
-        $vm.put($base + usize::from($to), value);
-    }};
 }
 
 impl Vm<'_> {
@@ -72,24 +57,18 @@ impl Vm<'_> {
         let code = &*function.code;
         while let Some(op) = code.ops.get(next).copied() {
             next += 1;
+            let site = (code, base, next);
             match op {
                 Op::Move(to, from) => {
-                    let value = self.at(base + usize::from(from)).clone();
-                    self.put(base + usize::from(to), value);
+                    self.put(base + usize::from(to), self.at(base + usize::from(from)).clone());
                 }
                 Op::Index(to, from, key) => {
                     let value = self.field(code, (base, from, key), next)?;
                     self.put(base + usize::from(to), value);
                 }
-                Op::Add(to, a, b) => {
-                    arithmetic!(self, code, base, next, to, a, b, Add, |a, b| a + b);
-                }
-                Op::Subtract(to, a, b) => {
-                    arithmetic!(self, code, base, next, to, a, b, Subtract, |a, b| a - b);
-                }
-                Op::Multiply(to, a, b) => {
-                    arithmetic!(self, code, base, next, to, a, b, Multiply, |a, b| a * b);
-                }
+                Op::Add(to, a, b) => self.compute(site, (to, a, b), Add, f64::add)?,
+                Op::Subtract(to, a, b) => self.compute(site, (to, a, b), Subtract, f64::sub)?,
+                Op::Multiply(to, a, b) => self.compute(site, (to, a, b), Multiply, f64::mul)?,
                 Op::Jump(by) => {
                     next = jump(next, by);
                     if by < 0 {
@@ -102,9 +81,7 @@ impl Vm<'_> {
                     }
                 }
                 Op::Equal(..) | Op::Less(..) | Op::LessEqual(..) => {
-                    if !self.compares(op, code, base, next)? {
-                        next += 1;
-                    }
+                    next += usize::from(!self.compares(op, code, base, next)?);
                 }
                 Op::CountNext(at, by) => {
                     if self.counts(base + usize::from(at)) {
@@ -116,8 +93,7 @@ impl Vm<'_> {
                     self.pause(next);
                     self.work(1)?;
                     let at = base + usize::from(at);
-                    let count = self.count(at + 1, count);
-                    if self.call_at(at, count, wanted)? {
+                    if self.call_at(at, self.count(at + 1, count), wanted)? {
                         return Ok(Next::Frame);
                     }
                 }
@@ -130,8 +106,7 @@ impl Vm<'_> {
                 }
                 Op::Return(at, count) => {
                     let at = base + usize::from(at);
-                    let count = self.count(at, count);
-                    return Ok(self.leave(at, count));
+                    return Ok(self.leave(at, self.count(at, count)));
                 }
                 _ => next = self.run_other(op, &function, base, next)?,
             }
@@ -255,6 +230,49 @@ impl Vm<'_> {
         Ok(true)
     }
 
+    /// Computes with two numbers; other values go by the metamethod of `event`.
+    #[inline]
+    fn compute(
+        &mut self,
+        (code, base, next): (&Code, usize, usize),
+        (to, one, other): (Register, Operand, Operand),
+        event: Event,
+        result: impl FnOnce(f64, f64) -> f64,
+    ) -> Outcome {
+        let stack = &self.calls.stack;
+        let value = match (read(stack, code, base, one), read(stack, code, base, other)) {
+            (Value::Number(one), Value::Number(other)) => Value::Number(result(*one, *other)),
+            (one, other) => {
+                let (one, other) = (one.clone(), other.clone());
+                self.pause(next);
+                self.arithmetic(event, &one, &other)?
+            }
+        };
+        self.put(base + usize::from(to), value);
+        Ok(())
+    }
+
+    /// The value of a global variable.
+    fn global_value(&mut self, name: &Value, next: usize) -> Result<Value, Error> {
+        let globals = Value::Table(Rc::clone(&self.library.globals));
+        if let Some(value) = globals.field(name) {
+            return Ok(value);
+        }
+        self.pause(next);
+        self.index(&globals, name)
+    }
+
+    /// Puts the values of `...` into the registers from `to` on.
+    fn spread_rest(&mut self, to: usize, wanted: u8) -> Outcome {
+        let since = self.given.len();
+        let most = if wanted == OPEN { usize::MAX } else { usize::from(wanted) };
+        if let Some(frame) = self.calls.frames.last() {
+            self.given.extend(frame.rest.values().iter().take(most).cloned());
+        }
+        self.work((self.given.len() - since) / 8)?;
+        self.place_results(to, wanted, since)
+    }
+
     /// Instructions that run less often.
     fn run_other(
         &mut self,
@@ -293,14 +311,7 @@ impl Vm<'_> {
                 });
             }
             Op::GetGlobal(to, name) => {
-                let (globals, name) =
-                    (Value::Table(Rc::clone(&self.library.globals)), constant(name));
-                let value = if let Some(value) = globals.field(&name) {
-                    value
-                } else {
-                    self.pause(next);
-                    self.index(&globals, &name)?
-                };
+                let value = self.global_value(&constant(name), next)?;
                 self.put(register(to), value);
             }
             Op::SetGlobal(name, from) => {
@@ -334,18 +345,12 @@ impl Vm<'_> {
         base: usize,
         next: usize,
     ) -> Result<usize, Error> {
-        let code = &*function.code;
+        let site = (&*function.code, base, next);
         let register = |number: Register| base + usize::from(number);
         match op {
-            Op::Divide(to, a, b) => {
-                arithmetic!(self, code, base, next, to, a, b, Divide, |a, b| a / b);
-            }
-            Op::Modulo(to, a, b) => {
-                arithmetic!(self, code, base, next, to, a, b, Modulo, |a, b| modulo(*a, *b));
-            }
-            Op::Power(to, a, b) => {
-                arithmetic!(self, code, base, next, to, a, b, Power, |a, b| a.powf(*b));
-            }
+            Op::Divide(to, a, b) => self.compute(site, (to, a, b), Divide, f64::div)?,
+            Op::Modulo(to, a, b) => self.compute(site, (to, a, b), Modulo, modulo)?,
+            Op::Power(to, a, b) => self.compute(site, (to, a, b), Power, f64::powf)?,
             Op::GetCaptured(to, number) => {
                 let value = function.captured.get(usize::from(number)).map(|it| it.get());
                 self.put(register(to), value.unwrap_or_default());
@@ -391,15 +396,7 @@ impl Vm<'_> {
                 let made = self.close(function, base, number as usize);
                 self.put(register(to), made);
             }
-            Op::Rest(to, wanted) => {
-                let since = self.given.len();
-                let most = if wanted == OPEN { usize::MAX } else { usize::from(wanted) };
-                if let Some(frame) = self.calls.frames.last() {
-                    self.given.extend(frame.rest.values().iter().take(most).cloned());
-                }
-                self.work((self.given.len() - since) / 8)?;
-                self.place_results(register(to), wanted, since)?;
-            }
+            Op::Rest(to, wanted) => self.spread_rest(register(to), wanted)?,
             _ => {}
         }
         Ok(next)

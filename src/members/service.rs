@@ -77,6 +77,22 @@ pub(super) struct Rounds {
     pub(super) fetch_pause: Duration,
 }
 
+impl Rounds {
+    fn first(parts: &MembersParts, now: Instant) -> Self {
+        // Members that start together should not push-pull together.
+        let jitter =
+            |span: Duration| span + Duration::from_millis(parts.randomness.below(millis(span)));
+        Self {
+            look: now,
+            push_pull: now + jitter(PUSH_PULL / 2),
+            lost: now + jitter(LOST / 2),
+            absent: now + jitter(ABSENT / 2),
+            fetch: None,
+            fetch_pause: FETCH_FIRST,
+        }
+    }
+}
+
 /// Log lines that a node which asks again and again would repeat.
 #[derive(Default)]
 pub(super) struct Lines {
@@ -172,17 +188,6 @@ impl Task {
             own: me,
             own_peer: options.meta.peer,
         };
-        // Members that start together should not push-pull together.
-        let jitter =
-            |span: Duration| span + Duration::from_millis(parts.randomness.below(millis(span)));
-        let rounds = Rounds {
-            look: now,
-            push_pull: now + jitter(PUSH_PULL / 2),
-            lost: now + jitter(LOST / 2),
-            absent: now + jitter(ABSENT / 2),
-            fetch: None,
-            fetch_pause: FETCH_FIRST,
-        };
         let own = NodeMeta { generation: core.identity().generation, ..options.meta };
         let mut metas = Metas::default();
         metas.merge(own.clone());
@@ -199,7 +204,7 @@ impl Task {
             waiting_for: String::new(),
             lines: Lines::default(),
             seeds,
-            rounds,
+            rounds: Rounds::first(&parts, now),
             line,
             in_flight: 0,
             outcomes,

@@ -11,10 +11,10 @@ use std::time::Duration;
 use crate::clock::SystemClock;
 use crate::cluster::{self, MemberPort, PeerService};
 use crate::config::Config;
-use crate::members::{Members, MembersParts, Resolve};
+use crate::members::{Datagrams, Members, MembersParts, Resolve};
 use crate::metrics::Metrics;
 use crate::net::{Net, TcpListener};
-use crate::peers::Directory;
+use crate::peers::{Directory, Peers};
 use crate::persist::Storage;
 use crate::persist::machine::resident_memory;
 use crate::rng::Randomness;
@@ -92,20 +92,17 @@ async fn start(
     let control_peers = transport.peers(0)?;
     let control_cache = cluster::Cache::new(Arc::clone(&shared), Arc::clone(&control_peers));
     let handles = serve_peers(&shards, &transport, &shared, &joined, &tasks).await?;
-    let Ground { config, seams: Seams { net, clock, rng, .. }, file, admission, .. } = ground;
-    let server = Server::new(
-        descriptors.fit(&config.client),
-        admission,
-        (Arc::clone(&clock), rng.clone()),
-        metrics.server.clone(),
-    );
+    let gossip = members_parts(&ground.seams, ports.gossip, control_peers, &metrics, &tasks);
+    let Ground { config, seams: Seams { clock, rng, .. }, file, admission, .. } = ground;
+    let options = descriptors.fit(&config.client);
+    let server = Server::new(options, admission, (Arc::clone(&clock), rng), metrics.server.clone());
     let inner = Arc::new(Inner {
         me: file.node,
         generation: file.generation,
         is_new: file.facts.is_none(),
         started: clock.now(),
         resident_at_start: resident_memory().unwrap_or_default(),
-        clock: Arc::clone(&clock),
+        clock,
         disk: Disk::new(files),
         recorder,
         addresses,
@@ -116,7 +113,7 @@ async fn start(
         descriptors,
         shards: handles.into(),
         server,
-        tasks: tasks.clone(),
+        tasks,
         listeners: TaskGroup::new(),
         overview: tokio::sync::watch::Sender::default(),
         stopping: Latch::new(),
@@ -128,20 +125,31 @@ async fn start(
     inner.note_reload(true);
     inner.begin_warm_start(&control);
     inner.serve_admin(ports.admin, &admin);
-    service.start(MembersParts {
-        clock,
-        randomness: rng,
-        datagrams: Arc::new(ports.gossip),
-        peers: control_peers,
-        resolver: Arc::new(NetResolver(net)),
-        metrics: inner.metrics.gossip.clone(),
-        tasks,
-    });
+    service.start(gossip);
     run(&inner, keeper, &joined, &control);
     inner.watch_certificate(&control);
     accept_clients(&inner, ports.entrances);
     inner.say_started();
     Ok(inner)
+}
+
+/// What the membership service works with.
+fn members_parts(
+    seams: &Seams,
+    socket: impl Datagrams,
+    peers: Arc<dyn Peers>,
+    metrics: &Metrics,
+    tasks: &TaskGroup,
+) -> MembersParts {
+    MembersParts {
+        clock: Arc::clone(&seams.clock),
+        randomness: seams.rng.clone(),
+        datagrams: Arc::new(socket),
+        peers,
+        resolver: Arc::new(NetResolver(seams.net)),
+        metrics: metrics.gossip.clone(),
+        tasks: tasks.clone(),
+    }
 }
 
 /// The background work of a running node.

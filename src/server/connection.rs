@@ -548,7 +548,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 self.readings.end_lap(self.server);
             }
             Ok(row) => {
-                let is_alone = one.range == (0..self.io.input.len());
                 let mut parts = Parts {
                     server: self.server,
                     backend: self.backend,
@@ -561,7 +560,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     place: self.requests.place(at),
                     bundles: &self.bundles,
                     redirects: &mut self.redirects,
-                    is_alone,
+                    is_alone: one.range == (0..self.io.input.len()),
                     blocked: &mut self.blocked,
                 };
                 let (route, followed) = parts.run(row, &args, wanted);
@@ -578,17 +577,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 refused.encode(&mut Encoder::new(&mut self.replies.ready, self.session.proto));
             }
         }
-        if let Some(tracking) =
-            self.session.tracking.as_mut().filter(|_| self.session.queue.is_none())
-        {
+        if let (Some(tracking), None) = (&mut self.session.tracking, &self.session.queue) {
             tracking.end_exception(admitted.as_ref().ok().copied());
         }
         let reply = self.replies.ready.get(from..).unwrap_or_default();
         if reply.first() == Some(&b'-') {
             self.server.stats.failed(reply);
-            if let Some(row) = one.row {
-                self.server.stats.command_failed(row, admitted.is_err());
-            }
+            self.server.stats.command_failed(one.row, admitted.is_err());
         }
         // What is said of channels are messages, and comes always.
         let is_message = admitted.as_ref().is_ok_and(|row| row.flags.has(Flags::MESSAGES));

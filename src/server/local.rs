@@ -103,17 +103,7 @@ fn execute(row: &Row, args: &[&[u8]], context: &mut Context<'_>, out: &mut Vec<u
             reply.bulk(message);
             whole(&mut reply)?;
         }
-        (Id::Wait, [_, count, timeout]) => {
-            parse_integer(count)?;
-            match parse_integer(timeout) {
-                Ok(0..) => reply.count(context.backend.other_copies()),
-                Ok(_) => return Err(Refusal::Fixed("ERR timeout is negative")),
-                Err(_) => {
-                    let text = "ERR timeout is not an integer or out of range";
-                    return Err(Refusal::Fixed(text));
-                }
-            }
-        }
+        (Id::Wait, [_, count, timeout]) => reply.count(copies(count, timeout, context)?),
         (Id::Select, [_, number]) => select(number, context, &mut reply)?,
         (Id::Auth, [_, credentials @ ..]) => auth(credentials, context, &mut reply)?,
         (Id::Hello, _) => hello(args, context, out)?,
@@ -306,6 +296,16 @@ fn valid_name(name: &[u8]) -> Option<Vec<u8>> {
     (printable && name.len() <= limits::CLIENT_NAME_MAX).then(|| name.to_vec())
 }
 
+/// What `WAIT` answers, at once: writes were acknowledged before their replies.
+fn copies(count: &[u8], timeout: &[u8], context: &Context<'_>) -> Result<usize, Refusal> {
+    parse_integer(count)?;
+    match parse_integer(timeout) {
+        Ok(0..) => Ok(context.backend.other_copies()),
+        Ok(_) => Err(Refusal::Fixed("ERR timeout is negative")),
+        Err(_) => Err(Refusal::Fixed("ERR timeout is not an integer or out of range")),
+    }
+}
+
 fn client(row: &Row, args: &[&[u8]], context: &mut Context<'_>, reply: &mut Encoder<'_>) -> Done {
     let now = context.server.clock.now();
     match (row.id, args.get(2..).unwrap_or_default()) {
@@ -314,51 +314,13 @@ fn client(row: &Row, args: &[&[u8]], context: &mut Context<'_>, reply: &mut Enco
             let name = context.client.shown().name;
             reply.optional(Some(&*name).filter(|name| !name.is_empty()));
         }
-        (Id::ClientSetName, [name]) => {
-            let name = valid_name(name).ok_or(BAD_NAME)?;
-            context.client.show(|shown| shown.name = name);
-            reply.ok();
-        }
-        (Id::ClientSetInfo, [field, value]) => {
-            set_info(field, value, context)?;
-            reply.ok();
-        }
         (Id::ClientInfo, _) => reply.verbatim(*b"txt", context.client.line(now) + "\n"),
         (Id::ClientList, filter) => list(filter, context, reply)?,
         (Id::ClientKill, filter) => return kill(filter, context, reply),
         (Id::ClientReply, [mode]) => return answers(mode, context, reply),
-        (Id::ClientNoEvict, [switch]) => {
-            context.client.spare(on_or_off(switch)?);
-            reply.ok();
-        }
-        (Id::ClientNoTouch, [switch]) => {
-            on_or_off(switch)?;
-            reply.ok();
-        }
         (Id::ClientPause | Id::ClientUnblock, [_, _, _, ..]) => {
             let text = errors::wrong_subcommand_arguments("client", args[1]);
             return Err(Refusal::Text(text));
-        }
-        (Id::ClientPause, [span, mode @ ..]) => {
-            let (end, writes_only) = pause(span, mode.first(), now)?;
-            context.server.pause.begin(end, writes_only);
-            reply.ok();
-        }
-        (Id::ClientUnpause, _) => {
-            context.server.pause.end();
-            reply.ok();
-        }
-        (Id::ClientTracking, [switch, options @ ..]) => {
-            tracking::switch(switch, options, context)?;
-            reply.ok();
-        }
-        (Id::ClientMaintNotifications, [switch, options @ ..]) => {
-            moving::ask(switch, options, context)?;
-            reply.ok();
-        }
-        (Id::ClientCaching, [answer]) => {
-            tracking::except(answer, context)?;
-            reply.ok();
         }
         (Id::ClientGetRedir, _) => reply.integer(tracking::redirect(context)),
         (Id::ClientTrackingInfo, _) => tracking::describe(context, reply),
@@ -370,9 +332,39 @@ fn client(row: &Row, args: &[&[u8]], context: &mut Context<'_>, reply: &mut Enco
             reply.integer(i64::from(client.is_some_and(|client| client.unblock(how))));
         }
         (Id::ClientHelp, _) => about::help("client", reply),
-        _ => return Err(CommandError::WrongArity(row.name).into()),
+        (_, args) => {
+            set_client(row, args, context)?;
+            reply.ok();
+        }
     }
     Ok(After::Continue)
+}
+
+/// The subcommands of `CLIENT` that change something and answer `OK`.
+fn set_client(row: &Row, args: &[&[u8]], context: &mut Context<'_>) -> Result<(), Refusal> {
+    match (row.id, args) {
+        (Id::ClientSetName, [name]) => {
+            let name = valid_name(name).ok_or(BAD_NAME)?;
+            context.client.show(|shown| shown.name = name);
+        }
+        (Id::ClientSetInfo, [field, value]) => set_info(field, value, context)?,
+        (Id::ClientNoEvict, [switch]) => context.client.spare(on_or_off(switch)?),
+        (Id::ClientNoTouch, [switch]) => {
+            on_or_off(switch)?;
+        }
+        (Id::ClientPause, [span, mode @ ..]) => {
+            let (end, writes_only) = pause(span, mode.first(), context.server.clock.now())?;
+            context.server.pause.begin(end, writes_only);
+        }
+        (Id::ClientUnpause, _) => context.server.pause.end(),
+        (Id::ClientTracking, [switch, options @ ..]) => tracking::switch(switch, options, context)?,
+        (Id::ClientMaintNotifications, [switch, options @ ..]) => {
+            moving::ask(switch, options, context)?;
+        }
+        (Id::ClientCaching, [answer]) => tracking::except(answer, context)?,
+        _ => return Err(CommandError::WrongArity(row.name).into()),
+    }
+    Ok(())
 }
 
 /// How `CLIENT UNBLOCK` is to end a command.

@@ -257,8 +257,8 @@ impl CommandStats {
     }
 
     /// Notes that a command answered with an error, or was refused before it began.
-    pub(super) fn command_failed(&self, row: &'static Row, was_refused: bool) {
-        if let Some(of) = self.of(row) {
+    pub(super) fn command_failed(&self, row: Option<&'static Row>, was_refused: bool) {
+        if let Some(of) = row.and_then(|row| self.of(row)) {
             let count = if was_refused { &of.rejected } else { &of.failed };
             count.fetch_add(1, Ordering::Relaxed);
         }

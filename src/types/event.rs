@@ -123,69 +123,70 @@ pub enum Event {
     XSetId,
 }
 
-impl Event {
-    const ALL: [Self; 59] = [
-        Self::Set,
-        Self::SetRange,
-        Self::Append,
-        Self::IncrBy,
-        Self::IncrByFloat,
-        Self::Del,
-        Self::Expire,
-        Self::Persist,
-        Self::Expired,
-        Self::Evicted,
-        Self::HSet,
-        Self::HDel,
-        Self::HExpire,
-        Self::HPersist,
-        Self::HIncrBy,
-        Self::HIncrByFloat,
-        Self::SAdd,
-        Self::SRem,
-        Self::SPop,
-        Self::SInterStore,
-        Self::SUnionStore,
-        Self::SDiffStore,
-        Self::LPush,
-        Self::RPush,
-        Self::LPop,
-        Self::RPop,
-        Self::LInsert,
-        Self::LSet,
-        Self::LRem,
-        Self::LTrim,
-        Self::SortStore,
-        Self::ZAdd,
-        Self::ZIncr,
-        Self::ZRem,
-        Self::ZRemRangeByRank,
-        Self::ZRemRangeByScore,
-        Self::ZRemRangeByLex,
-        Self::ZPopMin,
-        Self::ZPopMax,
-        Self::ZRangeStore,
-        Self::ZUnionStore,
-        Self::ZInterStore,
-        Self::ZDiffStore,
-        Self::RenameFrom,
-        Self::RenameTo,
-        Self::CopyTo,
-        Self::Restore,
-        Self::SetBit,
-        Self::PfAdd,
-        Self::GeoSearchStore,
-        Self::XAdd,
-        Self::XDel,
-        Self::XTrim,
-        Self::XGroupCreate,
-        Self::XGroupSetId,
-        Self::XGroupDestroy,
-        Self::XGroupCreateConsumer,
-        Self::XGroupDelConsumer,
-        Self::XSetId,
-    ];
+/// Every event with its name and its class, in the order of their numbers.
+const EVENTS: [(Event, &str, u8); Event::XSetId as usize + 1] = [
+    (Event::Set, "set", b'$'),
+    (Event::SetRange, "setrange", b'$'),
+    (Event::Append, "append", b'$'),
+    (Event::IncrBy, "incrby", b'$'),
+    (Event::IncrByFloat, "incrbyfloat", b'$'),
+    (Event::Del, "del", b'g'),
+    (Event::Expire, "expire", b'g'),
+    (Event::Persist, "persist", b'g'),
+    (Event::Expired, "expired", b'x'),
+    (Event::Evicted, "evicted", b'e'),
+    (Event::HSet, "hset", b'h'),
+    (Event::HDel, "hdel", b'h'),
+    (Event::HExpire, "hexpire", b'h'),
+    (Event::HPersist, "hpersist", b'h'),
+    (Event::HIncrBy, "hincrby", b'h'),
+    (Event::HIncrByFloat, "hincrbyfloat", b'h'),
+    (Event::SAdd, "sadd", b's'),
+    (Event::SRem, "srem", b's'),
+    (Event::SPop, "spop", b's'),
+    (Event::SInterStore, "sinterstore", b's'),
+    (Event::SUnionStore, "sunionstore", b's'),
+    (Event::SDiffStore, "sdiffstore", b's'),
+    (Event::LPush, "lpush", b'l'),
+    (Event::RPush, "rpush", b'l'),
+    (Event::LPop, "lpop", b'l'),
+    (Event::RPop, "rpop", b'l'),
+    (Event::LInsert, "linsert", b'l'),
+    (Event::LSet, "lset", b'l'),
+    (Event::LRem, "lrem", b'l'),
+    (Event::LTrim, "ltrim", b'l'),
+    (Event::SortStore, "sortstore", b'l'),
+    (Event::ZAdd, "zadd", b'z'),
+    (Event::ZIncr, "zincr", b'z'),
+    (Event::ZRem, "zrem", b'z'),
+    (Event::ZRemRangeByRank, "zremrangebyrank", b'z'),
+    (Event::ZRemRangeByScore, "zremrangebyscore", b'z'),
+    (Event::ZRemRangeByLex, "zremrangebylex", b'z'),
+    (Event::ZPopMin, "zpopmin", b'z'),
+    (Event::ZPopMax, "zpopmax", b'z'),
+    (Event::ZRangeStore, "zrangestore", b'z'),
+    (Event::ZUnionStore, "zunionstore", b'z'),
+    (Event::ZInterStore, "zinterstore", b'z'),
+    (Event::ZDiffStore, "zdiffstore", b'z'),
+    (Event::RenameFrom, "rename_from", b'g'),
+    (Event::RenameTo, "rename_to", b'g'),
+    (Event::CopyTo, "copy_to", b'g'),
+    (Event::Restore, "restore", b'g'),
+    (Event::SetBit, "setbit", b'$'),
+    (Event::PfAdd, "pfadd", b'$'),
+    (Event::GeoSearchStore, "geosearchstore", b'z'),
+    (Event::XAdd, "xadd", b't'),
+    (Event::XDel, "xdel", b't'),
+    (Event::XTrim, "xtrim", b't'),
+    (Event::XGroupCreate, "xgroup-create", b't'),
+    (Event::XGroupSetId, "xgroup-setid", b't'),
+    (Event::XGroupDestroy, "xgroup-destroy", b't'),
+    (Event::XGroupCreateConsumer, "xgroup-createconsumer", b't'),
+    (Event::XGroupDelConsumer, "xgroup-delconsumer", b't'),
+    (Event::XSetId, "xsetid", b't'),
+];
 
+impl Event {
     /// Its number between nodes; never 0.
     pub const fn number(self) -> u8 {
         self as u8 + 1
@@ -193,142 +194,22 @@ impl Event {
 
     /// The event of a number.
     pub fn numbered(number: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|event| event.number() == number)
+        EVENTS.get(usize::from(number).checked_sub(1)?).map(|(event, ..)| *event)
     }
 
     /// The name in messages.
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::Set => "set",
-            Self::SetRange => "setrange",
-            Self::Append => "append",
-            Self::IncrBy => "incrby",
-            Self::IncrByFloat => "incrbyfloat",
-            Self::Del => "del",
-            Self::Expire => "expire",
-            Self::Persist => "persist",
-            Self::Expired => "expired",
-            Self::Evicted => "evicted",
-            Self::HSet => "hset",
-            Self::HDel => "hdel",
-            Self::HExpire => "hexpire",
-            Self::HPersist => "hpersist",
-            Self::HIncrBy => "hincrby",
-            Self::HIncrByFloat => "hincrbyfloat",
-            Self::SAdd => "sadd",
-            Self::SRem => "srem",
-            Self::SPop => "spop",
-            Self::SInterStore => "sinterstore",
-            Self::SUnionStore => "sunionstore",
-            Self::SDiffStore => "sdiffstore",
-            Self::LPush => "lpush",
-            Self::RPush => "rpush",
-            Self::LPop => "lpop",
-            Self::RPop => "rpop",
-            Self::LInsert => "linsert",
-            Self::LSet => "lset",
-            Self::LRem => "lrem",
-            Self::LTrim => "ltrim",
-            Self::SortStore => "sortstore",
-            Self::ZAdd => "zadd",
-            Self::ZIncr => "zincr",
-            Self::ZRem => "zrem",
-            Self::ZRemRangeByRank => "zremrangebyrank",
-            Self::ZRemRangeByScore => "zremrangebyscore",
-            Self::ZRemRangeByLex => "zremrangebylex",
-            Self::ZPopMin => "zpopmin",
-            Self::ZPopMax => "zpopmax",
-            Self::ZRangeStore => "zrangestore",
-            Self::ZUnionStore => "zunionstore",
-            Self::ZInterStore => "zinterstore",
-            Self::ZDiffStore => "zdiffstore",
-            Self::RenameFrom => "rename_from",
-            Self::RenameTo => "rename_to",
-            Self::CopyTo => "copy_to",
-            Self::Restore => "restore",
-            Self::SetBit => "setbit",
-            Self::PfAdd => "pfadd",
-            Self::GeoSearchStore => "geosearchstore",
-            Self::XAdd => "xadd",
-            Self::XDel => "xdel",
-            Self::XTrim => "xtrim",
-            Self::XGroupCreate => "xgroup-create",
-            Self::XGroupSetId => "xgroup-setid",
-            Self::XGroupDestroy => "xgroup-destroy",
-            Self::XGroupCreateConsumer => "xgroup-createconsumer",
-            Self::XGroupDelConsumer => "xgroup-delconsumer",
-            Self::XSetId => "xsetid",
-        }
+        EVENTS[self as usize].1
     }
 
     /// The event of a name; `None` if there is none.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|event| event.name() == name)
+        EVENTS.iter().find(|(_, known, _)| *known == name).map(|(event, ..)| *event)
     }
 
     /// The class by which `notify-keyspace-events` asks for it.
     pub const fn class(self) -> u8 {
-        match self {
-            Self::Set
-            | Self::SetRange
-            | Self::Append
-            | Self::IncrBy
-            | Self::IncrByFloat
-            | Self::SetBit
-            | Self::PfAdd => b'$',
-            Self::Del
-            | Self::Expire
-            | Self::Persist
-            | Self::RenameFrom
-            | Self::RenameTo
-            | Self::CopyTo
-            | Self::Restore => b'g',
-            Self::HSet
-            | Self::HDel
-            | Self::HExpire
-            | Self::HPersist
-            | Self::HIncrBy
-            | Self::HIncrByFloat => b'h',
-            Self::SAdd
-            | Self::SRem
-            | Self::SPop
-            | Self::SInterStore
-            | Self::SUnionStore
-            | Self::SDiffStore => b's',
-            Self::LPush
-            | Self::RPush
-            | Self::LPop
-            | Self::RPop
-            | Self::LInsert
-            | Self::LSet
-            | Self::LRem
-            | Self::LTrim
-            | Self::SortStore => b'l',
-            Self::ZAdd
-            | Self::ZIncr
-            | Self::ZRem
-            | Self::ZRemRangeByRank
-            | Self::ZRemRangeByScore
-            | Self::ZRemRangeByLex
-            | Self::ZPopMin
-            | Self::ZPopMax
-            | Self::ZRangeStore
-            | Self::ZUnionStore
-            | Self::ZInterStore
-            | Self::ZDiffStore
-            | Self::GeoSearchStore => b'z',
-            Self::XAdd
-            | Self::XDel
-            | Self::XTrim
-            | Self::XGroupCreate
-            | Self::XGroupSetId
-            | Self::XGroupDestroy
-            | Self::XGroupCreateConsumer
-            | Self::XGroupDelConsumer
-            | Self::XSetId => b't',
-            Self::Expired => b'x',
-            Self::Evicted => b'e',
-        }
+        EVENTS[self as usize].2
     }
 }
 
@@ -338,7 +219,7 @@ mod tests {
 
     #[test]
     fn every_event_has_a_number() {
-        for event in Event::ALL {
+        for (event, ..) in EVENTS {
             assert_eq!(Event::numbered(event.number()), Some(event));
         }
         assert_eq!(Event::numbered(0), None);

@@ -55,8 +55,12 @@ fn bits() {
          bitpos full 0
          bitpos full 0 0
          bitpos full 0 0 -1
-         bitpos full 1 5
-         set k1 abcd
+         bitpos full 1 5");
+}
+
+#[test]
+fn bits_of_several_values() {
+    run("set k1 abcd
          set k2 xy
          bitop and d k1 k2
          get d

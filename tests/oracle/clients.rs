@@ -50,8 +50,15 @@ fn clients_and_what_is_told_of_them() {
          client tracking on
          client trackinginfo
          client tracking off
-         client trackinginfo
-         client reply foo
+         client trackinginfo",
+    );
+}
+
+#[test]
+fn wrong_words_about_clients_are_refused() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.script(
+        "client reply foo
          client kill 1.2.3.4:5
          client kill id 0
          client kill id x

@@ -150,18 +150,7 @@ impl Model {
             }
             Step::Append(key, more) => {
                 let Reply::Integer(length) = *reply else { return wrong(&before) };
-                if self.unsure.contains(key) {
-                    return Ok(());
-                }
-                let values = self.of(*key);
-                let longer = values.iter().map(|value| appended(value.as_ref(), more));
-                let fits: BTreeSet<_> = longer
-                    .filter(|value| i64::try_from(value.len()) == Ok(length))
-                    .map(Some)
-                    .collect();
-                let right = !fits.is_empty();
-                self.possible.insert(*key, fits);
-                right
+                self.unsure.contains(key) || self.append(*key, more, length)
             }
             Step::Del(keys) => {
                 let (mut least, mut most) = (0, 0);
@@ -186,6 +175,17 @@ impl Model {
             }
         };
         if right { Ok(()) } else { wrong(&before) }
+    }
+
+    /// Whether an `APPEND` may have answered this length.
+    fn append(&mut self, key: usize, more: &str, length: i64) -> bool {
+        let values = self.of(key);
+        let longer = values.iter().map(|value| appended(value.as_ref(), more));
+        let fits: BTreeSet<_> =
+            longer.filter(|value| i64::try_from(value.len()) == Ok(length)).map(Some).collect();
+        let right = !fits.is_empty();
+        self.possible.insert(key, fits);
+        right
     }
 
     fn of(&self, key: usize) -> BTreeSet<Option<String>> {

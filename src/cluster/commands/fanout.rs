@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::{Join, Ready, join, ready};
 use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::copies::eviction::args_len;
@@ -12,7 +13,6 @@ use crate::cluster::{Cache, CommandCall, Started};
 use crate::command::parse::keys;
 use crate::command::{Merge, Row};
 use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
-use crate::resp::Proto;
 use crate::tasks::BoxFuture;
 
 use super::call::run_of;
@@ -20,6 +20,18 @@ use super::merged::Merged;
 use super::outcome::not_sent;
 use super::parts::{Copied, Parts};
 use super::turns::Turn;
+
+/// A command whose first parts were started.
+struct FanOut {
+    /// The other parts, and their places among the commands of the connection.
+    parts: Parts,
+    turns: Vec<Turn>,
+    merged: Merged,
+    /// Parts that run elsewhere: where their values belong, and their replies.
+    under_way: FuturesUnordered<Join<Ready<Vec<usize>>, BoxFuture<'static, Bytes>>>,
+    /// Parts that were written here.
+    written: Vec<Awaited>,
+}
 
 impl Cache {
     /// Splits a command by slot. At most [`FAN_OUT_MAX`] parts are under way at a time, and after
@@ -34,7 +46,7 @@ impl Cache {
         let mut parts = Parts::of(call.row, call.args);
         let total = keys(call.row, call.args).count();
         let mut merged = Merged::new(merge, total, call.proto, call.room);
-        let (mut under_way, mut written) = (FuturesUnordered::new(), Vec::new());
+        let (under_way, mut written) = (FuturesUnordered::new(), Vec::new());
         let arg = |at| call.args.get(at).copied().unwrap_or_default();
         while under_way.len() < FAN_OUT_MAX
             && parts.given() < FAN_OUT_STEP
@@ -53,7 +65,7 @@ impl Cache {
                     merged.add(&part.places, reply.into());
                     written.push(awaited);
                 }
-                Started::Waiting(reply) => under_way.push(answered(part.places, reply)),
+                Started::Waiting(reply) => under_way.push(join(ready(part.places), reply)),
                 Started::Gathered(_) => merged.add(&part.places, not_sent(call.proto)),
             }
         }
@@ -63,8 +75,13 @@ impl Cache {
             merged.encode(out);
             return Started::Done;
         }
-        let (cache, row, db, proto, port) =
-            (self.clone(), call.row, call.db, call.proto, call.port);
+        self.end_fan_out(call, FanOut { parts, turns, merged, under_way, written })
+    }
+
+    /// Starts the other parts as the first ones end, and waits for all.
+    fn end_fan_out(&self, call: &CommandCall<'_>, fan_out: FanOut) -> Started {
+        let FanOut { mut parts, turns, mut merged, mut under_way, written } = fan_out;
+        let (cache, CommandCall { row, db, proto, port, .. }) = (self.clone(), *call);
         let later = (!turns.is_empty()).then(|| Copied::of(call.args));
         // Until the parts are started that the arguments belong to.
         let mut held =
@@ -84,7 +101,7 @@ impl Cache {
                     let alone = CommandCall::alone(row, args, turns, now);
                     let call = CommandCall { db, proto, port, room, ..alone };
                     let reply = cache.run_in_turn(&call, part.slot, turn);
-                    under_way.push(answered(part.places, reply));
+                    under_way.push(join(ready(part.places), reply));
                 } else if let Some((places, reply)) = under_way.next().await {
                     merged.add(&places, reply);
                     looked_at += places.len();
@@ -96,28 +113,17 @@ impl Cache {
                     break;
                 }
             }
-            cache.add_unknown(&written, proto, &mut merged).await;
+            acknowledgements(&written).await;
+            let unknown = written.iter().filter_map(|write| cache.unknown_outcome(write, proto));
+            unknown.for_each(|text| merged.add(&[], text));
             let mut out = Vec::new();
             merged.encode(&mut out);
             out.into()
         }))
-    }
-
-    /// Waits for the acknowledgements of writes, and adds what is said of those whose outcome is
-    /// not known.
-    async fn add_unknown(&self, written: &[Awaited], proto: Proto, merged: &mut Merged) {
-        acknowledgements(written).await;
-        let unknown = written.iter().filter_map(|awaited| self.unknown_outcome(awaited, proto));
-        unknown.for_each(|text| merged.add(&[], text));
     }
 }
 
 /// Whether the other parts need not run: they change nothing, and their replies are not wanted.
 const fn is_in_vain(row: &Row, merged: &Merged) -> bool {
     merged.has_failed() && !row.is_write()
-}
-
-/// The places of a part, once its reply is there.
-async fn answered(places: Vec<usize>, reply: BoxFuture<'static, Bytes>) -> (Vec<usize>, Bytes) {
-    (places, reply.await)
 }

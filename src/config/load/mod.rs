@@ -228,6 +228,32 @@ pub fn load(sources: &Sources<'_>) -> Result<Loaded, ConfigError> {
     Ok(loaded)
 }
 
+fn blank_client() -> ClientConfig {
+    let zero = std::time::Duration::ZERO;
+    ClientConfig {
+        listen: Vec::new(),
+        cluster_listen: Vec::new(),
+        advertise: None,
+        cluster_advertise: None,
+        tls_listen: Vec::new(),
+        cluster_tls_listen: Vec::new(),
+        tls_cert_file: None,
+        tls_key_file: None,
+        tls_client_ca_file: None,
+        op_timeout: zero,
+        password_file: None,
+        acl_file: None,
+        max_clients: 1,
+        idle_timeout: zero,
+        tcp_keepalive: zero,
+        notices: Notices::default(),
+        output_buffer_limit: ByteSize(0),
+        buffers_limit: ByteSize(0),
+        max_value_size: ByteSize(0),
+        danger_allow_anonymous: false,
+    }
+}
+
 /// The tree before the table's defaults, and those that the machine gives, are put in.
 fn blank(machine: &Machine, form: bool) -> Config {
     let none = || std::net::SocketAddr::from(([127, 0, 0, 1], 0));
@@ -269,28 +295,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             disable_gso: false,
             sync_rate: ByteSize(0),
         },
-        client: ClientConfig {
-            listen: Vec::new(),
-            cluster_listen: Vec::new(),
-            advertise: None,
-            cluster_advertise: None,
-            tls_listen: Vec::new(),
-            cluster_tls_listen: Vec::new(),
-            tls_cert_file: None,
-            tls_key_file: None,
-            tls_client_ca_file: None,
-            op_timeout: zero,
-            password_file: None,
-            acl_file: None,
-            max_clients: 1,
-            idle_timeout: zero,
-            tcp_keepalive: zero,
-            notices: Notices::default(),
-            output_buffer_limit: ByteSize(0),
-            buffers_limit: ByteSize(0),
-            max_value_size: ByteSize(0),
-            danger_allow_anonymous: false,
-        },
+        client: blank_client(),
         admin: AdminConfig { listen: Vec::new(), socket: PathBuf::new(), hosts: Vec::new() },
         memory: MemoryConfig { limit: ByteSize(0), policy: MemoryPolicy::Evict },
         script: ScriptConfig { time_limit: zero },
