@@ -25,7 +25,7 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, oneshot};
 
 use super::Context;
-use super::endpoint::{DIAL_TIMEOUT, Dialer, Target, close};
+use super::endpoint::{DIAL_TIMEOUT, Dialer, Dialled, Target, close};
 use super::freshness::stamp;
 use super::in_flight::{InFlight, Waiter};
 use super::stream::ReadError;
@@ -231,12 +231,10 @@ impl Lane {
     async fn connect(self: &Arc<Self>) {
         loop {
             let first = self.context.connections.next();
-            let dialled = match self.context.directory.locate(self.node) {
-                Some(address) => {
-                    let target = Target::Node(self.node);
-                    self.dialer.dial(address, target, Purpose::Lane, DIAL_TIMEOUT).await
-                }
-                None => Err(unknown()),
+            let dialled = tokio::select! {
+                biased;
+                dialled = self.dial() => dialled,
+                dialled = Box::pin(self.dial_back(first)) => dialled,
             };
             match dialled {
                 Ok(dialled) => {
@@ -252,6 +250,19 @@ impl Lane {
                 return;
             }
         }
+    }
+
+    async fn dial(&self) -> Result<Dialled, CallError> {
+        let address = self.context.directory.locate(self.node).ok_or_else(unknown)?;
+        self.dialer.dial(address, Target::Node(self.node), Purpose::Lane, DIAL_TIMEOUT).await
+    }
+
+    /// Dials anew once the peer has dialled this node. A dial that began while the peer was away
+    /// repeats its packets ever more seldom, and writes already wait for the peer.
+    async fn dial_back(&self, first: u64) -> Result<Dialled, CallError> {
+        tokio::time::sleep(REST_MIN).await;
+        self.context.connections.arrival(self.node, first).await;
+        self.dial().await
     }
 
     fn came_up(&self) {
