@@ -116,7 +116,9 @@ impl Shared {
             (false, _) => Applied::OutOfSync,
         };
         // Never within the group: a later item may change what an earlier one wrote.
-        self.shed_replicas(&mut shard);
+        for _ in items {
+            self.shed_replicas(&mut shard);
+        }
         if !Rule::Bases.is_broken() && lacks(&shard, slot, items) {
             // None of it: the primary sends all of it whole.
             all(Applied::Lacks);

@@ -60,10 +60,11 @@ impl Shared {
     pub(in crate::cluster) async fn has_all_arrived(&self) -> bool {
         let queues: Vec<usize> = (0..self.store.shards()).collect();
         for link in self.links.load_full().values() {
-            let drops = link.drops();
+            let (losses, drops) = (link.losses(), link.drops());
             if link.is_unresponsive() && !link.is_gone()
                 || self.is_owed(&self.view(), link)
                 || !link.drain(&link.ends(&queues), drops).await
+                || link.losses() != losses
             {
                 return false;
             }
