@@ -257,3 +257,29 @@ fn a_command_of_very_many_empty_arguments_keeps_its_place_in_a_pipeline() {
         assert_eq!(client.receive().unwrap(), Reply::Int(70_000), "the length of {key}");
     }
 }
+
+/// The writes waited to leave together, and the reads of `SINTER` left before them.
+#[test]
+fn a_read_of_several_slots_sees_the_writes_before_it() {
+    let cluster = Cluster::started(2, &[]);
+    for round in 0..6 {
+        let mut client = cluster.client(round % 2);
+        run(&mut client, "del a b");
+        client.send_raw(b"sadd a 1 2\r\nsadd b 2\r\nsinter a b\r\n").unwrap();
+        let replies = [(); 3].map(|()| client.receive().unwrap());
+        assert_eq!(replies, [Reply::Int(2), Reply::Int(1), array(&["2"])]);
+    }
+}
+
+#[test]
+fn a_waiting_move_is_told_that_its_target_is_no_list() {
+    let cluster = Cluster::started(1, &[]);
+    let (mut client, mut other) = (cluster.client(0), cluster.client(0));
+    client.send(&words("blmove a {a}b left left 0")).unwrap();
+    wait_for("it waits", || {
+        run(&mut other, "info clients").text()?.contains("blocked_clients:1").then_some(())
+    });
+    run(&mut other, "set {a}b 1\nrpush a 1");
+    let reply = client.receive().unwrap();
+    assert!(matches!(&reply, Reply::Error(text) if text.starts_with("WRONGTYPE")), "{reply:?}");
+}

@@ -263,9 +263,11 @@ impl Blocked {
                 (self.cache.start_on_slot(&call, &mut out), out)
             };
             let reply = self.cache.finish(started, out, proto).await;
-            // A consumer hears that its stream is gone.
-            let is_passed_by =
-                has_waited && row.id != Id::XReadGroup && reply.starts_with(b"-WRONGTYPE");
+            // A consumer hears that its stream is gone, and a move that its target is no list.
+            let is_passed_by = has_waited
+                && waiting::may_split(row)
+                && row.id != Id::XReadGroup
+                && reply.starts_with(b"-WRONGTYPE");
             if is_null(&reply) || is_passed_by {
                 continue;
             }

@@ -39,6 +39,10 @@ impl Cache {
             return None;
         }
         let (exec, dump) = (table::by_wire(Id::Exec.wire())?, table::by_wire(Id::Dump.wire())?);
+        if let Some(bundles) = call.bundles {
+            // The reads must not arrive before the commands that came before them.
+            self.send_open(bundles);
+        }
         // All of them may be here before the first is read.
         let room = self.shared.workspace.limit() / names.len().max(1);
         let ask = |name: &[u8]| {
