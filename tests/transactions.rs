@@ -167,3 +167,61 @@ fn transfers_keep_their_sum_at_every_node_through_a_kill() {
         assert_eq!(sum(&mut cluster.client(number)), Some(SUM));
     }
 }
+
+/// `WATCH` looked at database 0, and a `SELECT` held though its transaction did not run.
+#[test]
+fn watch_and_select_keep_to_their_databases() {
+    let cluster = Cluster::started(2, &[]);
+    let mut client = cluster.client(0);
+    let raised = run(&mut client, "set b 1\nselect 1\nset a 1\nwatch a b\nmulti\nincr a\nexec");
+    assert_eq!(raised, array([Reply::Int(2)]));
+    assert_eq!(run(&mut client, "watch a\nincr a\nmulti\nselect 2\nexec"), Reply::Array(None));
+    assert_eq!(run(&mut client, "get a"), bulk("3"));
+    let flushed = run(&mut client, "watch a\nmulti\nflushdb\nset a 4\nselect 0\nexec");
+    assert_eq!(flushed, array([ok(), ok(), ok()]), "its own flush is no change by others");
+    assert_eq!(run(&mut client, "mget a b"), array([NIL, bulk("1")]));
+}
+
+/// Runs `work` with a client of each of three nodes at the same time.
+fn at_all_nodes(cluster: &Cluster, work: impl Fn(&mut Client) + Sync) {
+    std::thread::scope(|scope| {
+        for number in 0..3 {
+            let (mut client, work) = (cluster.client(number), &work);
+            scope.spawn(move || work(&mut client));
+        }
+    });
+}
+
+#[test]
+fn a_message_does_not_split_a_transaction() {
+    at_all_nodes(&Cluster::started(3, &["peer.call_timeout=1s"]), |client| {
+        for _ in 0..50 {
+            let replies = run(client, "multi\nincr a\npublish news x\ndecr a\nexec");
+            assert_eq!(replies, array([1, 0, 0].map(Reply::Int)));
+        }
+    });
+}
+
+#[test]
+fn a_script_compares_what_it_has_read_of_several_slots() {
+    const RAISE: &str = "local a = redis.call('mget', 'a', 'b')[1] or 0
+                         return redis.call('set', 'a', a + 1)";
+    let cluster = Cluster::started(3, &["peer.call_timeout=1s"]);
+    at_all_nodes(&cluster, |client| {
+        for _ in 0..20 {
+            let raise = || (client.run(&["eval", RAISE, "2", "a", "b"]) == ok()).then_some(());
+            wait_for("the script has run", raise);
+        }
+    });
+    assert_eq!(run(&mut cluster.client(0), "get a"), bulk("60"));
+}
+
+#[test]
+fn watched_keys_count_for_the_buffers_of_clients() {
+    let settings = ["client.max_value_size=4MiB", "client.buffers_limit=16MiB"];
+    let cluster = Cluster::started(1, &settings);
+    let (mut client, key) = (cluster.client(0), "k".repeat(30_000));
+    let is_watched = |_: &usize| client.try_run(&["watch", &key]).is_ok_and(|reply| reply == ok());
+    let watched = (0..10_000).take_while(is_watched).count();
+    assert!((100..10_000).contains(&watched), "{watched}");
+}

@@ -120,6 +120,11 @@ pub fn outcome_unknown(why: &str) -> String {
     format!("ERR outcome unknown: {why}")
 }
 
+/// Whether an encoded reply is that error.
+pub fn is_outcome_unknown(reply: &[u8]) -> bool {
+    reply.starts_with(b"-ERR outcome unknown")
+}
+
 /// Commands about functions, which there are none of.
 const FUNCTIONS: [&[u8]; 3] = [b"function", b"fcall", b"fcall_ro"];
 

@@ -469,6 +469,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 backend.unknown_outcome(awaited, proto).inspect(|text| stats.failed(text))
             };
             self.replies.count(unknown).await;
+            self.session.end_transaction(&self.client);
         } else {
             self.server.metrics.rejected_output.increment(1);
             tracing::warn!(from = %self.client.from(), "replies exceed the output buffer's limit");

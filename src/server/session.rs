@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tokio::sync::oneshot;
+
 use crate::channels::Mailbox;
 use crate::resp::Proto;
 use crate::server::Live;
@@ -34,6 +36,10 @@ pub(super) struct Session {
     pub(super) queue: Option<Queue>,
     /// What `WATCH` noted.
     pub(super) watches: Watches,
+    /// Bytes that the watched keys take.
+    pub(super) watched_bytes: usize,
+    /// Gets the database of before, if a transaction with a `SELECT` does not run.
+    pub(super) former_db: Option<oneshot::Receiver<Db>>,
     /// Where its messages wait, once it has listened to a channel.
     pub(super) mailbox: Option<Arc<Mailbox>>,
     /// Whether it listens to any channel.
@@ -70,6 +76,8 @@ impl Session {
             reads_replicas: false,
             answers: Answers::default(),
             queue: None,
+            watched_bytes: 0,
+            former_db: None,
             watches: Watches::default(),
             mailbox: None,
             is_listening: false,

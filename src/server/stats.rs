@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::command::{Flags, Row, table};
+use crate::resp::errors;
 use crate::tasks::lock;
 
 /// Upper bounds of the buckets of durations, in microseconds; a last one has no bound.
@@ -28,9 +29,6 @@ pub const REASONS: [&str; 11] = [
     "NOREPLICAS",
     "other",
 ];
-
-/// How the error begins that says that a write may have been carried out.
-const OUTCOME_UNKNOWN: &[u8] = b"ERR outcome unknown";
 
 /// What a command does, for its duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -314,7 +312,7 @@ impl CommandStats {
         if let Some(count) = self.errors.get(at) {
             count.fetch_add(1, Ordering::Relaxed);
         }
-        if word.starts_with(OUTCOME_UNKNOWN) {
+        if errors::is_outcome_unknown(reply) {
             self.unknown.fetch_add(1, Ordering::Relaxed);
         }
     }

@@ -8,11 +8,13 @@ use std::mem;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 
 use crate::command::{Id, Row, Runs};
 use crate::limits::TRANSACTION_MAX;
-use crate::resp::{Encoder, errors};
+use crate::resp::{Encoder, errors, is_null};
 use crate::server::acl::Denied;
+use crate::server::clients::Client;
 use crate::server::local::After;
 use crate::server::parts::Parts;
 use crate::server::permission::Refused;
@@ -82,9 +84,22 @@ impl Session {
         self.queue.is_some() && !runs_at_once
     }
 
-    /// Bytes of the commands that are kept.
+    /// Bytes of the commands and the watched keys that are kept.
     pub(super) fn queued_bytes(&self) -> usize {
-        self.queue.as_ref().map_or(0, |queue| queue.bytes)
+        self.queue.as_ref().map_or(0, |queue| queue.bytes) + self.watched_bytes
+    }
+
+    fn take_watched(&mut self) -> Vec<Watched> {
+        self.watched_bytes = 0;
+        mem::take(&mut *lock(&self.watches))
+    }
+
+    /// All replies are there. Takes back the `SELECT` of a transaction that did not run.
+    pub(super) fn end_transaction(&mut self, client: &Client) {
+        if let Some(db) = self.former_db.take().and_then(|mut former| former.try_recv().ok()) {
+            self.db = db;
+            client.show(|shown| shown.db = db);
+        }
     }
 }
 
@@ -113,7 +128,7 @@ impl<B: Backend> Parts<'_, B> {
             Id::Exec => match self.session.queue.take() {
                 None => errors::EXEC_WITHOUT_MULTI,
                 Some(queue) => {
-                    let watched = mem::take(&mut *lock(&self.session.watches));
+                    let watched = self.session.take_watched();
                     if !queue.is_broken {
                         return self.execute(queue, watched, wanted);
                     }
@@ -126,7 +141,7 @@ impl<B: Backend> Parts<'_, B> {
             }
             _ => {
                 self.session.queue = self.session.queue.take().filter(|_| row.id != Id::Discard);
-                lock(&self.session.watches).clear();
+                self.session.take_watched();
                 ""
             }
         };
@@ -141,6 +156,8 @@ impl<B: Backend> Parts<'_, B> {
 
     fn watch(&mut self, args: &[&[u8]], wanted: bool) {
         let names = args.iter().skip(1).map(|name| Bytes::copy_from_slice(name)).collect();
+        self.session.watched_bytes +=
+            args.iter().map(|arg| arg.len() + size_of::<Watched>()).sum::<usize>();
         let shape = (self.session.db, self.session.proto);
         let seen = self.backend.watch(self.port, shape, names);
         let watches = Arc::clone(&self.session.watches);
@@ -157,7 +174,7 @@ impl<B: Backend> Parts<'_, B> {
     }
 
     fn execute(&mut self, queue: Queue, watched: Vec<Watched>, wanted: bool) -> (Route, After) {
-        let mut after = After::Continue;
+        let (mut after, db) = (After::Continue, self.session.db);
         let room = self.server.reply_room(self.replies.ready.len());
         let mut commands = Vec::with_capacity(queue.commands.len());
         for (row, args) in queue.commands {
@@ -182,7 +199,19 @@ impl<B: Backend> Parts<'_, B> {
         }
         let (proto, port) = (self.session.proto, self.port);
         let transaction = Transaction { commands, watched, proto, port, room };
-        self.replies.wait_for(self.backend.transact(transaction), wanted);
+        let mut reply = self.backend.transact(transaction);
+        if self.session.db != db {
+            let (take_back, former) = oneshot::channel();
+            self.session.former_db = Some(former);
+            reply = Box::pin(async move {
+                let reply = reply.await;
+                if is_null(&reply) || reply.starts_with(b"-") {
+                    let _connection_may_be_gone = take_back.send(db);
+                }
+                reply
+            });
+        }
+        self.replies.wait_for(reply, wanted);
         (Route::Proxied, after)
     }
 

@@ -2,34 +2,6 @@
 
 use super::Pair;
 
-/// `WATCH` looked at database 0 and `EXEC` at the chosen one: the key always seemed changed.
-#[test]
-fn a_key_is_watched_in_its_own_database() {
-    let Some(mut pair) = Pair::start() else { return };
-    pair.script(
-        "set elsewhere 1
-         select 1
-         set a 1
-         watch a elsewhere
-         multi
-         incr a
-         exec
-         watch a
-         select 0
-         set a 7
-         multi
-         incr a
-         exec
-         select 1
-         watch a
-         incr a
-         select 0
-         multi
-         incr a
-         exec",
-    );
-}
-
 #[test]
 fn transactions_have_the_texts_and_edges_of_redis() {
     let Some(mut pair) = Pair::start() else { return };

@@ -95,7 +95,9 @@ struct Execution {
     parts: Vec<Part>,
     /// Where each slot's part is among them.
     part_of: BTreeMap<Slot, usize>,
-    /// Whether any part has run.
+    /// What is published behind those parts, with its places in the transaction.
+    messages: Vec<(usize, &'static Row, Vec<Bytes>)>,
+    /// Whether any part has run, or may have.
     has_begun: bool,
 }
 
@@ -116,6 +118,7 @@ impl Cache {
             answers: Vec::with_capacity(commands.len()),
             parts: Vec::new(),
             part_of: BTreeMap::new(),
+            messages: Vec::new(),
             has_begun: false,
         };
         Box::pin(execution.run(commands))
@@ -136,7 +139,7 @@ impl Execution {
         loop {
             // As far as the next command over the whole keyspace.
             while let Some(command) =
-                commands.next_if(|it| !matches!(it, Queued::Command { row, .. } if row.is_wide()))
+                commands.next_if(|it| !matches!(it, Queued::Command { row, .. } if splits(row)))
             {
                 self.place(command);
                 if self.answers.len().is_multiple_of(READ_AHEAD_MAX) {
@@ -156,8 +159,16 @@ impl Execution {
             if let Some(whole) = self.run_parts(is_alone).await {
                 return whole;
             }
+            for (place, row, args) in std::mem::take(&mut self.messages) {
+                let reply = self.run_wide(row, Db::default(), &args).await;
+                self.answer(place, &[], reply);
+            }
             let Some(Queued::Command { row, db, args }) = wide else { break };
             self.has_begun = true;
+            if row.is_write() {
+                // Its own flush is no change by others.
+                self.watched.clear();
+            }
             let reply = self.run_wide(row, db, &args).await;
             self.answers.push(Answer::There(reply));
         }
@@ -181,6 +192,10 @@ impl Execution {
         let place = self.answers.len();
         let (row, db, args) = match command {
             Queued::Done(reply) => return self.answers.push(Answer::There(reply)),
+            Queued::Command { row, args, .. } if is_message(row) => {
+                self.messages.push((place, row, args));
+                return self.answers.push(Answer::Missing);
+            }
             Queued::Command { row, db, args } => (row, db, args),
         };
         let slots: Vec<Slot> = {
@@ -248,6 +263,7 @@ impl Execution {
                 Ran::Failed(error) if is_alone => return Some(error),
                 Ran::Failed(error) => error,
             };
+            self.has_begun |= errors::is_outcome_unknown(&error);
             for (place, values) in &part.places {
                 self.answer(*place, values, error.clone());
             }
@@ -304,9 +320,77 @@ impl Execution {
     }
 }
 
+/// Whether a command publishes. It waits until the parts around it have run.
+const fn is_message(row: &Row) -> bool {
+    matches!(row.id, Id::Publish | Id::SPublish)
+}
+
+/// Whether everything before a command must have run before it does.
+const fn splits(row: &Row) -> bool {
+    row.is_wide() && !is_message(row)
+}
+
 impl Part {
     fn put(&mut self, (row, db): (&Row, Db), place: (usize, Vec<usize>), args: Vec<Bytes>) {
         transaction::put(&mut self.args, row, db, args.into_iter());
         self.places.push(place);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::cluster::tests::{cache_beside, node, table};
+    use crate::command::Seen;
+    use crate::peers::memory::MemoryNetwork;
+    use crate::peers::{BulkStream, Caller, Serve, Served};
+    use crate::types::{NodeId, Phase, Version};
+    use crate::wire::message::Response;
+    use crate::wire::raw::Raw;
+
+    /// A primary that gives these replies, one after the other.
+    struct Primary(Mutex<Vec<&'static str>>);
+
+    impl Serve for Primary {
+        fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> Served {
+            let reply = self.0.lock().unwrap().remove(0);
+            Served::Now(Response::Reply(Raw(reply.as_bytes())).encode())
+        }
+
+        fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+    }
+
+    /// The reply of a transaction on two slots. Its first part fails with `error`, and meanwhile
+    /// the watched key of its second part changes.
+    async fn reply_after(error: &'static str) -> Bytes {
+        let (network, other) = (MemoryNetwork::default(), NodeId(1));
+        let cache = cache_beside(node(table(&[(0, Phase::Active), (1, Phase::Active)])), &network);
+        let primary = Primary(Mutex::new(vec!["*0\r\n", error, "*-1\r\n"]));
+        let _its_peers = network.join(other, Arc::new(primary));
+        let (row, db) = (crate::command::table::lookup(b"incr").unwrap(), Db::default());
+        let increment = |key: &'static str| {
+            cache.shared.hints.set(slot_of(key.as_bytes()), other, 1);
+            Queued::Command { row, db, args: vec!["incr".into(), key.into()] }
+        };
+        let seen = Seen { version: Version::ZERO, is_live: false };
+        let transaction = Transaction {
+            commands: vec![increment("a"), increment("b")],
+            watched: vec![Watched { db, key: "b".into(), seen }],
+            proto: Proto::Resp2,
+            port: Port::Client,
+            room: usize::MAX,
+        };
+        cache.transact(transaction).await
+    }
+
+    /// Clients repeat a transaction that answers null: the first counter was raised twice.
+    #[tokio::test]
+    async fn null_says_that_certainly_nothing_ran() {
+        assert!(is_null(&reply_after("-NOREPLICAS too few\r\n").await));
+        let reply = reply_after("-ERR outcome unknown: late\r\n").await;
+        assert!(reply.starts_with(b"*2\r\n-ERR outcome unknown"), "{reply:?}");
     }
 }

@@ -4,8 +4,8 @@
 //! What they look at lies at several nodes. So they cannot run in one piece at one slot, as other
 //! scripts do: each of their commands runs as if the client had sent it, and others may write
 //! between them. But what a script has read before its first write must be there still when it
-//! writes: else it begins anew. So a lock is given up only by who has it. What a script wrote
-//! before it was stopped stays.
+//! writes: else it begins anew. Comparison and write are one step only where both are in one
+//! slot. What a script wrote before it was stopped stays.
 //!
 //! No thread waits inside a script. For each command it runs once more, with the replies that it
 //! has had so far.
@@ -174,21 +174,30 @@ impl Cache {
         let mut slots = names.iter().map(|name| slot_of(name));
         let slot = slots.next().filter(|slot| slots.all(|other| other == *slot));
         let is_at_slots = matches!(step.row.runs, Runs::Slot | Runs::FanOut(_));
-        let Some(slot) = slot.filter(|_| is_at_slots && !looked.has_written) else {
-            looked.has_written |= step.row.is_write();
-            return Some(self.run_anywhere((script, start), step, room).await);
-        };
+        let slot = slot.filter(|_| is_at_slots && !looked.has_written);
         let shape = (step.proto, script.port, room);
         let mut args = watches(&[]);
-        if step.row.is_write() {
-            for (other, watched) in looked.of_slots.iter().filter(|(other, _)| **other != slot) {
-                let (at, args) = ((*other, Db::default()), watches(watched));
-                if is_null(&self.run_at(Id::Exec, at, &args, shape).await) {
-                    return None;
+        if step.row.is_write() && !looked.has_written {
+            for (other, watched) in &looked.of_slots {
+                if Some(*other) == slot {
+                    args = watches(watched);
+                } else {
+                    // A comparison that fails counts as a change.
+                    let at = (*other, Db::default());
+                    elements(&self.run_at(Id::Exec, at, &watches(watched), shape).await)?;
                 }
             }
-            args = watches(looked.of_slots.get(&slot).map(Vec::as_slice).unwrap_or_default());
         }
+        let Some(slot) = slot else {
+            looked.has_written |= step.row.is_write();
+            if is_at_slots && !looked.has_written {
+                // Before they are read: a change in between makes the script begin anew.
+                for key in self.watch(script.port, (step.db, step.proto), names).await.ok()? {
+                    looked.of_slots.entry(slot_of(&key.key)).or_default().push(key);
+                }
+            }
+            return Some(self.run_anywhere((script, start), step, room).await);
+        };
         transaction::put(&mut args, step.row, step.db, step.args.iter().cloned());
         let watch = table::by_wire(Id::Watch.wire())?;
         for name in names.iter().filter(|_| !step.row.is_write()) {
@@ -199,6 +208,7 @@ impl Cache {
         if is_null(&reply) {
             return None;
         }
+        looked.has_written = errors::is_outcome_unknown(&reply);
         let Some(replies) = elements(&reply) else { return Some(reply) };
         let (reply, seen) = replies.split_first()?;
         looked.has_written = step.row.is_write() && !reply.starts_with(b"-");
