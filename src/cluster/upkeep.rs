@@ -169,6 +169,7 @@ impl Shared {
         {
             return;
         }
+        self.show_sync_progress(&view);
         let counts = self.slot_counts();
         let gauges = &self.metrics.view;
         gauges.primary.set(level(counts.primary));

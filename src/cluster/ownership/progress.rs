@@ -5,7 +5,7 @@ use crate::cluster::Shared;
 use crate::cluster::view::View;
 use crate::metrics::level;
 use crate::tasks::lock;
-use crate::types::Phase;
+use crate::types::{Phase, Slot, SlotSet};
 
 use super::plan::Plan;
 
@@ -25,9 +25,15 @@ impl Shared {
     pub(super) fn show_plan(&self, plan: &Plan) {
         let Plan { assigned, in_sync, under_replicated, .. } = *plan;
         self.metrics.view.under_replicated.set(level(under_replicated));
-        let ratio = if assigned == 0 { 1.0 } else { level(in_sync) / level(assigned) };
-        self.metrics.cluster.sync_progress.set(ratio);
         *lock(&self.progress) = Progress { assigned, in_sync, under_replicated };
+    }
+
+    /// Shows which part of this node's slots is in sync. Rounds are too seldom for that.
+    pub(in crate::cluster) fn show_sync_progress(&self, view: &View) {
+        let assigned: SlotSet = Slot::all().filter(|it| view.target.holds(view.me, *it)).collect();
+        let in_sync = assigned.intersection(&self.own_report().in_sync).len();
+        let ratio = if assigned.is_empty() { 1.0 } else { level(in_sync) / level(assigned.len()) };
+        self.metrics.cluster.sync_progress.set(ratio);
     }
 
     /// Notes that this node is sure of its copies, if it is. Tells whether it turns active.
