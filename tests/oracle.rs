@@ -9,6 +9,7 @@
     reason = "a test ends where something is amiss"
 )]
 
+use std::any::Any;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
@@ -36,6 +37,7 @@ mod memory_backend;
 mod scripts;
 #[path = "oracle/streams.rs"]
 mod streams;
+mod support;
 #[path = "oracle/transactions.rs"]
 mod transactions;
 #[path = "oracle/types.rs"]
@@ -170,7 +172,7 @@ struct Pair {
     chickadee: Side,
     redis: Side,
     addresses: [SocketAddr; 2],
-    _alive: (Chickadee, Oracle),
+    _alive: (Box<dyn Any>, Oracle),
 }
 
 impl Pair {
@@ -185,12 +187,23 @@ impl Pair {
     fn with(users: Option<&Path>) -> Option<Self> {
         let oracle = Oracle::start(users)?;
         let node = Chickadee::start(users);
-        Some(Self {
-            chickadee: Side::connect(node.address),
+        Some(Self::of(node.address, Box::new(node), oracle))
+    }
+
+    /// With real nodes, for what the cluster does and a front end alone only imitates.
+    fn with_cluster() -> Option<Self> {
+        let oracle = Oracle::start(None)?;
+        let cluster = support::Cluster::started(2, &["peer.call_timeout=1s"]);
+        Some(Self::of(cluster.nodes[0].address("client"), Box::new(cluster), oracle))
+    }
+
+    fn of(address: SocketAddr, server: Box<dyn Any>, oracle: Oracle) -> Self {
+        Self {
+            chickadee: Side::connect(address),
             redis: Side::connect(oracle.address),
-            addresses: [node.address, oracle.address],
-            _alive: (node, oracle),
-        })
+            addresses: [address, oracle.address],
+            _alive: (server, oracle),
+        }
     }
 
     /// The replies of both sides to a request, as trees.

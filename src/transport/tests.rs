@@ -637,6 +637,7 @@ mod simulated {
     fn bind(node: NodeId, generation: u64) -> Result<Transport, Error> {
         let directory = Arc::new(Addresses::default());
         directory.set(PEER, SocketAddr::new(turmoil::lookup("peer"), PEER_PORT));
+        directory.set(CALLER, SocketAddr::new(turmoil::lookup("caller"), PEER_PORT));
         let mut options = options(node, generation, &directory);
         options.net = Net::Simulated;
         options.clock = Arc::new(SimulatedClock::new(WallMillis(1_800_000_000_000)));
@@ -720,6 +721,37 @@ mod simulated {
         }
         set_hook(None);
         trace.take()
+    }
+
+    /// A dial that began while the peer was away waited for its next repeat. Writes that waited
+    /// for the peer meanwhile ended with an unknown outcome.
+    #[test]
+    fn a_peer_that_is_back_and_dials_is_reached_at_once() {
+        for away in [400, 600, 800, 1_000].map(Duration::from_millis) {
+            let mut sim = turmoil::Builder::new()
+                .rng_seed(1)
+                .max_message_latency(Duration::from_millis(1))
+                .build();
+            sim.host("peer", move || async move {
+                tokio::time::sleep(away).await;
+                let transport = bind(PEER, 1)?;
+                tasks::spawn("acceptor", transport.acceptor().run(Arc::new(Scripted::default())));
+                let _dials = transport.peers(0)?.call(CALLER, Bytes::from_static(b"e"), PATIENCE);
+                transport.run().await;
+                Ok(())
+            });
+            sim.client("caller", async move {
+                let transport = bind(CALLER, 1)?;
+                let call = transport.peers(0)?.call(PEER, Bytes::from_static(b"e"), PATIENCE);
+                tasks::spawn("acceptor", transport.acceptor().run(Arc::new(Scripted::default())));
+                tasks::spawn("accept loop", async move { transport.run().await });
+                call.await?;
+                let late = turmoil::elapsed().saturating_sub(away);
+                assert!(late < Duration::from_millis(100), "{late:?} after {away:?}");
+                Ok(())
+            });
+            sim.run().unwrap();
+        }
     }
 
     #[test]

@@ -34,7 +34,7 @@ fn pair() -> Option<Pair> {
     let node = node();
     let addresses = [node.address, oracle.address];
     let [chickadee, redis] = addresses.map(Side::connect);
-    Some(Pair { chickadee, redis, addresses, _alive: (node, oracle) })
+    Some(Pair { chickadee, redis, addresses, _alive: (Box::new(node), oracle) })
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::Pair;
 
 #[test]
 fn transactions_have_the_texts_and_edges_of_redis() {
-    let Some(mut pair) = Pair::start() else { return };
+    let Some(mut pair) = Pair::with_cluster() else { return };
     pair.script(
         "multi
          multi
@@ -53,7 +53,7 @@ fn transactions_have_the_texts_and_edges_of_redis() {
 
 #[test]
 fn watched_keys_are_forgotten_as_by_redis() {
-    let Some(mut pair) = Pair::start() else { return };
+    let Some(mut pair) = Pair::with_cluster() else { return };
     pair.script(
         "set a 1
          watch a b
