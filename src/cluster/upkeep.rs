@@ -262,7 +262,7 @@ mod tests {
         (shard.header(slot).keys(), shard.header(slot).tombstones())
     }
 
-    /// A replica stood still and missed a `SET … PX 700`. The value expired without a trace before
+    /// A replica stood still and missed a short-lived value. It expired without a trace before
     /// the replica was suspected. Then a repair brought back the value from before that write.
     #[tokio::test(start_paused = true)]
     async fn an_expired_value_leaves_a_tombstone_unless_it_has_arrived() {

@@ -386,7 +386,7 @@ mod tests {
         cache.transact(transaction).await
     }
 
-    /// Clients repeat a transaction that answers null: the first counter was raised twice.
+    /// Clients repeat a transaction that answers null: the first counter could rise twice.
     #[tokio::test]
     async fn null_says_that_certainly_nothing_ran() {
         assert!(is_null(&reply_after("-NOREPLICAS too few\r\n").await));

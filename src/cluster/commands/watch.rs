@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::cluster::{Cache, Port};
 use crate::command::{Id, Seen, table, transaction};
+use crate::limits::READ_AHEAD_MAX;
 use crate::resp::{Proto, Reply, errors};
 use crate::ring::slot_of;
 use crate::tasks::BoxFuture;
@@ -46,6 +47,10 @@ impl Cache {
                     _ => None,
                 };
                 watched.push(Watched { db, seen: seen.ok_or(reply)?, key });
+                if watched.len().is_multiple_of(READ_AHEAD_MAX) {
+                    // Own keys are answered at once: others of this thread have their turn.
+                    tokio::task::yield_now().await;
+                }
             }
             Ok(watched)
         })

@@ -192,7 +192,8 @@ impl Cache {
             looked.has_written |= step.row.is_write();
             if is_at_slots && !looked.has_written {
                 // Before they are read: a change in between makes the script begin anew.
-                for key in self.watch(script.port, (step.db, step.proto), names).await.ok()? {
+                let seen = self.watch(script.port, (step.db, step.proto), names);
+                for key in within(self.shared.scripts.time_limit, seen).await?.ok()? {
                     looked.of_slots.entry(slot_of(&key.key)).or_default().push(key);
                 }
             }
