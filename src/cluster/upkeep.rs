@@ -48,7 +48,7 @@ pub(super) async fn run(cache: Cache, mut stop: Stop) {
         if sweeps.is_multiple_of(CHORES_EVERY) {
             shared.reap_tombstones().await;
             cache.drop_ended_fields().await;
-            shared.forget_done_followers(&shared.view());
+            shared.forget_done_followers();
             shared.forget_told(&shared.view());
             shared.show_store();
         }

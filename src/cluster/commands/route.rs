@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::cluster::view::View;
 use crate::cluster::{Cache, CommandCall};
 use crate::command::parse::keys;
 use crate::limits::FAILOVER_PATIENCE;
 use crate::peers::Call;
 use crate::ring::slot_of;
-use crate::types::{NodeId, Slot};
+use crate::types::{NodeId, Phase, Slot};
 
 use super::turns::Route;
 
@@ -66,10 +67,22 @@ impl Cache {
             None => Target { node: self.shared.believed_primary(&view, slot), ..heard },
         };
         if primary.node.is_none_or(answers) {
-            return primary;
+            let heir = primary.node.and_then(|node| self.heir_of(&view, node, slot));
+            return heir.map_or(primary, |node| Target { node: Some(node), ..Target::default() });
         }
         let next = view.replica_set(slot).map(|placed| placed.node).find(|node| answers(*node));
         next.map_or(primary, |node| Target { node: Some(node), term: 0, failover: true })
+    }
+
+    /// The peer that takes a slot over from a node that is stopping. It is asked first: a write
+    /// that reaches the stopping node in its last moment would have an unknown outcome. Until the
+    /// handover the peer answers that the other node is still the primary.
+    fn heir_of(&self, view: &View, node: NodeId, slot: Slot) -> Option<NodeId> {
+        if node == view.me || !matches!(view.phase_of(node)?, Phase::Paused | Phase::Leaving) {
+            return None;
+        }
+        let next = view.placement.replica_set(slot).find(|it| self.shared.is_serving(view, *it));
+        next.filter(|next| self.shared.reports.is_in_sync(*next, slot))
     }
 }
 
@@ -78,5 +91,35 @@ impl Target {
     pub(super) fn route(self) -> Option<Route> {
         let node = self.node.filter(|_| self.term != 0 && !self.failover)?;
         Some(Route { node, term: self.term })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::{cache_beside, node, table};
+    use crate::cluster::view::Lacks;
+    use crate::peers::memory::MemoryNetwork;
+    use crate::types::SlotSet;
+    use crate::wire::message::SlotReport;
+
+    /// A node without a copy of the slot sent its writes to the old primary until that had ended.
+    #[tokio::test]
+    async fn a_stopping_primary_is_passed_over_for_a_replica_in_sync() {
+        let (primary, replica) = (NodeId(1), NodeId(2));
+        for (phase, in_sync, asked) in [
+            (Phase::Active, SlotSet::full(), primary),
+            (Phase::Paused, SlotSet::new(), primary),
+            (Phase::Paused, SlotSet::full(), replica),
+        ] {
+            let shared = node(table(&[(0, Phase::Active), (1, phase), (2, Phase::Active)]));
+            let is_theirs = |slot: &Slot| !shared.view().placement.holds(NodeId(0), *slot);
+            let slot = Slot::all().find(is_theirs).unwrap();
+            shared.hints.set(slot, primary, 1);
+            let report = SlotReport { in_sync, ..SlotReport::default() };
+            shared.reports.heard(replica, Some(report), Lacks::default());
+            let target = cache_beside(shared, &MemoryNetwork::default()).route(slot);
+            assert_eq!((target.node, target.failover), (Some(asked), false));
+        }
     }
 }

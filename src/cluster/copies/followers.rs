@@ -11,6 +11,7 @@ use crate::cluster::Shared;
 use crate::cluster::breakage::Rule;
 use crate::cluster::ownership::reports::PeerReport;
 use crate::cluster::view::{Standing, View};
+use crate::tasks::lock;
 use crate::types::{NodeId, Slot, SlotSet};
 use crate::wire::replication::Happened;
 
@@ -18,6 +19,19 @@ use super::group::Group;
 use super::link::{Outgoing, ToDrive};
 
 impl Shared {
+    /// Lets the replicas of the `last` placement follow the slots that they lose by the `next` one.
+    /// Called before any write can see the next one.
+    pub(in crate::cluster) fn keep_former_replicas(&self, last: &View, next: &View) {
+        self.store.each_header(|slot, header| {
+            for link in last.links(slot).filter(|link| !next.placement.holds(link.node, slot)) {
+                let is_new = !link.is_gone() && !header.followers.contains(&link.node);
+                if header.copy.is_primary() && is_new {
+                    header.followers.push(link.node);
+                }
+            }
+        });
+    }
+
     /// Sends this primary's writes also to former replicas, and dismisses those that are not needed
     /// any more. Tells whether others are about to be.
     pub(in crate::cluster) fn mind_former_replicas(
@@ -111,7 +125,10 @@ impl Shared {
 
     /// Removes followers that are done. Those that are members of the replica set by now get the
     /// writes as such; those that are gone get none.
-    pub(in crate::cluster) fn forget_done_followers(&self, view: &View) {
+    pub(in crate::cluster) fn forget_done_followers(&self) {
+        // By an older view a former replica would still be a member of the set.
+        let _view_stays = lock(&self.publishing);
+        let view = self.view();
         self.forget_followers(|node, slot| {
             view.placement.holds(node, slot) || view.standing(node) == Standing::Gone
         });

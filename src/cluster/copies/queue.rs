@@ -58,10 +58,18 @@ impl Shared {
             self.queue(view, shard, Outgoing::untallied(slot, items), to_drive);
             return None;
         }
-        let waiting = u8::try_from(view.links(slot).count()).unwrap_or(u8::MAX);
-        let tally = Tally::new(needed, waiting);
+        let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
+        let followers: Vec<Arc<Link>> = self.followers(view, shard, slot).collect();
+        let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
+        let tally = Tally::new(needed, count(waiting));
         let outgoing = Outgoing { slot, group: items, tally: Some(&tally) };
-        self.queue(view, shard, outgoing, to_drive);
+        view.links(slot).for_each(|link| self.queue_for(link, outgoing, to_drive));
+        if !followers.is_empty() {
+            let tally = Some(&tally.for_followers(count(followers.len())));
+            for link in &followers {
+                self.queue_for(link, Outgoing { tally, ..outgoing }, to_drive);
+            }
+        }
         Some(Awaited::new(tally, self.patience(items.most_bytes())))
     }
 
@@ -78,13 +86,15 @@ impl Shared {
         for link in view.links(slot) {
             self.queue_for(link, outgoing, to_drive);
         }
-        for follower in &shard.header(slot).followers {
-            if !view.placement.holds(*follower, slot)
-                && let Some(link) = self.link(*follower)
-            {
-                self.queue_for(&link, Outgoing { tally: None, ..outgoing }, to_drive);
-            }
+        for link in self.followers(view, shard, slot) {
+            self.queue_for(&link, Outgoing { tally: None, ..outgoing }, to_drive);
         }
+    }
+
+    /// The links to the followers of a slot that are outside its replica set.
+    fn followers(&self, view: &View, shard: &Shard, slot: Slot) -> impl Iterator<Item = Arc<Link>> {
+        let all = shard.header(slot).followers.iter().copied();
+        all.filter(move |node| !view.placement.holds(*node, slot)).filter_map(|it| self.link(it))
     }
 
     /// The same for one of them.
@@ -93,5 +103,58 @@ impl Shared {
         if link.push(index, what) {
             to_drive.push((Arc::clone(link), index));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::copies::quorum::Verdict;
+    use crate::cluster::tests::{node, table};
+    use crate::store::SlotCopy;
+    use crate::types::Phase::{Active, Leaving, Paused};
+    use crate::types::{NodeId, Phase};
+    use crate::wire::message::Applied;
+
+    /// Node 0 writes to a slot whose replica, node 1, has just come into `phase`.
+    fn write_beside(phase: Phase) -> (Arc<Shared>, Awaited) {
+        let members = |phase| table(&[(0, Active), (1, phase), (2, Active)]);
+        let shared = node(members(Active));
+        shared.publish(members(Active));
+        let slot = Slot::all().find(|it| !shared.view().placement.holds(NodeId(2), *it)).unwrap();
+        shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+        shared.publish(members(phase));
+        let shard = shared.store.lock(slot);
+        let group = Group::of_primary(slot, shard.header(slot), replication::Happened::Equal);
+        let awaited = shared.queue_write(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
+        drop(shard);
+        (shared, awaited.unwrap())
+    }
+
+    fn answer(shared: &Shared, node: u128, applied: Applied) {
+        let link = shared.link(NodeId(node)).unwrap();
+        let message = link.take(&mut vec![0, 1], &mut Vec::new()).expect("it was sent the write");
+        link.end(&message, Some(&[applied]));
+    }
+
+    #[tokio::test]
+    async fn a_write_waits_for_a_former_replica_until_the_new_one_is_in_sync() {
+        let (shared, awaited) = write_beside(Leaving);
+        answer(&shared, 2, Applied::OutOfSync);
+        assert_eq!(awaited.verdict(), None);
+        answer(&shared, 1, Applied::InSync);
+        assert_eq!(awaited.verdict(), Some(Verdict::Short));
+
+        let (shared, awaited) = write_beside(Leaving);
+        answer(&shared, 2, Applied::InSync);
+        assert_eq!(awaited.verdict(), Some(Verdict::Enough));
+    }
+
+    /// When the replica had ended, the primary waited longer than a coordinator does.
+    #[tokio::test]
+    async fn a_paused_replica_is_sent_a_write_and_not_waited_for() {
+        let (shared, awaited) = write_beside(Paused);
+        assert_eq!(awaited.verdict(), Some(Verdict::Short));
+        answer(&shared, 1, Applied::InSync);
     }
 }

@@ -33,6 +33,8 @@ struct State {
     waiting: u8,
     verdict: Option<Verdict>,
     waker: Option<Waker>,
+    /// The tally of the replicas, if this is the one of the followers.
+    of_replicas: Option<Arc<Tally>>,
 }
 
 /// A write that was executed here. Its reply counts once enough copies have acknowledged it.
@@ -117,9 +119,18 @@ pub(in crate::cluster) fn outcome(items: Option<&[Applied]>) -> Applied {
 impl Tally {
     /// A tally that needs `needed` acknowledgements out of `waiting` replicas.
     pub(in crate::cluster) fn new(needed: u8, waiting: u8) -> Arc<Self> {
-        let mut state = State { needed, waiting, verdict: None, waker: None };
+        let mut state = State { needed, waiting, verdict: None, waker: None, of_replicas: None };
         state.conclude();
         Arc::new(Self(Mutex::new(state)))
+    }
+
+    /// A tally for so many followers, for which this one waits as for a replica. Their answers are
+    /// no acknowledgements. But a write with too few of those waits for them: the copy of a former
+    /// replica may be the only other one in sync.
+    pub(in crate::cluster) fn for_followers(self: &Arc<Self>, followers: u8) -> Arc<Self> {
+        let tally = Self::new(followers, followers);
+        lock(&tally.0).of_replicas = Some(Arc::clone(self));
+        tally
     }
 
     /// Counts a replica's answer.
@@ -166,6 +177,11 @@ impl State {
             self.verdict = Some(verdict);
             if let Some(waker) = self.waker.take() {
                 waker.wake();
+            }
+            match self.of_replicas.take() {
+                Some(tally) if verdict == Verdict::Deposed => tally.disowned(),
+                Some(tally) => tally.given_up(),
+                None => {}
             }
         }
     }

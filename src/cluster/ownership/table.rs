@@ -8,7 +8,7 @@ use crate::cluster::view::{Standing, View};
 use crate::cluster::{Shared, view};
 use crate::members::MemberTable;
 use crate::tasks::lock;
-use crate::types::{NodeId, Slot};
+use crate::types::{NodeId, Phase, Slot};
 
 use super::fence::FenceReason;
 
@@ -19,8 +19,12 @@ impl Shared {
         let links = self.follow_links(&table);
         let last = self.view.load_full();
         let view = Arc::new(View::build(table, &links, Some(&last)));
+        let has_moved = view.placement.id() != last.placement.id();
+        if has_moved {
+            self.keep_former_replicas(&last, &view);
+        }
         self.view.store(Arc::clone(&view));
-        if view.placement.id() != last.placement.id() {
+        if has_moved {
             self.suspect_newcomers(&last, &view);
             self.metrics.view.ring_changes.increment(1);
             tracing::info!(
@@ -62,6 +66,7 @@ impl Shared {
             });
             let standing = view::standing(member);
             link.set_standing(standing == Standing::Suspect, standing == Standing::Gone);
+            link.set_paused(member.identity.phase == Phase::Paused);
             if standing == Standing::Suspect {
                 self.note_unresponsive(&link);
             }
