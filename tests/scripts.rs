@@ -159,7 +159,7 @@ fn a_long_script_may_find_its_key_by_itself() {
 
 /// Its keys may belong to another node than the watched ones, so nothing could compare them.
 #[test]
-fn a_script_does_not_run_in_a_transaction_that_watches() {
+fn a_script_does_not_run_in_a_transaction_that_watches_another_slot() {
     let cluster = Cluster::started(2, &[]);
     let mut client = cluster.client(0);
     let script = ["eval", "return redis.call('incr', KEYS[1])", "1", "n"];

@@ -203,6 +203,16 @@ fn a_message_does_not_split_a_transaction() {
 }
 
 #[test]
+fn a_script_does_not_split_a_transaction_on_one_slot() {
+    at_all_nodes(&Cluster::started(3, &["peer.call_timeout=1s"]), |client| {
+        let lines = "multi\nincr a\neval return(redis.call('decr',KEYS[1])) 1 a\nget a\nexec";
+        for _ in 0..50 {
+            assert_eq!(run(client, lines), array([Reply::Int(1), Reply::Int(0), bulk("0")]));
+        }
+    });
+}
+
+#[test]
 fn a_script_compares_what_it_has_read_of_several_slots() {
     const RAISE: &str = "local a = redis.call('mget', 'a', 'b')[1] or 0
                          return redis.call('set', 'a', a + 1)";

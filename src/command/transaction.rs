@@ -43,7 +43,7 @@ pub struct Step<'s, 'a> {
 
 impl<'a> Step<'_, 'a> {
     /// The key that has to be what it was, and what that is. `WATCH` without the latter answers it.
-    fn compared(&self) -> Option<(&'a [u8], &'a [u8])> {
+    pub fn compared(&self) -> Option<(&'a [u8], &'a [u8])> {
         match self.args {
             [_, name, seen] if self.row.id == Id::Watch => Some((name, seen)),
             _ => None,
@@ -109,7 +109,8 @@ pub fn steps<'s, 'a>(
 fn step<'s, 'a>(head: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'s [&'a [u8]])> {
     let [row_low, row_high, db, count @ ..] = *<&[u8; HEAD]>::try_from(head).ok()?;
     let row = table::by_wire(u16::from_le_bytes([row_low, row_high]))?;
-    let runs_here = matches!(row.runs, Runs::Slot | Runs::FanOut(_)) || row.id == Id::Watch;
+    let runs_here = matches!(row.runs, Runs::Slot | Runs::FanOut(_))
+        || matches!(row.id, Id::Watch | Id::Eval | Id::EvalRo);
     let count = usize::try_from(u32::from_le_bytes(count)).ok()?;
     let (args, rest) = args.split_at_checked(count)?;
     Some((Step { row, db: Db::new(db).filter(|_| runs_here)?, args }, rest))
@@ -159,12 +160,23 @@ pub fn writes(row: &Row, args: &[&[u8]]) -> bool {
     steps(row, Db::default(), args).any(|step| step.row.is_write())
 }
 
+/// Whether an operation is a script, or a transaction with one.
+#[inline]
+pub fn has_script(row: &Row, args: &[&[u8]]) -> bool {
+    let is_script = |row: &Row| row.runs == Runs::Script;
+    is_script(row)
+        || row.id == Id::Exec && steps(row, Db::default(), args).any(|it| is_script(it.row))
+}
+
 /// Whether a transaction may be sent once more when it was not answered: all of it reads, or
 /// whatever it does to a key begins with setting it. Then a second run ends as the first did.
 pub(super) fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
     let steps = || steps(row, Db::default(), args);
     if !steps().any(|step| step.row.is_write()) {
         return steps().all(|step| parse::is_repeatable(step.row, step.args));
+    }
+    if has_script(row, args) {
+        return false;
     }
     let mut set = BTreeSet::new();
     steps().all(|step| {
@@ -226,6 +238,7 @@ mod tests {
         assert!(repeatable(&["mset a 1 b 2", "expire a 5", "incr b", "mget a b"]));
         assert!(!repeatable(&["get a", "set a 1"]) && !repeatable(&["incr a", "set a 1"]));
         assert!(repeatable(&["setex a 5 1", "incr a"]) && repeatable(&["set a 1 px 5", "incr a"]));
+        assert!(!repeatable(&["set a 1", "eval text 1 a"]), "it may touch any key of the slot");
         for fails in ["setex a 0 1", "set a 1 ex x", "set a 1 keepttl"] {
             assert!(!repeatable(&[fails, "incr a"]), "{fails}");
         }

@@ -118,10 +118,11 @@ impl<'a> Encoder<'a> {
 
     /// Writes one of several replies that follow each other: [`Encoder::take_back`] takes back no
     /// more than this one.
-    pub fn part(&mut self, write: impl FnOnce(&mut Self)) {
+    pub fn part<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
         let start = mem::replace(&mut self.start, self.out.len());
-        write(self);
+        let written = write(self);
         self.start = start;
+        written
     }
 
     /// The version that is written.

@@ -68,9 +68,12 @@ pub const LOADING: &str = "LOADING this node is not part of a cluster yet";
 pub const SYNTAX: &str = "ERR syntax error";
 /// An argument that must be an integer is none.
 pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-/// A transaction with watched keys has a script.
-pub const SCRIPT_WITH_WATCH: &str = "ERR a script cannot run in a transaction while keys are watched: \
-                                     let the script compare them";
+/// A transaction over several slots has watched keys and a script.
+pub const SCRIPT_WITH_WATCH: &str = "ERR while keys are watched, a transaction with a script must \
+                                     keep to one slot: give its keys one hash tag";
+/// `EXEC` was given arguments.
+pub const EXEC_WITH_ARGUMENTS: &str =
+    "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";
 /// No node knows the script of this hash.
 pub const NOSCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 /// There is no script to stop.

@@ -572,10 +572,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
             Err(ref refused) => {
                 self.readings.end_lap(self.server);
-                if let Some(queue) = &mut self.session.queue {
-                    queue.refuse();
-                }
-                refused.encode(&mut Encoder::new(&mut self.replies.ready, self.session.proto));
+                self.session.refuse(refused, &mut self.replies.ready);
             }
         }
         if let (Some(tracking), None) = (&mut self.session.tracking, &self.session.queue) {

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::command::{Id, Row, Runs};
+use crate::command::{CommandError, Id, Row, Runs};
 use crate::limits::TRANSACTION_MAX;
 use crate::resp::{Encoder, errors, is_null};
 use crate::server::acl::Denied;
@@ -41,7 +41,7 @@ pub(super) struct Queue {
 
 impl Queue {
     /// One of the commands was refused.
-    pub(super) const fn refuse(&mut self) {
+    const fn refuse(&mut self) {
         self.is_broken = true;
     }
 
@@ -75,6 +75,20 @@ impl Session {
             reply.error(errors::TRANSACTION_TOO_LONG);
         }
         true
+    }
+
+    /// Answers a request that was refused. No command of its transaction will run.
+    pub(super) fn refuse(&mut self, refused: &Refused, out: &mut Vec<u8>) {
+        let mut reply = Encoder::new(out, self.proto);
+        if matches!(refused, Refused::Command(CommandError::WrongArity("exec"))) {
+            self.queue = None;
+            self.take_watched();
+            return reply.error(errors::EXEC_WITH_ARGUMENTS);
+        }
+        if let Some(queue) = &mut self.queue {
+            queue.refuse();
+        }
+        refused.encode(&mut reply);
     }
 
     /// Whether a command becomes part of a transaction.

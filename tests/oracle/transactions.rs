@@ -88,3 +88,48 @@ fn watched_keys_are_forgotten_as_by_redis() {
          get a",
     );
 }
+
+#[test]
+fn scripts_run_in_transactions_as_in_redis() {
+    let Some(mut pair) = Pair::with_cluster() else { return };
+    pair.script(
+        "watch {t}a
+         multi
+         set {t}a 1
+         eval return(redis.call(ARGV[1],KEYS[1])) 1 {t}a incr
+         lpush {t}a x
+         evalsha 0000000000000000000000000000000000000000 1 {t}a
+         eval return(1) 2 {t}a
+         eval return(redis.call(ARGV[1],5)) 0 select
+         get {t}a
+         select 2
+         eval_ro return(redis.call(ARGV[1],KEYS[1])) 1 {t}a get
+         select 0
+         exec
+         watch {t}a
+         incr {t}a
+         multi
+         eval return(redis.call(ARGV[1],KEYS[1])) 1 {t}a incr
+         exec
+         multi
+         incr {t}a
+         eval return(redis.call(ARGV[1],ARGV[2])) 0 incr elsewhere
+         exec
+         mget {t}a elsewhere",
+    );
+}
+
+#[test]
+fn errors_end_what_they_end_in_redis() {
+    let Some(mut pair) = Pair::with_cluster() else { return };
+    pair.script(
+        "set a 1
+         multi
+         incr a
+         exec x
+         get a
+         exec x
+         xadd s 1-1 f v
+         xread streams s a 0 0",
+    );
+}

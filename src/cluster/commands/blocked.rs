@@ -272,7 +272,9 @@ impl Blocked {
                 continue;
             }
             let is_stream = self.kind == Kind::Stream && !reply.starts_with(b"-");
-            if !is_stream && of_streams.is_empty() {
+            // What a group was given of earlier streams must reach its consumer.
+            let ends_all = row.id == Id::XRead && reply.starts_with(b"-WRONGTYPE");
+            if !is_stream && (of_streams.is_empty() || ends_all) {
                 return reply;
             }
             // What has no room any more the client asks for next.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::cluster::Cache;
 use crate::cluster::workspace::Room;
-use crate::command::{Id, Row, Runs};
+use crate::command::{Id, Row, transaction};
 use crate::limits::LANE_PAYLOAD_MAX;
 use crate::wire::message::{HEAD_MAX, Response, Run};
 
@@ -20,7 +20,7 @@ impl Cache {
         operation: Operation<'_, '_>,
         reply: ReplyTo<'_>,
     ) -> Executed {
-        if operation.row.runs == Runs::Script {
+        if transaction::has_script(operation.row, &operation.run.args) {
             return self.run_script(operation, reply);
         }
         self.execute_here(operation, reply)

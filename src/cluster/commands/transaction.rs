@@ -24,10 +24,11 @@ use crate::types::{Db, Slot};
 use super::call::{error_reply, null_reply};
 use super::merged::Merged;
 use super::parts::Parts;
+use super::script::is_wide;
 use super::watch::{Watched, are_equal, watches};
 
 /// A command of a transaction, as `EXEC` finds it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Queued {
     /// One that runs at the connection or the node: its reply.
     Done(Bytes),
@@ -127,25 +128,23 @@ impl Cache {
 
 impl Execution {
     async fn run(mut self, commands: Vec<Queued>) -> Bytes {
-        if self.port == Port::Cluster && !self.is_of_one_slot(&commands) {
+        if self.port == Port::Cluster && !are_equal(self.slots(&commands)) {
             return error_reply(self.proto, errors::CROSSSLOT);
         }
-        let is_script =
-            |it: &Queued| matches!(it, Queued::Command { row, .. } if row.runs == Runs::Script);
-        if !self.watched.is_empty() && commands.iter().any(is_script) {
-            return error_reply(self.proto, errors::SCRIPT_WITH_WATCH);
+        if commands.iter().filter_map(Queued::row).any(|row| row.runs == Runs::Script) {
+            if let Some(reply) = Box::pin(self.run_with_scripts(&commands)).await {
+                return reply;
+            }
+            if !self.watched.is_empty() {
+                return error_reply(self.proto, errors::SCRIPT_WITH_WATCH);
+            }
         }
         let mut commands = commands.into_iter().peekable();
         loop {
             // As far as the next command over the whole keyspace.
-            while let Some(command) =
-                commands.next_if(|it| !matches!(it, Queued::Command { row, .. } if splits(row)))
-            {
+            while let Some(command) = commands.next_if(|it| !it.row().is_some_and(splits)) {
                 self.place(command);
-                if self.answers.len().is_multiple_of(READ_AHEAD_MAX) {
-                    // Others of this thread have their turn.
-                    tokio::task::yield_now().await;
-                }
+                self.share_thread().await;
             }
             let wide = commands.next();
             // One operation compares the watched keys and runs everything, or everything before
@@ -159,10 +158,7 @@ impl Execution {
             if let Some(whole) = self.run_parts(is_alone).await {
                 return whole;
             }
-            for (place, row, args) in std::mem::take(&mut self.messages) {
-                let reply = self.run_wide(row, Db::default(), &args).await;
-                self.answer(place, &[], reply);
-            }
+            self.publish().await;
             let Some(Queued::Command { row, db, args }) = wide else { break };
             self.has_begun = true;
             if row.is_write() {
@@ -175,8 +171,59 @@ impl Execution {
         self.reply()
     }
 
-    /// Whether the keys of all commands, and the watched ones, lie in one slot.
-    fn is_of_one_slot(&self, commands: &[Queued]) -> bool {
+    /// Runs a transaction with scripts as one operation, if all of it keeps to one slot. Otherwise
+    /// nothing has run.
+    async fn run_with_scripts(&mut self, commands: &[Queued]) -> Option<Bytes> {
+        let slot = self.slots(commands).next().filter(|_| are_equal(self.slots(commands)))?;
+        let mut rows = commands.iter().filter_map(Queued::row);
+        if rows.any(|row| splits(row) && row.runs != Runs::Script) {
+            return None;
+        }
+        self.part(slot);
+        for (place, command) in commands.iter().cloned().enumerate() {
+            match command {
+                Queued::Command { row, db, mut args } if row.runs == Runs::Script => {
+                    self.answers.push(Answer::Missing);
+                    match self.cache.spell_out(row, &mut args).await {
+                        Ok(row) => self.part(slot).put((row, db), (place, Vec::new()), args),
+                        Err(error) => self.answer(place, &[], error_reply(self.proto, error)),
+                    }
+                }
+                other => self.place(other),
+            }
+            self.share_thread().await;
+        }
+        match self.run_parts(true).await {
+            Some(whole) if is_wide(&whole) => {
+                self.answers.clear();
+                self.messages.clear();
+                None
+            }
+            Some(whole) => Some(whole),
+            None => {
+                self.publish().await;
+                Some(self.reply())
+            }
+        }
+    }
+
+    /// Gives others of this thread their turn, once in many commands.
+    async fn share_thread(&self) {
+        if self.answers.len().is_multiple_of(READ_AHEAD_MAX) {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Publishes the messages that have waited for the parts around them.
+    async fn publish(&mut self) {
+        for (place, row, args) in std::mem::take(&mut self.messages) {
+            let reply = self.run_wide(row, Db::default(), &args).await;
+            self.answer(place, &[], reply);
+        }
+    }
+
+    /// The slots of the watched keys, and of the keys of all commands.
+    fn slots(&self, commands: &[Queued]) -> impl Iterator<Item = Slot> {
         let of_commands = commands.iter().flat_map(|command| match command {
             Queued::Done(_) => Vec::new(),
             Queued::Command { row, args, .. } => {
@@ -184,7 +231,7 @@ impl Execution {
                 keys(row, &args).map(slot_of).collect()
             }
         });
-        are_equal(self.watched.keys().copied().chain(of_commands))
+        self.watched.keys().copied().chain(of_commands)
     }
 
     /// Puts a command into the parts of its slots.
@@ -303,10 +350,10 @@ impl Execution {
         }
     }
 
-    fn reply(self) -> Bytes {
+    fn reply(&mut self) -> Bytes {
         let mut out = Vec::new();
         Encoder::new(&mut out, self.proto).array(self.answers.len());
-        for answer in self.answers {
+        for answer in self.answers.drain(..) {
             match answer {
                 Answer::There(reply) => out.extend_from_slice(&reply),
                 Answer::Merging(merged) => merged.encode(&mut out),
@@ -328,6 +375,15 @@ const fn is_message(row: &Row) -> bool {
 /// Whether everything before a command must have run before it does.
 const fn splits(row: &Row) -> bool {
     row.is_wide() && !is_message(row)
+}
+
+impl Queued {
+    const fn row(&self) -> Option<&'static Row> {
+        match self {
+            Self::Done(_) => None,
+            Self::Command { row, .. } => Some(row),
+        }
+    }
 }
 
 impl Part {

@@ -10,7 +10,7 @@ use crate::clock::within;
 use crate::cluster::commands::call::{Start, error_reply, run_of};
 use crate::cluster::commands::owned::Owned;
 use crate::cluster::{Cache, CommandCall, Port, Started};
-use crate::command::{Id, table};
+use crate::command::{Id, Row, table};
 use crate::limits::SCRIPTS_WAITING_MAX;
 use crate::resp::{Encoder, errors};
 use crate::ring::slot_of;
@@ -30,12 +30,11 @@ impl Cache {
         out: &mut Vec<u8>,
     ) -> Started {
         let text = call.args.get(1).copied().unwrap_or_default();
-        let by_hash = matches!(call.row.id, Id::EvalSha | Id::EvalShaRo);
         if let Err(error) = Parts::of(call.args) {
             Encoder::new(out, call.proto).error(error);
             return Started::Done;
         }
-        if !by_hash {
+        if !is_by_hash(call.row) {
             self.keep_text(text);
             return self.start_text(call, (text, start), out);
         }
@@ -62,6 +61,26 @@ impl Cache {
             };
             cache.finish(started, out, owned.proto).await
         }))
+    }
+
+    /// Puts the text of a script in the place of its hash. Gives the row that runs it then.
+    pub(in crate::cluster) async fn spell_out(
+        &self,
+        row: &Row,
+        args: &mut [Bytes],
+    ) -> Result<&'static Row, &'static str> {
+        Parts::of(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;
+        let text = args.get_mut(1).ok_or(errors::SYNTAX)?;
+        if is_by_hash(row) {
+            let sha = Sha::parse(text).ok_or(errors::NOSCRIPT)?;
+            *text = match self.known_text(sha) {
+                Some(text) => text,
+                None => self.find_text(sha).await.ok_or(errors::NOSCRIPT)?,
+            };
+        } else {
+            self.keep_text(text);
+        }
+        row_with_text(row).ok_or(errors::SYNTAX)
     }
 
     /// Starts a script whose text is known, at the primary of its keys.
@@ -108,9 +127,7 @@ impl Cache {
 
     /// Starts a script at one slot, as all are at first.
     fn start_narrow(&self, call: &CommandCall<'_>, text: &[u8], out: &mut Vec<u8>) -> Started {
-        let is_read_only = matches!(call.row.id, Id::EvalRo | Id::EvalShaRo);
-        let id = if is_read_only { Id::EvalRo } else { Id::Eval };
-        let (Some(row), Ok(parts)) = (table::by_wire(id.wire()), Parts::of(call.args)) else {
+        let (Some(row), Ok(parts)) = (row_with_text(call.row), Parts::of(call.args)) else {
             Encoder::new(out, call.proto).error(errors::SYNTAX);
             return Started::Done;
         };
@@ -189,4 +206,14 @@ impl Cache {
             }
         }
     }
+}
+
+const fn is_by_hash(row: &Row) -> bool {
+    matches!(row.id, Id::EvalSha | Id::EvalShaRo)
+}
+
+/// The row under which a script travels with its text.
+fn row_with_text(row: &Row) -> Option<&'static Row> {
+    let is_read_only = matches!(row.id, Id::EvalRo | Id::EvalShaRo);
+    table::by_wire(if is_read_only { Id::EvalRo } else { Id::Eval }.wire())
 }

@@ -178,6 +178,17 @@ impl<'d, 'a> Draft<'d, 'a> {
         self.is_wide
     }
 
+    /// Whether a watched key is what it was. The transaction that makes it last compares it again.
+    pub(super) fn is_as_seen(&mut self, name: &[u8], seen: &[u8]) -> Result<bool, Stop> {
+        self.begin(self.run.slot)?;
+        let found = self.load(name).seen;
+        self.shard = None;
+        if self.is_elsewhere {
+            return Err(Stop::Again);
+        }
+        self.has_memory().map(|()| found == Seen::from_bytes(seen))
+    }
+
     /// The transaction that makes it last, and the messages to be told then.
     pub(super) fn into_parts(mut self) -> (Vec<Bytes>, Vec<Message>) {
         let messages = std::mem::take(&mut self.messages);

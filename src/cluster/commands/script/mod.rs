@@ -15,6 +15,7 @@ mod begin;
 mod draft;
 mod primary;
 mod shared_texts;
+mod steps;
 mod wide;
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -30,6 +31,8 @@ use crate::resp::errors;
 use crate::script::{Stop, Texts};
 use crate::tasks::Executor;
 use crate::types::{Instant, Slot, WallMillis};
+
+pub(super) use wide::is_wide;
 
 /// Why a script did not run.
 const OTHERS_RUN: &str = "other scripts took all its time (script.time_limit)";

@@ -11,10 +11,11 @@ use crate::clock::within;
 use crate::cluster::commands::call::{error_reply, proto_of};
 use crate::cluster::commands::execute::{Executed, Operation, ReplyTo};
 use crate::cluster::{Cache, CommandCall, Shared, Started};
+use crate::command::transaction::Step;
 use crate::command::{Id, table};
 use crate::limits::{REPLY_ROOM_MIN, SCRIPTS_WAITING_MAX, SLOT_REPLY_MAX};
 use crate::resp::{Encoder, errors};
-use crate::script::{self, Call, Stop};
+use crate::script::Stop;
 use crate::tasks;
 use crate::types::{Instant, Slot, WallMillis};
 use crate::wire::message::{Request, Run};
@@ -22,7 +23,7 @@ use crate::wire::raw::Args;
 
 use super::draft::{Draft, Draws, Message};
 use super::{
-    BRIEF_MEMORY, Counted, Drafted, OTHERS_RUN, Outcome, Pace, Parts, TRIES_MAX, why, wide,
+    BRIEF_MEMORY, Counted, Drafted, OTHERS_RUN, Outcome, Pace, TRIES_MAX, steps, why, wide,
 };
 
 impl Cache {
@@ -231,28 +232,19 @@ impl Shared {
         pace: Pace,
     ) -> Drafted {
         let proto = proto_of(run);
-        let Some(text) = run.args.get(1) else { return Drafted::Elsewhere };
-        if text.len() > script::SHORT_MAX && matches!(pace, Pace::Brief) {
-            return Drafted::Long;
-        }
-        let parts = match Parts::of(&run.args) {
-            Ok(parts) => parts,
-            Err(error) => return Drafted::Failed(error_reply(proto, error).to_vec()),
-        };
+        let Some(row) = table::by_wire(run.command) else { return Drafted::Elsewhere };
         let memory = match pace {
             Pace::Brief => BRIEF_MEMORY,
             Pace::Long { .. } => self.workspace.limit(),
         };
-        let is_read_only = run.command == Id::EvalRo.wire();
-        let call =
-            Call { text, keys: parts.keys, arguments: parts.arguments, is_read_only, memory };
         let longest = self.options.max_value().saturating_add(REPLY_ROOM_MIN).max(SLOT_REPLY_MAX);
         let room = usize::try_from(run.room).unwrap_or(usize::MAX).min(longest);
         let draws = Draws { now, pace, memory };
         let mut draft = Draft::new(self, (run, slot), draws);
         let mut reply = Vec::new();
         let mut encoder = Encoder::within(&mut reply, proto, room);
-        let ended = script::run(&call, &mut draft, &mut encoder);
+        let ended =
+            steps::run(&mut draft, Step { row, db: run.db, args: &run.args }, draws, &mut encoder);
         let is_too_long = encoder.take_back();
         match ended {
             Ok(()) if is_too_long => {

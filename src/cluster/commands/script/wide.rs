@@ -34,7 +34,7 @@ use super::{Counted, ENDS, OTHERS_RUN, Parts, TRIES_MAX};
 
 /// What stands in the place of a reply until such a script runs as one.
 pub(super) const IS_WIDE: &str = "ERR Script attempted to access keys that do not hash to the same \
-slot, or all keys: that is for the client port, and not for a transaction";
+slot, or all keys: that is for the client port";
 
 /// Why one begins anew once more later.
 const OTHERS_WRITE: &str = "others kept changing what the script had read";
@@ -86,7 +86,7 @@ enum Came {
 }
 
 /// Whether a reply is that of a script which has to run command by command.
-pub(super) fn is_wide(reply: &[u8]) -> bool {
+pub(in crate::cluster) fn is_wide(reply: &[u8]) -> bool {
     let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
     text == Some(IS_WIDE.as_bytes())
 }
