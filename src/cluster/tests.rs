@@ -221,6 +221,8 @@ fn a_former_replica_gets_the_writes_of_a_slot_until_it_says_that_it_has_none() {
     }
     assert!(matches!(write(), [(1..), 0]), "the former replica is of the set still");
     shared.publish(grown);
+    assert!(shared.queued_bytes(former) < write()[0], "it misses no write");
+    shared.forget_follower(former, slot);
     let queued = shared.queued_bytes(former);
     assert_eq!(write()[0], queued, "it is not known to have a copy");
     let report = SlotReport { in_sync: [slot].into_iter().collect(), ..SlotReport::default() };

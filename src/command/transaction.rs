@@ -109,8 +109,8 @@ pub fn steps<'s, 'a>(
 fn step<'s, 'a>(head: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'s [&'a [u8]])> {
     let [row_low, row_high, db, count @ ..] = *<&[u8; HEAD]>::try_from(head).ok()?;
     let row = table::by_wire(u16::from_le_bytes([row_low, row_high]))?;
-    let runs_here = matches!(row.runs, Runs::Slot | Runs::FanOut(_))
-        || matches!(row.id, Id::Watch | Id::Eval | Id::EvalRo);
+    let runs_here =
+        matches!(row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Script) || row.id == Id::Watch;
     let count = usize::try_from(u32::from_le_bytes(count)).ok()?;
     let (args, rest) = args.split_at_checked(count)?;
     Some((Step { row, db: Db::new(db).filter(|_| runs_here)?, args }, rest))

@@ -68,6 +68,7 @@ impl<B: Backend> Parts<'_, B> {
         }
         let (db, proto) = (self.session.db, self.session.proto);
         let (port, now, turns, place) = (self.port, self.readings.now, self.turns, self.place);
+        turns.set_watching(self.session.watched_bytes > 0);
         let bundles = Some(self.bundles);
         let may_redirect = self.may_redirect(row);
         let call = CommandCall {

@@ -97,6 +97,9 @@ fn scripts_run_in_transactions_as_in_redis() {
          multi
          set {t}a 1
          eval return(redis.call(ARGV[1],KEYS[1])) 1 {t}a incr
+         evalsha 6acddcc0343d025163fb5524f53882cfbf17410a 1 {t}a incr
+         evalsha 6acddcc0343d025163fb5524f53882cfbf17410a 1 {t}a incr
+         evalsha_ro 6acddcc0343d025163fb5524f53882cfbf17410a 1 {t}a get
          lpush {t}a x
          evalsha 0000000000000000000000000000000000000000 1 {t}a
          eval return(1) 2 {t}a

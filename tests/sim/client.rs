@@ -39,6 +39,15 @@ impl Client {
         reply
     }
 
+    /// Runs commands between `MULTI` and `EXEC`, and gives the reply of that.
+    pub(crate) async fn transact(&mut self, commands: &[Vec<&str>]) -> io::Result<Reply> {
+        self.run(&["MULTI"]).await?;
+        let requests: String =
+            commands.iter().chain([&vec!["EXEC"]]).map(|it| request(it)).collect();
+        let replies = self.pipeline(requests.as_bytes(), commands.len() + 1).await;
+        replies.into_iter().nth(commands.len()).ok_or_else(|| io::ErrorKind::TimedOut.into())
+    }
+
     /// Sends commands in one write. Gives their replies, so many of them, or as many as come before
     /// the connection ends.
     pub(crate) async fn pipeline(&mut self, requests: &[u8], count: usize) -> Vec<Reply> {
@@ -72,12 +81,15 @@ impl Client {
 
     async fn exchange(&mut self, args: &[&str]) -> io::Result<Reply> {
         let stream = self.connected().await?;
-        let bulks: Vec<String> =
-            args.iter().map(|arg| format!("${}\r\n{arg}\r\n", arg.len())).collect();
-        let request = format!("*{}\r\n{}", args.len(), bulks.concat());
-        stream.write_all(request.as_bytes()).await?;
+        stream.write_all(request(args).as_bytes()).await?;
         next_reply(stream, &mut Vec::new()).await
     }
+}
+
+fn request(args: &[&str]) -> String {
+    let bulks: Vec<String> =
+        args.iter().map(|arg| format!("${}\r\n{arg}\r\n", arg.len())).collect();
+    format!("*{}\r\n{}", args.len(), bulks.concat())
 }
 
 /// The next reply; `received` has what came and was not read yet.

@@ -12,6 +12,8 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
+use super::client::Client;
+
 /// Hash tags of all keys: so few slots that each is written to all the time, whatever happens to
 /// it.
 const TAGS: u64 = 24;
@@ -191,8 +193,32 @@ impl Story {
         }
     }
 
+    /// Carries an act out. Every third one is a transaction.
+    pub(crate) async fn send(&self, act: &Act, client: &mut Client) -> io::Result<Reply> {
+        if !self.number.is_multiple_of(3) {
+            return client.run(&self.words(act)).await;
+        }
+        let commands = match act {
+            Act::Look(keys) => {
+                return client.transact(&keys.each_ref().map(|key| vec!["GET", key])).await;
+            }
+            Act::Pair(keys, value) => keys.iter().map(|key| vec!["SET", key, value]).collect(),
+            Act::Claim(key, by) => {
+                if !watch_missing(client, key).await? {
+                    return Ok(Reply::Null);
+                }
+                vec![vec!["SET", key, by]]
+            }
+            _ => vec![self.words(act)],
+        };
+        Ok(match client.transact(&commands).await? {
+            Reply::Array(mut replies) => replies.pop().expect("each command has a reply"),
+            other => other,
+        })
+    }
+
     /// The command, or a script that does the same.
-    pub(crate) fn words<'a>(&self, act: &'a Act) -> Vec<&'a str> {
+    fn words<'a>(&self, act: &'a Act) -> Vec<&'a str> {
         let is_script = self.has_scripts && self.number.is_multiple_of(2);
         let script = if is_script { act.script() } else { None };
         script.unwrap_or_else(|| act.args())
@@ -387,13 +413,23 @@ impl Act {
     }
 }
 
+/// Watches a key if it is found missing; tells whether it is.
+async fn watch_missing(client: &mut Client, key: &str) -> io::Result<bool> {
+    let is_missing = client.run(&["WATCH", key]).await?.as_error().is_none()
+        && client.run(&["GET", key]).await? == Reply::Null;
+    if !is_missing {
+        client.run(&["UNWATCH"]).await?;
+    }
+    Ok(is_missing)
+}
+
 impl Told {
     /// What a reply says; panics at one that a healthy node does not give.
     pub(crate) fn by(reply: &io::Result<Reply>) -> Self {
         match reply {
             Ok(Reply::Integer(number)) => Self::Done(*number),
             Ok(Reply::Simple(_) | Reply::Array(_)) => Self::Done(0),
-            Ok(Reply::Null) => Self::Refused,
+            Ok(Reply::Null | Reply::NullArray) => Self::Refused,
             Ok(other) => {
                 let text = other.as_error().unwrap_or_default();
                 let prefix = text.split(' ').next().unwrap_or_default();

@@ -687,7 +687,7 @@ async fn write_and_check(
             pipelines.send_one(&mut own).await;
         }
         let act = story.next_act(&mut rng, &mut on(&stage).claims);
-        let reply = own.run(&story.words(&act)).await;
+        let reply = story.send(&act, &mut own).await;
         act.check(&reply);
         let told = Told::by(&reply);
         let now = millis(turmoil::sim_elapsed().unwrap_or_default());

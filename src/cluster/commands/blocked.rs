@@ -321,7 +321,7 @@ impl Blocked {
         let keys: Vec<(&[u8], &[u8])> =
             keys.iter().map(|(key, mark)| (key.stored(), &mark[..])).collect();
         loop {
-            let Some(node) = self.cache.route(slot).node else {
+            let Some(node) = self.cache.route_to_primary(&shared.view(), slot).node else {
                 tokio::time::sleep(PAUSES[1]).await;
                 continue;
             };
@@ -368,7 +368,7 @@ impl Blocked {
                     return answer.unwrap_or_default();
                 }
                 _ = views.changed() => {
-                    if cache.route(slot).node != Some(node) {
+                    if cache.route_to_primary(&cache.view(), slot).node != Some(node) {
                         return Bytes::new();
                     }
                 }

@@ -216,11 +216,11 @@ impl Pursuit {
         ControlFlow::Continue(None)
     }
 
-    /// Whether only the primary may answer. Where more than half of the copies are enough for an
-    /// acknowledgement, another one may lack the write that the connection has just been told of.
+    /// Whether only the primary may answer. Another copy may lack the version that the connection
+    /// watches. With `acks = quorum` it may lack the write that the connection was just told of.
     fn needs_primary(&self) -> bool {
         let is_quorum = self.cache.shared.options.acks == Acks::Quorum;
-        is_quorum && !self.row.is_write() && self.turn.follows_write()
+        !self.row.is_write() && (self.turn.is_watching() || is_quorum && self.turn.follows_write())
     }
 
     const fn effect(&self) -> Effect {
@@ -420,6 +420,7 @@ mod tests {
     use crate::peers::memory::MemoryNetwork;
     use crate::peers::{BulkStream, Caller, Serve, Served};
     use crate::ring::slot_of;
+    use crate::store::SlotCopy;
     use crate::types::Phase;
 
     /// A peer that gives this reply to everything, or never answers.
@@ -434,6 +435,28 @@ mod tests {
         }
 
         fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+    }
+
+    /// `EXEC` would find the watched version, though the client had read the value before it.
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_watches_keys_reads_nothing_from_a_replica() {
+        let (network, primary, slot) = (MemoryNetwork::new(), NodeId(1), slot_of(b"k"));
+        let members = table(&[0, 1].map(|node| (node, Phase::Active)));
+        let cache = cache_beside(node(Arc::clone(&members)), &network);
+        cache.shared.publish(members);
+        cache.shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+        network.join(primary, Arc::new(Says(None)));
+        // From the second time on the primary is known to be unresponsive.
+        for (watches, expected) in [(true, "-TRYAGAIN"), (true, "-TRYAGAIN"), (false, "$-1")] {
+            cache.shared.hints.set(slot, primary, 1);
+            let (args, turns, mut out) = ([&b"get"[..], b"k"], Arc::default(), Vec::new());
+            let call =
+                CommandCall::alone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
+            turns.set_watching(watches);
+            let started = cache.start(&call, &mut out);
+            let reply = cache.finish(started, out, Proto::Resp2).await;
+            assert!(reply.starts_with(expected.as_bytes()), "{reply:?}");
+        }
     }
 
     /// A primary waited for its dead replica, and seemed dead itself. The next write asked that

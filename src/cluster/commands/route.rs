@@ -54,21 +54,30 @@ impl Cache {
     /// Where to try: at the node last heard to be the primary. While that node does not answer it
     /// is the next member of the replica set that does, by failover.
     pub(in crate::cluster) fn route(&self, slot: Slot) -> Target {
+        let view = self.shared.view.load();
+        let primary = self.route_to_primary(&view, slot);
+        let heir = primary
+            .node
+            .filter(|_| !primary.failover)
+            .and_then(|node| self.heir_of(&view, node, slot));
+        heir.map_or(primary, |node| Target { node: Some(node), ..Target::default() })
+    }
+
+    /// The same, also if the primary is stopping.
+    pub(super) fn route_to_primary(&self, view: &View, slot: Slot) -> Target {
         let me = self.shared.options.me;
         let (hint, term) = self.shared.hints.get(slot).unzip();
         let heard = Target { node: hint, term: term.unwrap_or(0), failover: false };
         if hint == Some(me) {
             return heard;
         }
-        let view = self.shared.view.load();
-        let answers = |node: NodeId| node == me || self.shared.is_answering(&view, node);
+        let answers = |node: NodeId| node == me || self.shared.is_answering(view, node);
         let primary = match hint {
             Some(_) => heard,
-            None => Target { node: self.shared.believed_primary(&view, slot), ..heard },
+            None => Target { node: self.shared.believed_primary(view, slot), ..heard },
         };
         if primary.node.is_none_or(answers) {
-            let heir = primary.node.and_then(|node| self.heir_of(&view, node, slot));
-            return heir.map_or(primary, |node| Target { node: Some(node), ..Target::default() });
+            return primary;
         }
         let next = view.replica_set(slot).map(|placed| placed.node).find(|node| answers(*node));
         next.map_or(primary, |node| Target { node: Some(node), term: 0, failover: true })

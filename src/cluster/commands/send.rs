@@ -44,6 +44,9 @@ impl Cache {
             }
             Before::Held => Target::default(),
         };
+        if target.failover && !row.is_write() && call.turns.is_watching() {
+            target.failover = false;
+        }
         if target.node == Some(me) {
             run.failover = target.failover;
             let (run, now, place) = (&run, call.now, call.place);

@@ -7,7 +7,7 @@
 //!
 //! Watched keys are compared by version. The part of their slot compares them again under its lock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -180,11 +180,12 @@ impl Execution {
             return None;
         }
         self.part(slot);
+        let mut spelled = BTreeSet::new();
         for (place, command) in commands.iter().cloned().enumerate() {
             match command {
                 Queued::Command { row, db, mut args } if row.runs == Runs::Script => {
                     self.answers.push(Answer::Missing);
-                    match self.cache.spell_out(row, &mut args).await {
+                    match self.cache.spell_out((row, &mut args), &mut spelled).await {
                         Ok(row) => self.part(slot).put((row, db), (place, Vec::new()), args),
                         Err(error) => self.answer(place, &[], error_reply(self.proto, error)),
                     }

@@ -84,6 +84,8 @@ pub struct Turns {
     places: Mutex<Places>,
     /// Places whose command is not over. Changed under the lock, read without it by every command.
     open: AtomicUsize,
+    /// Whether the connection watches keys.
+    watches: AtomicBool,
     /// Whether a command has found nothing, and waits.
     waits: AtomicBool,
     /// Whether it is to end.
@@ -144,6 +146,16 @@ impl Turns {
     /// How many commands, or parts of them, are under way.
     pub fn len(&self) -> usize {
         self.open.load(Ordering::Acquire)
+    }
+
+    /// Notes whether the connection watches keys. Then only primaries answer its reads: a replica
+    /// may have an older value than the one that is watched.
+    pub fn set_watching(&self, watches: bool) {
+        self.watches.store(watches, Ordering::Relaxed);
+    }
+
+    pub(in crate::cluster) fn is_watching(&self) -> bool {
+        self.watches.load(Ordering::Relaxed)
     }
 
     /// Has a command that waits end as if its time were over. One that takes something comes to its
@@ -351,6 +363,11 @@ impl Turn {
         let places = lock(&self.turns.places);
         let before = successors(places.at(self.at).previous, |at| places.at(*at).previous);
         before.into_iter().any(|at| places.at(at).state == State::Over(End::Served))
+    }
+
+    /// Whether its connection watches keys.
+    pub(in crate::cluster) fn is_watching(&self) -> bool {
+        self.turns.is_watching()
     }
 
     /// The command ends so. One that is given up without a word was not run.

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use crate::cluster::{Cache, Shared};
 use crate::limits::REPLICATION_PATIENCE;
+use crate::peers::CallError;
 use crate::store::{EntryRef, Shard};
 use crate::tasks::{self, BoxFuture, lock};
-use crate::types::{ChangeRef, RecordRef, Slot};
+use crate::types::{ChangeRef, Phase, RecordRef, Slot};
 use crate::wire::message::{Applied, Response};
 use crate::wire::replication::{self, Happened, Item};
 
@@ -89,7 +90,11 @@ impl Cache {
     }
 
     async fn deliver(&self, link: &Arc<Link>, message: &Message) {
-        let (shared, budget) = (&self.shared, self.shared.options.call_timeout);
+        let (shared, timeout) = (&self.shared, self.shared.options.call_timeout);
+        // A paused peer without a connection has ended. That must be found out while the
+        // coordinators of these writes still wait.
+        let is_paused = || shared.view.load().phase_of(link.node) == Some(Phase::Paused);
+        let mut budget = if is_paused() { timeout / 4 } else { timeout };
         let started = shared.clock.now();
         let mut pause = Duration::from_millis(5);
         let missed = link.missed().changes();
@@ -110,8 +115,12 @@ impl Cache {
                     tracing::warn!(node = %link.node, "peer did not understand a replication batch");
                     break;
                 }
+                Err(CallError::Lost | CallError::Unreachable(_)) if is_paused() => {
+                    link.set_unreachable();
+                }
                 Err(_) => {}
             }
+            budget = timeout;
             if link.is_gone()
                 || shared.clock.now().saturating_since(started) >= REPLICATION_PATIENCE
             {

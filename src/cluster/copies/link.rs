@@ -45,8 +45,6 @@ pub(in crate::cluster) struct Link {
     gone: AtomicBool,
     /// Whether the peer is suspect: sent to, not waited for.
     suspect: AtomicBool,
-    /// Whether the peer has paused: sent to, not waited for. It may end at any moment.
-    paused: AtomicBool,
     /// Whether the peer is unresponsive: it did not answer a call, and nothing since.
     unresponsive: AtomicBool,
     /// Counts the peer's answers, so that a call can tell whether any came while it waited.
@@ -160,7 +158,6 @@ impl Link {
             missed: Mutex::default(),
             gone: AtomicBool::new(false),
             suspect: AtomicBool::new(false),
-            paused: AtomicBool::new(false),
             unresponsive: AtomicBool::new(false),
             answers: AtomicU64::new(0),
             unreachable: AtomicBool::new(false),
@@ -185,7 +182,6 @@ impl Link {
     pub(in crate::cluster) fn is_waited_for(&self) -> bool {
         !self.gone.load(Ordering::Relaxed)
             && !self.suspect.load(Ordering::Relaxed)
-            && !self.paused.load(Ordering::Relaxed)
             && !self.unreachable.load(Ordering::Relaxed)
     }
 
@@ -257,11 +253,6 @@ impl Link {
                 self.drop_queue(index);
             }
         }
-    }
-
-    /// Notes whether the peer has paused. What is under way is still waited for.
-    pub(in crate::cluster) fn set_paused(&self, paused: bool) {
-        self.paused.store(paused, Ordering::Relaxed);
     }
 
     /// Queues what happened to a slot. Called under the slot's shard lock. Tells whether the caller

@@ -109,8 +109,9 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::copies::quorum::Verdict;
-    use crate::cluster::tests::{node, table};
+    use crate::cluster::copies::quorum::{Verdict, acknowledgements};
+    use crate::cluster::tests::{cache_beside, node, table};
+    use crate::peers::memory::MemoryNetwork;
     use crate::store::SlotCopy;
     use crate::types::Phase::{Active, Leaving, Paused};
     use crate::types::{NodeId, Phase};
@@ -133,7 +134,7 @@ mod tests {
 
     fn answer(shared: &Shared, node: u128, applied: Applied) {
         let link = shared.link(NodeId(node)).unwrap();
-        let message = link.take(&mut vec![0, 1], &mut Vec::new()).expect("it was sent the write");
+        let message = link.take(&mut vec![0], &mut Vec::new()).expect("it was sent the write");
         link.end(&message, Some(&[applied]));
     }
 
@@ -151,10 +152,14 @@ mod tests {
     }
 
     /// When the replica had ended, the primary waited longer than a coordinator does.
-    #[tokio::test]
-    async fn a_paused_replica_is_sent_a_write_and_not_waited_for() {
+    #[tokio::test(start_paused = true)]
+    async fn a_paused_replica_is_waited_for_until_it_has_ended() {
         let (shared, awaited) = write_beside(Paused);
-        assert_eq!(awaited.verdict(), Some(Verdict::Short));
-        answer(&shared, 1, Applied::InSync);
+        assert_eq!(awaited.verdict(), None, "its snapshot may become the newest copy");
+        let queue = (shared.link(NodeId(1)).unwrap(), 0);
+        let awaited = [awaited.within(shared.options.call_timeout / 2)];
+        cache_beside(shared, &MemoryNetwork::new()).drive([queue].into_iter().collect());
+        acknowledgements(&awaited).await;
+        assert_eq!(awaited[0].verdict(), Some(Verdict::Short));
     }
 }

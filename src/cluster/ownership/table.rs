@@ -8,7 +8,7 @@ use crate::cluster::view::{Standing, View};
 use crate::cluster::{Shared, view};
 use crate::members::MemberTable;
 use crate::tasks::lock;
-use crate::types::{NodeId, Phase, Slot};
+use crate::types::{NodeId, Slot};
 
 use super::fence::FenceReason;
 
@@ -66,7 +66,6 @@ impl Shared {
             });
             let standing = view::standing(member);
             link.set_standing(standing == Standing::Suspect, standing == Standing::Gone);
-            link.set_paused(member.identity.phase == Phase::Paused);
             if standing == Standing::Suspect {
                 self.note_unresponsive(&link);
             }

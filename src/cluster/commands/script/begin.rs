@@ -1,6 +1,7 @@
 //! A script at the node that the client asked: its text is found, and the script goes to the
 //! primary of its keys.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -17,7 +18,9 @@ use crate::ring::slot_of;
 use crate::script::Sha;
 use crate::wire::message::Request;
 
-use super::{Counted, Drafted, ENDS, OTHERS_RUN, Outcome, Pace, Parts, wide};
+use super::{
+    Counted, Drafted, ENDS, OTHERS_RUN, Outcome, Pace, Parts, is_by_hash, is_read_only, wide,
+};
 
 impl Cache {
     /// Starts `EVAL`, `EVALSHA`, or one of those that only read.
@@ -63,20 +66,25 @@ impl Cache {
         }))
     }
 
-    /// Puts the text of a script in the place of its hash. Gives the row that runs it then.
+    /// Puts the text of a script in the place of its hash, unless the text is among those that were
+    /// `spelled` before. Gives the row that runs it then.
     pub(in crate::cluster) async fn spell_out(
         &self,
-        row: &Row,
-        args: &mut [Bytes],
+        (row, args): (&'static Row, &mut [Bytes]),
+        spelled: &mut BTreeSet<Sha>,
     ) -> Result<&'static Row, &'static str> {
         Parts::of(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;
         let text = args.get_mut(1).ok_or(errors::SYNTAX)?;
         if is_by_hash(row) {
             let sha = Sha::parse(text).ok_or(errors::NOSCRIPT)?;
+            if spelled.contains(&sha) {
+                return Ok(row);
+            }
             *text = match self.known_text(sha) {
                 Some(text) => text,
                 None => self.find_text(sha).await.ok_or(errors::NOSCRIPT)?,
             };
+            spelled.insert(sha);
         } else {
             self.keep_text(text);
         }
@@ -208,12 +216,7 @@ impl Cache {
     }
 }
 
-const fn is_by_hash(row: &Row) -> bool {
-    matches!(row.id, Id::EvalSha | Id::EvalShaRo)
-}
-
 /// The row under which a script travels with its text.
 fn row_with_text(row: &Row) -> Option<&'static Row> {
-    let is_read_only = matches!(row.id, Id::EvalRo | Id::EvalShaRo);
-    table::by_wire(if is_read_only { Id::EvalRo } else { Id::Eval }.wire())
+    table::by_wire(if is_read_only(row) { Id::EvalRo } else { Id::Eval }.wire())
 }

@@ -27,6 +27,7 @@ use tokio::sync::Semaphore;
 
 use crate::cluster::Shared;
 use crate::command::number::parse_integer;
+use crate::command::{Id, Row};
 use crate::resp::errors;
 use crate::script::{Stop, Texts};
 use crate::tasks::Executor;
@@ -155,6 +156,14 @@ pub(in crate::cluster) enum Pace {
         /// When its time is over.
         until: Instant,
     },
+}
+
+const fn is_by_hash(row: &Row) -> bool {
+    matches!(row.id, Id::EvalSha | Id::EvalShaRo)
+}
+
+const fn is_read_only(row: &Row) -> bool {
+    matches!(row.id, Id::EvalRo | Id::EvalShaRo)
 }
 
 const fn why(stop: Stop) -> &'static str {

@@ -243,6 +243,8 @@ impl Cache {
                 return out.into();
             }
             let now = self.shared.clock.wall();
+            // What it reads is watched.
+            script.turns.set_watching(true);
             let alone = CommandCall::alone(step.row, &args, &script.turns, now);
             let Step { db, proto, .. } = *step;
             let call = CommandCall { db, proto, port: script.port, room, ..alone };
