@@ -203,17 +203,11 @@ pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
     let ends = Ends::parse(by, lower, upper)?;
     let sorted = call.keyspace.sorted(key)?;
     let range = ends.positions(sorted, false);
-    let gone = sorted.from(range.start).take(range.len()).map(|(member, _)| member.to_vec());
-    let (gone, length): (Vec<Vec<u8>>, usize) = (gone.collect(), sorted.len());
-    if gone.len() == length && length > 0 {
+    if range.len() == sorted.len() && !range.is_empty() {
         call.keyspace.remove(key)?;
-    } else if !gone.is_empty() {
-        call.keyspace.change_sorted(key, |sorted| {
-            for member in &gone {
-                sorted.remove(member);
-            }
-        })?;
+    } else if !range.is_empty() {
+        call.keyspace.change_sorted(key, |sorted| sorted.remove_range(range.start, range.len()))?;
     }
-    call.reply.count(gone.len());
+    call.reply.count(range.len());
     Ok(())
 }

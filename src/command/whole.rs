@@ -107,7 +107,9 @@ fn items(kind: Kind, blocks: BlocksRef<'_>, (seed, now): (u64, WallMillis), out:
             for (field, value) in hash.iter() {
                 put_block(out, field);
                 put_block(out, value);
-                if let Some(ends_at) = hash.ends_at(field).filter(|_| hash.is_timed()) {
+                if hash.is_timed()
+                    && let Some(ends_at) = hash.ends_at(field)
+                {
                     put_block(out, &ends_at.map_or(0, |at| at.0).to_le_bytes());
                 }
             }

@@ -131,6 +131,29 @@ impl Leaves<'_> {
         }
     }
 
+    /// Takes away all items of a large value that `goes` names, leaf by leaf.
+    pub(super) fn remove_where(&mut self, goes: impl Fn(&Item<'_>) -> bool) {
+        let mut kept = Vec::new();
+        // From the end: a leaf that goes or is joined moves none that is still to come.
+        for index in (0..self.view().leaves()).rev() {
+            let (leaf, mut at, mut gone) = (self.view().leaf(index), 0, 0);
+            kept.clear();
+            for item in self.shape.layout.items(leaf) {
+                if goes(&item) {
+                    gone += 1;
+                } else {
+                    kept.extend_from_slice(&leaf[at..at + item.len]);
+                }
+                at += item.len;
+            }
+            if gone > 0 {
+                self.change(index, 0, at, &kept);
+                self.count(index, -gone);
+                self.join(index);
+            }
+        }
+    }
+
     /// Takes a new leaf in, before the one at `index`.
     fn add_leaf(&mut self, index: usize, items: &[u8], count: usize, key: u64) {
         let block = self.vacant();

@@ -9,6 +9,9 @@ use crate::types::{BlocksMut, BlocksRef};
 
 const BY_SCORE: Shape = Shape { layout: Layout::Ranked, tables: MAIN, order: Order::Placed };
 
+/// If more than one of so many members goes, a walk over all is faster than to find each.
+const MANY_PART: usize = 32;
+
 /// Only a large one has its members twice.
 const fn by_name(seed: u64) -> Shape {
     Shape { layout: Layout::Scored, tables: 4, order: Order::Hashed(seed) }
@@ -212,6 +215,33 @@ impl<'b> SortedMut<'b> {
             named.flat_map(|item| Layout::Scored.item(item.name, item.other)).collect();
         self.by_score().spread(&items);
         self.by_name().spread(&named);
+    }
+
+    /// Removes so many members from a position on.
+    pub fn remove_range(&mut self, position: usize, count: usize) {
+        let ranked = self.view().by_score();
+        let from = |position| ranked.from(ranked.place(position));
+        if ranked.is_small() {
+            // It has its members only once.
+        } else if count > ranked.len() / MANY_PART {
+            let own =
+                |position| from(position).next().map(|it| (it.other.to_vec(), it.name.to_vec()));
+            let (Some(low), high) = (own(position), own(position + count)) else { return };
+            let is_before = |item: &Item<'_>, (score, name): &(Vec<u8>, Vec<u8>)| {
+                (item.other, item.name) < (score, name)
+            };
+            self.by_name().remove_where(|it| {
+                !is_before(it, &low) && high.as_ref().is_none_or(|high| is_before(it, high))
+            });
+        } else {
+            let names: Vec<Vec<u8>> =
+                from(position).take(count).map(|it| it.name.to_vec()).collect();
+            for name in names {
+                self.by_name().take(&name);
+            }
+        }
+        self.by_score().remove_range(position, count);
+        self.by_score().shrink();
     }
 
     /// Removes a member. The score that it had.

@@ -250,6 +250,15 @@ proptest! {
             prop_assert_eq!(sorted.position(Bound::Score(*score)), count(&|other| other < *score));
             prop_assert_eq!(sorted.position(Bound::BehindScore(*score)), count(&|other| other <= *score));
         }
+        for (start, part) in [(3, 100), (2, 4), (usize::MAX, 3), (2, 1), (usize::MAX, 1)] {
+            let start = all.len() / start;
+            let count = (all.len() - start) / part;
+            SortedMut::new(&mut blocks, SEED).remove_range(start, count);
+            blocks.check(&[placed(Layout::Ranked), hashed(Layout::Scored, 4)]);
+            let sorted = SortedRef::new(blocks.own.view(), SEED);
+            prop_assert!(all.drain(start..start + count).all(|(_, gone)| sorted.score(&gone).is_none()));
+            prop_assert!(sorted.from(0).eq(all.iter().map(|(score, name)| (&name[..], *score))));
+        }
     }
 
     #[test]
@@ -365,6 +374,35 @@ fn a_set_of_many_is_dense_and_changes_by_a_few_bytes() {
     }
     assert!(SetRef::new(blocks.own.view(), SEED).is_empty());
     blocks.check(&[]);
+}
+
+/// A sorted set has both orders of leaves: by hashes, as hashes and sets, and by places, as lists.
+#[test]
+fn a_million_members_come_and_go_as_in_a_map() {
+    const MEMBERS: u32 = 1_000_000;
+    let (mut blocks, mut model) = (Copied::default(), vec![None; MEMBERS as usize]);
+    for step in 0..3 * MEMBERS {
+        let drawn = xxhash_rust::xxh3::xxh3_64(&step.to_le_bytes());
+        let any = u32::try_from(drawn >> 32).unwrap() % MEMBERS;
+        // All come; then any comes, goes or gets another score; then all go.
+        let (member, stays) = match step / MEMBERS {
+            0 => (step, true),
+            1 => (any, drawn.is_multiple_of(2)),
+            _ => (step % MEMBERS, false),
+        };
+        let (name, known) = (member.to_be_bytes(), &mut model[member as usize]);
+        let (mut sorted, score) = (SortedMut::new(&mut blocks, SEED), f64::from(any ^ step));
+        if stays {
+            assert_eq!(sorted.put(&name, score), known.replace(score));
+        } else {
+            assert_eq!(sorted.remove(&name), known.take());
+        }
+        if (step + 1).is_multiple_of(MEMBERS / 2) {
+            assert_eq!(sorted.view().len(), model.iter().flatten().count());
+            assert!(sorted.view().from(0).map(|(name, score)| (score, name)).is_sorted());
+            blocks.check(&[placed(Layout::Ranked), hashed(Layout::Scored, 4)]);
+        }
+    }
 }
 
 #[test]
