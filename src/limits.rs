@@ -58,6 +58,15 @@ pub const REPLICATION_BATCH_MAX: usize = 30 * 1024;
 /// dirty. There is one queue for each store shard and peer.
 pub const REPLICATION_QUEUE_MAX: usize = 4 * 1024 * 1024;
 
+/// Bytes of a collection above which a copy that lacks it gets it in parts.
+pub const WHOLE_MAX: usize = 256 * 1024;
+
+/// Bytes at which such a part is closed. One part is under way at a time.
+pub const PART_BYTES: usize = 128 * 1024;
+
+/// How long a node keeps the parts of a collection while no further one comes.
+pub const PARTS_PATIENCE: Duration = Duration::from_secs(10);
+
 /// How long a batch is repeated to a peer that is not gone before it is given up: longer than a
 /// lost packet or a reconnect, shorter than a client waits.
 pub const REPLICATION_PATIENCE: Duration = Duration::from_millis(1_500);

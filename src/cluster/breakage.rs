@@ -42,11 +42,17 @@ pub enum Rule {
     Forgetting,
     /// A change is made to the version that it names, and to no other.
     Bases,
+    /// A change is also made to the parts of a value that have come so far.
+    PartsFollowChanges,
+    /// A write calls the clients that wait for its key.
+    Calls,
+    /// A node that loses a slot sends the clients that wait there on to the next primary.
+    CallsAway,
 }
 
 impl Rule {
     /// All of them.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 22] = [
         Self::PrimaryRole,
         Self::Handover,
         Self::FailoverPings,
@@ -66,6 +72,9 @@ impl Rule {
         Self::Groups,
         Self::Forgetting,
         Self::Bases,
+        Self::PartsFollowChanges,
+        Self::Calls,
+        Self::CallsAway,
     ];
 
     /// Whether the rule is broken on this thread.

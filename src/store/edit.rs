@@ -283,6 +283,20 @@ impl Shard {
         Some(copy)
     }
 
+    /// Gives a key a value that stands outside the pages. `record` tells the rest.
+    pub(super) fn adopt(&mut self, slot: Slot, record: &RecordRef<'_>, kept: Kept) {
+        let RecordRef { key, version, expires_at, body } = *record;
+        let (place, kind) =
+            (self.place(slot, db_of(key), key.get(1..).unwrap_or_default()), body.kind());
+        let shape = self.log.head_shape(kind, (version, expires_at), kept.charged());
+        let old = self.find_at(&place);
+        let target = Target::End(self.queue_for(slot, place.hash(), old, shape));
+        if let Some(old) = old {
+            self.take_away(slot, place.hash(), old);
+        }
+        self.put_down(&place, kept, Head { kind, target, uses: 0, version, expires_at });
+    }
+
     /// Puts a value into the table that stands outside the pages.
     fn put_down(&mut self, place: &KeyPlace, kept: Kept, head: Head) {
         let (slot, hash) = (place.slot(), place.hash());
@@ -333,6 +347,7 @@ impl Shard {
         let is_there = |entry: EntryRef<'_>| is_base(entry) || entry.version() >= change.version;
         change.version <= self.header(slot).floor(db_of(change.key))
             || self.find(slot, change.key).is_some_and(is_there)
+            || self.is_arriving(change)
     }
 
     /// Takes in a change from elsewhere: it is made to one version of the value and to no other.
@@ -349,7 +364,8 @@ impl Shard {
                 let is_collection = self.look(&place).is_some_and(|entry| entry.kind().is_some());
                 let (reserved, stamp) = (|_: &mut Self, _| true, |_: &mut Self, _| version);
                 let edited = if is_collection {
-                    let mut apply = |blocks: &mut dyn BlocksMut| apply(blocks, Splices(part));
+                    let mut apply =
+                        |blocks: &mut dyn BlocksMut| apply(blocks, Splices(part), usize::MAX);
                     self.change(&place, expires_at, &mut apply, reserved, stamp)
                 } else {
                     self.edit(&place, &Edit { at, part, expires_at }, reserved, stamp)
@@ -364,10 +380,10 @@ impl Shard {
     }
 }
 
-/// Makes splices that came from elsewhere. `false` if they are damaged: a few bytes must not ask
-/// for any memory.
-fn apply(blocks: &mut dyn BlocksMut, splices: Splices<'_>) -> bool {
-    splices.iter().all(|splice| {
+/// Makes splices that came from elsewhere, in the blocks below `end`. `false` if they are damaged:
+/// a few bytes must not ask for any memory.
+pub(super) fn apply(blocks: &mut dyn BlocksMut, splices: Splices<'_>, end: usize) -> bool {
+    splices.iter().filter(|splice| !splice.is_ok_and(|it| it.block >= end)).all(|splice| {
         let sound = splice.ok().filter(|splice| {
             let view = blocks.view();
             splice.block <= view.count() + BEHIND_MAX

@@ -127,6 +127,7 @@ impl Shard {
     /// last call stopped. Returns how many values went. Nothing is looked at that is not due, and
     /// if nothing in the shard is, the call ends at once.
     pub fn sweep(&mut self, now: WallMillis, limit: usize, expired: &mut OnGone<'_>) -> usize {
+        self.drop_idle_arrivals(now);
         if self.garbage.hides_entries() || now.0 < self.sweep.from && self.sweep.look.is_none() {
             return 0;
         }

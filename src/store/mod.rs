@@ -19,6 +19,7 @@
 //! never pass the limit as long as room is asked for before a write, but for a page of a write that
 //! comes while much of what was flushed waits to be freed.
 
+mod arrival;
 mod blocks;
 mod budget;
 mod copy;

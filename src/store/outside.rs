@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use super::arrival::Arrival;
 use super::blocks::{self, Collection, Editing};
 use super::slabs::{Extent, SlabPool, extent_len};
 use crate::types::{BlocksMut, BlocksRef, BodyRef, RecordRef};
@@ -155,6 +156,8 @@ pub(super) struct Outside {
     vacant: Vec<u32>,
     /// Collections that are gone, and whose blocks go back a few at a time.
     going: Vec<Collection>,
+    /// Those of the values that arrive in parts, and have no entry yet.
+    pub(super) arrivals: Vec<Arrival>,
     bytes: usize,
     /// What the largest value takes, and its number; `None` while that must be looked up.
     largest: Option<(usize, u32)>,
@@ -167,6 +170,7 @@ impl Outside {
             values: Vec::new(),
             vacant: Vec::new(),
             going: Vec::new(),
+            arrivals: Vec::new(),
             bytes: 0,
             largest: None,
         }
@@ -302,7 +306,7 @@ impl Outside {
     /// The number of values.
     #[cfg(test)]
     pub(super) const fn count(&self) -> usize {
-        self.values.len() - self.vacant.len()
+        self.values.len() - self.vacant.len() - self.arrivals.len()
     }
 
     /// All of their extents, to be given back one by one.

@@ -202,6 +202,16 @@ impl Log {
         }
     }
 
+    /// The values outside the pages.
+    pub(super) const fn outside(&self) -> &Outside {
+        &self.named.outside
+    }
+
+    /// The same, for a value that has no entry.
+    pub(super) const fn outside_mut(&mut self) -> &mut Outside {
+        &mut self.named.outside
+    }
+
     /// Changes the blocks that an entry has outside. Gives what `change` says.
     pub(super) fn change_outside(
         &mut self,

@@ -28,7 +28,7 @@ pub use key::{Db, Key};
 pub use member::{ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, Phase};
 pub use node::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
 pub use notices::Notices;
-pub use record::{Body, BodyRef, ChangeRef, Record, RecordRef};
+pub use record::{Body, BodyRef, ChangeRef, PartRef, Record, RecordRef};
 pub use slot::{SLOTS, Slot, SlotSet};
 pub use time::{Instant, WallMillis};
 pub use units::ByteSize;

@@ -107,6 +107,28 @@ impl RecordRef<'_> {
     }
 }
 
+/// A part of a large collection, borrowed: some blocks of one version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartRef<'a> {
+    /// The record, with the blocks of this part only.
+    pub record: RecordRef<'a>,
+    /// The number of the first of them.
+    pub first: u32,
+    /// Whether the collection ends with them.
+    pub is_last: bool,
+}
+
+impl<'a> PartRef<'a> {
+    /// A part that fits behind no other one. Only a node that has this version accepts it.
+    pub const fn naming(record: RecordRef<'a>) -> Self {
+        Self {
+            record: RecordRef { body: BodyRef::Tombstone, ..record },
+            first: u32::MAX,
+            is_last: true,
+        }
+    }
+}
+
 /// A change of a value, borrowed: it leads from one version to another, and most bytes stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeRef<'a> {

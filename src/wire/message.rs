@@ -341,6 +341,8 @@ pub enum Applied {
     Lacks,
     /// Applied by a replica in sync that has not got the write before it.
     Gap,
+    /// The replica has at most some parts of a large collection: counts for no acknowledgement.
+    Partial,
 }
 
 /// A slot report: what a node says of its own roles and copies.

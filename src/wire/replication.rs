@@ -14,7 +14,7 @@ use bytes::BufMut;
 use smallvec::SmallVec;
 
 use crate::limits::CALL_PAYLOAD_MAX;
-use crate::types::{BodyRef, ChangeRef, Db, RecordRef, Slot, Term, Version};
+use crate::types::{BodyRef, ChangeRef, Db, PartRef, RecordRef, Slot, Term, Version};
 
 use super::snapshot::{DecodeError, Reader, put_bytes, put_record};
 
@@ -29,6 +29,7 @@ const PRIMARY: u8 = 8;
 const CHANGED: u8 = 9;
 const EQUAL: u8 = 10;
 const DISMISSED: u8 = 11;
+const PART: u8 = 12;
 /// In a kind: the next item is of the same group.
 const GOES_ON: u8 = 0x80;
 /// In a kind: behind the item stands the number of its group.
@@ -50,6 +51,8 @@ pub enum Happened<'a> {
     Record(RecordRef<'a>),
     /// A part of a value was written, or its expiry: who has another version lacks the rest.
     Changed(ChangeRef<'a>),
+    /// A part of a large collection that the replica lacks.
+    Part(PartRef<'a>),
     /// An entry was evicted: drop this version and below.
     Evicted {
         /// The stored key.
@@ -116,6 +119,7 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
         Happened::Synced { .. } => SYNCED,
         Happened::Absent { .. } => ABSENT,
         Happened::CursorEnd { .. } => CURSOR_END,
+        Happened::Part(_) => PART,
         Happened::Declined => DECLINED,
         Happened::Primary => PRIMARY,
         Happened::Equal => EQUAL,
@@ -131,6 +135,11 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
             out.put_slice(&base.to_bytes());
             out.put_u32_le(u32::try_from(at).unwrap_or(u32::MAX));
             put_record(out, RecordRef { key, version, expires_at, body: BodyRef::String(part) });
+        }
+        Happened::Part(PartRef { record, first, is_last }) => {
+            out.put_u32_le(first);
+            out.put_u8(is_last.into());
+            put_record(out, record);
         }
         Happened::Evicted { key, version } => {
             out.put_slice(&version.to_bytes());
@@ -238,6 +247,11 @@ fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, After), DecodeErr
     let happened = match kind {
         RECORD => Happened::Record(reader.record()?),
         CHANGED => Happened::Changed(read_change(reader)?),
+        PART => Happened::Part(PartRef {
+            first: reader.u32()?,
+            is_last: reader.u8()? != 0,
+            record: reader.record()?,
+        }),
         EVICTED => Happened::Evicted { version: reader.version()?, key: reader.bytes()? },
         ABSENT => Happened::Absent { version: reader.version()?, hash: reader.u64()? },
         FLOOR => {
@@ -295,6 +309,12 @@ mod tests {
                 part: b"part",
             }),
             Happened::Evicted { key: b"\0other", version },
+            Happened::Part(PartRef::naming(RecordRef {
+                key: b"\0key",
+                version,
+                expires_at: None,
+                body: BodyRef::Tombstone,
+            })),
             Happened::Absent { hash: 12, version },
             Happened::Floor { db: None, version },
             Happened::Floor { db: Db::new(4), version },

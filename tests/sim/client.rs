@@ -30,7 +30,16 @@ impl Client {
     /// Runs a command. After an error it is not known whether it was executed, unless the
     /// connection was refused.
     pub(crate) async fn run(&mut self, args: &[&str]) -> io::Result<Reply> {
-        let done = timeout(PATIENCE, self.exchange(args)).await;
+        self.run_within(PATIENCE, args).await
+    }
+
+    /// The same with another patience.
+    pub(crate) async fn run_within(
+        &mut self,
+        patience: Duration,
+        args: &[&str],
+    ) -> io::Result<Reply> {
+        let done = timeout(patience, self.exchange(args)).await;
         let reply = done.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         if reply.is_err() {
             self.stream = None;

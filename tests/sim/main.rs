@@ -17,6 +17,8 @@
 //! - commands that one client sends together run in their order (`pipeline`);
 //! - a client that keeps values itself is told when they change (`keeper`);
 //! - elements of queues are taken once, in their order, by workers that wait for them (`workers`);
+//! - a client that has waited through all troubles is woken at once (`sleepers`);
+//! - a large set keeps its members while it travels in parts (`members`);
 //! - copies with the same version have the same content;
 //! - after each trouble all nodes agree on one placement, every slot has one primary, every copy of
 //!   its replica set is in sync, and all are equal, within [`SETTLING_MAX`] (`world`);
@@ -38,8 +40,10 @@ mod entropy;
 mod faults;
 mod keeper;
 mod log;
+mod members;
 #[path = "../support/pipeline.rs"]
 mod pipeline;
+mod sleepers;
 mod stories;
 mod story;
 mod workers;
@@ -146,6 +150,7 @@ fn a_broken_rule_is_found() {
                 Rule::HighestTerm => order.with_script(stories::lonely()),
                 Rule::Groups => order.with_script(stories::halves()),
                 Rule::OwnTime => order.with_script(stories::wrong_clocks()),
+                Rule::PartsFollowChanges | Rule::CallsAway => order.with_script(stories::comings()),
                 _ => order,
             }
         };

@@ -70,6 +70,12 @@ pub(crate) fn goings() -> Script {
     strict(&[&[fault(Kind::Leave, 2, 0), crash]])
 }
 
+/// Nodes come back without their data, and one joins.
+pub(crate) fn comings() -> Script {
+    let crash = |node| [fault(Kind::Crash, node, 600)];
+    Script { strict: false, ..strict(&[&crash(1), &crash(2), &[fault(Kind::Join, 3, 0)]]) }
+}
+
 fn tell(script: &Script) {
     tell_with(script, SEEDS);
 }

@@ -20,7 +20,7 @@ const TAGS: u64 = 24;
 /// Seconds that no world lasts.
 const LONG: &str = "900";
 /// Tags of logs: of few, so that they become long enough for their changes to travel alone.
-const LOG_TAGS: u64 = 4;
+pub(crate) const LOG_TAGS: u64 = 4;
 /// Bytes of each part of a log.
 const LOG_PART: usize = 64;
 /// How often clients try to have each claim.

@@ -14,7 +14,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::client::Client;
 
 /// Queues, each in a slot of its own.
-const QUEUES: usize = 3;
+pub(crate) const QUEUES: usize = 3;
 const WORKERS: usize = 3;
 
 /// What the workers and who gives them work were told.
@@ -52,7 +52,7 @@ fn came(reply: io::Result<Reply>) -> Came {
     }
 }
 
-fn queue(number: usize) -> String {
+pub(crate) fn queue(number: usize) -> String {
     format!("queue:{number}")
 }
 

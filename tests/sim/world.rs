@@ -13,6 +13,7 @@ use chickadee::net::Net;
 use chickadee::node::{Node, Seams};
 use chickadee::persist::MemoryStorage;
 use chickadee::resp::Reply;
+use chickadee::ring::slot_of;
 use chickadee::rng::Randomness;
 use chickadee::types::{SLOTS, Slot, Term, WallMillis, Weight};
 use chickadee::wire::hello::Protocols;
@@ -28,6 +29,7 @@ use super::keeper::Keeper;
 use super::pipeline::{Model, Step};
 use super::story::{Claims, Counts, Story, Told};
 use super::workers::work;
+use super::{members, sleepers, story, workers};
 
 /// As many at each of the first nodes.
 const CLIENTS: usize = 2 * FIRST_NODES;
@@ -281,6 +283,7 @@ impl World {
                 on(&self.stage).running.values().map(|it| it.primary_slots().len()).sum();
             assert!(primary <= usize::from(SLOTS), "after {now} ms there are {primary} primaries");
         }
+        check_contents(&on(&self.stage).running, changing_slots());
         let gaps: usize = on(&self.stage).running.values().map(|it| it.gaps()).sum();
         assert_eq!(gaps, 0, "after {now} ms a replica lacks a write of which nobody knows");
         match moment {
@@ -456,7 +459,7 @@ impl World {
     }
 
     fn finish(self) -> Outcome {
-        check_contents(&on(&self.stage).running);
+        check_contents(&on(&self.stage).running, Slot::all());
         let nodes: Vec<usize> = on(&self.stage).running.keys().copied().collect();
         for node in nodes {
             self.retire(node);
@@ -540,19 +543,31 @@ fn odd_slots(running: &BTreeMap<usize, Arc<Shared>>) -> String {
 }
 
 /// Panics where two copies of a value have one version and not one content.
-fn check_contents(running: &BTreeMap<usize, Arc<Shared>>) {
-    let mut known: BTreeMap<(Vec<u8>, String), (usize, String)> = BTreeMap::new();
-    for (node, shared) in running {
-        for slot in Slot::all() {
-            shared.store().lock(slot).scan(slot, 0, usize::MAX, &mut |_, entry| {
-                let record = entry.record();
-                let place = (record.key.to_vec(), format!("{:?}", record.version));
-                let content = format!("{:?}", record.body);
-                let (other, first) = known.entry(place).or_insert_with(|| (*node, content.clone()));
-                assert_eq!(*first, content, "{:?} at n{other} and n{node}", record.key);
-            });
+fn check_contents(running: &BTreeMap<usize, Arc<Shared>>, slots: impl Iterator<Item = Slot>) {
+    for slot in slots {
+        for (node, shared) in running {
+            for (other, theirs) in running.range(..node) {
+                let theirs = theirs.store().lock(slot);
+                shared.store().lock(slot).scan(slot, 0, usize::MAX, &mut |_, entry| {
+                    let own = entry.record();
+                    let same = theirs.find(slot, own.key).filter(|it| it.version() == own.version);
+                    let key = own.key.escape_ascii();
+                    assert!(
+                        same.is_none_or(|it| it.body() == own.body),
+                        "{key} differs at n{other} and n{node}"
+                    );
+                });
+            }
         }
     }
+}
+
+/// The slots of values whose changes travel without them.
+fn changing_slots() -> impl Iterator<Item = Slot> {
+    let logs = (0..story::LOG_TAGS).map(|tag| tag.to_string());
+    let keys =
+        logs.chain((0..workers::QUEUES).map(workers::queue)).chain([members::SET.to_owned()]);
+    keys.map(|key| slot_of(key.as_bytes()))
 }
 
 /// The entries that one copy of a differing slot has and another has not.
@@ -733,12 +748,20 @@ async fn keep_and_check(seed: u64, stage: SharedStage) -> Result<(), Box<dyn std
 /// Has workers take elements from queues until told to stop, then looks for what is left.
 async fn work_and_check(seed: u64, stage: SharedStage) -> Result<(), Box<dyn std::error::Error>> {
     let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
-    let settled = async {
+    let (nodes, over) = (|| (0..FIRST_NODES).map(address).collect(), || on(&stage).checking);
+    let settled = async || {
+        while !over() {
+            tokio::time::sleep(Duration::from_millis(LOOK_EVERY)).await;
+        }
         tokio::time::sleep(STRAGGLING).await;
         let node = on(&stage).wanted.iter().next().copied().expect("a node is left");
         address(node)
     };
-    work(seed, (0..FIRST_NODES).map(address).collect(), || on(&stage).checking, settled).await;
+    tokio::join!(
+        work(seed, nodes(), over, settled()),
+        members::change(nodes(), over, settled()),
+        sleepers::wait(nodes(), settled()),
+    );
     Ok(())
 }
 

@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use crate::clock::SharedClock;
+use crate::cluster::breakage::Rule;
 use crate::command::waiting;
 use crate::ring::slot_of;
 use crate::tasks::lock;
@@ -169,7 +170,7 @@ impl Waits {
                 queue.called = None;
             }
             let Some((_, kind, group)) = parts_of(name) else { continue };
-            queue.is_filled = there == Some(kind);
+            queue.is_filled = there == Some(kind) && !Rule::Calls.is_broken();
             if !group.is_empty() && !queue.is_filled {
                 // They all are to hear that their group is gone.
                 told.extend(queue.waiting.iter().copied());
@@ -225,7 +226,7 @@ impl Waits {
 
     /// Calls all who wait at these slots: this node is not their primary any more.
     pub(in crate::cluster) fn call_away(&self, slots: RangeInclusive<Slot>) {
-        if !self.are_any() {
+        if !self.are_any() || Rule::CallsAway.is_broken() {
             return;
         }
         let mut queues = lock(&self.queues);

@@ -13,6 +13,7 @@ use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis};
 use crate::wire::message::{Applied, Response};
 use crate::wire::replication::{self, Group, Happened, Item};
 
+use super::large::is_large;
 use super::syncing::SyncEnd;
 
 impl Shared {
@@ -120,7 +121,8 @@ impl Shared {
             self.shed_replicas(&mut shard);
         }
         if !Rule::Bases.is_broken() && lacks(&shard, slot, items) {
-            // None of it: the primary sends all of it whole.
+            // The primary sends all of it whole, but for large values.
+            self.change_large(&mut shard, wall, items);
             all(Applied::Lacks);
         } else {
             for item in items {
@@ -132,6 +134,19 @@ impl Shared {
         self.hints.set(slot, from, item.term.counter);
         if lost {
             self.lost_role(slot);
+        }
+    }
+
+    /// Makes those changes of a group that are of large values. Else two values that always change
+    /// together would never both arrive.
+    fn change_large(&self, shard: &mut Shard, wall: WallMillis, items: &[Item<'_>]) {
+        for Item { slot, happened, .. } in items {
+            if let Happened::Changed(change) = happened
+                && (shard.is_arriving(change)
+                    || shard.find(*slot, change.key).is_some_and(|it| is_large(it.body())))
+            {
+                self.apply_change(shard, wall, *slot, *change);
+            }
         }
     }
 
@@ -175,7 +190,12 @@ impl Shared {
         match shard.merge_change(slot, &change) {
             Merged::Applied | Merged::Equal => None,
             Merged::Older => Some(self.superseded(shard, slot, change.key, change.version.origin)),
-            Merged::Lacks => Some(Applied::Lacks),
+            Merged::Lacks => {
+                if Rule::PartsFollowChanges.is_broken() {
+                    change.part = &[];
+                }
+                Some(if shard.change_arrival(&change) { Applied::Partial } else { Applied::Lacks })
+            }
         }
     }
 
@@ -198,6 +218,10 @@ impl Shared {
         match happened {
             Happened::Record(record) => return self.apply_record(shard, wall, slot, record),
             Happened::Changed(change) => return self.apply_change(shard, wall, slot, change),
+            Happened::Part(part) => {
+                shard.clock_mut().observe(wall, part.record.version.clock);
+                return (!shard.merge_part(slot, &part, wall)).then_some(Applied::Partial);
+            }
             Happened::Evicted { key, version } => {
                 shard.header_mut(slot).forget(version.clock);
                 if shard.remove(slot, key, version) {

@@ -13,11 +13,12 @@ use crate::limits::REPLICATION_PATIENCE;
 use crate::peers::CallError;
 use crate::store::{EntryRef, Shard};
 use crate::tasks::{self, BoxFuture, lock};
-use crate::types::{ChangeRef, Phase, RecordRef, Slot};
+use crate::types::{ChangeRef, PartRef, Phase, RecordRef, Slot};
 use crate::wire::message::{Applied, Response};
 use crate::wire::replication::{self, Happened, Item};
 
 use super::group::Group;
+use super::large::is_large;
 use super::link::{Link, Message, Outgoing, ToDrive};
 use super::quorum::Lacking;
 
@@ -176,7 +177,9 @@ fn whole<'i>(
     let mut group = Group::default();
     for item in items {
         let (key, version) = match item.happened {
-            Happened::Record(record) => (record.key, record.version),
+            Happened::Record(record) | Happened::Part(PartRef { record, .. }) => {
+                (record.key, record.version)
+            }
             Happened::Changed(change) => (change.key, change.version),
             _ => continue,
         };
@@ -184,6 +187,8 @@ fn whole<'i>(
         let happened = match shard.find(slot, key).map(EntryRef::record) {
             // It was evicted since.
             None => Happened::Evicted { key, version },
+            // A repair or a sync brings it, if it is this one that the replica lacks.
+            Some(record) if is_large(record.body) => Happened::Part(PartRef::naming(record)),
             Some(RecordRef { version, expires_at, body, .. })
                 if !is_new && !body.is_tombstone() =>
             {
@@ -214,6 +219,7 @@ impl Shared {
                     metrics.replicated_deposed.increment(1);
                     self.deposed(item.slot, *term, *primary);
                 }
+                Applied::Partial => link.set_dirty(item.slot),
                 Applied::Unwanted => self.forget_follower(node, item.slot),
                 Applied::Lacks => metrics.replicated_lacking.increment(1),
                 Applied::Gap if !link.missed().contains(item.slot) => {

@@ -21,6 +21,7 @@ pub(super) mod quorum;
 
 // What is missing, and how it comes.
 pub(super) mod kept;
+pub(super) mod large;
 pub(super) mod missed;
 pub(super) mod owed;
 pub(super) mod pull;

@@ -31,6 +31,8 @@ struct State {
     needed: u8,
     /// Replicas that may still give one.
     waiting: u8,
+    /// Whether a copy that is out of sync counts too.
+    is_of_any: bool,
     verdict: Option<Verdict>,
     waker: Option<Waker>,
     /// The tally of the replicas, if this is the one of the followers.
@@ -111,17 +113,30 @@ pub(in crate::cluster) struct Lacking {
 /// sync. The last item speaks for the others, because a refusal of one is a refusal of those behind
 /// it; but who lacks any of it is sent all.
 pub(in crate::cluster) fn outcome(items: Option<&[Applied]>) -> Applied {
-    let Some([.., last]) = items else { return Applied::InSync };
-    let lacks = items.is_some_and(|items| items.contains(&Applied::Lacks));
-    if lacks { Applied::Lacks } else { *last }
+    let Some(items @ [.., last]) = items else { return Applied::InSync };
+    [Applied::Lacks, Applied::Partial].into_iter().find(|it| items.contains(it)).unwrap_or(*last)
 }
 
 impl Tally {
     /// A tally that needs `needed` acknowledgements out of `waiting` replicas.
     pub(in crate::cluster) fn new(needed: u8, waiting: u8) -> Arc<Self> {
-        let mut state = State { needed, waiting, verdict: None, waker: None, of_replicas: None };
+        let mut state = State {
+            needed,
+            waiting,
+            is_of_any: false,
+            verdict: None,
+            waker: None,
+            of_replicas: None,
+        };
         state.conclude();
         Arc::new(Self(Mutex::new(state)))
+    }
+
+    /// A tally that needs the answer of one copy, in sync or not.
+    pub(in crate::cluster) fn of_any_copy() -> Arc<Self> {
+        let tally = Self::new(1, 1);
+        lock(&tally.0).is_of_any = true;
+        tally
     }
 
     /// A tally for so many followers, for which this one waits as for a replica. Their answers are
@@ -141,7 +156,9 @@ impl Tally {
             Applied::InSync | Applied::Gap | Applied::Superseded { same_origin: true } => {
                 state.needed = state.needed.saturating_sub(1);
             }
+            Applied::OutOfSync if state.is_of_any => state.needed = 0,
             Applied::OutOfSync
+            | Applied::Partial
             | Applied::Unwanted
             | Applied::Lacks
             | Applied::Superseded { same_origin: false } => {}

@@ -39,6 +39,7 @@ use crate::wire::replication::{Happened, Item};
 use crate::wire::snapshot::{Reader, put_record};
 
 use super::group::Group;
+use super::large::is_large;
 use super::link::{Link, Outgoing};
 use super::watermarks;
 
@@ -250,7 +251,10 @@ impl Cache {
             let has_floors = self.shared.store.lock(slot).header(slot).floors().next().is_some();
             let has_sent =
                 has_floors || !(difference.send.is_empty() && difference.absent.is_empty());
-            Ok((has_sent, self.send_to(link, slot, &difference)))
+            let mut large = Vec::new();
+            let is_whole = self.send_to(link, slot, &difference, &mut large)
+                && self.send_large(link, slot, large).await;
+            Ok((has_sent, is_whole))
         };
         let mended = mended.await;
         let mut missed = link.missed();
@@ -348,15 +352,21 @@ impl Cache {
     }
 
     /// Sends a replica what it lacks, through the queue that its writes take. The floors go first:
-    /// the replica may have missed a flush.
+    /// the replica may have missed a flush. Of `large` values it only notes the keys.
     ///
     /// Gives `false` if that is to be done again, for one of two reasons:
     ///
     /// - this node handed the slot over meanwhile, and the replica would refuse the old term;
     /// - other commands have the memory that a large value takes.
-    fn send_to(&self, link: &Arc<Link>, slot: Slot, difference: &Difference) -> bool {
+    fn send_to(
+        &self,
+        link: &Arc<Link>,
+        slot: Slot,
+        difference: &Difference,
+        large: &mut Vec<Vec<u8>>,
+    ) -> bool {
         let shared = &self.shared;
-        let send = |what: &dyn Fn(&Shard, Term) -> Group| {
+        let send = |what: &mut dyn FnMut(&Shard, Term) -> Group| {
             let shard = shared.store.lock(slot);
             let header = shard.header(slot);
             let is_primary = header.copy.is_primary();
@@ -374,13 +384,15 @@ impl Cache {
         };
         shared.floors(slot).into_iter().all(|(db, version)| {
             let happened = Happened::Floor { db, version };
-            send(&|_, term| Group::of(&Item { slot, term, happened }))
+            send(&mut |_, term| Group::of(&Item { slot, term, happened }))
         }) && difference.send.iter().all(|hash| {
             shared.metrics.cluster.repaired_pushed.increment(1);
-            send(&|shard, term| {
+            send(&mut |shard, term| {
                 let mut group = Group::default();
                 shard.scan(slot, *hash, 1, &mut |at, entry| {
-                    if at == *hash {
+                    if at == *hash && is_large(entry.body()) {
+                        large.push(entry.record().key.to_vec());
+                    } else if at == *hash {
                         let happened = Happened::Record(entry.record());
                         group.put(&Item { slot, term, happened });
                     }
@@ -389,7 +401,7 @@ impl Cache {
             })
         }) && difference.absent.iter().all(|(hash, version)| {
             let happened = Happened::Absent { hash: *hash, version: *version };
-            send(&|_, term| Group::of(&Item { slot, term, happened }))
+            send(&mut |_, term| Group::of(&Item { slot, term, happened }))
         })
     }
 }

@@ -19,7 +19,7 @@
 //! - If they still differ after two tries the source sends the whole slot, and a repair follows.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,7 +38,8 @@ use crate::wire::message::Applied;
 use crate::wire::replication::{self, Happened, Item, put_item};
 
 use super::group::Group;
-use super::link::Outgoing;
+use super::large::is_large;
+use super::link::{Link, Outgoing};
 use super::watermarks;
 
 /// The age of what was read first at which a message is closed, full or not. The target gives up a
@@ -173,7 +174,7 @@ impl Cache {
     ) -> Result<(), CallError> {
         let shared = &self.shared;
         sender.is_about_to_read();
-        let (part, term, drops) = {
+        let (part, term, drops, link) = {
             let mut shard = shared.store.lock(slot);
             let header = shard.header_mut(slot);
             let term = header.copy.term();
@@ -202,15 +203,10 @@ impl Cache {
                 }
                 Some(Had::Nearly { as_of, .. }) => Part::Since(*as_of),
             };
-            (part, term, drops)
+            (part, term, drops, link)
         };
-        let mut from = (part != Part::Nothing).then_some(0);
-        while let Some(hash) = from {
-            sender.is_about_to_read();
-            from = shared.walk_step((slot, hash, part), term, &mut sender.buffer);
-            sender.end_step().await?;
-        }
-        let asks_again = matches!(part, Part::Since(_));
+        let has_arrived = sender.walk(&link, (slot, part), term).await?;
+        let asks_again = !has_arrived || matches!(part, Part::Since(_));
         if !asks_again && self.close_slot(target, slot, (request, part), (term, drops)) {
             let happened = Happened::CursorEnd { session: request.session };
             put_item(&mut sender.buffer, &Item { slot, term, happened });
@@ -276,6 +272,28 @@ struct Sender<'a> {
 }
 
 impl Sender<'_> {
+    /// Sends the entries of a slot. Gives `false` if a large one has not arrived.
+    async fn walk(
+        &mut self,
+        link: &Arc<Link>,
+        (slot, part): (Slot, Part),
+        term: Term,
+    ) -> Result<bool, CallError> {
+        let (mut from, mut large) = ((part != Part::Nothing).then_some(0), Vec::new());
+        while let Some(hash) = from {
+            self.is_about_to_read();
+            from =
+                self.cache.shared.walk_step((slot, hash, part), term, &mut self.buffer, &mut large);
+            self.end_step().await?;
+        }
+        if !large.is_empty() {
+            self.flush().await?;
+        }
+        let has_arrived = self.cache.send_large(link, slot, large).await;
+        self.is_about_to_read();
+        Ok(has_arrived)
+    }
+
     fn is_about_to_read(&mut self) {
         if self.buffer.is_empty() {
             self.read_at = self.cache.shared.clock.now();
@@ -305,14 +323,9 @@ impl Sender<'_> {
         }
         let message = Bytes::from(std::mem::take(&mut self.buffer));
         let message = BulkMessage { read_at: self.read_at, bytes: message };
-        let rate = self.cache.shared.sync_rate.load(Ordering::Relaxed);
-        let bytes = message.bytes.len() as u64;
-        self.cache.shared.metrics.cluster.sync_bytes_sent.increment(bytes);
+        let bytes = message.bytes.len();
         self.stream.outgoing.send(message).await.map_err(|_| CallError::Lost)?;
-        match bytes.saturating_mul(1_000_000).checked_div(rate) {
-            Some(micros) => tokio::time::sleep(Duration::from_micros(micros)).await,
-            None => tokio::task::yield_now().await,
-        }
+        self.cache.pace(bytes).await;
         Ok(())
     }
 }
@@ -335,12 +348,14 @@ impl Shared {
         had.collect()
     }
 
-    /// Encodes the next entries of a slot under one hold of its lock.
+    /// Encodes the next entries of a slot under one hold of its lock. Of `large` ones it notes
+    /// the keys.
     fn walk_step(
         &self,
         (slot, from, part): (Slot, u64, Part),
         term: Term,
         buffer: &mut Vec<u8>,
+        large: &mut Vec<Vec<u8>>,
     ) -> Option<u64> {
         let since = match part {
             Part::Since(clock) | Part::Tombstones(clock) => clock,
@@ -352,8 +367,11 @@ impl Shared {
             if entry.record().version.clock < since || only_tombstones && !entry.is_tombstone() {
                 return true;
             }
-            let happened = Happened::Record(entry.record());
-            put_item(buffer, &Item { slot, term, happened });
+            if is_large(entry.body()) {
+                large.push(entry.record().key.to_vec());
+            } else {
+                put_item(buffer, &Item { slot, term, happened: Happened::Record(entry.record()) });
+            }
             keys += 1;
             buffer.len() < SYNC_MESSAGE_BYTES
         });

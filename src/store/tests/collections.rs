@@ -1,7 +1,9 @@
 //! Values that are no strings: small ones in pages, large ones in blocks of their own.
 
 use super::*;
-use crate::types::{BlocksMut, BlocksRef, ChangeRef, Kind, OwnBlocks, Splice, Splices, WallMillis};
+use crate::types::{
+    BlocksMut, BlocksRef, ChangeRef, Kind, OwnBlocks, PartRef, Splice, Splices, WallMillis,
+};
 use crate::value::HashMut;
 
 /// Notes how blocks are changed.
@@ -164,4 +166,52 @@ fn damaged_changes_take_no_memory() {
         }
         check(&store, of);
     }
+}
+
+/// Gives a shard the part of a hash that has one block, of these bytes.
+fn merge_part(shard: &mut Shard, clock: u64, (first, is_last): (u32, bool), block: &[u8]) -> bool {
+    let body = BodyRef::Collection(Kind::Hash, BlocksRef::One(block));
+    let record = RecordRef { key: b"\0k", version: version(clock), expires_at: None, body };
+    shard.merge_part(slot(77), &PartRef { record, first, is_last }, WallMillis(0))
+}
+
+#[test]
+fn parts_and_the_changes_between_them_make_one_version() {
+    let store = store(1, 4 << 20, Policy::Evict);
+    let shard = &mut *store.lock(slot(77));
+    assert!(merge_part(shard, 1, (0, false), b"a") && merge_part(shard, 1, (1, false), b"b"));
+    assert!(merge_part(shard, 1, (1, false), b"b"), "a message may be sent again");
+    assert!(!merge_part(shard, 1, (3, true), b"d"), "a part is missing");
+    assert!(!merge_part(shard, 2, (2, true), b"c"), "a change is missing");
+    let mut part = Vec::new();
+    for block in [1, 2] {
+        Splices::put(&mut part, &Splice { block, at: 0, removed: 0, part: b"+" });
+    }
+    let change = ChangeRef {
+        key: b"\0k",
+        base: version(1),
+        version: version(2),
+        expires_at: None,
+        at: 0,
+        part: &part,
+    };
+    assert!(shard.change_arrival(&change) && !shard.change_arrival(&change));
+    assert!(!merge_part(shard, 1, (2, true), b"c"), "it is of the version before");
+    assert!(shard.find(slot(77), b"\0k").is_none());
+    assert!(merge_part(shard, 2, (2, true), b"+c"));
+    assert_eq!(blocks(shard, slot(77), &key(0, "k")).0, [&b"a"[..], b"+b", b"+c"]);
+    assert_eq!(shard.log.check(None), 1);
+}
+
+#[test]
+fn parts_are_charged_and_go_when_no_more_come() {
+    let store = store(1, 4 << 20, Policy::Evict);
+    let shard = &mut *store.lock(slot(77));
+    let (before, block) = (shard.used(), vec![0; 3 << 20]);
+    assert!(merge_part(shard, 1, (0, false), &block) && shard.used() > before + block.len());
+    assert!(!merge_part(shard, 1, (1, false), &block), "it is larger than the store");
+    assert!(merge_part(shard, 1, (0, false), b"a"));
+    shard.sweep(WallMillis(10_000), 1, &mut |_| Remains::Nothing);
+    while shard.free_garbage() {}
+    assert_eq!(shard.used(), before);
 }

@@ -211,6 +211,7 @@ impl<'a> Reported<'a> {
     }
 }
 
+/// Decides for one slot whether this node syncs it, asks for it, takes it or drops it.
 fn plan_slot(said: &Reported<'_>, slot: Slot, plan: &mut Plan) {
     let Known { view, own, syncing, synced, .. } = *said.known;
     let is_primary = own.primary.contains(slot);

@@ -1,0 +1,125 @@
+//! Large collections that arrive in parts. Each is built beside the entry that it will replace.
+//!
+//! An arrival has the first blocks of one version of its collection. A part of that version adds
+//! blocks. A change of that version is made to the blocks that are there, and leads to the next
+//! version. With the last part the arrival becomes the entry.
+
+use super::blocks::Collection;
+use super::digest::db_of;
+use super::edit::apply;
+use super::outside::Kept;
+use super::shard::Shard;
+use crate::limits::PARTS_PATIENCE;
+use crate::types::{
+    BlocksRef, BodyRef, ChangeRef, PartRef, Slot, Splice, Splices, Version, WallMillis,
+};
+
+/// How far a collection has arrived.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrival {
+    /// Its number among the values outside the pages.
+    number: u32,
+    version: Version,
+    /// How many blocks have come.
+    blocks: usize,
+    /// When the last part came.
+    heard_at: WallMillis,
+}
+
+impl Shard {
+    /// Takes in a part. Gives `false` if it does not fit to the parts before it, or the collection
+    /// is larger than the whole store. After a last part `true` says that its version is stored,
+    /// or a higher one.
+    pub fn merge_part(&mut self, slot: Slot, part: &PartRef<'_>, now: WallMillis) -> bool {
+        let (record, first) = (&part.record, part.first as usize);
+        let stored = self.find(slot, record.key).map_or(Version::ZERO, super::EntryRef::version);
+        if record.version <= stored.max(self.header(slot).floor(db_of(record.key))) {
+            return true;
+        }
+        let BodyRef::Collection(_, blocks) = record.body else { return false };
+        let at = match self.arrival(record.key) {
+            Some((at, known)) if known.version == record.version && first <= known.blocks => at,
+            known if first == 0 => {
+                if let Some((at, _)) = known {
+                    self.drop_arrival(at);
+                }
+                self.begin_arrival(record.key, record.version, now)
+            }
+            // A message that is sent again brings it once more.
+            known => {
+                return !part.is_last && known.is_some_and(|(_, it)| record.version < it.version);
+            }
+        };
+        let outside = self.log.outside_mut();
+        let mut arrival = Arrival { heard_at: now, ..outside.arrivals[at] };
+        outside.change(arrival.number, &mut |built| {
+            for (block, part) in (first..).zip(blocks.iter()).skip(arrival.blocks - first) {
+                built.splice(Splice { block, at: 0, removed: 0, part });
+                arrival.blocks += 1;
+            }
+            true
+        });
+        outside.arrivals[at] = arrival;
+        let fits = outside.get(arrival.number).charged() as u64 <= self.budget.limit();
+        if !fits {
+            self.drop_arrival(at);
+        } else if part.is_last {
+            let whole = self.take_arrival(at);
+            self.adopt(slot, record, whole);
+        }
+        self.charge();
+        fits
+    }
+
+    /// Whether a change is one of a version that is arriving.
+    pub fn is_arriving(&self, change: &ChangeRef<'_>) -> bool {
+        self.arrival(change.key).is_some_and(|(_, known)| known.version == change.base)
+    }
+
+    /// Makes such a change to the blocks that have come; tells whether it is one.
+    pub fn change_arrival(&mut self, change: &ChangeRef<'_>) -> bool {
+        let found = self.arrival(change.key).filter(|(_, known)| known.version == change.base);
+        let Some((at, Arrival { number, blocks, .. })) = found else { return false };
+        let outside = self.log.outside_mut();
+        outside.arrivals[at].version = change.version;
+        if !outside.change(number, &mut |built| apply(built, Splices(change.part), blocks)) {
+            self.drop_arrival(at);
+        }
+        self.charge();
+        true
+    }
+
+    /// Gives up the collections of which no part has come for [`PARTS_PATIENCE`].
+    pub(super) fn drop_idle_arrivals(&mut self, now: WallMillis) {
+        let is_idle =
+            |it: &Arrival| u128::from(now.0.abs_diff(it.heard_at.0)) >= PARTS_PATIENCE.as_millis();
+        while let Some(at) = self.log.outside().arrivals.iter().position(is_idle) {
+            self.drop_arrival(at);
+        }
+    }
+
+    fn arrival(&self, key: &[u8]) -> Option<(usize, Arrival)> {
+        let outside = self.log.outside();
+        outside.arrivals.iter().copied().enumerate().find(|(_, it)| outside.key(it.number) == key)
+    }
+
+    fn begin_arrival(&mut self, key: &[u8], version: Version, heard_at: WallMillis) -> usize {
+        let empty = Collection::new(&self.budget.pool(), key, BlocksRef::One(&[]));
+        let outside = self.log.outside_mut();
+        let number = outside.put(Kept::Blocks(empty.into()));
+        outside.arrivals.push(Arrival { number, version, blocks: 0, heard_at });
+        outside.arrivals.len() - 1
+    }
+
+    fn take_arrival(&mut self, at: usize) -> Kept {
+        let outside = self.log.outside_mut();
+        let number = outside.arrivals.swap_remove(at).number;
+        outside.take(number)
+    }
+
+    fn drop_arrival(&mut self, at: usize) {
+        let built = self.take_arrival(at);
+        self.log.give_back(built);
+        self.charge();
+    }
+}

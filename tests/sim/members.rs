@@ -1,0 +1,61 @@
+//! A client that keeps changing a set so large that it travels in parts.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use chickadee::resp::Reply;
+
+use super::client::Client;
+use super::story::Told;
+
+/// The key of the set.
+pub(crate) const SET: &str = "members";
+/// Members that it is to have, and the bytes of each.
+const MEMBERS: usize = 600;
+const LENGTH: usize = 500;
+
+fn member(number: usize) -> String {
+    format!("{number:0LENGTH$}")
+}
+
+/// Adds new members and removes the oldest until it is `over`. Then it reads the set.
+pub(crate) async fn change(
+    nodes: Vec<SocketAddr>,
+    over: impl Fn() -> bool,
+    settled: impl Future<Output = SocketAddr>,
+) {
+    let (mut client, mut next) = (Client::new(nodes), 0);
+    // Of these members it is certain whether they are there. The others may be.
+    let (mut there, mut gone) = (BTreeSet::new(), BTreeSet::new());
+    while !over() {
+        let is_full = there.len() >= MEMBERS;
+        let numbers: Vec<usize> = if is_full {
+            there.pop_first().into_iter().collect()
+        } else {
+            let first = next;
+            next += (MEMBERS - there.len()).min(20);
+            (first..next).collect()
+        };
+        let names: Vec<String> = numbers.iter().copied().map(member).collect();
+        let words = [if is_full { "SREM" } else { "SADD" }, SET];
+        let words: Vec<&str> = words.into_iter().chain(names.iter().map(String::as_str)).collect();
+        match (Told::by(&client.run(&words).await), is_full) {
+            (Told::Done(_), false) | (Told::NotExecuted, true) => there.extend(numbers),
+            (Told::Done(_), true) | (Told::NotExecuted, false) => gone.extend(numbers),
+            (Told::Unknown | Told::Refused, _) => {}
+        }
+        tokio::time::sleep(Duration::from_millis(30)).await;
+    }
+    let Ok(Reply::Array(found)) = Client::new(vec![settled.await]).run(&["SMEMBERS", SET]).await
+    else {
+        panic!("the set cannot be read");
+    };
+    let number = |reply: &Reply| match reply {
+        Reply::Bulk(text) => String::from_utf8_lossy(text).parse::<usize>().expect("a number"),
+        other => panic!("a member is {other:?}"),
+    };
+    let found: BTreeSet<usize> = found.iter().map(number).collect();
+    assert_eq!(there.difference(&found).next(), None, "a member is lost");
+    assert_eq!(gone.intersection(&found).next(), None, "a member has come back");
+}

@@ -1,0 +1,49 @@
+//! Clients that wait for an element through all troubles. In the end each is given one, and must
+//! get it at once.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use chickadee::resp::Reply;
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::client::Client;
+
+const SLEEPERS: usize = 6;
+/// How long the last one may take to wake. Other nodes ask a primary again only after two seconds.
+const WAKING: Duration = Duration::from_secs(1);
+
+fn key(sleeper: usize) -> String {
+    format!("bell:{sleeper}")
+}
+
+/// Has them wait until the world has `settled`, and then wakes them through that node.
+pub(crate) async fn wait(nodes: Vec<SocketAddr>, settled: impl Future<Output = SocketAddr>) {
+    let sleepers = (0..SLEEPERS).map(|sleeper| {
+        let mut own = nodes.clone();
+        own.rotate_left(sleeper % nodes.len());
+        async move {
+            let (mut client, key) = (Client::new(own), key(sleeper));
+            while !matches!(
+                client.run_within(Duration::MAX, &["BLPOP", &key, "0"]).await,
+                Ok(Reply::Array(_))
+            ) {
+                sleep(Duration::from_millis(200)).await;
+            }
+        }
+    });
+    let wake = async {
+        let mut client = Client::new(vec![settled.await]);
+        for sleeper in 0..SLEEPERS {
+            let reply = client.run(&["RPUSH", &key(sleeper), "element"]).await;
+            assert_eq!(reply.ok(), Some(Reply::Integer(1)));
+        }
+        sleep(WAKING).await;
+    };
+    tokio::select! {
+        biased;
+        _ = join_all(sleepers) => {}
+        () = wake => panic!("a client still waits, though its element is there"),
+    }
+}
