@@ -4,18 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::clock::{SimulatedClock, SteadyClock};
+use crate::command::Id;
 use crate::config::{Acks, AcksShortfall};
 use crate::members::{MemberInfo, MemberTable};
 use crate::metrics::Metrics;
 use crate::peers::memory::MemoryNetwork;
 use crate::peers::{BulkStream, Caller, Serve, Served};
+use crate::resp::Proto;
 use crate::rng::Randomness;
 use crate::store::{Policy, SlotCopy, Store, StoreOptions};
 use crate::tasks::Executor;
 use crate::types::{
-    BodyRef, ByteSize, ClusterFacts, Generation, Identity, MemberState, NodeId, Notices, Phase,
-    RecordRef, Slot, SlotSet, Term, Version, WallMillis, Weight,
+    BlocksRef, BodyRef, ByteSize, ClusterFacts, Db, Generation, Identity, Kind, MemberState,
+    NodeId, Notices, OwnBlocks, Phase, RecordRef, Slot, SlotSet, Term, Version, WallMillis, Weight,
 };
+use crate::value::ListMut;
 use crate::wire::message::{HandedOver, Request, Response, SlotReport};
 use crate::wire::raw::Raw;
 
@@ -56,7 +59,7 @@ pub(super) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
     MemberTable { me, members, facts, refutations, formed, waiting_for }
 }
 
-/// A peer that answers requests for records, but for those about `damaged`.
+/// A peer that answers requests for records, but for those about `damaged`, and takes writes.
 struct Source {
     shared: Arc<Shared>,
     damaged: Option<Slot>,
@@ -72,6 +75,7 @@ impl Serve for Source {
             Some(Request::Fetch { slot, hashes }) => {
                 Response::Fetched(Raw(&self.shared.fetch(slot, &hashes))).encode()
             }
+            Some(Request::Replicate(Raw(batch))) => self.shared.apply_batch(ME, batch).encode(),
             _ => Response::Unsupported.encode(),
         })
     }
@@ -603,4 +607,33 @@ async fn a_node_that_takes_a_slot_over_hears_of_a_flush_that_it_missed() {
     let digest = |shared: &Shared| shared.store.lock(slot).header(slot).digest();
     assert_eq!(digest(&shared), digest(&theirs));
     assert_eq!(shared.store.lock(slot).header(slot).keys(), 1);
+}
+
+/// The replica is the next primary: an answer before that would acknowledge what only one node has.
+#[tokio::test(start_paused = true)]
+async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
+    let (other, slot, network) = (NodeId(1), crate::ring::slot_of(b"q"), MemoryNetwork::new());
+    let members = [(0, Phase::Active), (1, Phase::Active)];
+    let (shared, replica) = (node(table(&members)), node(table_of(other, &members).into()));
+    shared.publish(table(&members));
+    let term = Term { counter: 1, node: 1 };
+    shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY.under(term);
+    replica.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC.under(term);
+    shared.hints.set(slot, ME, 1);
+    let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
+    shared.reports.heard(other, Some(report), view::Lacks::default());
+    let mut list = OwnBlocks::default();
+    (0..300).for_each(|_| ListMut::new(&mut list).push_back(&[7; 1_000]));
+    let body = BodyRef::Collection(Kind::List, BlocksRef::Kept(&list));
+    let version = Version { term: 1, clock: 1, origin: 1 };
+    shared.store.lock(slot).merge(slot, RecordRef { key: b"\0q", version, expires_at: None, body });
+    network.join(other, Arc::new(Source { shared: Arc::clone(&replica), damaged: None }));
+
+    let cache = cache_beside(Arc::clone(&shared), &network);
+    let args = ["rpush", "q", "last"].map(bytes::Bytes::from);
+    let shape = (Proto::Resp2, Port::Client, 64);
+    let at = (slot, Db::default());
+    assert_eq!(cache.run_at(Id::RPush, at, &args, shape).await, ":301\r\n");
+    let has = |node: &Shared| node.store.lock(slot).find(slot, b"\0q")?.record().to_record();
+    assert!(has(&replica) == has(&shared), "the copies differ");
 }

@@ -76,6 +76,11 @@ pub(crate) fn comings() -> Script {
     Script { strict: false, ..strict(&[&crash(1), &crash(2), &[fault(Kind::Join, 3, 0)]]) }
 }
 
+#[test]
+fn a_large_set_and_waiting_clients_follow_their_slots() {
+    tell_with(&comings(), 1..2);
+}
+
 fn tell(script: &Script) {
     tell_with(script, SEEDS);
 }

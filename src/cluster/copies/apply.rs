@@ -141,11 +141,16 @@ impl Shared {
     /// together would never both arrive.
     fn change_large(&self, shard: &mut Shard, wall: WallMillis, items: &[Item<'_>]) {
         for Item { slot, happened, .. } in items {
-            if let Happened::Changed(change) = happened
-                && (shard.is_arriving(change)
-                    || shard.find(*slot, change.key).is_some_and(|it| is_large(it.body())))
-            {
-                self.apply_change(shard, wall, *slot, *change);
+            let is_of_large = match happened {
+                Happened::Record(record) => is_large(record.body),
+                Happened::Changed(change) => {
+                    shard.is_arriving(change)
+                        || shard.find(*slot, change.key).is_some_and(|it| is_large(it.body()))
+                }
+                _ => false,
+            };
+            if is_of_large {
+                self.apply_happened(shard, wall, *slot, *happened);
             }
         }
     }

@@ -142,8 +142,14 @@ impl Cache {
         }
         let items: Vec<Item<'_>> = replication::items(items).flatten().collect();
         let (shared, mut sent) = (&self.shared, BTreeSet::new());
-        for Lacking { items: range, tally } in lacking {
+        for Lacking { items: range, is_partial, tally } in lacking {
             let changed = items.get(range).unwrap_or_default();
+            if is_partial {
+                if let Some(tally) = tally {
+                    self.complete(link, changed, tally);
+                }
+                continue;
+            }
             let (Some(slot), tally) = (changed.first().map(|item| item.slot), tally.as_ref())
             else {
                 continue;
@@ -187,7 +193,7 @@ fn whole<'i>(
         let happened = match shard.find(slot, key).map(EntryRef::record) {
             // It was evicted since.
             None => Happened::Evicted { key, version },
-            // A repair or a sync brings it, if it is this one that the replica lacks.
+            // It follows in parts, if it is this one that the replica lacks.
             Some(record) if is_large(record.body) => Happened::Part(PartRef::naming(record)),
             Some(RecordRef { version, expires_at, body, .. })
                 if !is_new && !body.is_tombstone() =>

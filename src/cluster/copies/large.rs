@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::clock::within;
 use crate::cluster::Cache;
-use crate::limits::{PART_BYTES, WHOLE_MAX};
+use crate::limits::{PART_BYTES, PARTS_PATIENCE, WHOLE_MAX};
+use crate::tasks;
 use crate::types::{BlocksRef, BodyRef, PartRef, RecordRef, Slot, put_block};
 use crate::wire::replication::{Happened, Item};
 
@@ -22,13 +24,25 @@ pub(super) fn is_large(body: BodyRef<'_>) -> bool {
     body.kind().is_some() && body.len() > WHOLE_MAX
 }
 
+/// Why values are sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SentFor {
+    /// They keep to `peer.sync_rate`.
+    Sync,
+    /// Writes may wait for them.
+    Repair,
+}
+
 /// What a transfer sends next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
     /// The version alone: the replica may have it already.
     Version,
-    /// The part that begins with this block.
-    Part(usize),
+    /// The part that begins with the `first` block. The value had `length` bytes at the last part.
+    Part {
+        first: usize,
+        length: usize,
+    },
     Nothing,
 }
 
@@ -39,23 +53,69 @@ impl Cache {
         link: &Arc<Link>,
         slot: Slot,
         keys: Vec<Vec<u8>>,
+        sent_for: SentFor,
     ) -> bool {
+        let mut have_arrived = true;
         for key in keys {
-            let mut next = Next::Version;
-            while next != Next::Nothing {
-                let Some((awaited, behind)) = self.queue_part(link, (slot, &key), next) else {
-                    return false;
-                };
-                acknowledgements(std::slice::from_ref(&awaited)).await;
-                next = match awaited.verdict() {
-                    Some(Verdict::Enough) => behind,
-                    Some(Verdict::Short) if next == Next::Version => Next::Part(0),
-                    _ => return false,
-                };
-                if matches!(behind, Next::Part(_)) {
-                    self.pace(PART_BYTES).await;
-                }
+            // The second transfer of a value only finds that it is there.
+            let _one_at_a_time = match sent_for {
+                SentFor::Repair => link.transfers.acquire().await.ok(),
+                SentFor::Sync => None,
+            };
+            have_arrived &=
+                link.is_waited_for() && self.transfer(link, (slot, &key), sent_for).await;
+        }
+        have_arrived
+    }
+
+    /// A replica has only parts of what a write changed. If it is in sync it may be the next
+    /// primary, so the write waits until the values have arrived.
+    pub(super) fn complete(&self, link: &Arc<Link>, items: &[Item<'_>], tally: Arc<Tally>) {
+        let counts = |it: &&Item<'_>| {
+            !tally.is_of_any() && self.shared.reports.is_in_sync(link.node, it.slot)
+        };
+        let Some(&Item { slot, term, .. }) = items.first().filter(counts) else {
+            return tally.given_up();
+        };
+        let keys = items.iter().filter_map(|item| match item.happened {
+            Happened::Part(part) => Some(part.record.key.to_vec()),
+            Happened::Changed(change) => Some(change.key.to_vec()),
+            _ => None,
+        });
+        let (cache, link, keys) = (self.clone(), Arc::clone(link), keys.collect());
+        tasks::spawn("complete", async move {
+            let sent = cache.send_large(&link, slot, keys, SentFor::Repair);
+            // A write that is late ends by itself. A repair goes on with its values.
+            let Some(have_arrived) = within(PARTS_PATIENCE, sent).await else { return };
+            let shard = cache.shared.store.lock(slot);
+            let copy = &shard.header(slot).copy;
+            if !copy.is_primary() || copy.term() != term {
+                tally.disowned();
+            } else if have_arrived {
+                // The answer to this tells whether the replica is in sync.
+                let group = Group::of(&Item { slot, term, happened: Happened::Primary });
+                cache.tell_one(&link, Outgoing { slot, group: &group, tally: Some(&tally) });
+            } else {
+                tally.given_up();
             }
+        });
+    }
+
+    async fn transfer(&self, link: &Arc<Link>, value: (Slot, &[u8]), sent_for: SentFor) -> bool {
+        let mut next = Next::Version;
+        while next != Next::Nothing {
+            let Some((awaited, behind)) = self.queue_part(link, value, next) else { return false };
+            acknowledgements(std::slice::from_ref(&awaited)).await;
+            if sent_for == SentFor::Sync && next != Next::Version {
+                self.pace(PART_BYTES).await;
+            }
+            next = match awaited.verdict() {
+                Some(Verdict::Enough) => behind,
+                Some(Verdict::Short) if next == Next::Version => {
+                    Next::Part { first: 0, length: usize::MAX }
+                }
+                _ => return false,
+            };
         }
         true
     }
@@ -73,16 +133,19 @@ impl Cache {
         let record = shard.find(slot, key).filter(|_| copy.is_primary())?.record();
         let (happened, behind) = match (record.body, next) {
             (body, _) if !is_large(body) => (Happened::Record(record), Next::Nothing),
-            (BodyRef::Collection(kind, blocks), Next::Part(first)) => {
+            (BodyRef::Collection(kind, blocks), Next::Part { first, length }) => {
+                // The parts must gain on a value that grows.
+                let most = PART_BYTES + 2 * blocks.bytes().saturating_sub(length);
                 let mut end = first;
-                while end < blocks.count() && bytes.len() < PART_BYTES {
+                while end < blocks.count() && bytes.len() < most {
                     put_block(&mut bytes, blocks.block(end));
                     end += 1;
                 }
                 let body = BodyRef::Collection(kind, BlocksRef::Encoded(&bytes));
                 let (first, is_last) = (u32::try_from(first).ok()?, end >= blocks.count());
                 let part = PartRef { record: RecordRef { body, ..record }, first, is_last };
-                (Happened::Part(part), if is_last { Next::Nothing } else { Next::Part(end) })
+                let behind = Next::Part { first: end, length: blocks.bytes() };
+                (Happened::Part(part), if is_last { Next::Nothing } else { behind })
             }
             _ => (Happened::Part(PartRef::naming(record)), Next::Nothing),
         };

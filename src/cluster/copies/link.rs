@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::cluster::breakage::Rule;
 use crate::limits::{REPLICATION_BATCH_MAX, REPLICATION_QUEUE_MAX};
@@ -56,6 +56,8 @@ pub(in crate::cluster) struct Link {
     drops: AtomicU64,
     /// Counts the messages of which the peer lacked something.
     lacks: AtomicU64,
+    /// The turn to repair a large value.
+    pub(super) transfers: Semaphore,
     drained: Notify,
 }
 
@@ -164,6 +166,7 @@ impl Link {
             queued_bytes: AtomicUsize::new(0),
             drops: AtomicU64::new(0),
             lacks: AtomicU64::new(0),
+            transfers: Semaphore::new(1),
             drained: Notify::new(),
         }
     }
@@ -424,8 +427,9 @@ impl Link {
             items += count;
             let outcome = outcomes.map(|all| outcome(all.get(items - count..items)));
             match (outcome, tally) {
-                (Some(Applied::Lacks), tally) => {
-                    lacking.push(Lacking { items: items - count..items, tally });
+                (Some(outcome @ (Applied::Lacks | Applied::Partial)), tally) => {
+                    let is_partial = outcome == Applied::Partial;
+                    lacking.push(Lacking { items: items - count..items, is_partial, tally });
                 }
                 (Some(outcome), Some(tally)) => tally.answered(outcome),
                 (None, Some(tally)) => tally.given_up(),

@@ -105,6 +105,8 @@ pub async fn acknowledgements(of: &[Awaited]) {
 pub(in crate::cluster) struct Lacking {
     /// Which items of the message it has.
     pub(in crate::cluster) items: Range<usize>,
+    /// Whether it lacks only parts of large values, and has applied the rest.
+    pub(in crate::cluster) is_partial: bool,
     /// The tally that waits for its outcome.
     pub(in crate::cluster) tally: Option<Arc<Tally>>,
 }
@@ -137,6 +139,11 @@ impl Tally {
         let tally = Self::new(1, 1);
         lock(&tally.0).is_of_any = true;
         tally
+    }
+
+    /// Whether it is such a tally.
+    pub(in crate::cluster) fn is_of_any(&self) -> bool {
+        lock(&self.0).is_of_any
     }
 
     /// A tally for so many followers, for which this one waits as for a replica. Their answers are

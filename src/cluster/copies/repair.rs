@@ -39,7 +39,7 @@ use crate::wire::replication::{Happened, Item};
 use crate::wire::snapshot::{Reader, put_record};
 
 use super::group::Group;
-use super::large::is_large;
+use super::large::{SentFor, is_large};
 use super::link::{Link, Outgoing};
 use super::watermarks;
 
@@ -253,7 +253,7 @@ impl Cache {
                 has_floors || !(difference.send.is_empty() && difference.absent.is_empty());
             let mut large = Vec::new();
             let is_whole = self.send_to(link, slot, &difference, &mut large)
-                && self.send_large(link, slot, large).await;
+                && self.send_large(link, slot, large, SentFor::Repair).await;
             Ok((has_sent, is_whole))
         };
         let mended = mended.await;

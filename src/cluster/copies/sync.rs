@@ -38,7 +38,7 @@ use crate::wire::message::Applied;
 use crate::wire::replication::{self, Happened, Item, put_item};
 
 use super::group::Group;
-use super::large::is_large;
+use super::large::{SentFor, is_large};
 use super::link::{Link, Outgoing};
 use super::watermarks;
 
@@ -289,7 +289,7 @@ impl Sender<'_> {
         if !large.is_empty() {
             self.flush().await?;
         }
-        let has_arrived = self.cache.send_large(link, slot, large).await;
+        let has_arrived = self.cache.send_large(link, slot, large, SentFor::Sync).await;
         self.is_about_to_read();
         Ok(has_arrived)
     }
