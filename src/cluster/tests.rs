@@ -637,3 +637,14 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     let has = |node: &Shared| node.store.lock(slot).find(slot, b"\0q")?.record().to_record();
     assert!(has(&replica) == has(&shared), "the copies differ");
 }
+
+/// A peer came back while it was pinged. No write waited for it from then on (seed 172).
+#[test]
+fn any_answer_makes_a_peer_reachable_again() {
+    let link = Link::new(NodeId(1), 1);
+    link.set_unresponsive();
+    link.answered();
+    link.set_unreachable();
+    link.answered();
+    assert!(link.is_waited_for());
+}

@@ -202,7 +202,7 @@ impl Link {
     pub(in crate::cluster) fn answered(&self) {
         self.answers.fetch_add(1, Ordering::Relaxed);
         // Read first: nearly every answer comes from a peer that is responsive.
-        if self.is_unresponsive() {
+        if self.is_unresponsive() || self.unreachable.load(Ordering::Relaxed) {
             self.unresponsive.store(false, Ordering::Relaxed);
             self.unreachable.store(false, Ordering::Relaxed);
         }
