@@ -64,6 +64,9 @@ pub const WHOLE_MAX: usize = 256 * 1024;
 /// Bytes at which such a part is closed. One part is under way at a time.
 pub const PART_BYTES: usize = 128 * 1024;
 
+/// Writes that wait until a replica has all parts of a collection.
+pub const UNFINISHED_MAX: usize = 4_096;
+
 /// How long a node keeps the parts of a collection while no further one comes.
 pub const PARTS_PATIENCE: Duration = Duration::from_secs(10);
 

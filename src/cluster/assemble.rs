@@ -21,6 +21,7 @@ use super::commands::script::Scripts;
 use super::commands::waits::Waits;
 use super::copies::kept::Kept;
 use super::copies::syncing::Syncs;
+use super::copies::unfinished::Unfinished;
 use super::ends::Ends;
 use super::events::Events;
 use super::ownership::asked::Asked;
@@ -80,6 +81,7 @@ impl Shared {
             metrics: parts.metrics,
             view: ArcSwap::from_pointee(view),
             links: ArcSwap::default(),
+            unfinished: Unfinished::default(),
             syncs: Syncs::default(),
             expired: AtomicU64::new(0),
             incomplete: AtomicBool::new(true),

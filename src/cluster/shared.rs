@@ -30,6 +30,7 @@ use super::commands::waits::Waits;
 use super::copies::kept::Kept;
 use super::copies::link::{Link, ToDrive};
 use super::copies::syncing::Syncs;
+use super::copies::unfinished::Unfinished;
 use super::ends::Ends;
 use super::events::Events;
 use super::ownership::asked::Asked;
@@ -118,6 +119,7 @@ pub struct Shared {
     pub(super) links: ArcSwap<BTreeMap<NodeId, Arc<Link>>>,
     pub(super) hints: Hints,
     pub(super) reports: SlotReports,
+    pub(super) unfinished: Unfinished,
     pub(super) syncs: Syncs,
     pub(super) expired: AtomicU64,
     /// Whether a replica may have missed something, as of a second ago at most.

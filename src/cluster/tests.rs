@@ -630,6 +630,8 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     network.join(other, Arc::new(Source { shared: Arc::clone(&replica), damaged: None }));
 
     let cache = cache_beside(Arc::clone(&shared), &network);
+    let beside = cache.clone();
+    crate::tasks::spawn("repair", async move { beside.finish_writes().await });
     let args = ["rpush", "q", "last"].map(bytes::Bytes::from);
     let shape = (Proto::Resp2, Port::Client, 64);
     let at = (slot, Db::default());

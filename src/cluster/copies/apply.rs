@@ -13,7 +13,7 @@ use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis};
 use crate::wire::message::{Applied, Response};
 use crate::wire::replication::{self, Group, Happened, Item};
 
-use super::large::is_large;
+use super::group::is_large;
 use super::syncing::SyncEnd;
 
 impl Shared {

@@ -17,8 +17,7 @@ use crate::types::{ChangeRef, PartRef, Phase, RecordRef, Slot};
 use crate::wire::message::{Applied, Response};
 use crate::wire::replication::{self, Happened, Item};
 
-use super::group::Group;
-use super::large::is_large;
+use super::group::{Group, is_large};
 use super::link::{Link, Message, Outgoing, ToDrive};
 use super::quorum::Lacking;
 
@@ -146,7 +145,7 @@ impl Cache {
             let changed = items.get(range).unwrap_or_default();
             if is_partial {
                 if let Some(tally) = tally {
-                    self.complete(link, changed, tally);
+                    shared.await_parts(link, changed, tally);
                 }
                 continue;
             }

@@ -3,11 +3,16 @@
 use bytes::Bytes;
 
 use crate::cluster::workspace::Room;
-use crate::limits::REPLICATION_BATCH_MAX;
+use crate::limits::{REPLICATION_BATCH_MAX, WHOLE_MAX};
 use crate::store::SlotHeader;
-use crate::types::Slot;
+use crate::types::{BodyRef, Slot};
 use crate::wire::message::{HEAD_MAX, Request};
 use crate::wire::replication::{self, Happened, Item, put_item};
+
+/// Whether a copy that lacks this value gets it in parts, and not in one group.
+pub(super) fn is_large(body: BodyRef<'_>) -> bool {
+    body.kind().is_some() && body.len() > WHOLE_MAX
+}
 
 /// Encoded items about one slot.
 #[derive(Debug, Default)]

@@ -8,21 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::clock::within;
 use crate::cluster::Cache;
-use crate::limits::{PART_BYTES, PARTS_PATIENCE, WHOLE_MAX};
-use crate::tasks;
+use crate::limits::PART_BYTES;
 use crate::types::{BlocksRef, BodyRef, PartRef, RecordRef, Slot, put_block};
 use crate::wire::replication::{Happened, Item};
 
-use super::group::Group;
+use super::group::{Group, is_large};
 use super::link::{Link, Outgoing};
 use super::quorum::{Awaited, Tally, Verdict, acknowledgements};
-
-/// Whether a value travels in parts.
-pub(super) fn is_large(body: BodyRef<'_>) -> bool {
-    body.kind().is_some() && body.len() > WHOLE_MAX
-}
+use super::unfinished::Write;
 
 /// Why values are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,37 +62,23 @@ impl Cache {
         have_arrived
     }
 
-    /// A replica has only parts of what a write changed. If it is in sync it may be the next
-    /// primary, so the write waits until the values have arrived.
-    pub(super) fn complete(&self, link: &Arc<Link>, items: &[Item<'_>], tally: Arc<Tally>) {
-        let counts = |it: &&Item<'_>| {
-            !tally.is_of_any() && self.shared.reports.is_in_sync(link.node, it.slot)
-        };
-        let Some(&Item { slot, term, .. }) = items.first().filter(counts) else {
-            return tally.given_up();
-        };
-        let keys = items.iter().filter_map(|item| match item.happened {
-            Happened::Part(part) => Some(part.record.key.to_vec()),
-            Happened::Changed(change) => Some(change.key.to_vec()),
-            _ => None,
-        });
-        let (cache, link, keys) = (self.clone(), Arc::clone(link), keys.collect());
-        tasks::spawn("complete", async move {
-            let sent = cache.send_large(&link, slot, keys, SentFor::Repair);
-            // A write that is late ends by itself. A repair goes on with its values.
-            let Some(have_arrived) = within(PARTS_PATIENCE, sent).await else { return };
-            let shard = cache.shared.store.lock(slot);
+    /// Sends the values for which writes wait, for ever.
+    pub(in crate::cluster) async fn finish_writes(&self) {
+        loop {
+            let Write { link, slot, term, keys, tally } = self.shared.unfinished.next_write().await;
+            let have_arrived = self.send_large(&link, slot, keys, SentFor::Repair).await;
+            let shard = self.shared.store.lock(slot);
             let copy = &shard.header(slot).copy;
             if !copy.is_primary() || copy.term() != term {
                 tally.disowned();
             } else if have_arrived {
                 // The answer to this tells whether the replica is in sync.
                 let group = Group::of(&Item { slot, term, happened: Happened::Primary });
-                cache.tell_one(&link, Outgoing { slot, group: &group, tally: Some(&tally) });
+                self.tell_one(&link, Outgoing { slot, group: &group, tally: Some(&tally) });
             } else {
                 tally.given_up();
             }
-        });
+        }
     }
 
     async fn transfer(&self, link: &Arc<Link>, value: (Slot, &[u8]), sent_for: SentFor) -> bool {

@@ -28,6 +28,7 @@ pub(super) mod pull;
 pub(super) mod repair;
 pub(super) mod sync;
 pub(super) mod syncing;
+pub(super) mod unfinished;
 pub(super) mod watermarks;
 
 // What goes to make room.

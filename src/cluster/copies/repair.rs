@@ -38,8 +38,8 @@ use crate::wire::raw::Raw;
 use crate::wire::replication::{Happened, Item};
 use crate::wire::snapshot::{Reader, put_record};
 
-use super::group::Group;
-use super::large::{SentFor, is_large};
+use super::group::{Group, is_large};
+use super::large::SentFor;
 use super::link::{Link, Outgoing};
 use super::watermarks;
 
@@ -77,7 +77,15 @@ struct Round {
 }
 
 /// Repairs until the group stops.
-pub(in crate::cluster) async fn run(cache: Cache, mut stop: Stop) {
+pub(in crate::cluster) async fn run(cache: Cache, stop: Stop) {
+    tokio::select! {
+        biased;
+        () = run_rounds(&cache, stop) => {}
+        () = cache.finish_writes() => {}
+    }
+}
+
+async fn run_rounds(cache: &Cache, mut stop: Stop) {
     let mut last_full = cache.shared.clock.now();
     let mut lives = lives_in(&cache.view());
     while stop.sleep(DIRTY_INTERVAL).await {

@@ -37,8 +37,8 @@ use crate::types::{Instant, NodeId, Slot, SlotSet, Term};
 use crate::wire::message::Applied;
 use crate::wire::replication::{self, Happened, Item, put_item};
 
-use super::group::Group;
-use super::large::{SentFor, is_large};
+use super::group::{Group, is_large};
+use super::large::SentFor;
 use super::link::{Link, Outgoing};
 use super::watermarks;
 

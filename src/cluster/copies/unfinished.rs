@@ -1,0 +1,75 @@
+//! Writes that wait until a replica has all parts of the large values that they changed.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::Notify;
+
+use crate::cluster::Shared;
+use crate::limits::UNFINISHED_MAX;
+use crate::tasks::lock;
+use crate::types::{Slot, Term};
+use crate::wire::replication::{Happened, Item};
+
+use super::link::Link;
+use super::quorum::Tally;
+
+/// Such writes, in their order.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct Unfinished {
+    writes: Mutex<VecDeque<Write>>,
+    came: Notify,
+}
+
+/// One of them.
+#[derive(Debug)]
+pub(super) struct Write {
+    pub(super) link: Arc<Link>,
+    pub(super) slot: Slot,
+    pub(super) term: Term,
+    /// The stored keys of the values that it changed.
+    pub(super) keys: Vec<Vec<u8>>,
+    pub(super) tally: Arc<Tally>,
+}
+
+impl Unfinished {
+    /// Waits for the next one.
+    pub(super) async fn next_write(&self) -> Write {
+        loop {
+            let first = lock(&self.writes).pop_front();
+            if let Some(write) = first {
+                return write;
+            }
+            self.came.notified().await;
+        }
+    }
+}
+
+impl Shared {
+    /// A replica has only parts of what a write changed. If it is in sync it may be the next
+    /// primary, so the write waits. One that finds no room here ends with an unknown outcome.
+    pub(super) fn await_parts(&self, link: &Arc<Link>, items: &[Item<'_>], tally: Arc<Tally>) {
+        let counts =
+            |it: &&Item<'_>| !tally.is_of_any() && self.reports.is_in_sync(link.node, it.slot);
+        let Some(&Item { slot, term, .. }) = items.first().filter(counts) else {
+            return tally.given_up();
+        };
+        let keys = items.iter().filter_map(|item| match item.happened {
+            Happened::Part(part) => Some(part.record.key.to_vec()),
+            Happened::Changed(change) => Some(change.key.to_vec()),
+            _ => None,
+        });
+        self.metrics.cluster.replicated_lacking.increment(1);
+        let mut writes = lock(&self.unfinished.writes);
+        if writes.len() < UNFINISHED_MAX {
+            writes.push_back(Write {
+                link: Arc::clone(link),
+                slot,
+                term,
+                keys: keys.collect(),
+                tally,
+            });
+            self.unfinished.came.notify_one();
+        }
+    }
+}
