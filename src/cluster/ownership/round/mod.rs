@@ -110,6 +110,8 @@ pub(in crate::cluster) struct Round {
     /// Answers of this step that are still to come, but for pings.
     awaited: usize,
     terms: BTreeMap<NodeId, Terms>,
+    /// How many answers the members had given when they were pinged.
+    answers: BTreeMap<NodeId, u64>,
     /// Members that answer nobody's pings.
     unreachable: BTreeSet<NodeId>,
     is_idle: bool,
@@ -125,6 +127,7 @@ impl Round {
             acts: VecDeque::new(),
             awaited: 0,
             terms: BTreeMap::new(),
+            answers: BTreeMap::new(),
             unreachable: BTreeSet::new(),
             is_idle: false,
         };
@@ -234,6 +237,7 @@ impl Round {
         let (view, mut pinged) = (Arc::clone(&self.view), BTreeMap::new());
         for link in shared.unresponsive(&view) {
             let node = link.node;
+            self.answers.insert(node, link.answers());
             if Rule::FailoverPings.is_broken() {
                 pinged.insert(node, Pinged::UNREACHABLE);
             } else if view.peer_address(node).is_some() {
@@ -260,7 +264,11 @@ impl Round {
             return;
         }
         let unreachable = pinged.iter().filter(|(_, pinged)| pinged.is_unreachable());
-        self.unreachable = unreachable.map(|(node, _)| *node).collect();
+        // A ping may wait behind much else on its lane. An answer to that is a sign of life too.
+        let is_silent = |node: &NodeId| {
+            shared.link(*node).map(|link| link.answers()) == self.answers.get(node).copied()
+        };
+        self.unreachable = unreachable.map(|(node, _)| *node).filter(is_silent).collect();
         for link in self.unreachable.iter().filter_map(|node| shared.link(*node)) {
             link.set_unreachable();
         }

@@ -244,3 +244,20 @@ fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
         assert!(slots.iter().all(|slot| play.primaries(*slot) == [NodeId(1)]), "seed {seed}");
     }
 }
+
+/// The ping waited behind the ends of a sync, and a living primary lost its slots (seed 2165).
+#[test]
+fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
+    for has_answered in [false, true] {
+        let (play, other) = (Play::new(0), NodeId(1));
+        let shared = play.of(NodeId(0));
+        let (link, mut round) = (shared.link(other).expect("it is known"), Round::new(shared));
+        round.answers.insert(other, link.answers());
+        round.step = Step::Pings([(other, Pinged::new(0, true))].into());
+        if has_answered {
+            link.answered();
+        }
+        round.handle_answer(shared, other, About::Presence, &Err(CallError::TimedOut));
+        assert_eq!(round.reachable().contains(&other), has_answered);
+    }
+}
