@@ -1,10 +1,5 @@
 //! Items, one after the other, as they lie in a block. Texts stand behind their lengths.
 
-use smallvec::SmallVec;
-
-/// An item as bytes. Most are short, and need no allocation.
-type Encoded = SmallVec<[u8; 256]>;
-
 /// Stands in the place of a length that takes four bytes, behind it.
 const LONG: u8 = u8::MAX;
 /// Stands before a value that ends at a time, and that time. So no text has such a length.
@@ -154,11 +149,11 @@ impl Layout {
     }
 
     /// A field as bytes whose value ends at a time; 0 for never.
-    pub(super) fn field(self, name: &[u8], value: &[u8], ends_at: u64) -> Encoded {
+    pub(super) fn field(self, name: &[u8], value: &[u8], ends_at: u64) -> Vec<u8> {
         if ends_at == 0 {
             return self.item(name, value);
         }
-        let mut out = Encoded::with_capacity(name.len() + value.len() + 20);
+        let mut out = Vec::with_capacity(name.len() + value.len() + 20);
         put_text(&mut out, name);
         out.push(TIMED);
         out.extend_from_slice(&ends_at.to_le_bytes());
@@ -167,8 +162,8 @@ impl Layout {
     }
 
     /// An item as bytes.
-    pub(super) fn item(self, name: &[u8], other: &[u8]) -> Encoded {
-        let mut out = Encoded::with_capacity(name.len() + other.len() + 10);
+    pub(super) fn item(self, name: &[u8], other: &[u8]) -> Vec<u8> {
+        let mut out = Vec::with_capacity(name.len() + other.len() + 10);
         if self == Self::Ranked {
             out.extend_from_slice(other);
         }
@@ -197,7 +192,7 @@ fn text(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(usize::try_from(u32::from_le_bytes(*length)).ok()?)
 }
 
-fn put_text(out: &mut Encoded, text: &[u8]) {
+fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     match u8::try_from(text.len()) {
         Ok(length) if length < TIMED => out.push(length),
         _ => {
