@@ -144,3 +144,18 @@ fn many_long_values_of_zeros_hold_nobody_up() {
         assert!(node.metric("chickadee_replication_ops_total", "lacking") < 1.0);
     }
 }
+
+/// A connection stayed charged with its last reply, so an idle pool closed its own clients.
+#[test]
+fn replies_that_were_read_cost_no_client_its_connection() {
+    let settings = ["client.max_value_size=1MiB", "client.buffers_limit=16MiB"];
+    let (cluster, value) = (Cluster::started(1, &settings), "v".repeat(200_000));
+    assert_eq!(cluster.client(0).run(&["SET", "k", &value]), ok());
+    let mut pool: Vec<_> = (0..150).map(|_| cluster.client(0)).collect();
+    for client in &mut pool {
+        assert!(client.run(&["GET", "k"]).text().as_ref() == Some(&value));
+    }
+    for client in &mut pool {
+        assert_eq!(client.try_run(&["EXISTS", "k"]).ok(), Some(Reply::Int(1)));
+    }
+}

@@ -149,6 +149,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
         let sent = self.outbox.sent() - sent;
         self.server.metrics.bytes_sent.increment(sent);
         self.server.stats.carried(0, sent);
+        if self.outbox.is_empty() {
+            self.charge(0);
+        }
         matches!(written, Poll::Ready(Err(_)))
     }
 
