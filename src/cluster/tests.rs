@@ -192,7 +192,7 @@ fn a_question_about_a_queue_begins_anew_with_every_change_drop_and_mending() {
     assert!(link.push(0, link::Outgoing::untallied(slot, &group)), "it is to be driven");
     assert!(link.has_arrived(0, 1), "it was queued after the question");
     assert_eq!(arrives(2), [false, false], "it has not arrived");
-    link.set_standing(false, true);
+    link.set_standing(Standing::Gone);
     assert!(!link.has_arrived(0, 2), "it was dropped");
     assert!(link.missed().contains(slot));
 }
@@ -644,9 +644,9 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
 #[test]
 fn any_answer_makes_a_peer_reachable_again() {
     let link = Link::new(NodeId(1), 1);
-    link.set_unresponsive();
-    link.answered();
+    link.regard.set_unresponsive();
+    link.regard.answered();
     link.set_unreachable();
-    link.answered();
-    assert!(link.is_waited_for());
+    link.regard.answered();
+    assert!(link.regard.is_waited_for());
 }

@@ -15,17 +15,7 @@ use crate::ring::{Placement, RingMember};
 use crate::types::{MemberState, NodeId, Phase, Slot};
 
 use super::copies::link::Link;
-
-/// How a member stands, as far as routing and replication care.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    /// Alive, or this node itself.
-    Alive,
-    /// Suspect: sent to, not waited for, not read from first.
-    Suspect,
-    /// Dead or left.
-    Gone,
-}
+pub use super::copies::regard::Standing;
 
 /// A ring member with what replication needs to reach it.
 #[derive(Clone, Debug)]

@@ -193,6 +193,7 @@ mod tests {
     use crate::cluster::commands::execute::{Executed, Operation};
     use crate::cluster::copies::link::ToDrive;
     use crate::cluster::tests::{cache_beside, node, table};
+    use crate::cluster::view::Standing;
     use crate::command::{Row, parse};
     use crate::peers::memory::MemoryNetwork;
     use crate::ring::slot_of;
@@ -248,7 +249,7 @@ mod tests {
             (100_000..101_000).contains(&taken),
             "one record for all, the value is gone: {taken}"
         );
-        shared.link(NodeId(1)).expect("it is known").set_standing(false, true);
+        shared.link(NodeId(1)).expect("it is known").set_standing(Standing::Gone);
         assert!(shared.workspace.is_empty());
     }
 
@@ -257,7 +258,7 @@ mod tests {
     fn replies_for_another_node_take_room_until_they_are_sent() {
         let shared = primary();
         let cache = cache_beside(Arc::clone(&shared), &MemoryNetwork::new());
-        shared.link(NodeId(1)).expect("it is known").set_standing(false, true);
+        shared.link(NodeId(1)).expect("it is known").set_standing(Standing::Gone);
         let value = vec![b'v'; 200_000];
         let (row, set) = run(&[b"SET", b"k", &value]);
         assert!(matches!(cache.run_for_peer(row, &set).0, Executed::Waiting(_)));

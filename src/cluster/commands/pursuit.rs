@@ -469,7 +469,7 @@ mod tests {
         cache.shared.publish(members);
         network.join(primary, Arc::new(Says(Some(b":1\r\n"))));
         network.join(dead, Arc::new(Says(None)));
-        cache.shared.link(primary).unwrap().set_unresponsive();
+        cache.shared.link(primary).unwrap().regard.set_unresponsive();
         let view = cache.view();
         let is_theirs =
             |key: &[u8; 1]| view.placement.replica_set(slot_of(key)).eq([primary, dead]);

@@ -28,7 +28,7 @@ pub(in crate::cluster) struct Target {
 
 impl Cache {
     pub(in crate::cluster) fn answers_of(&self, node: NodeId) -> u64 {
-        self.shared.links.load().get(&node).map_or(0, |link| link.answers())
+        self.shared.links.load().get(&node).map_or(0, |link| link.regard.answers())
     }
 
     pub(in crate::cluster) fn call(

@@ -121,7 +121,7 @@ impl Cache {
                 Err(_) => {}
             }
             budget = timeout;
-            if link.is_gone()
+            if link.regard.is_gone()
                 || shared.clock.now().saturating_since(started) >= REPLICATION_PATIENCE
             {
                 break;

@@ -24,7 +24,7 @@ impl Shared {
     pub(in crate::cluster) fn keep_former_replicas(&self, last: &View, next: &View) {
         self.store.each_header(|slot, header| {
             for link in last.links(slot).filter(|link| !next.placement.holds(link.node, slot)) {
-                let is_new = !link.is_gone() && !header.followers.contains(&link.node);
+                let is_new = !link.regard.is_gone() && !header.followers.contains(&link.node);
                 if header.copy.is_primary() && is_new {
                     header.followers.push(link.node);
                 }

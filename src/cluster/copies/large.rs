@@ -57,7 +57,7 @@ impl Cache {
                 SentFor::Sync => None,
             };
             have_arrived &=
-                link.is_waited_for() && self.transfer(link, (slot, &key), sent_for).await;
+                link.regard.is_waited_for() && self.transfer(link, (slot, &key), sent_for).await;
         }
         have_arrived
     }

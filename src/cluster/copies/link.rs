@@ -6,7 +6,7 @@
 //! the whole of our hinted handoff: a repair mends the slot.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use crate::wire::replication;
 use super::group::{Batch, Group};
 use super::missed::Missed;
 use super::quorum::{Lacking, Tally, outcome};
+use super::regard::{Regard, Standing};
 
 /// Bytes of a message above which no other queue joins it: a replica answers when it has applied
 /// all, and meanwhile the next message is on its way.
@@ -41,16 +42,8 @@ pub(in crate::cluster) struct Link {
     queues: Box<[Mutex<Queue>]>,
     /// Slots of which the peer missed something.
     missed: Mutex<Missed>,
-    /// Whether the peer is gone: nothing is queued, slots become dirty at once.
-    gone: AtomicBool,
-    /// Whether the peer is suspect: sent to, not waited for.
-    suspect: AtomicBool,
-    /// Whether the peer is unresponsive: it did not answer a call, and nothing since.
-    unresponsive: AtomicBool,
-    /// Counts the peer's answers, so that a call can tell whether any came while it waited.
-    answers: AtomicU64,
-    /// Whether the peer did not answer this node's pings either: sent to, not waited for.
-    unreachable: AtomicBool,
+    /// Whether the peer is sent to, and waited for.
+    pub(in crate::cluster) regard: Regard,
     queued_bytes: AtomicUsize,
     /// Counts drops, so that whoever waits for a queue can tell whether one came between.
     drops: AtomicU64,
@@ -158,11 +151,7 @@ impl Link {
             node,
             queues: (0..shards).map(|_| Mutex::default()).collect(),
             missed: Mutex::default(),
-            gone: AtomicBool::new(false),
-            suspect: AtomicBool::new(false),
-            unresponsive: AtomicBool::new(false),
-            answers: AtomicU64::new(0),
-            unreachable: AtomicBool::new(false),
+            regard: Regard::default(),
             queued_bytes: AtomicUsize::new(0),
             drops: AtomicU64::new(0),
             lacks: AtomicU64::new(0),
@@ -176,46 +165,13 @@ impl Link {
         self.queued_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether the peer is gone.
-    pub(in crate::cluster) fn is_gone(&self) -> bool {
-        self.gone.load(Ordering::Relaxed)
-    }
-
-    /// Whether the peer's acknowledgements are worth waiting for.
-    pub(in crate::cluster) fn is_waited_for(&self) -> bool {
-        !self.gone.load(Ordering::Relaxed)
-            && !self.suspect.load(Ordering::Relaxed)
-            && !self.unreachable.load(Ordering::Relaxed)
-    }
-
-    /// Whether the peer did not answer lately.
-    pub(in crate::cluster) fn is_unresponsive(&self) -> bool {
-        self.unresponsive.load(Ordering::Relaxed)
-    }
-
-    /// Notes that the peer did not answer; tells whether that is news.
-    pub(in crate::cluster) fn set_unresponsive(&self) -> bool {
-        !self.unresponsive.swap(true, Ordering::Relaxed)
-    }
-
-    /// The peer answered.
-    pub(in crate::cluster) fn answered(&self) {
-        self.answers.fetch_add(1, Ordering::Relaxed);
-        // Read first: nearly every answer comes from a peer that is responsive.
-        if self.is_unresponsive() || self.unreachable.load(Ordering::Relaxed) {
-            self.unresponsive.store(false, Ordering::Relaxed);
-            self.unreachable.store(false, Ordering::Relaxed);
-        }
-    }
-
-    /// How often the peer answered.
-    pub(in crate::cluster) fn answers(&self) -> u64 {
-        self.answers.load(Ordering::Relaxed)
-    }
-
     /// Notes that the peer did not answer pings: what is sent to it is not waited for.
     pub(in crate::cluster) fn set_unreachable(&self) {
-        self.unreachable.store(true, Ordering::Relaxed);
+        self.regard.set_unreachable();
+        self.give_up_waiting();
+    }
+
+    fn give_up_waiting(&self) {
         for queue in &self.queues {
             lock(queue).give_up_waiting();
         }
@@ -243,15 +199,12 @@ impl Link {
 
     /// Notes the peer's standing. A peer that is not alive is not waited for. For a peer that is
     /// gone everything queued is dropped.
-    pub(in crate::cluster) fn set_standing(&self, suspect: bool, gone: bool) {
-        self.suspect.store(suspect, Ordering::Relaxed);
-        self.gone.store(gone, Ordering::Relaxed);
-        if suspect || gone {
-            for queue in &self.queues {
-                lock(queue).give_up_waiting();
-            }
+    pub(in crate::cluster) fn set_standing(&self, standing: Standing) {
+        self.regard.set_standing(standing);
+        if standing != Standing::Alive {
+            self.give_up_waiting();
         }
-        if gone {
+        if standing == Standing::Gone {
             for index in 0..self.queues.len() {
                 self.drop_queue(index);
             }
@@ -263,13 +216,13 @@ impl Link {
     pub(in crate::cluster) fn push(&self, index: usize, outgoing: Outgoing<'_>) -> bool {
         let Outgoing { slot, group, tally } = outgoing;
         let tally = tally.filter(|tally| {
-            let waited_for = self.is_waited_for();
+            let waited_for = self.regard.is_waited_for();
             if !waited_for {
                 tally.given_up();
             }
             waited_for
         });
-        let gone = self.gone.load(Ordering::Relaxed);
+        let gone = self.regard.is_gone();
         let mut queue = lock(&self.queues[index]);
         let full = queue.waiting.len() >= REPLICATION_QUEUE_MAX;
         if gone || full {

@@ -18,6 +18,7 @@ pub(super) mod group;
 pub(super) mod link;
 pub(super) mod queue;
 pub(super) mod quorum;
+pub(super) mod regard;
 
 // What is missing, and how it comes.
 pub(super) mod kept;

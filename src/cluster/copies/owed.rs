@@ -14,7 +14,7 @@ impl Shared {
     /// something.
     pub(in crate::cluster) fn lagging(&self, view: &View) -> SlotSet {
         let (mut lagging, primary) = (SlotSet::new(), self.own_report().primary);
-        for link in self.links.load().values().filter(|link| !link.is_gone()) {
+        for link in self.links.load().values().filter(|link| !link.regard.is_gone()) {
             let lacking = link.missed().lacking().intersection(&primary);
             let is_replica = |slot: &Slot| {
                 let mut replicas = view.replica_set(*slot);
@@ -61,7 +61,7 @@ impl Shared {
         let queues: Vec<usize> = (0..self.store.shards()).collect();
         for link in self.links.load_full().values() {
             let (losses, drops) = (link.losses(), link.drops());
-            if link.is_unresponsive() && !link.is_gone()
+            if link.regard.is_unresponsive() && !link.regard.is_gone()
                 || self.is_owed(&self.view(), link)
                 || !link.drain(&link.ends(&queues), drops).await
                 || link.losses() != losses

@@ -25,7 +25,7 @@ impl Shared {
         let needed = usize::from(self.options.acks.needed(view.table.facts.replicas));
         let replicas = view
             .links(slot)
-            .filter(|link| link.is_waited_for() && self.reports.is_in_sync(link.node, slot))
+            .filter(|link| link.regard.is_waited_for() && self.reports.is_in_sync(link.node, slot))
             .count();
         (replicas + 1 < needed).then_some(errors::NOREPLICAS)
     }

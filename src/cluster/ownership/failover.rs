@@ -45,6 +45,6 @@ impl Shared {
         let copy = &shard.header(slot).copy;
         copy.is_primary()
             || !copy.is_in_sync()
-            || self.link(primary).is_none_or(|link| !link.is_unresponsive())
+            || self.link(primary).is_none_or(|link| !link.regard.is_unresponsive())
     }
 }

@@ -27,7 +27,7 @@ impl Shared {
         let links = self.links.load();
         let Some(link) = links.get(&node) else { return };
         match answer {
-            Ok(_) => link.answered(),
+            Ok(_) => link.regard.answered(),
             Err(CallError::TimedOut | CallError::Lost | CallError::Unreachable(_)) => {
                 self.note_unresponsive(link);
             }
@@ -37,7 +37,7 @@ impl Shared {
 
     /// A peer did not answer: it is pinged in a round that begins soon.
     pub(in crate::cluster) fn note_unresponsive(&self, link: &Link) {
-        if link.set_unresponsive() {
+        if link.regard.set_unresponsive() {
             tracing::debug!(node = %self.name(link.node), "member does not answer");
             self.kick();
         }
@@ -46,7 +46,7 @@ impl Shared {
     /// Whether a node may be expected to answer.
     pub(in crate::cluster) fn is_answering(&self, view: &View, node: NodeId) -> bool {
         view.standing(node) == Standing::Alive
-            && self.links.load().get(&node).is_none_or(|link| !link.is_unresponsive())
+            && self.links.load().get(&node).is_none_or(|link| !link.regard.is_unresponsive())
     }
 
     /// Whether clients are sent to a node: it is active by its own last word, and answers.
@@ -58,7 +58,7 @@ impl Shared {
     /// The members that are unresponsive now.
     pub(super) fn unresponsive(&self, view: &View) -> Vec<Arc<Link>> {
         let links = view.peers().filter_map(|node| self.link(node));
-        links.filter(|link| link.is_unresponsive()).collect()
+        links.filter(|link| link.regard.is_unresponsive()).collect()
     }
 
     /// The members through which one that does not answer is pinged: some of those that answer.

@@ -65,7 +65,7 @@ impl Shared {
                 Arc::new(Link::new(node, self.store.shards()))
             });
             let standing = view::standing(member);
-            link.set_standing(standing == Standing::Suspect, standing == Standing::Gone);
+            link.set_standing(standing);
             if standing == Standing::Suspect {
                 self.note_unresponsive(&link);
             }
@@ -78,7 +78,7 @@ impl Shared {
         }
         for (node, link) in known.iter() {
             if !links.contains_key(node) {
-                link.set_standing(false, true);
+                link.set_standing(Standing::Gone);
             }
         }
         // What was sent to a member without a link went nowhere. It follows a slot again from its

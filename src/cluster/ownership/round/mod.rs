@@ -164,7 +164,7 @@ impl Round {
                     pinged.handle_own(answer.is_ok());
                 }
                 if let Some(link) = shared.link(node).filter(|_| answer.is_ok()) {
-                    link.answered();
+                    link.regard.answered();
                 }
                 self.end_pings(shared);
             }
@@ -237,7 +237,7 @@ impl Round {
         let (view, mut pinged) = (Arc::clone(&self.view), BTreeMap::new());
         for link in shared.unresponsive(&view) {
             let node = link.node;
-            self.answers.insert(node, link.answers());
+            self.answers.insert(node, link.regard.answers());
             if Rule::FailoverPings.is_broken() {
                 pinged.insert(node, Pinged::UNREACHABLE);
             } else if view.peer_address(node).is_some() {
@@ -266,7 +266,7 @@ impl Round {
         let unreachable = pinged.iter().filter(|(_, pinged)| pinged.is_unreachable());
         // A ping may wait behind much else on its lane. An answer to that is a sign of life too.
         let is_silent = |node: &NodeId| {
-            shared.link(*node).map(|link| link.answers()) == self.answers.get(node).copied()
+            shared.link(*node).map(|link| link.regard.answers()) == self.answers.get(node).copied()
         };
         self.unreachable = unreachable.map(|(node, _)| *node).filter(is_silent).collect();
         for link in self.unreachable.iter().filter_map(|node| shared.link(*node)) {

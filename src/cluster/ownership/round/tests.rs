@@ -252,10 +252,10 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
         let (play, other) = (Play::new(0), NodeId(1));
         let shared = play.of(NodeId(0));
         let (link, mut round) = (shared.link(other).expect("it is known"), Round::new(shared));
-        round.answers.insert(other, link.answers());
+        round.answers.insert(other, link.regard.answers());
         round.step = Step::Pings([(other, Pinged::new(0, true))].into());
         if has_answered {
-            link.answered();
+            link.regard.answered();
         }
         round.handle_answer(shared, other, About::Presence, &Err(CallError::TimedOut));
         assert_eq!(round.reachable().contains(&other), has_answered);
