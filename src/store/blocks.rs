@@ -7,14 +7,16 @@ use crate::types::{BLOCK, Blocks, BlocksMut, BlocksRef, Splice};
 
 /// A change may begin blocks that so many others are missing before.
 const GAP_MAX: usize = 8;
+/// A block that grows gets twice its length, up to so many bytes.
+const DOUBLED_MAX: usize = BLOCK / 8;
 
 /// A collection with its key.
 #[derive(Debug, Default)]
 pub(super) struct Collection {
     key: Box<[u8]>,
     blocks: Vec<Block>,
-    /// Bytes of the extents.
-    extents: usize,
+    /// Bytes charged for it.
+    charged: usize,
     /// Bytes of the blocks.
     bytes: usize,
 }
@@ -44,13 +46,13 @@ fn capacity(length: usize) -> usize {
 
 /// Bytes charged for a collection of these blocks.
 pub(super) fn charged(key: usize, blocks: BlocksRef<'_>) -> usize {
-    let extents = blocks.iter().map(|block| extent_len(capacity(block.len()))).sum();
-    charged_beside(key, blocks.count(), extents)
+    let extents: usize = blocks.iter().map(|block| extent_len(capacity(block.len()))).sum();
+    charged_beside(key, blocks.count()) + extents
 }
 
-const fn charged_beside(key: usize, blocks: usize, extents: usize) -> usize {
-    extents
-        + charged_for(size_of::<Collection>())
+/// Bytes charged beside the extents, with a list for so many blocks.
+const fn charged_beside(key: usize, blocks: usize) -> usize {
+    charged_for(size_of::<Collection>())
         + charged_for(key)
         + charged_for(blocks * size_of::<Block>())
 }
@@ -58,14 +60,15 @@ const fn charged_beside(key: usize, blocks: usize, extents: usize) -> usize {
 impl Collection {
     pub(super) fn new(pool: &SlabPool, key: &[u8], blocks: BlocksRef<'_>) -> Self {
         let (list, bytes) = (Vec::with_capacity(blocks.count()), blocks.bytes());
-        let mut collection = Self { key: key.into(), blocks: list, extents: 0, bytes };
+        let charged = charged_beside(key.len(), list.capacity());
+        let mut collection = Self { key: key.into(), blocks: list, charged, bytes };
         for block in blocks.iter() {
             let mut extent = Extent::default();
             if !block.is_empty() {
                 extent = pool.take(capacity(block.len()));
                 extent[..block.len()].copy_from_slice(block);
             }
-            collection.extents += extent.len();
+            collection.charged += extent.len();
             collection.blocks.push(Block { extent, length: block.len() });
         }
         collection
@@ -76,8 +79,8 @@ impl Collection {
     }
 
     /// Bytes charged for it.
-    pub(super) fn charged(&self) -> usize {
-        charged_beside(self.key.len(), self.blocks.capacity(), self.extents)
+    pub(super) const fn charged(&self) -> usize {
+        self.charged
     }
 
     /// Its extents, to be moved.
@@ -90,7 +93,7 @@ impl Collection {
         loop {
             let extent = self.blocks.pop()?.extent;
             if !extent.is_empty() {
-                self.extents -= extent.len();
+                self.charged -= extent.len();
                 return Some(extent);
             }
         }
@@ -117,28 +120,38 @@ impl BlocksMut for Editing<'_> {
     }
 
     fn splice(&mut self, splice: Splice<'_>) {
-        let Collection { blocks, extents, bytes, .. } = &mut *self.collection;
         // Most changes are of counts, or of values that keep their length.
         if splice.removed == splice.part.len()
-            && let Some(Block { extent, length }) = blocks.get_mut(splice.block)
+            && let Some(Block { extent, length }) = self.collection.blocks.get_mut(splice.block)
             && let Some(rest) = extent[..*length].get_mut(splice.at..)
             && let Some(place) = rest.get_mut(..splice.removed)
         {
             return place.copy_from_slice(splice.part);
         }
+        self.resize(splice);
+    }
+}
+
+impl Editing<'_> {
+    /// Makes a change that gives a block another length.
+    #[inline(never)]
+    fn resize(&mut self, splice: Splice<'_>) {
+        let Collection { key, blocks, charged, bytes } = &mut *self.collection;
         if splice.block >= blocks.len() + GAP_MAX {
             return;
         }
         if splice.block >= blocks.len() {
             if splice.block >= blocks.capacity() {
+                *charged -= charged_beside(key.len(), blocks.capacity());
                 blocks.reserve_exact(GAP_MAX + blocks.len() / 8);
+                *charged += charged_beside(key.len(), blocks.capacity());
             }
             blocks.resize_with(splice.block + 1, Block::default);
         }
         let block = &mut blocks[splice.block];
-        (*extents, *bytes) = (*extents - block.extent.len(), *bytes - block.length);
+        (*charged, *bytes) = (*charged - block.extent.len(), *bytes - block.length);
         block.splice(self.pool, &splice);
-        (*extents, *bytes) = (*extents + block.extent.len(), *bytes + block.length);
+        (*charged, *bytes) = (*charged + block.extent.len(), *bytes + block.length);
         let is_last = |blocks: &[Block]| blocks.iter().skip(1).all(|block| block.length == 0);
         if blocks.last().is_some_and(|last| last.length == 0) && is_last(blocks) {
             blocks.truncate(1);
@@ -154,8 +167,10 @@ impl Block {
         let behind = length - tail.len();
         let wanted = extent_len(capacity(length));
         if length > self.extent.len() || self.extent.len() > 2 * wanted {
-            let mut place =
-                if length == 0 { Extent::default() } else { pool.take(capacity(length)) };
+            // A leaf that begins with one item would move for nearly each of the next ones.
+            let room =
+                if length > old && length <= DOUBLED_MAX { 2 * length } else { capacity(length) };
+            let mut place = if length == 0 { Extent::default() } else { pool.take(room) };
             let kept = at.min(old);
             place[..kept].copy_from_slice(&self.extent[..kept]);
             place[behind..length].copy_from_slice(&self.extent[tail]);

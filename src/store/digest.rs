@@ -7,7 +7,8 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::types::{BodyRef, Db, RecordRef, Version};
+use super::entry::EntryRef;
+use crate::types::{BodyRef, Db, Kind, RecordRef, Version, WallMillis};
 
 /// The kind of a string value in digests.
 const KIND_STRING: u8 = 0;
@@ -30,35 +31,45 @@ impl Seeds {
     }
 
     /// What the record contributes to its slot.
+    #[inline]
     pub(super) fn share(self, key_hash: u64, record: &RecordRef<'_>) -> Share {
-        let kind = match record.body {
-            BodyRef::String(_) => KIND_STRING,
-            BodyRef::Collection(kind, _) => kind.number(),
-            BodyRef::Tombstone => {
-                return Share {
-                    db: db_of(record.key),
-                    version: record.version,
-                    digest: 0,
-                    tombstone: true,
-                    expiring: false,
-                };
-            }
+        let value = match record.body {
+            BodyRef::String(value) => Some((None, value.len())),
+            BodyRef::Collection(kind, blocks) => Some((Some(kind), blocks.bytes())),
+            BodyRef::Tombstone => None,
+        };
+        self.share_with(key_hash, (record.version, record.expires_at), value)
+    }
+
+    /// The same for a stored entry.
+    #[inline]
+    pub(super) fn share_of(self, key_hash: u64, entry: EntryRef<'_>) -> Share {
+        let value = (!entry.is_tombstone()).then(|| (entry.kind(), entry.value_len()));
+        self.share_with(key_hash, (entry.version(), entry.expires_at()), value)
+    }
+
+    /// The same for a value of a type and a length, or for a tombstone.
+    #[inline]
+    fn share_with(
+        self,
+        key_hash: u64,
+        (version, expires_at): (Version, Option<WallMillis>),
+        value: Option<(Option<Kind>, usize)>,
+    ) -> Share {
+        let db = Db::new(key_hash.to_be_bytes()[0] >> 4).unwrap_or_default();
+        let Some((kind, length)) = value else {
+            return Share { db, version, digest: 0, tombstone: true, expiring: false };
         };
         let mut bytes = [0; 37];
         bytes[..8].copy_from_slice(&key_hash.to_le_bytes());
-        bytes[8..20].copy_from_slice(&record.version.to_bytes());
+        bytes[8..20].copy_from_slice(&version.to_bytes());
         // No expiry reads as the end of time, which no client can set.
-        let expiry = record.expires_at.map_or(u64::MAX, |expiry| expiry.0);
+        let expiry = expires_at.map_or(u64::MAX, |expiry| expiry.0);
         bytes[20..28].copy_from_slice(&expiry.to_le_bytes());
-        bytes[28] = kind;
-        bytes[29..].copy_from_slice(&(record.body.len() as u64).to_le_bytes());
-        Share {
-            db: db_of(record.key),
-            version: record.version,
-            digest: xxh3_64_with_seed(&bytes, self.digest),
-            tombstone: false,
-            expiring: record.expires_at.is_some(),
-        }
+        bytes[28] = kind.map_or(KIND_STRING, Kind::number);
+        bytes[29..].copy_from_slice(&(length as u64).to_le_bytes());
+        let digest = xxh3_64_with_seed(&bytes, self.digest);
+        Share { db, version, digest, tombstone: false, expiring: expires_at.is_some() }
     }
 }
 
@@ -87,7 +98,6 @@ pub(super) const fn hashes_of(db: Db) -> (u64, u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::WallMillis;
 
     const SEEDS: Seeds = Seeds { hash: 1, digest: 2 };
 

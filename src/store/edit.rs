@@ -3,7 +3,7 @@
 //! What stands outside the pages is changed where it is. The entry of a string is out of the table
 //! meanwhile, so that making room for a longer value cannot take the value itself.
 
-use super::digest::db_of;
+use super::digest::{Share, db_of};
 use super::entry::{EntryRef, Shape, head};
 use super::handle::Handle;
 use super::outside::{self, Kept, Outer};
@@ -97,7 +97,7 @@ impl Shard {
             let body = BodyRef::String(&value);
             return self.rewrite((place, old), (body, expires_at), make_room, stamp);
         }
-        let (target, need) = self.plan(place, old, edit, length);
+        let (target, need) = self.plan_edit(place, old, edit, length);
         let (uses, expiry) = (entry.uses() + 1, entry.expires_at());
         let head = Head { kind: None, target, uses, version: base, expires_at: expiry };
         let Some(value) = self.pick_up(place, old, head, need, make_room) else {
@@ -130,11 +130,10 @@ impl Shard {
             old = there;
         }
         let entry = self.log.entry(old);
-        let base = entry.version();
-        let BodyRef::Collection(kind, blocks) = entry.body() else { return Edited::Absent };
+        let Some(kind) = entry.kind() else { return Edited::Absent };
         if !is_large {
-            let mut draft = std::mem::take(&mut self.draft);
-            draft.begin(blocks.block(0));
+            let (base, mut draft) = (entry.version(), std::mem::take(&mut self.draft));
+            draft.begin(entry.body().whole().unwrap_or_default());
             let mut edited = Edited::Done(base, base);
             if change(&mut draft) {
                 let body = BodyRef::Collection(kind, draft.view());
@@ -158,10 +157,16 @@ impl Shard {
     ) -> Edited {
         let ((slot, hash), entry) = (place.spot(), self.log.entry(old));
         let (base, expiry, uses) = (entry.version(), entry.expires_at(), entry.uses() + 1);
-        self.uncount(slot, hash, old);
+        let (before, length) = (self.counted(hash, old), entry.value_len());
         let (version, expires_at) = if self.log.change_outside(old, change) {
             (self.stamp_at(place, base, stamp), expires_at)
+        } else if (self.log.entry(old).value_len(), self.log.entry(old).charged())
+            == (length, before.1)
+        {
+            self.log.touch(old);
+            return Edited::Done(base, base);
         } else {
+            // Damaged splices were made in part.
             (base, expiry)
         };
         let shape = self.log.head_shape(Some(kind), (version, expires_at), 0);
@@ -173,7 +178,9 @@ impl Shard {
             self.sweep.note(expires_at);
             self.log.overwrite(old, &head(Some(kind), version, expires_at), shape);
         }
-        self.recount(slot, hash, old);
+        let (after, header) = (self.counted(hash, old), self.header_mut(slot));
+        header.subtract(&before.0, before.1);
+        header.add(&after.0, after.1);
         if stays {
             self.charge();
             return Edited::Done(base, version);
@@ -187,45 +194,18 @@ impl Shard {
             self.put_down(place, Kept::Blocks(collection), head);
         } else {
             let body = BodyRef::Collection(kind, BlocksRef::One(collection.block(0)));
-            self.store(
-                slot,
-                hash,
-                None,
-                &RecordRef { key: place.stored(), version, expires_at, body },
-            );
+            let record = RecordRef { key: place.stored(), version, expires_at, body };
+            self.store(&self.plan(slot, hash, None, &record), &record);
             self.log.give_back(Kept::Blocks(collection));
             self.charge();
         }
         Edited::Done(base, version)
     }
 
-    /// Takes an entry out of the sums of its slot, while it changes.
-    fn uncount(&mut self, slot: Slot, hash: u64, handle: Handle) {
+    /// What an entry adds to the sums of its slot, and its bytes.
+    fn counted(&self, hash: u64, handle: Handle) -> (Share, usize) {
         let entry = self.log.entry(handle);
-        let (share, bytes) = (self.seeds.share(hash, &entry.record()), entry.charged());
-        self.header_mut(slot).subtract(&share, bytes);
-    }
-
-    /// Takes an entry into the sums of its slot again.
-    fn recount(&mut self, slot: Slot, hash: u64, handle: Handle) {
-        let entry = self.log.entry(handle);
-        let (share, bytes) = (self.seeds.share(hash, &entry.record()), entry.charged());
-        self.header_mut(slot).add(&share, bytes);
-    }
-
-    /// The version of a change, above the floors.
-    fn stamp_at(
-        &mut self,
-        place: &KeyPlace,
-        base: Version,
-        stamp: impl FnOnce(&mut Self, Version) -> Version,
-    ) -> Version {
-        let version = stamp(self, base);
-        debug_assert!(
-            version > self.header(place.slot()).floor(db_of(place.stored())),
-            "BUG: a change was stamped below a floor"
-        );
-        version
+        (self.seeds.share_of(hash, entry), entry.charged())
     }
 
     /// Writes all of a value anew that is there, if there is room.
@@ -237,18 +217,19 @@ impl Shard {
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> Edited {
         let (slot, hash, base) = (place.slot(), place.hash(), self.log.entry(old).version());
-        let mut record = RecordRef { key: place.stored(), version: base, expires_at, body };
-        let (need, mut old) = (self.room_beside(slot, hash, Some(old), &record), Some(old));
+        let version = self.stamp_at(place, base, stamp);
+        let record = RecordRef { key: place.stored(), version, expires_at, body };
+        let mut plan = self.plan(slot, hash, Some(old), &record);
+        let need = self.need(&plan);
         if need > 0 {
             if !make_room(self, need) {
                 return Edited::Short(need);
             }
             // It may have gone to make room.
-            old = self.find_at(place);
+            plan = self.plan(slot, hash, self.find_at(place), &record);
         }
-        record.version = self.stamp_at(place, base, stamp);
-        self.store(slot, hash, old, &record);
-        Edited::Done(base, record.version)
+        self.store(&plan, &record);
+        Edited::Done(base, version)
     }
 
     /// Takes a value out of the table, as one that stands outside the pages, and has room made; or
@@ -321,7 +302,7 @@ impl Shard {
 
     /// Where the head of an outside value goes that is edited, and the bytes that this adds to the
     /// budget at most.
-    fn plan(
+    fn plan_edit(
         &self,
         place: &KeyPlace,
         old: Handle,

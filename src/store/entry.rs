@@ -203,8 +203,18 @@ const fn expiry_at(flags: u8) -> usize {
 
 /// Bytes before the key, or before the number of what stands outside.
 const fn head_len(flags: u8) -> usize {
-    expiry_at(flags) + expiry_len(flags)
+    HEAD_LENS[flags as usize] as usize
 }
+
+/// The same for all flags: nearly every look at an entry needs it.
+static HEAD_LENS: [u8; 256] = {
+    let (mut lens, mut flags) = ([0; 256], u8::MAX);
+    loop {
+        lens[flags as usize] = (expiry_at(flags) + expiry_len(flags)).to_le_bytes()[0];
+        let Some(next) = flags.checked_sub(1) else { break lens };
+        flags = next;
+    }
+};
 
 const fn expiry_len(flags: u8) -> usize {
     match (flags & EXPIRES, flags & LATE) {
@@ -215,9 +225,7 @@ const fn expiry_len(flags: u8) -> usize {
 }
 
 fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    let mut array = [0; N];
-    array.copy_from_slice(&bytes[at..at + N]);
-    array
+    *bytes[at..].first_chunk().expect("an entry is as long as its head says")
 }
 
 /// A number of six bytes. It is read as eight, with the two bytes before it.
@@ -228,18 +236,21 @@ fn six_bytes(bytes: &[u8], at: usize) -> u64 {
 /// The bytes that an entry takes in its page, dead or not.
 #[inline]
 pub(super) fn len(bytes: &[u8]) -> usize {
-    let length = usize::from(u16::from_le_bytes(array(bytes, VALUE_LENGTH_AT)));
     let flags = bytes[0];
     if flags & DEAD != 0 {
-        return length;
+        return usize::from(u16::from_le_bytes(array(bytes, VALUE_LENGTH_AT)));
     }
-    let length = length & ((1 << LENGTH_BITS) - 1);
     let head = head_len(flags);
     if flags & OUTSIDE != 0 {
         head + NUMBER_LEN
     } else {
-        head + usize::from(bytes[KEY_LENGTH_AT]) + length
+        head + usize::from(bytes[KEY_LENGTH_AT]) + value_len(bytes)
     }
+}
+
+/// Bytes of the value of a live entry, as far as it stands in the page.
+fn value_len(bytes: &[u8]) -> usize {
+    usize::from(u16::from_le_bytes(array(bytes, VALUE_LENGTH_AT))) & ((1 << LENGTH_BITS) - 1)
 }
 
 /// Marks an entry as dead.
@@ -341,7 +352,7 @@ impl<'a> EntryRef<'a> {
             return outside.parts().1;
         }
         let start = head_len(self.bytes[0]) + usize::from(self.bytes[KEY_LENGTH_AT]);
-        BlocksRef::One(&self.bytes[start..len(self.bytes)])
+        BlocksRef::One(&self.bytes[start..][..value_len(self.bytes)])
     }
 
     /// The type of the value; `None` for a string and a tombstone.
@@ -375,6 +386,15 @@ impl<'a> EntryRef<'a> {
             _ if self.is_tombstone() => BodyRef::Tombstone,
             Some(kind) => BodyRef::Collection(kind, blocks),
             None => BodyRef::String(blocks.block(0)),
+        }
+    }
+
+    /// How many bytes the value has.
+    #[inline]
+    pub fn value_len(self) -> usize {
+        match self.outside() {
+            None => value_len(self.bytes),
+            Some(outside) => outside.value_len(),
         }
     }
 
@@ -448,6 +468,7 @@ impl<'a> EntryRef<'a> {
     }
 
     /// The bytes it takes, its place in the table not included.
+    #[inline]
     pub fn charged(self) -> usize {
         len(self.bytes) + self.outside().map_or(0, Outer::charged)
     }

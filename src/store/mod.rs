@@ -37,6 +37,7 @@ mod header;
 mod outside;
 mod pages;
 mod place;
+mod put;
 mod queue;
 mod shard;
 mod slabs;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::arrival::Arrival;
 use super::blocks::{self, Collection, Editing};
 use super::slabs::{Extent, SlabPool, extent_len};
-use crate::types::{BlocksMut, BlocksRef, BodyRef, RecordRef};
+use crate::types::{Blocks, BlocksMut, BlocksRef, BodyRef, RecordRef};
 
 /// Bytes of a length before key and value.
 const LENGTH_LEN: usize = 4;
@@ -40,6 +40,14 @@ impl<'a> Outer<'a> {
         match self {
             Self::Whole(key, value) => (key, BlocksRef::One(value)),
             Self::Blocks(collection) => (collection.key(), BlocksRef::Kept(collection)),
+        }
+    }
+
+    /// Bytes of the value.
+    pub(super) fn value_len(self) -> usize {
+        match self {
+            Self::Whole(_, value) => value.len(),
+            Self::Blocks(collection) => collection.bytes(),
         }
     }
 

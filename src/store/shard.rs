@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::budget::Budget;
 use super::digest::{Seeds, db_of, hashes_of};
-use super::entry::{EntryRef, Shape};
+use super::entry::EntryRef;
 use super::evict::Eviction;
 use super::expire::Sweep;
 use super::garbage::Garbage;
@@ -203,24 +203,21 @@ impl Shard {
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> Version {
         let (slot, hash, key) = (place.slot(), place.hash(), place.stored());
-        let mut record = RecordRef { key, version: Version::ZERO, expires_at, body };
-        let (mut old, mut made) = (self.find_at(place), 0);
+        let old = self.find_at(place);
+        let stored = old.map_or(Version::ZERO, |handle| self.log.entry(handle).version());
+        let record =
+            RecordRef { key, version: self.stamp_at(place, stored, stamp), expires_at, body };
+        let (mut plan, mut made) = (self.plan(slot, hash, old, &record), 0);
         // What is to be replaced may go for its own successor, which then takes more.
         for _ in 0..2 {
-            let need = self.room_beside(slot, hash, old, &record);
+            let need = self.need(&plan);
             if need <= made {
                 break;
             }
             make_room(self, need);
-            (old, made) = (self.find_at(place), need);
+            (plan, made) = (self.plan(slot, hash, self.find_at(place), &record), need);
         }
-        let stored = old.map_or(Version::ZERO, |handle| self.log.entry(handle).version());
-        record.version = stamp(self, stored);
-        debug_assert!(
-            record.version > self.header(slot).floor(db_of(key)),
-            "BUG: a write was stamped below a floor"
-        );
-        self.store(slot, hash, old, &record);
+        self.store(&plan, &record);
         record.version
     }
 
@@ -234,49 +231,9 @@ impl Shard {
         let old = self.data(slot).table.find(&self.log, hash, record.key);
         let merged = old.map_or(Merged::Applied, |handle| compare(&record, self.log.entry(handle)));
         if merged == Merged::Applied {
-            self.store(slot, hash, old, &record);
+            self.store(&self.plan(slot, hash, old, &record), &record);
         }
         merged
-    }
-
-    pub(super) fn store(
-        &mut self,
-        slot: Slot,
-        hash: u64,
-        old: Option<Handle>,
-        record: &RecordRef<'_>,
-    ) {
-        self.sweep.note(record.expires_at);
-        let shape = self.log.shape(record);
-        let queue = self.queue_for(slot, hash, old, shape);
-        let header = &mut self.slots[self.place.local(slot)].header;
-        header.add(&self.seeds.share(hash, record), shape.charged());
-        if let Some(handle) = old {
-            let entry = self.log.entry(handle);
-            header.subtract(&self.seeds.share(hash, &entry.record()), entry.charged());
-            if self.log.queue_of(handle) == queue {
-                if entry.has_shape(shape) {
-                    return self.log.overwrite(handle, record, shape);
-                }
-                if entry.can_shrink_to(shape) {
-                    self.log.shrink(handle, record, shape);
-                    return self.charge();
-                }
-            }
-        }
-        let uses = old.map_or(0, |handle| self.log.entry(handle).uses() + 1);
-        self.ghost.take(hash);
-        let target = Target::End(queue);
-        self.open_for(target, shape.len);
-        let new = self.log.append(target, record, shape, uses);
-        let SlotData { table, .. } = &mut self.slots[self.place.local(slot)];
-        if let Some(old) = old {
-            table.replace(hash, old, new);
-            self.log.kill(old);
-        } else {
-            self.insert(slot, hash, new);
-        }
-        self.charge();
     }
 
     /// Puts a handle into its slot's table.
@@ -301,34 +258,12 @@ impl Shard {
         let keys = Keys { log: &self.log, seeds: self.seeds };
         let SlotData { header, table } = &mut self.slots[self.place.local(slot)];
         let entry = self.log.entry(handle);
-        header.subtract(&self.seeds.share(hash, &entry.record()), entry.charged());
+        header.subtract(&self.seeds.share_of(hash, entry), entry.charged());
         let before = table.bytes();
         table.remove(keys, hash, handle);
         self.table_bytes = self.table_bytes + table.bytes() - before;
         self.held -= 1;
         self.log.take_value(handle)
-    }
-
-    /// Where a record of a key goes: an overwritten entry keeps its queue, and a key that comes
-    /// back soon after its eviction is not new.
-    pub(super) fn queue_for(
-        &self,
-        slot: Slot,
-        hash: u64,
-        old: Option<Handle>,
-        shape: Shape,
-    ) -> Queue {
-        if shape.is_tombstone() {
-            return Queue::Tombstones;
-        }
-        if !self.header(slot).copy.is_primary() {
-            return Queue::Replica;
-        }
-        match old.map(|handle| self.log.queue_of(handle)) {
-            Some(queue @ (Queue::Small | Queue::Main)) => queue,
-            _ if self.ghost.contains(hash) => Queue::Main,
-            _ => Queue::Small,
-        }
     }
 
     /// Opens a page where the next entry does not fit the last one. It is taken from what was
@@ -344,29 +279,7 @@ impl Shard {
     pub fn room_for(&self, slot: Slot, record: &RecordRef<'_>) -> usize {
         let hash = self.key_hash(record.key);
         let old = self.data(slot).table.find(&self.log, hash, record.key);
-        self.room_beside(slot, hash, old, record)
-    }
-
-    /// Bytes that a record adds to the budget at most beside the entry in whose place it is put.
-    pub(super) fn room_beside(
-        &self,
-        slot: Slot,
-        hash: u64,
-        old: Option<Handle>,
-        record: &RecordRef<'_>,
-    ) -> usize {
-        let shape = self.log.shape(record);
-        let queue = self.queue_for(slot, hash, old, shape);
-        if let Some(handle) = old.filter(|handle| self.log.queue_of(*handle) == queue) {
-            let entry = self.log.entry(handle);
-            if entry.has_shape(shape) || entry.can_shrink_to(shape) {
-                return 0;
-            }
-        }
-        // What is there now may be evicted before the record comes.
-        self.data(slot).table.growth(hash)
-            + shape.outside_bytes()
-            + self.page_for(Target::End(queue), shape.len)
+        self.need(&self.plan(slot, hash, old, record))
     }
 
     /// Bytes that writes of so many bytes of records add to the budget at most.

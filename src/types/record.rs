@@ -25,6 +25,7 @@ impl<'a> BodyRef<'a> {
     }
 
     /// The bytes of the value if they are in one piece; none of a tombstone.
+    #[inline]
     pub fn whole(self) -> Option<&'a [u8]> {
         match self {
             Self::String(value) => Some(value),

@@ -41,8 +41,8 @@ pub fn has_ended(blocks: BlocksRef<'_>, now: WallMillis) -> bool {
 
 impl<'a> HashRef<'a> {
     /// The hash that these blocks are. `seed` is that of the cluster's hashes.
-    pub const fn new(blocks: BlocksRef<'a>, seed: u64, now: WallMillis) -> Self {
-        Self { items: Sequence { blocks, shape: shape(seed) }, now }
+    pub fn new(blocks: BlocksRef<'a>, seed: u64, now: WallMillis) -> Self {
+        Self { items: Sequence::new(blocks, shape(seed)), now }
     }
 
     /// Whether fields may end at a time.

@@ -138,14 +138,11 @@ impl Layout {
 
     /// Where the item begins that so many are before, or where they end; and how many there are.
     pub(super) fn skip(self, bytes: &[u8], count: usize) -> (usize, usize) {
-        let (mut at, mut nth) = (0, 0);
-        while nth < count
-            && at < bytes.len()
-            && let Some(end) = self.end(bytes, at).filter(|end| *end <= bytes.len())
-        {
-            (at, nth) = (end, nth + 1);
+        match self {
+            Self::Text => walk(bytes.len(), count, |at| Self::Text.end(bytes, at)),
+            Self::Ranked => walk(bytes.len(), count, |at| Self::Ranked.end(bytes, at)),
+            Self::Pair | Self::Scored => walk(bytes.len(), count, |at| self.end(bytes, at)),
         }
-        (at, nth)
     }
 
     /// A field as bytes whose value ends at a time; 0 for never.
@@ -175,6 +172,18 @@ impl Layout {
         }
         out
     }
+}
+
+/// Passes so many items of `length` bytes, or all. Gives where that ends, and how many they were.
+fn walk(length: usize, count: usize, end: impl Fn(usize) -> Option<usize>) -> (usize, usize) {
+    let (mut at, mut nth) = (0, 0);
+    while nth < count
+        && at < length
+        && let Some(end) = end(at).filter(|end| *end <= length)
+    {
+        (at, nth) = (end, nth + 1);
+    }
+    (at, nth)
 }
 
 /// A text at the start of some bytes, and what is behind it.

@@ -2,7 +2,7 @@
 //! neighbours are joined.
 
 use super::item::Item;
-use super::sequence::{HEAD, LARGE, MAIN, Place, Sequence, Shape};
+use super::sequence::{HEAD, LARGE, MAIN, Place, Sequence, Shape, count_of};
 use super::{LEAF_MAX, SMALL_MAX};
 use crate::types::{BlocksMut, Splice};
 
@@ -30,7 +30,7 @@ struct Halves {
 impl Leaves<'_> {
     #[inline]
     pub(super) fn view(&self) -> Sequence<'_> {
-        Sequence { blocks: self.blocks.view(), shape: self.shape }
+        Sequence::new(self.blocks.view(), self.shape)
     }
 
     pub(super) fn splice(&mut self, block: usize, at: usize, removed: usize, part: &[u8]) {
@@ -78,29 +78,28 @@ impl Leaves<'_> {
         if view.is_small() {
             return self.change(0, place.at, 0, item);
         }
-        let (length, leaves) = (view.leaf(place.leaf).len(), view.leaves());
-        let is_full = length > 0
-            && (length + item.len() > LEAF_MAX
-                || view.count(place.leaf) >= self.shape.leaf_items())
-            && !self.shape.is_hashed();
+        let (length, count) = (view.leaf(place.leaf).len(), view.count(place.leaf));
+        let overflows = length + item.len() > LEAF_MAX || count >= self.shape.leaf_items();
+        let is_full = length > 0 && overflows && !self.shape.is_hashed();
         // A queue, or a series in its order, stays dense: the next leaf begins at its end.
-        if is_full && place.at == length && place.leaf + 1 == leaves {
-            self.add_leaf(leaves, item, 1, 0);
-            self.count_all(1);
+        if is_full && place.at == length && place.leaf + 1 == view.leaves() {
+            self.add_leaf(place.leaf + 1, item, 1, 0);
         } else if is_full && place.leaf == 0 && place.at == 0 {
             self.add_leaf(0, item, 1, 0);
-            self.count_all(1);
         } else {
             self.change(place.leaf, place.at, 0, item);
-            self.count(place.leaf, 1);
-            self.split(place.leaf);
+            self.set_count(place.leaf, count + 1);
+            if overflows {
+                self.split(place.leaf);
+            }
         }
+        self.count_all(1);
     }
 
     /// Puts an item in the place of one that has so many bytes.
     pub(super) fn replace(&mut self, place: Place, length: usize, item: &[u8]) {
         self.change(place.leaf, place.at, length, item);
-        if !self.view().is_small() {
+        if item.len() > length && !self.view().is_small() {
             self.split(place.leaf);
         }
     }
@@ -277,18 +276,24 @@ impl Leaves<'_> {
         if length == 0 && leaves > 1 {
             return self.remove_leaf(index);
         }
+        let is_short = length <= LEAF_MAX / 2 || view.count(index) <= self.shape.leaf_items() / 2;
+        if !is_short {
+            return;
+        }
+        // The counts first: they lie side by side, and the leaves do not.
+        let counts = view.counts();
+        let count = |leaf: usize| counts.get(leaf).copied().map_or(0, count_of);
         let fits = |left: usize| {
             left + 1 < leaves
+                && count(left) + count(left + 1) <= self.shape.leaf_items() / 4 * 3
                 && view.leaf(left).len() + view.leaf(left + 1).len() <= JOINED_MAX
-                && view.count(left) + view.count(left + 1) <= self.shape.leaf_items() / 4 * 3
         };
         let before = index.checked_sub(1);
         let left =
             Some(index).filter(|left| fits(*left)).or_else(|| before.filter(|left| fits(*left)));
-        let is_short = length <= LEAF_MAX / 2 || view.count(index) <= self.shape.leaf_items() / 2;
-        let Some(left) = left.filter(|_| is_short) else { return };
+        let Some(left) = left else { return };
         let (items, end) = (view.leaf(left + 1).to_vec(), view.leaf(left).len());
-        let count = view.count(left) + view.count(left + 1);
+        let count = count(left) + count(left + 1);
         self.change(left, end, 0, &items);
         self.set_count(left, count);
         self.remove_leaf(left + 1);

@@ -31,8 +31,8 @@ pub enum Popped {
 
 impl<'a> ListRef<'a> {
     /// The list that these blocks are.
-    pub const fn new(blocks: BlocksRef<'a>) -> Self {
-        Self(Sequence { blocks, shape: ELEMENTS })
+    pub fn new(blocks: BlocksRef<'a>) -> Self {
+        Self(Sequence::new(blocks, ELEMENTS))
     }
 
     /// How many elements it has.

@@ -66,6 +66,8 @@ pub(super) const MAIN: usize = 1;
 pub(super) struct Sequence<'a> {
     pub(super) blocks: BlocksRef<'a>,
     pub(super) shape: Shape,
+    /// What the first byte says.
+    flags: u8,
 }
 
 /// Where an item begins, or would.
@@ -80,16 +82,20 @@ pub(super) struct Place {
 }
 
 impl<'a> Sequence<'a> {
-    /// What the first byte says.
+    /// The items of this shape in some blocks.
     #[inline]
-    pub(super) fn flags(self) -> u8 {
-        self.blocks.block(0).first().copied().unwrap_or(0)
+    pub(super) fn new(blocks: BlocksRef<'a>, shape: Shape) -> Self {
+        Self { blocks, shape, flags: blocks.block(0).first().copied().unwrap_or(0) }
+    }
+
+    /// What the first byte says.
+    pub(super) const fn flags(self) -> u8 {
+        self.flags
     }
 
     /// Whether all items lie in block 0.
-    #[inline]
-    pub(super) fn is_small(self) -> bool {
-        self.flags() & LARGE == 0
+    pub(super) const fn is_small(self) -> bool {
+        self.flags & LARGE == 0
     }
 
     /// How many items there are.
@@ -131,8 +137,13 @@ impl<'a> Sequence<'a> {
         if self.is_small() {
             return self.blocks.block(0).get(1..).filter(|_| index == 0).unwrap_or_default();
         }
-        let number = self.numbers().get(index);
-        number.map_or(&[], |number| self.blocks.block(u32::from_le_bytes(*number) as usize))
+        self.numbers().get(index).map_or(&[], |number| self.numbered(*number))
+    }
+
+    /// The items of the leaf whose block has this number.
+    #[inline]
+    fn numbered(self, number: [u8; 4]) -> &'a [u8] {
+        self.blocks.block(u32::from_le_bytes(number) as usize)
     }
 
     /// The same, for a walk over them. Each item tells where the next one is, so a walk would wait
@@ -220,18 +231,11 @@ impl<'a> Sequence<'a> {
     /// beginning, and for none behind them.
     pub(super) fn partition(self, is_before: impl Fn(&Item<'a>) -> bool) -> Place {
         let layout = self.shape.layout;
-        let begins_before =
-            |leaf| layout.first(self.leaf(leaf)).is_some_and(|item| is_before(&item));
-        let (mut low, mut high) = (0, self.leaves());
-        while low < high {
-            let middle = usize::midpoint(low, high);
-            if begins_before(middle) {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        let leaf = low.saturating_sub(1);
+        let begins_before = |number: &[u8; 4]| {
+            layout.first(self.numbered(*number)).is_some_and(|item| is_before(&item))
+        };
+        let numbers = if self.is_small() { &[] } else { self.numbers() };
+        let leaf = numbers.partition_point(begins_before).saturating_sub(1);
         let items = layout.items(self.fetch_leaf(leaf)).take_while(is_before);
         let (nth, at) = items.fold((0, 0), |(nth, at), item| (nth + 1, at + item.len));
         Place { leaf, at, nth }
@@ -287,7 +291,7 @@ impl<'a> Sequence<'a> {
     }
 }
 
-fn count_of(bytes: [u8; 2]) -> usize {
+pub(super) fn count_of(bytes: [u8; 2]) -> usize {
     usize::from(u16::from_le_bytes(bytes))
 }
 

@@ -19,8 +19,8 @@ pub struct SetMut<'b>(Leaves<'b>);
 
 impl<'a> SetRef<'a> {
     /// The set that these blocks are. `seed` is that of the cluster's hashes.
-    pub const fn new(blocks: BlocksRef<'a>, seed: u64) -> Self {
-        Self(Sequence { blocks, shape: shape(seed) })
+    pub fn new(blocks: BlocksRef<'a>, seed: u64) -> Self {
+        Self(Sequence::new(blocks, shape(seed)))
     }
 
     /// How many members it has.

@@ -71,14 +71,14 @@ impl<'a> SortedRef<'a> {
         Self { blocks, seed }
     }
 
-    const fn by_score(self) -> Sequence<'a> {
-        Sequence { blocks: self.blocks, shape: BY_SCORE }
+    fn by_score(self) -> Sequence<'a> {
+        Sequence::new(self.blocks, BY_SCORE)
     }
 
     /// Where members are found: in a small one they lie in the order of their scores.
     fn by_name(self) -> Sequence<'a> {
         let shape = if self.by_score().is_small() { BY_SCORE } else { by_name(self.seed) };
-        Sequence { blocks: self.blocks, shape }
+        Sequence::new(self.blocks, shape)
     }
 
     /// How many members it has.

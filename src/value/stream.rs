@@ -285,8 +285,8 @@ pub fn texts(entry: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 impl<'a> StreamRef<'a> {
     /// The stream that these blocks are.
-    pub const fn new(blocks: BlocksRef<'a>) -> Self {
-        Self(Sequence { blocks, shape: ELEMENTS })
+    pub fn new(blocks: BlocksRef<'a>) -> Self {
+        Self(Sequence::new(blocks, ELEMENTS))
     }
 
     /// Where the records begin whose keys are not below this one.

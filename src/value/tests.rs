@@ -44,7 +44,7 @@ impl Copied {
         if blocks.block(0).first().is_some_and(|flags| flags & sequence::LARGE != 0) {
             let mut used = 0;
             for shape in shapes {
-                used += check_leaves(Sequence { blocks, shape: *shape });
+                used += check_leaves(Sequence::new(blocks, *shape));
             }
             let free = (blocks.block(0).len() - HEAD) / 4;
             let is_whole = shapes.is_empty() || used + free + 7 == blocks.count();

@@ -2,7 +2,7 @@
 
 use crate::cluster::ends::is_there;
 use crate::command::{self, CommandError};
-use crate::store::{Edited, KeyPlace, Shard};
+use crate::store::{Edited, EntryRef, KeyPlace, Shard};
 use crate::types::{BLOCK, BlocksMut, BlocksRef, ChangeRef, Kind, Splice, Splices};
 use crate::value;
 use crate::wire::replication::Happened;
@@ -44,7 +44,7 @@ impl SlotKeyspace<'_> {
         if entry.kind() != Some(kind) {
             return Err(CommandError::WrongType);
         }
-        let (length, expires_at) = (entry.body().len(), entry.expires_at());
+        let (length, expires_at) = (entry.value_len(), entry.expires_at());
         let sends_whole = self.heard && length < LARGE && !self.is_change(length, 0);
         if sends_whole {
             self.reserve_beside(length)?;
@@ -55,17 +55,18 @@ impl SlotKeyspace<'_> {
             let splices = notes.then_some(&mut splices);
             let mut noting = Noting { blocks, splices, is_changed: false };
             change(&mut noting);
-            is_empty = value::is_empty(noting.view());
+            is_empty = noting.is_changed && value::is_empty(noting.blocks.view());
             noting.is_changed
         };
         // What takes away, or has begun, is not refused: it makes room in the end.
+        let (command, may_pass) = (self.command, self.wrote || self.may_pass(false));
         let takes =
-            command::table::by_number(self.command.wire()).is_some_and(|row| !row.needs_memory());
-        let may_pass = takes || self.wrote || self.may_pass(false);
+            || command::table::by_number(command.wire()).is_some_and(|row| !row.needs_memory());
         let (shared, stamp) = (self.shared, self.stamp());
         let evictions = &mut self.evictions;
-        let make_room =
-            |shard: &mut Shard, need| shared.make_room(shard, need, evictions) || may_pass;
+        let make_room = |shard: &mut Shard, need| {
+            shared.make_room(shard, need, evictions) || may_pass || takes()
+        };
         match self.shard.change(place, expires_at, &mut noting, make_room, stamp) {
             Edited::Absent => return Ok(Changed::Gone),
             Edited::Short(bytes) => return Err(self.refused(bytes)),
@@ -76,7 +77,7 @@ impl SlotKeyspace<'_> {
                     (self.wrote, self.written) = (true, self.written + length.min(BLOCK));
                     return Ok(Changed::Done);
                 }
-                let length = self.shard.look(place).map_or(0, |entry| entry.body().len());
+                let length = self.shard.look(place).map_or(0, EntryRef::value_len);
                 let is_small = splices.len() <= length / 2;
                 if notes && is_small && length >= CHANGED_MIN {
                     let (key, part) = (place.stored(), &splices[..]);
