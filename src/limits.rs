@@ -422,6 +422,10 @@ pub const READ_AHEAD_MAX: usize = 16;
 /// Bytes of replies at which a connection stops starting requests and writes.
 pub const BATCH_REPLY_BYTES: usize = 256 * 1024;
 
+/// Bytes of replies that wait until the other connections of their thread have run. More leave at
+/// once: all connections would hold theirs at the same time.
+pub const REPLIES_HELD_MAX: usize = 16 * 1024;
+
 /// Bytes of whole requests that are read while the client does not take the replies of earlier
 /// ones.
 pub const INPUT_AHEAD: usize = 256 * 1024;

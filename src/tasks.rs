@@ -281,6 +281,20 @@ impl Default for Latch {
     }
 }
 
+/// Lets the tasks run that are ready on this thread. Other than [`tokio::task::yield_now`] it does
+/// not ask the system for more.
+pub async fn requeue() {
+    let mut has_waited = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_waited, true) {
+            return std::task::Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        std::task::Poll::Pending
+    })
+    .await;
+}
+
 /// Locks a mutex; a panic of an earlier holder does not spread.
 ///
 /// The process ends on a panic in a core task, so a poisoned lock is only ever seen in tests.

@@ -6,22 +6,40 @@ use crate::command::table::{ROWS, TABLE};
 /// Where a name's place in [`INDEX`] begins; 4 times as many places as rows keep runs short.
 const PLACES: usize = 1024;
 
-const fn hash(name: &[u8]) -> usize {
-    let mut hash: u32 = 0x811c_9dc5;
-    let mut at = 0;
-    while at < name.len() {
-        hash = (hash ^ (name[at] | 0x20) as u32).wrapping_mul(0x0100_0193);
-        at += 1;
+/// Bytes of a name that fit into its [`ending`].
+const ENDING_LEN: usize = 8;
+
+/// The last bytes of a name in lower case, as one number. Most names have no more.
+const fn ending(mut name: &[u8]) -> u64 {
+    let mut ending = 0;
+    while let [byte, rest @ ..] = name {
+        (ending, name) = (ending << u8::BITS | byte.to_ascii_lowercase() as u64, rest);
     }
-    (hash ^ (hash >> 15)) as usize % PLACES
+    ending
 }
+
+/// The best ten bits of a Fibonacci hash (Knuth, The Art of Computer Programming, volume 3, 6.4).
+const fn hash(ending: u64) -> usize {
+    (ending.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54) as usize % PLACES
+}
+
+/// The endings of the names, by row.
+static ENDINGS: [u64; COUNT] = {
+    let mut endings = [0; COUNT];
+    let mut row = 0;
+    while row < COUNT {
+        endings[row] = ending(TABLE[row].name.as_bytes());
+        row += 1;
+    }
+    endings
+};
 
 /// Row number + 1 by hash of the name, with the next place taken on a collision; 0 is empty.
 static INDEX: [u8; PLACES] = {
     let mut index = [0; PLACES];
     let mut row = 0;
     while row < TABLE.len() {
-        let mut place = hash(TABLE[row].name.as_bytes());
+        let mut place = hash(ENDINGS[row]);
         while index[place] != 0 {
             place = (place + 1) % PLACES;
         }
@@ -43,10 +61,15 @@ pub fn lookup(name: &[u8]) -> Option<&'static Row> {
     if name.len() > NAME_MAX {
         return None;
     }
-    let mut place = hash(name);
+    let ending = ending(name);
+    let mut place = hash(ending);
     loop {
-        let row = usize::from(*INDEX.get(place)?).checked_sub(1).and_then(|row| ROWS.get(row))?;
-        if row.name.as_bytes().eq_ignore_ascii_case(name) {
+        let number = usize::from(*INDEX.get(place)?).checked_sub(1)?;
+        let row = ROWS.get(number)?;
+        if ENDINGS.get(number) == Some(&ending)
+            && row.name.len() == name.len()
+            && (name.len() <= ENDING_LEN || row.name.as_bytes().eq_ignore_ascii_case(name))
+        {
             return Some(row);
         }
         place = (place + 1) % PLACES;
@@ -98,4 +121,20 @@ pub fn by_number(number: u16) -> Option<&'static Row> {
 /// The row of a subcommand by the name that a client sends, in any case of letters.
 pub fn lookup_subcommand(container: &'static Row, name: &[u8]) -> Option<&'static Row> {
     container.subcommands.iter().find(|row| row.last_name().as_bytes().eq_ignore_ascii_case(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_that_only_ends_like_a_command_is_none() {
+        for name in ["\0get", "xget", "sort\x7fro", "xremrangebyscore", "byscore", ""] {
+            assert!(lookup(name.as_bytes()).is_none(), "{name:?}");
+        }
+        for row in ROWS {
+            let found = lookup(row.name.to_uppercase().as_bytes());
+            assert_eq!(found.map(|found| found.id), Some(row.id));
+        }
+    }
 }

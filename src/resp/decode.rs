@@ -86,7 +86,7 @@ pub enum ProtocolError {
 type Span = (u32, u32);
 
 /// A complete request: where its arguments are, and how many bytes it took.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
     spans: SmallVec<[Span; 8]>,
     /// The unquoted arguments of an inline request; the spans point into it.
@@ -191,35 +191,38 @@ impl RequestParser {
     }
 
     /// Reads the request at the start of `buf`.
-    #[inline]
     pub fn next(&mut self, buf: &[u8]) -> Result<Parsed, ProtocolError> {
         match buf.first() {
             None => Ok(Parsed::Incomplete(1)),
-            Some(b'*') => match self.usual(buf) {
-                Some(request) => Ok(Parsed::Request(request)),
-                None => self.multibulk(buf),
-            },
+            Some(b'*') => {
+                let mut request = Request::default();
+                match self.usual(buf, &mut request) {
+                    Some(()) => Ok(Parsed::Request(request)),
+                    None => self.multibulk(buf),
+                }
+            }
             Some(_) => self.inline(buf),
         }
     }
 
     /// Reads a request of few arguments that is there as a whole, and has no fault: nearly all
-    /// are such. It need not remember how far it came, nor say what is wrong.
+    /// are such. It is read into its place, which must be empty: to move it costs as much again.
+    /// Gives `None` for any other request, which [`RequestParser::next`] reads.
     #[inline]
-    fn usual(&self, buf: &[u8]) -> Option<Request> {
+    pub fn usual(&self, buf: &[u8], request: &mut Request) -> Option<()> {
         let (count, mut at) = usual_line(buf, 0, b'*')?;
-        if !matches!(self.partial, Partial::Nothing) || count > self.limits.args_max {
+        let most = self.limits.args_max.min(request.spans.inline_size());
+        if !matches!(self.partial, Partial::Nothing) || count > most {
             return None;
         }
-        let mut spans = [(0, 0); 8];
-        for place in spans.get_mut(..count)? {
+        for _ in 0..count {
             let (length, start) = usual_line(buf, at, b'$')?;
             let end = start.checked_add(length).filter(|_| length <= self.limits.bulk_max)?;
-            *place = span(start..end).ok()?;
+            request.spans.push(span(start..end).ok()?);
             at = end.checked_add(2)?;
         }
-        let spans = SmallVec::from_buf_and_len(spans, count);
-        (at <= buf.len()).then_some(Request { spans, unquoted: None, consumed: at })
+        request.consumed = at;
+        (at <= buf.len()).then_some(())
     }
 
     fn inline(&mut self, buf: &[u8]) -> Result<Parsed, ProtocolError> {

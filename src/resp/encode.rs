@@ -357,7 +357,7 @@ impl<'a> Encoder<'a> {
         self.number(kind, len);
     }
 
-    fn number(&mut self, kind: u8, value: impl itoa::Integer + TryInto<u8>) {
+    fn number(&mut self, kind: u8, value: impl itoa::Integer + TryInto<u16>) {
         if self.has_room(NUMBER_LINE_MAX) {
             self.put_number(kind, value);
         }
@@ -365,12 +365,16 @@ impl<'a> Encoder<'a> {
 
     /// Most numbers are short: their lines are written in one piece of a known length.
     #[inline]
-    fn put_number(&mut self, kind: u8, value: impl itoa::Integer + TryInto<u8>) {
-        let digit = |value: u8| b'0' + value % 10;
+    fn put_number(&mut self, kind: u8, value: impl itoa::Integer + TryInto<u16>) {
+        let digit = |value: u16| b'0' + (value % 10) as u8;
         match value.try_into() {
             Ok(it @ ..10) => self.out.extend_from_slice(&[kind, digit(it), b'\r', b'\n']),
             Ok(it @ 10..100) => {
                 self.out.extend_from_slice(&[kind, digit(it / 10), digit(it), b'\r', b'\n']);
+            }
+            Ok(it @ 100..1000) => {
+                let line = [kind, digit(it / 100), digit(it / 10), digit(it), b'\r', b'\n'];
+                self.out.extend_from_slice(&line);
             }
             _ => self.put_line(kind, itoa::Buffer::new().format(value).as_bytes()),
         }

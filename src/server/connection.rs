@@ -35,7 +35,7 @@ use crate::server::signals::{has_mail, told};
 use crate::server::stats::{BatchCounts, Route};
 use crate::server::transaction::waits;
 use crate::server::{Awaited, Backend, Bundles, Port, Server, Turns};
-use crate::tasks::BoxFuture;
+use crate::tasks::{self, BoxFuture};
 use crate::types::Instant;
 
 /// Why a connection ended.
@@ -185,6 +185,10 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 if next == Next::Run {
                     // Peers and other clients have their turn on this thread.
                     tokio::task::yield_now().await;
+                } else if next == Next::Read && self.io.outbox.len() <= limits::REPLIES_HELD_MAX {
+                    // The other connections that are ready run first. Then all replies leave one
+                    // behind the other, and a client with many connections is woken once.
+                    tasks::requeue().await;
                 }
                 if next != Next::Run && client.is_closing() {
                     next = Next::End(Ended::Told);
@@ -454,8 +458,10 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// is sent any more.
     async fn await_replies(&mut self) -> bool {
         self.is_wide = false;
-        for sent in self.backend.send(&self.bundles) {
-            self.replies.wait_for_all(sent);
+        if !self.replies.all_at_once() {
+            for sent in self.backend.send(&self.bundles) {
+                self.replies.wait_for_all(sent);
+            }
         }
         let limit = self.server.live().config.output_buffer_limit.0;
         let Self { replies, io, session, .. } = self;
@@ -536,7 +542,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let mut wanted = self.session.answers_next();
         let from = self.replies.ready.len();
         let mut args = Args::new();
-        args.extend(one.args(&self.io.input));
+        one.args(&self.io.input).for_each(|arg| args.push(arg));
         if is_attack(&args) {
             self.server.refuse_browser(&self.client);
             return (None, After::Close);

@@ -12,7 +12,7 @@ use crate::server::{Backend, Server};
 use crate::types::Db;
 
 /// A request that was read ahead.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Ahead {
     request: Request,
     /// Where it lies in the input.
@@ -94,19 +94,28 @@ impl Requests {
                 break Stop::Full;
             }
             let input = all.get(at..).unwrap_or_default();
-            match self.parser.next(input) {
-                Ok(Parsed::Request(request)) => {
-                    let range = at..at + request.consumed();
-                    let arg = |at| request.arg(input, at);
-                    let row = arg(0).and_then(|name| parse::look_up(name, arg(1), request.len()));
-                    at = range.end;
-                    self.ahead.push(Ahead { request, range, row });
+            let one = self.ahead.push_mut(Ahead::default());
+            if self.parser.usual(input, &mut one.request).is_none() {
+                match self.parser.next(input) {
+                    Ok(Parsed::Request(request)) => one.request = request,
+                    Ok(Parsed::Skip(length)) => {
+                        self.ahead.pop();
+                        at += length;
+                        continue;
+                    }
+                    Ok(Parsed::Incomplete(needed)) => break Stop::Incomplete(needed),
+                    Err(error) => break Stop::Broken(error),
                 }
-                Ok(Parsed::Skip(length)) => at += length,
-                Ok(Parsed::Incomplete(needed)) => break Stop::Incomplete(needed),
-                Err(error) => break Stop::Broken(error),
             }
+            let mut args = one.request.each_arg(input);
+            let (name, second) = (args.next().unwrap_or_default(), args.next());
+            drop(args);
+            one.row = parse::look_up(name, second, one.request.len());
+            one.range = at..at + one.request.consumed();
+            at = one.range.end;
         };
+        // The place of a request that was not whole.
+        self.ahead.pop_if(|one| one.range.is_empty());
         let (mut keys, mut writes) = ([None; limits::READ_AHEAD_MAX], false);
         for (key, one) in keys.iter_mut().zip(&self.ahead) {
             *key = one.first_key(all);

@@ -71,7 +71,9 @@ impl SlowLog {
     /// Whether a command that took so long becomes an entry.
     pub(super) fn wants(&self, took: Duration) -> bool {
         let above = self.above.load(Ordering::Relaxed);
-        u128::try_from(above).is_ok_and(|above| took.as_micros() >= above)
+        // By the rough clock nearly all commands take no time.
+        above == 0
+            || !took.is_zero() && u128::try_from(above).is_ok_and(|it| took.as_micros() >= it)
     }
 
     /// Adds an entry.
