@@ -209,16 +209,20 @@ fn only_what_changes_of_a_large_value_is_sent() {
     let mut cluster = Cluster::started(2, &[]);
     cluster.wait_settled(2);
     let mut client = cluster.client(0);
-    let sent = || -> f64 {
-        let of = |node: &Node| node.metric("chickadee_quic_bytes_total", "sent");
-        cluster.nodes.iter().map(of).sum()
+    // A node adds up its traffic now and then: only the next sum has everything up to now.
+    let next_sum = |node: &Node| {
+        let sum = || node.metric("chickadee_quic_bytes_total", "sent");
+        let last = sum();
+        wait_for("the traffic is added up", || Some(sum()).filter(|sum| *sum > last))
     };
+    let sent = || -> f64 { cluster.nodes.iter().map(next_sum).sum() };
     let keys: Vec<String> = (0..10).map(key).collect();
     let mut value = vec![b'v'; 1_000_000];
     for key in &keys {
         assert_eq!(client.run(&[b"SET", key.as_bytes(), &value]), ok());
     }
     let before = sent();
+    assert!(before > 10_000_000.0, "the values themselves were sent: {before}");
     for key in &keys {
         for _ in 0..10 {
             assert_eq!(client.run(&["EXPIRE", key, "1000"]), Reply::Int(1));
@@ -227,7 +231,8 @@ fn only_what_changes_of_a_large_value_is_sent() {
         assert_eq!(client.run(&["APPEND", key, "end"]), Reply::Int(1_000_003));
     }
     // With what nodes tell each other all the time.
-    assert!(sent() - before < 500_000.0, "{}", sent() - before);
+    let changes = sent() - before;
+    assert!(changes < 500_000.0, "{changes}");
     // Either node was the replica of some of them.
     cluster.nodes[0].kill();
     value[500_000..500_006].copy_from_slice(b"middle");

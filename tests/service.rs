@@ -164,6 +164,8 @@ fn settings_are_read_again_and_wrong_ones_change_nothing() {
 
     // A password from now on; whoever was there before stays.
     let mut before = service.client();
+    // Only an answer shows that the node has accepted the connection.
+    assert_eq!(before.run(&["PING"]), Reply::Simple("PONG".into()));
     let password = service.folder.path().join("password");
     fs::write(&password, "first\n").unwrap();
     let file = format!("[client]\nmax_clients = 71\npassword_file = {password:?}\n");
