@@ -155,6 +155,15 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
         assert_eq!(hear(&name), "set expire incrby persist incrbyfloat append del");
         writer.run(&["SET", &name, "v", "PX", "100"]);
         assert_eq!(hear(&name), "set expire expired");
+        // Mostly the command comes before the sweep, which then finds nothing (seed 400029).
+        for command in ["DEL _", "SET _ w"] {
+            writer.run(&["SET", &name, "v", "PX", "1"]);
+            wait_for("it has expired", || (writer.run(&["GET", &name]) == NIL).then_some(()));
+            writer.run(&words(&command.replace('_', &name)));
+            assert_eq!(hear(&name), "set expire expired", "{command}");
+        }
+        writer.run(&["DEL", &name]);
+        assert_eq!(hear(&name), "set del");
     }
 }
 

@@ -58,6 +58,7 @@ impl Kept {
     }
 
     async fn ask(&mut self, line: &str) -> io::Result<Reply> {
+        tracing::debug!(line, "keeper asks");
         self.stream.write_all(line.as_bytes()).await?;
         loop {
             let reply = next_reply(&mut self.stream, &mut self.received).await?;
@@ -69,6 +70,7 @@ impl Kept {
 
     /// Forgets what it is told to forget; `false` if the reply says something else.
     fn forgets(&mut self, reply: &Reply) -> bool {
+        tracing::debug!(?reply, "keeper heard");
         let Reply::Push(parts) = reply else { return false };
         match parts.get(1) {
             Some(Reply::Array(names)) => {
@@ -118,7 +120,8 @@ impl Keeper {
             1 => vec!["SET", &written, &value, "PX", "700"],
             _ => vec!["SET", &written, &value],
         };
-        let _whatever_came_of_it = self.writer.run(&words).await;
+        let told = self.writer.run(&words).await;
+        tracing::debug!(?words, ?told, "keeper wrote");
         if self.kept.is_none() {
             self.nodes.rotate_left(1);
             self.kept = match timeout(PATIENCE, Kept::begin(self.nodes[0])).await {

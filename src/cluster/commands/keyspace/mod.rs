@@ -5,6 +5,7 @@
 //! after others have made some, as long as it has written nothing.
 
 mod change;
+mod tell;
 
 use std::borrow::Cow;
 
@@ -18,9 +19,7 @@ use crate::cluster::copies::watermarks;
 use crate::cluster::ends::is_there;
 use crate::cluster::view::View;
 use crate::cluster::workspace::Room;
-use crate::command::{
-    self, CommandError, EntryView, Id, Kept, Keyspace, Row, Seen, Value, waiting,
-};
+use crate::command::{self, CommandError, EntryView, Id, Kept, Keyspace, Row, Seen, Value};
 use crate::limits::{REPLY_ROOM_MIN, SLOT_REPLY_MAX};
 use crate::resp::Encoder;
 use crate::store::{Edit, Edited, EntryRef, KeyPlace, Shard};
@@ -156,77 +155,6 @@ impl<'a> SlotKeyspace<'a> {
         (self.wrote.then_some(self.items), self.evictions)
     }
 
-    /// Tells whoever wants to know what happened to a key, and who waits for something under it.
-    fn tell(&self, event: Event, name: &[u8]) {
-        self.note_event(event, name);
-        self.call_waiting(name);
-    }
-
-    /// Tells who waits for something under a key.
-    fn call_waiting(&self, name: &[u8]) {
-        if self.shared.waits.are_any() {
-            let there = self.live(name).and_then(EntryRef::kind);
-            // Its consumers are told, all of them.
-            let there = there.filter(|_| self.command != Id::XGroupDestroy);
-            let row = command::table::by_wire(self.command.wire());
-            let is_taken = row.is_some_and(|row| waiting::awaited(row).is_some());
-            self.shared.waits.happened(self.place(name).stored(), there, is_taken);
-        }
-    }
-
-    /// Tells that the present command has written a value.
-    fn tell_written(&self, name: &[u8]) {
-        if self.shared.events.are_wanted() || self.shared.waits.are_any() {
-            match self.written_event() {
-                Some(event) => self.tell(event, name),
-                // The next consumer has its turn.
-                None if self.command == Id::XReadGroup => self.call_waiting(name),
-                None => {}
-            }
-        }
-    }
-
-    fn note_written(&self, name: &[u8]) {
-        if let Some(event) = self.written_event().filter(|_| self.shared.events.are_wanted()) {
-            self.note_event(event, name);
-        }
-    }
-
-    fn note_event(&self, event: Event, name: &[u8]) {
-        if self.shared.events.are_wanted() {
-            self.shared.events.note(event, self.place(name).stored());
-        }
-    }
-
-    /// The event of a value that the present command writes. Nobody is told who has which entry of
-    /// a stream.
-    fn written_event(&self) -> Option<Event> {
-        Some(match self.command {
-            Id::XReadGroup | Id::XAck | Id::XClaim | Id::XAutoClaim => return None,
-            Id::HPExpire | Id::HExpireAt | Id::HPExpireAt => Event::HExpire,
-            Id::XGroupCreate => Event::XGroupCreate,
-            Id::XGroupSetId => Event::XGroupSetId,
-            Id::XGroupDestroy => Event::XGroupDestroy,
-            Id::XGroupCreateConsumer => Event::XGroupCreateConsumer,
-            Id::XGroupDelConsumer => Event::XGroupDelConsumer,
-            Id::Incr | Id::Decr | Id::IncrBy | Id::DecrBy => Event::IncrBy,
-            Id::IncrByFloat => Event::IncrByFloat,
-            Id::Append => Event::Append,
-            Id::SetRange => Event::SetRange,
-            Id::ZIncrBy => Event::ZIncr,
-            Id::Sort => Event::SortStore,
-            Id::Rename | Id::RenameNx => Event::RenameTo,
-            Id::Copy => Event::CopyTo,
-            Id::HMSet | Id::HSetNx => Event::HSet,
-            Id::SMove => Event::SAdd,
-            Id::BitField => Event::SetBit,
-            Id::PfMerge => Event::PfAdd,
-            Id::GeoAdd => Event::ZAdd,
-            Id::GeoRadius | Id::GeoRadiusByMember => Event::GeoSearchStore,
-            command => command.event(),
-        })
-    }
-
     fn leaves_tombstones(&self) -> bool {
         self.copies && !Rule::Tombstones.is_broken()
     }
@@ -252,6 +180,7 @@ impl<'a> SlotKeyspace<'a> {
         if self.short.is_some() {
             return;
         }
+        self.note_ended(name);
         let (place, stamp) = (self.place(name), self.stamp());
         let make_room = make_room(self.shared, &mut self.evictions);
         let version = self.shard.write(&place, (body, expires_at), make_room, stamp);
@@ -564,6 +493,7 @@ impl Keyspace for SlotKeyspace<'_> {
             }
             self.write(name, BodyRef::Tombstone, None);
         } else if is_kept {
+            self.note_ended(name);
             let place = self.place(name);
             self.shard.remove(self.slot, place.stored(), Version::MAX);
             self.wrote = true;
