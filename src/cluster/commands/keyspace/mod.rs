@@ -5,7 +5,7 @@
 //! after others have made some, as long as it has written nothing.
 
 mod change;
-mod tell;
+mod event;
 
 use std::borrow::Cow;
 
@@ -19,7 +19,9 @@ use crate::cluster::copies::watermarks;
 use crate::cluster::ends::is_there;
 use crate::cluster::view::View;
 use crate::cluster::workspace::Room;
-use crate::command::{self, CommandError, EntryView, Id, Kept, Keyspace, Row, Seen, Value};
+use crate::command::{
+    self, CommandError, EntryView, Id, Kept, Keyspace, Row, Seen, Value, waiting,
+};
 use crate::limits::{REPLY_ROOM_MIN, SLOT_REPLY_MAX};
 use crate::resp::Encoder;
 use crate::store::{Edit, Edited, EntryRef, KeyPlace, Shard};
@@ -153,6 +155,64 @@ impl<'a> SlotKeyspace<'a> {
         }
         self.items.travel_alone(self.room);
         (self.wrote.then_some(self.items), self.evictions)
+    }
+
+    /// Tells whoever wants to know what happened to a key, and who waits for something under it.
+    fn tell(&self, event: Event, name: &[u8]) {
+        self.note_event(event, name);
+        self.call_waiting(name);
+    }
+
+    /// Tells who waits for something under a key.
+    fn call_waiting(&self, name: &[u8]) {
+        if self.shared.waits.are_any() {
+            let there = self.live(name).and_then(EntryRef::kind);
+            // Its consumers are told, all of them.
+            let there = there.filter(|_| self.command != Id::XGroupDestroy);
+            let row = command::table::by_wire(self.command.wire());
+            let is_taken = row.is_some_and(|row| waiting::awaited(row).is_some());
+            self.shared.waits.happened(self.place(name).stored(), there, is_taken);
+        }
+    }
+
+    /// Tells that the present command has written a value.
+    fn tell_written(&self, name: &[u8]) {
+        if self.shared.events.are_wanted() || self.shared.waits.are_any() {
+            match event::of_write(self.command) {
+                Some(event) => self.tell(event, name),
+                // The next consumer has its turn.
+                None if self.command == Id::XReadGroup => self.call_waiting(name),
+                None => {}
+            }
+        }
+    }
+
+    fn note_written(&self, name: &[u8]) {
+        if let Some(event) =
+            event::of_write(self.command).filter(|_| self.shared.events.are_wanted())
+        {
+            self.note_event(event, name);
+        }
+    }
+
+    /// Tells of a value whose time is over, before a write takes it away. The sweep will not find
+    /// it any more, and clients may still keep it.
+    fn note_ended(&self, name: &[u8]) {
+        if self.shared.events.are_wanted()
+            && let Some(entry) = self.look(name)
+            && !entry.is_tombstone()
+            && !is_there(entry, self.now)
+        {
+            // Else it is a hash whose last field has ended.
+            let event = if entry.is_expired(self.now) { Event::Expired } else { Event::Del };
+            self.note_event(event, name);
+        }
+    }
+
+    fn note_event(&self, event: Event, name: &[u8]) {
+        if self.shared.events.are_wanted() {
+            self.shared.events.note(event, self.place(name).stored());
+        }
     }
 
     fn leaves_tombstones(&self) -> bool {
