@@ -186,3 +186,26 @@ fn a_script_that_runs_is_stopped_by_a_command_at_any_node() {
     let reply = script.join().unwrap();
     assert!(text(&reply).contains("killed by user"), "{reply:?}");
 }
+
+/// As Symfony's tag cache does. The script began anew for each command, and its time was over
+/// after some two thousand.
+#[test]
+fn a_script_deletes_thousands_of_keys_of_any_slots_one_by_one() {
+    const CLEAR: &str = "local deleted = 0
+        for _, name in ipairs(redis.call('smembers', KEYS[1])) do
+            local _, count = pcall(redis.call, 'del', name)
+            deleted = deleted + count
+        end
+        return deleted";
+    let cluster = Cluster::started(2, &["script.time_limit=1m", "peer.call_timeout=1s"]);
+    let mut client = cluster.client(0);
+    for part in 0..80 {
+        let names: Vec<String> = (0..100).map(|number| format!("key:{part}:{number}")).collect();
+        let (mut tag, mut set) = (vec!["SADD", "tag"], vec!["MSET"]);
+        tag.extend(names.iter().map(String::as_str));
+        set.extend(names.iter().step_by(2).flat_map(|name| [name, "v"]));
+        assert_eq!((client.run(&tag), client.run(&set)), (Reply::Int(100), ok()));
+    }
+    assert_eq!(client.run(&["EVAL", CLEAR, "1", "tag"]), Reply::Int(4_000));
+    assert_eq!(client.run(&["DBSIZE"]), Reply::Int(1));
+}

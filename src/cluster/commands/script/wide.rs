@@ -7,12 +7,14 @@
 //! writes: else it begins anew. Comparison and write are one step only where both are in one
 //! slot. What a script wrote before it was stopped stays.
 //!
-//! No thread waits inside a script. For each command it runs once more, with the replies that it
-//! has had so far.
+//! A script does not keep its thread while a command is under way. For each command it runs once
+//! more, with the replies that it has had so far. After many commands that takes longer than to
+//! wait. Then it waits for replies that come soon, for a bounded turn.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -27,6 +29,7 @@ use crate::command::{Id, Row, Runs, Seen, table, transaction};
 use crate::resp::{Encoder, Proto, Reply, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::script::{self, Call, Commands, Stop};
+use crate::tasks::Executor;
 use crate::types::{Db, Instant, Slot};
 
 use super::draft::{answer_plainly, selected};
@@ -38,6 +41,13 @@ slot, or all keys: that is for the client port";
 
 /// Why one begins anew once more later.
 const OTHERS_WRITE: &str = "others kept changing what the script had read";
+
+/// Commands after which a script waits for replies.
+const MANY: usize = 32;
+/// How long it waits for one. A later reply is there when the script runs once more.
+const PATIENCE: Duration = Duration::from_millis(20);
+/// For how long it goes on so. Then other scripts have their turn on the thread.
+const TURN: Duration = Duration::from_millis(100);
 
 /// Why one was stopped; what its commands wrote before is stored.
 const fn why(stop: Stop) -> &'static str {
@@ -69,20 +79,21 @@ struct Again<'s> {
     steps: &'s [Step],
     next: usize,
     db: Db,
-    /// The command that has no reply yet.
-    wanted: Option<Step>,
+    line: Line,
+    /// When it came to the first command that had no reply yet.
+    since: Option<Instant>,
+    /// Whether it has asked for a reply that it has not got. Then nothing more of this run counts.
+    is_owed: bool,
     limits: (u64, Instant),
     work: usize,
     /// Bytes that the arguments of the next command may have.
     left: usize,
 }
 
-/// What one run came to.
-enum Came {
-    /// To its end.
-    Over(Bytes),
-    /// To a command.
-    To(Step),
+/// By which a script asks for commands and gets their replies, one at a time.
+struct Line {
+    steps: tokio::sync::mpsc::Sender<Step>,
+    replies: mpsc::Receiver<Bytes>,
 }
 
 /// Whether a reply is that of a script which has to run command by command.
@@ -118,35 +129,47 @@ impl Cache {
         let mut left = shared.workspace.limit();
         let (mut looked, mut tries) = (Looked::default(), 0);
         loop {
+            let (asks, mut asked) = tokio::sync::mpsc::channel(1);
+            let (answers, replies) = mpsc::sync_channel(1);
             let (there, script) = (Arc::clone(shared), Arc::clone(&owned));
-            let run = async move {
-                let came = there.come_to_next(&script, &steps, (kills, until), left);
-                (came, steps)
+            let run = shared.scripts.thread.run("script", async move {
+                let line = Line { steps: asks, replies };
+                (there.run_again(&script, (&steps, line), (kills, until), left), steps)
+            });
+            let serve = async {
+                let (answers, mut new) = (answers, Vec::new());
+                while let Some(mut step) = asked.recv().await {
+                    step.reply = self.run_step((&owned, start), &step, &mut looked, left).await?;
+                    let _it_may_have_stopped_waiting = answers.try_send(step.reply.clone());
+                    left = left.saturating_sub(step.bytes());
+                    new.push(step);
+                }
+                Some(new)
             };
-            let Some((came, known)) = shared.scripts.thread.run("script", run).await else {
-                return error_reply(owned.proto, &errors::try_again(ENDS));
-            };
-            steps = known;
-            let mut step = match came {
-                Came::Over(reply) => return reply,
-                Came::To(step) => step,
-            };
-            match self.run_step((&owned, start), &step, &mut looked, left).await {
-                Some(reply) => step.reply = reply,
-                None if tries >= TRIES_MAX => {
+            steps = match tokio::join!(biased; run, serve) {
+                (None, _) => return error_reply(owned.proto, &errors::try_again(ENDS)),
+                (Some((Some(reply), _)), _) => return reply,
+                (Some((None, mut known)), Some(new)) => {
+                    known.extend(new);
+                    known
+                }
+                (Some(_), None) if tries >= TRIES_MAX => {
                     return error_reply(owned.proto, &errors::try_again(OTHERS_WRITE));
                 }
-                None => {
-                    tries += 1;
-                    (looked, steps, left) =
-                        (Looked::default(), Vec::new(), shared.workspace.limit());
-                    continue;
+                (Some(_), None) => {
+                    (tries, looked, left) =
+                        (tries + 1, Looked::default(), shared.workspace.limit());
+                    Vec::new()
                 }
-            }
-            let args: usize = step.args.iter().map(Bytes::len).sum();
-            left = left.saturating_sub(args + step.reply.len());
-            steps.push(step);
+            };
         }
+    }
+}
+
+impl Step {
+    /// Bytes of its arguments and its reply.
+    fn bytes(&self) -> usize {
+        self.args.iter().chain([&self.reply]).map(Bytes::len).sum()
     }
 }
 
@@ -256,36 +279,56 @@ impl Cache {
 }
 
 impl Shared {
-    /// Runs a script until it comes to a command that has no reply yet.
-    fn come_to_next(
+    /// Runs a script to its reply; `None` if it came to a command whose reply it does not wait for.
+    fn run_again(
         &self,
         script: &Owned,
-        steps: &[Step],
+        (steps, line): (&[Step], Line),
         limits: (u64, Instant),
         left: usize,
-    ) -> Came {
+    ) -> Option<Bytes> {
         let args: Vec<&[u8]> = script.args.iter().map(|arg| &**arg).collect();
         let (Ok(parts), Some(text)) = (Parts::of(&args), args.get(1)) else {
-            return Came::Over(error_reply(script.proto, errors::SYNTAX));
+            return Some(error_reply(script.proto, errors::SYNTAX));
         };
         let is_read_only = matches!(script.row.id, Id::EvalRo | Id::EvalShaRo);
         let memory = self.workspace.limit();
         let call =
             Call { text, keys: parts.keys, arguments: parts.arguments, is_read_only, memory };
         let (db, shared) = (script.db, self);
-        let mut again = Again { shared, steps, next: 0, db, wanted: None, limits, work: 0, left };
+        let mut again = Again {
+            shared,
+            steps,
+            next: 0,
+            db,
+            line,
+            since: None,
+            is_owed: false,
+            limits,
+            work: 0,
+            left,
+        };
         let mut out = Vec::new();
         let mut reply = Encoder::within(&mut out, script.proto, script.room);
         let ended = script::run(&call, &mut again, &mut reply);
         let is_too_long = reply.take_back();
-        match (again.wanted, ended) {
-            (Some(step), _) => Came::To(step),
-            (None, Ok(())) if is_too_long => {
-                Came::Over(error_reply(script.proto, errors::REPLY_TOO_LONG))
-            }
-            (None, Ok(())) => Came::Over(out.into()),
-            (None, Err(stop)) => Came::Over(error_reply(script.proto, why(stop))),
+        match ended {
+            _ if again.is_owed => None,
+            Ok(()) if is_too_long => Some(error_reply(script.proto, errors::REPLY_TOO_LONG)),
+            Ok(()) => Some(out.into()),
+            Err(stop) => Some(error_reply(script.proto, why(stop))),
         }
+    }
+}
+
+impl Again<'_> {
+    /// Whether it waits for the reply to its next command. A thread that is not the scripts' own
+    /// would keep that reply from coming.
+    fn waits(&mut self) -> bool {
+        let now = self.shared.clock.now();
+        self.next > MANY
+            && !matches!(self.shared.scripts.thread, Executor::Caller)
+            && now.saturating_since(*self.since.get_or_insert(now)) < TURN
     }
 }
 
@@ -301,8 +344,8 @@ impl Commands for Again<'_> {
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
-        if let Some(step) = self.steps.get(self.next) {
-            self.next += 1;
+        self.next += 1;
+        if let Some(step) = self.steps.get(self.next - 1) {
             let is_same = step.args.iter().map(|arg| &**arg).eq(args.iter().copied());
             if is_same {
                 self.db = selected(row, args).unwrap_or(self.db);
@@ -315,9 +358,20 @@ impl Commands for Again<'_> {
         if args_len(args) > self.left {
             return Err(Stop::Memory);
         }
-        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        let (db, proto) = (self.db, reply.proto());
-        self.wanted = Some(Step { row, db, proto, args, reply: Bytes::new() });
-        Err(Stop::Again)
+        self.look(0)?;
+        if std::mem::replace(&mut self.is_owed, true) {
+            return Err(Stop::Again);
+        }
+        let own = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        let step = Step { row, db: self.db, proto: reply.proto(), args: own, reply: Bytes::new() };
+        // Nobody takes it if the client has gone.
+        self.line.steps.try_send(step).map_err(|_| Stop::Again)?;
+        let came = self.waits().then(|| self.line.replies.recv_timeout(PATIENCE).ok());
+        let came = came.flatten().ok_or(Stop::Again)?;
+        self.is_owed = false;
+        self.left = self.left.saturating_sub(args_len(args) + came.len());
+        self.db = selected(row, args).unwrap_or(self.db);
+        reply.encoded(&came);
+        Ok(())
     }
 }
