@@ -128,6 +128,13 @@ pub const FAN_OUT_MAX: usize = 512;
 /// Keys of one command that are looked at without a pause, or under one hold of a shard lock.
 pub const FAN_OUT_STEP: usize = 4096;
 
+/// Keys of a transaction that only reads, up to which it sees them at one moment. One with more is
+/// a pipeline for speed, and would seldom find all of them unchanged.
+pub const MOMENT_KEYS_MAX: usize = 128;
+
+/// How often such a transaction reads while others change its keys. Then its last replies stand.
+pub const MOMENT_TRIES_MAX: usize = 4;
+
 /// Keys that one `SCAN` call looks at, whatever its `COUNT` says.
 pub const SCAN_COUNT_MAX: usize = 65_536;
 

@@ -202,6 +202,30 @@ fn a_message_does_not_split_a_transaction() {
     });
 }
 
+/// A worker of arq stores a job's result, and then takes the job from the queue. A client that
+/// asked for both in one transaction found neither.
+#[test]
+fn a_transaction_that_only_reads_sees_its_slots_at_one_moment() {
+    let cluster = Cluster::started(3, &["peer.call_timeout=1s"]);
+    let (mut worker, mut client) = (cluster.client(0), cluster.client(1));
+    // Reads in between, so that the worker often ends a job while they run.
+    let between: Vec<String> = (0..20).map(|number| format!("get other{number}")).collect();
+    for job in 0..100 {
+        run(&mut worker, &format!("sadd queue {job}"));
+        let lines =
+            format!("multi\nexists result{job}\n{}\nsismember queue {job}", between.join("\n"));
+        run(&mut client, &lines);
+        run(&mut worker, &format!("multi\nset result{job} done\nsrem queue {job}"));
+        let replies = std::thread::scope(|scope| {
+            scope.spawn(|| run(&mut worker, "exec"));
+            run(&mut client, "exec")
+        });
+        let Reply::Array(Some(replies)) = replies else { panic!("{replies:?}") };
+        assert_eq!(replies.len(), 22);
+        assert!(replies.contains(&Reply::Int(1)), "job {job} is neither queued nor done");
+    }
+}
+
 #[test]
 fn a_script_does_not_split_a_transaction_on_one_slot() {
     at_all_nodes(&Cluster::started(3, &["peer.call_timeout=1s"]), |client| {

@@ -6,16 +6,18 @@
 //! part that a node refuses because the slot is on its way to another one is sent there.
 //!
 //! Watched keys are compared by version. The part of their slot compares them again under its lock.
+//! A transaction that only reads watches its own keys, so that it sees all slots at one moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 
 use crate::cluster::{Cache, CommandCall, Port};
 use crate::command::parse::keys;
 use crate::command::{Id, Row, Runs, transaction};
-use crate::limits::READ_AHEAD_MAX;
+use crate::limits::{MOMENT_KEYS_MAX, MOMENT_TRIES_MAX, READ_AHEAD_MAX};
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::tasks::BoxFuture;
@@ -25,7 +27,7 @@ use super::call::{error_reply, null_reply};
 use super::merged::Merged;
 use super::parts::Parts;
 use super::script::is_wide;
-use super::watch::{Watched, are_equal, watches};
+use super::watch::{Watched, are_equal, put_watch, seen_in, watches};
 
 /// A command of a transaction, as `EXEC` finds it.
 #[derive(Clone, Debug)]
@@ -84,6 +86,9 @@ enum Ran {
     Failed(Bytes),
 }
 
+/// Keys with their databases.
+type KeysBySlot = BTreeMap<Slot, Vec<(Db, Bytes)>>;
+
 /// A transaction on its way.
 struct Execution {
     cache: Cache,
@@ -91,6 +96,8 @@ struct Execution {
     port: Port,
     room: usize,
     watched: BTreeMap<Slot, Vec<Watched>>,
+    /// The keys of its commands, if it is to see them at one moment.
+    read: Option<KeysBySlot>,
     answers: Vec<Answer>,
     /// Parts that have not run, in the order of their first commands.
     parts: Vec<Part>,
@@ -116,6 +123,7 @@ impl Cache {
             port,
             room,
             watched: of_slots,
+            read: keys_read(&commands),
             answers: Vec::with_capacity(commands.len()),
             parts: Vec::new(),
             part_of: BTreeMap::new(),
@@ -282,7 +290,7 @@ impl Execution {
     /// Whether a watched key has changed; or it cannot be told, which is an error in its place.
     async fn has_changed(&mut self) -> bool {
         for (slot, watched) in &self.watched {
-            let ran = self.run_part(*slot, &watches(watched)).await;
+            let ran = self.run_part(*slot, &watches(watched), self.room).await;
             if !matches!(ran, Ran::Replies(_)) {
                 return true;
             }
@@ -294,8 +302,12 @@ impl Execution {
     /// only one.
     async fn run_parts(&mut self, is_alone: bool) -> Option<Bytes> {
         self.part_of.clear();
+        let mut read = self.read_at_one_moment().await.into_iter();
         for part in std::mem::take(&mut self.parts) {
-            let ran = self.run_part(part.slot, &part.args).await;
+            let ran = match read.next() {
+                Some(ran) => ran,
+                None => self.run_part(part.slot, &part.args, self.room).await,
+            };
             let error = match ran {
                 Ran::Replies(replies) => {
                     self.has_begun = true;
@@ -319,8 +331,45 @@ impl Execution {
         None
     }
 
-    async fn run_part(&self, slot: Slot, args: &[Bytes]) -> Ran {
-        let shape = (self.proto, self.port, self.room);
+    /// Runs parts that only read, until the keys of all others are unchanged after the last. Then
+    /// the replies show the moment in which the last part ran. Gives them as far as the first part
+    /// that fails; none if the transaction is not of this kind.
+    async fn read_at_one_moment(&self) -> Vec<Ran> {
+        let mut all = Vec::new();
+        let Some(read) = self.read.as_ref().filter(|_| self.parts.len() > 1) else { return all };
+        for tries_left in (0..MOMENT_TRIES_MAX).rev() {
+            all.clear();
+            let (mut comparisons, mut room) = (Vec::new(), self.room);
+            for (place, Part { slot, args, places }) in self.parts.iter().enumerate() {
+                let is_compared = tries_left > 0 && place + 1 < self.parts.len();
+                let keys = read.get(slot).filter(|_| is_compared).map_or(&[][..], Vec::as_slice);
+                let mut args = args.clone();
+                for (db, key) in keys {
+                    put_watch(&mut args, *db, key, None);
+                }
+                let ran = self.run_part(*slot, &args, room).await;
+                let Ran::Replies(replies) = &ran else {
+                    all.push(ran);
+                    return all;
+                };
+                room = room.saturating_sub(replies.iter().map(Bytes::len).sum());
+                let mut comparison = watches(&[]);
+                for ((db, key), seen) in keys.iter().zip(replies.iter().skip(places.len())) {
+                    put_watch(&mut comparison, *db, key, Some(seen_in(seen).unwrap_or_default()));
+                }
+                comparisons.extend(is_compared.then_some((*slot, comparison)));
+                all.push(ran);
+            }
+            let compared = comparisons.iter().map(|(slot, args)| self.run_part(*slot, args, room));
+            if !join_all(compared).await.iter().any(|ran| matches!(ran, Ran::Changed)) {
+                break;
+            }
+        }
+        all
+    }
+
+    async fn run_part(&self, slot: Slot, args: &[Bytes], room: usize) -> Ran {
+        let shape = (self.proto, self.port, room);
         let reply = self.cache.run_at(Id::Exec, (slot, Db::default()), args, shape).await;
         if is_null(&reply) {
             return Ran::Changed;
@@ -366,6 +415,23 @@ impl Execution {
         }
         out.into()
     }
+}
+
+/// The keys of a transaction, if it does nothing but read a few.
+fn keys_read(commands: &[Queued]) -> Option<KeysBySlot> {
+    if commands.iter().filter_map(Queued::row).any(|row| row.is_write() || row.is_wide()) {
+        return None;
+    }
+    let (mut read, mut left) = (KeysBySlot::new(), MOMENT_KEYS_MAX);
+    for command in commands {
+        let Queued::Command { row, db, args } = command else { continue };
+        let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+        for key in keys(row, &args) {
+            left = left.checked_sub(1)?;
+            read.entry(slot_of(key)).or_default().push((*db, Bytes::copy_from_slice(key)));
+        }
+    }
+    Some(read)
 }
 
 /// Whether a command publishes. It waits until the parts around it have run.

@@ -42,11 +42,7 @@ impl Cache {
                 let args = [Bytes::from_static(b"watch"), key.clone()];
                 let reply =
                     cache.run_at(Id::Watch, (slot_of(&key), db), &args, (proto, port, 0)).await;
-                let seen = match Reply::decode(&reply) {
-                    Ok(Some((Reply::Bulk(seen), _))) => Seen::from_bytes(&seen),
-                    _ => None,
-                };
-                watched.push(Watched { db, seen: seen.ok_or(reply)?, key });
+                watched.push(Watched { db, seen: seen_in(&reply).ok_or(reply)?, key });
                 if watched.len().is_multiple_of(READ_AHEAD_MAX) {
                     // Own keys are answered at once: others of this thread have their turn.
                     tokio::task::yield_now().await;
@@ -60,14 +56,25 @@ impl Cache {
 /// The start of a slot's operation: the comparison of its watched keys.
 pub(in crate::cluster) fn watches(watched: &[Watched]) -> Vec<Bytes> {
     let mut args = vec![Bytes::from_static(b"exec")];
-    if let Some(row) = table::by_wire(Id::Watch.wire()) {
-        for Watched { db, key, seen } in watched {
-            let seen = Bytes::copy_from_slice(&seen.to_bytes());
-            let step = [Bytes::from_static(b"watch"), key.clone(), seen];
-            transaction::put(&mut args, row, *db, step.into_iter());
-        }
+    for Watched { db, key, seen } in watched {
+        put_watch(&mut args, *db, key, Some(*seen));
     }
     args
+}
+
+/// Appends a step to a slot's operation. It compares the key with `seen`, or answers what is there.
+pub(super) fn put_watch(args: &mut Vec<Bytes>, db: Db, key: &Bytes, seen: Option<Seen>) {
+    let mut step = vec![Bytes::from_static(b"watch"), key.clone()];
+    step.extend(seen.map(|seen| Bytes::copy_from_slice(&seen.to_bytes())));
+    if let Some(row) = table::by_wire(Id::Watch.wire()) {
+        transaction::put(args, row, db, step.into_iter());
+    }
+}
+
+/// What the reply to `WATCH` at a slot tells; `None` if it is an error.
+pub(super) fn seen_in(reply: &[u8]) -> Option<Seen> {
+    let Ok(Some((Reply::Bulk(seen), _))) = Reply::decode(reply) else { return None };
+    Seen::from_bytes(&seen)
 }
 
 /// Whether all are the same.
