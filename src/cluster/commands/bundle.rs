@@ -18,7 +18,7 @@ use crate::cluster::workspace::Room;
 use crate::cluster::{Cache, CommandCall};
 use crate::command::{Row, Runs, parse, table};
 use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
-use crate::peers::{Answer, Call, CallError, Served};
+use crate::peers::{Answer, Served};
 use crate::resp::Proto;
 use crate::store::{Access, KeyPlace};
 use crate::tasks::{BoxFuture, lock};
@@ -45,10 +45,10 @@ const _: () = assert!(BUNDLE_MAX + BUNDLE_PART_MAX <= LANE_PAYLOAD_MAX);
 const FIRST_ROOM: usize = 2048;
 
 /// What a connection has gathered.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Bundles(Mutex<Gathered>);
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Gathered {
     /// One for each node at most.
     open: Vec<Bundle>,
@@ -57,7 +57,6 @@ struct Gathered {
     next: u32,
 }
 
-#[derive(Debug)]
 struct Bundle {
     number: u32,
     to: NodeId,
@@ -67,7 +66,6 @@ struct Bundle {
 }
 
 /// A command of a bundle.
-#[derive(Debug)]
 struct Member {
     row: &'static Row,
     turn: Turn,
@@ -96,12 +94,6 @@ pub struct InBundle {
     pub bundle: u32,
     /// Its place there.
     pub at: usize,
-}
-
-impl std::fmt::Debug for Sent {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Sent").field("number", &self.number).finish_non_exhaustive()
-    }
 }
 
 impl Cache {
@@ -156,20 +148,13 @@ impl Cache {
         let request = Bytes::from(request).slice(start..);
         let answers = self.answers_of(to);
         let call = self.call(to, &request, false, Duration::ZERO);
-        let replies = self.clone().replies((to, answers), request, members, call);
-        Sent { number, replies: Box::pin(replies) }
-    }
-
-    async fn replies(
-        self,
-        (to, answers): (NodeId, u64),
-        request: Bytes,
-        members: Vec<Member>,
-        call: Call,
-    ) -> Vec<Came> {
-        let answer = call.await;
-        self.note_call(to, answers, &answer);
-        self.sort_out(to, &request, members, &answer)
+        let cache = self.clone();
+        let replies = Box::pin(async move {
+            let answer = call.await;
+            cache.note_call(to, answers, &answer);
+            cache.sort_out(to, &request, members, &answer)
+        });
+        Sent { number, replies }
     }
 
     /// Takes the answer apart. Each command that was not executed goes on by itself.
@@ -192,23 +177,18 @@ impl Cache {
         };
         let mut served = 0;
         for (mut member, run) in members.into_iter().zip(parts(request)) {
-            let tried = match (answer, answers.next().and_then(<[u8]>::split_first)) {
+            let instead = match (answer, answers.next().and_then(<[u8]>::split_first)) {
                 (Ok(bytes), Some((&REPLY, reply))) => {
                     served += 1;
                     member.turn.ends(if member.row.is_write() { End::Served } else { End::Read });
                     replies.push(Came::Reply(bytes.slice_ref(reply)));
                     continue;
                 }
-                (Ok(_), Some((&RESPONSE, response))) => match Response::decode(response) {
-                    Some(Response::NotPrimary(hint)) => Tried::Elsewhere(hint),
-                    Some(Response::Crowded) => Tried::Crowded,
-                    Some(Response::Long) => Tried::Long,
-                    _ => Tried::Failed(CallError::not_understood()),
-                },
-                (Ok(_), _) => Tried::Failed(CallError::not_understood()),
-                (Err(CallError::Busy), _) => Tried::Crowded,
-                (Err(error), _) => Tried::Failed(error.clone()),
+                (Ok(_), Some((&RESPONSE, response))) => Ok(Response::decode(response)),
+                (Ok(_), _) => Ok(None),
+                (Err(error), _) => Err(error.clone()),
             };
+            let tried = Tried::without_reply(instead);
             let Some(run) = Run::read(run) else {
                 replies.push(Came::Reply(not_sent(Proto::Resp2)));
                 continue;
@@ -223,6 +203,7 @@ impl Cache {
 }
 
 /// The answer to a bundle, in the making.
+#[derive(Default)]
 struct Answering {
     /// Behind bytes that are free for its head.
     out: Vec<u8>,
@@ -238,13 +219,9 @@ impl Cache {
     /// Executes the operations of a bundle.
     pub(in crate::cluster) fn run_all(&self, bundle: &[u8]) -> Served {
         let store = &self.shared.store;
-        let mut answering = Answering {
-            out: Vec::with_capacity(FIRST_ROOM.max(2 * bundle.len())),
-            rooms: Vec::new(),
-            written: Vec::new(),
-            numbers: Vec::new(),
-        };
-        answering.out.resize(HEAD_MAX, 0);
+        let mut out = Vec::with_capacity(FIRST_ROOM.max(2 * bundle.len()));
+        out.resize(HEAD_MAX, 0);
+        let mut answering = Answering { out, ..Answering::default() };
         let (mut runs, mut number) = (parts(bundle).peekable(), 0);
         let mut next: SmallVec<[Option<(&Row, Run<'_>)>; READ_AHEAD_MAX]> = SmallVec::new();
         let mut places: SmallVec<[Option<KeyPlace>; READ_AHEAD_MAX]> = SmallVec::new();
@@ -344,10 +321,10 @@ impl Answering {
         self.out = out;
     }
 
-    fn finish(&mut self, cache: &Cache) -> Bytes {
-        let mut out = mem::take(&mut self.out);
+    fn finish(self, cache: &Cache) -> Bytes {
+        let Self { mut out, rooms, .. } = self;
         let start = Response::all_in_place(&mut out);
-        let rooms = mem::take(&mut self.rooms).into_iter().reduce(Room::join);
+        let rooms = rooms.into_iter().reduce(Room::join);
         let room = rooms.or_else(|| cache.shared.workspace.charge(out.len()));
         let bytes = match room {
             Some(room) => room.hold(out),

@@ -27,7 +27,7 @@ pub enum Port {
 }
 
 /// A command of a client.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct CommandCall<'a> {
     /// Its row of the command table.
     pub row: &'static Row,

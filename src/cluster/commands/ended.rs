@@ -26,7 +26,6 @@ const FIELDS_PER_MILLI: u64 = 10;
 const WALKED: [usize; 2] = [5_000, 2_000];
 
 /// What a look at some fields found.
-#[derive(Debug, Default)]
 struct Looked {
     cursor: u64,
     count: usize,
@@ -43,13 +42,9 @@ impl Cache {
         let now = shared.clock.wall();
         for _ in 0..AT_ONCE {
             let Some(key) = shared.ends.take(now) else { return };
-            let (mut looked, mut next, mut count) = (Looked::default(), None, 0_usize);
-            let pause = |count: usize| {
-                let pause = PAUSE.saturating_add(count as u64 / FIELDS_PER_MILLI);
-                WallMillis(now.0.saturating_add(pause))
-            };
-            while let Some(step) = shared.look_at_fields(&key, looked.cursor, now) {
-                looked = step;
+            let (mut cursor, mut next, mut count) = (0, None, 0_usize);
+            while let Some(looked) = shared.look_at_fields(&key, cursor, now) {
+                cursor = looked.cursor;
                 count += looked.count;
                 next = [next, looked.next].into_iter().flatten().min();
                 if !looked.ended.is_empty() {
@@ -57,13 +52,14 @@ impl Cache {
                     // It may have been refused.
                     next = Some(now);
                 }
-                if looked.cursor == 0 {
+                if cursor == 0 {
                     break;
                 }
                 tokio::task::yield_now().await;
             }
             if let Some(next) = next {
-                shared.ends.note(&key, next.max(pause(count)));
+                let pause = PAUSE.saturating_add(count as u64 / FIELDS_PER_MILLI);
+                shared.ends.note(&key, next.max(WallMillis(now.0.saturating_add(pause))));
             }
         }
     }

@@ -39,8 +39,8 @@ const OVERTAKEN: &str =
 pub(in crate::cluster) struct Pursuit {
     cache: Cache,
     row: &'static Row,
-    /// Whether a write that was sent and not answered may be sent again.
-    repeatable: bool,
+    /// Of writes that were sent and not answered, only one that overwrites may be sent again.
+    effect: Effect,
     /// Whether a write was sent and not answered. Then it may have been executed, whatever later
     /// tries come to.
     perhaps_executed: bool,
@@ -74,6 +74,19 @@ pub(in crate::cluster) enum Tried {
     Failed(CallError),
 }
 
+impl Tried {
+    /// What a try came to that brought no reply: another response, none that is known, or an error.
+    pub(super) fn without_reply(answer: Result<Option<Response<'_>>, CallError>) -> Self {
+        match answer {
+            Ok(Some(Response::NotPrimary(hint))) => Self::Elsewhere(hint),
+            Ok(Some(Response::Crowded)) | Err(CallError::Busy) => Self::Crowded,
+            Ok(Some(Response::Long)) => Self::Long,
+            Ok(_) => Self::Failed(CallError::not_understood()),
+            Err(error) => Self::Failed(error),
+        }
+    }
+}
+
 impl Cache {
     /// The pursuit that sees an operation through. `take_turn` is told the size of its request.
     pub(in crate::cluster) fn pursuit(
@@ -84,6 +97,11 @@ impl Cache {
     ) -> Pursuit {
         let (slot, proto) = (run.slot, proto_of(&run));
         let repeatable = is_repeatable(row, &run.args) || Rule::RepeatOnlyHarmless.is_broken();
+        let effect = match (row.is_write(), repeatable) {
+            (false, _) => Effect::Reads,
+            (true, true) => Effect::Overwrites,
+            (true, false) => Effect::Changes,
+        };
         let stored = if repeatable { 0 } else { self.shared.edited_len(row, &run) };
         let room = self.shared.workspace.charge(args_len(&run.args));
         let request = Request::Run(run).encode();
@@ -92,7 +110,7 @@ impl Cache {
         Pursuit {
             cache: self.clone(),
             row,
-            repeatable,
+            effect,
             perhaps_executed: false,
             is_crowded: false,
             is_long: false,
@@ -132,7 +150,9 @@ impl Pursuit {
     /// more memory.
     pub(in crate::cluster) async fn run(
         mut self,
-        (target, answers, call): (Target, u64, Call),
+        target: Target,
+        answers: u64,
+        call: Call,
     ) -> Bytes {
         let answer = call.await;
         match self.read_answer(target, answers, answer) {
@@ -141,23 +161,22 @@ impl Pursuit {
         }
     }
 
-    pub(in crate::cluster) async fn go_on(mut self, first: Option<(Target, Tried)>) -> Bytes {
-        let (mut asked, mut next) = (Target::default(), None);
+    /// Tries until the command ends. `last` is where it was tried before, and what that came to.
+    pub(in crate::cluster) async fn go_on(mut self, mut last: Option<(Target, Tried)>) -> Bytes {
         let (mut has_turn, mut needs_primary) = (false, false);
-        let mut tried = first.map(|(target, tried)| {
-            asked = target;
-            tried
-        });
         loop {
-            let was_sent = tried.is_some();
-            let failed = matches!(tried, Some(Tried::Failed(_)));
-            match tried.map(|tried| self.handle_tried(asked, tried)) {
+            let was_sent = last.is_some();
+            let failed_at = match &last {
+                Some((asked, Tried::Failed(_))) => asked.node,
+                _ => None,
+            };
+            let next = match last.map(|(asked, tried)| self.handle_tried(asked, tried)) {
                 Some(ControlFlow::Break(reply)) => return reply,
-                Some(ControlFlow::Continue(elsewhere)) => next = elsewhere,
-                None => {}
-            }
+                Some(ControlFlow::Continue(elsewhere)) => elsewhere,
+                None => None,
+            };
             if !has_turn {
-                match self.turn.come(self.effect(), self.perhaps_executed).await {
+                match self.turn.come(self.effect, self.perhaps_executed).await {
                     May::Go { served_before: true } if !was_sent => {
                         self.deadline = self.cache.shared.clock.now() + self.patience;
                     }
@@ -166,10 +185,10 @@ impl Pursuit {
                 }
                 (has_turn, needs_primary) = (true, self.needs_primary());
             }
-            if failed
+            if let Some(node) = failed_at
                 && !self.row.is_write()
                 && !needs_primary
-                && let Some(reply) = self.try_replicas(asked.node).await
+                && let Some(reply) = self.try_replicas(node).await
             {
                 return self.served(reply);
             }
@@ -182,13 +201,13 @@ impl Pursuit {
             if self.is_over() {
                 return self.give_up();
             }
-            asked = next.take().unwrap_or_else(|| self.cache.route(self.slot));
+            let mut asked = next.unwrap_or_else(|| self.cache.route(self.slot));
             asked.failover &= !needs_primary;
             if asked.node == Some(self.cache.shared.options.me) {
                 // The command must not be in its own way.
                 self.room = None;
             }
-            tried = Some(self.try_at(asked).await);
+            last = Some((asked, self.try_at(asked).await));
         }
     }
 
@@ -207,11 +226,14 @@ impl Pursuit {
                     self.deadline = self.cache.shared.clock.now() + self.patience * PATIENT;
                 }
             }
-            Tried::Failed(error) => {
-                if let Some(end) = self.end_after(&error) {
-                    return ControlFlow::Break(end);
+            Tried::Failed(error) if self.row.is_write() => {
+                self.perhaps_executed |= !error.is_certain();
+                let is_harmless = error.is_certain() || self.effect == Effect::Overwrites;
+                if !is_harmless || error == CallError::TooLarge {
+                    return ControlFlow::Break(self.fail(&error.to_string()));
                 }
             }
+            Tried::Failed(_) => {}
         }
         ControlFlow::Continue(None)
     }
@@ -223,21 +245,12 @@ impl Pursuit {
         !self.row.is_write() && (self.turn.is_watching() || is_quorum && self.turn.follows_write())
     }
 
-    const fn effect(&self) -> Effect {
-        match (self.row.is_write(), self.repeatable) {
-            (false, _) => Effect::Reads,
-            (true, true) => Effect::Overwrites,
-            (true, false) => Effect::Changes,
-        }
-    }
-
     /// Where to go at once from a node that did not execute the command: to the primary of which
     /// that node told, unless it is the same one under the same term.
     fn follow(&self, asked: Target, hint: Option<PrimaryHint>) -> Option<Target> {
         let hints = &self.cache.shared.hints;
-        let told = hint.map(|PrimaryHint { node, term, .. }| (node, term));
-        if let Some((node, term)) =
-            told.filter(|told| (Some(told.0), told.1) != (asked.node, asked.term))
+        if let Some(PrimaryHint { node, term, .. }) = hint
+            && (Some(node), term) != (asked.node, asked.term)
         {
             hints.set(self.slot, node, term);
             return Some(Target { node: Some(node), term, failover: false });
@@ -250,7 +263,7 @@ impl Pursuit {
 
     fn served(&mut self, reply: Bytes) -> Bytes {
         if self.perhaps_executed && reply.starts_with(b"-") {
-            return self.outcome_unknown("it was repeated, and then refused");
+            return self.fail("it was repeated, and then refused");
         }
         self.turn.ends(if self.row.is_write() { End::Served } else { End::Read });
         self.cache.shared.metrics.cluster.proxied_ok.increment(1);
@@ -259,39 +272,25 @@ impl Pursuit {
 
     /// Ends the command without its reply. The error says whether it may have been executed.
     fn fail(&mut self, why: &str) -> Bytes {
-        if self.perhaps_executed {
-            return self.outcome_unknown(why);
+        let metrics = &self.cache.shared.metrics.cluster;
+        if !self.perhaps_executed {
+            metrics.proxied_failed.increment(1);
+            return error_reply(self.proto, &errors::try_again(why));
         }
-        self.cache.shared.metrics.cluster.proxied_failed.increment(1);
-        error_reply(self.proto, &errors::try_again(why))
-    }
-
-    /// Whether a failed try ends the command.
-    fn end_after(&mut self, error: &CallError) -> Option<Bytes> {
-        if !self.row.is_write() {
-            return None;
-        }
-        self.perhaps_executed |= !error.is_certain();
-        let may_repeat = *error != CallError::TooLarge && (error.is_certain() || self.repeatable);
-        (!may_repeat).then(|| self.fail(&error.to_string()))
-    }
-
-    fn outcome_unknown(&mut self, why: &str) -> Bytes {
         self.turn.ends(End::Unknown);
         if Rule::UnknownIsTold.is_broken() {
             return error_reply(self.proto, &errors::try_again(why));
         }
-        let metrics = &self.cache.shared.metrics.cluster;
         metrics.proxied_failed.increment(1);
         metrics.outcome_unknown.increment(1);
         error_reply(self.proto, &errors::outcome_unknown(why))
     }
 
     /// Asks the other members of the replica set for a read.
-    async fn try_replicas(&self, asked: Option<NodeId>) -> Option<Bytes> {
+    async fn try_replicas(&self, asked: NodeId) -> Option<Bytes> {
         let view = self.cache.view();
         for placed in view.replica_set(self.slot) {
-            if Some(placed.node) == asked || placed.standing == Standing::Gone {
+            if placed.node == asked || placed.standing == Standing::Gone {
                 continue;
             }
             let target = Target { node: Some(placed.node), term: 0, failover: true };
@@ -353,13 +352,12 @@ impl Pursuit {
     }
 
     /// Reads a node's answer. `answers` is how many the node had given when it was asked.
-    fn read_answer(&self, target: Target, answers: u64, answer: Result<Bytes, CallError>) -> Tried {
+    fn read_answer(&self, target: Target, answers: u64, answer: Answer) -> Tried {
         let Some(node) = target.node else { return Tried::Elsewhere(None) };
         self.cache.note_call(node, answers, &answer);
         let bytes = match answer {
             Ok(bytes) => bytes,
-            Err(CallError::Busy) => return Tried::Crowded,
-            Err(error) => return Tried::Failed(error),
+            Err(error) => return Tried::without_reply(Err(error)),
         };
         match Response::decode(&bytes) {
             Some(Response::Reply(Raw(reply))) => Tried::Reply(bytes.slice_ref(reply)),
@@ -367,10 +365,7 @@ impl Pursuit {
                 self.cache.shared.hints.set(self.slot, node, term);
                 Tried::Reply(bytes.slice_ref(reply))
             }
-            Some(Response::NotPrimary(hint)) => Tried::Elsewhere(hint),
-            Some(Response::Crowded) => Tried::Crowded,
-            Some(Response::Long) => Tried::Long,
-            _ => Tried::Failed(CallError::not_understood()),
+            response => Tried::without_reply(Ok(response)),
         }
     }
 

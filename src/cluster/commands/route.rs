@@ -67,15 +67,9 @@ impl Cache {
     pub(super) fn route_to_primary(&self, view: &View, slot: Slot) -> Target {
         let me = self.shared.options.me;
         let (hint, term) = self.shared.hints.get(slot).unzip();
-        let heard = Target { node: hint, term: term.unwrap_or(0), failover: false };
-        if hint == Some(me) {
-            return heard;
-        }
+        let node = hint.or_else(|| self.shared.believed_primary(view, slot));
+        let primary = Target { node, term: term.unwrap_or(0), failover: false };
         let answers = |node: NodeId| node == me || self.shared.is_answering(view, node);
-        let primary = match hint {
-            Some(_) => heard,
-            None => Target { node: self.shared.believed_primary(view, slot), ..heard },
-        };
         if primary.node.is_none_or(answers) {
             return primary;
         }

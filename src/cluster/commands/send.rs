@@ -88,14 +88,12 @@ impl Cache {
         });
         // The pursuit pings a node before it asks for a failover.
         let fails_over = target.failover && row.is_write();
-        let first = target.node.filter(|_| goes_now && !fails_over).map(|node| {
-            let answers = self.answers_of(node);
-            (target, answers, self.call(node, &pursuit.request, false, pursuit.transfer))
-        });
-        Started::Waiting(match first {
-            Some(first) => Box::pin(pursuit.run(first)),
-            None => Box::pin(pursuit.go_on(None)),
-        })
+        let Some(node) = target.node.filter(|_| goes_now && !fails_over) else {
+            return Started::Waiting(Box::pin(pursuit.go_on(None)));
+        };
+        let answers = self.answers_of(node);
+        let sent = self.call(node, &pursuit.request, false, pursuit.transfer);
+        Started::Waiting(Box::pin(pursuit.run(target, answers, sent)))
     }
 
     /// Runs a command whose place was taken before it could be started.

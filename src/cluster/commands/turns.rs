@@ -16,7 +16,6 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
 use hashbrown::HashTable;
-use hashbrown::hash_table::Entry;
 use tokio::sync::Notify;
 
 use crate::tasks::lock;
@@ -193,9 +192,8 @@ impl Turns {
 
     async fn until(&self, is_so: &AtomicBool) {
         loop {
+            // It hears `notify_waiters` from now on, also before it is polled.
             let told = self.told.notified();
-            tokio::pin!(told);
-            told.as_mut().enable();
             if is_so.load(Ordering::SeqCst) {
                 return;
             }
@@ -265,14 +263,10 @@ impl Places {
     }
 
     fn note_last(&mut self, slot: Slot, at: u32) {
-        let Self { all, last, .. } = self;
+        let Self { all, last } = self;
         let slot_of = |known: &u32| all[*known as usize].slot;
-        match last.entry(hash(slot), |known| slot_of(known) == slot, |known| hash(slot_of(known))) {
-            Entry::Occupied(mut entry) => *entry.get_mut() = at,
-            Entry::Vacant(entry) => {
-                entry.insert(at);
-            }
-        }
+        let is_same = |known: &u32| slot_of(known) == slot;
+        last.entry(hash(slot), is_same, |known| hash(slot_of(known))).insert(at);
     }
 
     /// New commands on the slot are not sent behind a command that is to be sent again: they could
@@ -317,9 +311,8 @@ impl Places {
         if !place.is_first {
             return None;
         }
-        let mut next = place.next;
-        while let Some(behind) = next.map(|next| self.at(next)) {
-            match behind.state {
+        for behind in successors(place.next, |at| self.at(*at).next) {
+            match self.at(behind).state {
                 State::Sent => return None,
                 State::Over(End::Read) if effect == Effect::Reads => {}
                 State::Waiting { perhaps_run: true } if effect == Effect::Overwrites => {}
@@ -327,7 +320,6 @@ impl Places {
                 | State::Waiting { perhaps_run: true } => return Some(May::Overtaken),
                 State::Waiting { perhaps_run: false } | State::Over(End::NotRun) => {}
             }
-            next = behind.next;
         }
         let before = place.previous.map(|previous| self.at(previous).state);
         let served_before =
@@ -361,8 +353,8 @@ impl Turn {
     /// Whether a write before it on the slot was answered: what it reads must have that write.
     pub(in crate::cluster) fn follows_write(&self) -> bool {
         let places = lock(&self.turns.places);
-        let before = successors(places.at(self.at).previous, |at| places.at(*at).previous);
-        before.into_iter().any(|at| places.at(at).state == State::Over(End::Served))
+        let mut before = successors(places.at(self.at).previous, |at| places.at(*at).previous);
+        before.any(|at| places.at(at).state == State::Over(End::Served))
     }
 
     /// Whether its connection watches keys.

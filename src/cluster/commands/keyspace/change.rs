@@ -72,11 +72,11 @@ impl SlotKeyspace<'_> {
             Edited::Short(bytes) => return Err(self.refused(bytes)),
             Edited::Done(base, version) if base == version => return Ok(Changed::Nothing),
             Edited::Done(..) if is_empty => return Ok(Changed::Emptied),
+            Edited::Done(..) if !self.heard => {
+                self.wrote = true;
+                self.written += length.min(BLOCK);
+            }
             Edited::Done(base, version) => {
-                if !self.heard {
-                    (self.wrote, self.written) = (true, self.written + length.min(BLOCK));
-                    return Ok(Changed::Done);
-                }
                 let length = self.shard.look(place).map_or(0, EntryRef::value_len);
                 let is_small = splices.len() <= length / 2;
                 if notes && is_small && length >= CHANGED_MIN {

@@ -63,8 +63,6 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     command: Id,
     now: WallMillis,
     term: Term,
-    /// Whether there may be copies elsewhere.
-    copies: bool,
     /// Whether any other node must hear what happens to this slot.
     heard: bool,
     /// The view by which they do.
@@ -103,7 +101,6 @@ impl<'a> SlotKeyspace<'a> {
             now,
             term: shard.header(run.slot).copy.term(),
             shard,
-            copies: false,
             heard: false,
             view: None,
             wrote: false,
@@ -119,8 +116,6 @@ impl<'a> SlotKeyspace<'a> {
     /// Notes which other nodes must hear of what is written, which is about so many bytes.
     pub(in crate::cluster) fn is_replicated_in(&mut self, view: &'a View, bytes: usize) {
         self.view = Some(view);
-        // With one copy of each slot another node may be about to have it, or may have had it.
-        self.copies = view.table.facts.replicas > 1 || view.table.members.len() > 1;
         self.heard = !self.shard.header(self.slot).followers.is_empty()
             || view.table.members.len() > 1
                 && view.replica_set(self.slot).any(|placed| placed.link.is_some());
@@ -187,14 +182,6 @@ impl<'a> SlotKeyspace<'a> {
         }
     }
 
-    fn note_written(&self, name: &[u8]) {
-        if let Some(event) =
-            event::of_write(self.command).filter(|_| self.shared.events.are_wanted())
-        {
-            self.note_event(event, name);
-        }
-    }
-
     /// Tells of a value whose time is over, before a write takes it away. The sweep will not find
     /// it any more, and clients may still keep it.
     fn note_ended(&self, name: &[u8]) {
@@ -215,8 +202,11 @@ impl<'a> SlotKeyspace<'a> {
         }
     }
 
+    /// Whether there may be copies elsewhere, which must learn of a deletion.
     fn leaves_tombstones(&self) -> bool {
-        self.copies && !Rule::Tombstones.is_broken()
+        // With one copy of each slot another node may be about to have it, or may have had it.
+        self.view.is_some_and(|view| view.table.facts.replicas > 1 || view.table.members.len() > 1)
+            && !Rule::Tombstones.is_broken()
     }
 
     /// Where a key of the slot has its entry.
@@ -242,7 +232,11 @@ impl<'a> SlotKeyspace<'a> {
         }
         self.note_ended(name);
         let (place, stamp) = (self.place(name), self.stamp());
-        let make_room = make_room(self.shared, &mut self.evictions);
+        // What was reserved before the command was enough for it. A command that is never refused
+        // for want of memory (a delete, a new expiry) may pass the limit for a moment.
+        let make_room = |shard: &mut Shard, need| {
+            let _reserved = self.shared.make_room(shard, need, &mut self.evictions);
+        };
         let version = self.shard.write(&place, (body, expires_at), make_room, stamp);
         let record = RecordRef { key: place.stored(), version, expires_at, body };
         self.note(Happened::Record(record), body.len());
@@ -372,17 +366,6 @@ impl<'a> SlotKeyspace<'a> {
     }
 }
 
-/// Room for one record more. What was reserved before the command was enough for it. A command that
-/// is never refused for want of memory (a delete, a new expiry) may pass the limit for a moment.
-fn make_room<'r>(
-    shared: &'r Shared,
-    evictions: &'r mut Evictions,
-) -> impl FnMut(&mut Shard, usize) + 'r {
-    |shard, need| {
-        let _reserved = shared.make_room(shard, need, evictions);
-    }
-}
-
 impl Keyspace for SlotKeyspace<'_> {
     fn now(&self) -> WallMillis {
         self.now
@@ -474,7 +457,9 @@ impl Keyspace for SlotKeyspace<'_> {
             Changed::Done => self.tell_written(name),
             Changed::Emptied => {
                 // Nothing is there for others: the next event says so.
-                self.note_written(name);
+                if let Some(event) = event::of_write(self.command) {
+                    self.note_event(event, name);
+                }
                 self.remove(name)?;
             }
             Changed::Gone => {
