@@ -19,7 +19,8 @@ use crate::script::Sha;
 use crate::wire::message::Request;
 
 use super::{
-    Counted, Drafted, ENDS, OTHERS_RUN, Outcome, Pace, Parts, is_by_hash, is_read_only, wide,
+    Counted, Drafted, ENDS, IS_WIDE, OTHERS_RUN, Outcome, Pace, Parts, is_by_hash, is_read_only,
+    wide,
 };
 
 impl Cache {
@@ -38,30 +39,26 @@ impl Cache {
             return Started::Done;
         }
         if !is_by_hash(call.row) {
-            self.keep_text(text);
+            self.shared.scripts.keep_text(text);
             return self.start_text(call, (text, start), out);
         }
-        let sha = Sha::parse(text);
-        if let Some(text) = sha.and_then(|sha| self.known_text(sha)) {
-            return self.start_text(call, (&text, start), out);
-        }
-        let Some(sha) = sha else {
+        let Some(sha) = Sha::parse(text) else {
             Encoder::new(out, call.proto).error(errors::NOSCRIPT);
             return Started::Done;
         };
+        if let Some(text) = self.shared.scripts.known_text(sha) {
+            return self.start_text(call, (&text, start), out);
+        }
         // Another node may have heard of it before this one was there.
         let (cache, owned) = (self.clone(), Owned::of(call));
         Started::Waiting(Box::pin(async move {
             let Some(text) = cache.find_text(sha).await else {
                 return error_reply(owned.proto, errors::NOSCRIPT);
             };
-            let (started, out) = {
-                let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
-                let mut out = Vec::new();
-                let started =
-                    cache.start_text(&owned.call(&args, &cache.shared), (&text, start), &mut out);
-                (started, out)
-            };
+            let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
+            let mut out = Vec::new();
+            let started =
+                cache.start_text(&owned.call(&args, &cache.shared), (&text, start), &mut out);
             cache.finish(started, out, owned.proto).await
         }))
     }
@@ -80,13 +77,10 @@ impl Cache {
             if spelled.contains(&sha) {
                 return Ok(row);
             }
-            *text = match self.known_text(sha) {
-                Some(text) => text,
-                None => self.find_text(sha).await.ok_or(errors::NOSCRIPT)?,
-            };
+            *text = self.find_text(sha).await.ok_or(errors::NOSCRIPT)?;
             spelled.insert(sha);
         } else {
-            self.keep_text(text);
+            self.shared.scripts.keep_text(text);
         }
         row_with_text(row).ok_or(errors::SYNTAX)
     }
@@ -119,17 +113,13 @@ impl Cache {
             None
         };
         Started::Waiting(Box::pin(async move {
-            match first {
-                Some(reply) => {
-                    let reply = reply.await;
-                    if wide::is_wide(&reply) {
-                        cache.run_by_command(owned, start).await
-                    } else {
-                        reply
-                    }
+            if let Some(reply) = first {
+                let reply = reply.await;
+                if !wide::is_wide(&reply) {
+                    return reply;
                 }
-                None => cache.run_by_command(owned, start).await,
             }
+            cache.run_by_command(owned, start).await
         }))
     }
 
@@ -148,8 +138,7 @@ impl Cache {
         let slot = match slots.next() {
             Some(slot) if slots.all(|other| other == slot) => slot,
             Some(_) => {
-                let error =
-                    if call.port == Port::Client { wide::IS_WIDE } else { errors::CROSSSLOT };
+                let error = if call.port == Port::Client { IS_WIDE } else { errors::CROSSSLOT };
                 Encoder::new(out, call.proto).error(error);
                 return Started::Done;
             }
@@ -159,10 +148,6 @@ impl Cache {
                     Drafted::Done(Outcome { reply, messages, .. }) => {
                         out.extend_from_slice(&reply);
                         self.publish(messages);
-                        return Started::Done;
-                    }
-                    Drafted::Failed(error) => {
-                        out.extend_from_slice(&error);
                         return Started::Done;
                     }
                     Drafted::Touched(slot) => slot,
@@ -192,20 +177,18 @@ impl Cache {
         let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
         let request = Request::Run(run_of(&owned.call(&args, shared), slot_of(b""))).encode();
         let until = shared.clock.now() + patience;
-        let drafted = self.draft_long(&request, false, until).await;
+        let drafted = self.draft_long(&request, None, until).await;
         drop((turn, waits));
         match drafted {
             Drafted::Done(Outcome { reply, messages, .. }) => {
                 self.publish(messages);
                 reply.into()
             }
-            Drafted::Failed(error) => error.into(),
             Drafted::Touched(slot) => {
-                let (started, out) = {
+                let mut out = Vec::new();
+                let started = {
                     let call = owned.call(&args, shared);
-                    let mut out = Vec::new();
-                    let started = self.start_run(&call, run_of(&call, slot), &mut out);
-                    (started, out)
+                    self.start_run(&call, run_of(&call, slot), &mut out)
                 };
                 self.finish(started, out, proto).await
             }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::cluster::Shared;
+use crate::cluster::commands::call::{error_reply, proto_of};
 use crate::cluster::copies::eviction::args_len;
 use crate::cluster::ends::is_there;
 use crate::command::channel::check_name;
@@ -18,7 +19,7 @@ use crate::command::{
     self, CommandError, EntryView, Held, Id, Kept, Keyspace, Row, Runs, Seen, Value as View, table,
     transaction,
 };
-use crate::resp::Encoder;
+use crate::resp::{Encoder, errors};
 use crate::ring::slot_of;
 use crate::script::{Commands, Stop};
 use crate::store::{EntryRef, Shard, ShardGuard};
@@ -28,7 +29,7 @@ use crate::types::{
 };
 use crate::wire::message::Run;
 
-use super::Pace;
+use super::{Drafted, IS_WIDE, Outcome, Pace, why};
 
 /// The work of a script that has a moment: about a millisecond.
 const BRIEF: usize = 100_000;
@@ -56,7 +57,7 @@ pub(super) struct Draft<'d, 'a> {
     /// The slot of its keys; `None` if it has none yet.
     slot: Option<Slot>,
     db: Db,
-    draws: Draws,
+    pub(super) draws: Draws,
     work: usize,
     entries: BTreeMap<(Db, Vec<u8>), Entry>,
     /// The commands that wrote something, as steps of a transaction.
@@ -67,6 +68,7 @@ pub(super) struct Draft<'d, 'a> {
     /// Whether the command that runs has written anything.
     wrote: bool,
     bytes: usize,
+    /// Whether this node turned out not to be the slot's primary.
     is_elsewhere: bool,
     /// Whether a large value has changed that the script had looked at.
     is_stale: bool,
@@ -74,7 +76,9 @@ pub(super) struct Draft<'d, 'a> {
     over: Vec<(Db, Vec<u8>, Version)>,
     /// The slot's shard, while a command runs.
     shard: Option<ShardGuard<'d>>,
+    /// The slot of the first key, if the script ran for none.
     touched: Option<Slot>,
+    /// Whether the script looks at the whole keyspace, or at keys of several slots.
     is_wide: bool,
 }
 
@@ -95,14 +99,12 @@ struct Entry {
 /// A value as the script sees it.
 enum Value {
     Own(Held),
-    Over(Over),
-}
-
-/// A large value that is stored, with the blocks that the script has changed.
-struct Over {
-    kind: Kind,
-    layer: Layer,
-    expires_at: Option<WallMillis>,
+    /// A large value that is stored, with the blocks that the script has changed.
+    Over {
+        kind: Kind,
+        layer: Layer,
+        expires_at: Option<WallMillis>,
+    },
 }
 
 impl Value {
@@ -110,14 +112,14 @@ impl Value {
     fn len(&self) -> usize {
         match self {
             Self::Own(held) => held.len(),
-            Self::Over(over) => over.layer.bytes(),
+            Self::Over { layer, .. } => layer.bytes(),
         }
     }
 
     const fn expiry_mut(&mut self) -> &mut Option<WallMillis> {
         match self {
             Self::Own(held) => &mut held.expires_at,
-            Self::Over(over) => &mut over.expires_at,
+            Self::Over { expires_at, .. } => expires_at,
         }
     }
 }
@@ -158,26 +160,6 @@ impl<'d, 'a> Draft<'d, 'a> {
         }
     }
 
-    /// Whether this node turned out not to be the slot's primary.
-    pub(super) const fn is_elsewhere(&self) -> bool {
-        self.is_elsewhere
-    }
-
-    /// Whether the script has to begin anew: something has changed that it had looked at.
-    pub(super) const fn is_stale(&self) -> bool {
-        self.is_stale
-    }
-
-    /// The slot of the first key, if the script ran for none.
-    pub(super) const fn touched(&self) -> Option<Slot> {
-        self.touched
-    }
-
-    /// Whether the script looks at the whole keyspace, or at keys of several slots.
-    pub(super) const fn is_wide(&self) -> bool {
-        self.is_wide
-    }
-
     /// Whether a watched key is what it was. The transaction that makes it last compares it again.
     pub(super) fn is_as_seen(&mut self, name: &[u8], seen: &[u8]) -> Result<bool, Stop> {
         self.begin(self.run.slot)?;
@@ -189,30 +171,43 @@ impl<'d, 'a> Draft<'d, 'a> {
         self.has_memory().map(|()| found == Seen::from_bytes(seen))
     }
 
-    /// The transaction that makes it last, and the messages to be told then.
-    pub(super) fn into_parts(mut self) -> (Vec<Bytes>, Vec<Message>) {
-        let messages = std::mem::take(&mut self.messages);
-        (self.into_steps(), messages)
+    /// What the script came to that `ended` so. Its `reply` is `None` if it was too long.
+    pub(super) fn end(self, ended: Result<(), Stop>, reply: Option<Vec<u8>>) -> Drafted {
+        let error = match (ended, reply) {
+            (Ok(()), Some(reply)) => return Drafted::Done(self.into_outcome(reply)),
+            (Ok(()), None) => errors::REPLY_TOO_LONG,
+            (Err(Stop::Again), _) if self.is_elsewhere => return Drafted::Elsewhere,
+            (Err(Stop::Again), _) if self.is_stale => return Drafted::Stale,
+            (Err(Stop::Again), _) if self.is_wide => IS_WIDE,
+            (Err(Stop::Again), _) => return self.touched.map_or(Drafted::Long, Drafted::Touched),
+            (Err(Stop::Memory), _) if matches!(self.draws.pace, Pace::Brief) => {
+                return Drafted::Long;
+            }
+            (Err(stop), _) => why(stop),
+        };
+        let (now, reply) = (self.draws.now, error_reply(proto_of(self.run), error).to_vec());
+        Drafted::Done(Outcome { now, reply, steps: Vec::new(), messages: Vec::new() })
     }
 
-    /// What was read must be there still, and then the commands run that wrote. Empty if there is
-    /// nothing to do: a single read is whole by itself.
-    fn into_steps(self) -> Vec<Bytes> {
+    /// What was read must be there still, and then the commands run that wrote. There are no steps
+    /// if there is nothing to do: a single read is whole by itself.
+    fn into_outcome(self, reply: Vec<u8>) -> Outcome {
         let read =
             self.entries.iter().filter_map(|((db, key), entry)| Some((db, key, entry.seen?)));
         let read: Vec<_> = read.collect();
-        let Some(row) = table::by_wire(Id::Watch.wire()) else { return Vec::new() };
-        if self.writes.is_empty() && read.len() <= 1 {
-            return Vec::new();
+        let mut steps = Vec::new();
+        if (!self.writes.is_empty() || read.len() > 1)
+            && let Some(row) = table::by_wire(Id::Watch.wire())
+        {
+            steps = vec![Bytes::from_static(b"exec")];
+            for (db, key, seen) in read {
+                let (key, seen) = (Bytes::copy_from_slice(key), seen.to_bytes());
+                let watch = [Bytes::from_static(b"watch"), key, Bytes::copy_from_slice(&seen)];
+                transaction::put(&mut steps, row, *db, watch.into_iter());
+            }
+            steps.extend(self.writes);
         }
-        let mut steps = vec![Bytes::from_static(b"exec")];
-        for (db, key, seen) in read {
-            let (key, seen) = (Bytes::copy_from_slice(key), seen.to_bytes());
-            let watch = [Bytes::from_static(b"watch"), key, Bytes::copy_from_slice(&seen)];
-            transaction::put(&mut steps, row, *db, watch.into_iter());
-        }
-        steps.extend(self.writes);
-        steps
+        Outcome { now: self.draws.now, reply, steps, messages: self.messages }
     }
 
     /// The key as the script sees it; what is stored, when it looks first.
@@ -235,16 +230,13 @@ impl<'d, 'a> Draft<'d, 'a> {
         }
         let (place, now) = (shard.place(slot, self.db, name), self.draws.now);
         let version = shard.look(&place).map_or(Version::ZERO, EntryRef::version);
-        let mut over = false;
         let found = shard.get(&place, now).filter(|entry| is_there(*entry, now));
         let value = found.and_then(|entry| {
             let expires_at = entry.expires_at();
             match entry.body() {
                 BodyRef::String(value) => Some(Value::Own(Held::string(value, expires_at))),
                 BodyRef::Collection(kind, BlocksRef::Kept(blocks)) => {
-                    let layer = Layer::over(blocks);
-                    over = true;
-                    Some(Value::Over(Over { kind, layer, expires_at }))
+                    Some(Value::Over { kind, layer: Layer::over(blocks), expires_at })
                 }
                 BodyRef::Collection(kind, blocks) => {
                     Some(Value::Own(Held::collection(kind, blocks, expires_at)))
@@ -252,24 +244,12 @@ impl<'d, 'a> Draft<'d, 'a> {
                 BodyRef::Tombstone => None,
             }
         });
-        if over {
+        if matches!(value, Some(Value::Over { .. })) {
             self.over.push((self.db, name.to_vec(), version));
         }
         self.steps += WATCH;
         self.bytes += HEAD + name.len() + value.as_ref().map_or(0, Value::len);
         Entry { seen: Some(Seen { version, is_live: value.is_some() }), value }
-    }
-
-    fn view(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
-        self.load(name);
-        match self.entries.get(&(self.db, name.to_vec()))?.value.as_ref()? {
-            Value::Own(held) => Some(held.view()),
-            Value::Over(Over { kind, layer, expires_at }) => {
-                let kept = kept(self.shard.as_deref()?, self.slot?, self.db, name)?;
-                let value = View::Collection(*kind, BlocksRef::Over(layer, kept));
-                Some(EntryView { value, expires_at: *expires_at })
-            }
-        }
     }
 
     /// Takes the lock of the slot's shard for a command. Nothing may have changed that the script
@@ -349,7 +329,7 @@ impl Commands for Draft<'_, '_> {
         match self.draws.pace {
             Pace::Brief if self.work > BRIEF => Err(Stop::Again),
             Pace::Brief => Ok(()),
-            Pace::Long { kills, until } => self.shared.may_go_on(self.work, (kills, until)),
+            Pace::Long(limits) => self.shared.may_go_on(self.work, limits),
         }
     }
 
@@ -416,11 +396,19 @@ impl Keyspace for Draft<'_, '_> {
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
-        self.view(name)
+        self.load(name);
+        match self.entries.get(&(self.db, name.to_vec()))?.value.as_ref()? {
+            Value::Own(held) => Some(held.view()),
+            Value::Over { kind, layer, expires_at } => {
+                let kept = kept(self.shard.as_deref()?, self.slot?, self.db, name)?;
+                let value = View::Collection(*kind, BlocksRef::Over(layer, kept));
+                Some(EntryView { value, expires_at: *expires_at })
+            }
+        }
     }
 
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
-        self.view(name)
+        self.get(name)
     }
 
     fn kept(&mut self, name: &[u8]) -> Option<Kept> {
@@ -465,8 +453,10 @@ impl Keyspace for Draft<'_, '_> {
                 held.change(kind, change)?;
                 held.is_empty()
             }
-            Value::Over(over) if over.kind != kind => return Err(CommandError::WrongType),
-            Value::Over(Over { layer, .. }) => {
+            Value::Over { kind: other, .. } if *other != kind => {
+                return Err(CommandError::WrongType);
+            }
+            Value::Over { layer, .. } => {
                 let kept = slot.and_then(|slot| kept(shard.as_deref()?, slot, *db, name));
                 let Some(kept) = kept else { return Err(CommandError::OutOfMemory) };
                 let mut blocks = LayerMut { layer, kept };
@@ -513,7 +503,7 @@ impl Keyspace for Draft<'_, '_> {
         *value.expiry_mut() = expires_at;
         match value {
             Value::Own(held) => held.overwrite((at, part)),
-            Value::Over(_) => return Err(CommandError::WrongType),
+            Value::Over { .. } => return Err(CommandError::WrongType),
         }
         Ok(())
     }

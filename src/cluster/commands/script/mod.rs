@@ -37,7 +37,11 @@ pub(super) use wide::is_wide;
 
 /// Why a script did not run.
 const OTHERS_RUN: &str = "other scripts took all its time (script.time_limit)";
+const OTHERS_WRITE: &str = "others kept changing what the script had read";
 const ENDS: &str = "this node ends";
+/// What stands in the place of a reply until a script over many slots runs as one.
+const IS_WIDE: &str = "ERR Script attempted to access keys that do not hash to the same \
+slot, or all keys: that is for the client port";
 /// How often a script begins anew because others changed what it had read.
 const TRIES_MAX: usize = 16;
 /// Scripts of so many groups of slots may run beside each other.
@@ -131,9 +135,8 @@ struct Outcome {
 
 /// How a script ended that ran on a draft.
 enum Drafted {
+    /// It has its reply. If it was stopped, or its reply is too long, an error is all it leaves.
     Done(Outcome),
-    /// It was stopped, or its reply is too long: the error.
-    Failed(Vec<u8>),
     /// It touched a key of this slot first, and ran for no slot.
     Touched(Slot),
     /// Something has changed that it had looked at.
@@ -146,16 +149,20 @@ enum Drafted {
 
 /// How long a script may run.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cluster) enum Pace {
+enum Pace {
     /// A moment.
     Brief,
     /// As long as scripts may take: on their own thread.
-    Long {
-        /// How many scripts were stopped when it began.
-        kills: u64,
-        /// When its time is over.
-        until: Instant,
-    },
+    Long(Limits),
+}
+
+/// What stops a script that may take long.
+#[derive(Clone, Copy, Debug)]
+struct Limits {
+    /// How many scripts were stopped when it began.
+    kills: u64,
+    /// When its time is over.
+    until: Instant,
 }
 
 const fn is_by_hash(row: &Row) -> bool {
@@ -192,9 +199,8 @@ impl Drop for Counted<'_> {
 }
 
 impl Shared {
-    /// Whether a script may go on that began when so many had been stopped, and whose time is over
-    /// then.
-    fn may_go_on(&self, work: usize, (kills, until): (u64, Instant)) -> Result<(), Stop> {
+    /// Whether a script may go on that has done so much work.
+    fn may_go_on(&self, work: usize, Limits { kills, until }: Limits) -> Result<(), Stop> {
         if self.scripts.kills.load(Ordering::Relaxed) != kills {
             return Err(Stop::Killed);
         }

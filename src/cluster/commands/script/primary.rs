@@ -15,7 +15,6 @@ use crate::command::transaction::Step;
 use crate::command::{Id, table};
 use crate::limits::{REPLY_ROOM_MIN, SCRIPTS_WAITING_MAX, SLOT_REPLY_MAX};
 use crate::resp::{Encoder, errors};
-use crate::script::Stop;
 use crate::tasks;
 use crate::types::{Instant, Slot, WallMillis};
 use crate::wire::message::{Request, Run};
@@ -23,7 +22,8 @@ use crate::wire::raw::Args;
 
 use super::draft::{Draft, Draws, Message};
 use super::{
-    BRIEF_MEMORY, Counted, Drafted, OTHERS_RUN, Outcome, Pace, TRIES_MAX, steps, why, wide,
+    BRIEF_MEMORY, Counted, Drafted, Limits, OTHERS_RUN, OTHERS_WRITE, Outcome, Pace, TRIES_MAX,
+    steps,
 };
 
 impl Cache {
@@ -31,7 +31,7 @@ impl Cache {
     pub(in crate::cluster) fn run_script(
         &self,
         operation: Operation<'_, '_>,
-        reply: ReplyTo<'_>,
+        ReplyTo { out, .. }: ReplyTo<'_>,
     ) -> Executed {
         let Operation { row, run, now, .. } = operation;
         let elsewhere = {
@@ -41,33 +41,13 @@ impl Cache {
         if let Some(elsewhere) = elsewhere {
             return elsewhere;
         }
-        match self.shared.scripts.group(run.slot).try_acquire() {
-            Ok(turn) => self.run_drafted(run, now, &turn, reply),
-            Err(_) => Executed::Long,
-        }
-    }
-
-    fn run_drafted(
-        &self,
-        run: &Run<'_>,
-        now: WallMillis,
-        turn: &SemaphorePermit<'_>,
-        ReplyTo { out, .. }: ReplyTo<'_>,
-    ) -> Executed {
+        let Ok(turn) = self.shared.scripts.group(run.slot).try_acquire() else {
+            return Executed::Long;
+        };
         for _ in 0..TRIES_MAX {
-            match self.shared.draft((run, Some(run.slot)), now, Pace::Brief) {
-                Drafted::Done(outcome) => {
-                    if let Some(executed) = self.make_last(run, outcome, turn, out) {
-                        return executed;
-                    }
-                }
-                Drafted::Failed(error) => {
-                    out.extend_from_slice(&error);
-                    return Executed::Done;
-                }
-                Drafted::Stale => {}
-                Drafted::Elsewhere => return Executed::NotPrimary(self.shared.hint(run.slot)),
-                Drafted::Touched(_) | Drafted::Long => return Executed::Long,
+            let drafted = self.shared.draft((run, Some(run.slot)), now, Pace::Brief);
+            if let Some(executed) = self.settle(run, drafted, &turn, out) {
+                return executed;
             }
         }
         Executed::Long
@@ -84,11 +64,9 @@ impl Cache {
             return (Executed::Crowded, Vec::new());
         }
         let _waits = Counted::on(&scripts.waiting);
-        let Some(Request::Run(first) | Request::RunLong(first)) = Request::decode(&request) else {
+        let Some((slot, proto)) = run_in(&request).map(|run| (run.slot, proto_of(&run))) else {
             return (Executed::NotPrimary(None), Vec::new());
         };
-        let (slot, proto) = (first.slot, proto_of(&first));
-        drop(first);
         // Who asked waits no longer than that.
         let patience =
             if is_patient { scripts.time_limit } else { self.shared.options.call_timeout / 4 };
@@ -103,65 +81,34 @@ impl Cache {
         };
         let until = self.shared.clock.now() + patience;
         for _ in 0..TRIES_MAX {
-            let drafted = self.draft_anywhere(&request, is_patient.then_some(until)).await;
-            let Some(Request::Run(run) | Request::RunLong(run)) = Request::decode(&request) else {
-                break;
-            };
+            let Some(run) = run_in(&request) else { break };
+            let now = self.shared.clock.wall();
+            let mut drafted = self.shared.draft((&run, Some(slot)), now, Pace::Brief);
+            if is_patient && matches!(drafted, Drafted::Long) {
+                drafted = self.draft_long(&request, Some(slot), until).await;
+            }
             let mut out = Vec::new();
-            match drafted {
-                Drafted::Done(outcome) => {
-                    if let Some(executed) = self.make_last(&run, outcome, &turn, &mut out) {
-                        return (executed, out);
-                    }
-                }
-                Drafted::Stale => {}
-                Drafted::Failed(error) => return (Executed::Done, error),
-                Drafted::Elsewhere => {
-                    return (Executed::NotPrimary(self.shared.hint(slot)), out);
-                }
-                Drafted::Touched(_) | Drafted::Long => return (Executed::Long, out),
+            if let Some(executed) = self.settle(&run, drafted, &turn, &mut out) {
+                return (executed, out);
             }
         }
-        let why = "others kept changing what the script had read";
-        (Executed::Done, error_reply(proto, &errors::try_again(why)).to_vec())
+        (Executed::Done, error_reply(proto, &errors::try_again(OTHERS_WRITE)).to_vec())
     }
 
-    /// Drafts here if that takes a moment, and else on the thread of scripts.
-    async fn draft_anywhere(&self, request: &Bytes, until: Option<Instant>) -> Drafted {
-        let shared = &self.shared;
-        let brief = match Request::decode(request) {
-            Some(Request::Run(run) | Request::RunLong(run)) => {
-                shared.draft((&run, Some(run.slot)), shared.clock.wall(), Pace::Brief)
-            }
-            _ => Drafted::Elsewhere,
-        };
-        match until {
-            Some(until) if matches!(brief, Drafted::Long) => {
-                self.draft_long(request, true, until).await
-            }
-            _ => brief,
-        }
-    }
-
-    /// Drafts on the thread of scripts, for the slot or for none.
+    /// Drafts on the thread of scripts, for a slot or for none.
     pub(super) async fn draft_long(
         &self,
         request: &Bytes,
-        has_slot: bool,
+        slot: Option<Slot>,
         until: Instant,
     ) -> Drafted {
         let (there, request) = (Arc::clone(&self.shared), request.clone());
         let long = async move {
             let scripts = &there.scripts;
             let _runs = Counted::on(&scripts.running);
-            let pace = Pace::Long { kills: scripts.kills.load(Ordering::Relaxed), until };
-            match Request::decode(&request) {
-                Some(Request::Run(run) | Request::RunLong(run)) => {
-                    let slot = has_slot.then_some(run.slot);
-                    there.draft((&run, slot), there.clock.wall(), pace)
-                }
-                _ => Drafted::Elsewhere,
-            }
+            let pace = Pace::Long(Limits { kills: scripts.kills.load(Ordering::Relaxed), until });
+            let Some(run) = run_in(&request) else { return Drafted::Elsewhere };
+            there.draft((&run, slot), there.clock.wall(), pace)
         };
         self.shared.scripts.thread.run("script", long).await.unwrap_or(Drafted::Elsewhere)
     }
@@ -171,14 +118,21 @@ impl Cache {
         2 * self.shared.scripts.time_limit + self.shared.options.op_timeout
     }
 
-    /// Makes last what a script wrote, if what it read is still there. `None` if not.
-    fn make_last(
+    /// Makes last what a script wrote, if it came to its end. `None` if it has to begin anew: what
+    /// it read is not there any more.
+    fn settle(
         &self,
         run: &Run<'_>,
-        Outcome { now, reply, steps, messages }: Outcome,
+        drafted: Drafted,
         _turn: &SemaphorePermit<'_>,
         out: &mut Vec<u8>,
     ) -> Option<Executed> {
+        let Outcome { now, reply, steps, messages } = match drafted {
+            Drafted::Done(outcome) => outcome,
+            Drafted::Stale => return None,
+            Drafted::Elsewhere => return Some(Executed::NotPrimary(self.shared.hint(run.slot))),
+            Drafted::Touched(_) | Drafted::Long => return Some(Executed::Long),
+        };
         if steps.is_empty() {
             out.extend_from_slice(&reply);
             self.publish(messages);
@@ -188,7 +142,7 @@ impl Cache {
         let args = Args::Own(steps.iter().map(|step| &**step).collect());
         let command = row.id.wire();
         let run = Run { command, resp3: false, room: u64::MAX, args, ..*run };
-        let (start, mut replies) = (out.len(), Vec::new());
+        let mut replies = Vec::new();
         let operation = Operation { row, run: &run, now, place: None };
         let executed = self.execute_here(operation, (&mut replies).into());
         if !matches!(executed, Executed::Done | Executed::Waiting(_)) {
@@ -203,7 +157,6 @@ impl Cache {
             Some(replies) => replies.into_iter().find(|reply| reply.starts_with(b"-")),
             None => Some(replies),
         };
-        out.truncate(start);
         out.extend_from_slice(failed.as_deref().unwrap_or(&reply));
         self.publish(messages);
         Some(executed)
@@ -231,39 +184,28 @@ impl Shared {
         now: WallMillis,
         pace: Pace,
     ) -> Drafted {
-        let proto = proto_of(run);
         let Some(row) = table::by_wire(run.command) else { return Drafted::Elsewhere };
         let memory = match pace {
             Pace::Brief => BRIEF_MEMORY,
-            Pace::Long { .. } => self.workspace.limit(),
+            Pace::Long(_) => self.workspace.limit(),
         };
         let longest = self.options.max_value().saturating_add(REPLY_ROOM_MIN).max(SLOT_REPLY_MAX);
         let room = usize::try_from(run.room).unwrap_or(usize::MAX).min(longest);
-        let draws = Draws { now, pace, memory };
-        let mut draft = Draft::new(self, (run, slot), draws);
+        let mut draft = Draft::new(self, (run, slot), Draws { now, pace, memory });
         let mut reply = Vec::new();
-        let mut encoder = Encoder::within(&mut reply, proto, room);
-        let ended =
-            steps::run(&mut draft, Step { row, db: run.db, args: &run.args }, draws, &mut encoder);
+        let mut encoder = Encoder::within(&mut reply, proto_of(run), room);
+        let ended = steps::run(&mut draft, Step { row, db: run.db, args: &run.args }, &mut encoder);
         let is_too_long = encoder.take_back();
-        match ended {
-            Ok(()) if is_too_long => {
-                Drafted::Failed(error_reply(proto, errors::REPLY_TOO_LONG).to_vec())
-            }
-            Ok(()) => {
-                let (steps, messages) = draft.into_parts();
-                Drafted::Done(Outcome { now, reply, steps, messages })
-            }
-            Err(Stop::Again) if draft.is_elsewhere() => Drafted::Elsewhere,
-            Err(Stop::Again) if draft.is_stale() => Drafted::Stale,
-            Err(Stop::Again) if draft.is_wide() => {
-                Drafted::Failed(error_reply(proto, wide::IS_WIDE).to_vec())
-            }
-            Err(Stop::Again) => draft.touched().map_or(Drafted::Long, Drafted::Touched),
-            Err(Stop::Memory) if matches!(pace, Pace::Brief) => Drafted::Long,
-            Err(stop) => Drafted::Failed(error_reply(proto, why(stop)).to_vec()),
-        }
+        draft.end(ended, (!is_too_long).then_some(reply))
     }
+}
+
+/// The operation that a request asks for.
+fn run_in(request: &[u8]) -> Option<Run<'_>> {
+    let (Request::Run(run) | Request::RunLong(run)) = Request::decode(request)? else {
+        return None;
+    };
+    Some(run)
 }
 
 #[cfg(test)]
@@ -316,7 +258,7 @@ mod tests {
         put(&shared, slot, b"\0n", Version { term: 1, clock: 9, origin: 0 });
         let make_last = |outcome| {
             let mut out = Vec::new();
-            let executed = cache.make_last(&count, outcome, &turn, &mut out);
+            let executed = cache.settle(&count, Drafted::Done(outcome), &turn, &mut out);
             (executed.is_some(), out)
         };
         assert_eq!(make_last(outcome), (false, Vec::new()));

@@ -18,7 +18,7 @@ use crate::tasks::lock;
 use crate::wire::message::{Request, Response};
 use crate::wire::raw::Raw;
 
-use super::ENDS;
+use super::{ENDS, Scripts};
 
 impl Cache {
     /// Starts a subcommand of `SCRIPT`.
@@ -67,7 +67,7 @@ impl Cache {
                 }))
             }
             _ => {
-                let stopped = self.shared.kill_scripts();
+                let stopped = self.shared.scripts.kill();
                 let told = self.ask_members(&Request::KillScripts);
                 Started::Waiting(Box::pin(async move {
                     let others = told.await;
@@ -96,28 +96,16 @@ impl Cache {
             Some(Err(error)) => return error_reply(proto, &error),
             None => return error_reply(proto, &errors::try_again(ENDS)),
         }
-        let sha = self.keep_text(&text);
+        let sha = self.shared.scripts.keep_text(&text);
         self.ask_members(&Request::KeepScript { text: Raw(&text) }).await;
         let mut out = Vec::new();
         Encoder::new(&mut out, proto).bulk(sha.to_string());
         out.into()
     }
 
-    /// Keeps a text at this node.
-    pub(super) fn keep_text(&self, text: &[u8]) -> Sha {
-        let sha = Sha::of(text);
-        lock(&self.shared.scripts.texts).keep(sha, text);
-        sha
-    }
-
-    /// A text that this node has.
-    pub(super) fn known_text(&self, sha: Sha) -> Option<Bytes> {
-        lock(&self.shared.scripts.texts).find(sha)
-    }
-
     /// A text that any node has. Then this one has it too.
     pub(super) async fn find_text(&self, sha: Sha) -> Option<Bytes> {
-        if let Some(text) = self.known_text(sha) {
+        if let Some(text) = self.shared.scripts.known_text(sha) {
             return Some(text);
         }
         let asked = Request::FindScript { sha: sha.bytes() };
@@ -128,7 +116,7 @@ impl Cache {
             _ => None,
         });
         let text = texts.map(Bytes::copy_from_slice).next()?;
-        self.keep_text(&text);
+        self.shared.scripts.keep_text(&text);
         Some(text)
     }
 
@@ -157,34 +145,47 @@ impl Shared {
     pub(in crate::cluster) fn serve_scripts(&self, request: &Request<'_>) -> Bytes {
         let answer = match request {
             Request::KeepScript { text } => {
-                let sha = Sha::of(text.0);
-                lock(&self.scripts.texts).keep(sha, text.0);
+                self.scripts.keep_text(text.0);
                 Response::Present(true)
             }
             Request::FindScript { sha } => {
-                let text = lock(&self.scripts.texts).find(Sha::from_bytes(*sha));
+                let text = self.scripts.known_text(Sha::from_bytes(*sha));
                 return Response::Script(text.as_deref().map(Raw)).encode();
             }
             Request::FlushScripts => {
                 lock(&self.scripts.texts).clear();
                 Response::Present(true)
             }
-            Request::KillScripts => Response::Present(self.kill_scripts()),
+            Request::KillScripts => Response::Present(self.scripts.kill()),
             _ => Response::Unsupported,
         };
         answer.encode()
     }
 
-    /// Stops what runs on the thread of scripts. Tells whether anything did.
     /// How many texts of scripts this node keeps, and the bytes that they take.
     pub fn kept_texts(&self) -> (usize, usize) {
         lock(&self.scripts.texts).size()
     }
+}
 
-    fn kill_scripts(&self) -> bool {
-        let runs = self.scripts.running.load(Ordering::Relaxed) > 0;
+impl Scripts {
+    /// Keeps a text at this node.
+    pub(super) fn keep_text(&self, text: &[u8]) -> Sha {
+        let sha = Sha::of(text);
+        lock(&self.texts).keep(sha, text);
+        sha
+    }
+
+    /// A text that this node has.
+    pub(super) fn known_text(&self, sha: Sha) -> Option<Bytes> {
+        lock(&self.texts).find(sha)
+    }
+
+    /// Stops what runs on the thread of scripts. Tells whether anything did.
+    fn kill(&self) -> bool {
+        let runs = self.running.load(Ordering::Relaxed) > 0;
         if runs {
-            self.scripts.kills.fetch_add(1, Ordering::Relaxed);
+            self.kills.fetch_add(1, Ordering::Relaxed);
         }
         runs
     }

@@ -18,11 +18,10 @@ const STEP_WORK: usize = 200;
 pub(super) fn run(
     draft: &mut Draft<'_, '_>,
     whole: Step<'_, '_>,
-    draws: Draws,
     reply: &mut Encoder<'_>,
 ) -> Result<(), Stop> {
     if whole.row.id != Id::Exec {
-        return run_script(draft, (whole, text_of(whole)), draws, reply);
+        return run_script(draft, (whole, text_of(whole)), reply);
     }
     let all = || steps(whole.row, whole.db, whole.args);
     for step in all() {
@@ -58,7 +57,7 @@ pub(super) fn run(
                 reply.error(errors::NOSCRIPT);
                 return Ok(());
             };
-            run_script(draft, (step, text), draws, reply)
+            run_script(draft, (step, text), reply)
         })?;
     }
     Ok(())
@@ -72,9 +71,9 @@ fn text_of<'a>(step: Step<'_, 'a>) -> &'a [u8] {
 fn run_script(
     draft: &mut Draft<'_, '_>,
     (Step { row, args, .. }, text): (Step<'_, '_>, &[u8]),
-    Draws { pace, memory, .. }: Draws,
     reply: &mut Encoder<'_>,
 ) -> Result<(), Stop> {
+    let Draws { pace, memory, .. } = draft.draws;
     if text.len() > script::SHORT_MAX && matches!(pace, Pace::Brief) {
         return Err(Stop::Again);
     }

@@ -33,14 +33,9 @@ use crate::tasks::Executor;
 use crate::types::{Db, Instant, Slot};
 
 use super::draft::{answer_plainly, selected};
-use super::{Counted, ENDS, OTHERS_RUN, Parts, TRIES_MAX};
-
-/// What stands in the place of a reply until such a script runs as one.
-pub(super) const IS_WIDE: &str = "ERR Script attempted to access keys that do not hash to the same \
-slot, or all keys: that is for the client port";
-
-/// Why one begins anew once more later.
-const OTHERS_WRITE: &str = "others kept changing what the script had read";
+use super::{
+    Counted, ENDS, IS_WIDE, Limits, OTHERS_RUN, OTHERS_WRITE, Parts, TRIES_MAX, is_read_only,
+};
 
 /// Commands after which a script waits for replies.
 const MANY: usize = 32;
@@ -59,8 +54,7 @@ const fn why(stop: Stop) -> &'static str {
         Stop::Memory => {
             "ERR the script took too much memory and was stopped; what it wrote before is stored"
         }
-        Stop::Killed => errors::SCRIPT_KILLED,
-        Stop::Again => "ERR BUG: a script was to begin anew",
+        Stop::Killed | Stop::Again => super::why(stop),
     }
 }
 
@@ -84,7 +78,7 @@ struct Again<'s> {
     since: Option<Instant>,
     /// Whether it has asked for a reply that it has not got. Then nothing more of this run counts.
     is_owed: bool,
-    limits: (u64, Instant),
+    limits: Limits,
     work: usize,
     /// Bytes that the arguments of the next command may have.
     left: usize,
@@ -134,7 +128,7 @@ impl Cache {
             let (there, script) = (Arc::clone(shared), Arc::clone(&owned));
             let run = shared.scripts.thread.run("script", async move {
                 let line = Line { steps: asks, replies };
-                (there.run_again(&script, (&steps, line), (kills, until), left), steps)
+                (there.run_again(&script, (&steps, line), Limits { kills, until }, left), steps)
             });
             let serve = async {
                 let (answers, mut new) = (answers, Vec::new());
@@ -256,23 +250,23 @@ impl Cache {
         step: &Step,
         room: usize,
     ) -> Bytes {
-        let (started, out) = {
-            let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
-            if !matches!(step.row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes)
-            {
-                let mut out = Vec::new();
-                let mut reply = Encoder::new(&mut out, step.proto);
-                answer_plainly(&self.shared, (step.row, &args), &mut reply);
-                return out.into();
-            }
-            let now = self.shared.clock.wall();
-            // What it reads is watched.
-            script.turns.set_watching(true);
+        let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
+        let mut out = Vec::new();
+        if !matches!(step.row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes) {
+            answer_plainly(
+                &self.shared,
+                (step.row, &args),
+                &mut Encoder::new(&mut out, step.proto),
+            );
+            return out.into();
+        }
+        let now = self.shared.clock.wall();
+        // What it reads is watched.
+        script.turns.set_watching(true);
+        let started = {
             let alone = CommandCall::alone(step.row, &args, &script.turns, now);
             let Step { db, proto, .. } = *step;
-            let call = CommandCall { db, proto, port: script.port, room, ..alone };
-            let mut out = Vec::new();
-            (start(self, &call, &mut out), out)
+            start(self, &CommandCall { db, proto, port: script.port, room, ..alone }, &mut out)
         };
         self.finish(started, out, step.proto).await
     }
@@ -284,23 +278,21 @@ impl Shared {
         &self,
         script: &Owned,
         (steps, line): (&[Step], Line),
-        limits: (u64, Instant),
+        limits: Limits,
         left: usize,
     ) -> Option<Bytes> {
         let args: Vec<&[u8]> = script.args.iter().map(|arg| &**arg).collect();
-        let (Ok(parts), Some(text)) = (Parts::of(&args), args.get(1)) else {
+        let (Ok(Parts { keys, arguments }), Some(text)) = (Parts::of(&args), args.get(1)) else {
             return Some(error_reply(script.proto, errors::SYNTAX));
         };
-        let is_read_only = matches!(script.row.id, Id::EvalRo | Id::EvalShaRo);
+        let is_read_only = is_read_only(script.row);
         let memory = self.workspace.limit();
-        let call =
-            Call { text, keys: parts.keys, arguments: parts.arguments, is_read_only, memory };
-        let (db, shared) = (script.db, self);
+        let call = Call { text, keys, arguments, is_read_only, memory };
         let mut again = Again {
-            shared,
+            shared: self,
             steps,
             next: 0,
-            db,
+            db: script.db,
             line,
             since: None,
             is_owed: false,
