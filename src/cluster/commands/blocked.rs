@@ -20,7 +20,7 @@ use futures_util::stream::FuturesUnordered;
 use crate::clock::within;
 use crate::cluster::{Cache, CommandCall, Port, Shared, Started};
 use crate::command::parse::{keys, streams};
-use crate::command::{Id, table, waiting};
+use crate::command::{Id, Row, table, waiting};
 use crate::limits::{WAITING_AFAR_MAX, WAITING_MAX};
 use crate::peers::Served;
 use crate::resp::{Encoder, Proto, Reply, elements, is_null};
@@ -33,6 +33,7 @@ use crate::wire::raw::Args;
 use super::call::null_reply;
 use super::owned::Owned;
 use super::waits::{Called, Waiting, Wanted};
+use super::watch::are_equal;
 
 /// How long a primary lets another node wait before it answers that there is nothing.
 const AWAITED: Duration = Duration::from_secs(2);
@@ -53,10 +54,8 @@ struct Blocked {
 /// What became of somebody who wants to wait at this node.
 enum Joined {
     Waits(Waiting),
-    /// There is something to take.
-    There,
-    /// This node is not the primary.
-    Elsewhere,
+    /// There is nothing to wait for.
+    Called(Called),
     /// Too many wait.
     Crowded,
 }
@@ -135,8 +134,7 @@ impl Shared {
                 Some(time) => within(time, waiting.called()).await,
                 None => Some(waiting.called().await),
             },
-            Joined::There => Some(Called::ToTake),
-            Joined::Elsewhere => Some(Called::Away),
+            Joined::Called(called) => Some(called),
             Joined::Crowded => return Response::Crowded.encode(),
         };
         let response = match called {
@@ -154,7 +152,7 @@ impl Shared {
         let now = self.clock.wall();
         let shard = self.store.lock(slot);
         if !shard.header(slot).copy.is_primary() {
-            return Joined::Elsewhere;
+            return Joined::Called(Called::Away);
         }
         let value_of = |key: &[u8]| {
             let (db, name) = key.split_first()?;
@@ -166,7 +164,7 @@ impl Shared {
             }
         };
         if keys.iter().any(|(key, mark)| waiting::is_there(kind, value_of(key), mark)) {
-            return Joined::There;
+            return Joined::Called(Called::ToTake);
         }
         let wanted = Wanted::new(slot, kind, keys.iter().copied());
         // Under the lock of the shard: nothing is written between the look and this.
@@ -212,6 +210,16 @@ impl Blocked {
         self.until.map(|until| until.saturating_since(self.cache.shared.clock.now()))
     }
 
+    /// Runs a command on one slot, as if the client had sent it.
+    async fn reply_to(&self, row: &'static Row, args: &[&[u8]], room: usize) -> Bytes {
+        let mut out = Vec::new();
+        let started = {
+            let call = CommandCall { row, room, ..self.command.call(args, &self.cache.shared) };
+            self.cache.start_on_slot(&call, &mut out)
+        };
+        self.cache.finish(started, out, self.command.proto).await
+    }
+
     /// Has the command name the ids that are the last ones of their streams now. Gives the error if
     /// one cannot be told.
     async fn fix_last_ids(&mut self) -> Option<Bytes> {
@@ -219,12 +227,7 @@ impl Blocked {
         let (mut ids, row) = (Vec::new(), table::by_wire(Id::XRevRange.wire())?);
         for (at, key) in waiting::last_ids(self.command.row, &args) {
             let args: [&[u8]; 6] = [b"xrevrange", key, b"+", b"-", b"COUNT", b"1"];
-            let (started, out) = {
-                let mut out = Vec::new();
-                let call = CommandCall { row, ..self.command.call(&args, &self.cache.shared) };
-                (self.cache.start_on_slot(&call, &mut out), out)
-            };
-            let reply = self.cache.finish(started, out, self.command.proto).await;
+            let reply = self.reply_to(row, &args, self.command.room).await;
             if reply.starts_with(b"-") {
                 return Some(reply);
             }
@@ -257,12 +260,7 @@ impl Blocked {
         };
         let (mut of_streams, mut room) = (Vec::new(), self.command.room);
         for args in parts {
-            let (started, out) = {
-                let mut out = Vec::new();
-                let call = CommandCall { room, ..self.command.call(&args, &self.cache.shared) };
-                (self.cache.start_on_slot(&call, &mut out), out)
-            };
-            let reply = self.cache.finish(started, out, proto).await;
+            let reply = self.reply_to(row, &args, room).await;
             // A consumer hears that its stream is gone, and a move that its target is no list.
             let is_passed_by = has_waited
                 && waiting::may_split(row)
@@ -405,9 +403,6 @@ fn together(replies: Vec<Bytes>, proto: Proto) -> Bytes {
 
 /// Whether the keys lie in several slots, of which one after the other is tried.
 fn is_split(call: &CommandCall<'_>) -> bool {
-    let mut slots = keys(call.row, call.args).map(slot_of);
-    let first = slots.next();
-    call.port == Port::Client
-        && waiting::may_split(call.row)
-        && slots.any(|slot| Some(slot) != first)
+    let slots = keys(call.row, call.args).map(slot_of);
+    call.port == Port::Client && waiting::may_split(call.row) && !are_equal(slots)
 }

@@ -47,9 +47,16 @@ pub(in crate::cluster) struct Wanted {
     queues: Vec<Name>,
 }
 
-/// The name of a queue: the stored key behind its length, the number of the type that its clients
-/// want, and the group of consumers in whose turn they come.
-type Name = Box<[u8]>;
+/// The name of a queue. Those about one key lie beside each other.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Name {
+    /// The stored key.
+    key: Arc<[u8]>,
+    /// The type that its clients want.
+    kind: Kind,
+    /// The group of consumers in whose turn they come; empty if there is none.
+    group: Arc<[u8]>,
+}
 
 impl Wanted {
     /// Something of a type under any of these stored keys, with their marks.
@@ -58,24 +65,10 @@ impl Wanted {
         kind: Kind,
         keys: impl Iterator<Item = (&'k [u8], &'k [u8])>,
     ) -> Self {
-        let name = |(key, mark)| {
-            [&start_of(key)[..], &[kind.number()], waiting::group_of(mark)].concat().into()
-        };
+        let name =
+            |(key, mark)| Name { key: Arc::from(key), kind, group: waiting::group_of(mark).into() };
         Self { slot, kind, queues: keys.map(name).collect() }
     }
-}
-
-/// How the names of all queues begin that are about a stored key.
-fn start_of(key: &[u8]) -> Vec<u8> {
-    [&u32::try_from(key.len()).unwrap_or(u32::MAX).to_be_bytes()[..], key].concat()
-}
-
-/// The stored key, the type and the group of a queue.
-fn parts_of(name: &[u8]) -> Option<(&[u8], Kind, &[u8])> {
-    let (length, rest) = name.split_first_chunk()?;
-    let (key, rest) = rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
-    let (kind, group) = rest.split_first()?;
-    Some((key, Kind::numbered(*kind)?, group))
 }
 
 pub(in crate::cluster) struct Waits {
@@ -160,18 +153,17 @@ impl Waits {
     pub(in crate::cluster) fn happened(&self, key: &[u8], there: Option<Kind>, is_taken: bool) {
         let now = self.clock.now();
         let mut queues = lock(&self.queues);
-        let start = start_of(key);
-        let about = queues.by_name.range_mut(Name::from(&start[..])..);
-        let about = about.take_while(|(name, _)| name.starts_with(&start));
+        let [kind, ..] = Kind::ALL;
+        let first = Name { key: key.into(), kind, group: Arc::default() };
+        let about = queues.by_name.range_mut(first..).take_while(|(name, _)| *name.key == *key);
         let mut names: SmallVec<[Name; 1]> = SmallVec::new();
         let mut told: SmallVec<[Ticket; 1]> = SmallVec::new();
         for (name, queue) in about {
             if is_taken {
                 queue.called = None;
             }
-            let Some((_, kind, group)) = parts_of(name) else { continue };
-            queue.is_filled = there == Some(kind) && !Rule::Calls.is_broken();
-            if !group.is_empty() && !queue.is_filled {
+            queue.is_filled = there == Some(name.kind) && !Rule::Calls.is_broken();
+            if !name.group.is_empty() && !queue.is_filled {
                 // They all are to hear that their group is gone.
                 told.extend(queue.waiting.iter().copied());
             }
@@ -201,8 +193,7 @@ impl Waits {
             return;
         }
         let mut queues = lock(&self.queues);
-        let reads = |(wanted, _): &(Wanted, _)| wanted.kind == Kind::Stream;
-        let readers = queues.waiters.iter().filter(|(_, waiter)| reads(waiter));
+        let readers = queues.waiters.iter().filter(|(_, (wanted, _))| wanted.kind == Kind::Stream);
         for place in readers.map(|(place, _)| *place).collect::<Vec<_>>() {
             queues.call(place, Called::ToTake);
         }
@@ -283,25 +274,24 @@ impl Queues {
 
     /// Calls the first of a queue if there is something for it, unless another one is on the way.
     /// All are called who take nothing from each other.
-    fn call_next(&mut self, name: &[u8], now: Instant) {
-        let Some((key, kind, group)) = parts_of(name) else { return };
-        let slot = slot_of(key.get(1..).unwrap_or_default());
-        let takes_turns = kind != Kind::Stream || !group.is_empty();
+    fn call_next(&mut self, name: &Name, now: Instant) {
+        let slot = slot_of(name.key.get(1..).unwrap_or_default());
+        let takes_turns = name.kind != Kind::Stream || !name.group.is_empty();
         let is_due = |queue: &&Queue| queue.is_filled && queue.called.is_none();
         while let Some(queue) = self.by_name.get(name).filter(is_due)
             && let Some(ticket) = queue.waiting.first().copied()
         {
             if self.call((slot, ticket), Called::ToTake) && takes_turns {
-                let queue = self.by_name.entry(name.into()).or_default();
+                let queue = self.by_name.entry(name.clone()).or_default();
                 (queue.called, queue.is_filled) = (Some(ticket), true);
-                self.called.push_back((now, (slot, ticket), name.into()));
+                self.called.push_back((now, (slot, ticket), name.clone()));
                 return;
             }
         }
     }
 
     /// Who was called from a queue does not come.
-    fn give_up(&mut self, name: &[u8], ticket: Ticket, now: Instant) {
+    fn give_up(&mut self, name: &Name, ticket: Ticket, now: Instant) {
         let Some(queue) = self.by_name.get_mut(name) else { return };
         if queue.called.take_if(|called| *called == ticket).is_some() {
             self.call_next(name, now);
@@ -310,7 +300,7 @@ impl Queues {
     }
 
     /// Forgets a queue that is empty.
-    fn sweep(&mut self, name: &[u8]) {
+    fn sweep(&mut self, name: &Name) {
         let is_over = |queue: &Queue| queue.waiting.is_empty() && queue.called.is_none();
         if self.by_name.get(name).is_some_and(is_over) {
             self.by_name.remove(name);
