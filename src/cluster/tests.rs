@@ -213,9 +213,8 @@ fn a_former_replica_gets_the_writes_of_a_slot_until_it_says_that_it_has_none() {
         let happened = crate::wire::replication::Happened::Primary;
         let item = crate::wire::replication::Item { slot, term, happened };
         let group = group::Group::of(&item);
-        let outgoing = link::Outgoing::untallied(slot, &group);
         let shard = shared.store.lock(slot);
-        shared.queue(&shared.view(), &shard, outgoing, &mut ToDrive::new());
+        shared.queue(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
         [former, newcomer].map(|node| shared.queued_bytes(node))
     };
     {

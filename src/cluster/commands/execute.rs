@@ -4,7 +4,7 @@
 use crate::cluster::breakage::Rule;
 use crate::cluster::copies::eviction::{Evictions, needs_memory, room_for};
 use crate::cluster::copies::group::Group;
-use crate::cluster::copies::link::{Outgoing, ToDrive};
+use crate::cluster::copies::link::ToDrive;
 use crate::cluster::copies::quorum::Awaited;
 use crate::cluster::view::View;
 use crate::cluster::{Cache, Shared};
@@ -191,7 +191,7 @@ impl Shared {
         // Behind the records, of which a later write of the same command may have evicted one. They
         // are of this shard, whatever their slots.
         for (slot, group) in &evictions.0 {
-            self.queue(view, shard, Outgoing::untallied(*slot, group), to_drive);
+            self.queue(view, shard, *slot, group, to_drive);
         }
         executed
     }

@@ -35,7 +35,7 @@ impl Cache {
     /// The same for all its replicas and followers.
     pub(super) fn tell_all(&self, shard: &Shard, slot: Slot, group: &Group) {
         let mut to_drive = ToDrive::new();
-        self.shared.queue(&self.view(), shard, Outgoing::untallied(slot, group), &mut to_drive);
+        self.shared.queue(&self.view(), shard, slot, group, &mut to_drive);
         self.drive(to_drive);
     }
 
@@ -149,10 +149,8 @@ impl Cache {
                 }
                 continue;
             }
-            let (Some(slot), tally) = (changed.first().map(|item| item.slot), tally.as_ref())
-            else {
-                continue;
-            };
+            let Some(&Item { slot, .. }) = changed.first() else { continue };
+            let tally = tally.as_ref();
             let shard = shared.store.lock(slot);
             if !shard.header(slot).copy.is_primary() {
                 tally.inspect(|tally| tally.disowned());

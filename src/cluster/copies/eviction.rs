@@ -16,7 +16,7 @@ use crate::wire::message::Run;
 use crate::wire::replication::{Happened, Item};
 
 use super::group::Group;
-use super::link::{Outgoing, ToDrive};
+use super::link::ToDrive;
 
 /// What an entry takes beside its key and value, at most, tables included.
 const ENTRY_OVERHEAD: usize = 160;
@@ -105,11 +105,9 @@ impl Shared {
     /// this node is the primary go first; if that is not enough, replicas. Each lock is held for a
     /// step, and there are at most so many rounds over all shards.
     pub(in crate::cluster) fn trim(&self, rounds: usize, evictions: &mut Evictions) {
-        for _ in 0..rounds {
-            if self.trim_round(evictions) == 0 {
-                break;
-            }
-        }
+        self.relieve(rounds, |shard| {
+            shard.trim(Whose::Own, TRIM_STEP, &mut |gone| self.evicted(gone, evictions))
+        });
         if self.is_far_over() {
             for index in 0..self.store.shards() {
                 self.shed_replicas(&mut self.store.lock_shard(index));
@@ -122,23 +120,19 @@ impl Shared {
     /// less memory than the others of its weight is full of what they send.
     pub(in crate::cluster) fn make_way(&self, evictions: &mut Evictions) {
         self.trim(TRIM_ROUNDS, evictions);
-        for _ in 0..TRIM_ROUNDS {
+        self.relieve(TRIM_ROUNDS, |shard| self.shed(shard));
+    }
+
+    /// Has `evict` take a little from every shard while there is need, for at most so many rounds.
+    /// It gives how many went: a round in which none did is the last.
+    fn relieve(&self, rounds: usize, mut evict: impl FnMut(&mut Shard) -> usize) {
+        for _ in 0..rounds {
             let shards = (0..self.store.shards()).take_while(|_| self.store.pressure() > 0);
-            if shards.map(|index| self.shed(&mut self.store.lock_shard(index))).sum::<usize>() == 0
-            {
+            let gone: usize = shards.map(|index| evict(&mut self.store.lock_shard(index))).sum();
+            if gone == 0 {
                 return;
             }
         }
-    }
-
-    /// Evicts a little from every shard while there is need. Gives how many went.
-    fn trim_round(&self, evictions: &mut Evictions) -> usize {
-        let mut gone = 0;
-        for index in (0..self.store.shards()).take_while(|_| self.store.pressure() > 0) {
-            let mut shard = self.store.lock_shard(index);
-            gone += shard.trim(Whose::Own, TRIM_STEP, &mut |gone| self.evicted(gone, evictions));
-        }
-        gone
     }
 
     /// Gathers a little of what is left in hollow pages of a shard; `false` if there is nothing to
@@ -169,8 +163,7 @@ impl Shared {
         to_drive: &mut ToDrive,
     ) {
         for (slot, group) in &evictions.0 {
-            let shard = self.store.lock(*slot);
-            self.queue(view, &shard, Outgoing::untallied(*slot, group), to_drive);
+            self.queue(view, &self.store.lock(*slot), *slot, group, to_drive);
         }
     }
 

@@ -98,12 +98,11 @@ struct Queued {
 pub(in crate::cluster) struct Message {
     /// Where it is put together, behind free bytes; empty in the end.
     bytes: Vec<u8>,
-    is_full: bool,
     /// The queues that its groups are from, in their order.
     parts: Vec<usize>,
     /// The items of its groups.
     pub(in crate::cluster) items: Bytes,
-    /// The request that carries them.
+    /// The request that carries them. Once it is there, nothing joins the message.
     pub(in crate::cluster) request: Bytes,
 }
 
@@ -116,14 +115,6 @@ impl Message {
         }
         self
     }
-}
-
-/// Whether a queue gave something to a message.
-enum Took {
-    Some,
-    /// It has something, for another message.
-    NoRoom,
-    Nothing,
 }
 
 /// A group on its way to the replicas.
@@ -298,17 +289,14 @@ impl Link {
         message.bytes.reserve(HEAD_MAX + self.queued_bytes().min(JOINED_MAX));
         queues.retain(|index| {
             let mut queue = lock(&self.queues[*index]);
-            match queue.take_batch(&mut message, *index) {
-                Took::Some => true,
-                Took::NoRoom => {
-                    rest.push(*index);
-                    false
-                }
-                Took::Nothing => {
-                    queue.sending = false;
-                    false
-                }
+            if queue.groups.is_empty() {
+                queue.sending = false;
+                return false;
             }
+            let fits = queue.take_batch(&mut message);
+            let goes_to = if fits { &mut message.parts } else { &mut *rest };
+            goes_to.push(*index);
+            fits
         });
         (!message.parts.is_empty()).then(|| message.complete())
     }
@@ -410,18 +398,17 @@ impl Queue {
         self.waiting.extend_from_slice(items);
     }
 
-    /// Moves groups from waiting to under way: as many as the message has room for.
-    fn take_batch(&mut self, message: &mut Message, index: usize) -> Took {
-        let Some(first) = self.groups.front_mut() else { return Took::Nothing };
-        let is_first = message.parts.is_empty();
-        if message.is_full || first.alone.is_some() && !is_first {
-            return Took::NoRoom;
+    /// Moves groups from waiting to under way: as many as the message has room for. Gives `false`
+    /// if that is none.
+    fn take_batch(&mut self, message: &mut Message) -> bool {
+        if !message.request.is_empty() {
+            return false;
         }
-        if let Some(alone) = first.alone.take() {
-            (message.items, message.request, message.is_full) = (alone.items, alone.request, true);
-            message.parts.push(index);
+        let is_first = message.parts.is_empty();
+        if is_first && let Some(alone) = self.groups.front_mut().and_then(|it| it.alone.take()) {
+            (message.items, message.request) = (alone.items, alone.request);
             self.sent.extend(self.groups.pop_front());
-            return Took::Some;
+            return true;
         }
         let room = if is_first { REPLICATION_BATCH_MAX } else { JOINED_MAX }
             .saturating_sub(message.bytes.len());
@@ -435,7 +422,7 @@ impl Queue {
             self.sent.extend(self.groups.pop_front());
         }
         if cut == 0 {
-            return Took::NoRoom;
+            return false;
         }
         if message.bytes.is_empty() {
             message.bytes.resize(HEAD_MAX, 0);
@@ -445,11 +432,10 @@ impl Queue {
         if self.waiting.is_empty() {
             self.waiting.shrink_to(QUEUE_KEPT);
         }
-        message.parts.push(index);
         for group in &mut self.groups {
             group.end -= cut;
         }
-        Took::Some
+        true
     }
 
     fn clear_waiting(&mut self) -> (Vec<u8>, VecDeque<Queued>) {

@@ -44,7 +44,7 @@ impl Shared {
             for item in
                 replication::items(items.items()).take(items.count.saturating_sub(1)).flatten()
             {
-                self.queue(view, shard, Outgoing::untallied(slot, &Group::of(&item)), to_drive);
+                self.queue(view, shard, slot, &Group::of(&item), to_drive);
             }
         }
         let needed = self.options.acks.needed(view.table.facts.replicas) - 1;
@@ -55,7 +55,7 @@ impl Shared {
             return None;
         }
         if needed == 0 || Rule::Acks.is_broken() {
-            self.queue(view, shard, Outgoing::untallied(slot, items), to_drive);
+            self.queue(view, shard, slot, items, to_drive);
             return None;
         }
         let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
@@ -73,21 +73,22 @@ impl Shared {
         Some(Awaited::new(tally, self.patience(items.most_bytes())))
     }
 
-    /// Queues what happened to a slot for its replicas and other followers. Called under the slot's
-    /// shard lock.
+    /// Queues what happened to a slot for its replicas and other followers. Nobody waits for
+    /// their answers. Called under the slot's shard lock.
     pub(in crate::cluster) fn queue(
         &self,
         view: &View,
         shard: &Shard,
-        outgoing: Outgoing<'_>,
+        slot: Slot,
+        group: &Group,
         to_drive: &mut ToDrive,
     ) {
-        let slot = outgoing.slot;
+        let outgoing = Outgoing::untallied(slot, group);
         for link in view.links(slot) {
             self.queue_for(link, outgoing, to_drive);
         }
         for link in self.followers(view, shard, slot) {
-            self.queue_for(&link, Outgoing { tally: None, ..outgoing }, to_drive);
+            self.queue_for(&link, outgoing, to_drive);
         }
     }
 

@@ -25,7 +25,7 @@ pub(in crate::cluster) enum Verdict {
 #[derive(Debug)]
 pub(in crate::cluster) struct Tally(Mutex<State>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     /// Acknowledgements still needed.
     needed: u8,
@@ -122,14 +122,7 @@ pub(in crate::cluster) fn outcome(items: Option<&[Applied]>) -> Applied {
 impl Tally {
     /// A tally that needs `needed` acknowledgements out of `waiting` replicas.
     pub(in crate::cluster) fn new(needed: u8, waiting: u8) -> Arc<Self> {
-        let mut state = State {
-            needed,
-            waiting,
-            is_of_any: false,
-            verdict: None,
-            waker: None,
-            of_replicas: None,
-        };
+        let mut state = State { needed, waiting, ..State::default() };
         state.conclude();
         Arc::new(Self(Mutex::new(state)))
     }

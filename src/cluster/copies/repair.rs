@@ -15,7 +15,7 @@
 //! may have taken slots over and told only one of their replicas. The former primary then goes on
 //! under a term that another replica does not follow any more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +24,6 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 
 use crate::cluster::view::{Standing, View};
-use crate::cluster::workspace::Crowded;
 use crate::cluster::{Cache, Shared};
 use crate::hlc;
 use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
@@ -67,15 +66,6 @@ pub(in crate::cluster) struct Difference {
     absent: Vec<(u64, Version)>,
 }
 
-/// What one repair round found.
-#[derive(Clone, Copy, Debug, Default)]
-struct Round {
-    /// Slots that were not equal at a replica.
-    divergent: usize,
-    /// Whether a peer did not answer to the end.
-    cut_off: bool,
-}
-
 /// Repairs until the group stops.
 pub(in crate::cluster) async fn run(cache: Cache, stop: Stop) {
     tokio::select! {
@@ -91,14 +81,12 @@ async fn run_rounds(cache: &Cache, mut stop: Stop) {
     while stop.sleep(DIRTY_INTERVAL).await {
         let last_lives = std::mem::replace(&mut lives, lives_in(&cache.view()));
         let has_ended = |(node, life): (&NodeId, &Generation)| lives.get(node) != Some(life);
-        let full = cache.shared.clock.now().saturating_since(last_full) >= FULL_INTERVAL
-            || last_lives.iter().any(has_ended);
-        if full {
+        let is_due = cache.shared.clock.now().saturating_since(last_full) >= FULL_INTERVAL;
+        if is_due || last_lives.iter().any(has_ended) {
             last_full = cache.shared.clock.now();
-        }
-        let round = cache.repair_round(full).await;
-        if full {
-            cache.shared.note_round(round);
+            cache.shared.note_round(cache.repair_round(true).await);
+        } else {
+            cache.repair_round(false).await;
         }
     }
 }
@@ -110,9 +98,10 @@ fn lives_in(view: &View) -> BTreeMap<NodeId, Generation> {
 
 impl Cache {
     /// Repairs with every peer that is alive: all slots, or those that are dirty for the peer.
-    async fn repair_round(&self, full: bool) -> Round {
+    /// Gives how many were not equal; `None` if a peer did not answer to the end.
+    async fn repair_round(&self, full: bool) -> Option<usize> {
         let view = self.view();
-        let mut round = Round::default();
+        let mut divergent = Some(0);
         for node in view.peers() {
             let Some(link) = self.shared.link(node) else { continue };
             if view.standing(node) != Standing::Alive || (!full && link.missed().is_empty()) {
@@ -120,14 +109,14 @@ impl Cache {
             }
             let slots = if full { SlotSet::full() } else { link.missed().dirty() };
             match self.repair_with(node, &slots).await {
-                Ok(divergent) => round.divergent += divergent,
+                Ok(more) => divergent = divergent.map(|so_far| so_far + more),
                 Err(error) => {
-                    round.cut_off = true;
+                    divergent = None;
                     tracing::debug!(%node, %error, "repair was cut off");
                 }
             }
         }
-        round
+        divergent
     }
 
     /// Repairs those of `slots` of which this node is the primary and for which `node` is in sync.
@@ -149,7 +138,7 @@ impl Cache {
             // Before the slots are read: a write missed from here on makes them dirty again.
             let dirty = link.missed().begin_repair(chunk);
             let mut left = dirty.clone();
-            let outcome = self.repair_chunk(node, &link, chunk, &mut left).await;
+            let outcome = self.repair_chunk(&link, chunk, &mut left).await;
             link.missed().end_repair(&dirty, &left);
             divergent += outcome?;
         }
@@ -160,7 +149,6 @@ impl Cache {
     /// many differed.
     async fn repair_chunk(
         &self,
-        node: NodeId,
         link: &Arc<Link>,
         chunk: &[Slot],
         dirty: &mut SlotSet,
@@ -170,14 +158,14 @@ impl Cache {
         let (mut divergent, mut mends, mut failed) = (0, FuturesUnordered::new(), None);
         let (as_of, was_dirty) = (shared.arrived_clock(), dirty.clone());
         let request = Request::Digests { slots: chunk.iter().copied().collect() };
-        let answer = self.ask(node, &request).await?;
+        let answer = self.ask(link.node, &request).await?;
         let Some(Response::Digests(theirs)) = Response::decode(&answer) else {
             return Err(CallError::not_understood());
         };
         let mut equal = |slot| {
             let mut shard = shared.store.lock(slot);
             let header = shard.header_mut(slot);
-            watermarks::raise(header, node, as_of);
+            watermarks::raise(header, link.node, as_of);
             if dirty.remove(slot) && header.copy.is_primary() {
                 let group = Group::of_primary(slot, header, Happened::Equal);
                 self.tell_one(link, Outgoing::untallied(slot, &group));
@@ -199,9 +187,7 @@ impl Cache {
                 divergent += 1;
                 let up_to =
                     if was_dirty.contains(slot) { u64::MAX } else { shared.arrived_clock() };
-                mends.push(
-                    async move { (slot, self.mend((node, link), slot, up_to, fetching).await) },
-                );
+                mends.push(async move { (slot, self.mend(link, slot, up_to, fetching).await) });
             }
             // After an error those that have begun come to their end.
             match mends.next().await {
@@ -244,17 +230,17 @@ impl Cache {
     /// is not handed to it as such. Records are fetched for one slot at a time: they may be large.
     async fn mend(
         &self,
-        (node, link): (NodeId, &Arc<Link>),
+        link: &Arc<Link>,
         slot: Slot,
         up_to: u64,
         fetching: &Semaphore,
     ) -> Result<bool, CallError> {
         let begun = link.missed().begin_mend(slot);
         let mended = async {
-            let difference = self.difference(node, slot, up_to).await?;
+            let difference = self.difference(link.node, slot, up_to).await?;
             if !difference.fetch.is_empty() {
                 let _one_at_a_time = fetching.acquire().await;
-                self.fetch_from(node, slot, &difference.fetch).await?;
+                self.fetch_from(link.node, slot, &difference.fetch).await?;
             }
             let has_floors = self.shared.store.lock(slot).header(slot).floors().next().is_some();
             let has_sent =
@@ -322,9 +308,8 @@ impl Cache {
         hashes: &[u64],
     ) -> Result<(), CallError> {
         let mut left = hashes;
-        while let Some(chunk) =
-            left.get(..left.len().min(FETCH_AT_ONCE)).filter(|it| !it.is_empty())
-        {
+        while !left.is_empty() {
+            let chunk = &left[..left.len().min(FETCH_AT_ONCE)];
             let answer = self.ask(node, &Request::Fetch { slot, hashes: chunk.to_vec() }).await?;
             let Some(Response::Fetched(Raw(records))) = Response::decode(&answer) else {
                 return Err(CallError::not_understood());
@@ -376,24 +361,21 @@ impl Cache {
         let shared = &self.shared;
         let send = |what: &mut dyn FnMut(&Shard, Term) -> Group| {
             let shard = shared.store.lock(slot);
-            let header = shard.header(slot);
-            let is_primary = header.copy.is_primary();
-            let mut group =
-                if is_primary { what(&shard, header.copy.term()) } else { Group::default() };
-            match shared.workspace.take_if_large(group.bytes()) {
-                Ok(room) => group.travel_alone(room),
-                // The slot stays dirty: the next round, in a second, goes on.
-                Err(Crowded) => return false,
+            let copy = &shard.header(slot).copy;
+            if !copy.is_primary() {
+                return false;
             }
+            let mut group = what(&shard, copy.term());
+            // The slot stays dirty: the next round, in a second, goes on.
+            let Ok(room) = shared.workspace.take_if_large(group.bytes()) else { return false };
+            group.travel_alone(room);
             if !group.is_empty() {
                 self.tell_one(link, Outgoing::untallied(slot, &group));
             }
-            is_primary
+            true
         };
-        shared.floors(slot).into_iter().all(|(db, version)| {
-            let happened = Happened::Floor { db, version };
-            send(&mut |_, term| Group::of(&Item { slot, term, happened }))
-        }) && difference.send.iter().all(|hash| {
+        let send_item = |happened| send(&mut |_, term| Group::of(&Item { slot, term, happened }));
+        let send_records = |hash: &u64| {
             shared.metrics.cluster.repaired_pushed.increment(1);
             send(&mut |shard, term| {
                 let mut group = Group::default();
@@ -407,10 +389,11 @@ impl Cache {
                 });
                 group
             })
-        }) && difference.absent.iter().all(|(hash, version)| {
-            let happened = Happened::Absent { hash: *hash, version: *version };
-            send(&mut |_, term| Group::of(&Item { slot, term, happened }))
-        })
+        };
+        let (floors, absent) = (shared.floors(slot), &difference.absent);
+        floors.into_iter().all(|(db, version)| send_item(Happened::Floor { db, version }))
+            && difference.send.iter().all(send_records)
+            && absent.iter().all(|&(hash, version)| send_item(Happened::Absent { hash, version }))
     }
 }
 
@@ -418,39 +401,33 @@ impl Cache {
 /// alone on both sides.
 fn differ(ours: &[Listed], theirs: &[Listed], watermark: u64, up_to: u64) -> Difference {
     let mut difference = Difference::default();
-    let mine: BTreeMap<u64, (Version, bool)> =
-        ours.iter().map(|(hash, version, tombstone)| (*hash, (*version, *tombstone))).collect();
-    let known: std::collections::BTreeSet<u64> = theirs.iter().map(|(hash, ..)| *hash).collect();
+    let mine: BTreeMap<_, _> = ours.iter().map(|(hash, version, _)| (*hash, *version)).collect();
+    let known: BTreeSet<u64> = theirs.iter().map(|(hash, ..)| *hash).collect();
     for (hash, version, tombstone) in theirs.iter().filter(|(_, v, _)| v.clock <= up_to) {
         match mine.get(hash) {
-            Some((own, _)) if own > version => difference.send.push(*hash),
-            Some((own, _)) if own < version => difference.fetch.push(*hash),
+            Some(own) if own > version => difference.send.push(*hash),
+            Some(own) if own < version => difference.fetch.push(*hash),
             Some(_) => {}
             None if *tombstone => {}
             None if version.clock <= watermark => difference.absent.push((*hash, *version)),
             None => difference.fetch.push(*hash),
         }
     }
-    let unknown = ours
-        .iter()
-        .filter(|(hash, version, tombstone)| {
-            !tombstone && version.clock <= up_to && !known.contains(hash)
-        })
-        .map(|(hash, ..)| *hash);
-    difference.send.extend(unknown);
+    for (hash, version, tombstone) in ours {
+        if !tombstone && version.clock <= up_to && !known.contains(hash) {
+            difference.send.push(*hash);
+        }
+    }
     difference
 }
 
 impl Shared {
     /// Shows how a round over all slots ended.
-    fn note_round(&self, round: Round) {
+    fn note_round(&self, divergent: Option<usize>) {
         let metrics = &self.metrics.cluster;
-        if round.cut_off {
-            metrics.rounds_failed.increment(1);
-            return;
-        }
+        let Some(divergent) = divergent else { return metrics.rounds_failed.increment(1) };
         metrics.rounds.increment(1);
-        metrics.divergent.set(level(round.divergent));
+        metrics.divergent.set(level(divergent));
         metrics.full_pass.set(Duration::from_millis(self.clock.wall().0).as_secs_f64());
     }
 

@@ -207,12 +207,11 @@ impl Cache {
         };
         let has_arrived = sender.walk(&link, (slot, part), term).await?;
         let asks_again = !has_arrived || matches!(part, Part::Since(_));
-        if !asks_again && self.close_slot(target, slot, (request, part), (term, drops)) {
-            let happened = Happened::CursorEnd { session: request.session };
-            put_item(&mut sender.buffer, &Item { slot, term, happened });
-        } else {
-            put_item(&mut sender.buffer, &Item { slot, term, happened: Happened::Declined });
-        }
+        let session = request.session;
+        let is_closed =
+            !asks_again && self.close_slot(target, slot, (session, part), (term, drops));
+        let happened = if is_closed { Happened::CursorEnd { session } } else { Happened::Declined };
+        put_item(&mut sender.buffer, &Item { slot, term, happened });
         Ok(())
     }
 
@@ -222,7 +221,7 @@ impl Cache {
         &self,
         target: NodeId,
         slot: Slot,
-        (request, part): (&SyncRequest, Part),
+        (session, part): (u64, Part),
         (term, drops): (Term, u64),
     ) -> bool {
         let shared = &self.shared;
@@ -251,10 +250,8 @@ impl Cache {
         } else {
             watermarks::raise(header, target, as_of);
         }
-        let (session, forgotten) = (request.session, header.forgotten);
-        let happened = Happened::Synced { session, as_of, forgotten };
-        let mut group = Group::of(&Item { slot, term: header.copy.term(), happened });
-        group.end(header.copy.writes());
+        let happened = Happened::Synced { session, as_of, forgotten: header.forgotten };
+        let group = Group::of_primary(slot, header, happened);
         self.tell_one(&link, Outgoing::untallied(slot, &group));
         true
     }

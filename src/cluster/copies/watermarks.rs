@@ -6,11 +6,11 @@ use crate::types::NodeId;
 
 /// The watermark of a replica; 0 if none was proved.
 pub(in crate::cluster) fn get(header: &SlotHeader, replica: NodeId) -> u64 {
-    header
-        .watermarks
-        .iter()
-        .find(|(node, _)| *node == replica)
-        .map_or(0, |(_, watermark)| *watermark)
+    among(&header.watermarks, replica)
+}
+
+fn among(watermarks: &[(NodeId, u64)], replica: NodeId) -> u64 {
+    watermarks.iter().find(|(node, _)| *node == replica).map_or(0, |(_, watermark)| *watermark)
 }
 
 /// The clock up to which an entry that only the replica has is dropped: this node had it and has it
@@ -37,9 +37,7 @@ pub(in crate::cluster) fn inherit(header: &mut SlotHeader, told: &[(NodeId, u64)
         return;
     }
     header.watermarks.retain_mut(|(node, watermark)| {
-        let other =
-            told.iter().find(|(known, _)| known == node).map_or(0, |(_, watermark)| *watermark);
-        *watermark = (*watermark).min(other);
+        *watermark = (*watermark).min(among(told, *node));
         *watermark > 0
     });
 }

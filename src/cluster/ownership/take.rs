@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use crate::cluster::Shared;
 use crate::cluster::copies::group::Group;
-use crate::cluster::copies::link::{Outgoing, ToDrive};
+use crate::cluster::copies::link::ToDrive;
 use crate::cluster::view::View;
 use crate::store::Shard;
 use crate::tasks::lock;
@@ -39,7 +39,7 @@ impl Shared {
     /// Tells the replicas of a slot, and this node's routes, the term that it has begun.
     fn announce_term(&self, shard: &Shard, slot: Slot, to_drive: &mut ToDrive) {
         let group = Group::of_primary(slot, shard.header(slot), Happened::Primary);
-        self.queue(&self.view.load(), shard, Outgoing::untallied(slot, &group), to_drive);
+        self.queue(&self.view.load(), shard, slot, &group, to_drive);
         self.hints.set(slot, self.options.me, shard.header(slot).copy.term().counter);
     }
 
