@@ -52,10 +52,7 @@ impl PeerService {
         Served::Later(Box::pin(async move {
             let (executed, out) = cache.run_script_patiently(request, is_patient).await;
             let reply = Response::Reply(Raw(&out)).encode();
-            match answer(&cache, executed, reply, proto) {
-                Served::Now(answer) => answer,
-                Served::Later(answer) => answer.await,
-            }
+            when_ready(answer(&cache, executed, reply, proto)).await
         }))
     }
 
@@ -76,10 +73,7 @@ impl PeerService {
             }
             let ((executed, reply), proto) = (cache.run_for_peer(row, &run), proto_of(&run));
             drop(run);
-            match answer(&cache, executed, reply, proto) {
-                Served::Now(answer) => answer,
-                Served::Later(answer) => answer.await,
-            }
+            when_ready(answer(&cache, executed, reply, proto)).await
         }))
     }
 }
@@ -102,6 +96,13 @@ fn answer(cache: &Cache, executed: Executed, reply: Bytes, proto: Proto) -> Serv
                 }
             }))
         }
+    }
+}
+
+async fn when_ready(served: Served) -> Bytes {
+    match served {
+        Served::Now(answer) => answer,
+        Served::Later(answer) => answer.await,
     }
 }
 

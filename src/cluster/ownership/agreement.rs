@@ -96,11 +96,10 @@ fn lack_of(view: &View, node: NodeId, word: Option<&SlotReport>, missing: usize)
     let Some(word) = word.filter(|_| view.standing(node) == Standing::Alive) else {
         return Some(Lack::Unreachable);
     };
-    match view.phase_of(node) {
-        Some(Phase::Active) => {}
-        phase => return Some(Lack::Phase(phase.unwrap_or(Phase::Joining))),
-    }
-    if word.fenced {
+    let phase = view.phase_of(node).unwrap_or(Phase::Joining);
+    if phase != Phase::Active {
+        Some(Lack::Phase(phase))
+    } else if word.fenced {
         Some(Lack::Fenced)
     } else if word.placement != view.placement.id().get() {
         Some(Lack::OtherPlacement)

@@ -51,7 +51,7 @@ impl fmt::Display for FenceReason {
 }
 
 /// Whether the node is fenced, and when it last ticked.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::cluster) struct Fence {
     state: Mutex<State>,
     /// Milliseconds of the monotonic clock.
@@ -85,13 +85,7 @@ fn span(span: Duration) -> u64 {
 impl Fence {
     /// A node that ticks from `now` on.
     pub(in crate::cluster) fn new(now: Instant) -> Self {
-        Self {
-            state: Mutex::default(),
-            last_tick: AtomicU64::new(millis(now)),
-            stops: AtomicU64::new(0),
-            stopped: Notify::new(),
-            waking: Mutex::default(),
-        }
+        Self { last_tick: AtomicU64::new(millis(now)), ..Self::default() }
     }
 
     /// How many fences there were.

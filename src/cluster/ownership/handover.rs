@@ -66,14 +66,13 @@ impl Cache {
         queues.dedup();
         let ends = link.ends(&queues);
         Served::Later(Box::pin(async move {
-            let drained = within(HANDOVER_DRAIN, link.drain(&ends, drops)).await;
-            if drained == Some(true) {
+            let drained = within(HANDOVER_DRAIN, link.drain(&ends, drops)).await == Some(true);
+            if drained {
                 shared.drain_followers(&mut handed_over, &queues).await;
             }
             // A slot of which the asker missed something since, or which is being repaired, has not
             // fully arrived.
-            let has_all =
-                |given: &HandedOver| drained == Some(true) && !link.missed().contains(given.slot);
+            let has_all = |given: &HandedOver| drained && !link.missed().contains(given.slot);
             let (mut given, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
             let mut to_drive = ToDrive::new();
             shared.take_back(&kept, asker, attempt, &mut to_drive);
@@ -99,9 +98,7 @@ impl Shared {
     ) -> Vec<HandedOver> {
         let (wall, link) = (self.clock.wall(), self.link(asker));
         let missed = link.map_or_else(SlotSet::new, |link| link.missed().all());
-        let gives_up = view.phase == Phase::Paused;
-        let may_have =
-            |slot: &Slot| comes_before(view, asker, *slot, gives_up) && !missed.contains(*slot);
+        let may_have = |slot: &Slot| comes_before(view, asker, *slot) && !missed.contains(*slot);
         let mut handed_over = Vec::new();
         for slot in slots.iter().filter(may_have) {
             let mut shard = self.store.lock(slot);
@@ -244,16 +241,13 @@ fn followers(view: &View, slot: Slot, followers: &[NodeId], asker: NodeId) -> Ve
 }
 
 /// Whether the primary role is the asker's, by this node's own view. It is if the asker comes
-/// before this node in the replica set. If this node gives up all roles, any member of the set may
+/// before this node in the replica set. A paused node gives up all roles: any member of the set may
 /// have it.
-fn comes_before(view: &View, asker: NodeId, slot: Slot, gives_up: bool) -> bool {
-    for placed in view.replica_set(slot) {
-        if placed.node == asker {
-            return placed.standing != Standing::Gone;
-        }
-        if placed.node == view.me {
-            return gives_up && view.replica_set(slot).any(|other| other.node == asker);
-        }
+fn comes_before(view: &View, asker: NodeId, slot: Slot) -> bool {
+    let mut set = view.replica_set(slot);
+    match set.find(|placed| placed.node == asker || placed.node == view.me) {
+        Some(first) if first.node == asker => first.standing != Standing::Gone,
+        Some(_) => view.phase == Phase::Paused && set.any(|later| later.node == asker),
+        None => false,
     }
-    false
 }

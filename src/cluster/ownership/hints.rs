@@ -1,12 +1,10 @@
 //! The primary of each slot, as this node last heard: a hint for routing, never a right.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use arc_swap::ArcSwap;
 
-use crate::tasks::lock;
 use crate::types::{NodeId, SLOTS, Slot, SlotSet};
 
 /// The last known primary of each slot, and its term; one atomic read.
@@ -17,7 +15,6 @@ pub(in crate::cluster) struct Hints {
     slots: Box<[AtomicU32]>,
     /// This node, then every other that was ever named as a primary; only grows.
     nodes: ArcSwap<Vec<NodeId>>,
-    adding: Mutex<()>,
 }
 
 impl Hints {
@@ -26,7 +23,6 @@ impl Hints {
         Self {
             slots: (0..SLOTS).map(|_| AtomicU32::new(0)).collect(),
             nodes: ArcSwap::from_pointee(vec![me]),
-            adding: Mutex::default(),
         }
     }
 
@@ -87,22 +83,17 @@ impl Hints {
 
     /// The node's index + 1; `None` once 65,534 different nodes were named.
     fn index_of(&self, node: NodeId) -> Option<u16> {
-        let position = |nodes: &[NodeId]| {
-            let index = nodes.iter().position(|known| *known == node)?;
+        let position = || {
+            let index = self.nodes.load().iter().position(|known| *known == node)?;
             u16::try_from(index + 1).ok()
         };
-        if let Some(index) = position(&self.nodes.load()) {
-            return Some(index);
-        }
-        let _one_at_a_time = lock(&self.adding);
-        let mut nodes = Vec::clone(&self.nodes.load());
-        if let Some(index) = position(&nodes) {
-            return Some(index);
-        }
-        nodes.push(node);
-        let index = u16::try_from(nodes.len()).ok()?;
-        self.nodes.store(nodes.into());
-        Some(index)
+        position().or_else(|| {
+            self.nodes.rcu(|nodes| {
+                let is_added = !nodes.contains(&node) && nodes.len() < usize::from(u16::MAX);
+                nodes.iter().copied().chain(is_added.then_some(node)).collect::<Vec<_>>()
+            });
+            position()
+        })
     }
 }
 

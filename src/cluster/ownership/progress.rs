@@ -7,8 +7,6 @@ use crate::metrics::level;
 use crate::tasks::lock;
 use crate::types::{Phase, Slot, SlotSet};
 
-use super::plan::Plan;
-
 /// What the last round found, for status.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
@@ -16,16 +14,23 @@ pub struct Progress {
     pub assigned: usize,
     /// How many of them are in sync.
     pub in_sync: usize,
-    /// Slots of which this node is the primary and that have too few copies in sync.
+    /// Slots of which this node is the primary and that have fewer copies in sync than configured,
+    /// with all writes.
     pub under_replicated: usize,
+}
+
+impl Progress {
+    /// Whether every assigned slot is in sync.
+    pub(super) const fn is_in_sync(self) -> bool {
+        self.in_sync == self.assigned
+    }
 }
 
 impl Shared {
     /// Shows what a round found.
-    pub(super) fn show_plan(&self, plan: &Plan) {
-        let Plan { assigned, in_sync, under_replicated, .. } = *plan;
-        self.metrics.view.under_replicated.set(level(under_replicated));
-        *lock(&self.progress) = Progress { assigned, in_sync, under_replicated };
+    pub(super) fn show_progress(&self, progress: Progress) {
+        self.metrics.view.under_replicated.set(level(progress.under_replicated));
+        *lock(&self.progress) = progress;
     }
 
     /// Shows which part of this node's slots is in sync. Rounds are too seldom for that.
@@ -37,15 +42,16 @@ impl Shared {
     }
 
     /// Notes that this node is sure of its copies, if it is. Tells whether it turns active.
-    pub(super) fn follow_phase(&self, plan: &Plan, view: &View) -> bool {
-        let alone = view.placement.members().is_empty() && is_first_joiner(view);
+    pub(super) fn follow_phase(&self, progress: Progress, view: &View) -> bool {
         let done = match view.phase {
-            Phase::Joining => plan.assigned > 0 && plan.is_in_sync() || alone,
-            Phase::Returning => plan.is_in_sync(),
+            Phase::Joining => {
+                progress.assigned > 0 && progress.is_in_sync() || is_first_joiner(view)
+            }
+            Phase::Returning => progress.is_in_sync(),
             Phase::Active | Phase::Paused | Phase::Leaving => false,
         };
         // A node that formed the cluster anew was active from the beginning.
-        let is_sure = view.phase == Phase::Active && plan.is_in_sync();
+        let is_sure = view.phase == Phase::Active && progress.is_in_sync();
         if done || is_sure && !self.kept.is_loading() {
             self.confirm_kept();
         }
@@ -53,10 +59,10 @@ impl Shared {
     }
 }
 
-/// Whether nobody is on the ring and this node is the first of those that want to join it. Then
-/// there is no node to sync from.
+/// Whether nobody is on the ring and this joining node is the first of those that want to join it.
+/// Then there is no node to sync from.
 fn is_first_joiner(view: &View) -> bool {
-    view.phase == Phase::Joining
+    view.placement.members().is_empty()
         && view
             .others()
             .all(|member| member.identity.phase != Phase::Joining || member.identity.node > view.me)

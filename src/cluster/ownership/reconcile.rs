@@ -80,7 +80,19 @@ impl Cache {
                         }));
                     }
                     Act::Activate => members.announce(Phase::Active).await,
-                    other => self.begin(other, tasks),
+                    Act::Send(queues) => self.drive(queues),
+                    // Syncs and handovers go on beside the rounds.
+                    Act::Sync(source, slots) => {
+                        let cache = self.clone();
+                        tasks.spawn("sync", async move { cache.sync_from(source, slots).await });
+                    }
+                    Act::AskHandover { of, slots, both } => {
+                        let cache = self.clone();
+                        tasks.spawn("handover", async move {
+                            cache.ask_handover(of, &slots, &both).await;
+                            cache.shared.asked.end(&slots);
+                        });
+                    }
                 }
             }
             if round.is_over() {
@@ -95,22 +107,6 @@ impl Cache {
                 }
                 None => return false,
             }
-        }
-    }
-
-    /// Begins what goes on beside the rounds.
-    fn begin(&self, act: Act, tasks: &TaskGroup) {
-        let cache = self.clone();
-        match act {
-            Act::Send(queues) => self.drive(queues),
-            Act::Sync(source, slots) => {
-                tasks.spawn("sync", async move { cache.sync_from(source, slots).await });
-            }
-            Act::AskHandover { of, slots, both } => tasks.spawn("handover", async move {
-                cache.ask_handover(of, &slots, &both).await;
-                cache.shared.asked.end(&slots);
-            }),
-            Act::Ask { .. } | Act::Pull { .. } | Act::Activate => {}
         }
     }
 }

@@ -29,6 +29,11 @@ impl PeerReport {
     }
 }
 
+/// Whether a peer that reported in this round hears a member that is dead or not known here.
+pub(super) fn hear_others(peers: &BTreeMap<NodeId, PeerReport>) -> bool {
+    peers.values().any(|word| word.fresh && word.lacks.any())
+}
+
 /// The slot reports of this node and its peers.
 #[derive(Debug)]
 pub(in crate::cluster) struct SlotReports {
@@ -119,28 +124,18 @@ impl SlotReports {
     /// as in [`PeerReport`].
     pub(in crate::cluster) fn heard(&self, node: NodeId, word: Option<SlotReport>, lacks: Lacks) {
         let mut peers = lock(&self.peers);
-        match word {
-            Some(report) => {
-                peers.insert(node, PeerReport { report, fresh: true, lacks });
-            }
-            None => {
-                if let Some(known) = peers.get_mut(&node) {
-                    known.fresh = true;
-                    known.lacks = lacks;
-                }
-            }
+        if let Some(report) = word {
+            peers.insert(node, PeerReport { report, fresh: true, lacks });
+        } else if let Some(known) = peers.get_mut(&node) {
+            known.fresh = true;
+            known.lacks = lacks;
         }
-    }
-
-    /// Whether a peer that reported in this round hears a member that is dead or not known here.
-    pub(in crate::cluster) fn hear_others(&self) -> bool {
-        lock(&self.peers).values().any(|word| word.fresh && word.lacks.any())
     }
 
     /// Whether a peer is sure of its copies, by its last report.
     pub(in crate::cluster) fn is_sure(&self, node: NodeId) -> bool {
         let peers = lock(&self.peers);
-        peers.get(&node).is_some_and(|it| !it.report.fenced && it.report.kept == 0)
+        peers.get(&node).is_some_and(|it| it.is_sure() && it.report.kept == 0)
     }
 
     /// The slots of which a peer was the primary, by its last report.

@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::breakage::Rule;
 use crate::cluster::copies::kept::LOADING;
-use crate::cluster::view::{Standing, View};
+use crate::cluster::view::{Placed, Standing, View};
 use crate::types::{NodeId, Phase, SLOTS, Slot, SlotSet};
 use crate::wire::message::SlotReport;
 
-use super::reports::PeerReport;
+use super::progress::Progress;
+use super::reports::{PeerReport, hear_others};
 
 /// What a plan is made from.
 pub(in crate::cluster) struct Known<'a> {
@@ -48,21 +49,11 @@ pub(in crate::cluster) struct Plan {
     pub(in crate::cluster) promotes: SlotSet,
     /// Slots that are not this node's, and of which it has a copy that is out of sync.
     pub(in crate::cluster) drops: SlotSet,
-    /// Slots that the ring assigns to this node.
-    pub(in crate::cluster) assigned: usize,
-    /// How many of the assigned slots are in sync.
-    pub(in crate::cluster) in_sync: usize,
-    /// Slots of which this node is the primary and that have fewer copies in sync than configured,
-    /// with all writes.
-    pub(in crate::cluster) under_replicated: usize,
+    /// How far this node is with its slots.
+    pub(in crate::cluster) progress: Progress,
 }
 
 impl Plan {
-    /// Whether every assigned slot is in sync.
-    pub(in crate::cluster) fn is_in_sync(&self) -> bool {
-        self.in_sync == self.assigned
-    }
-
     /// Whether nothing needs to move.
     pub(in crate::cluster) fn is_idle(&self) -> bool {
         self.syncs.is_empty()
@@ -112,19 +103,15 @@ impl<'a> Reported<'a> {
                 by_slot[slot.index()] = Some(*node);
             }
         }
-        let others_are_heard = known.peers.values().any(|word| word.fresh && word.lacks.any());
         // The generation that the view knows does not matter. A report of this round comes from a
         // running process, and a node that was taken for dead raises its generation without a
         // restart. A paused node that does not answer has stopped: it handed over what it had.
-        let all_heard = !others_are_heard
-            && known.view.others().all(|member| {
-                member.identity.phase == Phase::Paused
-                    || known.unreachable.contains(&member.identity.node)
-                    || known
-                        .peers
-                        .get(&member.identity.node)
-                        .is_some_and(|word| word.fresh && word.is_sure())
-            });
+        let is_heard = |node: NodeId| {
+            known.view.phase_of(node) == Some(Phase::Paused)
+                || known.unreachable.contains(&node)
+                || known.peers.get(&node).is_some_and(|word| word.fresh && word.is_sure())
+        };
+        let all_heard = !hear_others(known.peers) && known.view.peers().all(is_heard);
         Self { by_slot, known, all_heard }
     }
 
@@ -150,13 +137,10 @@ impl<'a> Reported<'a> {
     /// The member of the replica set that should be the primary: the first that is active,
     /// reachable and in sync. `None` where that depends on a member that has not reported.
     fn rightful(&self, slot: Slot) -> Option<NodeId> {
-        for placed in self.known.view.replica_set(slot) {
-            let active = self.known.view.phase_of(placed.node) == Some(Phase::Active);
-            if self.known.is_heard_of(placed.node)
-                && active
-                && self.is_in_sync(placed.node, slot)?
-            {
-                return Some(placed.node);
+        for &Placed { node, .. } in self.known.view.replica_set(slot) {
+            let active = self.known.view.phase_of(node) == Some(Phase::Active);
+            if self.known.is_heard_of(node) && active && self.is_in_sync(node, slot)? {
+                return Some(node);
             }
         }
         None
@@ -197,69 +181,56 @@ impl<'a> Reported<'a> {
     /// is the only one. The slot has no primary, no member of the set is in sync, and this node is
     /// the first of those that still have it. The set is then synced from here.
     fn is_only_stray_copy(&self, slot: Slot) -> bool {
-        let view = self.known.view;
+        let Known { view, peers, .. } = *self.known;
         self.is_free(slot)
             && view.replica_set(slot).all(|placed| {
                 placed.standing == Standing::Gone
                     || self.is_in_sync(placed.node, slot) == Some(false)
             })
-            && !self
-                .known
-                .peers
-                .range(..view.me)
-                .any(|(_, word)| word.report.in_sync.contains(slot))
+            && !peers.range(..view.me).any(|(_, word)| word.report.in_sync.contains(slot))
     }
 }
 
 /// Decides for one slot whether this node syncs it, asks for it, takes it or drops it.
 fn plan_slot(said: &Reported<'_>, slot: Slot, plan: &mut Plan) {
-    let Known { view, own, syncing, synced, .. } = *said.known;
+    let Known { view, own, asking, syncing, synced, .. } = *said.known;
     let is_primary = own.primary.contains(slot);
     let in_sync = own.in_sync.contains(slot);
     let assigned = view.target.holds(view.me, slot);
-    plan.assigned += usize::from(assigned);
-    plan.in_sync += usize::from(assigned && in_sync);
-    if is_primary {
-        plan.under_replicated += usize::from(is_under_replicated(said, slot));
-    }
-    if assigned && !in_sync {
+    plan.progress.assigned += usize::from(assigned);
+    plan.progress.in_sync += usize::from(assigned && in_sync);
+    plan.progress.under_replicated += usize::from(is_primary && is_under_replicated(said, slot));
+    if !in_sync {
+        // Left by a sync that came to nothing, or kept over a restart and not wanted.
+        let is_left_over = !assigned && synced.contains(slot) && !syncing.contains(slot);
         match said.primary_peer(slot) {
-            Some(_) if syncing.contains(slot) => {}
-            Some(source) => {
+            Some(source) if assigned && !syncing.contains(slot) => {
                 plan.syncs.entry(source).or_default().insert(slot);
             }
-            None if said.is_last_copy(slot) => {
+            Some(_) if is_left_over => {
+                plan.drops.insert(slot);
+            }
+            None if (assigned || is_left_over) && said.is_last_copy(slot) => {
                 plan.promotes.insert(slot);
+            }
+            _ => {}
+        }
+    } else if assigned && view.phase == Phase::Active && said.rightful(slot) == Some(view.me) {
+        match said.primary_peer(slot) {
+            Some(_) if Rule::Handover.is_broken() && !is_primary => {
+                plan.takes.insert(slot);
+            }
+            _ if asking.contains(slot) => {}
+            Some(other) => {
+                plan.handovers.entry(other).or_default().insert(slot);
+            }
+            None if !is_primary && said.is_free(slot) => {
+                plan.takes.insert(slot);
             }
             None => {}
         }
-    } else if assigned && view.phase == Phase::Active {
-        if said.rightful(slot) == Some(view.me) {
-            match said.primary_peer(slot) {
-                Some(_) if Rule::Handover.is_broken() && !is_primary => {
-                    plan.takes.insert(slot);
-                }
-                Some(_) if said.known.asking.contains(slot) => {}
-                Some(other) => {
-                    plan.handovers.entry(other).or_default().insert(slot);
-                }
-                None if !is_primary && said.is_free(slot) && !said.known.asking.contains(slot) => {
-                    plan.takes.insert(slot);
-                }
-                None => {}
-            }
-        }
-    } else if !assigned && !is_primary && in_sync {
-        if said.is_only_stray_copy(slot) {
-            plan.takes.insert(slot);
-        }
-    } else if !assigned && !in_sync && synced.contains(slot) && !syncing.contains(slot) {
-        if said.primary_peer(slot).is_some() {
-            // Left by a sync that came to nothing, or kept over a restart and not wanted.
-            plan.drops.insert(slot);
-        } else if said.is_last_copy(slot) {
-            plan.promotes.insert(slot);
-        }
+    } else if !assigned && !is_primary && said.is_only_stray_copy(slot) {
+        plan.takes.insert(slot);
     }
 }
 

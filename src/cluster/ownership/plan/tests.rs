@@ -99,8 +99,8 @@ const ACTIVE: [Phase; 3] = [Phase::Active; 3];
 #[test]
 fn nothing_moves_where_everything_is_in_order() {
     let plan = Scene::new(0, &ACTIVE).in_order().plan();
-    assert!(plan.is_idle() && plan.is_in_sync());
-    assert_eq!(plan.under_replicated, 0);
+    assert!(plan.is_idle() && plan.progress.is_in_sync());
+    assert_eq!(plan.progress.under_replicated, 0);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_slot_of_which_a_copy_misses_writes_lacks_a_copy() {
     let mut scene = Scene::new(0, &ACTIVE).in_order();
     scene.lagging = scene.own.primary.iter().take(3).collect();
     let plan = scene.plan();
-    assert!(plan.is_idle() && plan.under_replicated == 3, "a repair mends it, no plan");
+    assert!(plan.is_idle() && plan.progress.under_replicated == 3, "a repair mends it, no plan");
 }
 
 #[test]
@@ -116,8 +116,8 @@ fn a_joining_node_syncs_its_future_slots_from_their_primaries() {
     let mut scene = Scene::new(3, &[Phase::Active, Phase::Active, Phase::Active, Phase::Joining]);
     scene = scene.in_order();
     let first = scene.plan();
-    assert_eq!(first.syncs.values().map(SlotSet::len).sum::<usize>(), first.assigned);
-    assert!(first.assigned > 0 && first.handovers.is_empty() && first.takes.is_empty());
+    assert_eq!(first.syncs.values().map(SlotSet::len).sum::<usize>(), first.progress.assigned);
+    assert!(first.progress.assigned > 0 && first.handovers.is_empty() && first.takes.is_empty());
     scene.syncing = first.syncs.into_values().next().expect("a source");
     let rest = scene.plan();
     assert!(rest.syncs.values().all(|slots| slots.iter().all(|s| !scene.syncing.contains(s))));

@@ -32,6 +32,7 @@ use crate::types::{NodeId, Phase, Slot, SlotSet, WallMillis};
 use crate::wire::message::{Request, Response, Terms};
 
 use super::plan::Plan;
+use super::reports::hear_others;
 use claim::Claim;
 use pinged::Pinged;
 
@@ -181,15 +182,11 @@ impl Round {
             (Step::Reports(began), About::Report) => {
                 shared.hear_report(&self.view, node, answer, *began);
                 self.awaited -= 1;
-                if self.awaited == 0 {
-                    self.decide(shared);
-                }
+                self.end_step(shared);
             }
             (Step::Fence(..) | Step::Claim(_), About::Terms) => {
                 self.hear_terms(node, answer);
-                if self.awaited == 0 {
-                    self.end_terms(shared);
-                }
+                self.end_step(shared);
             }
             _ => {}
         }
@@ -214,6 +211,26 @@ impl Round {
 
     fn ask(&mut self, of: NodeId, about: About, request: &Request<'_>, patience: Duration) {
         self.acts.push_back(Act::Ask { of, about, request: request.encode(), patience });
+    }
+
+    /// Goes on if all that were asked for their reports or terms have answered.
+    fn end_step(&mut self, shared: &Shared) {
+        if self.awaited > 0 {
+            return;
+        }
+        let terms = std::mem::take(&mut self.terms);
+        match &mut self.step {
+            Step::Reports(_) => self.decide(shared),
+            Step::Fence(count, slots) => {
+                shared.lift_fence(&self.view, *count, slots, &terms);
+                self.end();
+            }
+            Step::Claim(claim) => {
+                claim.handle_terms(shared, &terms);
+                self.take(shared);
+            }
+            Step::Pings(_) | Step::Over => {}
+        }
     }
 
     fn end(&mut self) {
@@ -280,20 +297,17 @@ impl Round {
 /// Which slots they have.
 impl Round {
     fn ask_reports(&mut self, shared: &Shared) {
-        let view = Arc::clone(&self.view);
-        let present: Vec<NodeId> = view.peers().collect();
+        let present: Vec<NodeId> = self.view.peers().collect();
         shared.reports.begin_round(&present);
         self.step = Step::Reports(shared.clock.wall());
         let reachable = self.reachable();
         self.awaited = reachable.len();
         for node in reachable {
             let known = shared.reports.known(node);
-            let request = Request::SlotReport { known, heard: view.heard_fingerprint() };
+            let request = Request::SlotReport { known, heard: self.view.heard_fingerprint() };
             self.ask(node, About::Report, &request, REPORT_TIMEOUT);
         }
-        if self.awaited == 0 {
-            self.decide(shared);
-        }
+        self.end_step(shared);
     }
 
     /// All reports are there.
@@ -307,12 +321,10 @@ impl Round {
         if shared.fenced().is_some() {
             // A member that only others hear may be the primary of what this node had. So every
             // node hears that the fence is over before anything is taken.
-            if shared.reports.hear_others() {
-                self.end();
-            } else {
-                self.ask_after_fence(shared);
+            if hear_others(&peers) {
+                return self.end();
             }
-            return;
+            return self.ask_after_fence(shared);
         }
         let own = shared.own_report();
         let plan = shared.plan(&self.view, &own, &peers, &self.unreachable);
@@ -325,10 +337,10 @@ impl Round {
         self.acts.push_back(Act::Send(to_drive));
         self.is_idle = plan.is_idle() && !is_settling;
         self.start_moving(shared, &plan, &own.primary);
-        if shared.follow_phase(&plan, &self.view) {
+        if shared.follow_phase(plan.progress, &self.view) {
             self.acts.push_back(Act::Activate);
         }
-        shared.show_plan(&plan);
+        shared.show_progress(plan.progress);
         self.claim(shared, plan);
     }
 
@@ -354,7 +366,7 @@ impl Round {
 impl Round {
     fn ask_terms(&mut self, slots: SlotSet, claims: bool) {
         let reachable = self.reachable();
-        (self.awaited, self.terms) = (reachable.len(), BTreeMap::new());
+        self.awaited = reachable.len();
         let claims = claims.then(|| reachable.iter().map(|node| node.tag()).collect());
         let request = Request::Terms { slots, claims };
         for node in reachable {
@@ -374,30 +386,13 @@ impl Round {
         }
     }
 
-    fn end_terms(&mut self, shared: &Shared) {
-        let terms = std::mem::take(&mut self.terms);
-        match &mut self.step {
-            Step::Fence(count, slots) => {
-                shared.lift_fence(&self.view, *count, slots, &terms);
-                self.end();
-            }
-            Step::Claim(claim) => {
-                claim.handle_terms(shared, &terms);
-                self.take(shared);
-            }
-            Step::Pings(_) | Step::Reports(_) | Step::Over => {}
-        }
-    }
-
     fn ask_after_fence(&mut self, shared: &Shared) {
         // Another thread may still be dropping roles.
         let Some(count) = shared.fence.dropped() else { return self.end() };
         let slots = shared.store.slots_where(|header| header.copy.is_fenced());
         self.step = Step::Fence(count, slots.clone());
         self.ask_terms(slots, false);
-        if self.awaited == 0 {
-            self.end_terms(shared);
-        }
+        self.end_step(shared);
     }
 
     fn claim(&mut self, shared: &Shared, plan: Plan) {
@@ -407,9 +402,7 @@ impl Round {
         if !slots.is_empty() && !Rule::HighestTerm.is_broken() {
             self.ask_terms(slots, true);
         }
-        if self.awaited == 0 {
-            self.end_terms(shared);
-        }
+        self.end_step(shared);
     }
 
     /// Takes in what the next node has, or becomes the primary if nothing is left to take in.
