@@ -45,6 +45,13 @@ struct Log {
     asked: Instant,
 }
 
+impl Log {
+    /// The place behind its last event.
+    fn end(&self) -> EventsFrom {
+        EventsFrom { log: self.number, place: self.left + self.events.len() as u64 }
+    }
+}
+
 /// What a reader is told.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Told {
@@ -103,14 +110,11 @@ impl Events {
         self.is_wanted.store(true, Ordering::SeqCst);
         let mut log = lock(&self.log);
         log.asked = now;
-        let end = log.left + log.events.len() as u64;
-        let is_whole = from.log == log.number && (log.left..=end).contains(&from.place);
-        let mut told = Told {
-            next: EventsFrom { log: log.number, place: if is_whole { from.place } else { end } },
-            is_whole,
-            events: Vec::new(),
-        };
-        let skipped = usize::try_from(told.next.place - log.left).unwrap_or(usize::MAX);
+        let end = log.end();
+        let is_whole = from.log == end.log && (log.left..=end.place).contains(&from.place);
+        let next = if is_whole { from } else { end };
+        let mut told = Told { next, is_whole, events: Vec::new() };
+        let skipped = usize::try_from(next.place - log.left).unwrap_or(usize::MAX);
         for (event, key) in log.events.iter().skip(skipped) {
             if told.events.len() >= EVENTS_READ_MAX {
                 break;
@@ -127,14 +131,10 @@ impl Events {
     /// Waits until there is something new behind a place.
     pub(super) async fn grown(&self, from: EventsFrom) {
         loop {
+            // Before the log is looked at: it hears `notify_waiters` from now on.
             let notified = self.filled.notified();
-            tokio::pin!(notified);
-            notified.as_mut().enable();
-            {
-                let log = lock(&self.log);
-                if from.log != log.number || from.place != log.left + log.events.len() as u64 {
-                    return;
-                }
+            if lock(&self.log).end() != from {
+                return;
             }
             notified.await;
         }

@@ -23,19 +23,6 @@ pub struct GoneCounts {
     pub evicted: u64,
 }
 
-impl Shared {
-    /// Copies beside the primary's that have a write when it is answered: as many as are waited
-    /// for, if so many nodes are there.
-    pub fn other_copies(&self) -> usize {
-        let view = self.view.load();
-        let nodes = view.table.members.iter().map(|member| member.identity.node);
-        let others =
-            nodes.filter(|node| *node != self.options.me && self.is_answering(&view, *node));
-        let needed = self.options.acks.needed(view.table.facts.replicas).saturating_sub(1);
-        usize::from(needed).min(others.count())
-    }
-}
-
 /// How often slots moved to a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MoveCounts {
@@ -105,6 +92,15 @@ pub struct CopyFacts {
 }
 
 impl Shared {
+    /// Copies beside the primary's that have a write when it is answered: as many as are waited
+    /// for, if so many nodes are there.
+    pub fn other_copies(&self) -> usize {
+        let view = self.view.load();
+        let others = view.peers().filter(|node| self.is_answering(&view, *node));
+        let needed = self.options.acks.needed(view.table.facts.replicas).saturating_sub(1);
+        usize::from(needed).min(others.count())
+    }
+
     /// How many slots this node has to do with.
     pub fn slot_counts(&self) -> SlotCounts {
         let view = self.view.load();
@@ -200,25 +196,21 @@ impl Shared {
     /// The slots of a range that this node holds or should hold.
     pub fn slot_facts(&self, slots: impl Iterator<Item = Slot>) -> Vec<SlotFacts> {
         let view = self.view.load();
-        slots
-            .filter_map(|slot| {
-                let place = view.replica_set(slot).position(|placed| placed.node == view.me);
-                let shard = self.store.lock(slot);
-                let header = shard.header(slot);
-                (place.is_some() || header.copy.is_primary() || header.copy.is_in_sync()).then(
-                    || SlotFacts {
-                        slot,
-                        place,
-                        primary: header.copy.is_primary(),
-                        in_sync: header.copy.is_in_sync(),
-                        keys: u64::from(header.keys()),
-                        digest: header.digest(),
-                        as_of: header.copy.as_of(),
-                        term: header.copy.term(),
-                    },
-                )
-            })
-            .collect()
+        let facts = slots.map(|slot| {
+            let shard = self.store.lock(slot);
+            let header = shard.header(slot);
+            SlotFacts {
+                slot,
+                place: view.replica_set(slot).position(|placed| placed.node == view.me),
+                primary: header.copy.is_primary(),
+                in_sync: header.copy.is_in_sync(),
+                keys: u64::from(header.keys()),
+                digest: header.digest(),
+                as_of: header.copy.as_of(),
+                term: header.copy.term(),
+            }
+        });
+        facts.filter(|it| it.place.is_some() || it.primary || it.in_sync).collect()
     }
 
     /// The replica set of a key's slot, with what its members say of it.
@@ -227,24 +219,20 @@ impl Shared {
         let view = self.view.load();
         let own = self.own_report();
         let peers = self.reports.peers();
-        let replicas = view
-            .replica_set(slot)
-            .enumerate()
-            .map(|(place, placed)| {
-                let word = if placed.node == view.me {
-                    Some(&own)
-                } else {
-                    peers.get(&placed.node).map(|word| &word.report)
-                };
-                LocatedReplica {
-                    node: placed.node,
-                    preferred: place == 0,
-                    in_sync: word.is_some_and(|word| word.in_sync.contains(slot)),
-                    primary: word.is_some_and(|word| word.primary.contains(slot)),
-                }
-            })
-            .collect();
-        (slot, replicas)
+        let replicas = view.replica_set(slot).enumerate().map(|(place, placed)| {
+            let word = if placed.node == view.me {
+                Some(&own)
+            } else {
+                peers.get(&placed.node).map(|word| &word.report)
+            };
+            LocatedReplica {
+                node: placed.node,
+                preferred: place == 0,
+                in_sync: word.is_some_and(|word| word.in_sync.contains(slot)),
+                primary: word.is_some_and(|word| word.primary.contains(slot)),
+            }
+        });
+        (slot, replicas.collect())
     }
 
     /// This node's copy of a stored key.
@@ -255,12 +243,11 @@ impl Shared {
             return CopyOfKey { present: false, version: None, expires_at: None, bytes: 0 };
         };
         let record = entry.record();
-        let bytes = record.body.len() as u64;
         CopyOfKey {
             present: is_there(entry, now),
             version: Some(record.version),
             expires_at: record.expires_at,
-            bytes,
+            bytes: record.body.len() as u64,
         }
     }
 }
@@ -270,12 +257,7 @@ impl Cache {
     pub async fn explain(&self, db: Db, name: &[u8]) -> (Slot, Vec<CopyFacts>) {
         let (slot, key) = (slot_of(name), Key::new(db, name));
         let request = Request::Explain { slot, key: Raw(key.stored()) }.encode();
-        let budget = self.shared.options.op_timeout;
-        let calls: Vec<_> = self
-            .view()
-            .peers()
-            .map(|node| (node, self.peers.call(node, request.clone(), budget)))
-            .collect();
+        let calls = self.call_each(self.view().peers(), &request, self.shared.options.op_timeout);
         let own = self.shared.explain_here(slot, key.stored());
         let mut copies = vec![CopyFacts { node: self.shared.options.me, copy: Ok(own) }];
         for (node, call) in calls {

@@ -57,8 +57,7 @@ impl Cache {
         while channels.want_events() {
             let view = self.view();
             let is_there = |node| view.standing(node) != Standing::Gone;
-            let others = view.peers();
-            for node in others.chain([view.me]).filter(|node| is_there(*node)) {
+            for node in view.peers().chain([view.me]).filter(|node| is_there(*node)) {
                 if asked.insert(node) {
                     answers.push(self.ask_events(node, EventsFrom::default(), Duration::ZERO));
                 }
@@ -105,20 +104,20 @@ impl Shared {
 
     /// Tells the clients of this node what another one answered. Gives the place to go on from.
     async fn hear(&self, answer: &[u8]) -> Option<EventsFrom> {
-        let (mut next, mut is_missing, mut told) = (None, true, &[][..]);
-        if let Some(Response::Events { next: behind, is_whole, events: Raw(events) }) =
-            Response::decode(answer)
-        {
-            (next, is_missing, told) = (Some(behind), !is_whole, events);
-        }
+        let (next, mut is_missing, told) = match Response::decode(answer) {
+            Some(Response::Events { next, is_whole, events }) => (Some(next), !is_whole, events.0),
+            _ => (None, true, &[][..]),
+        };
         for (number, event) in parts(told).enumerate() {
             if number % TOLD_AT_ONCE == TOLD_AT_ONCE - 1 {
                 tokio::task::yield_now().await;
             }
-            let known = event.split_first().map(|(number, key)| (Event::numbered(*number), key));
-            match known.and_then(|(event, key)| Some((event?, key.split_first()?))) {
-                Some((event, (db, name))) => self.channels.tell_event(event, *db, name),
-                None => is_missing = true,
+            if let [kind, db, name @ ..] = event
+                && let Some(event) = Event::numbered(*kind)
+            {
+                self.channels.tell_event(event, *db, name);
+            } else {
+                is_missing = true;
             }
         }
         if is_missing && !Rule::Forgetting.is_broken() {

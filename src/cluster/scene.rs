@@ -43,10 +43,9 @@ impl Copies {
 
     /// How many slots have fewer than their replica sets have members. `served` have a primary.
     fn short(&self, view: &View, served: &SlotSet) -> SlotsShort {
-        let served = u32::try_from(served.len()).unwrap_or(u32::MAX);
         let all = if view.table.formed { u32::from(SLOTS) } else { 0 };
-        let mut slots =
-            SlotsShort { unserved: all.saturating_sub(served), ..SlotsShort::default() };
+        let unserved = all.saturating_sub(narrow(served.len()));
+        let mut slots = SlotsShort { unserved, ..SlotsShort::default() };
         for slot in Slot::all() {
             let (copies, wanted) = (self.of(slot), view.replica_set(slot).count());
             slots.gone += u32::from(copies == 0 && wanted > 0);
@@ -85,16 +84,12 @@ impl Shared {
         let served: SlotSet = reports.values().flat_map(|report| report.primary.iter()).collect();
         let mut told = lock(&self.told.0).clone();
         told.insert(view.me, self.own_figures());
-        let mut members: Vec<Member> = view
-            .table
-            .members
-            .iter()
-            .map(|member| {
-                let report = reports.get(&member.identity.node).copied();
-                let figures = told.remove(&member.identity.node);
-                Member { figures, ..seen(&view, member, report, &copies) }
-            })
-            .collect();
+        let mut members = Vec::new();
+        for member in &view.table.members {
+            let report = reports.get(&member.identity.node).copied();
+            let figures = told.remove(&member.identity.node);
+            members.push(Member { figures, ..seen(&view, member, report, &copies) });
+        }
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let facts = &view.table.facts;
         Scene {
@@ -134,15 +129,13 @@ impl Shared {
 /// A member as it is seen; `report` is its slot report if it answers.
 fn seen(view: &View, member: &MemberInfo, report: Option<&SlotReport>, copies: &Copies) -> Member {
     let (identity, meta) = (&member.identity, member.meta.as_ref());
-    let is_its = |slot: &Slot| {
-        let placement = if identity.node == view.me { &view.target } else { &view.placement };
-        placement.holds(identity.node, *slot)
-    };
+    let placement = if identity.node == view.me { &view.target } else { &view.placement };
+    let its_slots = Slot::all().filter(|slot| placement.holds(identity.node, *slot));
     let share = match report {
         Some(report) => {
             let alone = |slot: &Slot| copies.of(*slot) <= 1 && view.replica_set(*slot).count() > 1;
             let replicas = report.in_sync.iter().filter(|slot| !report.primary.contains(*slot));
-            let awaited = Slot::all().filter(is_its).filter(|slot| !report.in_sync.contains(*slot));
+            let awaited = its_slots.filter(|slot| !report.in_sync.contains(*slot));
             Share {
                 serves: narrow(report.primary.len()),
                 only: narrow(report.primary.iter().filter(alone).count()),
@@ -151,7 +144,7 @@ fn seen(view: &View, member: &MemberInfo, report: Option<&SlotReport>, copies: &
                 missing: 0,
             }
         }
-        None => Share { missing: narrow(Slot::all().filter(is_its).count()), ..Share::default() },
+        None => Share { missing: narrow(its_slots.count()), ..Share::default() },
     };
     Member {
         node: identity.node,

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use tokio::sync::Notify;
 
 use crate::channels::Channels;
@@ -15,7 +16,7 @@ use crate::config::{Acks, AcksShortfall};
 use crate::limits::{LANE_PAYLOAD_MAX, TRANSFER_RATE_MIN};
 use crate::members::{MemberInfo, Members};
 use crate::metrics::Metrics;
-use crate::peers::{Caller, Directory, Peers};
+use crate::peers::{Call, Caller, Directory, Peers};
 use crate::ring::Placement;
 use crate::rng::Randomness;
 use crate::store::Store;
@@ -268,5 +269,15 @@ impl Cache {
     /// The present view.
     pub fn view(&self) -> Arc<View> {
         self.shared.view()
+    }
+
+    /// Starts the same call to each of `nodes`.
+    pub(super) fn call_each(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+        request: &Bytes,
+        budget: Duration,
+    ) -> Vec<(NodeId, Call)> {
+        nodes.map(|node| (node, self.peers.call(node, request.clone(), budget))).collect()
     }
 }

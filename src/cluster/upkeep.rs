@@ -31,7 +31,7 @@ const TOMBSTONE_MILLIS: u64 = 60_000;
 
 /// Keeps house until the group stops.
 pub(super) async fn run(cache: Cache, mut stop: Stop) {
-    let shared = Arc::clone(&cache.shared);
+    let shared = &cache.shared;
     let mut sweeps = 0u32;
     let mut shown = None;
     while stop.sleep(SWEEP_INTERVAL).await {
@@ -78,13 +78,11 @@ impl Cache {
 
     /// Brings the store back under its budget, and tells the replicas what was evicted.
     fn relieve(&self) {
-        let shared = &self.shared;
-        if shared.store.pressure() == 0 {
-            return;
+        if self.shared.store.pressure() > 0 {
+            let mut evictions = Evictions::default();
+            self.shared.trim(1, &mut evictions);
+            self.tell(&evictions);
         }
-        let mut evictions = Evictions::default();
-        shared.trim(1, &mut evictions);
-        self.tell(&evictions);
     }
 }
 
@@ -98,7 +96,10 @@ impl Shared {
             && within(SWEEP_PATIENCE, self.has_all_arrived()).await == Some(true);
         let remains = if is_seen { Remains::Nothing } else { Remains::Tombstone };
         for index in 0..self.store.shards() {
-            self.free_garbage(index).await;
+            // What was flushed is freed a little under each lock.
+            while self.store.lock_shard(index).free_garbage() {
+                tokio::task::yield_now().await;
+            }
             let expired = self.sweep_shard(index, now, remains);
             if expired > 0 {
                 self.expired.fetch_add(expired, Ordering::Relaxed);
@@ -123,13 +124,6 @@ impl Shared {
         expired
     }
 
-    /// Frees what was flushed, a little under each lock.
-    async fn free_garbage(&self, index: usize) {
-        while self.store.lock_shard(index).free_garbage() {
-            tokio::task::yield_now().await;
-        }
-    }
-
     /// Removes old tombstones.
     ///
     /// - Where every replica is there, in sync and clean they go a minute after the delete.
@@ -149,10 +143,8 @@ impl Shared {
         };
         let older_than = hlc::reading_at(WallMillis(wall.0.saturating_sub(grace)));
         for index in 0..self.store.shards() {
-            let reaped = {
-                let mut shard = self.store.lock_shard(index);
-                shard.reap_tombstones(older_than, SWEEP_STEP, unseen)
-            };
+            let reaped =
+                self.store.lock_shard(index).reap_tombstones(older_than, SWEEP_STEP, unseen);
             if reaped > 0 {
                 tokio::task::yield_now().await;
             }

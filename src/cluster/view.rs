@@ -102,23 +102,16 @@ impl View {
     ) -> Self {
         let me = table.me;
         let phase = table.get(me).map_or(Phase::Joining, |own| own.identity.phase);
-        let ring: Vec<RingMember> = if table.formed {
-            table
-                .members
-                .iter()
-                .filter(|member| is_placed(&table, member))
-                .map(ring_member)
-                .collect()
-        } else {
-            Vec::new()
-        };
+        let on_ring =
+            table.members.iter().filter(|member| table.formed && is_placed(&table, member));
+        let ring: Vec<RingMember> = on_ring.map(ring_member).collect();
         let place = |members: &[RingMember], known: Option<&Arc<Placement>>| {
             let placement =
                 Placement::compute(members, table.facts.replicas, table.facts.virtual_nodes);
-            known
-                .filter(|old| old.id() == placement.id())
-                .cloned()
-                .unwrap_or_else(|| placement.into())
+            match known {
+                Some(old) if old.id() == placement.id() => Arc::clone(old),
+                _ => Arc::new(placement),
+            }
         };
         let placement = place(&ring, last.map(|view| &view.placement));
         let target = if phase == Phase::Joining && table.formed {

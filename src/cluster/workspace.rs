@@ -65,9 +65,14 @@ impl Workspace {
         Self { taken: AtomicUsize::new(0), limit, gauge: metrics.workspace.clone() }.into()
     }
 
+    /// Room for no bytes yet, which may grow.
+    pub(super) fn empty_room(self: &Arc<Self>) -> Room {
+        Room { workspace: Arc::clone(self), bytes: 0 }
+    }
+
     /// Room for so many bytes; `None` while others have it.
     pub(super) fn take(self: &Arc<Self>, bytes: usize) -> Option<Room> {
-        let mut room = Room { workspace: Arc::clone(self), bytes: 0 };
+        let mut room = self.empty_room();
         room.grow(bytes).then_some(room)
     }
 
@@ -127,10 +132,6 @@ impl Room {
         true
     }
 
-    fn shrink_to(&mut self, bytes: usize) {
-        self.give_back(self.bytes.saturating_sub(bytes));
-    }
-
     /// Gives back what is not needed any more.
     pub(super) fn give_back(&mut self, bytes: usize) {
         let spare = bytes.min(self.bytes);
@@ -147,7 +148,7 @@ impl Room {
 
     /// Keeps the room until nobody has these bytes any more.
     pub(super) fn hold(mut self, bytes: Vec<u8>) -> Bytes {
-        self.shrink_to(bytes.len());
+        self.give_back(self.bytes.saturating_sub(bytes.len()));
         Bytes::from_owner(Held { bytes, _room: self })
     }
 }
@@ -183,7 +184,7 @@ impl AsRef<[u8]> for Held {
 
 impl Drop for Room {
     fn drop(&mut self) {
-        self.shrink_to(0);
+        self.give_back(self.bytes);
     }
 }
 

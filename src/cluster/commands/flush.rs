@@ -63,11 +63,8 @@ impl Cache {
         // A node that does not answer must not use up the time of those that take its slots over.
         let patience = patience.min(shared.options.op_timeout / FLUSH_TRIES);
         let request = Request::Flush { db, slots: slots.clone() }.encode();
-        let calls: Vec<_> = view
-            .peers()
-            .filter(|node| shared.is_answering(&view, *node))
-            .map(|node| (node, self.peers.call(node, request.clone(), patience)))
-            .collect();
+        let answering = view.peers().filter(|node| shared.is_answering(&view, *node));
+        let calls = self.call_each(answering, &request, patience);
         let mut flushed = self.flush_here(db, slots, patience).await;
         for (node, call) in calls {
             let answer = call.await;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::cluster::workspace::{CROWDED, Room};
+use crate::cluster::workspace::CROWDED;
 use crate::cluster::{Cache, CommandCall, Port, Started};
 use crate::command::parse::{keys, only_key};
 use crate::command::{self, HeldByKey, HeldKeyspace, Id, table, transaction};
@@ -64,7 +64,7 @@ impl Cache {
     /// Waits for the values, and runs the command on them.
     async fn run_gathered(&self, owned: Owned, asked: Vec<Asked>) -> Bytes {
         let (shared, proto) = (&self.shared, owned.proto);
-        let (mut dumps, mut bytes, mut room) = (Vec::new(), 0, None::<Room>);
+        let (mut dumps, mut bytes, mut room) = (Vec::new(), 0, shared.workspace.empty_room());
         for Asked { key, started, out } in asked {
             let reply = self.finish(started, out, Proto::Resp2).await;
             let Some(dump) = elements(&reply).and_then(|replies| replies.into_iter().next()) else {
@@ -75,15 +75,7 @@ impl Cache {
             }
             bytes += dump.len();
             // Twice: as it came, and as a value.
-            let more = dump.len() * 2;
-            let has_room = match &mut room {
-                Some(room) => room.grow(more),
-                none => {
-                    *none = shared.workspace.take(more);
-                    none.is_some()
-                }
-            };
-            if !has_room && bytes > BRIEF {
+            if !room.grow(dump.len() * 2) && bytes > BRIEF {
                 return error_reply(proto, &errors::try_again(CROWDED));
             }
             dumps.push((key, dump));
@@ -121,9 +113,7 @@ impl Cache {
         let done = shared.scripts.run_aside(run).await;
         done.unwrap_or_else(|| error_reply(proto, &errors::try_again("this node ends")))
     }
-}
 
-impl Cache {
     /// Starts a command whose keys must share a slot.
     pub(in crate::cluster) fn start_on_slot(
         &self,
@@ -135,19 +125,16 @@ impl Cache {
             let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
             return self.start_run(call, run_of(call, slot), out);
         }
-        let mut names = keys(call.row, call.args);
-        let Some(first) = names.next() else {
+        let mut slots = keys(call.row, call.args).map(slot_of);
+        let Some(slot) = slots.next() else {
             // Its function knows what is wrong with them.
             return self.start_run(call, run_of(call, slot_of(b"")), out);
         };
-        let slot = slot_of(first);
-        if names.any(|other| slot_of(other) != slot) {
-            drop(names);
-            if let Some(started) = self.start_gathered(call) {
-                return started;
-            }
-            Encoder::new(out, call.proto).error(errors::CROSSSLOT);
-            return Started::Done;
+        if slots.any(|other| other != slot) {
+            return self.start_gathered(call).unwrap_or_else(|| {
+                Encoder::new(out, call.proto).error(errors::CROSSSLOT);
+                Started::Done
+            });
         }
         self.start_run(call, run_of(call, slot), out)
     }

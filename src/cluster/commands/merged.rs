@@ -11,6 +11,9 @@ use crate::resp::{Encoder, Proto, Reply, elements, errors};
 
 use super::call::error_reply;
 
+/// The error for a part's reply that has not the shape of its command's.
+const NOT_UNDERSTOOD: &str = "ERR BUG: a part's reply was not understood";
+
 /// What the parts have answered so far.
 pub(in crate::cluster) struct Merged {
     proto: Proto,
@@ -54,36 +57,29 @@ impl Merged {
         }
         if reply.starts_with(b"-") {
             self.answer = Answer::Failed(reply);
-            return;
-        }
-        let understood = match &mut self.answer {
-            Answer::Sum(sum) => match Reply::decode(&reply) {
-                Ok(Some((Reply::Integer(count), _))) => {
-                    *sum = sum.saturating_add(count);
-                    true
-                }
-                _ => false,
-            },
-            Answer::Values(_) if reply.len() > self.room => {
-                self.answer = Answer::Failed(error_reply(self.proto, errors::REPLY_TOO_LONG));
-                return;
-            }
-            Answer::Values(values) => match elements(&reply) {
-                Some(found) if found.len() == places.len() => {
-                    self.room = self.room.saturating_sub(reply.len());
-                    for (place, value) in places.iter().zip(found) {
-                        values[*place] = value;
-                    }
-                    true
-                }
-                _ => false,
-            },
-            Answer::Ok | Answer::Failed(_) => true,
-        };
-        if !understood {
-            let text = "ERR BUG: a part's reply was not understood";
+        } else if let Err(text) = self.merge(places, &reply) {
             self.answer = Answer::Failed(error_reply(self.proto, text));
         }
+    }
+
+    /// Adds a reply that is no error; or gives the error that the client gets instead.
+    fn merge(&mut self, places: &[usize], reply: &Bytes) -> Result<(), &'static str> {
+        match &mut self.answer {
+            Answer::Sum(sum) => match Reply::decode(reply) {
+                Ok(Some((Reply::Integer(count), _))) => *sum = sum.saturating_add(count),
+                _ => return Err(NOT_UNDERSTOOD),
+            },
+            Answer::Values(values) => {
+                let left = self.room.checked_sub(reply.len()).ok_or(errors::REPLY_TOO_LONG)?;
+                let found = elements(reply).filter(|found| found.len() == places.len());
+                for (place, value) in places.iter().zip(found.ok_or(NOT_UNDERSTOOD)?) {
+                    values[*place] = value;
+                }
+                self.room = left;
+            }
+            Answer::Ok | Answer::Failed(_) => {}
+        }
+        Ok(())
     }
 
     /// Appends the reply for the client.

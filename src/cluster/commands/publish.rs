@@ -53,9 +53,7 @@ impl Cache {
         let on_its_way = shared.workspace.charge(args_len(call.args));
         let args: Vec<Bytes> = match command {
             // Only who heard it is still to be told.
-            ChannelCommand::Publish { .. } => {
-                vec![Bytes::new(), Bytes::new(), Bytes::new()]
-            }
+            ChannelCommand::Publish { .. } => vec![Bytes::new(); 3],
             _ => call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
         };
         Started::Waiting(Box::pin(async move {
@@ -80,14 +78,12 @@ impl Cache {
         }
         let request = request(command).encode();
         let patience = shared.options.call_timeout + transfer_time(request.len());
-        let calls =
-            view.peers().map(|node| (node, self.peers.call(node, request.clone(), patience)));
-        let calls: Vec<_> = calls.collect();
+        let calls = self.call_each(view.peers(), &request, patience);
         calls.into_iter().filter(|(node, _)| shared.is_answering(&view, *node)).collect()
     }
 
-    async fn gather(&self, own: Answers, calls: Vec<(NodeId, Call)>) -> Answers {
-        let (shared, mut all) = (&self.shared, own);
+    async fn gather(&self, mut all: Answers, calls: Vec<(NodeId, Call)>) -> Answers {
+        let shared = &self.shared;
         for (node, call) in calls {
             let answer = call.await;
             shared.note_answer(node, &answer);

@@ -80,8 +80,7 @@ impl Cache {
             error.encode(&mut Encoder::new(out, call.proto));
             return Started::Done;
         }
-        let (cache, row, db, proto, port, room) =
-            (self.clone(), call.row, call.db, call.proto, call.port, call.room);
+        let (cache, CommandCall { row, db, proto, port, room, .. }) = (self.clone(), *call);
         let args: Vec<Bytes> = call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         Started::Waiting(Box::pin(async move {
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
@@ -152,8 +151,7 @@ impl Cache {
             let pages = walk.round(Some(asked)).await?;
             for name in pages.into_iter().flat_map(|page| page.names) {
                 if matches(pattern, &name, &mut steps).await {
-                    let left = room.checked_sub(name.len());
-                    room = left.ok_or_else(|| errors::REPLY_TOO_LONG.to_owned())?;
+                    room = room.checked_sub(name.len()).ok_or(errors::REPLY_TOO_LONG)?;
                     found.push(name);
                 }
             }
@@ -253,8 +251,7 @@ async fn matches(pattern: &[u8], name: &[u8], steps: &mut usize) -> bool {
 }
 
 impl<'a> Walk<'a> {
-    fn new(cache: &'a Cache, db: Db, port: Port, slots: SlotSet) -> Self {
-        let mut left = slots;
+    fn new(cache: &'a Cache, db: Db, port: Port, mut left: SlotSet) -> Self {
         if port == Port::Cluster {
             left.intersect_with(&cache.shared.own_report().primary);
         }
@@ -410,12 +407,11 @@ impl<'a> Walk<'a> {
             return BTreeMap::from([((shared.options.me, false), slots.clone())]);
         }
         let view = self.cache.view();
-        let (mut by_primary, mut refused) = (slots.clone(), self.refused.clone());
+        let mut by_primary = slots.clone();
         by_primary.subtract(&self.refused);
-        refused.intersect_with(slots);
         let mut routes = Routes::new();
         let replica = self.turn().checked_sub(1);
-        for slot in refused.iter() {
+        for slot in self.refused.intersection(slots).iter() {
             match replica.and_then(|nth| shared.answering(&view, slot).nth(nth)) {
                 Some(node) => routes.entry((node, true)).or_default().insert(slot),
                 None => by_primary.insert(slot),

@@ -50,16 +50,6 @@ impl Page {
         self.bytes += name.len() + size_of::<Vec<u8>>();
         self.names.push(name.to_vec());
     }
-
-    /// The page as it is sent.
-    pub(super) fn to_wire(&self) -> KeysPage<'_> {
-        KeysPage {
-            names: Args::Own(self.names.iter().map(|name| &**name).collect()),
-            count: self.count,
-            next: self.next,
-            refused: self.refused.clone(),
-        }
-    }
 }
 
 impl From<KeysPage<'_>> for Page {
@@ -78,7 +68,9 @@ impl Shared {
             let Some(Request::Keys(asked)) = Request::decode(&request) else {
                 return Response::Unsupported.encode();
             };
-            Response::Keys(shared.keys_page(&asked).await.to_wire()).encode()
+            let Page { names, count, next, refused, .. } = shared.keys_page(&asked).await;
+            let names = Args::Own(names.iter().map(Vec::as_slice).collect());
+            Response::Keys(KeysPage { names, count, next, refused }).encode()
         }))
     }
 
