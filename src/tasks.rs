@@ -125,6 +125,15 @@ impl Stop {
         let _gone_counts_as_stopped = self.0.wait_for(|stopped| *stopped).await;
     }
 
+    /// Does work until it ends or the group stops.
+    pub async fn until(&mut self, work: impl Future<Output = ()>) {
+        tokio::select! {
+            biased;
+            () = self.stopped() => {}
+            () = work => {}
+        }
+    }
+
     /// Sleeps for a span. Gives `false` at once when the group is told to stop.
     pub async fn sleep(&mut self, span: Duration) -> bool {
         tokio::select! {

@@ -36,18 +36,13 @@ impl Cache {
     /// thread that serves clients.
     pub async fn hear_events(self, mut stop: Stop) {
         let channels = self.shared.channels();
-        loop {
-            tokio::select! {
-                biased;
-                () = stop.stopped() => return,
-                () = channels.events_wanted() => {}
+        let hearing = async {
+            loop {
+                channels.events_wanted().await;
+                self.hear().await;
             }
-            tokio::select! {
-                biased;
-                () = stop.stopped() => return,
-                () = self.hear() => {}
-            }
-        }
+        };
+        stop.until(hearing).await;
     }
 
     /// Hears what happens at all nodes as long as anybody here wants to know.

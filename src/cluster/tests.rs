@@ -161,8 +161,7 @@ async fn a_follower_that_was_not_heard_at_a_handover_is_repaired_once_it_is() {
     }
     let followers = vec![(other, true), (joiner, false)];
     let given = HandedOver { slot, term, clock: 5, watermarks: Vec::new(), followers };
-    let mut to_drive = ToDrive::new();
-    assert_eq!(shared.accept(other, &[given], shared.attempt(), &mut to_drive), 1);
+    assert_eq!(shared.accept(other, &[given], &mut shared.attempt()), 1);
 
     shared.publish(table(&[(0, Active), (1, Active), (2, Joining)]));
     shared.publish(grown);
@@ -229,7 +228,7 @@ fn a_former_replica_gets_the_writes_of_a_slot_until_it_says_that_it_has_none() {
     let queued = shared.queued_bytes(former);
     assert_eq!(write()[0], queued, "it is not known to have a copy");
     let report = SlotReport { in_sync: [slot].into_iter().collect(), ..SlotReport::default() };
-    shared.reports.heard(former, Some(report), view::Lacks::default());
+    shared.reports.heard(former, Some(report), false);
     shared.mind_former_replicas(&shared.view(), &shared.reports.peers(), &mut ToDrive::new());
     assert!(shared.link(former).expect("it is known").missed().contains(slot), "it is repaired");
     let [to_former, to_newcomer] = write();
@@ -254,7 +253,7 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     let placement = view.placement.id().get();
     let hear = |node, in_sync: &SlotSet, placement| {
         let report = SlotReport { in_sync: in_sync.clone(), placement, ..SlotReport::default() };
-        shared.reports.heard(node, Some(report), view::Lacks::default());
+        shared.reports.heard(node, Some(report), false);
     };
     let link = shared.link(former).expect("it is known");
     // Whether it waits for something, and whether it dismisses the former replica.
@@ -302,7 +301,7 @@ fn a_replica_that_was_fenced_is_repaired() {
     let primary = slots.iter().next().expect("it has two");
     shared.store.lock(primary).header_mut(primary).copy = SlotCopy::PRIMARY;
     let report = SlotReport { in_sync: slots.clone(), doubtful: slots, ..SlotReport::default() };
-    shared.reports.heard(NodeId(1), Some(report), view::Lacks::default());
+    shared.reports.heard(NodeId(1), Some(report), false);
     shared.mind_doubts(&shared.reports.peers());
     let missed = shared.link(NodeId(1)).expect("it is known").missed().all();
     assert_eq!(missed.iter().collect::<Vec<_>>(), [primary]);
@@ -388,7 +387,7 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     let [first, second] = [0, 1].map(|_| shared.hand_over(&view, asker, &slots));
     assert!(first.len() == 1 && first == second, "asking again gives the same answer");
     assert!(shared.is_given(&second[0], asker));
-    shared.take_back(&first, asker, shared.attempt(), &mut ToDrive::new());
+    shared.take_back(&first, asker, &mut shared.attempt());
     assert!(!shared.is_given(&second[0], asker), "this node is the primary again");
     let link = shared.link(asker).expect("it is known");
     assert!(link.missed().contains(slot), "and the asker is repaired");
@@ -418,7 +417,7 @@ async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired(
         let mut followers = vec![(other, true)];
         followers.extend(follows.then_some((newcomer, true)));
         let given = HandedOver { slot, term, clock: 5, watermarks: Vec::new(), followers };
-        assert_eq!(shared.accept(other, &[given], shared.attempt(), &mut ToDrive::new()), 1);
+        assert_eq!(shared.accept(other, &[given], &mut shared.attempt()), 1);
         let is_dirty = |node| shared.link(node).expect("it is known").missed().contains(slot);
         assert_eq!((is_dirty(newcomer), is_dirty(other)), (!follows, false));
     }
@@ -439,8 +438,7 @@ fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
         shared.store.lock(slot).header_mut(slot).copy = SlotCopy::STALE;
     }
     assert_eq!(stale(), 2);
-    let mut to_drive = ToDrive::new();
-    shared.promote(&shared.view(), mine, shared.attempt(), &mut to_drive);
+    shared.promote(&shared.view(), mine, &mut shared.attempt());
     shared.drop_slot(other);
     assert!(stale() == 0 && told().held[0].is_some() && told().held[1].is_none());
     let is_stale = |slot| shared.store.lock(slot).header(slot).copy.is_stale();
@@ -553,7 +551,7 @@ async fn a_slot_that_cannot_be_taken_in_holds_up_no_other() {
     // The records are of a higher term than this node followed: it goes above that.
     let slot = slots[0];
     shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
-    shared.take_free(slot, shared.attempt(), &mut ToDrive::new());
+    shared.take_free(slot, &mut shared.attempt());
     assert_eq!(shared.store.lock(slot).header(slot).copy.term().counter, 8);
 }
 
@@ -620,7 +618,7 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     replica.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC.under(term);
     shared.hints.set(slot, ME, 1);
     let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
-    shared.reports.heard(other, Some(report), view::Lacks::default());
+    shared.reports.heard(other, Some(report), false);
     let mut list = OwnBlocks::default();
     (0..300).for_each(|_| ListMut::new(&mut list).push_back(&[7; 1_000]));
     let body = BodyRef::Collection(Kind::List, BlocksRef::Kept(&list));

@@ -53,22 +53,6 @@ fn heard_in(table: &MemberTable) -> impl Iterator<Item = NodeId> + '_ {
     table.members.iter().filter(heard).map(|member| member.identity.node)
 }
 
-/// Whether another node hears members that this one does not: they may be primaries.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Lacks {
-    /// One is dead here.
-    pub(super) dead: bool,
-    /// One is not known here.
-    pub(super) strangers: bool,
-}
-
-impl Lacks {
-    /// Whether there is such a member.
-    pub(super) const fn any(self) -> bool {
-        self.dead || self.strangers
-    }
-}
-
 /// The standing of a member.
 pub(super) fn standing(member: &MemberInfo) -> Standing {
     match member.state {
@@ -161,17 +145,12 @@ impl View {
         self.heard_fingerprint
     }
 
-    /// Which members another node hears and this one does not.
-    pub(super) fn lacks(&self, heard: &[NodeId]) -> Lacks {
-        let mut lacks = Lacks::default();
-        for node in heard {
-            match self.table.get(*node).map(|member| member.state) {
-                None => lacks.strangers = true,
-                Some(MemberState::Dead) => lacks.dead = true,
-                Some(MemberState::Alive | MemberState::Suspect | MemberState::Left) => {}
-            }
-        }
-        lacks
+    /// Whether one of these members, which another node hears, is dead or not known here. It may be
+    /// a primary.
+    pub(super) fn lacks(&self, heard: &[NodeId]) -> bool {
+        heard
+            .iter()
+            .any(|node| self.table.get(*node).is_none_or(|it| it.state == MemberState::Dead))
     }
 
     /// Where a member is in its life, as it last said.

@@ -9,7 +9,7 @@ use crate::command::call::{Call, Done};
 use crate::command::error::CommandError;
 use crate::command::score::parse_score;
 use crate::command::sorted;
-use crate::command::table::{self, Id};
+use crate::command::table::Id;
 use crate::resp::Encoder;
 
 /// How often each axis is halved.
@@ -151,7 +151,7 @@ pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
     let pairs = scores.iter().zip(places).flat_map(|(score, [.., name])| [score.as_bytes(), name]);
     let args: Vec<&[u8]> =
         [&b"zadd"[..], key].into_iter().chain(options.iter().copied()).chain(pairs).collect();
-    let row = table::by_wire(Id::ZAdd.wire()).ok_or(CommandError::NotAtASlot)?;
+    let row = Id::ZAdd.row();
     sorted::add(&mut Call { row, args: &args, keyspace: call.keyspace, reply: call.reply })
 }
 

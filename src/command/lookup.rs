@@ -1,7 +1,7 @@
 //! Finds rows of the table: by the names that clients send, and by their numbers.
 
 use crate::command::row::{Row, Runs};
-use crate::command::table::{ROWS, TABLE};
+use crate::command::table::{Id, ROWS, TABLE};
 
 /// Where a name's place in [`INDEX`] begins; 4 times as many places as rows keep runs short.
 const PLACES: usize = 1024;
@@ -116,6 +116,13 @@ pub fn by_number(number: u16) -> Option<&'static Row> {
     let row = ROWS.get(place)?;
     let is_it = |row: &&Row| row.id.wire() == number;
     Some(row).filter(is_it).or_else(|| row.subcommands.iter().find(is_it))
+}
+
+impl Id {
+    /// Its row. The table makes both from one line.
+    pub(crate) fn row(self) -> &'static Row {
+        by_number(self.wire()).expect("BUG: a command without a row")
+    }
 }
 
 /// The row of a subcommand by the name that a client sends, in any case of letters.

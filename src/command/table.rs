@@ -586,7 +586,7 @@ impl Id {
     /// What clients are told of a key whose value the command writes: most events have the name of
     /// their command.
     pub fn event(self) -> Event {
-        by_number(self.wire()).and_then(|row| Event::named(row.name)).unwrap_or(Event::Set)
+        Event::named(self.row().name).unwrap_or(Event::Set)
     }
 }
 
@@ -605,7 +605,7 @@ mod tests {
             for sub in row.subcommands {
                 assert_eq!(sub.name.split_once('|').map(|(name, _)| name), Some(row.name));
                 assert_eq!(lookup_subcommand(row, sub.last_name().as_bytes()), Some(sub));
-                assert_eq!(by_number(sub.id.wire()), Some(sub));
+                assert_eq!(sub.id.row(), sub);
                 assert_eq!(by_wire(sub.id.wire()), (sub.runs == Runs::Slot).then_some(sub));
                 assert_eq!(place(sub), place(row));
             }

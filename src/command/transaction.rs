@@ -15,7 +15,7 @@ use crate::command::error::CommandError;
 use crate::command::row::{Row, Runs};
 use crate::command::table::{self, Id};
 use crate::command::{execute, parse};
-use crate::resp::errors;
+use crate::resp::{Reply, errors};
 use crate::types::{Db, Version};
 
 /// Bytes of a head: the row's number, the database, the number of arguments.
@@ -76,6 +76,25 @@ impl Seen {
         };
         Some(Self { version: Version::from_bytes(*version), is_live })
     }
+
+    /// Reads the reply to `WATCH` at a slot; `None` if it is an error.
+    #[must_use]
+    pub fn from_reply(reply: &[u8]) -> Option<Self> {
+        let Ok(Some((Reply::Bulk(seen), _))) = Reply::decode(reply) else { return None };
+        Self::from_bytes(&seen)
+    }
+}
+
+/// The arguments of an operation that has no command yet.
+pub fn begin() -> Vec<Bytes> {
+    vec![Bytes::from_static(b"exec")]
+}
+
+/// Appends a step that compares a key with `seen`. Without that it answers what is there.
+pub fn put_watch(out: &mut Vec<Bytes>, db: Db, key: Bytes, seen: Option<Seen>) {
+    let mut step = vec![Bytes::from_static(b"watch"), key];
+    step.extend(seen.map(|seen| Bytes::copy_from_slice(&seen.to_bytes())));
+    put(out, Id::Watch.row(), db, step.into_iter());
 }
 
 /// Appends a command to the arguments of an operation.

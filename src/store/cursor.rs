@@ -75,6 +75,15 @@ impl Shard {
         })
     }
 
+    /// Visits the entries of a slot whose keys have this hash: nearly always one, or none.
+    pub fn each_of_hash(&self, slot: Slot, hash: u64, mut visit: impl FnMut(EntryRef<'_>)) {
+        self.scan(slot, hash, 1, &mut |at, entry| {
+            if at == hash {
+                visit(entry);
+            }
+        });
+    }
+
     /// As [`Shard::scan`], and stops as well behind an entry after which `visit` has room for no
     /// more.
     pub fn scan_while(

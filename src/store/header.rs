@@ -122,6 +122,15 @@ impl SlotHeader {
             ^ u8::from(self.followers.is_empty())
     }
 
+    /// Lets a node follow the slot. Tells whether it did not before.
+    pub fn add_follower(&mut self, node: NodeId) -> bool {
+        let is_new = !self.followers.contains(&node);
+        if is_new {
+            self.followers.push(node);
+        }
+        is_new
+    }
+
     /// Adds the counts to those of the whole store.
     pub(super) fn add_to(&self, totals: &mut Totals) {
         for (db, sums) in &self.sums {

@@ -20,7 +20,7 @@ use futures_util::stream::FuturesUnordered;
 use crate::clock::within;
 use crate::cluster::{Cache, CommandCall, Port, Shared, Started};
 use crate::command::parse::{keys, streams};
-use crate::command::{Id, Row, table, waiting};
+use crate::command::{Id, Row, waiting};
 use crate::limits::{WAITING_AFAR_MAX, WAITING_MAX};
 use crate::peers::Served;
 use crate::resp::{Encoder, Proto, Reply, elements, is_null};
@@ -213,10 +213,8 @@ impl Blocked {
     /// Runs a command on one slot, as if the client had sent it.
     async fn reply_to(&self, row: &'static Row, args: &[&[u8]], room: usize) -> Bytes {
         let mut out = Vec::new();
-        let started = {
-            let call = CommandCall { row, room, ..self.command.call(args, &self.cache.shared) };
-            self.cache.start_on_slot(&call, &mut out)
-        };
+        let call = CommandCall { row, room, ..self.command.call(args, &self.cache.shared) };
+        let started = self.cache.start_on_slot(&call, &mut out);
         self.cache.finish(started, out, self.command.proto).await
     }
 
@@ -224,10 +222,10 @@ impl Blocked {
     /// one cannot be told.
     async fn fix_last_ids(&mut self) -> Option<Bytes> {
         let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
-        let (mut ids, row) = (Vec::new(), table::by_wire(Id::XRevRange.wire())?);
+        let mut ids = Vec::new();
         for (at, key) in waiting::last_ids(self.command.row, &args) {
             let args: [&[u8]; 6] = [b"xrevrange", key, b"+", b"-", b"COUNT", b"1"];
-            let reply = self.reply_to(row, &args, self.command.room).await;
+            let reply = self.reply_to(Id::XRevRange.row(), &args, self.command.room).await;
             if reply.starts_with(b"-") {
                 return Some(reply);
             }

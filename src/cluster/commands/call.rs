@@ -65,6 +65,12 @@ impl<'a> CommandCall<'a> {
         let (place, bundles, may_redirect) = (None, None, false);
         Self { row, args, db, proto, port, room, now, turns, place, bundles, may_redirect }
     }
+
+    /// Ends it with an error.
+    pub(super) fn refuse(&self, text: &str, out: &mut Vec<u8>) -> Started {
+        Encoder::new(out, self.proto).error(text);
+        Started::Done
+    }
 }
 
 /// How a command is started: scripts over many slots run any command, and are given the way.

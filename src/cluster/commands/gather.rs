@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::cluster::workspace::CROWDED;
 use crate::cluster::{Cache, CommandCall, Port, Started};
 use crate::command::parse::{keys, only_key};
-use crate::command::{self, HeldByKey, HeldKeyspace, Id, table, transaction};
+use crate::command::{self, HeldByKey, HeldKeyspace, Id, transaction};
 use crate::limits::FAN_OUT_STEP;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
 use crate::ring::slot_of;
@@ -38,7 +38,6 @@ impl Cache {
         if call.port != Port::Client || call.row.is_write() || names.len() > FAN_OUT_STEP {
             return None;
         }
-        let (exec, dump) = (table::by_wire(Id::Exec.wire())?, table::by_wire(Id::Dump.wire())?);
         if let Some(bundles) = call.bundles {
             // The reads must not arrive before the commands that came before them.
             self.send_open(bundles);
@@ -46,12 +45,12 @@ impl Cache {
         // All of them may be here before the first is read.
         let room = self.shared.workspace.limit() / names.len().max(1);
         let ask = |name: &[u8]| {
-            let (key, mut args) = (Bytes::copy_from_slice(name), vec![Bytes::from_static(b"exec")]);
+            let (key, mut args) = (Bytes::copy_from_slice(name), transaction::begin());
             let words = [Bytes::from_static(b"dump"), key.clone()];
-            transaction::put(&mut args, dump, call.db, words.into_iter());
+            transaction::put(&mut args, Id::Dump.row(), call.db, words.into_iter());
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             // Behind what the client has sent before.
-            let one = CommandCall::alone(exec, &args, call.turns, call.now);
+            let one = CommandCall::alone(Id::Exec.row(), &args, call.turns, call.now);
             let (one, mut out) = (CommandCall { room, ..one }, Vec::new());
             let started = self.start_run(&one, run_of(&one, slot_of(name)), &mut out);
             Asked { key, started, out }
@@ -87,15 +86,12 @@ impl Cache {
             let (db, mut entries) = (owned.db, HeldByKey::new());
             let mut keyspace =
                 HeldKeyspace { entries: &mut entries, db, now, max_value_size, seed };
-            let restore = table::by_wire(Id::Restore.wire());
             for (key, dump) in &dumps {
-                if let (Ok(Some((Reply::Bulk(dump), _))), Some(row)) =
-                    (Reply::decode(dump), restore)
-                {
+                if let Ok(Some((Reply::Bulk(dump), _))) = Reply::decode(dump) {
                     let args: [&[u8]; 4] = [b"restore", key, b"0", &dump];
                     let mut out = Vec::new();
                     let mut reply = Encoder::new(&mut out, Proto::Resp2);
-                    command::execute(row, &args, &mut keyspace, &mut reply);
+                    command::execute(Id::Restore.row(), &args, &mut keyspace, &mut reply);
                     if out.starts_with(b"-") {
                         return out.into();
                     }
@@ -131,10 +127,9 @@ impl Cache {
             return self.start_run(call, run_of(call, slot_of(b"")), out);
         };
         if slots.any(|other| other != slot) {
-            return self.start_gathered(call).unwrap_or_else(|| {
-                Encoder::new(out, call.proto).error(errors::CROSSSLOT);
-                Started::Done
-            });
+            return self
+                .start_gathered(call)
+                .unwrap_or_else(|| call.refuse(errors::CROSSSLOT, out));
         }
         self.start_run(call, run_of(call, slot), out)
     }

@@ -101,7 +101,6 @@ impl Target {
 mod tests {
     use super::*;
     use crate::cluster::tests::{cache_beside, node, table};
-    use crate::cluster::view::Lacks;
     use crate::peers::memory::MemoryNetwork;
     use crate::types::SlotSet;
     use crate::wire::message::SlotReport;
@@ -120,7 +119,7 @@ mod tests {
             let slot = Slot::all().find(is_theirs).unwrap();
             shared.hints.set(slot, primary, 1);
             let report = SlotReport { in_sync, ..SlotReport::default() };
-            shared.reports.heard(replica, Some(report), Lacks::default());
+            shared.reports.heard(replica, Some(report), false);
             let target = cache_beside(shared, &MemoryNetwork::default()).route(slot);
             assert_eq!((target.node, target.failover), (Some(asked), false));
         }

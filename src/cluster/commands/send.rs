@@ -9,14 +9,14 @@ use crate::cluster::breakage::Rule;
 use crate::cluster::copies::eviction::args_len;
 use crate::cluster::workspace::CROWDED;
 use crate::cluster::{Cache, CommandCall, Port, Started};
-use crate::command::{Id, table};
+use crate::command::{Id, Row};
 use crate::limits::LANE_PAYLOAD_MAX;
 use crate::resp::{Proto, errors};
 use crate::tasks::BoxFuture;
 use crate::types::{Db, Slot};
 use crate::wire::message::Run;
 
-use super::call::{error_reply, run_of};
+use super::call::run_of;
 use super::execute::{Executed, Operation};
 use super::route::Target;
 use super::turns::{Before, Route, Turn};
@@ -113,22 +113,29 @@ impl Cache {
         id: Id,
         (slot, db): (Slot, Db),
         args: &[Bytes],
-        (proto, port, room): (Proto, Port, usize),
+        shape: (Proto, Port, usize),
     ) -> Bytes {
-        let Some(row) = table::by_wire(id.wire()) else {
-            return error_reply(proto, "ERR BUG: a command without a row");
-        };
-        let (started, out) = {
-            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-            if !self.shared.workspace.has_room(args_len(&args)) {
-                return error_reply(proto, &errors::try_again(CROWDED));
+        let start = |cache: &Self, call: &CommandCall<'_>, out: &mut Vec<u8>| {
+            if !cache.shared.workspace.has_room(args_len(call.args)) {
+                return call.refuse(&errors::try_again(CROWDED), out);
             }
-            let (now, turns) = (self.shared.clock.wall(), &Arc::default());
-            let alone = CommandCall::alone(row, &args, turns, now);
-            let call = CommandCall { db, proto, port, room, ..alone };
-            let mut out = Vec::new();
-            (self.start_run(&call, run_of(&call, slot), &mut out), out)
+            cache.start_run(call, run_of(call, slot), out)
         };
+        self.run_alone((id.row(), db), args, shape, start).await
+    }
+
+    /// Runs a command that follows no other of its connection, from its `start` to its reply.
+    pub(super) async fn run_alone(
+        &self,
+        (row, db): (&'static Row, Db),
+        args: &[Bytes],
+        (proto, port, room): (Proto, Port, usize),
+        start: impl FnOnce(&Self, &CommandCall<'_>, &mut Vec<u8>) -> Started,
+    ) -> Bytes {
+        let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+        let (turns, mut out) = (Arc::default(), Vec::new());
+        let alone = CommandCall::alone(row, &args, &turns, self.shared.clock.wall());
+        let started = start(self, &CommandCall { db, proto, port, room, ..alone }, &mut out);
         self.finish(started, out, proto).await
     }
 }

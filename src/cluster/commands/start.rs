@@ -6,7 +6,7 @@ use crate::cluster::{Cache, CommandCall, Started};
 use crate::command::row::Group;
 use crate::command::{Runs, waiting};
 use crate::limits::READ_AHEAD_MAX;
-use crate::resp::{Encoder, errors};
+use crate::resp::errors;
 use crate::store::{Access, KeyPlace};
 use crate::types::{Db, Slot};
 
@@ -14,8 +14,7 @@ impl Cache {
     /// Starts a command on keys. Its reply is appended to `out`, or given by the future.
     pub fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> Started {
         if !self.shared.workspace.has_room(args_len(call.args)) {
-            Encoder::new(out, call.proto).error(errors::try_again(CROWDED));
-            return Started::Done;
+            return call.refuse(&errors::try_again(CROWDED), out);
         }
         if let Some(bundles) = call.bundles.filter(|_| call.row.runs != Runs::Slot) {
             // Its parts must not arrive before the commands that came before it.
@@ -34,8 +33,7 @@ impl Cache {
             Runs::Nodes => self.start_at_all(call, out),
             Runs::Script => self.start_script(call, Self::start, out),
             Runs::Connection | Runs::Node | Runs::Transaction => {
-                Encoder::new(out, call.proto).error("ERR BUG: command does not run on keys");
-                Started::Done
+                call.refuse("ERR BUG: command does not run on keys", out)
             }
         }
     }

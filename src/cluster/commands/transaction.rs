@@ -9,14 +9,13 @@
 //! A transaction that only reads watches its own keys, so that it sees all slots at one moment.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use crate::cluster::{Cache, CommandCall, Port};
+use crate::cluster::{Cache, Port};
 use crate::command::parse::keys;
-use crate::command::{Id, Row, Runs, transaction};
+use crate::command::{Id, Row, Runs, Seen, transaction};
 use crate::limits::{MOMENT_KEYS_MAX, MOMENT_TRIES_MAX, READ_AHEAD_MAX};
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
@@ -27,7 +26,7 @@ use super::call::{error_reply, null_reply};
 use super::merged::Merged;
 use super::parts::Parts;
 use super::script::is_wide;
-use super::watch::{Watched, are_equal, put_watch, seen_in, watches};
+use super::watch::{Watched, are_equal, watches};
 
 /// A command of a transaction, as `EXEC` finds it.
 #[derive(Clone, Debug)]
@@ -345,7 +344,7 @@ impl Execution {
                 let keys = read.get(slot).filter(|_| is_compared).map_or(&[][..], Vec::as_slice);
                 let mut args = args.clone();
                 for (db, key) in keys {
-                    put_watch(&mut args, *db, key, None);
+                    transaction::put_watch(&mut args, *db, key.clone(), None);
                 }
                 let ran = self.run_part(*slot, &args, room).await;
                 let Ran::Replies(replies) = &ran else {
@@ -353,9 +352,10 @@ impl Execution {
                     return all;
                 };
                 room = room.saturating_sub(replies.iter().map(Bytes::len).sum());
-                let mut comparison = watches(&[]);
+                let mut comparison = transaction::begin();
                 for ((db, key), seen) in keys.iter().zip(replies.iter().skip(places.len())) {
-                    put_watch(&mut comparison, *db, key, Some(seen_in(seen).unwrap_or_default()));
+                    let seen = Seen::from_reply(seen).unwrap_or_default();
+                    transaction::put_watch(&mut comparison, *db, key.clone(), Some(seen));
                 }
                 comparisons.extend(is_compared.then_some((*slot, comparison)));
                 all.push(ran);
@@ -379,16 +379,9 @@ impl Execution {
 
     /// Runs a command over the whole keyspace.
     async fn run_wide(&self, row: &'static Row, db: Db, args: &[Bytes]) -> Bytes {
-        let (started, out) = {
-            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-            let (proto, port, room) = (self.proto, self.port, self.room);
-            let (now, turns) = (self.cache.shared.clock.wall(), &Arc::default());
-            let alone = CommandCall::alone(row, &args, turns, now);
-            let call = CommandCall { db, proto, port, room, ..alone };
-            let mut out = Vec::new();
-            (self.cache.start(&call, &mut out), out)
-        };
-        self.cache.finish(started, out, self.proto).await
+        self.cache
+            .run_alone((row, db), args, (self.proto, self.port, self.room), Cache::start)
+            .await
     }
 
     /// Notes a reply, or the values of one that comes from several slots.
@@ -462,12 +455,11 @@ impl Part {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use std::sync::{Arc, Mutex};
     use std::time::Duration;
 
     use super::*;
     use crate::cluster::tests::{cache_beside, node, table};
-    use crate::command::Seen;
     use crate::peers::memory::MemoryNetwork;
     use crate::peers::{BulkStream, Caller, Serve, Served};
     use crate::types::{NodeId, Phase, Version};

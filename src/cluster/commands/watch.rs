@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use crate::cluster::{Cache, Port};
-use crate::command::{Id, Seen, table, transaction};
+use crate::command::{Id, Seen, transaction};
 use crate::limits::READ_AHEAD_MAX;
-use crate::resp::{Proto, Reply, errors};
+use crate::resp::{Proto, errors};
 use crate::ring::slot_of;
 use crate::tasks::BoxFuture;
 use crate::types::{Db, Slot};
@@ -42,7 +42,7 @@ impl Cache {
                 let args = [Bytes::from_static(b"watch"), key.clone()];
                 let reply =
                     cache.run_at(Id::Watch, (slot_of(&key), db), &args, (proto, port, 0)).await;
-                watched.push(Watched { db, seen: seen_in(&reply).ok_or(reply)?, key });
+                watched.push(Watched { db, seen: Seen::from_reply(&reply).ok_or(reply)?, key });
                 if watched.len().is_multiple_of(READ_AHEAD_MAX) {
                     // Own keys are answered at once: others of this thread have their turn.
                     tokio::task::yield_now().await;
@@ -55,26 +55,11 @@ impl Cache {
 
 /// The start of a slot's operation: the comparison of its watched keys.
 pub(in crate::cluster) fn watches(watched: &[Watched]) -> Vec<Bytes> {
-    let mut args = vec![Bytes::from_static(b"exec")];
+    let mut args = transaction::begin();
     for Watched { db, key, seen } in watched {
-        put_watch(&mut args, *db, key, Some(*seen));
+        transaction::put_watch(&mut args, *db, key.clone(), Some(*seen));
     }
     args
-}
-
-/// Appends a step to a slot's operation. It compares the key with `seen`, or answers what is there.
-pub(super) fn put_watch(args: &mut Vec<Bytes>, db: Db, key: &Bytes, seen: Option<Seen>) {
-    let mut step = vec![Bytes::from_static(b"watch"), key.clone()];
-    step.extend(seen.map(|seen| Bytes::copy_from_slice(&seen.to_bytes())));
-    if let Some(row) = table::by_wire(Id::Watch.wire()) {
-        transaction::put(args, row, db, step.into_iter());
-    }
-}
-
-/// What the reply to `WATCH` at a slot tells; `None` if it is an error.
-pub(super) fn seen_in(reply: &[u8]) -> Option<Seen> {
-    let Ok(Some((Reply::Bulk(seen), _))) = Reply::decode(reply) else { return None };
-    Seen::from_bytes(&seen)
 }
 
 /// Whether all are the same.

@@ -99,11 +99,8 @@ impl Shared {
         let is_write =
             !matches!(item.happened, Happened::Primary | Happened::Equal | Happened::Dismissed);
         if is_tie && !is_write {
-            return all(if header.copy.is_in_sync() {
-                Applied::InSync
-            } else {
-                Applied::OutOfSync
-            });
+            let is_in_sync = header.copy.is_in_sync();
+            return all(if is_in_sync { Applied::InSync } else { Applied::OutOfSync });
         }
         // After a sync or a repair it has what was missing.
         let is_mended = !is_write || matches!(item.happened, Happened::Synced { .. });
@@ -286,11 +283,7 @@ fn lacks(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
 /// Drops the entry of a hash, up to a version.
 fn drop_hash(shard: &mut Shard, slot: Slot, hash: u64, version: Version) {
     let mut found = None;
-    shard.scan(slot, hash, 1, &mut |at, entry| {
-        if at == hash {
-            found = Some(entry.record().key.to_vec());
-        }
-    });
+    shard.each_of_hash(slot, hash, |entry| found = Some(entry.record().key.to_vec()));
     if let Some(key) = found {
         shard.remove(slot, &key, version);
     }

@@ -24,9 +24,8 @@ impl Shared {
     pub(in crate::cluster) fn keep_former_replicas(&self, last: &View, next: &View) {
         self.store.each_header(|slot, header| {
             for link in last.links(slot).filter(|link| !next.placement.holds(link.node, slot)) {
-                let is_new = !link.regard.is_gone() && !header.followers.contains(&link.node);
-                if header.copy.is_primary() && is_new {
-                    header.followers.push(link.node);
+                if header.copy.is_primary() && !link.regard.is_gone() {
+                    header.add_follower(link.node);
                 }
             }
         });
@@ -68,8 +67,7 @@ impl Shared {
         let Some(link) = self.link(node) else { return };
         let mut shard = self.store.lock(slot);
         let header = shard.header_mut(slot);
-        if header.copy.is_primary() && !header.followers.contains(&node) {
-            header.followers.push(node);
+        if header.copy.is_primary() && header.add_follower(node) {
             link.set_dirty(slot);
         }
     }

@@ -264,9 +264,8 @@ impl Link {
     /// `false` if a queue was dropped.
     pub(in crate::cluster) async fn drain(&self, ends: &[(usize, u64)], since_drops: u64) -> bool {
         loop {
+            // Before the queues are looked at: it hears `notify_waiters` from now on.
             let notified = self.drained.notified();
-            tokio::pin!(notified);
-            notified.as_mut().enable();
             if self.drops() != since_drops {
                 return false;
             }

@@ -379,10 +379,10 @@ impl Cache {
             shared.metrics.cluster.repaired_pushed.increment(1);
             send(&mut |shard, term| {
                 let mut group = Group::default();
-                shard.scan(slot, *hash, 1, &mut |at, entry| {
-                    if at == *hash && is_large(entry.body()) {
+                shard.each_of_hash(slot, *hash, |entry| {
+                    if is_large(entry.body()) {
                         large.push(entry.record().key.to_vec());
-                    } else if at == *hash {
+                    } else {
                         let happened = Happened::Record(entry.record());
                         group.put(&Item { slot, term, happened });
                     }
@@ -439,14 +439,12 @@ impl Shared {
 
     /// The digests of those of `slots` that are in sync here, and the terms they follow.
     pub(in crate::cluster) fn digests(&self, slots: &SlotSet) -> Vec<(Slot, u64, Term)> {
-        slots
-            .iter()
-            .filter_map(|slot| {
-                let shard = self.store.lock(slot);
-                let header = shard.header(slot);
-                header.copy.is_in_sync().then(|| (slot, header.digest(), header.copy.term()))
-            })
-            .collect()
+        let digest = |slot| {
+            let shard = self.store.lock(slot);
+            let header = shard.header(slot);
+            header.copy.is_in_sync().then(|| (slot, header.digest(), header.copy.term()))
+        };
+        slots.iter().filter_map(digest).collect()
     }
 
     /// Hashes and versions of a slot from a hash on.
@@ -482,11 +480,8 @@ impl Shared {
             if out.len() >= SYNC_MESSAGE_BYTES {
                 break;
             }
-            self.store.lock(slot).scan(slot, *hash, 1, &mut |at, entry| {
-                if at == *hash {
-                    put_record(&mut out, entry.record());
-                }
-            });
+            let shard = self.store.lock(slot);
+            shard.each_of_hash(slot, *hash, |entry| put_record(&mut out, entry.record()));
         }
         out
     }

@@ -183,9 +183,7 @@ impl Cache {
                 put_item(&mut sender.buffer, &Item { slot, term, happened: Happened::Declined });
                 return Ok(());
             };
-            if !header.followers.contains(&target) {
-                header.followers.push(target);
-            }
+            header.add_follower(target);
             let drops = link.losses();
             link.missed().clear(slot);
             for (db, version) in header.floors() {

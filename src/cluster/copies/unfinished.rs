@@ -62,13 +62,8 @@ impl Shared {
         self.metrics.cluster.replicated_lacking.increment(1);
         let mut writes = lock(&self.unfinished.writes);
         if writes.len() < UNFINISHED_MAX {
-            writes.push_back(Write {
-                link: Arc::clone(link),
-                slot,
-                term,
-                keys: keys.collect(),
-                tally,
-            });
+            let (link, keys) = (Arc::clone(link), keys.collect());
+            writes.push_back(Write { link, slot, term, keys, tally });
             self.unfinished.came.notify_one();
         }
     }

@@ -39,14 +39,8 @@ impl Cache {
     /// Asks every member that is not gone for its slot report, this node included.
     pub async fn agreement(&self) -> Agreement {
         let (shared, view) = (&self.shared, self.view());
-        let heard = view.heard_fingerprint();
-        let calls: Vec<_> = view
-            .peers()
-            .map(|node| {
-                let request = Request::SlotReport { known: None, heard };
-                (node, self.peers.call(node, request.encode(), REPORT_TIMEOUT))
-            })
-            .collect();
+        let request = Request::SlotReport { known: None, heard: view.heard_fingerprint() };
+        let calls = self.call_each(view.peers(), &request.encode(), REPORT_TIMEOUT);
         let mut words = BTreeMap::from([(view.me, Some(shared.own_report()))]);
         let mut lagging = shared.lagging(&view);
         for (node, call) in calls {

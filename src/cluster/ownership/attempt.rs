@@ -7,14 +7,17 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::cluster::Shared;
+use crate::cluster::copies::link::ToDrive;
 use crate::store::Moment;
 
 /// When an attempt began. Nothing comes of it where another node claimed the slot since, or if this
 /// node was fenced since.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(in crate::cluster) struct Attempt {
     pub(super) since: Moment,
     fences: u64,
+    /// The queues in which its new terms wait for the replicas. Whoever began it has them sent.
+    pub(super) to_drive: ToDrive,
 }
 
 /// Counts the claims that this node has heard of.
@@ -32,11 +35,11 @@ impl Shared {
     /// Begins an attempt: before the first node is asked for anything.
     pub(in crate::cluster) fn attempt(&self) -> Attempt {
         let since = Moment(self.claims.0.load(Ordering::SeqCst));
-        Attempt { since, fences: self.fence.count() }
+        Attempt { since, fences: self.fence.count(), to_drive: ToDrive::new() }
     }
 
     /// Whether this node is fenced, or was since an attempt began.
-    pub(super) fn is_fenced_since(&self, attempt: Attempt) -> bool {
+    pub(super) fn is_fenced_since(&self, attempt: &Attempt) -> bool {
         self.fenced().is_some() || self.fence.count() != attempt.fences
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::within;
-use crate::cluster::copies::link::ToDrive;
 use crate::cluster::copies::watermarks;
 use crate::cluster::view::{Standing, View};
 use crate::cluster::{Cache, Shared};
@@ -34,16 +33,15 @@ impl Cache {
             tracing::info!(node = %shared.name(primary), %error, "repair before a handover was cut off");
             return;
         }
-        let attempt = shared.attempt();
+        let mut attempt = shared.attempt();
         let request = Request::Handover { slots: SlotSet::clone(slots) }.encode();
         let answer = self.peers.call(primary, request, shared.options.op_timeout).await;
         let Ok(answer) = answer else { return };
         if let Some(Response::HandedOver(handed_over)) = Response::decode(&answer)
             && shared.asked.contains(slots)
         {
-            let mut to_drive = ToDrive::new();
-            let taken = shared.accept(primary, &handed_over, attempt, &mut to_drive);
-            self.drive(to_drive);
+            let taken = shared.accept(primary, &handed_over, &mut attempt);
+            self.drive(attempt.to_drive);
             if taken > 0 {
                 tracing::info!(node = %shared.name(primary), slots = taken, "slots taken over by handover");
                 shared.kick();
@@ -58,7 +56,7 @@ impl Cache {
             return Served::Now(Response::HandedOver(Vec::new()).encode());
         };
         let cache = self.clone();
-        let (drops, attempt) = (link.drops(), shared.attempt());
+        let (drops, mut attempt) = (link.drops(), shared.attempt());
         let mut handed_over = shared.hand_over(&shared.view(), asker, slots);
         let mut queues: Vec<usize> =
             handed_over.iter().map(|given| shared.store.shard_index(given.slot)).collect();
@@ -74,9 +72,8 @@ impl Cache {
             // fully arrived.
             let has_all = |given: &HandedOver| drained && !link.missed().contains(given.slot);
             let (mut given, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
-            let mut to_drive = ToDrive::new();
-            shared.take_back(&kept, asker, attempt, &mut to_drive);
-            cache.drive(to_drive);
+            shared.take_back(&kept, asker, &mut attempt);
+            cache.drive(attempt.to_drive);
             given.retain(|given| shared.is_given(given, asker));
             Response::HandedOver(given).encode()
         }))
@@ -136,12 +133,11 @@ impl Shared {
         &self,
         handed_over: &[HandedOver],
         asker: NodeId,
-        attempt: Attempt,
-        to_drive: &mut ToDrive,
+        attempt: &mut Attempt,
     ) {
         for given in handed_over.iter().filter(|given| self.is_given(given, asker)) {
             // This node was not the primary when a placement told who is new in the set.
-            self.take_and_repair(given.slot, attempt, |_| true, to_drive);
+            self.take_and_repair(given.slot, attempt, |_| true);
         }
     }
 
@@ -155,8 +151,7 @@ impl Shared {
         &self,
         from: NodeId,
         handed_over: &[HandedOver],
-        attempt: Attempt,
-        to_drive: &mut ToDrive,
+        attempt: &mut Attempt,
     ) -> usize {
         let (wall, link) = (self.clock.wall(), self.link(from));
         let mut taken = 0;
@@ -179,9 +174,7 @@ impl Shared {
                 // A node that is not known here cannot be sent anything: it is repaired later.
                 let can_follow = |node: &NodeId| self.link(*node).is_some();
                 for node in given.followers.iter().map(|(node, _)| *node).filter(can_follow) {
-                    if !header.followers.contains(&node) {
-                        header.followers.push(node);
-                    }
+                    header.add_follower(node);
                 }
                 header.copy.is_in_sync()
             };
@@ -194,7 +187,7 @@ impl Shared {
                 // In this node's placement the set may have members to which `from` did not send.
                 let is_follower = |node| given.followers.iter().any(|(known, _)| *known == node);
                 let lacks = |node| node != from && !is_follower(node);
-                self.take_and_repair(given.slot, attempt, lacks, to_drive);
+                self.take_and_repair(given.slot, attempt, lacks);
                 taken += 1;
             }
         }

@@ -5,7 +5,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cluster::Shared;
-use crate::cluster::view::Lacks;
 use crate::store::Store;
 use crate::tasks::lock;
 use crate::types::{Generation, NodeId, Slot, SlotSet};
@@ -18,8 +17,8 @@ pub(in crate::cluster) struct PeerReport {
     pub(in crate::cluster) report: SlotReport,
     /// Whether it said so in this round.
     pub(in crate::cluster) fresh: bool,
-    /// Members that the peer hears and this node does not.
-    pub(in crate::cluster) lacks: Lacks,
+    /// Whether it hears a member that this node does not.
+    pub(in crate::cluster) hears_more: bool,
 }
 
 impl PeerReport {
@@ -31,7 +30,7 @@ impl PeerReport {
 
 /// Whether a peer that reported in this round hears a member that is dead or not known here.
 pub(super) fn hear_others(peers: &BTreeMap<NodeId, PeerReport>) -> bool {
-    peers.values().any(|word| word.fresh && word.lacks.any())
+    peers.values().any(|word| word.fresh && word.hears_more)
 }
 
 /// The slot reports of this node and its peers.
@@ -120,15 +119,15 @@ impl SlotReports {
         }
     }
 
-    /// Notes a peer's report; `None` if the peer said that its last one is still true. `lacks` is
-    /// as in [`PeerReport`].
-    pub(in crate::cluster) fn heard(&self, node: NodeId, word: Option<SlotReport>, lacks: Lacks) {
+    /// Notes a peer's report; `None` if the peer said that its last one is still true. `more` is
+    /// [`PeerReport::hears_more`].
+    pub(in crate::cluster) fn heard(&self, node: NodeId, word: Option<SlotReport>, more: bool) {
         let mut peers = lock(&self.peers);
         if let Some(report) = word {
-            peers.insert(node, PeerReport { report, fresh: true, lacks });
+            peers.insert(node, PeerReport { report, fresh: true, hears_more: more });
         } else if let Some(known) = peers.get_mut(&node) {
             known.fresh = true;
-            known.lacks = lacks;
+            known.hears_more = more;
         }
     }
 

@@ -24,14 +24,14 @@ impl Shared {
     ///
     /// The replicas are told of the term at once. The next failover must go above it, even if
     /// nothing was written under it.
-    fn take(&self, slot: Slot, attempt: Attempt, to_drive: &mut ToDrive) {
+    fn take(&self, slot: Slot, attempt: &mut Attempt) {
         let mut shard = self.store.lock(slot);
         let header = shard.header_mut(slot);
         let (me, newest) = (self.options.me, header.newest_term());
         if !self.is_fenced_since(attempt) && header.copy.take(me, newest, attempt.since) {
             // Nobody has told what happened to its keys before.
             self.events.note_all();
-            self.announce_term(&shard, slot, to_drive);
+            self.announce_term(&shard, slot, &mut attempt.to_drive);
             self.reports.changed();
         }
     }
@@ -70,19 +70,14 @@ impl Shared {
     ///
     /// It goes two terms up. The last primary may have handed the role to a node that is cut off
     /// now, and that took it under the next term.
-    pub(in crate::cluster) fn take_free(
-        &self,
-        slot: Slot,
-        attempt: Attempt,
-        to_drive: &mut ToDrive,
-    ) {
+    pub(in crate::cluster) fn take_free(&self, slot: Slot, attempt: &mut Attempt) {
         {
             let mut shard = self.store.lock(slot);
             let header = shard.header_mut(slot);
             header.followers.clear();
             header.copy.leave_out_a_term();
         }
-        self.take_and_repair(slot, attempt, |_| true, to_drive);
+        self.take_and_repair(slot, attempt, |_| true);
     }
 
     /// Takes the primary role. `lacks` tells which members of the replica set may not have
@@ -90,16 +85,15 @@ impl Shared {
     pub(super) fn take_and_repair(
         &self,
         slot: Slot,
-        attempt: Attempt,
+        attempt: &mut Attempt,
         lacks: impl Fn(NodeId) -> bool,
-        to_drive: &mut ToDrive,
     ) {
         let mark_dirty = |view: &View| {
             view.links(slot).filter(|link| lacks(link.node)).for_each(|link| link.set_dirty(slot));
         };
         let view = self.view();
         mark_dirty(&view);
-        self.take(slot, attempt, to_drive);
+        self.take(slot, attempt);
         // When a view is published only primaries look for new members. This node was none.
         let later = self.view();
         if !Arc::ptr_eq(&view, &later) {
@@ -117,8 +111,7 @@ impl Shared {
         &self,
         view: &View,
         slot: Slot,
-        attempt: Attempt,
-        to_drive: &mut ToDrive,
+        attempt: &mut Attempt,
     ) -> bool {
         let some_are_dead =
             view.table.members.iter().any(|member| member.state == MemberState::Dead);
@@ -130,7 +123,7 @@ impl Shared {
         if header.has_entries() || !some_are_dead {
             header.copy.declare_in_sync();
             drop(shard);
-            self.take_free(slot, attempt, to_drive);
+            self.take_free(slot, attempt);
             return false;
         }
         let has_begun = header.copy.begin_hollow(view.me, attempt.since);
@@ -143,14 +136,8 @@ impl Shared {
     }
 
     /// Declares copies in sync, and takes the primary role of their slots.
-    pub(super) fn promote_all(
-        &self,
-        view: &View,
-        slots: &SlotSet,
-        attempt: Attempt,
-        to_drive: &mut ToDrive,
-    ) {
-        let is_empty = |slot: &Slot| self.promote(view, *slot, attempt, to_drive);
+    pub(super) fn promote_all(&self, view: &View, slots: &SlotSet, attempt: &mut Attempt) {
+        let is_empty = |slot: &Slot| self.promote(view, *slot, attempt);
         let lost = slots.iter().filter(is_empty).count();
         if slots.is_empty() || view.table.members.len() == 1 {
             return;
@@ -170,8 +157,7 @@ impl Shared {
         &self,
         takes: &SlotSet,
         unreachable: &BTreeSet<NodeId>,
-        attempt: Attempt,
-        to_drive: &mut ToDrive,
+        attempt: &mut Attempt,
     ) {
         if takes.is_empty() {
             return;
@@ -181,7 +167,7 @@ impl Shared {
             orphans.union_with(&self.reports.last_primary(*node));
         }
         let from_unreachable = takes.iter().filter(|slot| orphans.contains(*slot)).count();
-        takes.iter().for_each(|slot| self.take_free(slot, attempt, to_drive));
+        takes.iter().for_each(|slot| self.take_free(slot, attempt));
         self.taken_over.fetch_add(slots, Ordering::Relaxed);
         self.metrics.cluster.failovers.increment(from_unreachable as u64);
         self.metrics.cluster.handovers_death.increment((slots - from_unreachable) as u64);

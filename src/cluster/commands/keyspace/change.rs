@@ -1,7 +1,7 @@
 //! Changes a value that is no string where it is, and notes how, for the replicas.
 
 use crate::cluster::ends::is_there;
-use crate::command::{self, CommandError};
+use crate::command::CommandError;
 use crate::store::{Edited, EntryRef, KeyPlace, Shard};
 use crate::types::{BLOCK, BlocksMut, BlocksRef, ChangeRef, Kind, Splice, Splices};
 use crate::value;
@@ -60,8 +60,7 @@ impl SlotKeyspace<'_> {
         };
         // What takes away, or has begun, is not refused: it makes room in the end.
         let (command, may_pass) = (self.command, self.wrote || self.may_pass(false));
-        let takes =
-            || command::table::by_number(command.wire()).is_some_and(|row| !row.needs_memory());
+        let takes = || !command.row().needs_memory();
         let (shared, stamp) = (self.shared, self.stamp());
         let evictions = &mut self.evictions;
         let make_room = |shard: &mut Shard, need| {

@@ -164,8 +164,7 @@ impl<'a> SlotKeyspace<'a> {
             let there = self.live(name).and_then(EntryRef::kind);
             // Its consumers are told, all of them.
             let there = there.filter(|_| self.command != Id::XGroupDestroy);
-            let row = command::table::by_wire(self.command.wire());
-            let is_taken = row.is_some_and(|row| waiting::awaited(row).is_some());
+            let is_taken = waiting::awaited(self.command.row()).is_some();
             self.shared.waits.happened(self.place(name).stored(), there, is_taken);
         }
     }

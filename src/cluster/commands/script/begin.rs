@@ -13,7 +13,7 @@ use crate::cluster::commands::owned::Owned;
 use crate::cluster::{Cache, CommandCall, Port, Started};
 use crate::command::{Id, Row, table};
 use crate::limits::SCRIPTS_WAITING_MAX;
-use crate::resp::{Encoder, errors};
+use crate::resp::errors;
 use crate::ring::slot_of;
 use crate::script::Sha;
 use crate::wire::message::Request;
@@ -35,16 +35,14 @@ impl Cache {
     ) -> Started {
         let text = call.args.get(1).copied().unwrap_or_default();
         if let Err(error) = Parts::of(call.args) {
-            Encoder::new(out, call.proto).error(error);
-            return Started::Done;
+            return call.refuse(error, out);
         }
         if !is_by_hash(call.row) {
             self.shared.scripts.keep_text(text);
             return self.start_text(call, (text, start), out);
         }
         let Some(sha) = Sha::parse(text) else {
-            Encoder::new(out, call.proto).error(errors::NOSCRIPT);
-            return Started::Done;
+            return call.refuse(errors::NOSCRIPT, out);
         };
         if let Some(text) = self.shared.scripts.known_text(sha) {
             return self.start_text(call, (&text, start), out);
@@ -126,8 +124,7 @@ impl Cache {
     /// Starts a script at one slot, as all are at first.
     fn start_narrow(&self, call: &CommandCall<'_>, text: &[u8], out: &mut Vec<u8>) -> Started {
         let (Some(row), Ok(parts)) = (row_with_text(call.row), Parts::of(call.args)) else {
-            Encoder::new(out, call.proto).error(errors::SYNTAX);
-            return Started::Done;
+            return call.refuse(errors::SYNTAX, out);
         };
         let mut args: SmallVec<[&[u8]; 8]> = call.args.iter().copied().collect();
         if let Some(place) = args.get_mut(1) {
@@ -139,8 +136,7 @@ impl Cache {
             Some(slot) if slots.all(|other| other == slot) => slot,
             Some(_) => {
                 let error = if call.port == Port::Client { IS_WIDE } else { errors::CROSSSLOT };
-                Encoder::new(out, call.proto).error(error);
-                return Started::Done;
+                return call.refuse(error, out);
             }
             None => {
                 let run = run_of(&call, slot_of(b""));
@@ -186,10 +182,8 @@ impl Cache {
             }
             Drafted::Touched(slot) => {
                 let mut out = Vec::new();
-                let started = {
-                    let call = owned.call(&args, shared);
-                    self.start_run(&call, run_of(&call, slot), &mut out)
-                };
+                let call = owned.call(&args, shared);
+                let started = self.start_run(&call, run_of(&call, slot), &mut out);
                 self.finish(started, out, proto).await
             }
             Drafted::Stale | Drafted::Elsewhere | Drafted::Long => {

@@ -196,14 +196,10 @@ impl<'d, 'a> Draft<'d, 'a> {
             self.entries.iter().filter_map(|((db, key), entry)| Some((db, key, entry.seen?)));
         let read: Vec<_> = read.collect();
         let mut steps = Vec::new();
-        if (!self.writes.is_empty() || read.len() > 1)
-            && let Some(row) = table::by_wire(Id::Watch.wire())
-        {
-            steps = vec![Bytes::from_static(b"exec")];
+        if !self.writes.is_empty() || read.len() > 1 {
+            steps = transaction::begin();
             for (db, key, seen) in read {
-                let (key, seen) = (Bytes::copy_from_slice(key), seen.to_bytes());
-                let watch = [Bytes::from_static(b"watch"), key, Bytes::copy_from_slice(&seen)];
-                transaction::put(&mut steps, row, *db, watch.into_iter());
+                transaction::put_watch(&mut steps, *db, Bytes::copy_from_slice(key), Some(seen));
             }
             steps.extend(self.writes);
         }

@@ -46,7 +46,7 @@ impl Cache {
         };
         for _ in 0..TRIES_MAX {
             let drafted = self.shared.draft((run, Some(run.slot)), now, Pace::Brief);
-            if let Some(executed) = self.settle(run, drafted, &turn, out) {
+            if let Some(executed) = self.conclude(run, drafted, &turn, out) {
                 return executed;
             }
         }
@@ -88,7 +88,7 @@ impl Cache {
                 drafted = self.draft_long(&request, Some(slot), until).await;
             }
             let mut out = Vec::new();
-            if let Some(executed) = self.settle(&run, drafted, &turn, &mut out) {
+            if let Some(executed) = self.conclude(&run, drafted, &turn, &mut out) {
                 return (executed, out);
             }
         }
@@ -120,7 +120,7 @@ impl Cache {
 
     /// Makes last what a script wrote, if it came to its end. `None` if it has to begin anew: what
     /// it read is not there any more.
-    fn settle(
+    fn conclude(
         &self,
         run: &Run<'_>,
         drafted: Drafted,
@@ -138,7 +138,7 @@ impl Cache {
             self.publish(messages);
             return Some(Executed::Done);
         }
-        let row = table::by_wire(Id::Exec.wire())?;
+        let row = Id::Exec.row();
         let args = Args::Own(steps.iter().map(|step| &**step).collect());
         let command = row.id.wire();
         let run = Run { command, resp3: false, room: u64::MAX, args, ..*run };
@@ -258,7 +258,7 @@ mod tests {
         put(&shared, slot, b"\0n", Version { term: 1, clock: 9, origin: 0 });
         let make_last = |outcome| {
             let mut out = Vec::new();
-            let executed = cache.settle(&count, Drafted::Done(outcome), &turn, &mut out);
+            let executed = cache.conclude(&count, Drafted::Done(outcome), &turn, &mut out);
             (executed.is_some(), out)
         };
         assert_eq!(make_last(outcome), (false, Vec::new()));

@@ -27,7 +27,6 @@ impl Cache {
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
     ) -> Started {
-        let mut reply = Encoder::new(out, call.proto);
         let (cache, proto) = (self.clone(), call.proto);
         match (call.row.id, call.args) {
             (Id::ScriptLoad, [_, _, text]) => {
@@ -56,8 +55,7 @@ impl Cache {
                     mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async")
                 };
                 if mode.len() > 1 || !mode.iter().all(is_mode) {
-                    reply.error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
-                    return Started::Done;
+                    return call.refuse("ERR SCRIPT FLUSH only support SYNC|ASYNC option", out);
                 }
                 lock(&self.shared.scripts.texts).clear();
                 let told = self.ask_members(&Request::FlushScripts);
@@ -125,18 +123,10 @@ impl Cache {
         &self,
         request: &Request<'_>,
     ) -> impl Future<Output = Vec<Bytes>> + Send + use<> {
-        let (view, request) = (self.view(), request.encode());
-        let others = view.peers();
-        let calls: Vec<_> =
-            others.map(|node| self.peers.call(node, request.clone(), REPORT_TIMEOUT)).collect();
-        async move {
-            let mut answers = Vec::with_capacity(calls.len());
-            for call in calls {
-                // Who does not answer hears of it when somebody asks.
-                answers.extend(call.await.ok());
-            }
-            answers
-        }
+        let calls = self.call_each(self.view().peers(), &request.encode(), REPORT_TIMEOUT);
+        // Who does not answer hears of it when somebody asks.
+        let answers = join_all(calls.into_iter().map(|(_, call)| call));
+        async move { answers.await.into_iter().flatten().collect() }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::command::transaction::{Step, steps};
-use crate::command::{Id, Keyspace, Runs, table};
+use crate::command::{Id, Keyspace, Runs};
 use crate::resp::{Encoder, errors};
 use crate::script::{self, Call, Commands, Sha, Stop};
 
@@ -37,7 +37,7 @@ pub(super) fn run(
     // A text travels once: later steps name it by its hash.
     let mut texts = BTreeMap::new();
     for step in commands() {
-        let Some(row) = table::by_wire(step.row.id.wire()) else { continue };
+        let row = step.row.id.row();
         if reply.is_over() {
             break;
         }

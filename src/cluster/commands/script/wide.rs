@@ -26,7 +26,7 @@ use crate::cluster::copies::eviction::args_len;
 use crate::cluster::{Cache, CommandCall, Shared};
 use crate::command::parse::keys;
 use crate::command::{Id, Row, Runs, Seen, table, transaction};
-use crate::resp::{Encoder, Proto, Reply, elements, errors, is_null};
+use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::script::{self, Call, Commands, Stop};
 use crate::tasks::Executor;
@@ -193,7 +193,7 @@ impl Cache {
         let is_at_slots = matches!(step.row.runs, Runs::Slot | Runs::FanOut(_));
         let slot = slot.filter(|_| is_at_slots && !looked.has_written);
         let shape = (step.proto, script.port, room);
-        let mut args = watches(&[]);
+        let mut args = transaction::begin();
         if step.row.is_write() && !looked.has_written {
             for (other, watched) in &looked.of_slots {
                 if Some(*other) == slot {
@@ -217,10 +217,8 @@ impl Cache {
             return Some(self.run_anywhere((script, start), step, room).await);
         };
         transaction::put(&mut args, step.row, step.db, step.args.iter().cloned());
-        let watch = table::by_wire(Id::Watch.wire())?;
         for name in names.iter().filter(|_| !step.row.is_write()) {
-            let look = [Bytes::from_static(b"watch"), name.clone()];
-            transaction::put(&mut args, watch, step.db, look.into_iter());
+            transaction::put_watch(&mut args, step.db, name.clone(), None);
         }
         let reply = self.run_at(Id::Exec, (slot, Db::default()), &args, shape).await;
         if is_null(&reply) {
@@ -232,8 +230,7 @@ impl Cache {
         looked.has_written = step.row.is_write() && !reply.starts_with(b"-");
         let watched = looked.of_slots.entry(slot).or_default();
         for (key, seen) in names.into_iter().zip(seen) {
-            let Ok(Some((Reply::Bulk(seen), _))) = Reply::decode(seen) else { continue };
-            let (db, seen) = (step.db, Seen::from_bytes(&seen)?);
+            let (db, Some(seen)) = (step.db, Seen::from_reply(seen)) else { continue };
             match watched.iter().find(|known| known.db == db && known.key == key) {
                 Some(known) if known.seen != seen => return None,
                 Some(_) => {}
@@ -253,21 +250,16 @@ impl Cache {
         let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
         let mut out = Vec::new();
         if !matches!(step.row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes) {
-            answer_plainly(
-                &self.shared,
-                (step.row, &args),
-                &mut Encoder::new(&mut out, step.proto),
-            );
+            let mut reply = Encoder::new(&mut out, step.proto);
+            answer_plainly(&self.shared, (step.row, &args), &mut reply);
             return out.into();
         }
         let now = self.shared.clock.wall();
         // What it reads is watched.
         script.turns.set_watching(true);
-        let started = {
-            let alone = CommandCall::alone(step.row, &args, &script.turns, now);
-            let Step { db, proto, .. } = *step;
-            start(self, &CommandCall { db, proto, port: script.port, room, ..alone }, &mut out)
-        };
+        let alone = CommandCall::alone(step.row, &args, &script.turns, now);
+        let call = CommandCall { db: step.db, proto: step.proto, port: script.port, room, ..alone };
+        let started = start(self, &call, &mut out);
         self.finish(started, out, step.proto).await
     }
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use crate::cluster::tests::table_of;
-use crate::cluster::view::Lacks;
 use crate::members::MemberTable;
 use crate::types::{Generation, MemberState, NodeId};
 
@@ -44,7 +43,7 @@ impl Scene {
         for number in (0..phases.len() as u128).filter(|number| *number != me) {
             scene.words.insert(
                 NodeId(number),
-                PeerReport { report: nothing(), fresh: true, lacks: Lacks::default() },
+                PeerReport { report: nothing(), fresh: true, hears_more: false },
             );
         }
         scene
@@ -143,8 +142,9 @@ fn a_dead_primarys_slots_are_taken_by_the_next_in_sync_member_once_all_were_hear
 fn a_dead_member_keeps_its_slots_while_another_member_hears_it() {
     let mut scene = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Dead);
     assert!(!scene.plan().takes.is_empty());
+    let view = scene.view();
     let word = scene.words.get_mut(&NodeId(2)).expect("a node of the scene");
-    word.lacks.dead = true;
+    word.hears_more = view.lacks(&[NodeId(0)]);
     assert!(scene.plan().takes.is_empty());
 }
 
@@ -154,8 +154,9 @@ fn a_dead_member_keeps_its_slots_while_another_member_hears_it() {
 fn a_slot_is_free_only_where_every_member_is_known() {
     let mut scene = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Dead);
     assert!(!scene.plan().takes.is_empty());
+    let view = scene.view();
     let word = scene.words.get_mut(&NodeId(2)).expect("a node of the scene");
-    word.lacks.strangers = true;
+    word.hears_more = view.lacks(&[NodeId(9)]);
     assert!(scene.plan().takes.is_empty());
 }
 
@@ -168,9 +169,8 @@ fn a_suspect_member_is_heard_and_a_dead_one_is_not() {
     let view = scene.view();
     assert_eq!(view.heard(), [NodeId(0), NodeId(3)]);
     let lacks = |node| view.lacks(&[NodeId(0), NodeId(node), NodeId(3)]);
-    assert_eq!([lacks(0), lacks(2)], [Lacks::default(); 2], "a member that left is not missed");
-    assert_eq!(lacks(1), Lacks { dead: true, strangers: false });
-    assert_eq!(lacks(9), Lacks { dead: false, strangers: true });
+    assert!(!lacks(0) && !lacks(2), "a member that left is not missed");
+    assert!(lacks(1) && lacks(9), "one is dead, and one is not known");
 }
 
 #[test]

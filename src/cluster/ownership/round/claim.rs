@@ -104,15 +104,15 @@ impl Claim {
         self.give_up(&missing);
     }
 
-    /// Makes this node the primary.
+    /// Makes this node the primary. Gives the queues that tell the replicas.
     pub(super) fn take(
-        &self,
+        mut self,
         shared: &Shared,
         view: &View,
         unreachable: &BTreeSet<NodeId>,
-        to_drive: &mut ToDrive,
-    ) {
-        shared.promote_all(view, &self.promotes, self.attempt, to_drive);
-        shared.take_over(&self.takes, unreachable, self.attempt, to_drive);
+    ) -> ToDrive {
+        shared.promote_all(view, &self.promotes, &mut self.attempt);
+        shared.take_over(&self.takes, unreachable, &mut self.attempt);
+        self.attempt.to_drive
     }
 }

@@ -416,9 +416,7 @@ impl Round {
             self.is_idle = false;
             return;
         }
-        let mut to_drive = ToDrive::new();
-        claim.take(shared, &self.view, &self.unreachable, &mut to_drive);
-        self.acts.push_back(Act::Send(to_drive));
+        self.acts.push_back(Act::Send(claim.take(shared, &self.view, &self.unreachable)));
         let is_known = |node| self.unreachable.contains(&node);
         self.is_idle &= shared.unresponsive(&self.view).iter().all(|link| is_known(link.node));
     }

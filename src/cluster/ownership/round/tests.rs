@@ -135,10 +135,10 @@ impl Play {
                 let given = shared.hand_over(&shared.view(), from, &slots);
                 self.mail.push(Letter::HandedOver { to: from, from: of, slots, attempt, given });
             }
-            Letter::HandedOver { to, from, slots, attempt, given } => {
+            Letter::HandedOver { to, from, slots, mut attempt, given } => {
                 let Some((shared, _)) = self.nodes.get(&to) else { return };
                 if shared.asked.contains(&slots) {
-                    shared.accept(from, &given, attempt, &mut ToDrive::new());
+                    shared.accept(from, &given, &mut attempt);
                 }
                 shared.asked.end(&slots);
             }
