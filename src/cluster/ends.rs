@@ -25,8 +25,6 @@ struct Due {
     by_time: BTreeSet<(WallMillis, StoredKey)>,
     of_keys: BTreeMap<StoredKey, WallMillis>,
     bytes: usize,
-    /// Where the walk goes on: a slot, and a hash in it.
-    walk: (u16, u64),
 }
 
 /// Whether an entry is there for clients. A hash is not if all its fields have ended.
@@ -54,16 +52,6 @@ impl Ends {
         }
         due.of_keys.insert(Arc::clone(&key), at);
         due.by_time.insert((at, key));
-    }
-
-    /// Where the walk over all entries goes on: a slot, and a hash in it.
-    pub(super) fn walked_to(&self) -> (u16, u64) {
-        lock(&self.0).walk
-    }
-
-    /// Notes where it goes on.
-    pub(super) fn walk_on_from(&self, place: (u16, u64)) {
-        lock(&self.0).walk = place;
     }
 
     /// Takes out a hash of which fields have ended.

@@ -439,7 +439,7 @@ fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
     }
     assert_eq!(stale(), 2);
     shared.promote(&shared.view(), mine, &mut shared.attempt());
-    shared.drop_slot(other);
+    shared.drop_copy(&mut shared.store.lock(other), other);
     assert!(stale() == 0 && told().held[0].is_some() && told().held[1].is_none());
     let is_stale = |slot| shared.store.lock(slot).header(slot).copy.is_stale();
     assert!(!is_stale(mine) && !is_stale(other));

@@ -33,7 +33,7 @@ const TOMBSTONE_MILLIS: u64 = 60_000;
 pub(super) async fn run(cache: Cache, mut stop: Stop) {
     let shared = &cache.shared;
     let mut sweeps = 0u32;
-    let mut shown = None;
+    let (mut shown, mut walk) = (None, (0, 0));
     while stop.sleep(SWEEP_INTERVAL).await {
         if shared.clocks.is_set() {
             shared.sweep().await;
@@ -47,7 +47,7 @@ pub(super) async fn run(cache: Cache, mut stop: Stop) {
         sweeps = sweeps.wrapping_add(1);
         if sweeps.is_multiple_of(CHORES_EVERY) {
             shared.reap_tombstones().await;
-            cache.drop_ended_fields().await;
+            cache.drop_ended_fields(&mut walk).await;
             shared.forget_done_followers();
             shared.forget_told(&shared.view());
             shared.show_store();
@@ -209,11 +209,9 @@ impl Shared {
         store.reaped.absolute(totals.reaped);
         let lag = Duration::from_millis(totals.expiry_lag);
         store.expiry_lag.set(lag.as_secs_f64());
-        let ahead = (0..self.store.shards())
-            .map(|index| self.store.lock_shard(index).clock_mut().ahead_millis(wall))
-            .max()
-            .unwrap_or(0);
-        store.clock_drift.set(level(usize::try_from(ahead).unwrap_or(usize::MAX)) / 1_000.0);
+        let ahead = |index| self.store.lock_shard(index).clock_mut().ahead_millis(wall);
+        let ahead = (0..self.store.shards()).map(ahead).max().unwrap_or(0);
+        store.clock_drift.set(Duration::from_millis(ahead).as_secs_f64());
     }
 }
 

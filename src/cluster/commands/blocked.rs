@@ -26,7 +26,7 @@ use crate::peers::Served;
 use crate::resp::{Encoder, Proto, Reply, elements, is_null};
 use crate::ring::slot_of;
 use crate::tasks::BoxFuture;
-use crate::types::{BodyRef, Db, Instant, Key, Kind, NodeId, Slot};
+use crate::types::{BodyRef, Instant, Key, Kind, NodeId, Slot};
 use crate::wire::message::{AwaitedKeys, Request, Response, Ticket};
 use crate::wire::raw::Args;
 
@@ -155,13 +155,9 @@ impl Shared {
             return Joined::Called(Called::Away);
         }
         let value_of = |key: &[u8]| {
-            let (db, name) = key.split_first()?;
-            let place = self.store.place_in(slot, Db::new(*db)?, name);
-            let entry = shard.look(&place).filter(|entry| entry.is_live(now))?;
-            match entry.body() {
-                BodyRef::Collection(kind, blocks) => Some((kind, blocks)),
-                _ => None,
-            }
+            let entry = shard.find(slot, key).filter(|entry| entry.is_live(now))?;
+            let BodyRef::Collection(kind, blocks) = entry.body() else { return None };
+            Some((kind, blocks))
         };
         if keys.iter().any(|(key, mark)| waiting::is_there(kind, value_of(key), mark)) {
             return Joined::Called(Called::ToTake);

@@ -35,10 +35,11 @@ struct Looked {
 }
 
 impl Cache {
-    /// Removes fields that have ended from hashes of which this node is the primary.
-    pub(in crate::cluster) async fn drop_ended_fields(&self) {
+    /// Removes fields that have ended from hashes of which this node is the primary. `walk` is
+    /// where the walk over all entries goes on: a slot, and a hash in it.
+    pub(in crate::cluster) async fn drop_ended_fields(&self, walk: &mut (u16, u64)) {
         let shared = &self.shared;
-        shared.find_timed_hashes();
+        *walk = shared.find_timed_hashes(*walk);
         let now = shared.clock.wall();
         for _ in 0..AT_ONCE {
             let Some(key) = shared.ends.take(now) else { return };
@@ -85,9 +86,9 @@ impl Cache {
 }
 
 impl Shared {
-    /// Goes on with the walk over all entries, and notes hashes of which fields end.
-    fn find_timed_hashes(&self) {
-        let (mut slot, mut from) = self.ends.walked_to();
+    /// Goes on with the walk over all entries, and notes hashes of which fields end. Gives where it
+    /// has come to.
+    fn find_timed_hashes(&self, (mut slot, mut from): (u16, u64)) -> (u16, u64) {
         let ([mut entries, slots], now) = (WALKED, self.clock.wall());
         for _ in 0..slots {
             let Some(at) = Slot::new(slot).filter(|_| entries > 0) else { break };
@@ -108,21 +109,17 @@ impl Shared {
             }
             (slot, from) = next.map_or(((slot + 1) % SLOTS, 0), |next| (slot, next));
         }
-        self.ends.walk_on_from((slot, from));
+        (slot, from)
     }
 
     /// Looks at some fields; `None` if there is no such hash, or this node is not its primary.
     fn look_at_fields(&self, key: &[u8], cursor: u64, now: WallMillis) -> Option<Looked> {
-        let (store, (db, name)) = (&self.store, key.split_first()?);
-        let slot = slot_of(name);
-        let shard = store.lock(slot);
-        let place = store.place_in(slot, Db::new(*db)?, name);
-        let entry = shard.look(&place).filter(|entry| entry.is_live(now))?;
+        let slot = slot_of(key.get(1..)?);
+        let shard = self.store.lock(slot);
+        let is_primary = shard.header(slot).copy.is_primary();
+        let entry = shard.find(slot, key).filter(|entry| is_primary && entry.is_live(now))?;
         let BodyRef::Collection(Kind::Hash, blocks) = entry.body() else { return None };
-        if !shard.header(slot).copy.is_primary() {
-            return None;
-        }
-        let hash = HashRef::new(blocks, store.hash_seed(), now);
+        let hash = HashRef::new(blocks, self.store.hash_seed(), now);
         let scanned = hash.scan_times(cursor, STEP);
         let times = || scanned.items.iter().filter_map(|(name, ends_at)| Some((name, (*ends_at)?)));
         let ended = times().filter(|(_, at)| *at <= now).map(|(name, _)| name.to_vec());

@@ -41,22 +41,14 @@ impl Cache {
         Some(error_reply(proto, &errors::outcome_unknown(why)))
     }
 
-    /// Waits for a write's acknowledgements. Gives its reply, or an error: outcome unknown.
-    pub(in crate::cluster) async fn acknowledged(
-        &self,
-        awaited: Awaited,
-        reply: Bytes,
-        proto: Proto,
-    ) -> Bytes {
-        acknowledgements(std::slice::from_ref(&awaited)).await;
-        self.unknown_outcome(&awaited, proto).unwrap_or(reply)
-    }
-
     /// The reply of a command that was started with `out`, once it counts.
     pub async fn finish(&self, started: Started, out: Vec<u8>, proto: Proto) -> Bytes {
         match started {
             Started::Done => out.into(),
-            Started::Written(awaited) => self.acknowledged(awaited, out.into(), proto).await,
+            Started::Written(awaited) => {
+                acknowledgements(std::slice::from_ref(&awaited)).await;
+                self.unknown_outcome(&awaited, proto).unwrap_or_else(|| out.into())
+            }
             Started::Waiting(reply) => reply.await,
             Started::Gathered(_) => not_sent(proto),
         }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::Cache;
 use crate::cluster::breakage::Rule;
 use crate::cluster::copies::eviction::args_len;
 use crate::cluster::shared::transfer_time;
 use crate::cluster::view::Standing;
 use crate::cluster::workspace::{CROWDED, PATIENT, Room};
+use crate::cluster::{Cache, Started};
 use crate::command::Row;
 use crate::command::parse::is_repeatable;
 use crate::config::Acks;
@@ -373,7 +373,7 @@ impl Pursuit {
         match executed {
             Executed::Done => Tried::Reply(out.into()),
             Executed::Waiting(awaited) => {
-                Tried::Reply(self.cache.acknowledged(awaited, out.into(), self.proto).await)
+                Tried::Reply(self.cache.finish(Started::Written(awaited), out, self.proto).await)
             }
             Executed::NotPrimary(hint) => {
                 Tried::Elsewhere(hint.filter(|hint| hint.node != self.cache.shared.options.me))

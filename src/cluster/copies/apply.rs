@@ -163,21 +163,6 @@ impl Shared {
         Applied::Superseded { same_origin: newer == Some(origin) }
     }
 
-    fn apply_record(
-        &self,
-        shard: &mut Shard,
-        wall: WallMillis,
-        slot: Slot,
-        record: RecordRef<'_>,
-    ) -> Option<Applied> {
-        shard.clock_mut().observe(wall, record.version.clock);
-        if Rule::HigherVersion.is_broken() && shard.find(slot, record.key).is_some() {
-            return None;
-        }
-        let is_older = shard.merge(slot, record) == Merged::Older;
-        is_older.then(|| self.superseded(shard, slot, record.key, record.version.origin))
-    }
-
     fn apply_change(
         &self,
         shard: &mut Shard,
@@ -218,7 +203,13 @@ impl Shared {
         happened: Happened<'_>,
     ) -> Option<Applied> {
         match happened {
-            Happened::Record(record) => return self.apply_record(shard, wall, slot, record),
+            Happened::Record(record @ RecordRef { key, version, .. }) => {
+                shard.clock_mut().observe(wall, version.clock);
+                let is_ignored = Rule::HigherVersion.is_broken() && shard.find(slot, key).is_some();
+                if !is_ignored && shard.merge(slot, record) == Merged::Older {
+                    return Some(self.superseded(shard, slot, key, version.origin));
+                }
+            }
             Happened::Changed(change) => return self.apply_change(shard, wall, slot, change),
             Happened::Part(part) => {
                 shard.clock_mut().observe(wall, part.record.version.clock);

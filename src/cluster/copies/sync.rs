@@ -378,21 +378,17 @@ impl Shared {
     fn receive_sync(&self, source: NodeId, session: u64, message: &[u8]) {
         let mut keys = 0;
         for item in replication::items(message) {
-            match item {
-                Ok(item) => {
-                    keys += u64::from(matches!(item.happened, Happened::Record(_)));
-                    let group = replication::Group { items: SmallVec::from([item]), number: None };
-                    self.apply((source, self.clock.wall()), &group, &mut |outcome| {
-                        if matches!(outcome, Applied::Deposed { .. }) {
-                            self.syncs.cut_off(session, item.slot);
-                        }
-                    });
+            let item = item.inspect_err(|error| {
+                tracing::warn!(node = %source, %error, "message of a sync is damaged");
+            });
+            let Ok(item) = item else { break };
+            keys += u64::from(matches!(item.happened, Happened::Record(_)));
+            let group = replication::Group { items: SmallVec::from([item]), number: None };
+            self.apply((source, self.clock.wall()), &group, &mut |outcome| {
+                if matches!(outcome, Applied::Deposed { .. }) {
+                    self.syncs.cut_off(session, item.slot);
                 }
-                Err(error) => {
-                    tracing::warn!(node = %source, %error, "message of a sync is damaged");
-                    break;
-                }
-            }
+            });
         }
         self.metrics.cluster.sync_keys_received.increment(keys);
         self.metrics.store.writes_sync.increment(keys);

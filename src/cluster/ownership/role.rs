@@ -78,12 +78,7 @@ impl Shared {
         self.kick();
     }
 
-    /// This node gives up its copy of the slot.
-    pub(in crate::cluster) fn drop_slot(&self, slot: Slot) {
-        self.drop_copy(&mut self.store.lock(slot), slot);
-    }
-
-    /// The same under the slot's lock.
+    /// This node gives up its copy of the slot, under the slot's lock.
     pub(in crate::cluster) fn drop_copy(&self, shard: &mut Shard, slot: Slot) {
         let header = shard.header_mut(slot);
         if header.copy.drop_copy() {

@@ -11,7 +11,7 @@ use crate::clock::within;
 use crate::cluster::commands::call::{Start, error_reply, run_of};
 use crate::cluster::commands::owned::Owned;
 use crate::cluster::{Cache, CommandCall, Port, Started};
-use crate::command::{Id, Row, table};
+use crate::command::{Id, Row};
 use crate::limits::SCRIPTS_WAITING_MAX;
 use crate::resp::errors;
 use crate::ring::slot_of;
@@ -80,7 +80,7 @@ impl Cache {
         } else {
             self.shared.scripts.keep_text(text);
         }
-        row_with_text(row).ok_or(errors::SYNTAX)
+        Ok(row_with_text(row))
     }
 
     /// Starts a script whose text is known, at the primary of its keys.
@@ -123,14 +123,14 @@ impl Cache {
 
     /// Starts a script at one slot, as all are at first.
     fn start_narrow(&self, call: &CommandCall<'_>, text: &[u8], out: &mut Vec<u8>) -> Started {
-        let (Some(row), Ok(parts)) = (row_with_text(call.row), Parts::of(call.args)) else {
+        let Ok(parts) = Parts::of(call.args) else {
             return call.refuse(errors::SYNTAX, out);
         };
         let mut args: SmallVec<[&[u8]; 8]> = call.args.iter().copied().collect();
         if let Some(place) = args.get_mut(1) {
             *place = text;
         }
-        let call = CommandCall { row, args: &args, place: None, ..*call };
+        let call = CommandCall { row: row_with_text(call.row), args: &args, place: None, ..*call };
         let mut slots = parts.keys.iter().map(|key| slot_of(key));
         let slot = match slots.next() {
             Some(slot) if slots.all(|other| other == slot) => slot,
@@ -194,6 +194,6 @@ impl Cache {
 }
 
 /// The row under which a script travels with its text.
-fn row_with_text(row: &Row) -> Option<&'static Row> {
-    table::by_wire(if is_read_only(row) { Id::EvalRo } else { Id::Eval }.wire())
+fn row_with_text(row: &Row) -> &'static Row {
+    if is_read_only(row) { Id::EvalRo } else { Id::Eval }.row()
 }

@@ -99,8 +99,7 @@ impl Scripts {
     }
 
     fn group(&self, slot: Slot) -> &Semaphore {
-        let [first, ..] = &self.groups;
-        self.groups.get(usize::from(slot.get()) % GROUPS).unwrap_or(first)
+        &self.groups[slot.index() % GROUPS]
     }
 }
 

@@ -348,7 +348,7 @@ impl Round {
     fn start_moving(&mut self, shared: &Shared, plan: &Plan, primary: &SlotSet) {
         if !plan.drops.is_empty() {
             tracing::info!(slots = plan.drops.len(), "slots dropped that others hold now");
-            plan.drops.iter().for_each(|slot| shared.drop_slot(slot));
+            plan.drops.iter().for_each(|slot| shared.drop_copy(&mut shared.store.lock(slot), slot));
         }
         for (source, slots) in &plan.syncs {
             tracing::info!(node = %shared.name(*source), slots = slots.len(), "sync started");
