@@ -226,6 +226,23 @@ fn a_transaction_that_only_reads_sees_its_slots_at_one_moment() {
     }
 }
 
+/// It answered an error in the place of the watched key's value, on which no client tries again.
+#[test]
+fn a_transaction_that_only_reads_answers_null_if_a_watched_key_changes_meanwhile() {
+    let cluster = Cluster::started(2, &["peer.call_timeout=1s"]);
+    let (mut writer, mut client) = (cluster.client(0), cluster.client(1));
+    let before: Vec<String> = (0..20).map(|number| format!("get other{number}")).collect();
+    let lines = format!("watch b\nmulti\n{}\nget b\nget c", before.join("\n"));
+    for _ in 0..100 {
+        run(&mut client, &lines);
+        let reply = std::thread::scope(|scope| {
+            scope.spawn(|| run(&mut writer, "ping\nping\nincr b"));
+            run(&mut client, "exec")
+        });
+        assert!(!format!("{reply:?}").contains("ERR"), "{reply:?}");
+    }
+}
+
 #[test]
 fn a_script_does_not_split_a_transaction_on_one_slot() {
     at_all_nodes(&Cluster::started(3, &["peer.call_timeout=1s"]), |client| {

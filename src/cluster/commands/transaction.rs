@@ -6,7 +6,7 @@
 //! part that a node refuses because the slot is on its way to another one is sent there.
 //!
 //! Watched keys are compared by version. The part of their slot compares them again under its lock.
-//! A transaction that only reads watches its own keys, so that it sees all slots at one moment.
+//! A transaction that only reads watches its own keys, and tries again if one has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -317,7 +317,10 @@ impl Execution {
                     self.watched.remove(&part.slot);
                     continue;
                 }
-                Ran::Changed if !self.has_begun => return Some(null_reply(self.proto)),
+                // What only reads has left nothing, however far it came.
+                Ran::Changed if !self.has_begun || self.read.is_some() => {
+                    return Some(null_reply(self.proto));
+                }
                 Ran::Changed => error_reply(self.proto, errors::WATCHED_CHANGED),
                 Ran::Failed(error) if is_alone => return Some(error),
                 Ran::Failed(error) => error,
