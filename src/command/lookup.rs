@@ -2,6 +2,7 @@
 
 use crate::command::row::{Row, Runs};
 use crate::command::table::{Id, ROWS, TABLE};
+use crate::types::Event;
 
 /// Where a name's place in [`INDEX`] begins; 4 times as many places as rows keep runs short.
 const PLACES: usize = 1024;
@@ -122,6 +123,12 @@ impl Id {
     /// Its row. The table makes both from one line.
     pub(crate) fn row(self) -> &'static Row {
         by_number(self.wire()).expect("BUG: a command without a row")
+    }
+
+    /// What clients are told of a key whose value the command writes: most events have the name of
+    /// their command.
+    pub fn event(self) -> Event {
+        Event::named(self.row().name).unwrap_or(Event::Set)
     }
 }
 

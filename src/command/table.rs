@@ -12,8 +12,6 @@ use crate::command::{
     string, transaction, whole,
 };
 
-use crate::types::Event;
-
 pub use crate::command::lookup::{
     COUNT, NUMBERS, by_number, by_wire, lookup, lookup_subcommand, place,
 };
@@ -581,12 +579,6 @@ impl Id {
     /// The number that travels between nodes.
     pub const fn wire(self) -> u16 {
         self as u16
-    }
-
-    /// What clients are told of a key whose value the command writes: most events have the name of
-    /// their command.
-    pub fn event(self) -> Event {
-        Event::named(self.row().name).unwrap_or(Event::Set)
     }
 }
 
