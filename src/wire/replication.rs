@@ -73,7 +73,7 @@ pub enum Happened<'a> {
         /// Entries at or below are gone.
         version: Version,
     },
-    /// In a sync: every entry of the slot was sent, and the writes meanwhile have arrived.
+    /// In a sync: every entry of the slot was sent, and the writes meanwhile were answered.
     Synced {
         /// Clock of the primary when the cursor ended.
         as_of: u64,

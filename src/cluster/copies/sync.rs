@@ -3,8 +3,8 @@
 //! 1. The target opens a bulk stream to the primary, which is the source, and names the slots.
 //! 2. For each slot the source notes the target as a follower, under the shard lock. From then on
 //!    every write of the slot goes to the target too. Then the cursor starts.
-//! 3. When the cursor has ended and those writes have arrived, the source sends `Synced` on the
-//!    stream. The target is in sync then, and the watermark is `as_of`.
+//! 3. When the cursor has ended and the target has answered those writes, the source sends `Synced`
+//!    on the stream. The target is in sync then, and the watermark is `as_of`.
 //!
 //! A source that is not the primary, or has dropped a write, sends `Declined`. When a stream is cut
 //! off, the target keeps what has arrived. The next round of the reconciler asks again. A target
@@ -62,7 +62,7 @@ struct SyncRequest {
 }
 
 /// Its last message, from the target: the slots for which it knows a higher term.
-type Refusals = Vec<(Slot, Term, Option<PrimaryHint>)>;
+type Refusals = BTreeMap<Slot, (Term, Option<PrimaryHint>)>;
 
 /// What a target has of a slot.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -160,12 +160,12 @@ impl Cache {
         let mut sender = Sender::new(self, outgoing);
         for slot in request.slots.iter() {
             self.send_slot(target, slot, request.had.get(&slot), &mut sender).await?;
-            sender.put_ready_ends();
             sender.end_step().await?;
         }
-        sender.finish().await?;
+        sender.send_all_ends().await?;
+        drop(sender);
         let Some(last) = incoming.recv().await else { return Ok(()) };
-        for (slot, term, primary) in decode::<Refusals>(&last?)? {
+        for (slot, (term, primary)) in decode::<Refusals>(&last?)? {
             self.shared.deposed(slot, term, primary);
         }
         Ok(())
@@ -257,8 +257,13 @@ impl Cache {
         let happened = Happened::Synced { as_of, forgotten: header.forgotten };
         let synced = Group::of_primary(slot, header, happened);
         let ends = link.ends(&[shared.store.shard_index(slot)]);
+        let store = Arc::clone(&shared.store);
         Some(Box::pin(async move {
-            if link.drain(&ends, drops).await { synced } else { declined(slot, term) }
+            let has_arrived = link.drain(&ends, drops).await;
+            let shard = store.lock(slot);
+            let copy = &shard.header(slot).copy;
+            let is_synced = has_arrived && copy.is_primary() && copy.term() == term;
+            if is_synced { synced } else { declined(slot, term) }
         }))
     }
 }
@@ -303,13 +308,15 @@ impl<'a> Sender<'a> {
     }
 
     fn put_ready_ends(&mut self) {
-        while let Some(end) = self.ends.next().now_or_never().flatten() {
+        while self.buffer.len() < SYNC_MESSAGE_BYTES
+            && let Some(end) = self.ends.next().now_or_never().flatten()
+        {
             self.put(&end);
         }
     }
 
-    /// Ends all walked slots, and then the stream.
-    async fn finish(mut self) -> Result<(), CallError> {
+    /// Sends the buffer, and the end of each walked slot as soon as it is ready.
+    async fn send_all_ends(&mut self) -> Result<(), CallError> {
         loop {
             self.put_ready_ends();
             self.flush().await?;
@@ -333,7 +340,7 @@ impl<'a> Sender<'a> {
             self.end_step().await?;
         }
         if !large.is_empty() {
-            self.flush().await?;
+            self.send_all_ends().await?;
         }
         let has_arrived = self.cache.send_large(link, slot, large, SentFor::Sync).await;
         self.is_about_to_read();
@@ -349,6 +356,7 @@ impl<'a> Sender<'a> {
     /// Sends the buffer if it is full or old. Else it yields after some steps, so that other tasks
     /// have their turn.
     async fn end_step(&mut self) -> Result<(), CallError> {
+        self.put_ready_ends();
         let age = self.cache.shared.clock.now().saturating_since(self.read_at);
         let is_old = !self.buffer.is_empty() && age >= MESSAGE_AGE_MAX;
         if is_old || self.buffer.len() >= SYNC_MESSAGE_BYTES {
@@ -446,7 +454,7 @@ impl Shared {
             let is_synced = match (happened, outcome) {
                 (Happened::Declined, _) => false,
                 (_, Applied::Deposed { term, primary }) => {
-                    refusals.push((slot, term, primary));
+                    refusals.insert(slot, (term, primary));
                     false
                 }
                 (Happened::Synced { .. }, _) => true,
@@ -513,7 +521,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
-        for has_arrived in [true, false] {
+        for (has_arrived, is_fenced) in [(true, false), (false, false), (true, true)] {
             let (source, target) = source_and_target();
             let link = source.link(TARGET).unwrap();
             let group = Group::of(&Item { slot: SLOT, term: TERM, happened: Happened::Primary });
@@ -524,9 +532,12 @@ mod tests {
             assert!(!copy(&target.shared).is_in_sync());
 
             let message = link.take(&mut vec![0, 1], &mut Vec::new()).unwrap();
+            if is_fenced {
+                source.store.lock(SLOT).header_mut(SLOT).copy.fence();
+            }
             link.end(&message, has_arrived.then_some(&[]));
             sync.await;
-            assert_eq!(copy(&target.shared).is_in_sync(), has_arrived);
+            assert_eq!(copy(&target.shared).is_in_sync(), has_arrived && !is_fenced);
             assert!(target.shared.syncs.under_way().is_empty());
         }
     }
