@@ -53,13 +53,14 @@ async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
         let (source, target) = source_and_target();
         let link = source.link(TARGET).unwrap();
         let group = Group::of(&Item { slot: SLOT, term: TERM, happened: Happened::Primary });
-        link.push(source.store.shard_index(SLOT), Outgoing::untallied(SLOT, &group));
+        let queue = source.store.shard_index(SLOT);
+        link.push(queue, Outgoing::untallied(SLOT, &group));
         let mut sync = Box::pin(target.sync_from(SOURCE, [SLOT].into_iter().collect()));
         assert!(within(Duration::from_mins(1), &mut sync).await.is_none());
         assert!(target.shared.store.lock(SLOT).find(SLOT, b"\0key").is_some());
         assert!(!copy(&target.shared).is_in_sync());
 
-        let message = link.take(&mut vec![0, 1], &mut Vec::new()).unwrap();
+        let message = link.take(&mut vec![queue], &mut Vec::new()).unwrap();
         if is_fenced {
             source.store.lock(SLOT).header_mut(SLOT).copy.fence();
         }
