@@ -58,6 +58,15 @@ fn expect_forget(told: &mut Client, name: Option<&str>) {
     while !is_wanted(&told.receive().expect("something is to be forgotten")) {}
 }
 
+/// Has the reader keep a value that `SET` writes with these arguments. It reads after the event of
+/// that write has come: a late one would end its note of the key.
+fn keep(writer: &mut Client, (reader, told): (&mut Client, &mut Client), name: &str, rest: &str) {
+    reader.run(&["GET", name]);
+    assert_eq!(writer.run(&words(&format!("SET {name} {rest}"))), ok());
+    expect_forget(told, Some(name));
+    assert_eq!(reader.run(&["GET", name]), bulk(words(rest)[0]));
+}
+
 #[test]
 fn who_keeps_a_value_hears_that_it_changed_anywhere() {
     let cluster = Cluster::started(3, &[]);
@@ -66,8 +75,7 @@ fn who_keeps_a_value_hears_that_it_changed_anywhere() {
         let (mut reader, mut told) = keeper(&cluster, node, "");
         for number in 0..30 {
             let name = format!("of{node}:{number}");
-            writer.run(&["SET", &name, "old"]);
-            assert_eq!(reader.run(&["GET", &name]), bulk("old"));
+            keep(&mut writer, (&mut reader, &mut told), &name, "old");
             match number % 4 {
                 0 => writer.run(&["SET", &name, "new"]),
                 1 => writer.run(&["DEL", &name]),
@@ -78,12 +86,10 @@ fn who_keeps_a_value_hears_that_it_changed_anywhere() {
             expect_forget(&mut told, Some(&name));
         }
         let name = format!("of{node}:short");
-        writer.run(&["SET", &name, "v", "PX", "300"]);
-        assert_eq!(reader.run(&["GET", &name]), bulk("v"));
+        keep(&mut writer, (&mut reader, &mut told), &name, "v PX 600");
         expect_forget(&mut told, Some(&name));
         assert_eq!(reader.run(&["GET", &name]), NIL, "it has expired");
-        writer.run(&["SET", &name, "v"]);
-        reader.run(&["GET", &name]);
+        keep(&mut writer, (&mut reader, &mut told), &name, "v");
         assert_eq!(writer.run(&["FLUSHALL"]), ok());
         expect_forget(&mut told, None);
     }
