@@ -79,6 +79,8 @@ pub enum Happened<'a> {
         as_of: u64,
         /// The source's eviction watermark of the slot.
         forgotten: u64,
+        /// How many writes the slot had had by then.
+        writes: u32,
     },
     /// In a sync: the source gives the slot up, and the target must ask again.
     Declined,
@@ -144,9 +146,10 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
             out.put_u8(db.map_or(u8::MAX, Db::get));
             out.put_slice(&version.to_bytes());
         }
-        Happened::Synced { as_of, forgotten } => {
-            out.put_u64_le(as_of);
-            out.put_u64_le(forgotten);
+        // A restart moves little else than one of these for each slot.
+        Happened::Synced { as_of, forgotten, writes } => {
+            *out = postcard::to_extend(&(as_of, forgotten, writes), std::mem::take(out))
+                .expect("a vector takes any number");
         }
         Happened::Declined | Happened::Primary | Happened::Equal | Happened::Dismissed => {}
     }
@@ -186,7 +189,12 @@ pub fn groups(batch: &[u8]) -> impl Iterator<Item = Result<Group<'_>, DecodeErro
             }
             items.push(next);
         }
-        let number = if let After::Number(number) = after { Some(number) } else { None };
+        let number = match (after, first.happened) {
+            (After::Number(number), _) | (_, Happened::Synced { writes: number, .. }) => {
+                Some(number)
+            }
+            _ => None,
+        };
         Ok(Group { items, number })
     })
 }
@@ -250,7 +258,10 @@ fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, After), DecodeErr
             };
             Happened::Floor { db, version: reader.version()? }
         }
-        SYNCED => Happened::Synced { as_of: reader.u64()?, forgotten: reader.u64()? },
+        SYNCED => {
+            let (as_of, forgotten, writes) = reader.compact()?;
+            Happened::Synced { as_of, forgotten, writes }
+        }
         DECLINED => Happened::Declined,
         PRIMARY => Happened::Primary,
         EQUAL => Happened::Equal,
@@ -302,7 +313,7 @@ mod tests {
             Happened::Absent { hash: 12, version },
             Happened::Floor { db: None, version },
             Happened::Floor { db: Db::new(4), version },
-            Happened::Synced { as_of: 6, forgotten: 7 },
+            Happened::Synced { as_of: 6, forgotten: 7, writes: 8 },
             Happened::Declined,
             Happened::Primary,
             Happened::Equal,

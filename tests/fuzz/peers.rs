@@ -122,7 +122,7 @@ pub(crate) fn replicated() -> Vec<u8> {
         Happened::Absent { hash: 12, version },
         Happened::Floor { db: None, version },
         Happened::Floor { db: Db::new(4), version },
-        Happened::Synced { as_of: 6, forgotten: 7 },
+        Happened::Synced { as_of: 6, forgotten: 7, writes: 8 },
         Happened::Declined,
         Happened::Primary,
         Happened::Equal,

@@ -217,7 +217,7 @@ impl Shared {
                 shard.clock_mut().observe(wall, version.clock);
                 shard.set_floor(slot, db, version);
             }
-            Happened::Synced { as_of, forgotten } if self.syncs.is_under_way(slot) => {
+            Happened::Synced { as_of, forgotten, .. } if self.syncs.is_under_way(slot) => {
                 let header = shard.header_mut(slot);
                 header.forget(forgotten);
                 header.copy.synced(as_of);

@@ -254,8 +254,9 @@ impl Cache {
         } else {
             watermarks::raise(header, target, as_of);
         }
-        let happened = Happened::Synced { as_of, forgotten: header.forgotten };
-        let synced = Group::of_primary(slot, header, happened);
+        let (forgotten, writes) = (header.forgotten, header.copy.writes());
+        let happened = Happened::Synced { as_of, forgotten, writes };
+        let synced = Group::of(&Item { slot, term, happened });
         let ends = link.ends(&[shared.store.shard_index(slot)]);
         let store = Arc::clone(&shared.store);
         Some(Box::pin(async move {
