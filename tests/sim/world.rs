@@ -382,8 +382,7 @@ impl World {
             | Kind::OneWay { .. }
             | Kind::Stall
             | Kind::Lag
-            | Kind::Noise
-            | Kind::Narrow => {}
+            | Kind::Noise => {}
         }
     }
 
@@ -404,7 +403,6 @@ impl World {
             | Kind::OneWay { .. }
             | Kind::Lag
             | Kind::Noise
-            | Kind::Narrow
             | Kind::Join
             | Kind::Leave => {}
         }
