@@ -142,10 +142,7 @@ impl Serve for PeerService {
                 now(&Response::Explained(shared.explain_here(slot, key)))
             }
             Request::Digests { slots } => now(&Response::Digests(shared.digests(&slots))),
-            Request::List { slot, from } => {
-                let (listed, next) = shared.list(slot, from);
-                now(&Response::Listed(listed, next, shared.floors(slot)))
-            }
+            Request::List { slot, from } => now(&shared.answer_list(slot, from)),
             Request::Fetch { slot, hashes } => {
                 now(&Response::Fetched(Raw(&shared.fetch(slot, &hashes))))
             }

@@ -69,8 +69,7 @@ impl Serve for Source {
     fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> Served {
         Served::Now(match Request::decode(request) {
             Some(Request::List { slot, from }) if Some(slot) != self.damaged => {
-                let (listed, next) = self.shared.list(slot, from);
-                Response::Listed(listed, next, self.shared.floors(slot)).encode()
+                self.shared.answer_list(slot, from).encode()
             }
             Some(Request::Fetch { slot, hashes }) => {
                 Response::Fetched(Raw(&self.shared.fetch(slot, &hashes))).encode()
@@ -604,6 +603,31 @@ async fn a_node_that_takes_a_slot_over_hears_of_a_flush_that_it_missed() {
     let digest = |shared: &Shared| shared.store.lock(slot).header(slot).digest();
     assert_eq!(digest(&shared), digest(&theirs));
     assert_eq!(shared.store.lock(slot).header(slot).keys(), 1);
+}
+
+/// A node was cut off for longer than tombstones are kept, and took the slot when it was back. It
+/// took in the others' records, and kept a key that they had deleted.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_was_away_drops_what_the_others_have_deleted_and_forgotten() {
+    let (source, slot) = (NodeId(1), Slot::from_hash(0));
+    let at = |clock| Version { term: 1, clock, origin: 1 };
+    for (last_write, was_away) in [(6, true), (8, false)] {
+        let [shared, theirs] = [(); 2].map(|()| node(table(&[(0, Phase::Active)])));
+        put(&shared, slot, b"\0only here", at(5));
+        put(&shared, slot, b"\0both", at(last_write));
+        put(&theirs, slot, b"\0both", at(last_write));
+        put(&theirs, slot, b"\0only there", at(7));
+        theirs.store.lock(slot).header_mut(slot).forget(8);
+        let network = MemoryNetwork::new();
+        let cache = cache_beside(Arc::clone(&shared), &network);
+        network.join(source, Arc::new(Source { shared: theirs, damaged: None }));
+        assert!(cache.pull_slots(source, &[slot]).await.1.is_ok());
+        let shard = shared.store.lock(slot);
+        let has = |key: &[u8]| shard.find(slot, key).is_some();
+        assert!(has(b"\0both") && has(b"\0only there"));
+        assert_eq!(has(b"\0only here"), !was_away);
+        assert_eq!(shard.header(slot).forgotten, if was_away { 8 } else { 0 });
+    }
 }
 
 /// The replica is the next primary: an answer before that would acknowledge what only one node has.

@@ -206,6 +206,11 @@ impl SlotHeader {
         self.sums.iter().map(|(_, sums)| sums.newest.term).max().unwrap_or_default()
     }
 
+    /// The clock of the newest entry that this copy has had, or that it knows to be forgotten.
+    pub fn newest_clock(&self) -> u64 {
+        self.sums.iter().map(|(_, sums)| sums.newest.clock).fold(self.forgotten, u64::max)
+    }
+
     /// The databases that have or had entries since the slot was last empty.
     pub(super) fn dbs(&self) -> SmallVec<[Db; 16]> {
         self.sums.iter().map(|(db, _)| *db).collect()

@@ -446,8 +446,8 @@ pub enum Response<'a> {
     Explained(CopyOfKey),
     /// Digest of each slot asked for that is in sync here.
     Digests(Vec<(Slot, u64, Term)>),
-    /// Entries of a slot, and the hash to go on from; and its floors, of all databases or of one.
-    Listed(Vec<Listed>, Option<u64>, Vec<(Option<Db>, Version)>),
+    /// Entries of a slot, the hash to go on from, its floors, and its eviction watermark.
+    Listed(Vec<Listed>, Option<u64>, Vec<(Option<Db>, Version)>, u64),
     /// Records in the encoding of `wire::snapshot`.
     Fetched(Raw<'a>),
     /// About membership.

@@ -257,7 +257,7 @@ fn a_command_from_before_a_stop_is_not_executed() {
 
 /// A node was cut off for longer than tombstones are kept. It had keys that were deleted meanwhile:
 /// they had been written after its sync, and no repair had looked at them since. They came back
-/// with it.
+/// with it. With seed 8 that node takes the slot when it is back.
 #[test]
 fn a_deleted_key_stays_deleted_after_its_tombstone_is_gone() {
     let script = strict(&[&[fault(Kind::Cut, 1, 20_000)], &[fault(Kind::Cut, 0, 20_000)]]);

@@ -272,7 +272,7 @@ fn lacks(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
 }
 
 /// Drops the entry of a hash, up to a version.
-fn drop_hash(shard: &mut Shard, slot: Slot, hash: u64, version: Version) {
+pub(super) fn drop_hash(shard: &mut Shard, slot: Slot, hash: u64, version: Version) {
     let mut found = None;
     shard.each_of_hash(slot, hash, |entry| found = Some(entry.record().key.to_vec()));
     if let Some(key) = found {

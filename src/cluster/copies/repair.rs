@@ -57,13 +57,13 @@ const FETCH_AT_ONCE: usize = 64;
 
 /// Where a replica differs from the primary.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct Difference {
+pub(super) struct Difference {
     /// Hashes that the replica lacks or has older.
     send: Vec<u64>,
     /// Hashes that the primary has older, or lacks and may never have had.
-    pub(in crate::cluster) fetch: Vec<u64>,
+    pub(super) fetch: Vec<u64>,
     /// Entries that the primary had once and has no more: the replica drops them.
-    absent: Vec<(u64, Version)>,
+    pub(super) absent: Vec<(u64, Version)>,
 }
 
 /// Repairs until the group stops.
@@ -237,7 +237,9 @@ impl Cache {
     ) -> Result<bool, CallError> {
         let begun = link.missed().begin_mend(slot);
         let mended = async {
-            let difference = self.difference(link.node, slot, up_to).await?;
+            let (theirs, _) = self.list_at(link.node, slot).await?;
+            let (ours, watermark) = self.shared.list_whole(slot, link.node);
+            let difference = differ(&ours, &theirs, watermark, up_to);
             if !difference.fetch.is_empty() {
                 let _one_at_a_time = fetching.acquire().await;
                 self.fetch_from(link.node, slot, &difference.fetch).await?;
@@ -259,26 +261,26 @@ impl Cache {
         mended.map(|(_, whole)| whole)
     }
 
-    /// Where a replica's copy of a slot differs from this node's, up to a clock reading.
-    pub(in crate::cluster) async fn difference(
+    /// The entries that a member has of a slot, and its eviction watermark.
+    pub(super) async fn list_at(
         &self,
         node: NodeId,
         slot: Slot,
-        up_to: u64,
-    ) -> Result<Difference, CallError> {
-        let mut theirs = Vec::new();
-        let mut from = Some(0);
-        while let Some(hash) = from {
-            let answer = self.ask(node, &Request::List { slot, from: hash }).await?;
-            let Some(Response::Listed(listed, next, floors)) = Response::decode(&answer) else {
+    ) -> Result<(Vec<Listed>, u64), CallError> {
+        let (mut theirs, mut from) = (Vec::new(), 0);
+        loop {
+            let answer = self.ask(node, &Request::List { slot, from }).await?;
+            let Some(Response::Listed(listed, next, floors, forgotten)) = Response::decode(&answer)
+            else {
                 return Err(CallError::not_understood());
             };
             self.merge_floors(slot, &floors);
             theirs.extend(listed);
-            from = next.filter(|next| *next > hash);
+            let Some(next) = next.filter(|next| *next > from) else {
+                return Ok((theirs, forgotten));
+            };
+            from = next;
         }
-        let (ours, watermark) = self.shared.list_whole(slot, node);
-        Ok(differ(&ours, &theirs, watermark, up_to))
     }
 
     /// Takes in the flushes that a replica heard of. A primary tells the other replicas.
@@ -399,7 +401,7 @@ impl Cache {
 
 /// Where the replica's list differs from the primary's. Entries stamped after `up_to` are left
 /// alone on both sides.
-fn differ(ours: &[Listed], theirs: &[Listed], watermark: u64, up_to: u64) -> Difference {
+pub(super) fn differ(ours: &[Listed], theirs: &[Listed], watermark: u64, up_to: u64) -> Difference {
     let mut difference = Difference::default();
     let mine: BTreeMap<_, _> = ours.iter().map(|(hash, version, _)| (*hash, *version)).collect();
     let known: BTreeSet<u64> = theirs.iter().map(|(hash, ..)| *hash).collect();
@@ -447,8 +449,15 @@ impl Shared {
         slots.iter().filter_map(digest).collect()
     }
 
+    /// The answer to `List`.
+    pub(in crate::cluster) fn answer_list(&self, slot: Slot, from: u64) -> Response<'static> {
+        let (listed, next) = self.list(slot, from);
+        let forgotten = self.store.lock(slot).header(slot).forgotten;
+        Response::Listed(listed, next, self.floors(slot), forgotten)
+    }
+
     /// Hashes and versions of a slot from a hash on.
-    pub(in crate::cluster) fn list(&self, slot: Slot, from: u64) -> (Vec<Listed>, Option<u64>) {
+    fn list(&self, slot: Slot, from: u64) -> (Vec<Listed>, Option<u64>) {
         let mut listed = Vec::new();
         let next = self.store.lock(slot).scan(slot, from, LIST_MAX, &mut |hash, entry| {
             let record = entry.record();
@@ -462,7 +471,8 @@ impl Shared {
         self.store.lock(slot).header(slot).floors().collect()
     }
 
-    fn list_whole(&self, slot: Slot, replica: NodeId) -> (Vec<Listed>, u64) {
+    /// This node's entries of a slot, and the clock up to which it dropped what else `replica` has.
+    pub(super) fn list_whole(&self, slot: Slot, replica: NodeId) -> (Vec<Listed>, u64) {
         let mut ours = Vec::new();
         let mut from = Some(0);
         while let Some(hash) = from {
