@@ -62,7 +62,7 @@ pub(super) async fn serve_lane(
         connection.close(close::PROTOCOL, reason.as_bytes());
     } else if matches!(error, ReadError::Stale) {
         // What follows on it cannot be measured either; the next connection begins anew.
-        tracing::info!(node = %from.node, "peer's lane is closed: its requests came ten seconds late");
+        tracing::info!(node = %from.node, "peer's lane is closed: its requests came too late");
         connection.close(close::DONE, b"stale");
     } else {
         tracing::debug!(node = %from.node, %error, "peer's lane ended");

@@ -23,7 +23,6 @@ const EVICTED: u8 = 2;
 const FLOOR: u8 = 3;
 const SYNCED: u8 = 4;
 const ABSENT: u8 = 5;
-const CURSOR_END: u8 = 6;
 const DECLINED: u8 = 7;
 const PRIMARY: u8 = 8;
 const CHANGED: u8 = 9;
@@ -74,21 +73,16 @@ pub enum Happened<'a> {
         /// Entries at or below are gone.
         version: Version,
     },
-    /// Everything of a sync was sent before this.
+    /// In a sync: every entry of the slot was sent, and the writes meanwhile were answered.
     Synced {
-        /// The number that the sync has at its target.
-        session: u64,
         /// Clock of the primary when the cursor ended.
         as_of: u64,
         /// The source's eviction watermark of the slot.
         forgotten: u64,
+        /// How many writes the slot had had by then.
+        writes: u32,
     },
-    /// In a sync: every entry of the slot was sent.
-    CursorEnd {
-        /// The number that the sync has at its target.
-        session: u64,
-    },
-    /// In a sync: the source is not the primary of the slot.
+    /// In a sync: the source gives the slot up, and the target must ask again.
     Declined,
     /// The sender is the primary of the slot, under the item's term.
     Primary,
@@ -118,7 +112,6 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
         Happened::Floor { .. } => FLOOR,
         Happened::Synced { .. } => SYNCED,
         Happened::Absent { .. } => ABSENT,
-        Happened::CursorEnd { .. } => CURSOR_END,
         Happened::Part(_) => PART,
         Happened::Declined => DECLINED,
         Happened::Primary => PRIMARY,
@@ -153,12 +146,11 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
             out.put_u8(db.map_or(u8::MAX, Db::get));
             out.put_slice(&version.to_bytes());
         }
-        Happened::Synced { session, as_of, forgotten } => {
-            out.put_u64_le(session);
-            out.put_u64_le(as_of);
-            out.put_u64_le(forgotten);
+        // A restart moves little else than one of these for each slot.
+        Happened::Synced { as_of, forgotten, writes } => {
+            *out = postcard::to_extend(&(as_of, forgotten, writes), std::mem::take(out))
+                .expect("a vector takes any number");
         }
-        Happened::CursorEnd { session } => out.put_u64_le(session),
         Happened::Declined | Happened::Primary | Happened::Equal | Happened::Dismissed => {}
     }
 }
@@ -197,7 +189,12 @@ pub fn groups(batch: &[u8]) -> impl Iterator<Item = Result<Group<'_>, DecodeErro
             }
             items.push(next);
         }
-        let number = if let After::Number(number) = after { Some(number) } else { None };
+        let number = match (after, first.happened) {
+            (After::Number(number), _) | (_, Happened::Synced { writes: number, .. }) => {
+                Some(number)
+            }
+            _ => None,
+        };
         Ok(Group { items, number })
     })
 }
@@ -261,12 +258,10 @@ fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, After), DecodeErr
             };
             Happened::Floor { db, version: reader.version()? }
         }
-        SYNCED => Happened::Synced {
-            session: reader.u64()?,
-            as_of: reader.u64()?,
-            forgotten: reader.u64()?,
-        },
-        CURSOR_END => Happened::CursorEnd { session: reader.u64()? },
+        SYNCED => {
+            let (as_of, forgotten, writes) = reader.compact()?;
+            Happened::Synced { as_of, forgotten, writes }
+        }
         DECLINED => Happened::Declined,
         PRIMARY => Happened::Primary,
         EQUAL => Happened::Equal,
@@ -318,8 +313,7 @@ mod tests {
             Happened::Absent { hash: 12, version },
             Happened::Floor { db: None, version },
             Happened::Floor { db: Db::new(4), version },
-            Happened::Synced { session: 5, as_of: 6, forgotten: 7 },
-            Happened::CursorEnd { session: 5 },
+            Happened::Synced { as_of: 6, forgotten: 7, writes: 8 },
             Happened::Declined,
             Happened::Primary,
             Happened::Equal,

@@ -128,6 +128,13 @@ impl<'a> Reader<'a> {
         self.take(usize::try_from(length).map_err(|_| DecodeError::Range)?)
     }
 
+    /// A value as postcard writes it: small numbers are short.
+    pub fn compact<T: serde::Deserialize<'a>>(&mut self) -> Result<T, DecodeError> {
+        let (value, rest) = postcard::take_from_bytes(self.0).map_err(|_| DecodeError::Range)?;
+        self.0 = rest;
+        Ok(value)
+    }
+
     /// A record.
     pub fn record(&mut self) -> Result<RecordRef<'a>, DecodeError> {
         let kind = self.u8()?;

@@ -1,6 +1,7 @@
 //! What goes wrong in a world, drawn from its seed.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use chickadee::net::simulated::{Fate, set_hook};
 use rand::rngs::StdRng;
@@ -12,6 +13,8 @@ use turmoil::Sim;
 pub(crate) const FIRST_NODES: usize = 3;
 /// Nodes that may be there.
 pub(crate) const NODES: usize = FIRST_NODES + 1;
+/// What a narrow way carries in 50 ms: 400 KB a second.
+const NARROW_BYTES: usize = 20_000;
 
 /// Something that befalls one node for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +56,8 @@ pub(crate) enum Kind {
     Lag,
     /// Datagrams of all nodes are lost and doubled.
     Noise,
+    /// The way to the node carries little from now on. Only stories have this.
+    Narrow,
     /// The wall clock of the node's host goes wrong by an hour, and right again.
     Skew,
     /// The node joins.
@@ -245,6 +250,7 @@ impl Fault {
                 self.others(names).chain(clients).for_each(|other| sim.hold(own, other));
             }
             Kind::Noise => disturb(self.lasts),
+            Kind::Narrow => narrow(sim.lookup(own)),
             Kind::Join => sim.bounce(own),
             Kind::Lag | Kind::Restart | Kind::Leave | Kind::Skew => {}
         }
@@ -287,9 +293,23 @@ impl Fault {
                 self.others(names).chain(clients).for_each(|other| sim.release(own, other));
             }
             Kind::Noise => set_hook(None),
-            Kind::Join | Kind::Leave | Kind::Skew => {}
+            Kind::Narrow | Kind::Join | Kind::Leave | Kind::Skew => {}
         }
     }
+}
+
+/// Of the large datagrams for a host those are lost that exceed [`NARROW_BYTES`].
+fn narrow(host: IpAddr) {
+    let (mut period, mut sent) = (0, 0);
+    set_hook(Some(Box::new(move |to, bytes| {
+        if to.ip() != host || bytes.len() < 1_000 {
+            return Fate::Deliver;
+        }
+        let now = turmoil::sim_elapsed().unwrap_or_default().as_millis() / 50;
+        sent = bytes.len() + if now == period { sent } else { 0 };
+        period = now;
+        if sent <= NARROW_BYTES { Fate::Deliver } else { Fate::Drop }
+    })));
 }
 
 /// One datagram in ten is lost, one in twenty doubled.

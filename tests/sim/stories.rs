@@ -335,3 +335,10 @@ fn a_slow_disk_fences_nobody() {
         assert_eq!(outcome.expect("it came to its end").fences, 0);
     }
 }
+
+/// The ends of all slots of a sync went into the replication queues at once. They came late, and
+/// were sent again behind themselves until nothing came in time (seed 403910).
+#[test]
+fn a_node_joins_over_a_narrow_way() {
+    tell(&strict(&[&[fault(Kind::Narrow, 3, 0), fault(Kind::Join, 3, 0)]]));
+}

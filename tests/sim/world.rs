@@ -382,7 +382,8 @@ impl World {
             | Kind::OneWay { .. }
             | Kind::Stall
             | Kind::Lag
-            | Kind::Noise => {}
+            | Kind::Noise
+            | Kind::Narrow => {}
         }
     }
 
@@ -403,6 +404,7 @@ impl World {
             | Kind::OneWay { .. }
             | Kind::Lag
             | Kind::Noise
+            | Kind::Narrow
             | Kind::Join
             | Kind::Leave => {}
         }

@@ -14,7 +14,6 @@ use crate::wire::message::{Applied, Response};
 use crate::wire::replication::{self, Group, Happened, Item};
 
 use super::group::is_large;
-use super::syncing::SyncEnd;
 
 impl Shared {
     /// Fetches the memory that these items will need, for all of them together.
@@ -186,14 +185,6 @@ impl Shared {
         }
     }
 
-    fn end_sync(&self, shard: &mut Shard, slot: Slot, session: u64, end: SyncEnd) {
-        if let Some(as_of) = self.syncs.note_end(slot, session, end) {
-            shard.header_mut(slot).copy.synced(as_of);
-            self.synced.fetch_add(1, Ordering::Relaxed);
-            self.reports.changed();
-        }
-    }
-
     /// `Some` where a newer version is there already.
     fn apply_happened(
         &self,
@@ -226,14 +217,15 @@ impl Shared {
                 shard.clock_mut().observe(wall, version.clock);
                 shard.set_floor(slot, db, version);
             }
-            Happened::Synced { session, as_of, forgotten } => {
-                shard.header_mut(slot).forget(forgotten);
-                self.end_sync(shard, slot, session, SyncEnd::Queue { as_of });
+            Happened::Synced { as_of, forgotten, .. } if self.syncs.is_under_way(slot) => {
+                let header = shard.header_mut(slot);
+                header.forget(forgotten);
+                header.copy.synced(as_of);
+                self.synced.fetch_add(1, Ordering::Relaxed);
+                self.reports.changed();
             }
-            Happened::CursorEnd { session } => self.end_sync(shard, slot, session, SyncEnd::Cursor),
-            Happened::Declined => self.syncs.declined(slot),
             // The term was taken from the item already.
-            Happened::Primary => {}
+            Happened::Synced { .. } | Happened::Declined | Happened::Primary => {}
             Happened::Equal => {
                 if shard.header_mut(slot).copy.confirm() {
                     self.reports.changed();

@@ -120,12 +120,13 @@ impl Cache {
                 }
                 Err(_) => {}
             }
-            budget = timeout;
-            if link.regard.is_gone()
-                || shared.clock.now().saturating_since(started) >= REPLICATION_PATIENCE
-            {
+            let left = (started + REPLICATION_PATIENCE).saturating_since(shared.clock.now());
+            if link.regard.is_gone() || left.is_zero() {
                 break;
             }
+            // On a slow way each try waits behind the ones before it. With the same budget none
+            // would ever come in time.
+            budget = (budget * 2).min(left).max(timeout);
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }

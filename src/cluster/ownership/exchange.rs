@@ -49,3 +49,25 @@ impl Shared {
         Response::SlotReport(self.own_report(), aside)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::{node, table};
+    use crate::types::Phase::Active;
+
+    /// The primary went on taking a leaving node for one of another placement, and never dismissed
+    /// it (seed 405657).
+    #[test]
+    fn a_report_is_told_anew_when_only_the_placement_has_changed() {
+        let shared = node(table(&[(0, Active), (1, Active)]));
+        let before = shared.own_report();
+        let known = Some((before.generation, before.revision));
+        assert!(matches!(shared.answer_report(known, 0), Response::Unchanged(_)));
+        shared.publish(table(&[(0, Active), (1, Active), (2, Active)]));
+        let Response::SlotReport(now, _) = shared.answer_report(known, 0) else {
+            panic!("the peer keeps the old placement")
+        };
+        assert_ne!(now.placement, before.placement);
+    }
+}

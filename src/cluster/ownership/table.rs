@@ -25,6 +25,8 @@ impl Shared {
         }
         self.view.store(Arc::clone(&view));
         if has_moved {
+            // The slot report names the placement.
+            self.reports.changed();
             self.suspect_newcomers(&last, &view);
             self.metrics.view.ring_changes.increment(1);
             tracing::info!(

@@ -1,19 +1,19 @@
 //! Sync: how a slot's records reach a node that lacks them.
 //!
-//! 1. The target opens a bulk stream to the primary, which is the source. It names the slots and a
-//!    session.
+//! 1. The target opens a bulk stream to the primary, which is the source, and names the slots.
 //! 2. For each slot the source notes the target as a follower, under the shard lock. From then on
 //!    every write of the slot goes to the target too. Then the cursor starts.
-//! 3. When the cursor ends the source sends `Synced` in the replication queue, behind those writes,
-//!    and `CursorEnd` on the stream. With both the target is in sync, and the watermark is `as_of`.
+//! 3. When the cursor has ended and the target has answered those writes, the source sends `Synced`
+//!    on the stream. The target is in sync then, and the watermark is `as_of`.
 //!
-//! A source that is not the primary answers `Declined`. When a stream is cut off, the target keeps
-//! what has arrived. The next round of the reconciler asks again.
+//! A source that is not the primary, or has dropped a write, sends `Declined`. When a stream is cut
+//! off, the target keeps what has arrived. The next round of the reconciler asks again. A target
+//! that knows higher terms tells them at the end, and they depose the source.
 //!
 //! The target may have entries of a slot already. Then it tells their digest, and the clock up to
 //! which it should have everything:
 //!
-//! - If the digests are equal the source sends nothing but the ends.
+//! - If the digests are equal the source sends nothing but `Synced`.
 //! - Else the source sends what is younger than that clock, and says `Declined`. The target asks
 //!   again, and now the digests should be equal.
 //! - If they still differ after two tries the source sends the whole slot, and a repair follows.
@@ -23,8 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
+use tokio::sync::mpsc;
 
 use crate::cluster::breakage::Rule;
 use crate::cluster::{Cache, Shared};
@@ -32,14 +35,14 @@ use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
 use crate::metrics::UnderWay;
 use crate::peers::{BulkMessage, BulkStream, CallError, Caller};
 use crate::store::SlotHeader;
-use crate::tasks;
+use crate::tasks::{self, BoxFuture};
 use crate::types::{Instant, NodeId, Slot, SlotSet, Term};
-use crate::wire::message::Applied;
+use crate::wire::message::{Applied, PrimaryHint};
 use crate::wire::replication::{self, Happened, Item, put_item};
 
 use super::group::{Group, is_large};
 use super::large::SentFor;
-use super::link::{Link, Outgoing};
+use super::link::Link;
 use super::watermarks;
 
 /// The age of what was read first at which a message is closed, full or not. The target gives up a
@@ -53,11 +56,13 @@ const STEPS_AT_ONCE: u32 = 32;
 /// The first message of a sync's stream, from the target.
 #[derive(Debug, Serialize, Deserialize)]
 struct SyncRequest {
-    session: u64,
     slots: SlotSet,
     /// Those of which the target has entries: it was the primary under a lower term, or came back.
     had: BTreeMap<Slot, Had>,
 }
+
+/// Its last message, from the target: the slots for which it knows a higher term.
+type Refusals = BTreeMap<Slot, (Term, Option<PrimaryHint>)>;
 
 /// What a target has of a slot.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -96,42 +101,40 @@ enum Part {
 impl Cache {
     /// Syncs `slots` from `source`. Returns when each slot is in sync, declined or given up.
     pub(in crate::cluster) async fn sync_from(&self, source: NodeId, slots: SlotSet) {
-        let session = self.shared.syncs.begin(&slots);
-        let count = slots.len();
+        let mut left = self.shared.syncs.begin(&slots);
         let metrics = &self.shared.metrics.cluster;
         let under_way = UnderWay::on(&metrics.sync_receiving);
-        match self.receive(source, session, slots).await {
+        match self.receive(source, &mut left).await {
             Ok(()) => metrics.sync_received.increment(1),
             Err(error) => {
                 metrics.sync_received_failed.increment(1);
-                tracing::warn!(node = %self.shared.name(source), slots = count, %error, "sync was cut off");
+                tracing::warn!(node = %self.shared.name(source), slots = left.len(), %error, "sync was cut off");
             }
         }
         drop(under_way);
-        self.shared.syncs.end(session);
+        left.iter().for_each(|slot| self.shared.syncs.end(slot, false));
         self.shared.kick();
     }
 
-    async fn receive(&self, source: NodeId, session: u64, slots: SlotSet) -> Result<(), CallError> {
-        let shared = &self.shared;
+    /// Takes each slot out of `left` when its sync has ended.
+    async fn receive(&self, source: NodeId, left: &mut SlotSet) -> Result<(), CallError> {
+        let (shared, mut refusals) = (&self.shared, Refusals::new());
         let mut stream = self.peers.open_bulk(source, shared.options.op_timeout).await?;
-        let had = shared.had(&slots);
-        let request = postcard::to_stdvec(&SyncRequest { session, slots, had })
-            .map_err(|error| CallError::Refused(error.to_string()))?;
-        let request = BulkMessage { read_at: shared.clock.now(), bytes: request.into() };
-        stream.outgoing.send(request).await.map_err(|_| CallError::Lost)?;
+        self.tell_source(&stream, &SyncRequest { slots: left.clone(), had: shared.had(left) })
+            .await?;
         while let Some(message) = stream.incoming.recv().await {
-            let message = message?;
-            shared.metrics.cluster.sync_bytes_received.increment(message.len() as u64);
-            shared.receive_sync(source, session, &message);
+            shared.receive_sync(source, &message?, left, &mut refusals)?;
         }
-        // The stream ends before the last `Synced` has come through the replication queues.
-        let patience = crate::clock::within(Duration::from_secs(5), async {
-            while shared.syncs.remaining(session) > 0 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        });
-        patience.await.ok_or(CallError::TimedOut)
+        if !refusals.is_empty() {
+            self.tell_source(&stream, &refusals).await?;
+        }
+        if left.is_empty() { Ok(()) } else { Err(CallError::Lost) }
+    }
+
+    async fn tell_source(&self, on: &BulkStream, what: &impl Serialize) -> Result<(), CallError> {
+        let bytes = postcard::to_stdvec(what).map_err(|_| CallError::not_understood())?.into();
+        let message = BulkMessage { read_at: self.shared.clock.now(), bytes };
+        on.outgoing.send(message).await.map_err(|_| CallError::Lost)
     }
 
     /// Serves a sync that a peer asked for.
@@ -150,47 +153,51 @@ impl Cache {
         });
     }
 
-    async fn send_slots(&self, target: NodeId, mut stream: BulkStream) -> Result<(), CallError> {
-        let Some(first) = stream.incoming.recv().await else { return Ok(()) };
-        let request: SyncRequest =
-            postcard::from_bytes(&first?).map_err(|error| CallError::Refused(error.to_string()))?;
-        let read_at = self.shared.clock.now();
-        let buffer = Vec::new();
-        let mut sender = Sender { cache: self, stream: &stream, read_at, buffer, steps: 0 };
+    async fn send_slots(&self, target: NodeId, stream: BulkStream) -> Result<(), CallError> {
+        let BulkStream { outgoing, mut incoming } = stream;
+        let Some(first) = incoming.recv().await else { return Ok(()) };
+        let request: SyncRequest = decode(&first?)?;
+        let mut sender = Sender::new(self, outgoing);
         for slot in request.slots.iter() {
-            self.send_slot(target, slot, &request, &mut sender).await?;
+            self.send_slot(target, slot, request.had.get(&slot), &mut sender).await?;
             sender.end_step().await?;
         }
-        sender.flush().await
+        sender.send_all_ends().await?;
+        drop(sender);
+        let Some(last) = incoming.recv().await else { return Ok(()) };
+        for (slot, (term, primary)) in decode::<Refusals>(&last?)? {
+            self.shared.deposed(slot, term, primary);
+        }
+        Ok(())
     }
 
-    /// Sends one slot: notes the target as a follower, walks the slot, closes with both ends.
+    /// Sends one slot: notes the target as a follower, and walks the slot.
     async fn send_slot(
         &self,
         target: NodeId,
         slot: Slot,
-        request: &SyncRequest,
+        had: Option<&Had>,
         sender: &mut Sender<'_>,
     ) -> Result<(), CallError> {
         let shared = &self.shared;
         sender.is_about_to_read();
-        let (part, term, drops, link) = {
+        let (part, term, losses, link) = {
             let mut shard = shared.store.lock(slot);
             let header = shard.header_mut(slot);
             let term = header.copy.term();
             let link = shared.link(target).filter(|_| header.copy.is_primary());
             let Some(link) = link else {
-                put_item(&mut sender.buffer, &Item { slot, term, happened: Happened::Declined });
+                sender.put(&declined(slot, term));
                 return Ok(());
             };
             header.add_follower(target);
-            let drops = link.losses();
+            let losses = link.losses();
             link.missed().clear(slot);
             for (db, version) in header.floors() {
                 let happened = Happened::Floor { db, version };
                 put_item(&mut sender.buffer, &Item { slot, term, happened });
             }
-            let part = match request.had.get(&slot) {
+            let part = match had {
                 None => Part::All,
                 Some(Had::Something { as_of }) => Part::Repaired(*as_of),
                 Some(Had::Nearly { digest, as_of })
@@ -201,29 +208,28 @@ impl Cache {
                 }
                 Some(Had::Nearly { as_of, .. }) => Part::Since(*as_of),
             };
-            (part, term, drops, link)
+            (part, term, losses, link)
         };
         let has_arrived = sender.walk(&link, (slot, part), term).await?;
         let asks_again = !has_arrived || matches!(part, Part::Since(_));
-        let session = request.session;
-        let is_closed =
-            !asks_again && self.close_slot(target, slot, (session, part), (term, drops));
-        let happened = if is_closed { Happened::CursorEnd { session } } else { Happened::Declined };
-        put_item(&mut sender.buffer, &Item { slot, term, happened });
+        if !asks_again && let Some(end) = self.close_slot(link, (slot, part), term, losses) {
+            sender.ends.push(end);
+        } else {
+            sender.put(&declined(slot, term));
+        }
         Ok(())
     }
 
-    /// Queues `Synced` behind the writes that went to the target meanwhile. Gives `false` if one of
-    /// them was dropped, or if this node has lost the primary role or taken it anew.
+    /// The last item of a walked slot, ready when the writes that were queued meanwhile have ended.
+    /// `None` if one was lost already, or if this node has lost the primary role or taken it anew.
     fn close_slot(
         &self,
-        target: NodeId,
-        slot: Slot,
-        (session, part): (u64, Part),
-        (term, drops): (Term, u64),
-    ) -> bool {
-        let shared = &self.shared;
-        let Some(link) = shared.link(target) else { return false };
+        link: Arc<Link>,
+        (slot, part): (Slot, Part),
+        term: Term,
+        losses: u64,
+    ) -> Option<BoxFuture<'static, Group>> {
+        let (shared, target, drops) = (&self.shared, link.node, link.drops());
         let wall = shared.clock.wall();
         let mut shard = shared.store.lock(slot);
         let as_of = shard.clock_mut().last(wall);
@@ -235,9 +241,9 @@ impl Cache {
         if !header.copy.is_primary()
             || !follows
             || header.copy.term() != term
-            || link.losses() != drops
+            || link.losses() != losses
         {
-            return false;
+            return None;
         }
         if let Part::Repaired(until) = part {
             link.set_dirty(slot);
@@ -248,25 +254,78 @@ impl Cache {
         } else {
             watermarks::raise(header, target, as_of);
         }
-        let happened = Happened::Synced { session, as_of, forgotten: header.forgotten };
-        let group = Group::of_primary(slot, header, happened);
-        self.tell_one(&link, Outgoing::untallied(slot, &group));
-        true
+        let (forgotten, writes) = (header.forgotten, header.copy.writes());
+        let happened = Happened::Synced { as_of, forgotten, writes };
+        let synced = Group::of(&Item { slot, term, happened });
+        let ends = link.ends(&[shared.store.shard_index(slot)]);
+        let store = Arc::clone(&shared.store);
+        Some(Box::pin(async move {
+            let has_arrived = link.drain(&ends, drops).await;
+            let shard = store.lock(slot);
+            let copy = &shard.header(slot).copy;
+            let is_synced = has_arrived && copy.is_primary() && copy.term() == term;
+            if is_synced { synced } else { declined(slot, term) }
+        }))
     }
+}
+
+fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, CallError> {
+    postcard::from_bytes(message).map_err(|_| CallError::not_understood())
+}
+
+fn declined(slot: Slot, term: Term) -> Group {
+    Group::of(&Item { slot, term, happened: Happened::Declined })
 }
 
 /// Collects items into messages and sends them at the configured pace.
 struct Sender<'a> {
     cache: &'a Cache,
-    stream: &'a BulkStream,
+    outgoing: mpsc::Sender<BulkMessage>,
     /// When the first of what is in the buffer was read.
     read_at: Instant,
     buffer: Vec<u8>,
     /// Steps since other tasks had their turn.
     steps: u32,
+    /// The last items of the slots that are walked, as far as they are not sent.
+    ends: FuturesUnordered<BoxFuture<'static, Group>>,
 }
 
-impl Sender<'_> {
+impl<'a> Sender<'a> {
+    fn new(cache: &'a Cache, outgoing: mpsc::Sender<BulkMessage>) -> Self {
+        let read_at = cache.shared.clock.now();
+        Self {
+            cache,
+            outgoing,
+            read_at,
+            buffer: Vec::new(),
+            steps: 0,
+            ends: FuturesUnordered::new(),
+        }
+    }
+
+    fn put(&mut self, end: &Group) {
+        self.is_about_to_read();
+        self.buffer.extend_from_slice(end.items());
+    }
+
+    fn put_ready_ends(&mut self) {
+        while self.buffer.len() < SYNC_MESSAGE_BYTES
+            && let Some(end) = self.ends.next().now_or_never().flatten()
+        {
+            self.put(&end);
+        }
+    }
+
+    /// Sends the buffer, and the end of each walked slot as soon as it is ready.
+    async fn send_all_ends(&mut self) -> Result<(), CallError> {
+        loop {
+            self.put_ready_ends();
+            self.flush().await?;
+            let Some(end) = self.ends.next().await else { return Ok(()) };
+            self.put(&end);
+        }
+    }
+
     /// Sends the entries of a slot. Gives `false` if a large one has not arrived.
     async fn walk(
         &mut self,
@@ -282,7 +341,7 @@ impl Sender<'_> {
             self.end_step().await?;
         }
         if !large.is_empty() {
-            self.flush().await?;
+            self.send_all_ends().await?;
         }
         let has_arrived = self.cache.send_large(link, slot, large, SentFor::Sync).await;
         self.is_about_to_read();
@@ -298,6 +357,7 @@ impl Sender<'_> {
     /// Sends the buffer if it is full or old. Else it yields after some steps, so that other tasks
     /// have their turn.
     async fn end_step(&mut self) -> Result<(), CallError> {
+        self.put_ready_ends();
         let age = self.cache.shared.clock.now().saturating_since(self.read_at);
         let is_old = !self.buffer.is_empty() && age >= MESSAGE_AGE_MAX;
         if is_old || self.buffer.len() >= SYNC_MESSAGE_BYTES {
@@ -319,7 +379,7 @@ impl Sender<'_> {
         let message = Bytes::from(std::mem::take(&mut self.buffer));
         let message = BulkMessage { read_at: self.read_at, bytes: message };
         let bytes = message.bytes.len();
-        self.stream.outgoing.send(message).await.map_err(|_| CallError::Lost)?;
+        self.outgoing.send(message).await.map_err(|_| CallError::Lost)?;
         self.cache.pace(bytes).await;
         Ok(())
     }
@@ -374,82 +434,42 @@ impl Shared {
         next
     }
 
-    /// Applies one message of a sync.
-    fn receive_sync(&self, source: NodeId, session: u64, message: &[u8]) {
+    /// Applies one message of a sync to the slots that are `left`.
+    fn receive_sync(
+        &self,
+        source: NodeId,
+        message: &[u8],
+        left: &mut SlotSet,
+        refusals: &mut Refusals,
+    ) -> Result<(), CallError> {
         let mut keys = 0;
-        for item in replication::items(message) {
-            let item = item.inspect_err(|error| {
-                tracing::warn!(node = %source, %error, "message of a sync is damaged");
-            });
-            let Ok(item) = item else { break };
-            keys += u64::from(matches!(item.happened, Happened::Record(_)));
-            let group = replication::Group { items: SmallVec::from([item]), number: None };
-            self.apply((source, self.clock.wall()), &group, &mut |outcome| {
-                if matches!(outcome, Applied::Deposed { .. }) {
-                    self.syncs.cut_off(session, item.slot);
+        for group in replication::groups(message) {
+            let group = group.map_err(|_| CallError::not_understood())?;
+            let Some(&Item { slot, happened, .. }) = group.items.first() else { continue };
+            if !left.contains(slot) {
+                continue;
+            }
+            keys += u64::from(matches!(happened, Happened::Record(_)));
+            let mut outcome = Applied::InSync;
+            self.apply((source, self.clock.wall()), &group, &mut |applied| outcome = applied);
+            let is_synced = match (happened, outcome) {
+                (Happened::Declined, _) => false,
+                (_, Applied::Deposed { term, primary }) => {
+                    refusals.insert(slot, (term, primary));
+                    false
                 }
-            });
+                (Happened::Synced { .. }, _) => true,
+                _ => continue,
+            };
+            left.remove(slot);
+            self.syncs.end(slot, is_synced);
         }
+        self.metrics.cluster.sync_bytes_received.increment(message.len() as u64);
         self.metrics.cluster.sync_keys_received.increment(keys);
         self.metrics.store.writes_sync.increment(keys);
+        Ok(())
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::sync::mpsc;
-
-    use std::sync::Arc;
-
-    use super::*;
-    use crate::cluster::copies::syncing::TRIES_MAX;
-    use crate::cluster::tests::{cache_beside, clock, node, node_by, put, table};
-    use crate::peers::memory::MemoryNetwork;
-    use crate::store::SlotCopy;
-    use crate::types::{Phase, Version};
-
-    /// A value had expired everywhere. The one before it came back with a node that was started
-    /// again from an older snapshot.
-    #[test]
-    fn a_copy_from_before_a_restart_brings_no_news() {
-        let shared = node(table(&[(0, Phase::Active)]));
-        let slots: Vec<Slot> = Slot::all().take(2).collect();
-        for slot in &slots {
-            put(&shared, *slot, b"\0key", Version { term: 1, clock: 9, origin: 1 });
-        }
-        let (kept, stale) = (slots[0], slots[1]);
-        shared.store.lock(kept).header_mut(kept).copy.keep_from_before(5);
-        let mut copy = SlotCopy::PRIMARY;
-        copy.synced(5);
-        copy.follow(Term { counter: 2, node: 2 }, None, None);
-        shared.store.lock(stale).header_mut(stale).copy = copy;
-        let slots = slots.into_iter().collect();
-        let tries: Vec<_> = (0..=TRIES_MAX).map(|_| shared.had(&slots)).collect();
-        let had = tries.last().expect("there are some");
-        assert!(matches!(had[&kept], Had::Something { as_of: u64::MAX }));
-        assert!(matches!(had[&stale], Had::Something { as_of: 5 }), "what it had up to then");
-    }
-
-    /// Where a source was slow a message filled up for seconds, and the target gave the sync up.
-    #[tokio::test(start_paused = true)]
-    async fn a_message_leaves_before_its_target_takes_it_for_old() {
-        let clock = clock();
-        let shared = node_by(Arc::clone(&clock), table(&[(0, Phase::Active)]));
-        let cache = cache_beside(shared, &MemoryNetwork::new());
-        let ((outgoing, mut sent), (_, incoming)) = (mpsc::channel(1), mpsc::channel(1));
-        let stream = BulkStream { outgoing, incoming };
-        let read_at = cache.shared.clock.now();
-        let mut sender =
-            Sender { cache: &cache, stream: &stream, read_at, buffer: Vec::new(), steps: 0 };
-        clock.skip(MESSAGE_AGE_MAX);
-        sender.end_step().await.unwrap();
-        assert!(sent.try_recv().is_err(), "there is nothing to send");
-        sender.is_about_to_read();
-        sender.buffer.push(0);
-        sender.end_step().await.unwrap();
-        assert!(sent.try_recv().is_err(), "it is young");
-        clock.skip(MESSAGE_AGE_MAX);
-        sender.end_step().await.unwrap();
-        assert_eq!(sent.try_recv().unwrap().bytes.len(), 1);
-    }
-}
+mod tests;
