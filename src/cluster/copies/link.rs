@@ -266,11 +266,11 @@ impl Link {
         loop {
             // Before the queues are looked at: it hears `notify_waiters` from now on.
             let notified = self.drained.notified();
-            if self.drops() != since_drops {
-                return false;
-            }
-            if ends.iter().all(|(index, end)| lock(&self.queues[*index]).ended >= *end) {
-                return true;
+            let has_ended = ends.iter().all(|(at, end)| lock(&self.queues[*at]).ended >= *end);
+            // In this order: what is dropped counts as ended after it counts as dropped.
+            let is_whole = self.drops() == since_drops;
+            if has_ended || !is_whole {
+                return is_whole;
             }
             notified.await;
         }

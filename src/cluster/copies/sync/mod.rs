@@ -13,7 +13,7 @@
 //! The target may have entries of a slot already. Then it tells their digest, and the clock up to
 //! which it should have everything:
 //!
-//! - If the digests are equal the source sends nothing but `Synced`.
+//! - If the digests are equal the source sends no values, only floors, tombstones and `Synced`.
 //! - Else the source sends what is younger than that clock, and says `Declined`. The target asks
 //!   again, and now the digests should be equal.
 //! - If they still differ after two tries the source sends the whole slot, and a repair follows.
@@ -61,7 +61,7 @@ struct SyncRequest {
     had: BTreeMap<Slot, Had>,
 }
 
-/// Its last message, from the target: the slots for which it knows a higher term.
+/// The slots for which the target knows a higher term. It sends them at the end, if there are any.
 type Refusals = BTreeMap<Slot, (Term, Option<PrimaryHint>)>;
 
 /// What a target has of a slot.
@@ -234,15 +234,7 @@ impl Cache {
         let mut shard = shared.store.lock(slot);
         let as_of = shard.clock_mut().last(wall);
         let header = shard.header_mut(slot);
-        // The target may have said meanwhile, of an older copy, that it has none. Then it was
-        // sent nothing since.
-        let follows =
-            header.followers.contains(&target) || shared.view.load().placement.holds(target, slot);
-        if !header.copy.is_primary()
-            || !follows
-            || header.copy.term() != term
-            || link.losses() != losses
-        {
+        if !shared.is_source(header, (slot, term), target) || link.losses() != losses {
             return None;
         }
         if let Part::Repaired(until) = part {
@@ -258,12 +250,10 @@ impl Cache {
         let happened = Happened::Synced { as_of, forgotten, writes };
         let synced = Group::of(&Item { slot, term, happened });
         let ends = link.ends(&[shared.store.shard_index(slot)]);
-        let store = Arc::clone(&shared.store);
+        let shared = Arc::clone(shared);
         Some(Box::pin(async move {
-            let has_arrived = link.drain(&ends, drops).await;
-            let shard = store.lock(slot);
-            let copy = &shard.header(slot).copy;
-            let is_synced = has_arrived && copy.is_primary() && copy.term() == term;
+            let is_synced = link.drain(&ends, drops).await
+                && shared.is_source(shared.store.lock(slot).header(slot), (slot, term), target);
             if is_synced { synced } else { declined(slot, term) }
         }))
     }
@@ -386,6 +376,14 @@ impl<'a> Sender<'a> {
 }
 
 impl Shared {
+    /// Whether this node still sends `target` the slot's writes, under that term. The target may
+    /// have said meanwhile, of an older copy, that it has none. Then it was sent nothing since.
+    fn is_source(&self, header: &SlotHeader, (slot, term): (Slot, Term), target: NodeId) -> bool {
+        let follows =
+            header.followers.contains(&target) || self.view.load().placement.holds(target, slot);
+        follows && header.copy.is_primary() && header.copy.term() == term
+    }
+
     /// What this node has already of the slots that it asks for.
     fn had(&self, slots: &SlotSet) -> BTreeMap<Slot, Had> {
         let synced = self.store.slots_where(SlotHeader::has_entries).intersection(slots);
