@@ -541,7 +541,7 @@ async fn a_slot_that_cannot_be_taken_in_holds_up_no_other() {
     let cache = cache_beside(Arc::clone(&shared), &network);
     let damaged = slots.get(3).copied();
     network.join(source, Arc::new(Source { shared: theirs, damaged }));
-    let (done, ended) = cache.pull_slots(source, &slots).await;
+    let (done, ended) = cache.pull_slots(source, &slots, &SlotSet::new()).await;
     assert!(ended.is_err());
     let is_there = |slot: &Slot| shared.store.lock(*slot).header(*slot).keys() == 1;
     let there: SlotSet = slots.iter().copied().filter(is_there).collect();
@@ -598,7 +598,7 @@ async fn a_node_that_takes_a_slot_over_hears_of_a_flush_that_it_missed() {
     let network = MemoryNetwork::new();
     let cache = cache_beside(Arc::clone(&shared), &network);
     network.join(source, Arc::new(Source { shared: Arc::clone(&theirs), damaged: None }));
-    let (done, ended) = cache.pull_slots(source, &[slot]).await;
+    let (done, ended) = cache.pull_slots(source, &[slot], &SlotSet::new()).await;
     assert!(ended.is_ok() && done.contains(slot));
     let digest = |shared: &Shared| shared.store.lock(slot).header(slot).digest();
     assert_eq!(digest(&shared), digest(&theirs));
@@ -611,7 +611,7 @@ async fn a_node_that_takes_a_slot_over_hears_of_a_flush_that_it_missed() {
 async fn a_node_that_was_away_drops_what_the_others_have_deleted_and_forgotten() {
     let (source, slot) = (NodeId(1), Slot::from_hash(0));
     let at = |clock| Version { term: 1, clock, origin: 1 };
-    for (last_write, was_away) in [(6, true), (8, false)] {
+    for (last_write, is_lone, stays) in [(6, true, false), (8, true, true), (6, false, true)] {
         let [shared, theirs] = [(); 2].map(|()| node(table(&[(0, Phase::Active)])));
         put(&shared, slot, b"\0only here", at(5));
         put(&shared, slot, b"\0both", at(last_write));
@@ -621,12 +621,12 @@ async fn a_node_that_was_away_drops_what_the_others_have_deleted_and_forgotten()
         let network = MemoryNetwork::new();
         let cache = cache_beside(Arc::clone(&shared), &network);
         network.join(source, Arc::new(Source { shared: theirs, damaged: None }));
-        assert!(cache.pull_slots(source, &[slot]).await.1.is_ok());
+        let lone = is_lone.then_some(slot).into_iter().collect();
+        assert!(cache.pull_slots(source, &[slot], &lone).await.1.is_ok());
         let shard = shared.store.lock(slot);
         let has = |key: &[u8]| shard.find(slot, key).is_some();
         assert!(has(b"\0both") && has(b"\0only there"));
-        assert_eq!(has(b"\0only here"), !was_away);
-        assert_eq!(shard.header(slot).forgotten, if was_away { 8 } else { 0 });
+        assert_eq!(has(b"\0only here"), stays);
     }
 }
 

@@ -206,9 +206,11 @@ impl SlotHeader {
         self.sums.iter().map(|(_, sums)| sums.newest.term).max().unwrap_or_default()
     }
 
-    /// The clock of the newest entry that this copy has had, or that it knows to be forgotten.
+    /// The clock of the last write that the copy knows of: an entry, a flush, or what it forgot.
     pub fn newest_clock(&self) -> u64 {
-        self.sums.iter().map(|(_, sums)| sums.newest.clock).fold(self.forgotten, u64::max)
+        let newest = self.sums.iter().map(|(_, sums)| sums.newest);
+        let versions = newest.chain(self.floors().map(|(_, floor)| floor));
+        versions.map(|version| version.clock).fold(self.forgotten, u64::max)
     }
 
     /// The databases that have or had entries since the slot was last empty.

@@ -158,7 +158,12 @@ pub(crate) fn message_seeds() -> Vec<Vec<u8>> {
         Response::Crowded,
         Response::Flushed(SlotSet::full()),
         Response::Replicated(vec![Applied::InSync, Applied::Superseded { same_origin: true }]),
-        Response::Listed(vec![(7, Version::MAX, true)], Some(9), vec![(Db::new(1), Version::ZERO)], 8),
+        Response::Listed(
+            vec![(7, Version::MAX, true)],
+            Some(9),
+            vec![(Db::new(1), Version::ZERO)],
+            8,
+        ),
         Response::Unsupported,
     ];
     let request = |bytes: &Vec<u8>| [&[0], bytes.as_slice()].concat();

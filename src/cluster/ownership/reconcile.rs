@@ -72,10 +72,10 @@ impl Cache {
                         let call = self.peers.call(of, request, patience);
                         awaited.push(Box::pin(async move { Heard::Answer(of, about, call.await) }));
                     }
-                    Act::Pull { from, slots } => {
+                    Act::Pull { from, slots, lone } => {
                         let cache = self.clone();
                         awaited.push(Box::pin(async move {
-                            let (done, ended) = cache.pull_slots(from, &slots).await;
+                            let (done, ended) = cache.pull_slots(from, &slots, &lone).await;
                             Heard::Pulled(from, done, ended)
                         }));
                     }

@@ -14,6 +14,8 @@ use crate::limits::PULLS_AT_ONCE;
 use crate::types::{NodeId, Slot, SlotSet};
 use crate::wire::message::Terms;
 
+use super::Act;
+
 /// The slots that this node claims in a round.
 #[derive(Debug)]
 pub(super) struct Claim {
@@ -24,6 +26,8 @@ pub(super) struct Claim {
     promotes: SlotSet,
     /// The copies that others have, with their digests.
     copies: BTreeMap<NodeId, Vec<(Slot, u64)>>,
+    /// The slots of which no other node has an equal copy.
+    lone: SlotSet,
     /// What is being taken in.
     pulling: SlotSet,
 }
@@ -32,8 +36,8 @@ impl Claim {
     /// Claims slots: `takes`, of which this node has a copy in sync, and `promotes`, of which no
     /// node has one.
     pub(super) fn new(attempt: Attempt, takes: SlotSet, promotes: SlotSet) -> Self {
-        let (copies, pulling) = (BTreeMap::new(), SlotSet::new());
-        Self { attempt, takes, promotes, copies, pulling }
+        let (copies, lone, pulling) = (BTreeMap::new(), SlotSet::full(), SlotSet::new());
+        Self { attempt, takes, promotes, copies, lone, pulling }
     }
 
     /// All of them.
@@ -57,6 +61,9 @@ impl Claim {
             for (slot, copy) in held {
                 let is_own_term = {
                     let mut shard = shared.store.lock(slot);
+                    if shard.header(slot).digest() == copy.digest {
+                        self.lone.remove(slot);
+                    }
                     let own = &mut shard.header_mut(slot).copy;
                     own.hear_of(copy.term);
                     own.term() == copy.term && copy.term.node == me
@@ -73,9 +80,9 @@ impl Claim {
         }
     }
 
-    /// The next node of which something is to be taken in, and the slots whose copies differ. They
-    /// are few, because a round waits for them: the next round goes on.
-    pub(super) fn next_pull(&mut self, shared: &Shared) -> Option<(NodeId, Vec<Slot>)> {
+    /// What is to be taken in next: the slots of one node whose copies differ. They are few,
+    /// because a round waits for them: the next round goes on.
+    pub(super) fn next_pull(&mut self, shared: &Shared) -> Option<Act> {
         while let Some((node, copies)) = self.copies.pop_first() {
             let claimed = self.slots();
             let differs = |(slot, digest): &(Slot, u64)| {
@@ -91,7 +98,7 @@ impl Claim {
             }
             if !differing.is_empty() {
                 self.pulling = differing.iter().copied().collect();
-                return Some((node, differing));
+                return Some(Act::Pull { from: node, slots: differing, lone: self.lone.clone() });
             }
         }
         None

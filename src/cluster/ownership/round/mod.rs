@@ -56,6 +56,8 @@ pub(in crate::cluster) enum Act {
         from: NodeId,
         /// The slots.
         slots: Vec<Slot>,
+        /// Slots of which no other node has a copy that equals this node's.
+        lone: SlotSet,
     },
     /// Send what is in these queues to the replicas.
     Send(ToDrive),
@@ -408,8 +410,8 @@ impl Round {
     /// Takes in what the next node has, or becomes the primary if nothing is left to take in.
     fn take(&mut self, shared: &Shared) {
         let Step::Claim(claim) = &mut self.step else { return };
-        if let Some((from, slots)) = claim.next_pull(shared) {
-            return self.acts.push_back(Act::Pull { from, slots });
+        if let Some(pull) = claim.next_pull(shared) {
+            return self.acts.push_back(pull);
         }
         let Step::Claim(claim) = std::mem::replace(&mut self.step, Step::Over) else { return };
         if self.is_old(shared) {

@@ -4,8 +4,8 @@
 use crate::cluster::tests::{clock, node_by, table_of};
 use crate::rng::Randomness;
 use crate::store::SlotCopy;
-use crate::types::MemberState;
-use crate::wire::message::HandedOver;
+use crate::types::{MemberState, Term};
+use crate::wire::message::{HandedOver, HeldCopy};
 
 use super::super::attempt::Attempt;
 use super::*;
@@ -95,7 +95,7 @@ impl Play {
             Some(Act::Ask { of, about, request, .. }) => {
                 self.mail.push(Letter::Question { of, from, about, request });
             }
-            Some(Act::Pull { from, slots }) => {
+            Some(Act::Pull { from, slots, .. }) => {
                 // There is no data.
                 let (shared, slots) = (Arc::clone(shared), slots.into_iter().collect());
                 let round = round.as_mut().expect("it is under way");
@@ -260,4 +260,21 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
         round.handle_answer(shared, other, About::Presence, &Err(CallError::TimedOut));
         assert_eq!(round.reachable().contains(&other), has_answered);
     }
+}
+
+/// Else an eviction at a node that was cut off would take away what two others had acknowledged.
+#[test]
+fn a_copy_is_lone_only_if_no_other_equals_it() {
+    let play = Play::new(0);
+    let (shared, slots) = (play.of(NodeId(0)), slots_of(&play, [0, 1]));
+    let claimed: SlotSet = slots[..2].iter().copied().collect();
+    let said = |digests: [u64; 2]| {
+        let term = Term { counter: 2, node: 9 };
+        let held = digests.map(|digest| Some(HeldCopy { term, digest, writes: 0, is_stale: true }));
+        Terms { held: held.to_vec(), taken: SlotSet::new() }
+    };
+    let mut claim = Claim::new(shared.attempt(), claimed, SlotSet::new());
+    claim.handle_terms(shared, &[(NodeId(1), said([7, 7])), (NodeId(2), said([0, 7]))].into());
+    let Some(Act::Pull { lone, .. }) = claim.next_pull(shared) else { panic!("copies differ") };
+    assert!(!lone.contains(slots[0]) && lone.contains(slots[1]));
 }
