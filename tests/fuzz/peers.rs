@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use chickadee::types::{
-    BodyRef, ChangeRef, Db, Generation, NodeId, RecordRef, Slot, SlotSet, Term, Version, WallMillis,
+    BodyRef, ChangeRef, Db, Generation, NodeId, PartRef, RecordRef, Slot, SlotSet, Term, Version,
+    WallMillis,
 };
 use chickadee::wire::frame::{FrameHeader, HEADER_LEN};
 use chickadee::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
 use chickadee::wire::message::{Applied, Request, Response};
 use chickadee::wire::raw::Raw;
-use chickadee::wire::replication::{Happened, Item, groups, join, put_item, put_number};
+use chickadee::wire::replication::{Group, Happened, Item, groups, join, put_item, put_number};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -58,23 +59,40 @@ where
     assert_eq!(hello::decode::<M>(&written[hello::LENGTH_LEN..]), Ok(message));
 }
 
+/// A group that was understood is written so that it is understood the same. As a rule the bytes
+/// are the same too.
 fn batch(bytes: &[u8]) {
-    let mut written = Vec::new();
+    let (mut written, mut is_exact) = (Vec::new(), true);
     for group in groups(bytes) {
         let Ok(group) = group else { return };
-        let mut last = None;
-        for item in &group.items {
-            if let Some(last) = last.replace(written.len()) {
-                join(&mut written, last);
-            }
-            put_item(&mut written, item);
-        }
-        if let (Some(last), Some(number)) = (last, group.number) {
-            put_number(&mut written, last, number);
-        }
-        assert!(bytes.starts_with(&written), "{group:?}");
+        let start = written.len();
+        put_group(&mut written, &group);
+        let again: Vec<_> = groups(&written[start..]).collect();
+        let [Ok(again)] = again.as_slice() else { panic!("{group:?} is read as {again:?}") };
+        assert_eq!((&*again.items, again.number), (&*group.items, group.number));
+        is_exact &= group.items.iter().all(has_one_form);
+        assert!(!is_exact || bytes.starts_with(&written), "{group:?}");
     }
-    assert_eq!(written.len(), bytes.len());
+    assert!(!is_exact || written.len() == bytes.len());
+}
+
+/// The end of a sync has numbers of variable length, and one of them may stand for the number of
+/// its group. In a part, any byte but zero says that it is the last.
+fn has_one_form(item: &Item<'_>) -> bool {
+    !matches!(item.happened, Happened::Synced { .. } | Happened::Part(_))
+}
+
+fn put_group(written: &mut Vec<u8>, group: &Group<'_>) {
+    let mut last = None;
+    for item in &group.items {
+        if let Some(last) = last.replace(written.len()) {
+            join(written, last);
+        }
+        put_item(written, item);
+    }
+    if let (Some(last), Some(number)) = (last, group.number) {
+        put_number(written, last, number);
+    }
 }
 
 pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
@@ -122,11 +140,17 @@ pub(crate) fn replicated() -> Vec<u8> {
         Happened::Absent { hash: 12, version },
         Happened::Floor { db: None, version },
         Happened::Floor { db: Db::new(4), version },
-        Happened::Synced { as_of: 6, forgotten: 7, writes: 8 },
         Happened::Declined,
         Happened::Primary,
         Happened::Equal,
         Happened::Dismissed,
+        Happened::Synced { as_of: 6, forgotten: 7, writes: 8 },
+        Happened::Part(PartRef::naming(RecordRef {
+            key: b"\0key",
+            version,
+            expires_at: None,
+            body: BodyRef::Tombstone,
+        })),
     ] {
         put_item(&mut batch, &Item { slot, term, happened });
     }
