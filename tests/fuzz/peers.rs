@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use chickadee::types::{
-    BodyRef, ChangeRef, Db, Generation, NodeId, PartRef, RecordRef, Slot, SlotSet, Term, Version,
-    WallMillis,
+    BodyRef, ChangeRef, Db, Generation, NodeId, RecordRef, Slot, SlotSet, Term, Version, WallMillis,
 };
 use chickadee::wire::frame::{FrameHeader, HEADER_LEN};
 use chickadee::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
@@ -59,27 +58,25 @@ where
     assert_eq!(hello::decode::<M>(&written[hello::LENGTH_LEN..]), Ok(message));
 }
 
-/// A group that was understood is written so that it is understood the same. As a rule the bytes
-/// are the same too.
-fn batch(bytes: &[u8]) {
-    let (mut written, mut is_exact) = (Vec::new(), true);
+/// A group that was understood is written as it came, and is understood the same again.
+fn batch(mut bytes: &[u8]) {
     for group in groups(bytes) {
         let Ok(group) = group else { return };
-        let start = written.len();
+        let mut written = Vec::new();
         put_group(&mut written, &group);
-        let again: Vec<_> = groups(&written[start..]).collect();
+        let again: Vec<_> = groups(&written).collect();
         let [Ok(again)] = again.as_slice() else { panic!("{group:?} is read as {again:?}") };
         assert_eq!((&*again.items, again.number), (&*group.items, group.number));
-        is_exact &= group.items.iter().all(has_one_form);
-        assert!(!is_exact || bytes.starts_with(&written), "{group:?}");
+        // The end of a sync has several forms: its numbers are of variable length, and one of them
+        // may stand for the number of its group.
+        if group.items.iter().any(|item| matches!(item.happened, Happened::Synced { .. })) {
+            let is_whole = |end: &usize| matches!(groups(&bytes[..*end]).next(), Some(Ok(_)));
+            bytes = &bytes[(1..=bytes.len()).find(is_whole).expect("it was read")..];
+        } else {
+            bytes = bytes.strip_prefix(&*written).unwrap_or_else(|| panic!("{group:?}"));
+        }
     }
-    assert!(!is_exact || written.len() == bytes.len());
-}
-
-/// The end of a sync has numbers of variable length, and one of them may stand for the number of
-/// its group. In a part, any byte but zero says that it is the last.
-fn has_one_form(item: &Item<'_>) -> bool {
-    !matches!(item.happened, Happened::Synced { .. } | Happened::Part(_))
+    assert!(bytes.is_empty(), "{bytes:?} are left");
 }
 
 fn put_group(written: &mut Vec<u8>, group: &Group<'_>) {
@@ -117,7 +114,7 @@ pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A batch with an item of every kind.
+/// A batch with an item of every kind but a part.
 pub(crate) fn replicated() -> Vec<u8> {
     let (slot, term) = (Slot::from_hash(77), Term { counter: 3, node: 9 });
     let version = Version { term: 3, clock: 1000, origin: 9 };
@@ -140,17 +137,11 @@ pub(crate) fn replicated() -> Vec<u8> {
         Happened::Absent { hash: 12, version },
         Happened::Floor { db: None, version },
         Happened::Floor { db: Db::new(4), version },
+        Happened::Synced { as_of: 6, forgotten: 7, writes: 8 },
         Happened::Declined,
         Happened::Primary,
         Happened::Equal,
         Happened::Dismissed,
-        Happened::Synced { as_of: 6, forgotten: 7, writes: 8 },
-        Happened::Part(PartRef::naming(RecordRef {
-            key: b"\0key",
-            version,
-            expires_at: None,
-            body: BodyRef::Tombstone,
-        })),
     ] {
         put_item(&mut batch, &Item { slot, term, happened });
     }
