@@ -62,7 +62,15 @@ pub(crate) fn wait_within<T>(
 
 /// The program under test.
 pub(crate) fn program() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chickadee"));
+    program_at(Path::new(PROGRAM))
+}
+
+/// The path of the program under test.
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_chickadee");
+
+/// Returns a command that runs the program at `path`, without the caller's settings.
+pub(crate) fn program_at(path: &Path) -> Command {
+    let mut command = Command::new(path);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("CHICKADEE_")) {
         command.env_remove(name);
     }
@@ -92,6 +100,8 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     /// Settings that every node gets, as `key=value`.
     pub(crate) settings: Vec<String>,
+    /// The program that new nodes run.
+    pub(crate) program: PathBuf,
     folder: tempfile::TempDir,
 }
 
@@ -103,6 +113,8 @@ pub(crate) struct Node {
     child: Option<Child>,
     peer_port: u16,
     args: Vec<String>,
+    /// The program that it runs, from its next start on.
+    pub(crate) program: PathBuf,
     /// Variables for the process, from its next start on.
     pub(crate) variables: Vec<(String, String)>,
     /// The limits of open files for the process, soft and hard, from its next start on.
@@ -117,7 +129,7 @@ impl Cluster {
         let made = program().args(["keygen", "--out"]).arg(&secret).output().expect("keygen runs");
         assert!(made.status.success(), "keygen: {}", String::from_utf8_lossy(&made.stderr));
         let settings = settings.iter().map(|&setting| setting.to_owned()).collect();
-        Self { folder, nodes: Vec::new(), settings }
+        Self { folder, nodes: Vec::new(), settings, program: PROGRAM.into() }
     }
 
     /// `count` nodes that join the first one; returns when all are ready.
@@ -170,7 +182,9 @@ impl Cluster {
             args.extend(["--set".into(), setting]);
         }
         let (child, variables, open_files) = (None, Vec::new(), None);
-        let mut node = Node { name, folder, child, peer_port, args, variables, open_files };
+        let program = self.program.clone();
+        let mut node =
+            Node { name, folder, child, peer_port, args, program, variables, open_files };
         node.start();
         self.nodes.push(node);
         number
@@ -226,7 +240,7 @@ impl Node {
             .open(self.folder.join("log"))
             .expect("a log file for the node");
         let errors = log.try_clone().expect("a file can be held twice");
-        let mut command = program();
+        let mut command = program_at(&self.program);
         if let Some((soft, hard)) = self.open_files {
             let program = command.get_program().to_owned();
             let limits = format!("ulimit -S -n {soft} && ulimit -H -n {hard}");
