@@ -54,7 +54,7 @@
 //!
 //! # Parts
 //!
-//! An arrow means *may use*; `tests/tidy.rs` holds the table. The [manual] says how they work
+//! An arrow means *may use*; `tests/checks/tidy` holds the table. The [manual] says how they work
 //! together: begin with its [architecture](manual::architecture).
 //!
 //! ```text

@@ -4,7 +4,7 @@
 //! runs it against a [`Keyspace`]. The cluster implements that under the shard lock of the slot's
 //! primary. Commands that are split by slot run the same way at each part.
 //!
-//! Replies and errors are those of Redis 7.0.15 to the byte; `tests/oracle.rs` asks both.
+//! Replies and errors are those of Redis 7.0.15 to the byte; `tests/nodes/oracle` asks both.
 
 mod bit_field;
 mod bits;

@@ -1,7 +1,7 @@
 //! Scripts: `EVAL` and its like, with what Redis gives a script beside Lua itself.
 //!
 //! [`run`] runs a script against whatever [`Commands`] its caller has. It knows neither slots nor
-//! nodes. Texts, conversions and edges are those of Redis 7.0.15; `tests/oracle` asks both.
+//! nodes. Texts, conversions and edges are those of Redis 7.0.15; `tests/nodes/oracle` asks both.
 //!
 //! - `redis` has `redis.call` and the rest of that table, `replies` turns replies into values and
 //!   back.

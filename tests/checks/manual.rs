@@ -1,6 +1,6 @@
 //! Pages and examples that are made from the code, or that must agree with it.
 //!
-//! `UPDATE=1 cargo test --test manual` writes the pages; without it they are compared.
+//! `UPDATE=1 cargo test --test checks manual` writes the pages; without it they are compared.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot read its files has failed")]
 

@@ -10,12 +10,10 @@ use chickadee::limits::GUESSES_FREE;
 use chickadee::resp::Reply;
 use chickadee::server::Port;
 use chickadee::types::ByteSize;
-use memory_backend::{FrontEnd, settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-#[path = "support/memory_backend.rs"]
-mod memory_backend;
+use crate::memory_backend::{FrontEnd, settings};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 

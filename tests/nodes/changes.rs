@@ -1,10 +1,8 @@
 //! Changes of large strings in clusters of real processes: only the change travels, unless the
 //! replica lacks the value.
 
-mod support;
-
-use support::resp::{Reply, bulk, ok};
-use support::{Cluster, Node, wait_for};
+use crate::support::resp::{Reply, bulk, ok};
+use crate::support::{Cluster, Node, wait_for};
 
 fn key(number: usize) -> String {
     format!("key:{number}")

@@ -1,12 +1,10 @@
 //! Pub/sub in clusters of real processes: from any node to any node.
 
-mod support;
-
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use support::resp::{Client, Reply, bulk, ok};
-use support::{Cluster, wait_for};
+use crate::support::resp::{Client, Reply, bulk, ok};
+use crate::support::{Cluster, wait_for};
 
 fn array(parts: &[&str]) -> Reply {
     Reply::Array(Some(parts.iter().map(|part| bulk(part)).collect()))

@@ -4,10 +4,6 @@
 #![expect(clippy::float_cmp, reason = "these metrics are whole numbers")]
 #![expect(clippy::print_stdout, reason = "what was left out is told")]
 
-mod support;
-#[path = "support/tls.rs"]
-mod tls;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write as _;
@@ -19,9 +15,10 @@ use chickadee::limits::{CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HANDSHAKES_MAX};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
-use support::resp::Client;
-use support::{Cluster, now, wait_for};
-use tls::{Authority, Files, TlsClient, client_hello};
+
+use crate::support::resp::Client;
+use crate::support::{Cluster, now, wait_for};
+use crate::tls::{Authority, Files, TlsClient, client_hello};
 
 const ANY: &str = "client.tls_listen=127.0.0.1:0";
 const ANY_CLUSTER: &str = "client.cluster_tls_listen=127.0.0.1:0";
@@ -184,7 +181,7 @@ fn a_node_that_cannot_serve_tls_does_not_start_and_says_why() {
     let authority = Authority::new(folder.path(), "authority");
     let own = authority.issue("node", 2099);
     let refused = |settings: &[String], part: &str| {
-        let mut command = support::program();
+        let mut command = crate::support::program();
         command.args(["serve", "--set", "client.listen=127.0.0.1:0"]);
         command.args(["--set", "gossip.listen=127.0.0.1:0", "--set", "peer.listen=127.0.0.1:0"]);
         command.args(["--set", "admin.listen=127.0.0.1:0", "--set"]);

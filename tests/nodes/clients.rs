@@ -1,11 +1,9 @@
 //! Client libraries as their users have them, against a cluster of real processes. A library that
 //! is not installed is passed over, and the test says so.
 
-mod support;
-
 use std::process::Command;
 
-use support::Cluster;
+use crate::support::Cluster;
 
 /// Writes keys of all sizes through one client of redis-py, reads them through the others, and
 /// counts them in every way that the library offers.

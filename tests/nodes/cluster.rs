@@ -7,8 +7,6 @@
     reason = "a test whose cluster answers something else has failed"
 )]
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write as _;
@@ -19,9 +17,10 @@ use std::time::Duration;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::Value;
-use support::pipeline::{Model, Step};
-use support::resp::{Client, NIL, Reply, bulk, ok};
-use support::{Cluster, Node, free_port, now, wait_for, wait_within};
+
+use crate::support::pipeline::{Model, Step};
+use crate::support::resp::{Client, NIL, Reply, bulk, ok};
+use crate::support::{Cluster, Node, free_port, now, wait_for, wait_within};
 
 /// Waits until a node knows of a member that is dead.
 fn wait_for_a_death(node: &Node) {

@@ -3,10 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test whose cluster answers something else has failed")]
 
-mod support;
-
-use support::resp::{Client, Reply, bulk};
-use support::{Cluster, Node, wait_for};
+use crate::support::resp::{Client, Reply, bulk};
+use crate::support::{Cluster, Node, wait_for};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()

@@ -6,13 +6,12 @@
     reason = "a test that cannot set up has failed, and one that finds nothing says what there was"
 )]
 
-mod support;
-
 use std::net::TcpListener;
 use std::path::Path;
 
 use serde_json::Value;
-use support::{Cluster, program};
+
+use crate::support::{Cluster, program};
 
 /// Settings of a node that has nothing to do with any other on this machine.
 fn apart(folder: &Path) -> Vec<String> {

@@ -1,10 +1,8 @@
 //! What clients are told without asking: what happens to keys at any node, and where to go when
 //! their node stops or their map is old.
 
-mod support;
-
-use support::resp::{Client, NIL, Reply, bulk, ok};
-use support::{Cluster, wait_for};
+use crate::support::resp::{Client, NIL, Reply, bulk, ok};
+use crate::support::{Cluster, wait_for};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()

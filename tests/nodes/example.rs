@@ -6,16 +6,14 @@
     reason = "a test whose example does something else has failed; one that is left out says why"
 )]
 
-mod support;
-
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use support::{Cluster, free_port, now, wait_for};
+use crate::support::{Cluster, free_port, now, wait_for};
 
-const PAGE: &str = include_str!("../src/manual/example.md");
+const PAGE: &str = include_str!("../../src/manual/example.md");
 /// Where Debian has the packages of Node.
 const NODE_PACKAGES: &str = "/usr/share/nodejs";
 

@@ -1,9 +1,7 @@
 //! What clients notice when a node of a cluster of real processes dies.
 
-mod support;
-
-use support::Cluster;
-use support::resp::Reply;
+use crate::support::Cluster;
+use crate::support::resp::Reply;
 
 /// For three seconds after a handover nobody else took the slots. Where the node that had got them
 /// died meanwhile, and was started again at once, clients got errors until then.

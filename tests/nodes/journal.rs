@@ -7,8 +7,6 @@
     reason = "a test that cannot set up has failed; one that is left out says so"
 )]
 
-mod support;
-
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
@@ -17,7 +15,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use support::{program, wait_for};
+use crate::support::{program, wait_for};
 
 /// Where the journal listens.
 const JOURNAL: &str = "/run/systemd/journal/socket";

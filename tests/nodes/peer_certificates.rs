@@ -3,13 +3,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a test whose cluster answers something else has failed")]
 
-mod support;
-
 use std::fs;
 use std::path::Path;
 
-use support::resp::{bulk, ok};
-use support::{Cluster, Node, program, wait_for};
+use crate::support::resp::{bulk, ok};
+use crate::support::{Cluster, Node, program, wait_for};
 
 /// Runs `chickadee cert …`; what it said on stderr, and whether it did what it was told.
 fn cert(arguments: &[&str]) -> (bool, String) {

@@ -1,13 +1,11 @@
 //! Scripts in clusters of real processes: at any node, beside other clients, and while nodes go.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use support::resp::{Client, NIL, Reply, bulk, ok};
-use support::{Cluster, now, wait_for};
+use crate::support::resp::{Client, NIL, Reply, bulk, ok};
+use crate::support::{Cluster, now, wait_for};
 
 /// Lets so many through for a key: what rate limiters send.
 const LIMITER: &str = "local count = redis.call('get', KEYS[1]) \

@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
-mod support;
-
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixDatagram;
@@ -11,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use support::resp::{Client, Reply, bulk};
-use support::{free_port, program, wait_for};
+use crate::support::resp::{Client, Reply, bulk};
+use crate::support::{free_port, program, wait_for};
 
 /// A node of its own with a settings file and a service manager.
 struct Service {
@@ -183,7 +181,7 @@ fn settings_are_read_again_and_wrong_ones_change_nothing() {
     assert!(
         client.run(&["AUTH", "first"]).text().is_some_and(|text| text.starts_with("WRONGPASS"))
     );
-    assert_eq!(client.run(&["AUTH", "second"]), support::resp::ok());
+    assert_eq!(client.run(&["AUTH", "second"]), crate::support::resp::ok());
 
     fs::write(service.settings(), "[client]\nmax_clientz = 72\n").unwrap();
     service.forget();

@@ -1,8 +1,6 @@
 //! What anyone who reaches a port of a real node may do without harm: open many connections, say
 //! nothing, read nothing.
 
-mod support;
-
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -10,8 +8,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use support::resp::{Client, Reply, ok};
-use support::{Cluster, wait_for};
+use crate::support::resp::{Client, Reply, ok};
+use crate::support::{Cluster, wait_for};
 
 /// The answer to `GET path` over TCP.
 fn get(admin: SocketAddr, path: &str) -> std::io::Result<String> {

@@ -2,14 +2,12 @@
 
 #![expect(clippy::unwrap_used, reason = "a test whose cluster answers something else has failed")]
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use support::resp::{Client, NIL, Reply, bulk, ok};
-use support::{Cluster, Node, now, wait_for};
+use crate::support::resp::{Client, NIL, Reply, bulk, ok};
+use crate::support::{Cluster, Node, now, wait_for};
 
 const ACCOUNTS: usize = 4;
 const SUM: i64 = 400;
@@ -128,7 +126,7 @@ fn transfers_keep_their_sum_at_every_node_through_a_kill() {
                 while !over.load(Ordering::Relaxed) {
                     let Some(open) = &mut client else {
                         client = Client::try_connect(address).ok();
-                        support::pause();
+                        crate::support::pause();
                         continue;
                     };
                     round += 1;
@@ -150,7 +148,7 @@ fn transfers_keep_their_sum_at_every_node_through_a_kill() {
         .collect();
     let until = now() + Duration::from_secs(2);
     while now() < until {
-        support::pause();
+        crate::support::pause();
     }
     cluster.nodes[2].kill();
     wait_for("the others have taken its roles", || {

@@ -3,13 +3,11 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 #![expect(clippy::float_cmp, reason = "these metrics are whole numbers")]
 
-mod support;
-
 use std::fs;
 use std::path::Path;
 
-use support::resp::{Client, Reply, bulk, ok};
-use support::{Cluster, Node, wait_for};
+use crate::support::resp::{Client, Reply, bulk, ok};
+use crate::support::{Cluster, Node, wait_for};
 
 fn setting(key: &str, path: &Path) -> String {
     format!("client.{key}={}", path.display())
@@ -144,7 +142,7 @@ fn the_command_line_logs_in_as_the_user_of_its_variables() {
     fs::write(&file, "user default on >d ~* +@all\nuser app on >a ~app:* +@all\n").unwrap();
     let cluster = Cluster::started(1, &[&setting("acl_file", &file)]);
     let set = |key: &str, user: Option<&str>, password: &str| {
-        let mut command = support::program();
+        let mut command = crate::support::program();
         command.args(["set", key, "x", "--socket"]).arg(cluster.nodes[0].socket());
         command.env("CHICKADEE_PASSWORD", password);
         command.envs(user.map(|user| ("CHICKADEE_USER", user)));
@@ -163,7 +161,7 @@ fn a_file_that_lets_strangers_in_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("users.acl");
     fs::write(&file, "user ops on >o ~* +@all\n").unwrap();
-    let mut command = support::program();
+    let mut command = crate::support::program();
     command.args(["serve", "--set", "client.listen=0.0.0.0:0"]);
     command.args(["--set", "gossip.listen=127.0.0.1:0", "--set", "peer.listen=127.0.0.1:0"]);
     command.args(["--set", "admin.listen=127.0.0.1:0", "--set", &setting("acl_file", &file)]);

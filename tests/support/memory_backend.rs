@@ -4,6 +4,8 @@
 //! reply comes, only after so many milliseconds; large ones travel beside the others and take ten
 //! times as long. After a command on the key `stop` the node finds that it stood still.
 
+#![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -21,13 +21,15 @@ pub(crate) fn is_inside() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-/// Runs the test of that name inside, if that can be done here.
+/// Runs the calling test again inside, if that can be done here.
 #[allow(clippy::print_stdout, reason = "why a test is left out is told")]
-pub(crate) fn run_inside(test: &str) {
+pub(crate) fn run_inside() {
     if let Some(missing) = missing() {
         println!("left out: {missing}");
         return;
     }
+    let thread = std::thread::current();
+    let test = thread.name().expect("the thread of a test has the name of the test");
     let own = std::env::current_exe().expect("the test knows its file");
     let mut command = Command::new("unshare");
     command.args(SEPARATE).arg(own);

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::source::{Source, is_word, word_positions};
+use super::source::{Source, is_word, word_positions};
 
 /// Files that call others, by their paths below `src/`.
 type Calls = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;

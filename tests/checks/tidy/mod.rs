@@ -18,11 +18,8 @@ use calls::call_faults;
 use chickadee::config::settings::SETTINGS;
 use source::{Source, is_word, word_positions};
 
-#[path = "tidy/calls.rs"]
 mod calls;
-#[path = "tidy/proof.rs"]
 mod proof;
-#[path = "tidy/source.rs"]
 mod source;
 
 /// Modules whose files may call each other in a circle: what they read or run is nested itself, or

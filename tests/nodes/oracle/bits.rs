@@ -1,7 +1,7 @@
 //! Bits and counts in strings, and places in sorted sets: the same commands to both.
 
-use crate::types::script;
-use crate::{Pair, Seeded};
+use super::types::script;
+use super::{Pair, Seeded};
 
 /// Runs lines under both versions of the protocol.
 pub(crate) fn run(lines: &str) {

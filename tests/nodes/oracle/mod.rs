@@ -21,28 +21,17 @@ use chickadee::command::table;
 use chickadee::config::ClientConfig;
 use chickadee::resp::Reply;
 use chickadee::server::Port;
-use memory_backend::{FrontEnd, settings};
 
-#[path = "oracle/bits.rs"]
+use crate::memory_backend::{FrontEnd, settings};
+
 mod bits;
-#[path = "oracle/channels.rs"]
 mod channels;
-#[path = "oracle/clients.rs"]
 mod clients;
-#[path = "oracle/exporter.rs"]
 mod exporter;
-#[path = "support/memory_backend.rs"]
-mod memory_backend;
-#[path = "oracle/scripts.rs"]
 mod scripts;
-#[path = "oracle/streams.rs"]
 mod streams;
-mod support;
-#[path = "oracle/transactions.rs"]
 mod transactions;
-#[path = "oracle/types.rs"]
 mod types;
-#[path = "oracle/users.rs"]
 mod users;
 
 /// A front end on a thread of its own; ends with this.
@@ -193,7 +182,7 @@ impl Pair {
     /// With real nodes, for what the cluster does and a front end alone only imitates.
     fn with_cluster() -> Option<Self> {
         let oracle = Oracle::start(None)?;
-        let cluster = support::Cluster::started(2, &["peer.call_timeout=1s"]);
+        let cluster = crate::support::Cluster::started(2, &["peer.call_timeout=1s"]);
         Some(Self::of(cluster.nodes[0].address("client"), Box::new(cluster), oracle))
     }
 

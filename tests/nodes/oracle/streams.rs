@@ -2,8 +2,8 @@
 
 use chickadee::resp::Reply;
 
-use crate::bits::run;
-use crate::{Pair, Seeded, words};
+use super::bits::run;
+use super::{Pair, Seeded, words};
 
 #[test]
 fn entries() {

@@ -2,7 +2,7 @@
 
 use chickadee::resp::Reply;
 
-use crate::{Pair, Seeded, words};
+use super::{Pair, Seeded, words};
 
 /// Replies whose order is of no meaning.
 const UNORDERED: [&str; 8] =

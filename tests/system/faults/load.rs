@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::connection::{Broken, Connection};
-use crate::figures::{Counts, Sample};
-use crate::findings::{Findings, Kind};
-use crate::story::{Act, COUNTERS, Claims, Story, Told, counter_key};
+use super::connection::{Broken, Connection};
+use super::figures::{Counts, Sample};
+use super::findings::{Findings, Kind};
+use super::story::{Act, COUNTERS, Claims, Story, Told, counter_key};
 use crate::support::now;
 use crate::support::resp::Reply;
 

@@ -8,32 +8,24 @@
 //! what they can be, and nothing was granted twice. Times are printed and not judged.
 //!
 //! The scenarios take minutes, so they run only when they are asked for:
-//! `cargo test --release --test faults -- --ignored --nocapture`. `CHICKADEE_ROUNDS` says how many
-//! nodes are killed, `CHICKADEE_SECONDS` how long a node is stopped or not heard, and
+//! `cargo test --release --test system faults -- --ignored --nocapture`. `CHICKADEE_ROUNDS` says
+//! how many nodes are killed, `CHICKADEE_SECONDS` how long a node is stopped or not heard, and
 //! `CHICKADEE_LOGS` names a folder to which the logs of the nodes go when a scenario fails.
 
-mod support;
-
-#[path = "faults/connection.rs"]
 mod connection;
-#[path = "faults/figures.rs"]
 mod figures;
-#[path = "faults/findings.rs"]
 mod findings;
-#[path = "faults/load.rs"]
 mod load;
-#[path = "faults/proof.rs"]
 mod proof;
-#[path = "faults/scenario.rs"]
 mod scenario;
-#[path = "faults/story.rs"]
 mod story;
 
 use std::time::Duration;
 
 use load::pass;
 use scenario::{NODES, Scenario, asked};
-use support::{namespace, now};
+
+use crate::support::{namespace, now};
 
 /// How long a killed node is down: less than it keeps its place.
 const DOWN: Duration = Duration::from_secs(3);
@@ -189,22 +181,20 @@ fn stop_and_continue(shortfall: &str) {
 #[test]
 #[ignore = "takes a minute or more, and root"]
 fn a_node_not_heard_for_moments_counts_right_where_shortfall_is_accepted() {
-    let test = "a_node_not_heard_for_moments_counts_right_where_shortfall_is_accepted";
-    drop_datagrams("accept", test);
+    drop_datagrams("accept");
 }
 
 #[test]
 #[ignore = "takes a minute or more, and root"]
 fn a_node_not_heard_for_moments_counts_right_where_shortfall_is_an_error() {
-    let test = "a_node_not_heard_for_moments_counts_right_where_shortfall_is_an_error";
-    drop_datagrams("error", test);
+    drop_datagrams("error");
 }
 
 /// All datagrams from and to one node are lost for a quarter of each second.
-fn drop_datagrams(shortfall: &str, test: &str) {
+fn drop_datagrams(shortfall: &str) {
     if !namespace::is_inside() {
         let _turn = scenario::turn();
-        return namespace::run_inside(test);
+        return namespace::run_inside();
     }
     namespace::make_ready();
     let mut scenario = Scenario::new("datagrams of a node lost for 250 ms a second", shortfall);

@@ -1,7 +1,7 @@
 //! Each kind of broken promise, shown to be found in a story that has it and in no other.
 
-use crate::findings::{Findings, Kind};
-use crate::story::{Act, Claims, Stories, Story, Told};
+use super::findings::{Findings, Kind};
+use super::story::{Act, Claims, Stories, Story, Told};
 
 /// What is found where these acts of one client end with `key` as `found`.
 fn found(acts: &[(Act, Told)], key: &str, found: Option<&str>) -> Vec<Kind> {

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::figures::{ms, percentile, sorted};
-use crate::findings::{Findings, Kind};
-use crate::load::{Done, Load, pass};
-use crate::story::Stories;
+use super::figures::{ms, percentile, sorted};
+use super::findings::{Findings, Kind};
+use super::load::{Done, Load, pass};
+use super::story::Stories;
 use crate::support::resp::{Client, Reply};
 use crate::support::{Cluster, free_port, now, wait_for};
 

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use crate::findings::{Findings, Kind};
+use super::findings::{Findings, Kind};
 
 /// Keys that one client writes and deletes again and again.
 const OFTEN: u64 = 40;

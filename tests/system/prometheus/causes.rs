@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::Certificates;
 use super::server::Prometheus;
-use super::support::resp::Client;
-use super::support::{Cluster, PATIENCE, free_port, now, pause, wait_for};
+use crate::support::resp::Client;
+use crate::support::{Cluster, PATIENCE, free_port, now, pause, wait_for};
 
 /// Clients that a node lets in.
 const CLIENTS: usize = 40;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::causes::Watched;
-use super::support::{namespace, wait_within};
+use crate::support::{namespace, wait_within};
 
 /// What gives a process another time of day.
 const FAKE_TIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";

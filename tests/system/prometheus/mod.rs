@@ -8,15 +8,10 @@
     reason = "a test that cannot set up has failed; one that is left out says so"
 )]
 
-#[path = "prometheus/causes.rs"]
 mod causes;
-#[path = "prometheus/causes_of_the_host.rs"]
 mod causes_of_the_host;
-#[path = "prometheus/dashboards.rs"]
 mod dashboards;
-#[path = "prometheus/server.rs"]
 mod server;
-mod support;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,8 +23,9 @@ use std::time::Duration;
 use causes::Watched;
 use chickadee::metrics::{Metrics, rendered};
 use server::Prometheus;
-use support::resp::{Client, bulk, ok};
-use support::{Cluster, namespace, now, pause, program};
+
+use crate::support::resp::{Client, bulk, ok};
+use crate::support::{Cluster, namespace, now, pause, program};
 
 fn deployed(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/prometheus").join(name)
@@ -287,7 +283,7 @@ fn alerts_fire_for_real_causes_and_clear_when_these_end() {
 #[ignore = "takes some minutes, and root"]
 fn alerts_fire_for_real_causes_of_the_host() {
     if !namespace::is_inside() {
-        return namespace::run_inside("alerts_fire_for_real_causes_of_the_host");
+        return namespace::run_inside();
     }
     namespace::make_ready();
     let Some(mut watched) = Watched::start(&["cluster.ring_grace=2s"]) else { return };

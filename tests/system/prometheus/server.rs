@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::deployed;
-use super::support::{free_port, wait_for};
+use crate::support::{free_port, wait_for};
 
 /// A Prometheus of this test's own.
 pub(crate) struct Prometheus {

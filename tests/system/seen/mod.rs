@@ -1,13 +1,11 @@
 //! What an operator sees: the status page in a real browser, and `top` on a terminal, while a node
 //! dies and the others make its copies anew.
 //!
-//! The browser is Debian's Chromium. `tests/seen/run` installs it and runs its test.
+//! The browser is Debian's Chromium. `tests/system/seen/run` installs it and runs its test.
 
 #![expect(clippy::unwrap_used, reason = "a test whose cluster shows something else has failed")]
 
-#[path = "seen/browser.rs"]
 mod browser;
-mod support;
 
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
@@ -16,7 +14,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use browser::{Browser, Look};
-use support::{Cluster, pause, wait_for};
+
+use crate::support::{Cluster, pause, wait_for};
 
 /// A name that would run if it were put into the page as markup. No node takes such a name, so the
 /// page is told that one has it.
@@ -60,7 +59,7 @@ impl Drop for Shoppers {
 }
 
 #[test]
-#[ignore = "needs Chromium: tests/seen/run installs it"]
+#[ignore = "needs Chromium: tests/system/seen/run installs it"]
 fn the_page_tells_the_story_of_a_death_until_all_is_whole() {
     let settings = ["cluster.ring_grace=3s", "cluster.name=shop", "memory.limit=64MiB"];
     let mut cluster = Cluster::new(&settings);
