@@ -1,0 +1,10 @@
+//! Tests without node processes: the sources, the manual, and nodes inside this program.
+
+mod docker;
+mod embedded;
+mod manual;
+#[path = "../support/memory_backend.rs"]
+mod memory_backend;
+mod resp;
+mod tidy;
+mod upgrade;

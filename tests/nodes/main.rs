@@ -1,0 +1,27 @@
+//! Tests of real processes on loopback, and the comparison with Redis.
+
+mod changes;
+mod channels;
+mod cli;
+mod client_tls;
+mod clients;
+mod cluster;
+mod collections;
+mod doctor;
+mod events;
+mod example;
+mod failover;
+mod journal;
+#[path = "../support/memory_backend.rs"]
+mod memory_backend;
+mod oracle;
+mod peer_certificates;
+mod scripts;
+mod service;
+mod strangers;
+#[path = "../support/mod.rs"]
+mod support;
+#[path = "../support/tls.rs"]
+mod tls;
+mod transactions;
+mod users;
