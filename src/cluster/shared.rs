@@ -63,6 +63,8 @@ pub struct ClusterOptions {
     pub op_timeout: Duration,
     /// Bytes per second that a sync may send; 0 for unlimited.
     pub sync_rate: ByteSize,
+    /// The time between two repair rounds over all slots.
+    pub repair_interval: Duration,
     /// The largest value that a command may build, in bytes.
     pub max_value: ByteSize,
     /// How long a script may take.

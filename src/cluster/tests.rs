@@ -132,6 +132,7 @@ pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Ar
         call_timeout: Duration::from_millis(250),
         op_timeout: Duration::from_secs(2),
         sync_rate: ByteSize(0),
+        repair_interval: Duration::from_mins(1),
         max_value: ByteSize(1 << 20),
         script_time: Duration::from_secs(1),
         notices: Notices::default(),

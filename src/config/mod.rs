@@ -194,6 +194,8 @@ pub struct ClusterConfig {
     pub ring_grace: Duration,
     /// `cluster.tombstone_grace`, a cluster fact.
     pub tombstone_grace: Duration,
+    /// `cluster.repair_interval`: the time between two repair rounds over all slots.
+    pub repair_interval: Duration,
     /// `cluster.leave_timeout`: how long leaving and pausing may take.
     pub leave_timeout: Duration,
 }

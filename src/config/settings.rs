@@ -243,6 +243,17 @@ const BEFORE_CLIENT: &[Setting] = &[
         ..BLANK
     },
     Setting {
+        key: "cluster.repair_interval",
+        kind: Kind::Span { min: secs(1), max: secs(60), zero: None },
+        default: "1m",
+        doc: "How often a primary compares all its slots with their replicas.",
+        more: "Slots of which a replica is known to have missed a write are repaired at once, \
+               whatever this interval. The maximum is the shortest `cluster.tombstone_grace`.",
+        put: |c, v| c.cluster.repair_interval = v.span(),
+        get: |c| Value::Span(c.cluster.repair_interval),
+        ..BLANK
+    },
+    Setting {
         key: "cluster.leave_timeout",
         kind: Kind::Span { min: secs(1), max: secs(DAY), zero: None },
         default: "30s",

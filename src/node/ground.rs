@@ -186,6 +186,7 @@ impl Ground {
             call_timeout: config.peer.call_timeout,
             op_timeout: config.client.op_timeout,
             sync_rate: config.peer.sync_rate,
+            repair_interval: config.cluster.repair_interval,
             max_value: config.client.max_value_size,
             script_time: config.script.time_limit,
             notices: config.client.notices,

@@ -131,6 +131,7 @@ fn shared(clock: SharedClock) -> Arc<Shared> {
         call_timeout: Duration::from_millis(250),
         op_timeout: Duration::from_secs(2),
         sync_rate: ByteSize(0),
+        repair_interval: Duration::from_mins(1),
         max_value: ByteSize(64 * 1024),
         script_time: Duration::from_millis(1),
         notices: Notices::default(),

@@ -11,9 +11,9 @@
 //!    it.
 //!
 //! A slot is *dirty* when a replica missed something of it. Dirty slots are repaired at once. All
-//! slots are repaired once a minute, and when a member is gone or has started anew. Such a member
-//! may have taken slots over and told only one of their replicas. The former primary then goes on
-//! under a term that another replica does not follow any more.
+//! slots are repaired every `cluster.repair_interval`, and when a member is gone or has restarted.
+//! Such a member may have taken slots over and told only one of their replicas. The former primary
+//! then goes on under a term that another replica does not follow any more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,8 +44,6 @@ use super::watermarks;
 
 /// How often dirty slots are looked for.
 const DIRTY_INTERVAL: Duration = Duration::from_secs(1);
-/// How often every slot is repaired.
-const FULL_INTERVAL: Duration = Duration::from_mins(1);
 /// How old an entry must be to be compared, in milliseconds.
 const ARRIVED_MILLIS: u64 = 1_000;
 /// Slots of one `Digests` call.
@@ -76,12 +74,13 @@ pub(in crate::cluster) async fn run(cache: Cache, stop: Stop) {
 }
 
 async fn run_rounds(cache: &Cache, mut stop: Stop) {
+    let interval = cache.shared.options.repair_interval;
     let mut last_full = cache.shared.clock.now();
     let mut lives = lives_in(&cache.view());
     while stop.sleep(DIRTY_INTERVAL).await {
         let last_lives = std::mem::replace(&mut lives, lives_in(&cache.view()));
         let has_ended = |(node, life): (&NodeId, &Generation)| lives.get(node) != Some(life);
-        let is_due = cache.shared.clock.now().saturating_since(last_full) >= FULL_INTERVAL;
+        let is_due = cache.shared.clock.now().saturating_since(last_full) >= interval;
         if is_due || last_lives.iter().any(has_ended) {
             last_full = cache.shared.clock.now();
             cache.shared.note_round(cache.repair_round(true).await);

@@ -277,6 +277,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             virtual_nodes: 1,
             ring_grace: zero,
             tombstone_grace: zero,
+            repair_interval: zero,
             leave_timeout: zero,
         },
         security: SecurityConfig::default(),
