@@ -56,13 +56,15 @@ fn calls(files: &[&Source]) -> Calls {
         }
     }
     // Two types of one name are told apart by nobody here.
-    methods.retain(|(object, _), _| {
+    let mut unique: BTreeSet<String> = methods.keys().map(|(object, _)| object.clone()).collect();
+    unique.retain(|object| {
+        let kinds = ["struct", "enum"].map(|kind| format!("{kind} {object}"));
         let defines = |file: &&&Source| {
-            let kinds = ["struct", "enum"].map(|kind| format!("{kind} {object}"));
             kinds.iter().any(|kind| word_positions(&file.code, kind).next().is_some())
         };
         files.iter().filter(defines).count() == 1
     });
+    methods.retain(|(object, _), _| unique.contains(object));
     let defined: Vec<(&Source, BTreeSet<String>)> =
         files.iter().map(|file| (*file, functions(&file.code).collect())).collect();
     let types: BTreeSet<&String> = methods.keys().map(|(object, _)| object).collect();
