@@ -12,6 +12,8 @@ use chickadee::config::load::{Machine, Sources, load};
 use chickadee::types::ByteSize;
 use serde_yaml_ng::Value;
 
+use crate::skip::skip;
+
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/docker")
 }
@@ -160,6 +162,6 @@ fn prometheus_scrapes_the_nodes_of_compose() {
         Ok(checked) => {
             assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
         }
-        Err(error) => println!("left out: promtool does not run ({error})"),
+        Err(error) => skip(&format!("promtool does not run ({error})")),
     }
 }

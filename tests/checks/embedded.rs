@@ -29,9 +29,9 @@ async fn a_program_keeps_bytes_numbers_and_values() -> Result<(), Box<dyn Error>
     assert_eq!(cache.increment("count", -7).await?, -2);
 
     assert_eq!(cache.ttl("once").await?, None);
-    cache.set_for("soon", "gone", Duration::from_mins(1)).await?;
+    cache.set_for("soon", "gone", Duration::from_hours(24)).await?;
     let left = cache.ttl("soon").await?;
-    assert!(left.is_some_and(|left| left > Duration::from_secs(50)), "{left:?}");
+    assert!(left.is_some_and(|left| left > Duration::from_hours(23)), "{left:?}");
 
     let pair = ("Ada".to_owned(), vec![1_u32, 2, 3]);
     cache.set_value("pair", &pair, None).await?;

@@ -6,5 +6,8 @@ mod manual;
 #[path = "../support/memory_backend.rs"]
 mod memory_backend;
 mod resp;
+#[path = "../support/skip.rs"]
+mod skip;
+mod skips;
 mod tidy;
 mod upgrade;

@@ -14,6 +14,8 @@ use chickadee::config::load::{FileText, Machine, Sources, load};
 use chickadee::metrics::{Kind, Metrics, Row, rendered};
 use chickadee::types::ByteSize;
 
+use crate::skip::skip;
+
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
@@ -134,7 +136,7 @@ fn the_deployed_scrape_config_is_good() {
         Ok(checked) => {
             assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
         }
-        Err(error) => println!("left out: promtool does not run ({error})"),
+        Err(error) => skip(&format!("promtool does not run ({error})")),
     }
 }
 

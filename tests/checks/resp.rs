@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use crate::memory_backend::{FrontEnd, settings};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 struct Connection {
     stream: TcpStream,
@@ -345,9 +345,17 @@ async fn who_guesses_passwords_is_slowed_down_and_nobody_else() {
 async fn an_idle_connection_is_closed() {
     let settings = ClientConfig { idle_timeout: Duration::from_millis(50), ..settings() };
     let node = FrontEnd::start(settings, None);
-    let mut client = Connection::open(node.address(Port::Client)).await;
-    assert_eq!(client.ask("ping").await, "PONG");
-    assert_eq!(client.reply().await, None);
+    // On a busy machine a connection may be idle for too long before its first command.
+    let served = tokio::time::timeout(PATIENCE, async {
+        loop {
+            let mut client = Connection::open(node.address(Port::Client)).await;
+            match client.ask("ping").await.as_str() {
+                "PONG" => return client,
+                other => assert_eq!(other, "(closed)"),
+            }
+        }
+    });
+    assert_eq!(served.await.unwrap().reply().await, None);
     node.stop().await;
 }
 

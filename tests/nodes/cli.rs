@@ -24,6 +24,9 @@ use chickadee::tasks::{BoxFuture, Executor, TaskGroup};
 use chickadee::types::{Db, MemberState, Phase, WallMillis};
 use tokio::sync::watch;
 
+use crate::support::free_port;
+use crate::support::skip::skip;
+
 /// The program, with nothing of this process's surroundings.
 fn program(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_chickadee"));
@@ -104,7 +107,7 @@ fn an_empty_seed_is_refused_wherever_it_stands() {
 
 #[test]
 fn a_node_that_is_not_there_exits_3_and_waiting_for_it_4() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let free = format!("127.0.0.1:{}", free_port());
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("none.sock");
     let socket = socket.to_str().unwrap();
@@ -709,7 +712,7 @@ fn completions_name_every_verb_and_are_what_their_shell_reads() {
         std::fs::write(&file, out).unwrap();
         match Command::new(shell).arg("-n").arg(&file).output() {
             Ok(read) => assert_eq!(finished(read), (0, String::new(), String::new()), "{shell}"),
-            Err(error) => println!("left out: {shell} does not run ({error})"),
+            Err(error) => skip(&format!("{shell} does not run ({error})")),
         }
     }
     let (code, out, err) = run(&["completions", "cmd.exe"]);
@@ -742,7 +745,7 @@ fn every_verb_and_the_settings_have_a_manual_page() {
             .output()
         {
             Ok(read) => assert_eq!(finished(read), (0, String::new(), String::new()), "{path:?}"),
-            Err(error) => println!("left out: groff does not run ({error})"),
+            Err(error) => skip(&format!("groff does not run ({error})")),
         }
     }
     let file = folder.path().join("file");

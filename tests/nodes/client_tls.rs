@@ -2,7 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 #![expect(clippy::float_cmp, reason = "these metrics are whole numbers")]
-#![expect(clippy::print_stdout, reason = "what was left out is told")]
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,13 +10,14 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use chickadee::limits::{CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HANDSHAKES_MAX};
+use chickadee::limits::CLIENT_HANDSHAKES_MAX;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
 
 use crate::support::resp::Client;
-use crate::support::{Cluster, now, wait_for};
+use crate::support::skip::skip;
+use crate::support::{Cluster, wait_for};
 use crate::tls::{Authority, Files, TlsClient, client_hello};
 
 const ANY: &str = "client.tls_listen=127.0.0.1:0";
@@ -50,7 +50,7 @@ fn redis_cli(address: SocketAddr, tls: &[&Path], command: &[&str]) -> Option<Out
     match program.args(command).output() {
         Ok(output) => Some(output),
         Err(error) => {
-            println!("left out: redis-cli does not run ({error})");
+            skip(&format!("redis-cli does not run ({error})"));
             None
         }
     }
@@ -218,13 +218,13 @@ fn a_handshake_that_does_not_go_on_keeps_nobody_out() {
     let connect = || TlsClient::connect(address, &authority.file, None, &[&TLS13]);
     let silent: Vec<TcpStream> =
         (0..CLIENT_HANDSHAKES_MAX).map(|_| TcpStream::connect(address).unwrap()).collect();
-    assert!(connect().is_ok());
+    let _first = connect().unwrap();
     for mut stream in &silent {
         stream.write_all(&client_hello(&authority.file)).unwrap();
     }
-    let began = now();
-    wait_for("a handshake has a place", || connect().ok());
-    assert!(now() - began < CLIENT_HANDSHAKE_TIMEOUT / 2);
+    let _second = wait_for("a handshake has a place", || connect().ok());
+    let timed_out = cluster.nodes[0].metric("chickadee_client_rejections_total", "reason=\"tls\"");
+    assert_eq!(timed_out, 0.0, "the client did not wait for a stalled handshake to time out");
 }
 
 #[test]

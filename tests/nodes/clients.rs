@@ -1,9 +1,12 @@
-//! Client libraries as their users have them, against a cluster of real processes. A library that
-//! is not installed is passed over, and the test says so.
+//! Client libraries as their users have them, against a cluster of real processes.
 
 use std::process::Command;
 
 use crate::support::Cluster;
+use crate::support::skip::skip;
+
+/// The interpreter that finds the packages of the system, such as `python3-redis`.
+const PYTHON: &str = "/usr/bin/python3";
 
 /// Writes keys of all sizes through one client of redis-py, reads them through the others, and
 /// counts them in every way that the library offers.
@@ -18,7 +21,9 @@ def split(address):
     return {"host": host, "port": int(port)}
 
 plain = [redis.Redis(**split(address)) for address in clients]
-plain.append(redis.Redis(**split(clients[0]), protocol=2))
+# Releases below 5 speak only RESP2 and have no argument for it.
+resp2 = {"protocol": 2} if redis.VERSION >= (5,) else {}
+plain.append(redis.Redis(**split(clients[0]), **resp2))
 cluster = RedisCluster(**split(clusters[1]))
 rng = random.Random(1)
 sizes = [1, 2, 100, 4096, 32768, 32769, 1 << 20] + [rng.randrange(1, 200) for _ in range(500)]
@@ -36,8 +41,12 @@ for client in plain:
     assert client.dbsize() == len(values), client.dbsize()
     assert set(client.scan_iter(count=50)) == values.keys()
     assert set(client.keys("*")) == values.keys()
-held = [client.info("keyspace").get("db0", {}).get("keys", 0) for client in plain[:3]]
-assert sum(held) == len(values), held
+# The client port counts the whole cluster, the cluster port only the node's own slots.
+def counted(client):
+    return client.info("keyspace").get("db0", {}).get("keys", 0)
+assert [counted(client) for client in plain] == [len(values)] * len(plain)
+shares = [counted(redis.Redis(**split(address))) for address in clusters]
+assert sum(shares) == len(values), shares
 assert all(node.server_type == "primary" for node in cluster.get_nodes()), cluster.get_nodes()
 assert cluster.dbsize(target_nodes=RedisCluster.PRIMARIES) == len(values)
 assert set(cluster.scan_iter(count=50)) == values.keys()
@@ -60,8 +69,8 @@ fn has(program: &str, args: &[&str]) -> bool {
 
 #[test]
 fn redis_py_sees_one_cache() {
-    if !has("python3", &["-c", "import redis.cluster"]) {
-        eprintln!("skipped: python3 has no package redis");
+    if !has(PYTHON, &["-c", "import redis.cluster"]) {
+        skip(&format!("{PYTHON} has no package redis"));
         return;
     }
     let cluster = Cluster::started(3, &[]);
@@ -69,7 +78,7 @@ fn redis_py_sees_one_cache() {
         let addresses = cluster.nodes.iter().map(|node| node.address(which).to_string());
         addresses.collect::<Vec<_>>().join(",")
     };
-    let run = Command::new("python3")
+    let run = Command::new(PYTHON)
         .args(["-c", REDIS_PY, &addresses("client"), &addresses("cluster")])
         .output()
         .expect("python3 runs");

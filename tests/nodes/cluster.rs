@@ -20,7 +20,7 @@ use serde_json::Value;
 
 use crate::support::pipeline::{Model, Step};
 use crate::support::resp::{Client, NIL, Reply, bulk, ok};
-use crate::support::{Cluster, Node, free_port, now, wait_for, wait_within};
+use crate::support::{Cluster, Node, free_port, now, wait_for};
 
 /// Waits until a node knows of a member that is dead.
 fn wait_for_a_death(node: &Node) {
@@ -29,6 +29,9 @@ fn wait_for_a_death(node: &Node) {
         members.as_array()?.iter().any(|it| it["state"] == "dead").then_some(())
     });
 }
+
+/// Makes gossip take longer to declare a member dead than a test waits for any condition.
+const SLOW_DETECTION: &str = "gossip.probe_interval=15s";
 
 fn key(number: usize) -> String {
     format!("key:{number}")
@@ -568,11 +571,10 @@ fn who_has_another_secret_is_kept_out_and_both_sides_say_why() {
 }
 
 /// Its name was still taken: it was refused, and after five seconds it formed a cluster of its own,
-/// which acknowledged writes. With these timings the old node would not be known to be dead for
-/// half a minute.
+/// which acknowledged writes. It must be let in without the help of failure detection.
 #[test]
 fn a_first_seed_that_lost_its_folder_comes_back_into_its_cluster() {
-    let mut cluster = Cluster::new(&["gossip.profile=wan"]);
+    let mut cluster = Cluster::new(&[SLOW_DETECTION]);
     let seeds = [free_port(), free_port(), free_port()];
     for own in 0..3 {
         cluster.add_with_seeds(&seeds, own);
@@ -587,11 +589,9 @@ fn a_first_seed_that_lost_its_folder_comes_back_into_its_cluster() {
     cluster.nodes[0].kill();
     fs::remove_dir_all(cluster.nodes[0].data()).unwrap();
     cluster.nodes[0].start();
-    let back = now();
     wait_for("the node is let in", || {
         cluster.nodes[0].log().contains("joined the cluster").then_some(())
     });
-    assert!(back.elapsed() < Duration::from_secs(10), "{:?}", back.elapsed());
     cluster.wait_settled(3);
     assert_eq!(formed(&cluster.nodes[0]), before, "it formed none");
     for number in 0..200 {
@@ -823,10 +823,29 @@ impl Watch {
     }
 }
 
+/// Returns whether the slot map of `node` names the member with that cluster port.
+fn is_in_slot_map(node: &Node, port: u16) -> bool {
+    let map = Client::connect(node.address("cluster")).run(&["CLUSTER", "SLOTS"]);
+    format!("{map:?}").contains(&format!("Int({port})"))
+}
+
+#[test]
+fn a_node_leaves_the_map_without_waiting_for_failure_detection() {
+    for signal in ["TERM", "KILL"] {
+        let cluster = Cluster::started(3, &[SLOW_DETECTION]);
+        let port = cluster.nodes[2].address("cluster").port();
+        assert!(cluster.nodes[..2].iter().all(|node| is_in_slot_map(node, port)));
+        cluster.nodes[2].signal(signal);
+        for node in &cluster.nodes[..2] {
+            wait_for("the map drops the node", || (!is_in_slot_map(node, port)).then_some(()));
+        }
+    }
+}
+
 /// DBSIZE, KEYS and SCAN answered TRYAGAIN for six seconds, and clients were sent to the node for
 /// as long.
 #[test]
-fn a_node_that_stops_or_dies_leaves_the_map_at_once_and_no_gap_in_the_keys() {
+fn a_node_that_stops_or_dies_leaves_the_map_and_no_gap_in_the_keys() {
     let mut cluster = Cluster::started(3, &[]);
     let mut client = cluster.client(0);
     for number in 0..1_000 {
@@ -849,10 +868,7 @@ fn a_node_that_stops_or_dies_leaves_the_map_at_once_and_no_gap_in_the_keys() {
     ];
     for dies in [false, true] {
         let port = cluster.nodes[2].address("cluster").port();
-        let is_named = |node: &Node| {
-            let map = Client::connect(node.address("cluster")).run(&["CLUSTER", "SLOTS"]);
-            format!("{map:?}").contains(&format!("Int({port})"))
-        };
+        let is_named = |node: &Node| is_in_slot_map(node, port);
         assert!(is_named(&cluster.nodes[0]) && is_named(&cluster.nodes[1]));
         let watches: Vec<Watch> =
             looks.iter().map(|look| Watch::start(&cluster, 1, *look)).collect();
@@ -869,9 +885,7 @@ fn a_node_that_stops_or_dies_leaves_the_map_at_once_and_no_gap_in_the_keys() {
             assert_eq!(cluster.nodes[2].wait_exit(), Some(0));
         }
         for node in &cluster.nodes[..2] {
-            wait_within(Duration::from_secs(3), "the map names who is there", || {
-                (!is_named(node)).then_some(())
-            });
+            wait_for("the map names who is there", || (!is_named(node)).then_some(()));
         }
         // Until it is known to be gone, and after.
         wait_for_a_death(&cluster.nodes[0]);

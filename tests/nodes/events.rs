@@ -65,6 +65,25 @@ fn keep(writer: &mut Client, (reader, told): (&mut Client, &mut Client), name: &
     assert_eq!(reader.run(&["GET", name]), bulk(words(rest)[0]));
 }
 
+/// Returns a reader at `node` that has read a key which expires soon, and its connection for
+/// invalidations. If the key expires before it is read, the next attempt doubles the TTL.
+fn keep_expiring(
+    cluster: &Cluster,
+    node: usize,
+    writer: &mut Client,
+    name: &str,
+) -> (Client, Client) {
+    let mut ttl_millis = 300;
+    wait_for("the key is read before it expires", || {
+        ttl_millis *= 2;
+        let (mut reader, mut told) = keeper(cluster, node, "");
+        reader.run(&["GET", name]);
+        assert_eq!(writer.run(&["SET", name, "v", "PX", &ttl_millis.to_string()]), ok());
+        expect_forget(&mut told, Some(name));
+        (reader.run(&["GET", name]) == bulk("v")).then_some((reader, told))
+    })
+}
+
 #[test]
 fn who_keeps_a_value_hears_that_it_changed_anywhere() {
     let cluster = Cluster::started(3, &[]);
@@ -84,7 +103,7 @@ fn who_keeps_a_value_hears_that_it_changed_anywhere() {
             expect_forget(&mut told, Some(&name));
         }
         let name = format!("of{node}:short");
-        keep(&mut writer, (&mut reader, &mut told), &name, "v PX 600");
+        let (mut reader, mut told) = keep_expiring(&cluster, node, &mut writer, &name);
         expect_forget(&mut told, Some(&name));
         assert_eq!(reader.run(&["GET", &name]), NIL, "it has expired");
         keep(&mut writer, (&mut reader, &mut told), &name, "v");

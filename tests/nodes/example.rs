@@ -1,16 +1,13 @@
 //! The worked example of the manual, as it stands there, while a node of its cluster is killed.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stderr,
-    reason = "a test whose example does something else has failed; one that is left out says why"
-)]
+#![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use crate::support::skip::skip;
 use crate::support::{Cluster, free_port, now, wait_for};
 
 const PAGE: &str = include_str!("../../src/manual/example.md");
@@ -52,7 +49,7 @@ fn runs_through_a_death(mut command: Command, can_run: &[&str]) {
         .stderr(Stdio::null())
         .status();
     if !checked.is_ok_and(|status| status.success()) {
-        eprintln!("left out: {} or its package redis is not installed", can_run[0]);
+        skip(&format!("{} or its package redis is not installed", can_run[0]));
         return;
     }
     let mut cluster = Cluster::started(3, &[]);

@@ -1,11 +1,7 @@
 //! What systemd's journal gets: lines with priorities on stderr, or events with fields of their own
 //! at a journal of this test's own.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "a test that cannot set up has failed; one that is left out says so"
-)]
+#![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -15,6 +11,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use crate::support::skip::skip;
 use crate::support::{program, wait_for};
 
 /// Where the journal listens.
@@ -77,11 +74,11 @@ fn lines_for_the_journal_have_a_priority_and_no_time() {
 
 #[test]
 fn without_a_journal_its_format_is_refused() {
-    if Path::new(JOURNAL).exists() {
-        println!("left out: this machine has a journal");
-        return;
-    }
-    let output = program().args(["serve", "--set", "log.format=journald"]).output().unwrap();
+    let empty = tempfile::tempdir().unwrap();
+    let command =
+        if Path::new(JOURNAL).exists() { with_journal(empty.path()) } else { Some(program()) };
+    let Some(mut command) = command else { return };
+    let output = command.args(["serve", "--set", "log.format=journald"]).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{errors}");
     assert!(errors.contains("log.format is journald, but no journal"), "{errors}");
@@ -99,11 +96,11 @@ fn with_journal(folder: &Path) -> Option<Command> {
     match trial.output() {
         Ok(done) if done.status.success() => {}
         Ok(done) => {
-            println!("left out: no mounts here: {}", String::from_utf8_lossy(&done.stderr));
+            skip(&format!("no mounts here: {}", String::from_utf8_lossy(&done.stderr)));
             return None;
         }
         Err(error) => {
-            println!("left out: unshare does not run ({error})");
+            skip(&format!("unshare does not run ({error})"));
             return None;
         }
     }

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::time::Duration;
 
 use crate::support::resp::{Client, NIL, Reply, bulk, ok};
-use crate::support::{Cluster, now, wait_for};
+use crate::support::{Cluster, wait_for};
 
 /// Lets so many through for a key: what rate limiters send.
 const LIMITER: &str = "local count = redis.call('get', KEYS[1]) \
@@ -119,7 +118,7 @@ fn a_limiter_lets_no_more_through_while_a_node_is_killed() {
 }
 
 #[test]
-fn an_endless_script_is_stopped_and_holds_up_nobody() {
+fn an_endless_script_is_stopped_and_stores_nothing() {
     let cluster = Cluster::started(2, &["script.time_limit=1s"]);
     let endless = "redis.call('set', KEYS[1], 'x') while true do end";
     let run = |number: usize, key: &'static str| {
@@ -127,19 +126,31 @@ fn an_endless_script_is_stopped_and_holds_up_nobody() {
         std::thread::spawn(move || client.run(&["eval", endless, "1", key]))
     };
     let running = [(0, "a"), (1, "a"), (0, "b"), (1, "b")].map(|(number, key)| run(number, key));
-    let (mut client, started) = (cluster.client(0), now());
-    let mut slowest = Duration::ZERO;
-    while started.elapsed() < Duration::from_secs(1) {
-        let before = now();
-        assert_eq!(client.run(&["set", "other", "1"]), ok());
-        slowest = slowest.max(before.elapsed());
-    }
-    assert!(slowest < Duration::from_millis(900), "{slowest:?}");
     for script in running {
         let reply = script.join().unwrap();
         assert!(text(&reply).contains("script.time_limit"), "{reply:?}");
     }
-    assert_eq!(client.run(&["exists", "a", "b"]), Reply::Int(0), "nothing of it was stored");
+    let stored = cluster.client(0).run(&["exists", "a", "b"]);
+    assert_eq!(stored, Reply::Int(0), "nothing of it was stored");
+}
+
+/// Each script ends only when it is killed, after the writes. If a write had to wait for it, the
+/// script would reach its time limit instead.
+#[test]
+fn an_endless_script_holds_up_no_other_client() {
+    let cluster = Cluster::started(2, &["script.time_limit=50s"]);
+    let endless = "redis.call('set', KEYS[1], 'x') while true do end";
+    let mut client = cluster.client(0);
+    for (number, key) in [(0, "a"), (1, "a"), (0, "b"), (1, "b")] {
+        let mut script = cluster.client(number);
+        script.send(&["eval", endless, "1", key]).unwrap();
+        for other in 0..500 {
+            assert_eq!(client.run(&["set", &format!("other:{other}"), "1"]), ok());
+        }
+        wait_for("the script runs", || (client.run(&["script", "kill"]) == ok()).then_some(()));
+        let reply = script.receive().unwrap();
+        assert!(text(&reply).contains("killed by user"), "{reply:?}");
+    }
 }
 
 #[test]

@@ -3,11 +3,10 @@
 #![expect(clippy::unwrap_used, reason = "a test whose cluster answers something else has failed")]
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::support::resp::{Client, NIL, Reply, bulk, ok};
-use crate::support::{Cluster, Node, now, wait_for};
+use crate::support::{Cluster, Node, free_port, pause, wait_for};
 
 const ACCOUNTS: usize = 4;
 const SUM: i64 = 400;
@@ -108,25 +107,43 @@ fn sum(client: &mut Client) -> Option<i64> {
     balances.iter().map(|balance| balance.text()?.parse::<i64>().ok()).sum()
 }
 
+/// Waits until each counter has grown by 50.
+fn wait_for_progress(counters: &[AtomicUsize]) {
+    for counter in counters {
+        let goal = counter.load(Ordering::Relaxed) + 50;
+        wait_for("each client makes progress", || {
+            (counter.load(Ordering::Relaxed) >= goal).then_some(())
+        });
+    }
+}
+
 /// Transfers by `WATCH` and `MULTI` at every node, while one is killed and started again.
 #[test]
 fn transfers_keep_their_sum_at_every_node_through_a_kill() {
-    let mut cluster = Cluster::started(3, &["cluster.acks=all"]);
+    let mut cluster = Cluster::new(&["cluster.acks=all"]);
+    for _ in 0..3 {
+        // A fixed port, at which its clients find the node again after the restart.
+        cluster.add(&[&format!("client.listen=127.0.0.1:{}", free_port())]);
+    }
+    cluster.wait_settled(3);
     let mut first = cluster.client(0);
     for account in 0..ACCOUNTS {
         assert_eq!(first.run(&["set", &format!("{{bank}}{account}"), "100"]), ok());
     }
     let over = Arc::new(AtomicBool::new(false));
+    // The transfers or sums that each thread has completed.
+    let completed: Arc<[AtomicUsize; 6]> = Arc::default();
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.address("client")).collect();
     let threads: Vec<_> = (0..6)
         .map(|thread: usize| {
             let (over, address) = (Arc::clone(&over), addresses[thread % 3]);
+            let completed = Arc::clone(&completed);
             std::thread::spawn(move || {
-                let (mut client, mut round, mut sums) = (None, thread, 0);
+                let (mut client, mut round) = (None, thread);
                 while !over.load(Ordering::Relaxed) {
                     let Some(open) = &mut client else {
                         client = Client::try_connect(address).ok();
-                        crate::support::pause();
+                        pause();
                         continue;
                     };
                     round += 1;
@@ -137,19 +154,15 @@ fn transfers_keep_their_sum_at_every_node_through_a_kill() {
                         }
                     } else if let Some(found) = sum(open) {
                         assert_eq!(found, SUM, "at {address}");
-                        sums += 1;
                     } else {
                         client = None;
                     }
+                    completed[thread].fetch_add(client.is_some().into(), Ordering::Relaxed);
                 }
-                sums
             })
         })
         .collect();
-    let until = now() + Duration::from_secs(2);
-    while now() < until {
-        crate::support::pause();
-    }
+    wait_for_progress(&*completed);
     cluster.nodes[2].kill();
     wait_for("the others have taken its roles", || {
         let primary = |node: &Node| node.status()?["ring"]["slots_primary"].as_u64();
@@ -158,9 +171,11 @@ fn transfers_keep_their_sum_at_every_node_through_a_kill() {
     });
     cluster.nodes[2].start();
     cluster.wait_settled(3);
+    wait_for_progress(&*completed);
     over.store(true, Ordering::Relaxed);
-    let sums: Vec<usize> = threads.into_iter().map(|thread| thread.join().unwrap()).collect();
-    assert!(sums[3..].iter().all(|sums| *sums > 10), "{sums:?}");
+    for thread in threads {
+        thread.join().unwrap();
+    }
     for number in 0..3 {
         assert_eq!(sum(&mut cluster.client(number)), Some(SUM));
     }

@@ -9,15 +9,16 @@
 
 pub(crate) mod namespace;
 pub(crate) mod pipeline;
+mod ports;
 pub(crate) mod resp;
+pub(crate) mod skip;
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -77,20 +78,11 @@ pub(crate) fn program_at(path: &Path) -> Command {
     command
 }
 
-/// A port that was free a moment ago, for TCP and UDP. The system gives it to nobody who asks for
-/// any port: a node that is started again still finds it free.
+/// Returns a loopback port that is free for TCP and UDP, and that no other test gets.
+///
+/// It is below the range of ephemeral ports, so a node that restarts still finds it free.
 pub(crate) fn free_port() -> u16 {
-    static TRIED: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let tried = TRIED.fetch_add(1, Ordering::Relaxed);
-        // Programs that run beside this one begin elsewhere.
-        let number = std::process::id().wrapping_mul(97).wrapping_add(tried) % 12_000;
-        let port = 20_000 + u16::try_from(number).expect("it is small");
-        let address = ("127.0.0.1", port);
-        if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
-            return port;
-        }
-    }
+    ports::next()
 }
 
 /// A cluster in a folder of its own.
@@ -329,7 +321,7 @@ impl Node {
 
     /// The sum of a metric's series whose labels contain `label`.
     pub(crate) fn metric(&self, name: &str, label: &str) -> f64 {
-        let (_, text) = self.http("/metrics").expect("the node answers");
+        let (_, text) = wait_for("the node serves its metrics", || self.http("/metrics"));
         text.lines()
             .filter(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])))
             .filter(|line| line.contains(label))

@@ -6,6 +6,8 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use super::skip::skip;
+
 /// Tells the test that it runs inside.
 const INSIDE: &str = "CHICKADEE_INSIDE";
 
@@ -22,10 +24,10 @@ pub(crate) fn is_inside() -> bool {
 }
 
 /// Runs the calling test again inside, if that can be done here.
-#[allow(clippy::print_stdout, reason = "why a test is left out is told")]
+#[allow(clippy::print_stdout, reason = "the output of the test inside is passed on")]
 pub(crate) fn run_inside() {
     if let Some(missing) = missing() {
-        println!("left out: {missing}");
+        skip(&missing);
         return;
     }
     let thread = std::thread::current();
@@ -34,7 +36,12 @@ pub(crate) fn run_inside() {
     let mut command = Command::new("unshare");
     command.args(SEPARATE).arg(own);
     command.args(["--exact", test, "--ignored", "--nocapture"]).env(INSIDE, "1");
-    assert!(command.status().expect("unshare runs").success(), "the test failed inside");
+    let output = command.stderr(Stdio::inherit()).output().expect("unshare runs");
+    let report = String::from_utf8_lossy(&output.stdout);
+    print!("{report}");
+    assert!(output.status.success(), "the test failed inside");
+    // The test runner also succeeds if no test has that name.
+    assert!(report.contains(" 1 passed;"), "{test} did not run inside");
 }
 
 /// What is missing here, if anything.

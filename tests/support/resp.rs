@@ -4,6 +4,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use super::PATIENCE;
+
 /// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
@@ -76,14 +78,14 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Connects; a reply may take ten seconds.
+    /// Connects; a reply may take as long as any other condition.
     pub(crate) fn connect(address: SocketAddr) -> Self {
         Self::try_connect(address).expect("the node accepts clients")
     }
 
     /// Connects, if the node accepts.
     pub(crate) fn try_connect(address: SocketAddr) -> std::io::Result<Self> {
-        Self::try_connect_within(address, Duration::from_secs(5), Duration::from_secs(10))
+        Self::try_connect_within(address, PATIENCE, PATIENCE)
     }
 
     /// Connects, if the node accepts within `patience`; a reply may take as long as `reply`.

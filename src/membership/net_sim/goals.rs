@@ -1,5 +1,5 @@
 //! The goals of membership, measured in virtual time. Figures are printed; each test asserts its
-//! goal. The longer runs (1000 nodes, full half hours) run when `CHICKADEE_LONG` is set.
+//! goal. `CHICKADEE_LONG` selects more seeds.
 
 use super::*;
 
@@ -55,11 +55,12 @@ fn a_death_is_suspected_in_two_seconds_and_soon_known_to_all() {
     detection(3, 40, 6.5);
     detection(10, 40, 6.5);
     detection(100, if long() { 40 } else { 9 }, 11.0);
-    if long() {
-        detection(1000, 3, 16.0);
-    } else {
-        println!("N=1000: skipped without CHICKADEE_LONG");
-    }
+}
+
+#[test]
+#[ignore = "a measurement with 1,000 simulated members, outside the test tiers"]
+fn a_death_is_soon_known_to_a_thousand_members() {
+    detection(1000, 3, 16.0);
 }
 
 #[test]

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use super::Pair;
 
+use crate::support::skip::skip;
+
 /// Series that a node has no true value for: its memory comes from the system's allocator, its
 /// threads share all work, and it keeps no count of system calls.
 const NOT_AT_A_NODE: &[&str] = &[
@@ -48,7 +50,7 @@ impl Exporter {
             .stderr(Stdio::null())
             .spawn();
         let Ok(process) = process else {
-            println!("skipped: no prometheus-redis-exporter here");
+            skip("no prometheus-redis-exporter here");
             return None;
         };
         let mut exporter = Self { process, address: free };

@@ -1,13 +1,8 @@
 //! Asks Chickadee and Debian's `redis-server` the same and compares the replies byte for byte.
 //!
-//! Both sides are addresses. Without `redis-server` in the path the tests say so and pass.
+//! Both sides are addresses. Without `redis-server` in the path the tests are skipped.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::print_stdout,
-    reason = "a test ends where something is amiss"
-)]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test ends where something is amiss")]
 
 use std::any::Any;
 use std::io::{Read, Write};
@@ -23,6 +18,7 @@ use chickadee::resp::Reply;
 use chickadee::server::Port;
 
 use crate::memory_backend::{FrontEnd, settings};
+use crate::support::skip::skip;
 
 mod bits;
 mod channels;
@@ -83,7 +79,7 @@ impl Oracle {
                 .stdout(Stdio::null())
                 .spawn();
             let Ok(process) = process else {
-                println!("skipped: no redis-server here");
+                skip("no redis-server here");
                 return None;
             };
             let mut oracle = Self { process, address: port };

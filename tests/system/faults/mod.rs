@@ -9,8 +9,8 @@
 //!
 //! The scenarios take minutes, so they run only when they are asked for:
 //! `cargo test --release --test system faults -- --ignored --nocapture`. `CHICKADEE_ROUNDS` says
-//! how many nodes are killed, `CHICKADEE_SECONDS` how long a node is stopped or not heard, and
-//! `CHICKADEE_LOGS` names a folder to which the logs of the nodes go when a scenario fails.
+//! how many nodes are killed, restarted or stopped, and `CHICKADEE_SECONDS` how long a node is
+//! stopped or not heard. `CHICKADEE_LOGS` names a folder for the nodes' logs of a failed scenario.
 
 mod connection;
 mod figures;
@@ -34,6 +34,12 @@ const LOADED: usize = 300_000;
 /// All nodes of a cluster of three.
 const ALL: [usize; NODES] = [0, 1, 2];
 
+/// Returns the node that each round hits. `CHICKADEE_ROUNDS` overrides the number of `rounds`.
+fn victims(rounds: usize) -> impl Iterator<Item = usize> {
+    let rounds = asked("CHICKADEE_ROUNDS", rounds as u64);
+    ALL.into_iter().cycle().take(usize::try_from(rounds).expect("a small number"))
+}
+
 #[test]
 #[ignore = "takes a minute or more"]
 fn killed_nodes_cost_nothing_acknowledged_where_shortfall_is_accepted() {
@@ -50,9 +56,8 @@ fn killed_nodes_cost_nothing_acknowledged_where_shortfall_is_an_error() {
 fn kill_in_turn(shortfall: &str) {
     let mut scenario = Scenario::new("kill -9 of each node in turn", shortfall);
     scenario.start_load();
-    for round in 0..asked("CHICKADEE_ROUNDS", 6) {
+    for victim in victims(2 * NODES) {
         scenario.work_in_order(&ALL);
-        let victim = ALL[usize::try_from(round).expect("a small number") % NODES];
         scenario.fault();
         scenario.cluster.nodes[victim].kill();
         pass(DOWN);
@@ -81,7 +86,7 @@ fn restart_in_turn(shortfall: &str) {
     let bytes = scenario.write_before(LOADED);
     let of_a_node = bytes * 2 / NODES;
     scenario.start_load();
-    for number in ALL {
+    for number in victims(NODES) {
         scenario.work_in_order(&ALL);
         let before: Vec<f64> = ALL.iter().map(|node| scenario.received(*node)).collect();
         scenario.fault();
@@ -159,7 +164,7 @@ fn stop_and_continue(shortfall: &str) {
     let mut scenario = Scenario::new("each node in turn stands still", shortfall);
     scenario.start_load();
     let part = Duration::from_secs(asked("CHICKADEE_SECONDS", 12)) / 3;
-    for stopped in ALL {
+    for stopped in victims(NODES) {
         scenario.work_in_order(&ALL);
         scenario.fault();
         scenario.cluster.nodes[stopped].signal("STOP");

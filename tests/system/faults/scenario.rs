@@ -76,7 +76,7 @@ impl Scenario {
             cluster: Cluster::new(&settings),
             addresses,
             _kept: kept,
-            seeds: distinct_ports(NODES),
+            seeds: (0..NODES).map(|_| free_port()).collect(),
             loaded: Vec::new(),
             faults: Vec::new(),
             settled: Vec::new(),
@@ -288,15 +288,4 @@ fn kept_port() -> socket2::Socket {
         std::io::Result::Ok(socket)
     };
     made().expect("loopback has ports")
-}
-
-fn distinct_ports(count: usize) -> Vec<u16> {
-    let mut ports = Vec::new();
-    while ports.len() < count {
-        let port = free_port();
-        if !ports.contains(&port) {
-            ports.push(port);
-        }
-    }
-    ports
 }

@@ -7,8 +7,8 @@
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use super::Certificates;
 use super::server::Prometheus;
+use super::{Certificates, REPAIR_OFTEN};
 use crate::support::resp::Client;
 use crate::support::{Cluster, PATIENCE, free_port, now, pause, wait_for};
 
@@ -36,7 +36,7 @@ impl Watched {
     pub(crate) fn start(own: &[&str]) -> Option<Self> {
         let certificates = Certificates::new();
         let mut settings = certificates.settings();
-        settings.extend(["memory.limit=16MiB", "node.threads=2"].map(str::to_owned));
+        settings.extend(["memory.limit=16MiB", "node.threads=2", REPAIR_OFTEN].map(str::to_owned));
         settings.push(format!("client.max_clients={CLIENTS}"));
         let settings: Vec<&str> =
             settings.iter().map(String::as_str).chain(own.iter().copied()).collect();

@@ -1,28 +1,25 @@
 //! Alerts whose causes are a host's: its network, which is one of the test's own, and its clock, by
 //! `libfaketime` where that is installed.
 
+use std::env::consts::ARCH;
 use std::path::Path;
-use std::time::Duration;
 
 use super::causes::Watched;
-use crate::support::{namespace, wait_within};
-
-/// What gives a process another time of day.
-const FAKE_TIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
-/// How long it may take until the repair round, which comes once a minute, is late.
-const A_ROUND_LATE: Duration = Duration::from_mins(5);
+use crate::support::skip::skip;
+use crate::support::{namespace, wait_for};
 
 impl Watched {
     /// A node is started with a clock that is seconds ahead.
     pub(crate) fn a_clock_is_wrong(&mut self) {
-        if !Path::new(FAKE_TIME).exists() {
-            println!("left out: a wrong clock, without libfaketime");
+        let library = format!("/usr/lib/{ARCH}-linux-gnu/faketime/libfaketime.so.1");
+        if !Path::new(&library).exists() {
+            skip("no libfaketime, which makes a clock wrong");
             return;
         }
         let node = &mut self.cluster.nodes[2];
         node.terminate();
         let variables =
-            [("LD_PRELOAD", FAKE_TIME), ("FAKETIME", "+3s"), ("DONT_FAKE_MONOTONIC", "1")];
+            [("LD_PRELOAD", library.as_str()), ("FAKETIME", "+3s"), ("DONT_FAKE_MONOTONIC", "1")];
         node.variables = variables.map(|(name, value)| (name.into(), value.into())).to_vec();
         node.start();
         self.cluster.wait_settled(3);
@@ -45,7 +42,7 @@ impl Watched {
     /// A node is alive by its gossip, and no call comes to it.
     pub(crate) fn a_peer_answers_gossip_only(&self) {
         namespace::drop_datagrams(&[self.cluster.nodes[2].address("peer").port()]);
-        wait_within(A_ROUND_LATE, "repair rounds that are cut off are told", || {
+        wait_for("repair rounds that are cut off are told", || {
             self.is_firing("ChickadeeAntiEntropyStalled").then_some(())
         });
         namespace::drop_nothing();
@@ -56,7 +53,7 @@ impl Watched {
     /// round.
     fn is_well_again(&self) {
         self.cluster.wait_settled(3);
-        wait_within(A_ROUND_LATE, "a repair round that came to its end clears the alert", || {
+        wait_for("a repair round that came to its end clears the alert", || {
             self.is_clear("ChickadeeAntiEntropyStalled").then_some(())
         });
         self.clear(&[""]);

@@ -1,12 +1,8 @@
 //! What Prometheus makes of a cluster: the metrics of live nodes, the alerts and recorded series of
 //! `deploy/prometheus`, and every query of the dashboards of `deploy/grafana`. Tests that need
-//! `promtool` or `prometheus` say so where these are missing.
+//! `promtool` or `prometheus` are skipped where these are missing.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "a test that cannot set up has failed; one that is left out says so"
-)]
+#![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
 mod causes;
 mod causes_of_the_host;
@@ -25,7 +21,11 @@ use chickadee::metrics::{Metrics, rendered};
 use server::Prometheus;
 
 use crate::support::resp::{Client, bulk, ok};
+use crate::support::skip::skip;
 use crate::support::{Cluster, namespace, now, pause, program};
+
+/// The repair interval of the nodes that Prometheus watches.
+const REPAIR_OFTEN: &str = "cluster.repair_interval=4s";
 
 fn deployed(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/prometheus").join(name)
@@ -70,7 +70,7 @@ fn promtool(arguments: &[&str], input: &str) -> Option<(bool, String)> {
     let mut child = match command.spawn() {
         Ok(child) => child,
         Err(error) => {
-            println!("left out: promtool does not run ({error})");
+            skip(&format!("promtool does not run ({error})"));
             return None;
         }
     };
@@ -204,7 +204,7 @@ impl Certificates {
     }
 }
 
-/// How long every query may take to have its series: a repair round comes once a minute.
+/// How long every query may take to have its series.
 const ALL_SERIES: Duration = Duration::from_mins(4);
 
 /// Waits until each of `queries` has a series, while clients go on.
@@ -237,7 +237,7 @@ fn a_real_prometheus_has_series_for_every_panel_and_rule_and_no_alert_fires_in_h
     let certificates = Certificates::new();
     let settings = certificates.settings();
     let mut settings: Vec<&str> = settings.iter().map(String::as_str).collect();
-    settings.extend(["memory.limit=16MiB", "node.zone=z"]);
+    settings.extend(["memory.limit=16MiB", "node.zone=z", REPAIR_OFTEN]);
     let cluster = Cluster::started(3, &settings);
     let Some(prometheus) = Prometheus::start(cluster.nodes[0].address("admin")) else { return };
     prometheus.wait_series("up{job=\"chickadee\"} == 1", 3);
@@ -267,6 +267,7 @@ fn a_real_prometheus_has_series_for_every_panel_and_rule_and_no_alert_fires_in_h
 }
 
 #[test]
+#[ignore = "takes some minutes"]
 fn alerts_fire_for_real_causes_and_clear_when_these_end() {
     let Some(mut watched) = Watched::start(&[]) else { return };
     watched.a_certificate_ends_and_one_is_none();

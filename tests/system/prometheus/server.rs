@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::deployed;
+use crate::support::skip::skip;
 use crate::support::{free_port, wait_for};
 
 /// A Prometheus of this test's own.
@@ -30,8 +31,8 @@ impl Prometheus {
         });
         let hasty = hasty.collect::<Vec<_>>().join("\n");
         let hasty = hasty.replace("[5m]", "[10s]").replace("[15m]", "[40s]");
-        // A repair round comes once a minute.
-        let hasty = hasty.replace("_timestamp_seconds > 900", "_timestamp_seconds > 150");
+        // Several times `REPAIR_OFTEN`.
+        let hasty = hasty.replace("_timestamp_seconds > 900", "_timestamp_seconds > 20");
         fs::write(folder.path().join("rules.yml"), hasty).unwrap();
         let config = format!(
             "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [rules.yml]\n\
@@ -51,7 +52,7 @@ impl Prometheus {
         match child {
             Ok(child) => Some(Self { child, port, _folder: folder }),
             Err(error) => {
-                println!("left out: prometheus does not run ({error})");
+                skip(&format!("prometheus does not run ({error})"));
                 None
             }
         }

@@ -9,7 +9,8 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use serde_json::{Value, json};
 
 /// The browser reads from descriptor 3 and writes to 4.
-const SCRIPT: &str = "exec chromium --headless=new --no-sandbox --disable-gpu \
+const SCRIPT: &str = "exec chromium --headless=new --no-sandbox --disable-gpu --no-first-run \
+                      --disable-background-networking --disable-component-update --disable-sync \
                       --remote-debugging-pipe --user-data-dir=\"$0\" 3<&0 4>&1 1>&2 2>/dev/null";
 
 /// How a page is looked at.

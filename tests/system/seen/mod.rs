@@ -1,7 +1,8 @@
 //! What an operator sees: the status page in a real browser, and `top` on a terminal, while a node
 //! dies and the others make its copies anew.
 //!
-//! The browser is Debian's Chromium. `tests/system/seen/run` installs it and runs its test.
+//! The browser is Chromium. `tests/system/seen/run` runs its test and can update the README's
+//! picture.
 
 #![expect(clippy::unwrap_used, reason = "a test whose cluster shows something else has failed")]
 
@@ -15,6 +16,7 @@ use std::thread::JoinHandle;
 
 use browser::{Browser, Look};
 
+use crate::support::skip::skip;
 use crate::support::{Cluster, pause, wait_for};
 
 /// A name that would run if it were put into the page as markup. No node takes such a name, so the
@@ -59,8 +61,12 @@ impl Drop for Shoppers {
 }
 
 #[test]
-#[ignore = "needs Chromium: tests/system/seen/run installs it"]
+#[ignore = "needs Chromium"]
 fn the_page_tells_the_story_of_a_death_until_all_is_whole() {
+    if let Err(error) = Command::new("chromium").arg("--version").output() {
+        skip(&format!("chromium does not run ({error})"));
+        return;
+    }
     let settings = ["cluster.ring_grace=3s", "cluster.name=shop", "memory.limit=64MiB"];
     let mut cluster = Cluster::new(&settings);
     for _ in 0..3 {
@@ -115,7 +121,7 @@ fn the_page_tells_the_story_of_a_death_until_all_is_whole() {
 #[test]
 fn top_shows_the_cluster_until_a_key_ends_it() {
     if Command::new("script").arg("--version").stdout(Stdio::null()).status().is_err() {
-        eprintln!("left out: there is no `script`, which makes a terminal");
+        skip("there is no `script`, which makes a terminal");
         return;
     }
     let mut cluster = Cluster::started(3, &[]);
