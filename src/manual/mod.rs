@@ -18,6 +18,9 @@ pub mod protocol {}
 #[doc = include_str!("performance.md")]
 pub mod performance {}
 
+#[doc = include_str!("testing.md")]
+pub mod testing {}
+
 #[doc = include_str!("glossary.md")]
 pub mod glossary {}
 
