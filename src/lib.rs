@@ -83,6 +83,8 @@ pub mod clock;
 pub mod cluster;
 pub mod command;
 pub mod config;
+#[cfg(test)]
+mod golden;
 pub mod gossip;
 pub mod hlc;
 pub mod limits;

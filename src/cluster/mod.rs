@@ -38,6 +38,8 @@ mod upkeep;
 
 // What is told of all this.
 mod facts;
+#[cfg(test)]
+mod golden;
 mod scene;
 #[cfg(test)]
 mod tests;

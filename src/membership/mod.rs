@@ -22,6 +22,8 @@ mod backchannel;
 mod codec;
 mod commands;
 mod engine;
+#[cfg(test)]
+mod golden;
 mod health;
 mod identity;
 mod member;

@@ -14,6 +14,8 @@ mod certificates;
 mod client;
 mod descriptors;
 mod error;
+#[cfg(test)]
+mod golden;
 mod ground;
 mod keeper;
 mod key_file;

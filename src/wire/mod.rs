@@ -8,6 +8,8 @@
 
 pub mod bundle;
 pub mod frame;
+#[cfg(test)]
+mod golden;
 pub mod hello;
 pub mod keys;
 pub mod member;

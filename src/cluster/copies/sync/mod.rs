@@ -54,7 +54,7 @@ const MESSAGE_AGE_MAX: Duration = Duration::from_millis(100);
 const STEPS_AT_ONCE: u32 = 32;
 
 /// The first message of a sync's stream, from the target.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SyncRequest {
     slots: SlotSet,
     /// Those of which the target has entries: it was the primary under a lower term, or came back.
@@ -65,7 +65,7 @@ struct SyncRequest {
 type Refusals = BTreeMap<Slot, (Term, Option<PrimaryHint>)>;
 
 /// What a target has of a slot.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Had {
     /// About the same as the source.
     Nearly {
@@ -469,5 +469,7 @@ impl Shared {
     }
 }
 
+#[cfg(test)]
+mod golden;
 #[cfg(test)]
 mod tests;

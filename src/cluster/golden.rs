@@ -1,0 +1,293 @@
+//! Pins the values of every type as a node stores, replicates and dumps them, and the numbers that
+//! nodes must agree on (see `crate::golden`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+
+use super::commands::execute::Operation;
+use super::copies::link::ToDrive;
+use super::tests::{cache_beside, node, table_of};
+use super::{Cache, Shared};
+use crate::command::{Id, Seen, parse, transaction, waiting};
+use crate::golden::Golden;
+use crate::peers::memory::MemoryNetwork;
+use crate::peers::{BulkStream, Caller, Serve, Served};
+use crate::resp::Reply;
+use crate::ring::slot_of;
+use crate::store::SlotCopy;
+use crate::types::{Db, Event, Kind, NodeId, Phase, Slot, Term, Version, Zone};
+use crate::wire::message::{Request, Response, Run};
+use crate::wire::raw::{Args, Raw};
+
+const PRIMARY: NodeId = NodeId(0);
+const REPLICA: NodeId = NodeId(1);
+
+/// A value under the key `k`: the commands that write it, and those that read all of it.
+struct Sample {
+    name: &'static str,
+    writes: Vec<String>,
+    reads: &'static [&'static str],
+}
+
+fn sample(name: &'static str, writes: &[&str], reads: &'static [&'static str]) -> Sample {
+    Sample { name, writes: writes.iter().map(|it| (*it).to_owned()).collect(), reads }
+}
+
+const HASH: &[&str] = &["hgetall k", "hget k b", "hpexpiretime k fields 2 a b", "hlen k"];
+const SET: &[&str] = &["smembers k", "sismember k b"];
+const SORTED: &[&str] = &["zrange k 0 -1 withscores", "zscore k b", "zrank k b"];
+const LIST: &[&str] = &["lrange k 0 -1", "lindex k 2"];
+const STREAM: &[&str] = &["xrange k - +", "xinfo groups k", "xpending k g"];
+
+fn small_samples() -> Vec<Sample> {
+    let long = format!("rpush k {}", "x".repeat(300));
+    let stream = [
+        "xadd k 5-6 a 1 b 2",
+        "xadd k 7-8 c 3",
+        "xadd k 9-10 d 4",
+        "xdel k 7-8",
+        "xgroup create k g 0",
+        "xreadgroup group g reader count 1 streams k >",
+    ];
+    vec![
+        sample("string", &["set k value", "setrange k 7 end", "append k s"], &["get k"]),
+        sample("expiring", &["set k value", "pexpireat k 1900000000000"], &["get k"]),
+        sample("hyperloglog", &["pfadd k a b c"], &["pfcount k"]),
+        sample("hash", &["hset k a 1 b 22 c 333", "hset k b two", "hdel k c"], HASH),
+        sample("timed-hash", &["hset k a 1 b 22", "hpexpireat k 1900000000000 fields 1 b"], HASH),
+        sample("set", &["sadd k a b ccc", "srem k a"], SET),
+        sample("zset", &["zadd k 1.5 a -2 b inf c", "zincrby k 0.25 b"], SORTED),
+        sample("geo", &["geoadd k 13.4 52.5 a -71.1 42.4 b"], SORTED),
+        sample("list", &["rpush k a bb", "lpush k ccc", &long, "lset k 1 d"], LIST),
+        sample("stream", &stream, STREAM),
+    ]
+}
+
+/// Values of more than one leaf, which have tables.
+fn large_samples() -> Vec<Sample> {
+    let many = |command: &str, item: fn(usize) -> String| {
+        format!("{command} {}", (0..24).map(item).collect::<Vec<_>>().join(" "))
+    };
+    let entries = (1..=12).map(|n| format!("xadd k {n}-1 field {n:0200}"));
+    let entries = entries.chain(["xgroup create k g 0".to_owned()]).collect();
+    let hash = many("hset k", |n| format!("f{n} {n:0100}"));
+    let set = many("sadd k", |n| format!("{n:0100}"));
+    let sorted = many("zadd k", |n| format!("{n}.5 {n:0100}"));
+    let list = many("rpush k", |n| format!("{n:0100}"));
+    vec![
+        sample("large-hash", &[&hash, "hset k b 2", "hdel k f3"], HASH),
+        sample("large-set", &[&set, "sadd k b"], SET),
+        sample("large-zset", &[&sorted, "zadd k 7 b"], SORTED),
+        sample("large-list", &[&list, "lpop k"], LIST),
+        Sample { name: "large-stream", writes: entries, reads: STREAM },
+    ]
+}
+
+fn samples() -> impl Iterator<Item = Sample> {
+    small_samples().into_iter().chain(large_samples())
+}
+
+fn slot() -> Slot {
+    slot_of(b"k")
+}
+
+/// A node of two, whose copy of the slot is out of sync.
+fn member(me: NodeId) -> Arc<Shared> {
+    let table = Arc::new(table_of(me, &[(0, Phase::Active), (1, Phase::Active)]));
+    let shared = node(Arc::clone(&table));
+    shared.publish(table);
+    shared
+}
+
+fn with_copy(shared: Arc<Shared>, copy: SlotCopy) -> Arc<Shared> {
+    let term = Term { counter: 3, node: PRIMARY.tag() };
+    shared.store.lock(slot()).header_mut(slot()).copy = copy.under(term);
+    shared
+}
+
+fn primary() -> Arc<Shared> {
+    with_copy(member(PRIMARY), SlotCopy::PRIMARY)
+}
+
+/// Executes a command, which must not fail, and returns its reply.
+fn execute(shared: &Shared, args: &[&[u8]], to_drive: &mut ToDrive) -> Vec<u8> {
+    let row = parse::resolve(args).unwrap();
+    let run = Run {
+        command: row.id.wire(),
+        db: Db::new(2).unwrap(),
+        resp3: false,
+        failover: false,
+        term: 0,
+        slot: slot(),
+        room: 1 << 20,
+        args: Args::Borrowed(args),
+    };
+    let mut reply = Vec::new();
+    let operation = Operation { row, run: &run, now: shared.clock.wall(), place: None };
+    drop(shared.execute(operation, (&mut reply).into(), to_drive));
+    assert!(reply.first().is_some_and(|it| *it != b'-'), "{}: {}", row.name, reply.escape_ascii());
+    reply
+}
+
+fn run(shared: &Shared, command: &str, to_drive: &mut ToDrive) -> Vec<u8> {
+    execute(shared, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>(), to_drive)
+}
+
+impl Sample {
+    fn written(&self) -> Arc<Shared> {
+        let shared = primary();
+        for command in &self.writes {
+            run(&shared, command, &mut ToDrive::new());
+        }
+        shared
+    }
+
+    /// Makes a node the primary, and returns its replies to the reads.
+    fn read(&self, shared: Arc<Shared>) -> Vec<String> {
+        let shared = with_copy(shared, SlotCopy::PRIMARY);
+        let read = |it: &&str| run(&shared, it, &mut ToDrive::new()).escape_ascii().to_string();
+        self.reads.iter().chain(&["type k"]).map(read).collect()
+    }
+}
+
+fn digest(shared: &Shared) -> u64 {
+    shared.store.lock(slot()).header(slot()).digest()
+}
+
+fn snapshot_piece(shared: &Shared) -> Vec<u8> {
+    let mut piece = Vec::new();
+    assert_eq!(shared.snapshot_piece(slot(), 0, &mut piece), (1, None));
+    piece
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_blocks_and_digests_of_every_type_keep_their_bytes() {
+    let mut golden = Golden::open("values");
+    for sample in samples() {
+        let (name, written, loaded) = (sample.name, sample.written(), member(PRIMARY));
+        let pinned = golden.check(name, &snapshot_piece(&written));
+        assert_eq!(loaded.load_piece(&pinned).unwrap().keys, 1, "{name}");
+        golden.check(&format!("{name}.digest"), &digest(&written).to_be_bytes());
+        assert_eq!(digest(&loaded), digest(&written), "{name}");
+        assert_eq!(sample.read(loaded), sample.read(written), "{name}");
+    }
+    for kind in Kind::ALL {
+        for name in [kind.name().to_owned(), format!("large-{}", kind.name())] {
+            assert!(samples().any(|sample| sample.name == name), "{name} has no sample");
+        }
+    }
+
+    let (flushed, loaded) = (primary(), member(PRIMARY));
+    let floor = |clock| Version { term: 2, clock, origin: 0x0708_090a };
+    flushed.store.lock(slot()).set_floor(slot(), None, floor(0x0102));
+    flushed.store.lock(slot()).set_floor(slot(), Db::new(5), floor(0x0304));
+    for command in ["set k value", "del k"] {
+        run(&flushed, command, &mut ToDrive::new());
+    }
+    loaded.load_piece(&golden.check("floors-and-tombstone", &snapshot_piece(&flushed))).unwrap();
+    assert_eq!(loaded.answer_list(slot(), 0), flushed.answer_list(slot(), 0));
+    golden.finish();
+}
+
+#[tokio::test(start_paused = true)]
+async fn dumps_keep_their_bytes() {
+    let mut golden = Golden::open("dumps");
+    // A dump has items and no blocks, so a large value is no other case.
+    for sample in small_samples() {
+        let (written, restored) = (sample.written(), primary());
+        let reply = run(&written, "dump k", &mut ToDrive::new());
+        let Ok(Some((Reply::Bulk(dump), _))) = Reply::decode(&reply) else { panic!("no dump") };
+        let pinned = golden.check(sample.name, &dump);
+        execute(&restored, &[b"restore", b"k", b"0", &pinned], &mut ToDrive::new());
+        assert_eq!(sample.read(restored), sample.read(written), "{}", sample.name);
+    }
+    golden.finish();
+}
+
+/// A replica that passes on the batches that it is sent.
+struct Recorder(mpsc::Sender<Vec<u8>>);
+
+impl Serve for Recorder {
+    fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> Served {
+        let Some(Request::Replicate(Raw(batch))) = Request::decode(request) else {
+            panic!("not a batch");
+        };
+        self.0.try_send(batch.to_vec()).unwrap();
+        Served::Now(Response::Replicated(Vec::new()).encode())
+    }
+
+    fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_changes_of_every_type_keep_their_bytes() {
+    let mut golden = Golden::open("changes");
+    for sample in samples() {
+        let (network, (sender, mut batches)) = (MemoryNetwork::new(), mpsc::channel(1));
+        let _recorder = network.join(REPLICA, Arc::new(Recorder(sender)));
+        let cache: Cache = cache_beside(primary(), &network);
+        let mut sent = Vec::new();
+        for command in &sample.writes {
+            let mut to_drive = ToDrive::new();
+            run(&cache.shared, command, &mut to_drive);
+            cache.drive(to_drive);
+            let batch = crate::clock::within(Duration::from_secs(1), batches.recv()).await;
+            sent.extend(batch.flatten().expect("each write is replicated"));
+        }
+        let replica = with_copy(member(REPLICA), SlotCopy::IN_SYNC);
+        let outcomes = replica.apply_batch(PRIMARY, &golden.check(sample.name, &sent));
+        assert_eq!(outcomes, Response::Replicated(Vec::new()), "{}", sample.name);
+        assert_eq!(digest(&replica), digest(&cache.shared), "{}", sample.name);
+        assert_eq!(sample.read(replica), sample.read(Arc::clone(&cache.shared)), "{}", sample.name);
+    }
+    golden.finish();
+}
+
+/// The tests of `ring` pin the placement, and those of `command::table` the numbers of commands.
+#[tokio::test(start_paused = true)]
+async fn the_numbers_that_nodes_agree_on_stay() {
+    let (mut golden, shared) = (Golden::open("numbers"), member(PRIMARY));
+    for key in ["key", "{user}.name", "{}x", "a-name-of-more-than-sixteen-bytes"] {
+        golden.check(&format!("slot.{key}"), &slot_of(key.as_bytes()).get().to_be_bytes());
+        let hash = shared.store.key_hash(&[&[3], key.as_bytes()].concat());
+        golden.check(&format!("hash.{key}"), &hash.to_be_bytes());
+    }
+    golden.check("tag.node", &NodeId(0x0102_0304 << 70 | 5).tag().to_be_bytes());
+    golden.check("tag.zone", &"north".parse::<Zone>().unwrap().tag().to_be_bytes());
+    golden.check("heard", &shared.view().heard_fingerprint().to_be_bytes());
+    for kind in Kind::ALL {
+        let pinned = golden.check(&format!("type.{}", kind.name()), &[kind.number()]);
+        assert_eq!(Kind::numbered(pinned[0]), Some(kind));
+    }
+    for event in (0..=u8::MAX).filter_map(Event::numbered) {
+        let pinned = golden.check(&format!("event.{}", event.name()), &[event.number()]);
+        assert_eq!(Event::numbered(pinned[0]), Some(event));
+    }
+    let args: [&[u8]; 7] = [b"xreadgroup", b"group", b"team", b"ada", b"streams", b"k", b">"];
+    let pinned = golden.check("mark.group", &waiting::mark(Id::XReadGroup.row(), &args, b">"));
+    assert_eq!(waiting::group_of(&pinned), b"team");
+    golden.finish();
+}
+
+#[test]
+fn the_arguments_of_a_transaction_keep_their_bytes() {
+    let mut golden = Golden::open("transaction");
+    let version = Version { term: 0x0102, clock: 0x0304_0506_0708, origin: 0x090a_0b0c };
+    let (seen, db) = (Seen { version, is_live: true }, Db::new(6).unwrap());
+    let mut args = transaction::begin();
+    transaction::put_watch(&mut args, db, Bytes::from("watched"), Some(seen));
+    let command = ["hset", "key", "field", "value"];
+    transaction::put(&mut args, Id::HSet.row(), db, command.map(Bytes::from).into_iter());
+    let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+    let pinned = golden.check("exec", &postcard::to_stdvec(&Args::Borrowed(&args)).unwrap());
+    let decoded: Args<'_> = postcard::from_bytes(&pinned).unwrap();
+    let steps: Vec<_> = transaction::steps(Id::Exec.row(), Db::default(), &decoded).collect();
+    let [watch, write] = steps[..] else { panic!("{steps:?}") };
+    assert_eq!(watch.compared().map(|(_, seen)| Seen::from_bytes(seen)), Some(Some(seen)));
+    assert_eq!((write.row.id, write.db), (Id::HSet, db));
+    assert_eq!(write.args, command.map(str::as_bytes));
+    golden.finish();
+}

@@ -1,0 +1,140 @@
+//! Golden bytes: the encodings that released programs write, for the tests that pin them.
+//!
+//! Each text file in this folder has one `name hex` line per encoding. The tests are the
+//! `golden.rs` files beside the encoders. They check both directions: a value encodes to its line,
+//! and the line decodes to the value.
+//!
+//! A released line never changes, because other nodes and stored files depend on it. A new message
+//! gets a new line: add a sample to the test, and copy the line that the failure prints. For this
+//! reason nothing rewrites the files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{Debug, Write};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+/// The lines of one file that are not checked yet, and the faults found so far.
+pub(crate) struct Golden {
+    unchecked: BTreeMap<String, Vec<u8>>,
+    faults: Vec<String>,
+}
+
+impl Golden {
+    /// Reads the file `<name>.txt`.
+    pub(crate) fn open(name: &str) -> Self {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/golden/{name}.txt"));
+        let text = std::fs::read_to_string(path).unwrap();
+        let mut unchecked = BTreeMap::new();
+        for line in text.lines().filter(|line| !line.starts_with('#')) {
+            let (name, hex) = line.split_once(' ').unwrap();
+            assert!(unchecked.insert(name.to_owned(), from_hex(hex)).is_none(), "{name} twice");
+        }
+        Self { unchecked, faults: Vec::new() }
+    }
+
+    /// Compares an encoding with its line. Returns the bytes of the line, to be decoded.
+    pub(crate) fn check(&mut self, name: &str, encoded: &[u8]) -> Vec<u8> {
+        let Some(pinned) = self.unchecked.remove(name) else {
+            self.faults.push(format!("not pinned yet: {name} {}", to_hex(encoded)));
+            return encoded.to_vec();
+        };
+        let (was, is) = (to_hex(&pinned), to_hex(encoded));
+        assert!(was == is, "the released bytes of {name} changed\nwas {was}\nis  {is}");
+        pinned
+    }
+
+    /// Checks a value that travels as postcard, in both directions.
+    pub(crate) fn check_postcard<T>(&mut self, name: &str, value: &T) -> Vec<u8>
+    where
+        T: Serialize + for<'de> Deserialize<'de> + PartialEq + Debug,
+    {
+        let pinned = self.check(name, &postcard::to_stdvec(value).unwrap());
+        let (decoded, rest) = postcard::take_from_bytes::<T>(&pinned).unwrap();
+        assert_eq!((&decoded, rest), (value, &[][..]), "{name}");
+        pinned
+    }
+
+    /// Checks samples of an enum, which must cover all its variants.
+    pub(crate) fn check_enum<T>(&mut self, name: &str, samples: &[T])
+    where
+        T: Serialize + for<'de> Deserialize<'de> + PartialEq + Debug,
+    {
+        let mut names = SampleNames::new(name);
+        let pinned = samples.iter().map(|it| self.check_postcard(&names.next(it), it));
+        assert_all_variants::<T>(&pinned.collect::<Vec<_>>());
+    }
+
+    /// Fails if a sample has no line, or a line has no sample.
+    pub(crate) fn finish(mut self) {
+        self.faults.extend(self.unchecked.keys().map(|name| format!("no sample for {name}")));
+        assert!(self.faults.is_empty(), "\n{}\n", self.faults.join("\n"));
+    }
+}
+
+/// Names samples by their variants: `Request.Run`, then `Request.Run.2`.
+pub(crate) struct SampleNames {
+    prefix: String,
+    counts: BTreeMap<String, usize>,
+}
+
+impl SampleNames {
+    pub(crate) fn new(prefix: &str) -> Self {
+        Self { prefix: prefix.to_owned(), counts: BTreeMap::new() }
+    }
+
+    pub(crate) fn next(&mut self, sample: &impl Debug) -> String {
+        let variant: String =
+            format!("{sample:?}").chars().take_while(char::is_ascii_alphanumeric).collect();
+        let name = format!("{}.{variant}", self.prefix);
+        let count = self.counts.entry(variant).or_default();
+        *count += 1;
+        if *count == 1 { name } else { format!("{name}.{count}") }
+    }
+}
+
+/// Fails unless every variant of the enum `T` is among the encoded samples. The decoder is asked
+/// which variants exist, so a new one cannot be overlooked.
+pub(crate) fn assert_all_variants<'de, T: Deserialize<'de>>(samples: &[Vec<u8>]) {
+    static INDEXES: [[u8; 1]; 128] = {
+        let mut indexes = [[0]; 128];
+        let mut index = 0_u8;
+        while index < 128 {
+            indexes[index as usize] = [index];
+            index += 1;
+        }
+        indexes
+    };
+    // A known variant with fields fails too, but because its bytes end early.
+    let exists = |index: &&'static [u8; 1]| {
+        !matches!(postcard::from_bytes::<T>(*index), Err(postcard::Error::SerdeDeCustom))
+    };
+    let variants: BTreeSet<u8> = INDEXES.iter().filter(exists).map(|[index]| *index).collect();
+    let sampled: BTreeSet<u8> = samples.iter().map(|bytes| bytes[0]).collect();
+    assert_eq!(sampled, variants, "each variant of {} needs a sample", std::any::type_name::<T>());
+}
+
+fn to_hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut hex, byte| {
+        write!(hex, "{byte:02x}").unwrap();
+        hex
+    })
+}
+
+fn from_hex(hex: &str) -> Vec<u8> {
+    let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+    (0..hex.len()).step_by(2).map(byte).collect()
+}
+
+#[test]
+#[should_panic(expected = "each variant of")]
+fn a_variant_without_a_sample_is_noticed() {
+    assert_all_variants::<Result<u8, u8>>(&[vec![0, 7]]);
+}
+
+#[test]
+#[should_panic(expected = "the released bytes of sample changed")]
+fn a_changed_byte_is_noticed() {
+    let unchecked = BTreeMap::from([("sample".to_owned(), vec![1, 2])]);
+    Golden { unchecked, faults: Vec::new() }.check("sample", &[1, 3]);
+}

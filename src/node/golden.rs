@@ -1,0 +1,117 @@
+//! Pins the files of the data folder, and what is derived from the secret (see `crate::golden`).
+//! The pieces within a snapshot file are pinned by `cluster::golden`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::key_file::KeyFile;
+use super::start;
+use crate::config::Config;
+use crate::golden::Golden;
+use crate::metrics::Metrics;
+use crate::persist::{
+    Files, MemoryStorage, NodeFile, Seed, SnapshotHead, SnapshotReader, SnapshotWriter, Storage,
+};
+use crate::rng::Randomness;
+use crate::tasks::Executor;
+use crate::tls::{FileSeal, Secret};
+use crate::types::{ClusterFacts, ClusterName, Generation, NodeId, WallMillis};
+use crate::wire::keys::{KeyBytes, KeyRingRecord};
+
+const NODE: NodeId = NodeId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
+
+fn cluster() -> ClusterName {
+    "flock".parse().unwrap()
+}
+
+fn secret() -> Secret {
+    Secret::from_random(*b"thirty-two bytes of a new secret")
+}
+
+/// Checks the file `name` of `written`, and returns a storage that has the pinned file.
+fn check_file(golden: &mut Golden, line: &str, name: &str, written: &dyn Storage) -> MemoryStorage {
+    let pinned = MemoryStorage::default();
+    pinned.write(name, &golden.check(line, &written.read(name).unwrap().unwrap())).unwrap();
+    pinned
+}
+
+#[test]
+fn the_node_file_keeps_its_bytes() {
+    let mut golden = Golden::open("node_file");
+    let facts = ClusterFacts {
+        name: cluster(),
+        replicas: 3,
+        virtual_nodes: 300,
+        ring_grace: Duration::new(301, 302),
+        tombstone_grace: Duration::new(303, 304),
+        revision: 305,
+        origin: 306,
+    };
+    let seed = |node, peer: &str| Seed { node: NodeId(node), peer: peer.parse().unwrap() };
+    let member = NodeFile {
+        node: NODE,
+        generation: Generation(307),
+        clock_high: 308,
+        facts: Some(facts),
+        members: vec![seed(309, "10.1.2.3:7401"), seed(310, "[2001:db8::7]:7402")],
+    };
+    let new = NodeFile { facts: None, members: Vec::new(), ..member.clone() };
+    for (line, file) in [("member", member), ("new", new)] {
+        let written = MemoryStorage::default();
+        file.write(&written).unwrap();
+        let pinned = check_file(&mut golden, line, "node", &written);
+        assert_eq!(NodeFile::read(&pinned).unwrap(), Some(file));
+    }
+    golden.finish();
+}
+
+#[test]
+fn the_snapshot_file_keeps_its_bytes() {
+    let (mut golden, written) = (Golden::open("snapshot_file"), MemoryStorage::default());
+    let taken_at = WallMillis(0x2122_2324_2526);
+    let head = SnapshotHead { node: NODE, taken_at, clock: 0x3132_3334_3536 };
+    let mut writer = SnapshotWriter::begin(&written, head).unwrap();
+    writer.put(b"one piece").unwrap();
+    writer.put(b"another").unwrap();
+    writer.commit().unwrap();
+    let pinned = check_file(&mut golden, "file", "snapshot", &written);
+    let mut reader = SnapshotReader::open(&pinned).unwrap().unwrap();
+    assert_eq!(reader.head, head);
+    let pieces: Vec<_> = std::iter::from_fn(|| reader.next_body().unwrap()).collect();
+    assert_eq!(pieces, [&b"one piece"[..], b"another"]);
+    golden.finish();
+}
+
+/// The nonce of the file is random. So the written file is opened, and sealed with a fixed one.
+#[tokio::test]
+async fn the_key_ring_file_keeps_its_bytes() {
+    let (mut golden, storage) = (Golden::open("key_file"), MemoryStorage::default());
+    let waiting = Metrics::unregistered().cluster.files_waiting;
+    let files = Files::new(Arc::new(storage.clone()), Executor::Caller, waiting);
+    let keys = vec![(4, KeyBytes([0x44; 32])), (200, KeyBytes([0x55; 32]))];
+    let record = KeyRingRecord { revision: 300, origin: 301, primary: 200, keys };
+    let file = KeyFile::new(&secret(), &cluster(), Randomness::from_seed(1));
+    file.write(&record, files).await;
+    let seal = FileSeal::new(&secret(), b"CHKKEYS1", cluster());
+    let plain = seal.open(&storage.read("keys").unwrap().unwrap()).unwrap();
+    let plain = golden.check("plain", &plain);
+    storage.write("keys", &golden.check("sealed", &seal.seal(*b"twelve bytes", &plain))).unwrap();
+    assert_eq!(file.read(&storage, &secret()).unwrap().to_record(), record);
+    golden.finish();
+}
+
+#[tokio::test]
+async fn what_is_derived_from_the_secret_stays() {
+    let mut golden = Golden::open("secret");
+    let text = golden.check("file", secret().to_file_text().as_bytes());
+    let secret = Secret::parse(&text).unwrap();
+    golden.check("authority", secret.ca_seed(&cluster()).as_slice());
+    golden.check("gossip", secret.gossip_key(&cluster()).as_slice());
+    golden.check("digest", &secret.digest_seed(&cluster()).to_be_bytes());
+    let folder = tempfile::tempdir().unwrap();
+    let config = Config::on_loopback("ada".parse().unwrap(), folder.path());
+    let node = start::on_threads(config, Arc::new(MemoryStorage::default())).await.unwrap();
+    let hash = node.inner.shared.store().key_hash(b"\x03key");
+    golden.check("key-hash-without-a-secret", &hash.to_be_bytes());
+    golden.finish();
+}

@@ -1,0 +1,27 @@
+//! Pins the bytes of everything that travels between nodes over QUIC (see `crate::golden`).
+//!
+//! Neighbouring fields of a sample have different values, so that swapped fields show.
+
+mod items;
+mod members;
+mod messages;
+
+use crate::types::{Db, NodeId, Slot, SlotSet, Term, Version};
+
+const NODE: NodeId = NodeId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
+const OTHER_NODE: NodeId = NodeId(0xf1f2_f3f4_f5f6_f7f8_f9fa_fbfc_fdfe_ff11);
+const TERM: Term = Term { counter: 0x0121, node: 0x2223_2425 };
+const VERSION: Version = Version { term: 0x0131, clock: 0x3233_3435_3637, origin: 0x3839_3a3b };
+
+fn slot(number: u16) -> Slot {
+    Slot::new(number).unwrap()
+}
+
+/// A set of one range and one single slot, from `first` on.
+fn slots(first: u16) -> SlotSet {
+    [0, 1, 2, 300].into_iter().map(|offset| slot(first.saturating_add(offset))).collect()
+}
+
+fn db(number: u8) -> Db {
+    Db::new(number).unwrap()
+}
