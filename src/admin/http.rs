@@ -396,6 +396,8 @@ mod tests {
             ("/", "evil.example", "HTTP/1.1 403 Forbidden"),
             ("/v1/status", "127.0.0.1:9400", "HTTP/1.1 200 OK"),
             ("/healthz", "balancer.example", "HTTP/1.1 200 OK"),
+            ("/readyz", "balancer.example", "HTTP/1.1 200 OK"),
+            ("/metrics", "cache1.example.com:9400", "HTTP/1.1 200 OK"),
         ] {
             let tcp = TcpStream::connect(address).await.unwrap();
             assert_eq!(first_line(tcp, &ask(what, host)).await, answer, "{what} {host}");

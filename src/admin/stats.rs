@@ -6,6 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::metrics::Metrics;
 
+/// Deprecated names of figures, each with its current name.
+const ALIASES: [(&str, &str); 5] = [
+    ("deputy_takeovers_total", "failovers_total"),
+    ("handovers_total_released", "handovers_total_given"),
+    ("slots_acting", "slots_primary"),
+    ("slots_incomplete", "slots_out_of_sync"),
+    ("slots_owner", "slots_preferred"),
+];
+
 /// Totals since the node's start, and levels of this moment. Every counter and gauge of the catalog
 /// is there once, its series added up, under its name without the prefix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,7 +33,18 @@ impl Stats {
             let name = std::iter::once(short).chain(labels).collect::<Vec<_>>().join("_");
             *stats.entry(name).or_insert(0.0) += sample.value;
         }
-        Self(stats)
+        Self(stats).with_aliases()
+    }
+
+    /// Returns these figures with both names for each one that has a deprecated name.
+    #[must_use]
+    pub fn with_aliases(mut self) -> Self {
+        for (alias, name) in ALIASES {
+            if let Some(&value) = self.0.get(name).or_else(|| self.0.get(alias)) {
+                self.0.extend([(alias.to_owned(), value), (name.to_owned(), value)]);
+            }
+        }
+        self
     }
 }
 
@@ -84,6 +104,18 @@ mod tests {
         assert_eq!((read[0].name, read[0].value.to_string().as_str()), ("a", "2.5"));
         assert_eq!(read[0].labels, [("x", "1\\\"}"), ("y", "")]);
         assert_eq!((read[1].name, read[1].value.to_string().as_str()), ("b", "1"));
+    }
+
+    #[test]
+    fn a_deprecated_name_has_the_value_of_the_current_one() {
+        let (metrics, handle) = Metrics::new();
+        metrics.cluster.failovers.increment(1);
+        metrics.cluster.handovers_given.increment(2);
+        metrics.view.primary.set(3.0);
+        metrics.view.out_of_sync.set(4.0);
+        metrics.view.preferred.set(5.0);
+        let stats = Stats::from_metrics(&handle.render()).0;
+        assert_eq!(ALIASES.map(|(alias, _)| stats[alias].to_string()), ["1", "2", "3", "4", "5"]);
     }
 
     #[test]

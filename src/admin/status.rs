@@ -1,7 +1,8 @@
 //! What admin HTTP tells, as structs that are its JSON and the command line's tables.
 //!
 //! Names are a contract with scripts and dashboards: fields are added, never renamed. Times are
-//! RFC 3339, spans seconds, sizes bytes.
+//! RFC 3339, spans seconds, sizes bytes. A field that has a newer name stays as a deprecated alias
+//! with the same value.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -170,6 +171,18 @@ pub struct RingStatus {
     pub slots_out_of_sync: u32,
     /// Slots of which it is the primary and which have fewer copies in sync than configured.
     pub slots_under_replicated: u32,
+    /// Deprecated alias of `slots_preferred`.
+    #[deprecated(note = "use `slots_preferred`")]
+    #[serde(default)]
+    pub slots_owned: u32,
+    /// Deprecated alias of `slots_primary`.
+    #[deprecated(note = "use `slots_primary`")]
+    #[serde(default)]
+    pub slots_acting: u32,
+    /// Deprecated alias of `slots_out_of_sync`.
+    #[deprecated(note = "use `slots_out_of_sync`")]
+    #[serde(default)]
+    pub slots_incomplete: u32,
 }
 
 /// The store.
@@ -270,6 +283,10 @@ pub struct RingNode {
     pub slots_preferred: u32,
     /// Slots of which it is replica.
     pub slots_replica: u32,
+    /// Deprecated alias of `slots_preferred`.
+    #[deprecated(note = "use `slots_preferred`")]
+    #[serde(default)]
+    pub slots_owned: u32,
 }
 
 /// A node's part in a slot.
@@ -277,9 +294,18 @@ pub struct RingNode {
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// It runs the slot's commands now.
+    #[serde(alias = "owner")]
     Primary,
     /// It holds a copy, or is to get one.
     Replica,
+}
+
+impl Role {
+    /// Deprecated alias of [`Role::Primary`]. It is a constant and not a variant, so a `match` with
+    /// either name beside `Replica` is exhaustive.
+    #[deprecated(note = "use `Role::Primary`, or the field `preferred` for the preferred primary")]
+    #[expect(non_upper_case_globals, reason = "it stands in for a variant")]
+    pub const Owner: Self = Self::Primary;
 }
 
 /// `GET /v1/ring/locate?key=`: the nodes that should have a key.
@@ -308,6 +334,14 @@ pub struct Replica {
     pub state: MemberState,
     /// Whether its copy is in sync, as far as this node knows.
     pub in_sync: bool,
+    /// Deprecated alias of `in_sync`.
+    #[deprecated(note = "use `in_sync`")]
+    #[serde(default)]
+    pub complete: bool,
+    /// Deprecated alias of `role == Role::Primary`.
+    #[deprecated(note = "use `role == Role::Primary`")]
+    #[serde(default)]
+    pub acting: bool,
 }
 
 /// `GET /v1/explain?key=`: what each replica has of a key, asked just now.
@@ -380,6 +414,14 @@ pub struct SlotRow {
     /// Up to when the node is known to have every record, by the clock of the slot's primary;
     /// `None` before the two copies were compared, and at the primary itself.
     pub as_of: Option<Stamp>,
+    /// Deprecated alias of `in_sync`.
+    #[deprecated(note = "use `in_sync`")]
+    #[serde(default)]
+    pub complete: bool,
+    /// Deprecated alias of `role == Some(Role::Primary)`.
+    #[deprecated(note = "use `role == Some(Role::Primary)`")]
+    #[serde(default)]
+    pub acting: bool,
 }
 
 /// Which slots are asked for.

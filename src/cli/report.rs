@@ -103,6 +103,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(deprecated, reason = "fills the aliases")]
     fn slots_are_summed_up_by_role() {
         let row = |slot, role, in_sync| SlotRow {
             slot,
@@ -112,6 +113,8 @@ mod tests {
             keys: 10,
             digest: String::new(),
             as_of: None,
+            complete: in_sync,
+            acting: role == Some(Role::Primary),
         };
         let slots = [
             row(1, Some(Role::Replica), true),

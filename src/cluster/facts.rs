@@ -32,6 +32,9 @@ pub struct MoveCounts {
     pub synced: usize,
     /// How often the node was fenced.
     pub fences: u64,
+    /// Deprecated alias of `synced`.
+    #[deprecated(note = "use `synced`")]
+    pub filled: usize,
 }
 
 /// How many slots this node has to do with.
@@ -45,6 +48,15 @@ pub struct SlotCounts {
     pub primary: usize,
     /// Slots of its replica sets that are not in sync here.
     pub out_of_sync: usize,
+    /// Deprecated alias of `preferred`.
+    #[deprecated(note = "use `preferred`")]
+    pub owned: usize,
+    /// Deprecated alias of `primary`.
+    #[deprecated(note = "use `primary`")]
+    pub acting: usize,
+    /// Deprecated alias of `out_of_sync`.
+    #[deprecated(note = "use `out_of_sync`")]
+    pub incomplete: usize,
 }
 
 /// A slot as this node holds it.
@@ -80,6 +92,15 @@ pub struct LocatedReplica {
     pub in_sync: bool,
     /// Whether it says that it is the primary.
     pub primary: bool,
+    /// Deprecated alias of `preferred`.
+    #[deprecated(note = "use `preferred`")]
+    pub owner: bool,
+    /// Deprecated alias of `in_sync`.
+    #[deprecated(note = "use `in_sync`")]
+    pub complete: bool,
+    /// Deprecated alias of `primary`.
+    #[deprecated(note = "use `primary`")]
+    pub acting: bool,
 }
 
 /// A copy of a key at a node.
@@ -102,6 +123,7 @@ impl Shared {
     }
 
     /// How many slots this node has to do with.
+    #[expect(deprecated, reason = "fills the aliases")]
     pub fn slot_counts(&self) -> SlotCounts {
         let view = self.view.load();
         let own = self.own_report();
@@ -115,7 +137,12 @@ impl Shared {
             }
             counts.out_of_sync += usize::from(place.is_some() && !own.in_sync.contains(slot));
         }
-        counts
+        SlotCounts {
+            owned: counts.preferred,
+            acting: counts.primary,
+            incomplete: counts.out_of_sync,
+            ..counts
+        }
     }
 
     /// The slots of which this node is the primary.
@@ -162,11 +189,14 @@ impl Shared {
     }
 
     /// How often slots moved to this node since its start.
+    #[expect(deprecated, reason = "fills the aliases")]
     pub fn tallies(&self) -> MoveCounts {
+        let synced = self.synced.load(Ordering::Relaxed);
         MoveCounts {
             taken_over: self.taken_over.load(Ordering::Relaxed),
-            synced: self.synced.load(Ordering::Relaxed),
+            synced,
             fences: self.fence.count(),
+            filled: synced,
         }
     }
 
@@ -179,8 +209,10 @@ impl Shared {
     }
 
     /// What the last round of the reconciler found.
+    #[expect(deprecated, reason = "fills the alias")]
     pub fn progress(&self) -> Progress {
-        *lock(&self.progress)
+        let progress = *lock(&self.progress);
+        Progress { complete: progress.in_sync, ..progress }
     }
 
     /// Bytes queued for a peer.
@@ -214,6 +246,7 @@ impl Shared {
     }
 
     /// The replica set of a key's slot, with what its members say of it.
+    #[expect(deprecated, reason = "fills the aliases")]
     pub fn locate_key(&self, name: &[u8]) -> (Slot, Vec<LocatedReplica>) {
         let slot = slot_of(name);
         let view = self.view.load();
@@ -225,11 +258,17 @@ impl Shared {
             } else {
                 peers.get(&placed.node).map(|word| &word.report)
             };
+            let preferred = place == 0;
+            let in_sync = word.is_some_and(|word| word.in_sync.contains(slot));
+            let primary = word.is_some_and(|word| word.primary.contains(slot));
             LocatedReplica {
                 node: placed.node,
-                preferred: place == 0,
-                in_sync: word.is_some_and(|word| word.in_sync.contains(slot)),
-                primary: word.is_some_and(|word| word.primary.contains(slot)),
+                preferred,
+                in_sync,
+                primary,
+                owner: preferred,
+                complete: in_sync,
+                acting: primary,
             }
         });
         (slot, replicas.collect())

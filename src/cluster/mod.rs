@@ -37,6 +37,7 @@ mod serve;
 mod upkeep;
 
 // What is told of all this.
+mod aliases;
 mod facts;
 #[cfg(test)]
 mod golden;
@@ -55,6 +56,8 @@ use ownership::{fence, reconcile};
 pub use crate::store::Access;
 /// Made by the front end's [`Cache::warm`], carried by its commands.
 pub use crate::store::KeyPlace;
+#[expect(deprecated, reason = "the aliases stay public")]
+pub use aliases::SlotReport;
 pub use assemble::ClusterParts;
 pub use commands::bundle::{Bundles, Came, InBundle, Sent};
 pub use commands::call::{CommandCall, Port, Started};

@@ -461,7 +461,8 @@ const AFTER_CLIENT: &[Setting] = &[
                through the browser of someone who opens a page there. So a request must name an \
                address, a name without a dot or below `local` or `internal`, this node, or a host \
                of `cluster.join`. Add other names that lead to this node, such as \
-               `cache1.example.com`, or `.example.com` for all names below it.",
+               `cache1.example.com`, or `.example.com` for all names below it. `/metrics`, \
+               `/healthz` and `/readyz` answer under any name.",
         put: |c, v| c.admin.hosts = v.texts(),
         get: |c| match c.admin.hosts.as_slice() {
             [] => Value::Nothing,

@@ -5,6 +5,7 @@
 //! one process. Series with the label `peer` are rendered from the member table by `admin`, because
 //! a recorder cannot forget a departed peer.
 
+pub mod aliases;
 pub mod commands;
 mod families;
 mod process;
@@ -150,6 +151,7 @@ impl Metrics {
             TransportMetrics::ROWS,
             commands::ROWS,
             process::ROWS,
+            aliases::ROWS,
         ]
         .into_iter()
         .flatten()

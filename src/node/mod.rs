@@ -305,6 +305,7 @@ impl Inner {
         gauges.ready.set(if self.reasons().is_empty() { 1.0 } else { 0.0 });
         self.recorder.run_upkeep();
         let mut text = self.recorder.render();
+        text.push_str(&crate::metrics::aliases::render(&text));
         text.push_str(&self.render_commands());
         text
     }

@@ -71,7 +71,7 @@ impl NodeSource {
             Lack::Phase(phase) => format!("{name} is {phase}"),
             Lack::Fenced => format!("{name} is fenced"),
             Lack::OtherPlacement => format!("{name} has another placement"),
-            Lack::OutOfSync(slots) => format!("{slots} slots of {name} are not in_sync"),
+            Lack::OutOfSync(slots) => format!("{slots} slots of {name} are not in sync"),
         }
     }
 
@@ -82,6 +82,7 @@ impl NodeSource {
 }
 
 impl Source for NodeSource {
+    #[expect(deprecated, reason = "fills the aliases")]
     fn status(&self) -> Status {
         let node = &self.0;
         let view = node.shared.view();
@@ -119,6 +120,9 @@ impl Source for NodeSource {
                 slots_primary: count(slots.primary),
                 slots_out_of_sync: count(slots.out_of_sync),
                 slots_under_replicated: count(node.shared.progress().under_replicated),
+                slots_owned: count(slots.preferred),
+                slots_acting: count(slots.primary),
+                slots_incomplete: count(slots.out_of_sync),
             },
             store: StoreStatus {
                 keys: totals.keys,
@@ -204,6 +208,7 @@ impl Source for NodeSource {
         rows
     }
 
+    #[expect(deprecated, reason = "fills the aliases")]
     fn ring(&self) -> Ring {
         let view = self.0.shared.view();
         let mut places: BTreeMap<NodeId, (u32, u32)> = BTreeMap::new();
@@ -232,6 +237,7 @@ impl Source for NodeSource {
                     weight: member.weight.get(),
                     slots_preferred: preferred,
                     slots_replica: replica,
+                    slots_owned: preferred,
                 }
             })
             .collect();
@@ -242,6 +248,7 @@ impl Source for NodeSource {
         }
     }
 
+    #[expect(deprecated, reason = "fills the aliases")]
     fn locate(&self, key: &[u8]) -> Located {
         let (slot, replicas) = self.0.shared.locate_key(key);
         let replicas = replicas
@@ -253,6 +260,8 @@ impl Source for NodeSource {
                 preferred: replica.preferred,
                 state: self.state(replica.node),
                 in_sync: replica.in_sync,
+                complete: replica.in_sync,
+                acting: replica.primary,
             })
             .collect();
         Located { key: String::from_utf8_lossy(key).into_owned(), slot: slot.get(), replicas }
@@ -322,6 +331,7 @@ impl Source for NodeSource {
         })
     }
 
+    #[expect(deprecated, reason = "fills the aliases")]
     fn slots(&self, filter: SlotFilter) -> Vec<SlotRow> {
         let wanted = (filter.from..=filter.to).filter_map(Slot::new);
         self.0
@@ -340,6 +350,8 @@ impl Source for NodeSource {
                 keys: facts.keys,
                 digest: format!("{:016x}", facts.digest),
                 as_of: (facts.as_of > 0).then(|| Stamp(hlc::wall_of(facts.as_of))),
+                complete: facts.in_sync,
+                acting: facts.primary,
             })
             .filter(|row| filter.role.is_none() || row.role == filter.role)
             .collect()

@@ -327,6 +327,7 @@ impl Source for MadeUp {
         Vec::new()
     }
 
+    #[expect(deprecated, reason = "fills the aliases")]
     fn ring(&self) -> Ring {
         let node = RingNode {
             id: "0f".into(),
@@ -335,10 +336,12 @@ impl Source for MadeUp {
             weight: 1,
             slots_preferred: 16_384,
             slots_replica: 0,
+            slots_owned: 16_384,
         };
         Ring { placement_id: "00ff".into(), replicas: 1, nodes: vec![node] }
     }
 
+    #[expect(deprecated, reason = "fills the aliases")]
     fn locate(&self, key: &[u8]) -> Located {
         let replica = Replica {
             id: "0f".into(),
@@ -347,6 +350,8 @@ impl Source for MadeUp {
             preferred: true,
             state: MemberState::Alive,
             in_sync: true,
+            complete: true,
+            acting: true,
         };
         let key = String::from_utf8_lossy(key).into_owned();
         Located { key, slot: 7, replicas: vec![replica] }

@@ -67,7 +67,7 @@ pub(super) fn router(source: Arc<dyn Source>, acts: bool) -> Router {
     let router = Router::new()
         .route("/", get(page::page))
         .route("/metrics", get(metrics))
-        .route(HEALTH, get(async || "ok\n"))
+        .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
         .route("/v1/status", get(async |State(node): Node| Json(node.source.status())))
         .route("/v1/overview", get(overview))
@@ -93,8 +93,8 @@ pub(super) fn router(source: Arc<dyn Source>, acts: bool) -> Router {
         .with_state(shared)
 }
 
-/// The one path that shows nothing: a load balancer may ask it under any name.
-const HEALTH: &str = "/healthz";
+/// Paths that answer under any host name: scrapers and load balancers use names of their own.
+const FOR_ANY_HOST: [&str; 3] = ["/metrics", "/healthz", "/readyz"];
 
 /// The same for requests that name one of these hosts, or none, as no browser does.
 pub(super) fn for_hosts(router: Router, hosts: Hosts) -> Router {
@@ -104,7 +104,8 @@ pub(super) fn for_hosts(router: Router, hosts: Hosts) -> Router {
         async move {
             let named = request.headers().get(header::HOST).map(HeaderValue::as_bytes);
             let named = named.map(String::from_utf8_lossy);
-            match named.filter(|host| request.uri().path() != HEALTH && !hosts.include(host)) {
+            let is_open = FOR_ANY_HOST.contains(&request.uri().path());
+            match named.filter(|host| !is_open && !hosts.include(host)) {
                 Some(host) => refusal(StatusCode::FORBIDDEN, foreign(&host)),
                 None => next.run(request).await,
             }
@@ -181,12 +182,20 @@ async fn explain(State(node): Node, RawQuery(query): RawQuery) -> Response {
     }
 }
 
+/// A deprecated value of `role`. It selects the slots of which the node is the preferred primary,
+/// whichever role it has in them now.
+const OWNER: &[u8] = b"owner";
+
 async fn slots(State(node): Node, RawQuery(query): RawQuery) -> Response {
     let question = query.clone().unwrap_or_default();
-    match Query::of(query).slots() {
+    let query = Query::of(query);
+    match query.slots() {
         Ok(filter) => {
             let make = || {
-                let slots = Slots { slots: node.source.slots(filter) };
+                let mut slots = Slots { slots: node.source.slots(filter) };
+                if query.bytes("role") == Some(OWNER) {
+                    slots.slots.retain(|row| row.preferred);
+                }
                 serde_json::to_vec(&slots).expect("slots have names and numbers only")
             };
             large(node.all_slots.get(&question, &node.clock, make), "application/json")
@@ -246,7 +255,7 @@ impl Query {
 
     fn slots(&self) -> Result<SlotFilter, String> {
         let role = match self.bytes("role") {
-            None | Some(b"") => None,
+            None | Some(b"" | OWNER) => None,
             Some(b"primary") => Some(Role::Primary),
             Some(b"replica") => Some(Role::Replica),
             Some(_) => return Err("role is primary or replica".to_owned()),

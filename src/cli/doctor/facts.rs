@@ -256,6 +256,7 @@ mod made_up {
     }
 
     /// `n1` on this machine, in a cluster with `n2`.
+    #[expect(deprecated, reason = "fills the aliases")]
     pub(in crate::cli::doctor) fn good_node() -> NodeFacts {
         let node = |number: u16| RingNode {
             id: format!("{number:032x}"),
@@ -264,6 +265,7 @@ mod made_up {
             weight: 1,
             slots_preferred: 8192,
             slots_replica: 8192,
+            slots_owned: 8192,
         };
         NodeFacts {
             asked: "127.0.0.1:9400".to_owned(),

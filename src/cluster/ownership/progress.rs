@@ -17,6 +17,9 @@ pub struct Progress {
     /// Slots of which this node is the primary and that have fewer copies in sync than configured,
     /// with all writes.
     pub under_replicated: usize,
+    /// Deprecated alias of `in_sync`, which [`Shared::progress`] fills.
+    #[deprecated(note = "use `in_sync`")]
+    pub complete: usize,
 }
 
 impl Progress {
