@@ -3,7 +3,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use crate::admin::status::{Facts, Left, Status};
+use serde_json::Value;
+
+use crate::admin::status::Left;
 use crate::cli::ask::{Ask, query_escaped};
 use crate::cli::failure::Failure;
 use crate::cli::look::facts_page;
@@ -55,8 +57,8 @@ pub(super) async fn leave(
 async fn leaving(ask: &Ask) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let status = ask.get::<Status>("/v1/status").await;
-        if status.is_ok_and(|status| status.phase == Phase::Leaving) {
+        let status = ask.get::<Value>("/v1/status").await;
+        if status.is_ok_and(|status| status["phase"] == Phase::Leaving.as_str()) {
             return;
         }
     }
@@ -64,7 +66,7 @@ async fn leaving(ask: &Ask) {
 
 /// `form`.
 pub(super) async fn form(ask: &Ask, output: Output) -> Result<(), Failure> {
-    let _nothing_to_say: serde_json::Value = ask.post("/v1/form", SLACK).await?;
+    let _nothing_to_say: Value = ask.post("/v1/form", SLACK).await?;
     let json = serde_json::json!({ "formed": true });
     output.page(&Page { json, head: &[], rows: vec![vec!["formed".to_owned()]] })
 }
@@ -72,7 +74,7 @@ pub(super) async fn form(ask: &Ask, output: Output) -> Result<(), Failure> {
 /// `forget`.
 pub(super) async fn forget(ask: &Ask, member: &str, output: Output) -> Result<(), Failure> {
     let path = format!("/v1/forget?member={}", query_escaped(member));
-    let _nothing_to_say: serde_json::Value = ask.post(&path, SLACK).await?;
+    let _nothing_to_say: Value = ask.post(&path, SLACK).await?;
     let json = serde_json::json!({ "forgotten": member });
     output.page(&Page { json, head: &[], rows: vec![vec![format!("forgot {member}")]] })
 }
@@ -84,6 +86,6 @@ pub(super) async fn set_fact(
     output: Output,
 ) -> Result<(), Failure> {
     let (name, value) = (query_escaped(key), query_escaped(value));
-    let facts: Facts = ask.post(&format!("/v1/cluster?name={name}&value={value}"), SLACK).await?;
-    output.page(&facts_page(&facts))
+    let facts = ask.post(&format!("/v1/cluster?name={name}&value={value}"), SLACK).await?;
+    output.page(&facts_page(facts))
 }

@@ -11,14 +11,16 @@ use hyper::client::conn::http1;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::admin::status::{Refusal, Status};
+use crate::admin::status::Refusal;
+use crate::cli::answer::Field;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
-use crate::cli::sources;
+use crate::cli::{renamed, sources};
 use crate::clock::within;
 use crate::config::keys;
 use crate::config::settings::find;
@@ -71,15 +73,18 @@ impl Ask {
         match (&common.socket, &common.addr) {
             (Some(socket), _) => Ok(Self::Unix(socket.clone())),
             (None, Some(address)) => {
-                let status: Status = Self::tcp(address)?.get("/v1/status").await?;
-                let socket = PathBuf::from(status.node.socket.unwrap_or_default());
-                if socket.exists() {
-                    return Ok(Self::Unix(socket));
-                }
-                let (name, socket) = (status.node.name, socket.display());
+                let status: Value = Self::tcp(address)?.get("/v1/status").await?;
+                let node = Field(&status).at("node");
+                let advice = match node.at("socket").text() {
+                    Some(socket) if Path::new(socket).exists() => {
+                        return Ok(Self::Unix(socket.into()));
+                    }
+                    Some(_) => format!("where that is {}", node.at("socket")),
+                    None => "with --socket".to_owned(),
+                };
                 Err(Failure::Usage(format!(
-                    "{name} takes actions on its admin socket only: run this on its own host, \
-                     where that is {socket}"
+                    "{} takes actions on its admin socket only: run this on its own host, {advice}",
+                    node.at("name")
                 )))
             }
             (None, None) if Path::new(SYSTEM_SOCKET).exists() => {
@@ -112,6 +117,15 @@ impl Ask {
     /// The answer of `GET path`.
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.answer(Method::GET, path, Bytes::new(), PATIENCE).await
+    }
+
+    /// Returns the answer of `GET path`, or `None` if the node's release lacks that route.
+    pub(super) async fn get_if_offered(&self, path: &str) -> Result<Option<Value>, Failure> {
+        let (code, body) = self.send_within(Method::GET, path, Bytes::new(), PATIENCE).await?;
+        if lacks_route(code, &body) {
+            return Ok(None);
+        }
+        self.decode(path, code, &body).map(Some)
     }
 
     /// The answer of `POST path`.
@@ -163,15 +177,35 @@ impl Ask {
         patience: Duration,
     ) -> Result<T, Failure> {
         let (code, body) = self.send_within(method, path, body, patience).await?;
+        self.decode(path, code, &body)
+    }
+
+    fn decode<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        code: StatusCode,
+        body: &[u8],
+    ) -> Result<T, Failure> {
+        if lacks_route(code, body) {
+            let route = path.split_once('?').map_or(path, |(route, _)| route);
+            return Err(Failure::Failed(format!(
+                "the node at {self} does not offer {route}: it runs another release"
+            )));
+        }
         if code != StatusCode::OK {
-            let refused = serde_json::from_slice::<Refusal>(&body);
+            let refused = serde_json::from_slice::<Refusal>(body);
             let why = refused
                 .map_or_else(|_| format!("answered {code}"), |refusal| escaped(&refusal.error));
             return Err(Failure::Failed(why));
         }
-        serde_json::from_slice(&body).map_err(|error| {
-            Failure::Failed(format!("the node at {self} answered what is not understood: {error}"))
-        })
+        let mut json = serde_json::from_slice(body).map_err(|error| self.unreadable(&error))?;
+        renamed::translate(path, &mut json);
+        serde_json::from_value(json).map_err(|error| self.unreadable(&error))
+    }
+
+    /// Returns the failure for an answer that cannot be read.
+    pub(super) fn unreadable(&self, error: &serde_json::Error) -> Failure {
+        Failure::Failed(format!("the node at {self} answered what is not understood: {error}"))
     }
 
     async fn send_within(
@@ -238,6 +272,12 @@ impl Ask {
         })?;
         Ok((code, body.to_bytes()))
     }
+}
+
+/// Returns whether this is a node's answer to a route that it does not have. The 404 of another
+/// HTTP server has another body.
+fn lacks_route(code: StatusCode, body: &[u8]) -> bool {
+    code == StatusCode::NOT_FOUND && serde_json::from_slice::<Refusal>(body).is_ok()
 }
 
 /// Text as a parameter of a query.

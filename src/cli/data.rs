@@ -4,7 +4,9 @@ use std::io::Read;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::admin::status::Status;
+use serde::Deserialize;
+use serde_json::Value;
+
 use crate::cli::args::Data;
 use crate::cli::ask::Ask;
 use crate::cli::failure::Failure;
@@ -35,8 +37,9 @@ pub(super) async fn data(ask: &Ask, data: &Data, output: Output) -> Result<(), F
 
 /// Asks the node for its client address, connects there, logs in, and selects the database.
 async fn connect(ask: &Ask, db: Db) -> Result<RespClient, Failure> {
-    let status: Status = ask.get("/v1/status").await?;
-    let address = reachable(status.addresses.client, ask.host());
+    let status: Value = ask.get("/v1/status").await?;
+    let address = SocketAddr::deserialize(&status["addresses"]["client"]);
+    let address = reachable(address.map_err(|error| ask.unreadable(&error))?, ask.host());
     let mut client = RespClient::connect(&address).await?;
     if let Some(password) = std::env::var_os(PASSWORD_VARIABLE) {
         let user = std::env::var_os(USER_VARIABLE);

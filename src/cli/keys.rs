@@ -5,9 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde_json::Value;
 use zeroize::Zeroizing;
 
-use crate::admin::status::{KeyChanged, KeyRow};
+use crate::cli::answer::Field;
 use crate::cli::args::KeysVerb;
 use crate::cli::ask::Ask;
 use crate::cli::failure::Failure;
@@ -23,19 +24,19 @@ const INPUT_MAX: u64 = 4096;
 /// The verbs.
 pub(super) async fn keys(ask: &Ask, verb: &KeysVerb, output: Output) -> Result<(), Failure> {
     match verb {
-        KeysVerb::List => output.page(&listed(&ask.get::<Vec<KeyRow>>("/v1/keys").await?)),
+        KeysVerb::List => output.page(&listed(ask.get("/v1/keys").await?)),
         KeysVerb::Add { file } => {
             let secret = Bytes::from(secret(file)?.to_file_text().as_bytes().to_vec());
             let changed = ask.post_body("/v1/keys/add", secret, PATIENCE).await?;
-            done("added", &changed, output)
+            done("added", changed, output)
         }
         KeysVerb::Use { id } => {
             let changed = ask.post(&format!("/v1/keys/use?id={id}"), PATIENCE).await?;
-            done("in use", &changed, output)
+            done("in use", changed, output)
         }
         KeysVerb::Remove { id } => {
             let changed = ask.post(&format!("/v1/keys/remove?id={id}"), PATIENCE).await?;
-            done("removed", &changed, output)
+            done("removed", changed, output)
         }
     }
 }
@@ -53,22 +54,19 @@ fn secret(file: &Path) -> Result<Secret, Failure> {
     read.map_err(|error| Failure::Failed(error.to_string()))
 }
 
-fn listed(keys: &[KeyRow]) -> Page {
-    let row = |key: &KeyRow| {
-        let seals = if key.primary { "yes" } else { "no" };
-        vec![key.id.to_string(), seals.to_owned(), key.fingerprint.clone()]
-    };
-    let json = serde_json::to_value(keys).expect("plain structs can be written as JSON");
-    Page { json, head: &["ID", "SEALS", "FINGERPRINT"], rows: keys.iter().map(row).collect() }
+fn listed(json: Value) -> Page {
+    let row = |key: Field<'_>| vec![key.cell("id"), key.cell("primary"), key.cell("fingerprint")];
+    let rows = Field(&json).items().map(row).collect();
+    Page { json, head: &["ID", "SEALS", "FINGERPRINT"], rows }
 }
 
-fn done(what: &str, changed: &KeyChanged, output: Output) -> Result<(), Failure> {
-    if !changed.late.is_empty() {
-        output::note(&format!(
-            "not confirmed yet by {}: they get it within a minute",
-            changed.late.join(", ")
-        ));
+fn done(what: &str, json: Value, output: Output) -> Result<(), Failure> {
+    let changed = Field(&json);
+    let late: Vec<String> = changed.at("late").items().map(|name| name.to_string()).collect();
+    if !late.is_empty() {
+        let late = late.join(", ");
+        output::note(&format!("not confirmed yet by {late}: they get it within a minute"));
     }
-    let json = serde_json::to_value(changed).expect("plain structs can be written as JSON");
-    output.page(&Page { json, head: &[], rows: vec![vec![format!("key {} {what}", changed.id)]] })
+    let rows = vec![vec![format!("key {} {what}", changed.at("id"))]];
+    output.page(&Page { json, head: &[], rows })
 }

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::admin::stats::Stats;
-use crate::admin::status::{
-    Explained, Facts, Located, Member, Peer, Ring, Role, Slots, Stamp, Status,
-};
+use crate::cli::answer::{ABSENT, Field};
 use crate::cli::args::{Look, RingVerb, Watch};
 use crate::cli::ask::{Ask, query_escaped};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output, Page, in_utc, printable, span};
 use crate::cli::report::{slots_rows, stats_rows};
 use crate::clock::{Clock, SystemClock};
+use crate::overview::Level;
 use crate::types::units::format_span;
-use crate::types::{ByteSize, Instant, MemberState};
+use crate::types::{Instant, MemberState};
 
 /// How often `--watch` looks.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -26,12 +26,14 @@ const DEPARTED_SHOWN: Duration = Duration::from_mins(10);
 /// `status`: exit 1 if the node is not ready.
 pub(super) async fn status(ask: &Ask, watch: Watch, output: Output) -> Result<(), Failure> {
     loop {
-        let status: Status = ask.get("/v1/status").await?;
-        let why = if status.ready { Vec::new() } else { ask.reasons().await? };
-        let (lead, page) = (verdict(&status, output), status_page(&status, &why));
+        let status: Value = ask.get("/v1/status").await?;
+        let ready = Field(&status).at("ready").is_true();
+        let why = if ready { Vec::new() } else { ask.reasons().await? };
+        let lead = verdict(Field(&status).at("verdict"), output);
+        let page = status_page(status, &why);
         if !watch.watch {
             output.page_under(&lead, &page)?;
-            return if status.ready { Ok(()) } else { Err(Failure::Unhealthy) };
+            return if ready { Ok(()) } else { Err(Failure::Unhealthy) };
         }
         output.redraw(&lead, &page)?;
         tokio::time::sleep(WATCH_EVERY).await;
@@ -39,14 +41,14 @@ pub(super) async fn status(ask: &Ask, watch: Watch, output: Output) -> Result<()
 }
 
 /// The cluster's verdict in three lines.
-fn verdict(status: &Status, output: Output) -> String {
-    let verdict = &status.verdict;
-    if verdict.said.is_empty() {
+fn verdict(verdict: Field<'_>, output: Output) -> String {
+    let line = |name| printable(in_utc(verdict.at(name).text().unwrap_or_default()).as_bytes());
+    if line("said").is_empty() {
         return String::new();
     }
-    let line = |text: &str| printable(in_utc(text).as_bytes());
-    let said = output.painted(verdict.level, &line(&verdict.said));
-    format!("{said}\n{}\n{}\n\n", line(&verdict.cost), line(&verdict.advice))
+    let level = Level::deserialize(verdict.at("level").0).unwrap_or(Level::Soft);
+    let said = output.painted(level, &line("said"));
+    format!("{said}\n{}\n{}\n\n", line("cost"), line("advice"))
 }
 
 /// The other verbs that look.
@@ -71,21 +73,22 @@ pub(super) async fn look(ask: &Ask, look: &Look, output: Output) -> Result<(), F
 
 /// `cluster show`.
 pub(super) async fn cluster(ask: &Ask, output: Output) -> Result<(), Failure> {
-    output.page(&facts_page(&ask.get("/v1/cluster").await?))
+    output.page(&facts_page(ask.get("/v1/cluster").await?))
 }
 
 /// What the cluster agrees on; spans stand as they are set.
-pub(super) fn facts_page(facts: &Facts) -> Page {
-    let span = |seconds: f64| format_span(Duration::from_secs_f64(seconds));
+pub(super) fn facts_page(json: Value) -> Page {
+    let facts = Field(&json);
+    let span = |name| facts.at(name).duration().map_or_else(|| ABSENT.to_owned(), format_span);
     let rows = [
-        ("name", facts.name.clone()),
-        ("replicas", facts.replicas.to_string()),
-        ("virtual_nodes", facts.virtual_nodes.to_string()),
-        ("ring_grace", span(facts.ring_grace_seconds)),
-        ("tombstone_grace", span(facts.tombstone_grace_seconds)),
+        ("name", facts.cell("name")),
+        ("replicas", facts.cell("replicas")),
+        ("virtual_nodes", facts.cell("virtual_nodes")),
+        ("ring_grace", span("ring_grace_seconds")),
+        ("tombstone_grace", span("tombstone_grace_seconds")),
     ];
     let rows = rows.map(|(name, value)| vec![name.to_owned(), value]).to_vec();
-    Page { json: json(facts), head: &[], rows }
+    Page { json, head: &[], rows }
 }
 
 /// What a verb shows. `last` keeps the counters of the look before, for rates.
@@ -97,192 +100,152 @@ async fn page(
 ) -> Result<Page, Failure> {
     let in_short = output.format == Format::Table;
     Ok(match look {
-        Look::Members { .. } => members_page(&ask.get::<Vec<Member>>("/v1/members").await?),
-        Look::Ring { verb: None, .. } => ring_page(&ask.get("/v1/ring").await?),
+        Look::Members { .. } => members_page(ask.get("/v1/members").await?),
+        Look::Ring { verb: None, .. } => ring_page(ask.get("/v1/ring").await?),
         Look::Ring { verb: Some(RingVerb::Locate { key }), .. } => {
             let path = format!("/v1/ring/locate?key={}", query_escaped(key));
-            located_page(&ask.get(&path).await?)
+            located_page(ask.get(&path).await?)
         }
         Look::Slots { all, .. } => {
-            let slots = ask.get("/v1/slots").await?;
+            let json = ask.get("/v1/slots").await?;
             if *all || !in_short {
-                slots_page(&slots)
+                slots_page(json)
             } else {
-                let head = &["ROLE", "IN SYNC", "SLOTS", "KEYS"];
-                Page { json: json(&slots), head, rows: slots_rows(&slots) }
+                let rows = slots_rows(Field(&json).at("slots"));
+                Page { json, head: &["ROLE", "IN SYNC", "SLOTS", "KEYS"], rows }
             }
         }
-        Look::Peers { .. } => peers_page(&ask.get::<Vec<Peer>>("/v1/peers").await?),
-        Look::Stats { all, .. } if *all || !in_short => stats_page(&ask.get("/v1/stats").await?),
+        Look::Peers { .. } => peers_page(ask.get("/v1/peers").await?),
+        Look::Stats { all, .. } if *all || !in_short => stats_page(&stats(ask).await?),
         Look::Stats { .. } => stats_report(ask, last).await?,
         Look::Explain { key, db } => {
             let path = format!("/v1/explain?db={}&key={}", db.get(), query_escaped(key));
-            explained_page(&ask.get(&path).await?)
+            explained_page(ask.get(&path).await?)
         }
     })
 }
 
-fn json(of: &impl Serialize) -> serde_json::Value {
+fn json(of: &impl Serialize) -> Value {
     serde_json::to_value(of).expect("plain structs can be written as JSON")
 }
 
-fn or_dash(text: Option<impl ToString>) -> String {
-    text.map_or_else(|| "-".to_owned(), |text| text.to_string())
+/// Returns the fields of a row with these names, as cells.
+fn cells(row: Field<'_>, names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| row.cell(name)).collect()
 }
 
-fn yes(yes: bool) -> String {
-    if yes { "yes" } else { "no" }.to_owned()
-}
-
-fn role(role: Option<Role>) -> String {
-    match role {
-        Some(Role::Primary) => "primary",
-        Some(Role::Replica) => "replica",
-        None => "-",
-    }
-    .to_owned()
-}
-
-fn since(stamp: Stamp) -> String {
-    let millis = SystemClock::new().wall().saturating_since(stamp.0);
-    span(Duration::from_millis(millis).as_secs_f64())
-}
-
-fn status_page(status: &Status, why: &[String]) -> Page {
-    let Status { node, members, ring, store, addresses, .. } = status;
-    let state = match (&status.fenced, status.ready) {
-        (Some(reason), _) => format!("fenced ({reason})"),
+/// Returns the page of `status`; `why` has the reasons of a node that is not ready.
+pub(super) fn status_page(json: Value, why: &[String]) -> Page {
+    let status = Field(&json);
+    let [node, members, ring, store, addresses] =
+        ["node", "members", "ring", "store", "addresses"].map(|name| status.at(name));
+    let state = match (status.at("fenced").text(), status.at("ready").is_true()) {
+        (Some(_), _) => format!("fenced ({})", status.at("fenced")),
         (None, true) => "ready".to_owned(),
         (None, false) if why.is_empty() => "not ready".to_owned(),
         (None, false) => format!("not ready: {}", why.join("; ")),
     };
+    let uptime = status.at("uptime_seconds").span();
+    let counts = MemberState::ALL.map(|state| format!("{} {state}", members.at(state.as_str())));
+    let slots = format!(
+        "preferred primary of {}, replica of {}; primary of {} now, {} out of sync, {} short of copies",
+        ring.at("slots_preferred"),
+        ring.at("slots_replica"),
+        ring.at("slots_primary"),
+        ring.at("slots_out_of_sync"),
+        ring.at("slots_under_replicated")
+    );
+    let (used, limit) = (store.at("used_bytes").size(), store.at("limit_bytes").size());
     let row = |name: &str, value: String| vec![name.to_owned(), value];
     let rows = vec![
-        row("node", format!("{} ({}), version {}", node.name, node.id, node.version)),
-        row("cluster", status.cluster.clone()),
-        row("state", format!("{state}, {}, up {}", status.phase, span(status.uptime_seconds))),
         row(
-            "members",
-            format!(
-                "{} alive, {} suspect, {} dead, {} left",
-                members.alive, members.suspect, members.dead, members.left
-            ),
+            "node",
+            format!("{} ({}), version {}", node.at("name"), node.at("id"), node.at("version")),
         ),
-        row("placement", format!("{} of {} nodes", ring.placement_id, ring.nodes)),
-        row(
-            "slots",
-            format!(
-                "preferred primary of {}, replica of {}; primary of {} now, {} out of sync, {} short of copies",
-                ring.slots_preferred,
-                ring.slots_replica,
-                ring.slots_primary,
-                ring.slots_out_of_sync,
-                ring.slots_under_replicated
-            ),
-        ),
-        row("keys", format!("{} and {} tombstones", store.keys, store.tombstones)),
-        row("memory", format!("{} of {}", ByteSize(store.used_bytes), ByteSize(store.limit_bytes))),
-        row("clients", addresses.client.to_string()),
-        row("cluster clients", addresses.cluster.to_string()),
-        row(
-            "over TLS",
-            format!("{}, {}", or_dash(addresses.client_tls), or_dash(addresses.cluster_tls)),
-        ),
-        row("gossip, peers", format!("{}, {}", addresses.gossip, addresses.peer)),
-        row("admin", or_dash(addresses.admin)),
+        row("cluster", status.cell("cluster")),
+        row("state", format!("{state}, {}, up {uptime}", status.at("phase"))),
+        row("members", counts.join(", ")),
+        row("placement", format!("{} of {} nodes", ring.at("placement_id"), ring.at("nodes"))),
+        row("slots", slots),
+        row("keys", format!("{} and {} tombstones", store.at("keys"), store.at("tombstones"))),
+        row("memory", format!("{used} of {limit}")),
+        row("clients", addresses.cell("client")),
+        row("cluster clients", addresses.cell("cluster")),
+        row("over TLS", cells(addresses, &["client_tls", "cluster_tls"]).join(", ")),
+        row("gossip, peers", cells(addresses, &["gossip", "peer"]).join(", ")),
+        row("admin", addresses.cell("admin")),
     ];
-    Page { json: json(status), head: &[], rows }
+    Page { json, head: &[], rows }
 }
 
-fn members_page(members: &Vec<Member>) -> Page {
+/// Returns the page of `members`.
+pub(super) fn members_page(json: Value) -> Page {
     let now = SystemClock::new().wall();
-    let is_shown = |member: &&Member| {
-        let gone_for = Duration::from_millis(now.saturating_since(member.since.0));
-        member.state != MemberState::Left || gone_for < DEPARTED_SHOWN
+    let is_shown = |member: &Field<'_>| {
+        let has_left = member.at("state").text() == Some(MemberState::Left.as_str());
+        !has_left || member.at("since").age(now).is_none_or(|age| age < DEPARTED_SHOWN)
     };
-    let row = |member: &Member| {
-        let own = if member.is_self { " (this node)" } else { "" };
+    let row = |member: Field<'_>| {
+        let own = if member.at("self").is_true() { " (this node)" } else { "" };
+        let age = member.at("since").age(now);
         vec![
-            format!("{}{own}", member.name),
-            member.gossip.to_string(),
-            member.state.to_string(),
-            member.phase.to_string(),
-            since(member.since),
-            or_dash(member.rtt_seconds.map(span)),
-            or_dash(member.zone.as_ref()),
-            or_dash(member.client),
-            or_dash(member.version.as_ref()),
+            format!("{}{own}", member.at("name")),
+            member.cell("gossip"),
+            member.cell("state"),
+            member.cell("phase"),
+            age.map_or_else(|| ABSENT.to_owned(), |age| span(age.as_secs_f64())),
+            member.at("rtt_seconds").span(),
+            member.cell("zone"),
+            member.cell("client"),
+            member.cell("version"),
         ]
     };
-    Page {
-        json: json(members),
-        head: &["NODE", "GOSSIP", "STATE", "PHASE", "SINCE", "RTT", "ZONE", "CLIENTS", "VERSION"],
-        rows: members.iter().filter(is_shown).map(row).collect(),
-    }
+    let rows = Field(&json).items().filter(is_shown).map(row).collect();
+    let head = &["NODE", "GOSSIP", "STATE", "PHASE", "SINCE", "RTT", "ZONE", "CLIENTS", "VERSION"];
+    Page { json, head, rows }
 }
 
-fn ring_page(ring: &Ring) -> Page {
-    let rows = ring
-        .nodes
-        .iter()
-        .map(|node| {
-            vec![
-                node.name.clone(),
-                or_dash(node.zone.as_ref()),
-                node.weight.to_string(),
-                node.slots_preferred.to_string(),
-                node.slots_replica.to_string(),
-            ]
-        })
-        .collect();
-    let head = &["NODE", "ZONE", "WEIGHT", "PREFERRED OF", "REPLICA OF"];
-    Page { json: json(ring), head, rows }
+fn ring_page(json: Value) -> Page {
+    let row = |node| cells(node, &["name", "zone", "weight", "slots_preferred", "slots_replica"]);
+    let rows = Field(&json).at("nodes").items().map(row).collect();
+    Page { json, head: &["NODE", "ZONE", "WEIGHT", "PREFERRED OF", "REPLICA OF"], rows }
 }
 
-fn located_page(located: &Located) -> Page {
-    let row = |replica: &crate::admin::status::Replica| {
+fn located_page(json: Value) -> Page {
+    let located = Field(&json);
+    let row = |replica| {
+        let rest = cells(replica, &["name", "role", "state", "preferred", "in_sync"]);
+        [vec![located.cell("slot")], rest].concat()
+    };
+    let rows = located.at("replicas").items().map(row).collect();
+    Page { json, head: &["SLOT", "NODE", "ROLE", "STATE", "PREFERRED", "IN SYNC"], rows }
+}
+
+fn slots_page(json: Value) -> Page {
+    let row = |slot| cells(slot, &["slot", "role", "preferred", "in_sync", "keys", "digest"]);
+    let rows = Field(&json).at("slots").items().map(row).collect();
+    Page { json, head: &["SLOT", "ROLE", "PREFERRED", "IN SYNC", "KEYS", "DIGEST"], rows }
+}
+
+fn peers_page(json: Value) -> Page {
+    let row = |peer: Field<'_>| {
         vec![
-            located.slot.to_string(),
-            replica.name.clone(),
-            role(Some(replica.role)),
-            replica.state.to_string(),
-            yes(replica.preferred),
-            yes(replica.in_sync),
+            peer.cell("name"),
+            peer.cell("address"),
+            peer.cell("state"),
+            peer.cell("connected"),
+            peer.at("rtt_seconds").span(),
+            peer.at("queue_bytes").size(),
+            peer.cell("last_error"),
         ]
     };
-    let head = &["SLOT", "NODE", "ROLE", "STATE", "PREFERRED", "IN SYNC"];
-    Page { json: json(located), head, rows: located.replicas.iter().map(row).collect() }
-}
-
-fn slots_page(slots: &Slots) -> Page {
-    let row = |slot: &crate::admin::status::SlotRow| {
-        vec![
-            slot.slot.to_string(),
-            role(slot.role),
-            yes(slot.preferred),
-            yes(slot.in_sync),
-            slot.keys.to_string(),
-            slot.digest.clone(),
-        ]
-    };
-    let head = &["SLOT", "ROLE", "PREFERRED", "IN SYNC", "KEYS", "DIGEST"];
-    Page { json: json(slots), head, rows: slots.slots.iter().map(row).collect() }
-}
-
-fn peers_page(peers: &Vec<Peer>) -> Page {
-    let row = |peer: &Peer| {
-        vec![
-            peer.name.clone(),
-            or_dash(peer.address),
-            peer.state.to_string(),
-            yes(peer.connected),
-            or_dash(peer.rtt_seconds.map(span)),
-            ByteSize(peer.queue_bytes).to_string(),
-            or_dash(peer.last_error.as_ref().map(|error| printable(error.as_bytes()))),
-        ]
-    };
+    let rows = Field(&json).items().map(row).collect();
     let head = &["PEER", "ADDRESS", "STATE", "CONNECTED", "RTT", "QUEUE", "LAST ERROR"];
-    Page { json: json(peers), head, rows: peers.iter().map(row).collect() }
+    Page { json, head, rows }
+}
+
+async fn stats(ask: &Ask) -> Result<Stats, Failure> {
+    ask.get("/v1/stats").await.map(Stats::with_aliases)
 }
 
 /// Rates need two looks: the first of a watch takes a second longer.
@@ -291,11 +254,11 @@ async fn stats_report(ask: &Ask, last: &mut Option<(Stats, Instant)>) -> Result<
     let (before, since) = if let Some(known) = last.take() {
         known
     } else {
-        let first = (ask.get("/v1/stats").await?, clock.now());
+        let first = (stats(ask).await?, clock.now());
         tokio::time::sleep(WATCH_EVERY).await;
         first
     };
-    let (stats, now): (Stats, Instant) = (ask.get("/v1/stats").await?, clock.now());
+    let (stats, now) = (stats(ask).await?, clock.now());
     let rows = stats_rows(&before, &stats, now.saturating_since(since));
     let page = Page { json: json(&stats), head: &["", "TOTAL", "A SECOND"], rows };
     *last = Some((stats, now));
@@ -307,21 +270,13 @@ fn stats_page(stats: &Stats) -> Page {
     Page { json: json(stats), head: &[], rows }
 }
 
-fn explained_page(explained: &Explained) -> Page {
-    let row = |copy: &crate::admin::status::Copy| {
-        let present = match &copy.error {
-            Some(error) => printable(error.as_bytes()),
-            None => yes(copy.present),
-        };
-        vec![
-            explained.slot.to_string(),
-            copy.name.clone(),
-            present,
-            or_dash(copy.version.as_ref()),
-            or_dash(copy.expires_at),
-            or_dash(copy.bytes),
-        ]
+fn explained_page(json: Value) -> Page {
+    let explained = Field(&json);
+    let row = |copy: Field<'_>| {
+        let present = if copy.at("error").text().is_some() { "error" } else { "present" };
+        let rest = cells(copy, &["name", present, "version", "expires_at", "bytes"]);
+        [vec![explained.cell("slot")], rest].concat()
     };
-    let head = &["SLOT", "NODE", "PRESENT", "VERSION", "EXPIRES", "BYTES"];
-    Page { json: json(explained), head, rows: explained.copies.iter().map(row).collect() }
+    let rows = explained.at("copies").items().map(row).collect();
+    Page { json, head: &["SLOT", "NODE", "PRESENT", "VERSION", "EXPIRES", "BYTES"], rows }
 }

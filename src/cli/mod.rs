@@ -3,9 +3,10 @@
 //! `args` is the tree of verbs, its settings' flags made from the table of settings. Verbs that run
 //! something are `serve` and `dev`; verbs that ask a node go through `ask` (admin HTTP) and, for
 //! data, `resp_client`; `doctor` looks at this machine too. A verb ends in [`Failure`] or well; the
-//! exit code is made from that.
+//! exit code is made from that. The node may run another release: see `answer`.
 
 mod act;
+mod answer;
 mod args;
 mod ask;
 mod cert;
@@ -15,12 +16,14 @@ mod dev_nodes;
 mod doctor;
 mod failure;
 mod keys;
+mod lenient;
 mod logging;
 mod look;
 mod make;
 mod output;
 mod pages;
 mod reload;
+mod renamed;
 mod report;
 mod resp_client;
 mod run_node;

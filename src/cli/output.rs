@@ -93,11 +93,16 @@ impl Output {
         text.with(colour).bold().to_string()
     }
 
+    /// Returns a page as a table, whatever the format is.
+    pub(super) fn table(self, page: &Page) -> String {
+        table(page, self.width())
+    }
+
     fn text_of(self, page: &Page) -> String {
         match self.format {
             Format::Json => format!("{:#}\n", page.json),
             Format::Plain => page.rows.iter().map(|row| row.join("\t") + "\n").collect(),
-            Format::Table => table(page, self.width()),
+            Format::Table => self.table(page),
         }
     }
 }

@@ -1,10 +1,11 @@
 //! What `stats` and `slots` say to people: sums and rates in place of every counter and every slot.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::admin::stats::Stats;
-use crate::admin::status::{Role, Slots};
+use crate::cli::answer::{ABSENT, Field};
 use crate::cli::output::short;
 use crate::types::ByteSize;
 
@@ -39,14 +40,19 @@ const LEVELS: &[Line] = &[
     ("largest value", &["largest_value_bytes"], true),
 ];
 
-fn sum(stats: &Stats, names: &[&str]) -> f64 {
+/// Adds up the figures with these names; `None` if the node's release has none of them.
+fn sum(stats: &Stats, names: &[&str]) -> Option<f64> {
     let is_meant = |name: &str| {
         names.iter().any(|meant| name == *meant || meant.ends_with('_') && name.starts_with(meant))
     };
-    stats.0.iter().filter(|(name, _)| is_meant(name)).fold(0.0, |sum, (_, value)| sum + value)
+    let values = stats.0.iter().filter(|(name, _)| is_meant(name)).map(|(_, value)| *value);
+    // A series of a family may appear only with its first count.
+    let is_family = names.iter().any(|name| name.ends_with('_'));
+    values.reduce(|sum, value| sum + value).or_else(|| is_family.then_some(0.0))
 }
 
-fn said(value: f64, is_bytes: bool) -> String {
+fn said(value: Option<f64>, is_bytes: bool) -> String {
+    let Some(value) = value else { return ABSENT.to_owned() };
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a sum of counts")]
     if is_bytes { ByteSize(value as u64).to_string() } else { short(value) }
 }
@@ -56,7 +62,8 @@ pub(super) fn stats_rows(before: &Stats, now: &Stats, between: Duration) -> Vec<
     let seconds = between.as_secs_f64().max(0.001);
     let done = DONE.iter().map(|(name, counters, is_bytes)| {
         let total = sum(now, counters);
-        let rate = (total - sum(before, counters)).max(0.0) / seconds;
+        let rate =
+            total.zip(sum(before, counters)).map(|(now, then)| (now - then).max(0.0) / seconds);
         vec![(*name).to_owned(), said(total, *is_bytes), said(rate, *is_bytes)]
     });
     let levels = LEVELS.iter().map(|(name, gauges, is_bytes)| {
@@ -66,29 +73,35 @@ pub(super) fn stats_rows(before: &Stats, now: &Stats, between: Duration) -> Vec<
 }
 
 /// How many slots the node has in which role, and how many keys are in them.
-pub(super) fn slots_rows(slots: &Slots) -> Vec<Vec<String>> {
-    let mut kinds: BTreeMap<(u8, bool), (u64, u64)> = BTreeMap::new();
-    for row in &slots.slots {
-        let place = match row.role {
-            Some(Role::Primary) => 0,
-            Some(Role::Replica) => 1,
-            None => 2,
-        };
-        let (count, keys) = kinds.entry((place, !row.in_sync)).or_default();
-        (*count, *keys) = (*count + 1, *keys + row.keys);
+pub(super) fn slots_rows(slots: Field<'_>) -> Vec<Vec<String>> {
+    let mut kinds: BTreeMap<(bool, String, Reverse<String>), SlotSum> = BTreeMap::new();
+    for slot in slots.items() {
+        let has_no_role = slot.at("role").text().is_none();
+        let role = if has_no_role { "not its own any more".to_owned() } else { slot.cell("role") };
+        let kind = (has_no_role, role, Reverse(slot.cell("in_sync")));
+        let sum = kinds.entry(kind).or_insert(SlotSum { slots: 0, keys: Some(0) });
+        sum.slots += 1;
+        sum.keys = sum.keys.zip(slot.at("keys").0.as_u64()).map(|(sum, keys)| sum + keys);
     }
-    let roles = ["primary", "replica", "not its own any more"];
-    let row = |((place, is_out), (count, keys)): ((u8, bool), (u64, u64))| {
-        let in_sync = if is_out { "no" } else { "yes" }.to_owned();
-        vec![roles[usize::from(place)].to_owned(), in_sync, count.to_string(), keys.to_string()]
+    let row = |((_, role, Reverse(in_sync)), sum): (_, SlotSum)| {
+        let keys = sum.keys.map_or_else(|| ABSENT.to_owned(), |keys| keys.to_string());
+        vec![role, in_sync, sum.slots.to_string(), keys]
     };
     kinds.into_iter().map(row).collect()
 }
 
+/// The slots of one row of the summary.
+struct SlotSum {
+    slots: u64,
+    /// `None` if the node did not count the keys of each.
+    keys: Option<u64>,
+}
+
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
-    use crate::admin::status::SlotRow;
 
     #[test]
     fn counters_are_added_up_and_become_rates() {
@@ -100,29 +113,19 @@ mod tests {
         let rows = stats_rows(&stats(100.0), &stats(300.0), Duration::from_secs(2));
         assert_eq!(rows[0], ["commands", "305", "100"]);
         assert!(rows.contains(&vec!["keys".to_owned(), "12.3k".to_owned(), String::new()]));
+        assert_eq!(rows.last().unwrap()[..2], ["largest value", ABSENT]);
     }
 
     #[test]
-    #[expect(deprecated, reason = "fills the aliases")]
     fn slots_are_summed_up_by_role() {
-        let row = |slot, role, in_sync| SlotRow {
-            slot,
-            role,
-            preferred: false,
-            in_sync,
-            keys: 10,
-            digest: String::new(),
-            as_of: None,
-            complete: in_sync,
-            acting: role == Some(Role::Primary),
-        };
+        let row = |role, in_sync| json!({ "role": role, "in_sync": in_sync, "keys": 10 });
         let slots = [
-            row(1, Some(Role::Replica), true),
-            row(2, Some(Role::Primary), true),
-            row(3, Some(Role::Primary), true),
-            row(4, Some(Role::Replica), false),
+            row("replica", true),
+            row("primary", true),
+            row("primary", true),
+            row("replica", false),
         ];
-        let rows = slots_rows(&Slots { slots: slots.into() });
+        let rows = slots_rows(Field(&json!(slots)));
         let rows: Vec<String> = rows.iter().map(|row| row.join(" ")).collect();
         assert_eq!(rows, ["primary yes 2 20", "replica yes 1 10", "replica no 1 10"]);
     }

@@ -1,5 +1,8 @@
 //! `top`: the overview of the cluster on a whole terminal, anew each second.
+//!
+//! Of a node whose release has no overview it shows the tables of `status` and `members`.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -13,6 +16,7 @@ use ratatui::widgets::{Paragraph, Row, Sparkline, Table};
 use crate::cli::ask::Ask;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, in_utc, printable, short, span};
+use crate::cli::{lenient, look};
 use crate::clock::{Clock, SystemClock};
 use crate::overview::{Level, Overview, Present, Row as NodeRow, RowFigures};
 use crate::types::{ByteSize, Instant};
@@ -25,8 +29,13 @@ const KEYS_EVERY: Duration = Duration::from_millis(100);
 const PLOT_ROWS: u16 = 4;
 
 /// What is shown.
+#[derive(Default)]
 struct Screen {
     overview: Overview,
+    /// What this program could not read in the overview, which is of another release.
+    gaps: BTreeSet<String>,
+    /// The text that stands in for the overview of a node that has none.
+    tables: Option<String>,
     /// Why the node does not answer any more.
     silent: Option<String>,
     /// Whether the terminal gets colours.
@@ -40,12 +49,25 @@ pub(super) async fn top(ask: &Ask, output: Output) -> Result<(), Failure> {
         return Err(Failure::Usage(why.to_owned()));
     }
     // Asked first: that no node answers is to be read after this program has ended.
-    let overview = ask.get("/v1/overview").await?;
-    let mut screen = Screen { overview, silent: None, colour: output.colour };
+    let mut screen = look_at(ask, output).await?;
     let mut terminal = ratatui::try_init().map_err(|error| broken(&error))?;
-    let done = watch(ask, &mut terminal, &mut screen).await;
+    let done = watch(ask, output, &mut terminal, &mut screen).await;
     ratatui::restore();
     done
+}
+
+/// Asks the node for what the screen shows.
+async fn look_at(ask: &Ask, output: Output) -> Result<Screen, Failure> {
+    let mut screen = Screen { colour: output.colour, ..Screen::default() };
+    if let Some(json) = ask.get_if_offered("/v1/overview").await? {
+        let overview = lenient::read(&json, &mut screen.gaps);
+        screen.overview = overview.map_err(|error| ask.unreadable(&error))?;
+    } else {
+        let status = look::status_page(ask.get("/v1/status").await?, &ask.reasons().await?);
+        let members = look::members_page(ask.get("/v1/members").await?);
+        screen.tables = Some(format!("{}\n{}", output.table(&status), output.table(&members)));
+    }
+    Ok(screen)
 }
 
 fn broken(error: &io::Error) -> Failure {
@@ -54,6 +76,7 @@ fn broken(error: &io::Error) -> Failure {
 
 async fn watch(
     ask: &Ask,
+    output: Output,
     terminal: &mut ratatui::DefaultTerminal,
     screen: &mut Screen,
 ) -> Result<(), Failure> {
@@ -62,8 +85,8 @@ async fn watch(
     loop {
         if clock.now() >= next {
             next = clock.now() + LOOK_EVERY;
-            match ask.get("/v1/overview").await {
-                Ok(overview) => (screen.overview, screen.silent) = (overview, None),
+            match look_at(ask, output).await {
+                Ok(next) => *screen = next,
                 Err(failure) => {
                     screen.silent = Some(failure.message().unwrap_or("no answer").to_owned());
                 }
@@ -102,6 +125,11 @@ impl Screen {
 }
 
 fn draw(frame: &mut Frame<'_>, screen: &Screen) {
+    if let Some(tables) = &screen.tables {
+        let head = screen.silent.as_deref().unwrap_or("This node's release has no overview");
+        frame.render_widget(Paragraph::new(format!("{head}; q ends\n\n{tables}")), frame.area());
+        return;
+    }
     let Overview { present, past } = &screen.overview;
     let rows = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
     let [head, verdict, nodes, plot, rest] = Layout::vertical([
@@ -112,7 +140,7 @@ fn draw(frame: &mut Frame<'_>, screen: &Screen) {
         Constraint::Min(0),
     ])
     .areas(frame.area());
-    frame.render_widget(Paragraph::new(title(screen)), head);
+    frame.render_widget(Paragraph::new(vec![title(screen), gaps(screen)]), head);
     frame.render_widget(Paragraph::new(sentences(screen)), verdict);
     frame.render_widget(table(screen, nodes.width), nodes);
     draw_past(frame, screen, plot);
@@ -142,6 +170,15 @@ fn title(screen: &Screen) -> Line<'static> {
     let bold = Style::default().add_modifier(Modifier::BOLD);
     let seen = format!("  {} UTC, as {node} sees it; q ends", clock(*now));
     Line::from(vec![Span::styled(cluster.clone(), bold), Span::raw(seen)])
+}
+
+/// Returns the line that names what could not be read; empty if everything could.
+fn gaps(screen: &Screen) -> Line<'static> {
+    if screen.gaps.is_empty() {
+        return Line::default();
+    }
+    let gaps: Vec<&str> = screen.gaps.iter().map(String::as_str).collect();
+    Line::styled(format!("From another release: {}", gaps.join(", ")), screen.style(Level::Care))
 }
 
 fn sentences(screen: &Screen) -> Vec<Line<'_>> {
@@ -251,7 +288,7 @@ mod tests {
             level: Level::Care,
             text: "node3 does not answer.".to_owned(),
         }];
-        let mut screen = Screen { overview, silent: None, colour: true };
+        let mut screen = Screen { overview, colour: true, ..Screen::default() };
         let mut terminal = Terminal::new(TestBackend::new(90, 24)).unwrap();
         let mut shown = |screen: &Screen| {
             terminal.draw(|frame| draw(frame, screen)).unwrap();
@@ -260,6 +297,8 @@ mod tests {
         let text = shown(&screen);
         assert!(text.contains("node3 died at 11:06:40 UTC. All data is served."), "{text}");
         assert!(text.contains("11:06:40  node3 does not answer."), "{text}");
+        screen.gaps.insert("serves is missing".to_owned());
+        assert!(shown(&screen).contains("From another release: serves is missing"));
         screen.silent = Some("no node answers at a:1".to_owned());
         assert!(shown(&screen).contains("node1 does not answer any more."));
     }

@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use indicatif::ProgressBar;
+use serde_json::Value;
 
-use crate::admin::status::{Convergence, Status};
+use crate::cli::answer::Field;
 use crate::cli::args::{Goal, Watch};
 use crate::cli::ask::Ask;
 use crate::cli::failure::Failure;
 use crate::cli::look;
-use crate::cli::output::{Output, printable};
+use crate::cli::output::Output;
 use crate::clock::within;
+use crate::types::MemberState;
 use crate::types::units::format_span;
 
 /// How often it is asked again.
@@ -44,28 +46,64 @@ pub(super) async fn wait(
 
 /// Whether the goal is reached, else what is missing.
 async fn check(ask: &Ask, goal: Goal) -> Result<(), String> {
-    let say = |failure: Failure| failure.message().unwrap_or("failed").to_owned();
-    let own: Status = ask.get("/v1/status").await.map_err(say)?;
-    if !own.ready {
-        return Err(not_ready(ask, &own).await);
-    }
+    let own = ready_status(ask).await?;
     if goal == Goal::Ready {
         return Ok(());
     }
     // The node asks the others itself: an address that they tell need not lead to them from here.
-    let all: Convergence = ask.get("/v1/converged").await.map_err(say)?;
-    let reached = if goal == Goal::Converged { all.converged } else { all.replicated };
-    let missing: Vec<String> = all.missing.iter().map(|why| printable(why.as_bytes())).collect();
-    if reached { Ok(()) } else { Err(missing.join("; ")) }
+    let Some(all) = ask.get_if_offered("/v1/converged").await.map_err(|it| reason(&it))? else {
+        return check_each_member(ask, &own, goal).await;
+    };
+    let all = Field(&all);
+    let reached = all.at(if goal == Goal::Converged { "converged" } else { "replicated" });
+    let missing: Vec<String> = all.at("missing").items().map(|why| why.to_string()).collect();
+    if reached.is_true() { Ok(()) } else { Err(missing.join("; ")) }
 }
 
-/// What a node waits for: its own reasons, else its phase.
-async fn not_ready(ask: &Ask, status: &Status) -> String {
-    let name = &status.node.name;
-    match ask.reasons().await {
+/// Asks each member at its admin address, for a node whose release does not ask them itself.
+async fn check_each_member(ask: &Ask, own: &Value, goal: Goal) -> Result<(), String> {
+    let members: Value = ask.get("/v1/members").await.map_err(|it| reason(&it))?;
+    for member in Field(&members).items() {
+        let name = member.at("name");
+        let state = member.at("state").text();
+        if state == Some(MemberState::Suspect.as_str()) {
+            return Err(format!("{name} is suspect"));
+        }
+        let status = match member.at("admin").text() {
+            _ if member.at("self").is_true() => own.clone(),
+            Some(address) if state == Some(MemberState::Alive.as_str()) => {
+                ready_status(&Ask::Tcp(address.to_owned())).await?
+            }
+            _ => continue,
+        };
+        let ring = &status["ring"];
+        if ring["placement_id"] != own["ring"]["placement_id"] {
+            return Err(format!("{name} has another placement"));
+        }
+        let has_copies = ring["slots_under_replicated"] == 0 && ring["slots_out_of_sync"] == 0;
+        if goal == Goal::Replicated && !has_copies {
+            return Err(format!("slots of {name} lack a copy"));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the status of a node that is ready, else what it waits for: its reasons or its phase.
+async fn ready_status(ask: &Ask) -> Result<Value, String> {
+    let json: Value = ask.get("/v1/status").await.map_err(|it| reason(&it))?;
+    let status = Field(&json);
+    if status.at("ready").is_true() {
+        return Ok(json);
+    }
+    let name = status.at("node").at("name");
+    Err(match ask.reasons().await {
         Ok(reasons) if !reasons.is_empty() => {
             format!("{name} is not ready: {}", reasons.join("; "))
         }
-        Ok(_) | Err(_) => format!("{name} is not ready ({})", status.phase),
-    }
+        Ok(_) | Err(_) => format!("{name} is not ready ({})", status.at("phase")),
+    })
+}
+
+fn reason(failure: &Failure) -> String {
+    failure.message().unwrap_or("failed").to_owned()
 }

@@ -1,14 +1,18 @@
 //! Asks the node, and through it the other members, what they say of themselves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::admin::stats::samples;
 use crate::admin::status::{Member, Status};
 use crate::cli::args::Common;
 use crate::cli::ask::Ask;
 use crate::cli::failure::Failure;
+use crate::cli::lenient;
 use crate::clock::within;
 use crate::config::Config;
 use crate::types::MemberState;
@@ -63,23 +67,35 @@ fn is_own_address(ip: IpAddr) -> bool {
 }
 
 async fn facts(ask: &Ask) -> Result<NodeFacts, Failure> {
-    let members: Vec<Member> = ask.get("/v1/members").await?;
+    let mut gaps = BTreeSet::new();
+    let members: Vec<Member> = read(ask, "/v1/members", &mut gaps).await?;
+    // Over TCP no key is shown.
+    let largest = match ask {
+        Ask::Unix(_) => ask.get_if_offered("/v1/largest").await?.unwrap_or_default(),
+        Ask::Tcp(_) => Value::Null,
+    };
     Ok(NodeFacts {
         asked: ask.to_string(),
         is_here: is_here(ask),
-        status: ask.get("/v1/status").await?,
+        status: read(ask, "/v1/status", &mut gaps).await?,
         reasons: ask.reasons().await?,
-        peers: ask.get("/v1/peers").await?,
-        ring: ask.get("/v1/ring").await?,
-        // Over TCP no key is shown.
-        largest: match ask {
-            Ask::Unix(_) => ask.get("/v1/largest").await?,
-            Ask::Tcp(_) => None,
-        },
+        peers: read(ask, "/v1/peers", &mut gaps).await?,
+        ring: read(ask, "/v1/ring", &mut gaps).await?,
+        largest: lenient::read(&largest, &mut gaps).map_err(|error| ask.unreadable(&error))?,
         figures: figures(&ask.text("/metrics").await?),
-        others: others(&members).await,
+        others: others(&members, &mut gaps).await,
         members,
+        gaps,
     })
+}
+
+/// Reads the answer to `path` from a node of any release.
+async fn read<T: DeserializeOwned>(
+    ask: &Ask,
+    path: &str,
+    gaps: &mut BTreeSet<String>,
+) -> Result<T, Failure> {
+    lenient::read(&ask.get(path).await?, gaps).map_err(|error| ask.unreadable(&error))
 }
 
 /// Metrics by their name without its first word, the series of one added up.
@@ -93,14 +109,15 @@ fn figures(text: &str) -> BTreeMap<String, f64> {
 }
 
 /// What the other members say that are alive and answer here.
-async fn others(members: &[Member]) -> BTreeMap<String, Status> {
+async fn others(members: &[Member], gaps: &mut BTreeSet<String>) -> BTreeMap<String, Status> {
     let alive =
         members.iter().filter(|member| !member.is_self && member.state == MemberState::Alive);
     let mut others = BTreeMap::new();
     for member in alive.take(MEMBERS_ASKED) {
         let Some(address) = member.admin else { continue };
         let ask = Ask::Tcp(address.to_string());
-        if let Some(Ok(status)) = within(MEMBER_PATIENCE, ask.get::<Status>("/v1/status")).await
+        if let Some(Ok(status)) =
+            within(MEMBER_PATIENCE, read::<Status>(&ask, "/v1/status", gaps)).await
             && status.node.id == member.id
         {
             others.insert(member.id.clone(), status);

@@ -48,6 +48,19 @@ pub(super) fn node(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
+/// Warns where the node's answers did not fit this release: other checks saw blanks there.
+pub(super) fn answers(facts: &Facts) -> Vec<Finding> {
+    let Some(node) = facts.node.as_ref().filter(|node| !node.gaps.is_empty()) else {
+        return Vec::new();
+    };
+    let gaps: Vec<&str> = node.gaps.iter().map(String::as_str).collect();
+    vec![Finding::warn(
+        "answers",
+        format!("the checks below may be wrong, because {}", gaps.join(", ")),
+        "run `chickadee doctor` of the node's release",
+    )]
+}
+
 /// Whether all members are there, and enough of them for all copies.
 pub(super) fn members(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "members";

@@ -1,6 +1,6 @@
 //! What the checks judge, gathered before by probes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -162,6 +162,8 @@ pub(super) struct NodeFacts {
     pub(super) figures: BTreeMap<String, f64>,
     /// What other members say of themselves, by id, as far as they answered.
     pub(super) others: BTreeMap<String, Status>,
+    /// What this program could not read in the node's answers, which are of another release.
+    pub(super) gaps: BTreeSet<String>,
 }
 
 #[cfg(test)]
@@ -300,6 +302,7 @@ mod made_up {
                 ("slots_sharing_zone".to_owned(), 0.0),
             ]),
             others: BTreeMap::from([(format!("{:032x}", 2), status(2))]),
+            gaps: BTreeSet::new(),
         }
     }
 }

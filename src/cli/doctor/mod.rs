@@ -86,6 +86,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     reach::ports,
     reach::seeds,
     cluster::node,
+    cluster::answers,
     cluster::members,
     cluster::facts,
     cluster::clocks,
