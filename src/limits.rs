@@ -312,6 +312,17 @@ pub const STORE_PAGE_MAX: usize = 64 * 1024;
 /// this node becomes their primary.
 pub const PULLS_AT_ONCE: usize = 256;
 
+/// How long a tombstone is kept at least.
+pub const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
+
+/// The longest wait of a node with an outdated snapshot for its former members: time for the hosts
+/// of a cluster to boot. The node serves nothing meanwhile.
+pub const FORMER_MEMBERS_WAIT_MAX: Duration = Duration::from_mins(10);
+
+/// The number of unused snapshot files at which a node writes no further snapshot. Each can be as
+/// large as the memory limit, and the node never removes one.
+pub const UNUSED_SNAPSHOTS_MAX: usize = 3;
+
 /// Tombstones older than a minute that wait for absent replicas take one part in this many of the
 /// budget at most.
 pub const TOMBSTONES_PART: u64 = 8;

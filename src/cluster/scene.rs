@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::members::MemberInfo;
-use crate::overview::{Member, Scene, Share, SlotsShort};
+use crate::overview::{Member, Scene, Share, SlotsShort, SnapshotState};
 use crate::tasks::lock;
 use crate::types::{Db, Figures, NodeId, SLOTS, Slot, SlotSet};
 use crate::wire::message::SlotReport;
@@ -100,6 +100,7 @@ impl Shared {
             waiting_for: (!view.table.formed).then(|| view.table.waiting_for.clone()),
             members,
             slots: copies.short(&view, &served),
+            snapshots: SnapshotState::default(),
         }
     }
 

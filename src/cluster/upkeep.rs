@@ -27,7 +27,7 @@ const SWEEP_STEP: usize = 512;
 /// Every so many sweeps the slower chores run.
 const CHORES_EVERY: u32 = 10;
 /// How old a tombstone is at least when it goes, in milliseconds.
-const TOMBSTONE_MILLIS: u64 = 60_000;
+const TOMBSTONE_MILLIS: u64 = crate::limits::TOMBSTONE_AGE_MIN.as_secs() * 1_000;
 
 /// Keeps house until the group stops.
 pub(super) async fn run(cache: Cache, mut stop: Stop) {

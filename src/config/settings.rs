@@ -236,8 +236,8 @@ const BEFORE_CLIENT: &[Setting] = &[
         default: "1h",
         change: Change::Forming,
         doc: "How long a deletion is remembered for a replica that is away.",
-        more: "A node that was away for longer starts with empty slots. Must be longer than \
-               `cluster.ring_grace`.",
+        more: "A node that was away for longer uses its snapshot only if the cluster has not served \
+               since; otherwise it syncs all its slots. Must be longer than `cluster.ring_grace`.",
         put: |c, v| c.cluster.tombstone_grace = v.span(),
         get: |c| Value::Span(c.cluster.tombstone_grace),
         ..BLANK
@@ -509,7 +509,8 @@ const AFTER_CLIENT: &[Setting] = &[
         default: "true",
         doc: "Whether a node that is stopped keeps its data in a file for its next start.",
         more: "The data is compared with the other copies before it is used. A file older than \
-               `cluster.tombstone_grace` is not used.",
+               `cluster.tombstone_grace` is used only if the cluster has not served since. A file \
+               that cannot be loaded whole is set aside in `node.data_dir`.",
         put: |c, v| c.snapshot.enabled = v.switch(),
         get: |c| Value::Switch(c.snapshot.enabled),
         ..BLANK

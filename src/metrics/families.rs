@@ -302,6 +302,10 @@ family! {
             = "chickadee_snapshot_last_success_timestamp_seconds";
         "Size of the snapshot file last written." snapshot_bytes: Gauge
             = "chickadee_snapshot_size_bytes";
+        "Snapshot files in the data folder that were not loaded whole." snapshots_unused: Gauge
+            = "chickadee_snapshot_files_unused";
+        "Snapshot files set aside because the cluster went on without them." snapshots_superseded: Counter
+            = "chickadee_snapshots_superseded_total";
         "Primary roles that this node took from an unreachable member." failovers: Counter
             = "chickadee_failovers_total";
         "Slots whose last or only copy was declared in sync." promoted: Counter

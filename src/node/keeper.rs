@@ -4,13 +4,14 @@
 //! Everything else is noted in rounds. Both change the same file, which is written only when
 //! something is new: an idle node does not write.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use crate::hlc;
 use crate::members::MemberTable;
 use crate::persist::{Files, NodeFile, NodeFileError, Seed};
 use crate::tasks::lock;
-use crate::types::Generation;
+use crate::types::{Generation, NodeId};
 
 /// How far ahead of the stamps that a node gives its hybrid clock is reserved in the node file, in
 /// milliseconds. It is reserved anew when half of that is used up, which leaves a slow disk
@@ -31,6 +32,8 @@ struct State {
     kept: NodeFile,
     /// As it is to be.
     wanted: NodeFile,
+    /// Members that stay in the file even if the member table lacks them.
+    remembered: BTreeSet<NodeId>,
 }
 
 /// The high-water mark of the clock, once a node has given the stamp `newest`.
@@ -43,7 +46,7 @@ impl FileKeeper {
     /// A keeper of `file`, which is on disk as it is.
     pub(super) fn new(file: NodeFile, files: Files) -> Self {
         let floor = file.clock_high;
-        let state = State { kept: file.clone(), wanted: file };
+        let state = State { kept: file.clone(), wanted: file, remembered: BTreeSet::new() };
         Self { state: Arc::new(Mutex::new(state)), files, floor }
     }
 
@@ -52,17 +55,24 @@ impl FileKeeper {
         self.update(|file| file.generation = file.generation.max(generation)).await;
     }
 
+    /// Keeps these members in the file, in place of those of the last call.
+    pub(super) fn remember(&self, members: BTreeSet<NodeId>) {
+        lock(&self.state).remembered = members;
+    }
+
     /// Notes what the members agree on, who they are, and a high-water mark that the clock of this
     /// node will not pass before the next round. `newest` is its last stamp.
     pub(super) async fn note(&self, table: &MemberTable, newest: u64) {
+        let mut absent = lock(&self.state).remembered.clone();
+        absent.retain(|node| table.last_known().all(|(known, _)| known != *node));
         self.update(|file| {
             if newest > self.floor {
                 file.clock_high = reserved(file.clock_high, newest);
             }
             if table.formed {
                 file.facts = Some(table.facts.clone());
-                let members = table.last_known();
-                file.members = members.map(|(node, peer)| Seed { node, peer }).collect();
+                file.members.retain(|seed| absent.contains(&seed.node));
+                file.members.extend(table.last_known().map(|(node, peer)| Seed { node, peer }));
             }
         })
         .await;

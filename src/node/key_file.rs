@@ -1,13 +1,16 @@
 //! The file in which a node keeps the cluster's key ring of gossip, once that differs from the key
 //! that the secret gives. It is sealed under the secret: a file that was made under another secret
-//! is not used.
+//! is not used. Such a file stays where it is, because the next start may have the right secret. It
+//! is set aside when a new ring has to be written.
+
+use std::sync::Arc;
 
 use ring::aead::NONCE_LEN;
 use zeroize::Zeroizing;
 
 use crate::members::VersionedKeys;
 use crate::membership::{GossipKey, KeyRing};
-use crate::persist::{Files, Storage, StorageError};
+use crate::persist::{Files, Storage, StorageError, aside};
 use crate::rng::Randomness;
 use crate::tasks::BoxFuture;
 use crate::tls::{FileSeal, Secret};
@@ -22,7 +25,7 @@ const MARKER: &[u8] = b"CHKKEYS1";
 
 /// Keeps the key ring.
 pub(super) struct KeyFile {
-    seal: FileSeal,
+    seal: Arc<FileSeal>,
     cluster: ClusterName,
     rng: Randomness,
 }
@@ -30,7 +33,7 @@ pub(super) struct KeyFile {
 impl KeyFile {
     /// The file of a node with this secret.
     pub(super) fn new(secret: &Secret, cluster: &ClusterName, rng: Randomness) -> Self {
-        let seal = FileSeal::new(secret, MARKER, cluster.clone());
+        let seal = Arc::new(FileSeal::new(secret, MARKER, cluster.clone()));
         Self { seal, cluster: cluster.clone(), rng }
     }
 
@@ -41,7 +44,7 @@ impl KeyFile {
         secret: &Secret,
     ) -> Result<VersionedKeys, StorageError> {
         if let Some(contents) = storage.read(NAME)? {
-            if let Some(keys) = self.understand(&contents) {
+            if let Some(keys) = understand(&self.seal, &self.cluster, &contents) {
                 return Ok(keys);
             }
             tracing::warn!(
@@ -51,12 +54,6 @@ impl KeyFile {
         }
         let key = GossipKey::new(*secret.gossip_key(&self.cluster));
         Ok(VersionedKeys::first(KeyRing::new(self.cluster.clone(), 0, key)))
-    }
-
-    fn understand(&self, contents: &[u8]) -> Option<VersionedKeys> {
-        let record = self.seal.open(contents)?;
-        let record: KeyRingRecord = postcard::from_bytes(&record).ok()?;
-        VersionedKeys::of_record(self.cluster.clone(), &record)
     }
 
     /// Keeps a ring; it is on disk when the future is done. Where that fails, the node gets the
@@ -70,9 +67,17 @@ impl KeyFile {
             chunk.iter_mut().zip(word).for_each(|(to, from)| *to = from);
         }
         let sealed = self.seal.seal(nonce, &plain);
+        let (seal, cluster) = (Arc::clone(&self.seal), self.cluster.clone());
+        let replace = move |storage: &dyn Storage| {
+            let present = storage.read(NAME)?;
+            if present.is_some_and(|contents| understand(&seal, &cluster, &contents).is_none()) {
+                let file = aside::set_aside(storage, NAME)?;
+                tracing::warn!(file, "key ring that could not be read is set aside");
+            }
+            storage.write(NAME, &sealed)
+        };
         Box::pin(async move {
-            let written: Result<(), StorageError> =
-                files.run(move |storage| storage.write(NAME, &sealed)).await;
+            let written: Result<(), StorageError> = files.run(replace).await;
             if let Err(error) = written {
                 tracing::error!(%error, "key ring could not be kept");
             }
@@ -80,10 +85,13 @@ impl KeyFile {
     }
 }
 
+fn understand(seal: &FileSeal, cluster: &ClusterName, contents: &[u8]) -> Option<VersionedKeys> {
+    let record: KeyRingRecord = postcard::from_bytes(&seal.open(contents)?).ok()?;
+    VersionedKeys::of_record(cluster.clone(), &record)
+}
+
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::metrics::Metrics;
     use crate::persist::MemoryStorage;
@@ -102,10 +110,16 @@ mod tests {
         assert_eq!(read(&one).revision, 0);
         let keys = vec![(4, KeyBytes([4; 32])), (5, KeyBytes([5; 32]))];
         let record = KeyRingRecord { revision: 7, origin: 9, primary: 5, keys };
-        file(&one).write(&record, files).await;
+        file(&one).write(&record, files.clone()).await;
         assert_eq!(read(&one).to_record(), record);
         assert_eq!(read(&other).revision, 0);
         storage.write(NAME, b"CHKKEYS1").unwrap();
         assert_eq!(read(&one).revision, 0);
+        for _ in 0..2 {
+            file(&one).write(&record, files.clone()).await;
+        }
+        assert_eq!(read(&one).to_record(), record);
+        assert_eq!(storage.read("keys-unused-1").unwrap().unwrap(), b"CHKKEYS1");
+        assert_eq!(aside::count_unused(&storage, NAME).unwrap(), 1, "a good ring is replaced");
     }
 }

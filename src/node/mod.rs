@@ -13,6 +13,7 @@ mod backend;
 mod certificates;
 mod client;
 mod descriptors;
+mod disk;
 mod error;
 #[cfg(test)]
 mod golden;
@@ -30,6 +31,7 @@ mod stats;
 mod stop;
 #[cfg(test)]
 mod tests;
+mod warm_start;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,8 +65,8 @@ pub use stats::Stats;
 
 use client::ShardHandle;
 use descriptors::Descriptors;
+use disk::Disk;
 use shards::Threads;
-use snapshots::Disk;
 use source::NodeSource;
 
 /// Where a node gets what is outside of it.

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use crate::admin::Seen;
 use crate::config::MemoryPolicy;
-use crate::overview::Observer;
+use crate::overview::{Observer, Scene, SnapshotState};
 use crate::server::stats::{BUCKETS, p99_micros};
 use crate::tasks::Executor;
 use crate::types::{Figures, Span};
@@ -68,7 +68,7 @@ impl Inner {
                     figures.last = last;
                 }
                 inner.shared.tell(figures);
-                let overview = observer.observe(inner.shared.scene());
+                let overview = observer.observe(inner.scene());
                 inner.overview.send_replace(Arc::new(Seen::new(overview)));
                 tokio::select! {
                     biased;
@@ -77,6 +77,16 @@ impl Inner {
                 }
             }
         });
+    }
+
+    /// Returns what the cluster layer sees, with the state of this node's snapshot files.
+    pub(super) fn scene(&self) -> Scene {
+        let snapshots = SnapshotState {
+            awaited_members: self.shared.awaited_members(),
+            unused: self.disk.unused(),
+            is_blocked: self.disk.is_blocked(),
+        };
+        Scene { snapshots, ..self.shared.scene() }
     }
 
     /// What the node counted up to now, and how it is.

@@ -27,11 +27,11 @@ use crate::wire::hello::Protocols;
 use super::backend::FrontEnd;
 use super::client::ShardHandle;
 use super::descriptors::Descriptors;
+use super::disk::Disk;
 use super::ground::Ground;
 use super::keeper::FileKeeper;
 use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
-use super::snapshots::Disk;
 use super::{Error, Inner, Node, Seams};
 
 /// How often it is looked at whether the node file is to be written.
@@ -76,13 +76,14 @@ async fn start(
     let mut ground = Ground::lay(config, seams)?;
     let (metrics, recorder) = Metrics::new();
     let (files, keeper) = ground.files(files, &metrics);
+    let disk = Disk::open(files.clone(), &*ground.seams.storage, &metrics)?;
     let tasks = TaskGroup::new();
     let ports = Ports::bind(&ground.config, ground.seams.net).await?;
     let directory = Arc::new(LateDirectory::default());
     let known: Arc<dyn Directory> = Arc::clone(&directory) as Arc<dyn Directory>;
     let transport = bind_peers(&port, ground.transport(known, &metrics, &tasks)).await?;
     let addresses = ports.addresses(&ground.config, transport.local_addr()).await?;
-    let options = ground.members(addresses, keeper.clone(), files.clone());
+    let options = ground.members(addresses, keeper.clone(), files);
     let (members, service) = Members::prepare(options);
     directory.set(members.clone());
 
@@ -103,7 +104,7 @@ async fn start(
         started: clock.now(),
         resident_at_start: resident_memory().unwrap_or_default(),
         clock,
-        disk: Disk::new(files),
+        disk,
         recorder,
         addresses,
         members,
@@ -123,7 +124,7 @@ async fn start(
         config,
     });
     inner.note_reload(true);
-    inner.begin_warm_start(&control);
+    inner.begin_warm_start(file.clock_high, &control);
     inner.serve_admin(ports.admin, &admin);
     service.start(gossip);
     run(&inner, keeper, &joined, &control);
@@ -195,6 +196,7 @@ async fn keep_file(inner: Arc<Inner>, keeper: FileKeeper) {
     let mut stop = inner.tasks.stop_signal();
     loop {
         let noted = async {
+            keeper.remember(inner.shared.members_to_remember());
             keeper.note(&inner.members.table(), inner.shared.newest_stamp()).await;
             tokio::time::sleep(LOOK_INTERVAL).await;
         };

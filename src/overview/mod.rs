@@ -25,7 +25,7 @@ use crate::types::{MemberState, NodeId, Phase, SLOTS, SPAN_SECONDS, Span, WallMi
 
 pub use history::SPANS;
 pub use journal::{Event, Kind};
-pub use scene::{Member, Scene, Share, SlotsShort};
+pub use scene::{Member, Scene, Share, SlotsShort, SnapshotState};
 pub use verdict::Verdict;
 
 use history::History;

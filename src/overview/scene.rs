@@ -21,6 +21,19 @@ pub struct Scene {
     pub members: Vec<Member>,
     /// How many slots lack what.
     pub slots: SlotsShort,
+    /// The snapshot files of the node that looks.
+    pub snapshots: SnapshotState,
+}
+
+/// What needs attention about a node's snapshot files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SnapshotState {
+    /// Former members that must be back before an outdated snapshot is used.
+    pub awaited_members: usize,
+    /// Files that were not loaded whole.
+    pub unused: usize,
+    /// Whether these files keep the node from writing a snapshot.
+    pub is_blocked: bool,
 }
 
 /// How many slots have fewer copies in sync than they should, on nodes that answer.

@@ -47,6 +47,7 @@ const NOT_NOW: &str = "Do not restart another node now.";
 pub(super) fn verdict_on(scene: &Scene, watched: Watched) -> Verdict {
     let rules = [
         looks_for_cluster,
+        awaits_former_members,
         lacks_data,
         has_lost_data,
         disagrees,
@@ -54,6 +55,7 @@ pub(super) fn verdict_on(scene: &Scene, watched: Watched) -> Verdict {
         misses_nodes,
         refuses_writes,
         moves,
+        has_unused_snapshots,
     ];
     let judged = rules.iter().find_map(|rule| rule(scene, watched));
     judged.unwrap_or_else(|| is_well(scene, watched))
@@ -99,6 +101,35 @@ fn looks_for_cluster(scene: &Scene, watched: Watched) -> Option<Verdict> {
         format!("It is {waits}."),
         advice,
     ))
+}
+
+fn awaits_former_members(scene: &Scene, _: Watched) -> Option<Verdict> {
+    let members = match scene.snapshots.awaited_members {
+        0 => return None,
+        1 => "one former member".to_owned(),
+        many => format!("{many} former members"),
+    };
+    let said = format!("{} waits for {members}.", named(&of(scene, |it| it.is_self)));
+    let cost = "Its snapshot is old, and is served only if no other node has a later state.";
+    let advice = "Start all nodes of the cluster. Otherwise the snapshot is set aside within ten \
+                  minutes, and its slots begin empty.";
+    Some(verdict(Level::Bad, said, cost.to_owned(), advice))
+}
+
+fn has_unused_snapshots(scene: &Scene, _: Watched) -> Option<Verdict> {
+    let files = match scene.snapshots.unused {
+        0 => return None,
+        1 => "a snapshot file that was".to_owned(),
+        many => format!("{many} snapshot files that were"),
+    };
+    let said = format!("{} has {files} not loaded whole.", named(&of(scene, |it| it.is_self)));
+    let mut cost = "Keys that no other node had may be missing.".to_owned();
+    if scene.snapshots.is_blocked {
+        cost.push_str(" The node writes no snapshot: a stop loses what only this node has.");
+    }
+    let advice =
+        "The log tells why, and `chickadee doctor` names the files. Restore or remove them.";
+    Some(verdict(Level::Care, said, cost, advice))
 }
 
 /// Whether everything is served at this moment, as a sentence.

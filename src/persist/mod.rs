@@ -2,9 +2,10 @@
 //!
 //! `storage` is the port: files written whole, in a folder that one process owns; the simulator has
 //! it in memory. `files` is how a running node reaches it. `node_file` has the node's identity and
-//! what it must not forget. `snapshot_file` has the data that it had when it paused. `machine` is
-//! what the settings' defaults ask of the host.
+//! what it must not forget. `snapshot_file` has the data that it had when it paused. `aside` keeps
+//! files that could not be used. `machine` is what the settings' defaults ask of the host.
 
+pub mod aside;
 pub mod files;
 pub mod machine;
 pub mod node_file;

@@ -17,7 +17,11 @@ use crate::types::{NodeId, WallMillis};
 
 use super::storage::{NewFile, Storage, StorageError};
 
-const FILE: &str = "snapshot";
+/// The file's name in the node's storage.
+pub const NAME: &str = "snapshot";
+/// The name of the last file that the cluster went on without.
+pub const SUPERSEDED_NAME: &str = "snapshot-superseded";
+
 const MAGIC: [u8; 8] = *b"CHKSNAP1";
 const HEAD_LEN: usize = MAGIC.len() + 16 + 8 + 8;
 
@@ -32,7 +36,7 @@ pub struct SnapshotHead {
     pub clock: u64,
 }
 
-/// Why a snapshot file is of no use from some place on. The node starts without the rest.
+/// Why a part of a snapshot file cannot be read. Unless stated otherwise, it is the whole rest.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
@@ -48,6 +52,9 @@ pub enum SnapshotError {
     /// The file is torn or was changed.
     #[error("the snapshot file is damaged")]
     Damaged,
+    /// One body has a wrong checksum. The caller may go on with the next one.
+    #[error("a piece of the snapshot file is damaged")]
+    DamagedPiece,
 }
 
 /// A snapshot file that is being written.
@@ -59,7 +66,7 @@ pub struct SnapshotWriter {
 impl SnapshotWriter {
     /// Begins a file; the old one stays until [`commit`](Self::commit).
     pub fn begin(storage: &dyn Storage, head: SnapshotHead) -> Result<Self, StorageError> {
-        let mut writer = Self { file: storage.create(FILE)?, bytes: 0 };
+        let mut writer = Self { file: storage.create(NAME)?, bytes: 0 };
         let mut body = MAGIC.to_vec();
         body.extend_from_slice(&head.node.0.to_le_bytes());
         body.extend_from_slice(&head.taken_at.0.to_le_bytes());
@@ -96,7 +103,7 @@ pub struct SnapshotReader {
 impl SnapshotReader {
     /// Opens the file; `None` if there is none.
     pub fn open(storage: &dyn Storage) -> Result<Option<Self>, SnapshotError> {
-        let Some(mut file) = storage.open(FILE)? else { return Ok(None) };
+        let Some(mut file) = storage.open(NAME)? else { return Ok(None) };
         let body = read_body(&mut *file)?.ok_or(SnapshotError::Strange)?;
         let head = read_head(&body).ok_or(SnapshotError::Strange)?;
         Ok(Some(Self { file, head }))
@@ -104,7 +111,7 @@ impl SnapshotReader {
 
     /// Removes the file, if there is one.
     pub fn discard(storage: &dyn Storage) -> Result<(), StorageError> {
-        storage.remove(FILE)
+        storage.remove(NAME)
     }
 
     /// The next body; `None` at the end.
@@ -140,8 +147,11 @@ fn read_body(file: &mut (dyn Read + Send)) -> Result<Option<Vec<u8>>, SnapshotEr
     // Not allocated in advance: a damaged length may say anything.
     let mut body = Vec::new();
     file.take(length.into()).read_to_end(&mut body)?;
-    if body.len() as u64 != u64::from(length) || xxh3_64(&body) != u64::from_le_bytes(sum) {
+    if body.len() as u64 != u64::from(length) {
         return Err(SnapshotError::Damaged);
+    }
+    if xxh3_64(&body) != u64::from_le_bytes(sum) {
+        return Err(SnapshotError::DamagedPiece);
     }
     Ok(Some(body))
 }
@@ -169,7 +179,7 @@ mod tests {
             writer.put(body).unwrap();
         }
         let bytes = writer.commit().unwrap();
-        assert_eq!(bytes, storage.read(FILE).unwrap().unwrap().len() as u64);
+        assert_eq!(bytes, storage.read(NAME).unwrap().unwrap().len() as u64);
         storage
     }
 
@@ -209,12 +219,12 @@ mod tests {
     /// The bodies from there on were missing without an error.
     #[test]
     fn a_length_that_was_damaged_to_zero_is_no_end() {
-        let mut bytes = written(&[b"one", b"two"]).read(FILE).unwrap().unwrap();
+        let mut bytes = written(&[b"one", b"two"]).read(NAME).unwrap().unwrap();
         let last = bytes.len() - 4 - 3 - 12;
         assert_eq!(bytes[last], 3);
         bytes[last] = 0;
         let storage = MemoryStorage::default();
-        storage.write(FILE, &bytes).unwrap();
+        storage.write(NAME, &bytes).unwrap();
         let (found, error) = bodies(&storage);
         assert_eq!(found, [b"one"]);
         assert!(matches!(error, Some(SnapshotError::Damaged)), "{error:?}");
@@ -223,13 +233,13 @@ mod tests {
     proptest! {
         #[test]
         fn damage_gives_an_error_and_no_wrong_body(at in 0usize..100, flip in 1u8.., cut in 0usize..100) {
-            let whole = written(&[b"one body", b"another one"]).read(FILE).unwrap().unwrap();
+            let whole = written(&[b"one body", b"another one"]).read(NAME).unwrap().unwrap();
             for damaged in [
                 { let mut bytes = whole.clone(); let at = at % bytes.len(); bytes[at] ^= flip; bytes },
                 whole[..cut % whole.len()].to_vec(),
             ] {
                 let storage = MemoryStorage::default();
-                storage.write(FILE, &damaged).unwrap();
+                storage.write(NAME, &damaged).unwrap();
                 let (found, error) = bodies(&storage);
                 prop_assert!(error.is_some());
                 let right: [&[u8]; 2] = [b"one body", b"another one"];

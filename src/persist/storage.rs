@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,6 +52,33 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Removes the file of this name, if there is one.
     fn remove(&self, name: &str) -> Result<(), StorageError>;
+
+    /// Whether there is a file of this name.
+    fn contains(&self, name: &str) -> Result<bool, StorageError> {
+        Ok(self.open(name)?.is_some())
+    }
+
+    /// Renames a file, and replaces the one that has the new name. After an error the file is still
+    /// there under its old name.
+    ///
+    /// The default copies the file and then removes it.
+    fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
+        let path = self.describe(from);
+        let unreadable = fault("cannot read", Path::new(&path));
+        let source = self.open(from)?.ok_or_else(|| unreadable(io::ErrorKind::NotFound.into()))?;
+        let (mut source, mut target) = (BufReader::new(source), self.create(to)?);
+        loop {
+            let bytes = source.fill_buf().map_err(&unreadable)?;
+            if bytes.is_empty() {
+                break;
+            }
+            target.append(bytes)?;
+            let length = bytes.len();
+            source.consume(length);
+        }
+        target.commit()?;
+        self.remove(from)
+    }
 
     /// Where `name` is, for messages.
     fn describe(&self, name: &str) -> String;
@@ -182,6 +209,16 @@ impl Storage for DirectoryStorage {
         }
     }
 
+    fn contains(&self, name: &str) -> Result<bool, StorageError> {
+        let path = self.folder.join(name);
+        path.try_exists().map_err(fault("cannot look for", &path))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
+        let path = self.folder.join(from);
+        fs::rename(&path, self.folder.join(to)).map_err(fault("cannot rename", &path))
+    }
+
     fn describe(&self, name: &str) -> String {
         self.folder.join(name).display().to_string()
     }
@@ -306,6 +343,11 @@ mod tests {
         file.commit().unwrap();
         storage.open("c").unwrap().unwrap().read_to_string(&mut contents).unwrap();
         assert_eq!(contents, "first, second");
+        storage.rename("c", "b").unwrap();
+        assert!(storage.contains("b").unwrap() && !storage.contains("c").unwrap());
+        assert!(storage.rename("c", "b").is_err());
+        assert_eq!(storage.read("b").unwrap().unwrap(), b"first, second");
+        storage.rename("b", "c").unwrap();
         storage.remove("c").unwrap();
         storage.remove("c").unwrap();
         assert!(storage.read("c").unwrap().is_none());

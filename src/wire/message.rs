@@ -362,7 +362,8 @@ pub struct SlotReport {
     /// Slots in which it is in sync, but may have missed writes while it was fenced.
     pub doubtful: SlotSet,
     /// The clock up to which its kept copies go: those that are out of sync because the node was
-    /// restarted. 0 if it has none, the highest clock while it is finding out.
+    /// restarted. The highest clock while it is finding out. Without such copies it is the clock of
+    /// the node's last run until every slot has a primary, and then 0.
     pub kept: u64,
     /// Slots of which it has such copies.
     pub kept_slots: SlotSet,

@@ -7,6 +7,9 @@
 //! Little-endian throughout. Kinds: 1 string, 2 string with an expiry, 3 tombstone. Other types
 //! have 16 times their number, and 1 more with an expiry. Their value is blocks, each behind its
 //! length.
+//!
+//! A later release adds a type under a free number up to 15, in the same layout. Its value may be
+//! any bytes. A reader that does not know the type can then skip the record.
 
 use bytes::BufMut;
 use thiserror::Error;
@@ -135,6 +138,27 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
+    /// A record; `None` if it is of a type that a later release added, and was skipped.
+    pub fn record_or_skip(&mut self) -> Result<Option<RecordRef<'a>>, DecodeError> {
+        let start = *self;
+        let kind = match self.record() {
+            Err(DecodeError::Kind(kind)) => kind,
+            known => return known.map(Some),
+        };
+        let expires = kind & !(u8::MAX << TYPE_SHIFT);
+        if kind >> TYPE_SHIFT == 0 || expires > 1 {
+            return Err(DecodeError::Kind(kind));
+        }
+        *self = start;
+        self.u8()?;
+        self.version()?;
+        if expires == 1 {
+            self.u64()?;
+        }
+        let (_key, _value) = (self.bytes()?, self.bytes()?);
+        Ok(None)
+    }
+
     /// A record.
     pub fn record(&mut self) -> Result<RecordRef<'a>, DecodeError> {
         let kind = self.u8()?;
@@ -198,6 +222,26 @@ mod tests {
         fn any_bytes_are_read_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let mut reader = Reader::new(&bytes);
             while reader.record().is_ok() {}
+        }
+    }
+
+    #[test]
+    fn a_record_of_a_later_type_is_skipped() {
+        let body = BodyRef::String(b"value");
+        let known = RecordRef { key: b"\0key", version: Version::MAX, expires_at: None, body };
+        for (kind, expires_at) in [(0x60, None), (0xf1, Some(WallMillis(9)))] {
+            let mut bytes = Vec::new();
+            put_record(&mut bytes, RecordRef { expires_at, ..known });
+            put_record(&mut bytes, known);
+            bytes[0] = kind;
+            let mut reader = Reader::new(&bytes);
+            assert_eq!(reader.record_or_skip(), Ok(None));
+            assert_eq!(reader.record_or_skip(), Ok(Some(known)));
+            for layout_unknown in [0, 4, 0x12, 0x62] {
+                bytes[0] = layout_unknown;
+                let read = Reader::new(&bytes).record_or_skip();
+                assert_eq!(read, Err(DecodeError::Kind(layout_unknown)));
+            }
         }
     }
 

@@ -18,6 +18,8 @@ pub(super) struct Facts {
     pub(super) machine: MachineFacts,
     /// The folder for data.
     pub(super) folder: Folder,
+    /// The snapshot files in it that a node has set aside.
+    pub(super) set_aside: SetAsideFiles,
     /// The secret file; `None` if none is set.
     pub(super) secret: Option<Readable>,
     /// The file of the clients' password; `None` if none is set.
@@ -71,6 +73,15 @@ pub(super) enum Folder {
     ToBeMade(Option<ByteSize>),
     /// It cannot be written to, or made, and why.
     Refused(String),
+}
+
+/// Snapshot files that a node has set aside.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SetAsideFiles {
+    /// Those that were not loaded whole.
+    pub(super) unused: Vec<PathBuf>,
+    /// The last one that the cluster went on without.
+    pub(super) superseded: Option<PathBuf>,
 }
 
 /// A file whose content is nobody else's business.
@@ -195,6 +206,7 @@ mod made_up {
                 is_root: true,
             },
             folder: Folder::Writable(Some(ByteSize(1 << 40))),
+            set_aside: SetAsideFiles::default(),
             secret: None,
             password: None,
             certificates: Vec::new(),

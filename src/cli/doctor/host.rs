@@ -1,7 +1,7 @@
 //! Checks of the machine: what it gives to a node.
 
 use crate::config::keys;
-use crate::limits::UDP_BUFFER;
+use crate::limits::{UDP_BUFFER, UNUSED_SNAPSHOTS_MAX};
 use crate::node::files_for;
 use crate::types::ByteSize;
 
@@ -133,6 +133,31 @@ pub(super) fn data_folder(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
+/// A snapshot that was set aside may have the only copy of some keys.
+pub(super) fn snapshot_files(facts: &Facts) -> Vec<Finding> {
+    const CHECK: &str = "snapshot files";
+    const FIX: &str = "the node's log tells why; restore the data, or remove the files";
+    let is_elsewhere = facts.node.is_some() && facts.node_here().is_none();
+    let files = Some(&facts.set_aside).filter(|_| !is_elsewhere).cloned().unwrap_or_default();
+    let of_node = facts.node.as_ref().and_then(|node| node.figures.get("snapshot_files_unused"));
+    let unused = of_node.map_or(0, |count| whole(*count)).max(files.unused.len() as u64);
+    let names: Vec<String> = files.unused.iter().map(|path| path.display().to_string()).collect();
+    let names =
+        if names.is_empty() { "see the node's data folder".to_owned() } else { names.join(", ") };
+    let found = format!("{unused} not loaded whole, so keys may be missing: {names}");
+    let mut findings = Vec::new();
+    if unused >= UNUSED_SNAPSHOTS_MAX as u64 {
+        findings.push(Finding::fail(CHECK, format!("{found}; no snapshot is written"), FIX));
+    } else if unused > 0 {
+        findings.push(Finding::warn(CHECK, found, FIX));
+    }
+    findings.extend(files.superseded.map(|path| {
+        let found = format!("the cluster went on without {}: it may be removed", path.display());
+        Finding::ok(CHECK, found)
+    }));
+    findings
+}
+
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -205,6 +230,25 @@ mod tests {
         assert_eq!(level(&huge_pages(&facts)), Warn);
         facts.machine.huge_pages = None;
         assert!(huge_pages(&facts).is_empty());
+    }
+
+    #[test]
+    fn snapshots_that_were_set_aside_are_named() {
+        let mut facts = good();
+        assert!(snapshot_files(&facts).is_empty());
+        facts.set_aside.superseded = Some("/data/snapshot-superseded".into());
+        assert_eq!(level(&snapshot_files(&facts)), Ok);
+        facts.set_aside.superseded = None;
+        facts.set_aside.unused.push("/data/snapshot-unused-1".into());
+        assert_eq!(level(&snapshot_files(&facts)), Warn);
+        assert!(snapshot_files(&facts)[0].found.ends_with("/data/snapshot-unused-1"));
+        let mut node = good_node();
+        node.is_here = false;
+        facts.node = Some(node.clone());
+        assert!(snapshot_files(&facts).is_empty(), "the folder is not that node's");
+        node.figures.insert("snapshot_files_unused".to_owned(), 3.0);
+        facts.node = Some(node);
+        assert_eq!(level(&snapshot_files(&facts)), Fail);
     }
 
     #[test]

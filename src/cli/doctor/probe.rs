@@ -18,13 +18,14 @@ use crate::config::load::Loaded;
 use crate::config::{Config, seed_address};
 use crate::limits::UDP_BUFFER;
 use crate::net::Net;
+use crate::persist::{aside, snapshot_file};
 use crate::tls::pem::{self, PemError};
 use crate::tls::{Secret, SecretError};
 use crate::types::ByteSize;
 
 use super::facts::{
     CertificateFile, Facts, Folder, MachineFacts, NodeFacts, Port, PortState, Readable, Seed,
-    Validity,
+    SetAsideFiles, Validity,
 };
 
 /// How long a seed's name may take to resolve.
@@ -49,6 +50,7 @@ pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
     Facts {
         machine: machine(),
         folder: folder(&config.node.data_dir),
+        set_aside: set_aside(&config.node.data_dir),
         secret: config.security.secret_file.as_deref().map(secret),
         password: config.client.password_file.as_deref().map(password),
         certificates: certificates(config),
@@ -57,6 +59,15 @@ pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
         seeds,
         node,
         loaded,
+    }
+}
+
+/// Finds nothing in a folder that this user must not look at; `folder` reports that.
+fn set_aside(folder: &Path) -> SetAsideFiles {
+    let existing = |name: &str| Some(folder.join(name)).filter(|path| path.exists());
+    SetAsideFiles {
+        unused: aside::unused_names(snapshot_file::NAME).filter_map(|it| existing(&it)).collect(),
+        superseded: existing(snapshot_file::SUPERSEDED_NAME),
     }
 }
 

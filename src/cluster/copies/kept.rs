@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::BufMut;
 
@@ -17,7 +18,7 @@ use crate::cluster::view::View;
 use crate::hlc;
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
 use crate::tasks::lock;
-use crate::types::{Db, Instant, NodeId, Slot, WallMillis};
+use crate::types::{Db, Instant, NodeId, SLOTS, Slot, SlotSet, WallMillis};
 use crate::wire::snapshot::{DecodeError, Reader, put_record};
 
 /// How long before a snapshot a write may have been stamped and not have arrived yet: longer than a
@@ -25,13 +26,29 @@ use crate::wire::snapshot::{DecodeError, Reader, put_record};
 const ARRIVES_WITHIN_MILLIS: u64 = 10_000;
 /// Told while this node is loading, so that no other node takes its own copies for the newest.
 pub(in crate::cluster) const LOADING: u64 = u64::MAX;
+/// Stands for the clock of copies that every other copy is to count as newer than.
+pub const UNKNOWN_CLOCK: u64 = 1;
+
+/// Whether the kept copies are from an outdated snapshot (see `outdated`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outdated {
+    No,
+    /// It is not decided yet whether they may be used.
+    Pending,
+    Accepted,
+}
 
 /// How new the unconfirmed copies of this node are, and which members may have newer ones.
 #[derive(Debug)]
 pub(in crate::cluster) struct Kept {
     until: AtomicU64,
-    /// The members when this node stopped, until all of them were seen or had their time.
-    former: Mutex<BTreeSet<NodeId>>,
+    /// The clock of this node's last run, until every slot has a primary; then 0.
+    last_run: AtomicU64,
+    outdated: Mutex<Outdated>,
+    /// The members when this node stopped.
+    former: BTreeSet<NodeId>,
+    /// Those of them that were not seen yet, until they have had their time.
+    unseen: Mutex<BTreeSet<NodeId>>,
     started: Instant,
     /// Whether this node's clock was ahead: its copies may lack what had not expired.
     clock_was_ahead: AtomicBool,
@@ -39,10 +56,13 @@ pub(in crate::cluster) struct Kept {
 
 impl Kept {
     /// Nothing yet, at a node that starts now.
-    pub(in crate::cluster) const fn new(former: BTreeSet<NodeId>, started: Instant) -> Self {
+    pub(in crate::cluster) fn new(former: BTreeSet<NodeId>, started: Instant) -> Self {
         Self {
             until: AtomicU64::new(0),
-            former: Mutex::new(former),
+            last_run: AtomicU64::new(0),
+            outdated: Mutex::new(Outdated::No),
+            unseen: Mutex::new(former.clone()),
+            former,
             started,
             clock_was_ahead: AtomicBool::new(false),
         }
@@ -51,17 +71,54 @@ impl Kept {
     /// Whether a former member may be about to come back. A cluster that was stopped as a whole
     /// starts node by node, and the first node may have the oldest copies.
     pub(in crate::cluster) fn awaits_others(&self, view: &View, now: Instant) -> bool {
-        let mut former = lock(&self.former);
+        let mut unseen = lock(&self.unseen);
         if self.has_waited(view, now) {
-            former.clear();
+            unseen.clear();
         }
-        former.retain(|node| view.table.get(*node).is_none());
-        !former.is_empty()
+        unseen.retain(|node| view.table.get(*node).is_none());
+        !unseen.is_empty()
     }
 
     /// Whether this node has run for as long as an absent member keeps its place.
     pub(in crate::cluster) fn has_waited(&self, view: &View, now: Instant) -> bool {
-        now.saturating_since(self.started) >= view.table.facts.ring_grace
+        self.has_run_for(view.table.facts.ring_grace, now)
+    }
+
+    pub(super) fn has_run_for(&self, span: Duration, now: Instant) -> bool {
+        now.saturating_since(self.started) >= span
+    }
+
+    pub(super) const fn former_members(&self) -> &BTreeSet<NodeId> {
+        &self.former
+    }
+
+    /// Returns the clock for this node's slot report: that of its kept copies, or else that of its
+    /// last run. A peer with an outdated snapshot needs it until every slot has a primary.
+    pub(in crate::cluster) fn reported_clock(&self) -> u64 {
+        match self.until() {
+            0 => self.last_run.load(Ordering::SeqCst),
+            until => until,
+        }
+    }
+
+    /// Tells whether the copies are from an outdated snapshot that is not judged yet.
+    pub(in crate::cluster) fn is_pending(&self) -> bool {
+        *lock(&self.outdated) == Outdated::Pending
+    }
+
+    /// Tells whether the copies that are not proved yet are from an outdated snapshot.
+    pub(super) fn is_outdated(&self) -> bool {
+        *lock(&self.outdated) != Outdated::No
+    }
+
+    pub(super) fn accept_outdated(&self) {
+        *lock(&self.outdated) = Outdated::Accepted;
+    }
+
+    /// Notes that the copies of the outdated snapshot were dropped.
+    pub(super) fn reject_outdated(&self) {
+        self.until.store(0, Ordering::SeqCst);
+        *lock(&self.outdated) = Outdated::No;
     }
 
     /// The hybrid clock of the snapshot that was loaded; 0 for none.
@@ -73,7 +130,7 @@ impl Kept {
     /// as newer.
     pub(in crate::cluster) fn prove_again(&self) {
         self.clock_was_ahead.store(true, Ordering::SeqCst);
-        let is_clock = |until| (until != 0 && until != LOADING).then_some(1);
+        let is_clock = |until| (until != 0 && until != LOADING).then_some(UNKNOWN_CLOCK);
         // An error says that no copy was kept.
         let _none_kept = self.until.fetch_update(Ordering::SeqCst, Ordering::SeqCst, is_clock);
     }
@@ -91,12 +148,25 @@ pub struct Loaded {
     pub keys: u64,
     /// Expired meanwhile.
     pub expired: u64,
+    /// Skipped, because they are of a type that a later release added.
+    pub unknown: u64,
+}
+
+impl Loaded {
+    /// Adds the records of another piece.
+    pub const fn add(&mut self, other: Self) {
+        self.keys += other.keys;
+        self.expired += other.expired;
+        self.unknown += other.unknown;
+    }
 }
 
 impl Shared {
-    /// The hybrid clock up to which a snapshot taken now goes; `None` while one is being loaded.
+    /// The hybrid clock up to which a snapshot taken now goes; `None` while one is being loaded or
+    /// judged.
     pub fn snapshot_clock(&self) -> Option<u64> {
         match self.kept.until() {
+            _ if self.kept.is_pending() => None,
             LOADING => None,
             // Copies that are not proved yet are no newer than when they were written.
             kept @ 1.. => Some(kept),
@@ -143,9 +213,56 @@ impl Shared {
 
     /// Notes that this node is sure of its copies again.
     pub(in crate::cluster) fn confirm_kept(&self) {
+        if self.kept.is_pending() {
+            return;
+        }
+        *lock(&self.kept.outdated) = Outdated::No;
         if self.kept.until.swap(0, Ordering::SeqCst) != 0 {
             self.reports.changed();
         }
+    }
+
+    /// Notes that this node ran before. No write of that run had a clock above `last_write`.
+    pub fn note_restart(&self, last_write: u64) {
+        self.kept.last_run.store(last_write.max(UNKNOWN_CLOCK + 1), Ordering::SeqCst);
+    }
+
+    /// Stops reporting the clock of the last run once every slot has a primary.
+    pub(in crate::cluster) fn forget_last_run(&self, own: &SlotSet) {
+        if self.kept.last_run.load(Ordering::SeqCst) == 0 || self.kept.is_loading() {
+            return;
+        }
+        let mut served = own.clone();
+        for peer in self.reports.peers().values().filter(|peer| peer.fresh) {
+            served.union_with(&peer.report.primary);
+        }
+        if served.len() == usize::from(SLOTS) {
+            self.kept.last_run.store(0, Ordering::SeqCst);
+            self.reports.changed();
+        }
+    }
+
+    /// Returns the former members while this node has copies that are not proved. The node file
+    /// must keep them: after another restart the node has to wait for them again.
+    pub fn members_to_remember(&self) -> BTreeSet<NodeId> {
+        let is_proved = self.kept.until() == 0 && !self.kept.is_pending();
+        if is_proved { BTreeSet::new() } else { self.kept.former.clone() }
+    }
+
+    /// Counts the former members for which the decision on an outdated snapshot waits.
+    pub fn awaited_members(&self) -> usize {
+        let view = self.view();
+        let is_absent = |node: &&NodeId| !view.peers().any(|peer| peer == **node);
+        if self.kept.is_pending() { self.kept.former.iter().filter(is_absent).count() } else { 0 }
+    }
+
+    /// Notes that the snapshot which is about to be loaded is outdated: nothing is synced or
+    /// promoted before [`settle_outdated`](Self::settle_outdated).
+    pub fn begin_loading_outdated(&self) {
+        *lock(&self.kept.outdated) = Outdated::Pending;
+        // The clock was corrected before anything expired by it, and the others need the true time
+        // of the snapshot.
+        self.kept.clock_was_ahead.store(false, Ordering::SeqCst);
     }
 
     /// A snapshot is about to be loaded: nothing is synced or promoted before
@@ -156,14 +273,17 @@ impl Shared {
 
     /// The snapshot of that clock was loaded, as far as it was good; 0 if there was none.
     pub fn loaded(&self, clock: u64) {
-        let furthest =
-            if self.kept.clock_was_ahead.load(Ordering::SeqCst) { 1 } else { LOADING - 1 };
+        let was_ahead = self.kept.clock_was_ahead.load(Ordering::SeqCst);
+        let furthest = if was_ahead { UNKNOWN_CLOCK } else { LOADING - 1 };
+        if clock > UNKNOWN_CLOCK {
+            self.kept.last_run.store(clock.min(LOADING - 1), Ordering::SeqCst);
+        }
         self.kept.until.store(clock.min(furthest), Ordering::SeqCst);
         self.reports.changed();
         self.kick();
     }
 
-    /// Takes in a piece of a snapshot.
+    /// Takes in a piece of a snapshot. Records of an unknown type are skipped and counted.
     ///
     /// # Errors
     ///
@@ -187,7 +307,10 @@ impl Shared {
             shard.set_floor(slot, db, reader.version()?);
         }
         while !reader.is_empty() {
-            let record = reader.record()?;
+            let Some(record) = reader.record_or_skip()? else {
+                loaded.unknown += 1;
+                continue;
+            };
             shard.clock_mut().observe(wall, record.version.clock);
             if record.expires_at.is_some_and(|at| at <= wall) {
                 loaded.expired += 1;

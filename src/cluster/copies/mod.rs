@@ -24,6 +24,7 @@ pub(super) mod regard;
 pub(super) mod kept;
 pub(super) mod large;
 pub(super) mod missed;
+pub(super) mod outdated;
 pub(super) mod owed;
 pub(super) mod pull;
 pub(super) mod repair;

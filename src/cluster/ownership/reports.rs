@@ -72,8 +72,9 @@ impl SlotReports {
     /// This node's report, read from its slot headers when something changed. Facts about the node
     /// as a whole are left blank.
     ///
-    /// If the node `keeps` copies over a restart the report names them. A copy that a sync only
-    /// began has no clock, and is not named.
+    /// If the node `keeps` copies over a restart the report names them, also those that have no
+    /// entries left: an older copy must not win against a flush or an expiry. A copy that a sync
+    /// only began has no clock, and is not named.
     pub(in crate::cluster) fn own(&self, store: &Store, keeps: bool) -> SlotReport {
         let mut cached = lock(&self.own);
         // Read before the headers: a change in between is seen by the next call.
@@ -91,7 +92,7 @@ impl SlotReports {
             }
             if header.copy.is_in_sync() {
                 own.in_sync.insert(slot);
-            } else if keeps && header.copy.as_of() != 0 && header.has_entries() {
+            } else if keeps && header.copy.as_of() != 0 {
                 own.kept_slots.insert(slot);
             }
         });
@@ -173,11 +174,10 @@ impl SlotReports {
 impl Shared {
     /// This node's slot report as of now.
     pub(in crate::cluster) fn own_report(&self) -> SlotReport {
-        let kept = self.kept.until();
-        let mut own = self.reports.own(&self.store, kept != 0);
+        let mut own = self.reports.own(&self.store, self.kept.until() != 0);
         own.placement = self.view.load().placement.id().get();
         own.fenced = self.fenced().is_some();
-        own.kept = kept;
+        own.kept = self.kept.reported_clock();
         own
     }
 }

@@ -387,16 +387,24 @@ impl Shared {
     /// What this node has already of the slots that it asks for.
     fn had(&self, slots: &SlotSet) -> BTreeMap<Slot, Had> {
         let synced = self.store.slots_where(SlotHeader::has_entries).intersection(slots);
-        let had = synced.iter().map(|slot| {
+        let had = synced.iter().filter_map(|slot| {
             let may_try = self.syncs.may_try(slot);
-            let shard = self.store.lock(slot);
+            let mut shard = self.store.lock(slot);
             let header = shard.header(slot);
             let (digest, as_of) = (header.digest(), header.copy.as_of());
             if may_try {
-                return (slot, Had::Nearly { digest, as_of });
+                return Some((slot, Had::Nearly { digest, as_of }));
+            }
+            if header.copy.is_stale() {
+                return Some((slot, Had::Something { as_of }));
+            }
+            // Until the repair an outdated copy would be in sync with keys that were deleted.
+            if self.kept.is_outdated() && !header.copy.is_in_sync() {
+                self.drop_copy(&mut shard, slot);
+                return None;
             }
             // Only a stale copy has news. One from before a restart had it all from a primary.
-            (slot, Had::Something { as_of: if header.copy.is_stale() { as_of } else { u64::MAX } })
+            Some((slot, Had::Something { as_of: u64::MAX }))
         });
         had.collect()
     }

@@ -12,9 +12,9 @@ use crate::wire::message::SlotReport;
 use super::{Known, Plan, plan};
 
 impl Shared {
-    /// What this node should do now, by these slot reports. While it loads the copies that it kept
-    /// over a restart it neither syncs nor promotes any. Nor does it promote one while a member of
-    /// the time before may come back with a newer one.
+    /// What this node should do now, by these slot reports. While it loads or judges the copies
+    /// that it kept over a restart it neither syncs nor promotes any. Nor does it promote one while
+    /// a member of the time before may come back with a newer one.
     pub(in crate::cluster) fn plan(
         &self,
         view: &View,
@@ -22,6 +22,8 @@ impl Shared {
         peers: &BTreeMap<NodeId, PeerReport>,
         unreachable: &BTreeSet<NodeId>,
     ) -> Plan {
+        let mut synced = self.store.slots_where(SlotHeader::has_entries);
+        synced.union_with(&own.kept_slots);
         let mut plan = plan(&Known {
             view,
             own,
@@ -29,13 +31,14 @@ impl Shared {
             unreachable,
             asking: &self.asked.slots(),
             syncing: &self.syncs.under_way(),
-            synced: &self.store.slots_where(SlotHeader::has_entries),
+            synced: &synced,
             lagging: &self.lagging(view),
         });
-        if self.kept.is_loading() {
+        let is_undecided = self.kept.is_loading() || self.kept.is_pending();
+        if is_undecided {
             plan.syncs.clear();
         }
-        if self.kept.is_loading() || self.kept.awaits_others(view, self.clock.now()) {
+        if is_undecided || self.kept.awaits_others(view, self.clock.now()) {
             plan.promotes = SlotSet::new();
         }
         plan

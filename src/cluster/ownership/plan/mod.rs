@@ -30,7 +30,7 @@ pub(in crate::cluster) struct Known<'a> {
     pub(in crate::cluster) asking: &'a SlotSet,
     /// Slots that are being synced already.
     pub(in crate::cluster) syncing: &'a SlotSet,
-    /// Slots of which this node has entries.
+    /// Slots of which this node has entries, or a copy that it kept over a restart.
     pub(in crate::cluster) synced: &'a SlotSet,
     /// Slots of which this node is the primary, and a replica still misses writes.
     pub(in crate::cluster) lagging: &'a SlotSet,

@@ -329,6 +329,7 @@ impl Round {
             return self.ask_after_fence(shared);
         }
         let own = shared.own_report();
+        shared.forget_last_run(&own.primary);
         let plan = shared.plan(&self.view, &own, &peers, &self.unreachable);
         if self.is_old(shared) {
             return self.end();

@@ -1,0 +1,225 @@
+//! The warm restart: a node loads its snapshot file, so that the others send only what changed
+//! meanwhile.
+//!
+//! A file that is not loaded whole is set aside (`disk`) before the node may write a new one. The
+//! cluster layer decides on a file that is outdated (`cluster::copies::outdated`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cluster::{Loaded, OutdatedSnapshot, SnapshotFate, UNKNOWN_CLOCK};
+use crate::hlc;
+use crate::persist::{SnapshotError, SnapshotHead, SnapshotReader};
+use crate::tasks::Executor;
+use crate::types::Phase;
+
+use super::Inner;
+use super::snapshots::AT_A_TIME;
+
+/// Pieces that are loaded before other tasks have their turn.
+const BEFORE_A_TURN: usize = 4;
+/// How often unused files are counted again while there are any.
+const RECOUNT_INTERVAL: Duration = Duration::from_secs(2);
+
+const WENT_ON: &str = "it is outdated, and the cluster has served since";
+const MAY_HAVE_GONE_ON: &str =
+    "it is outdated, and a former member that may have served since is missing or has no snapshot";
+
+/// The next pieces of a file that is being loaded.
+struct Batch {
+    /// `None` if the file has ended, or cannot be read any further.
+    reader: Option<SnapshotReader>,
+    pieces: Vec<Vec<u8>>,
+    /// The last fault among them.
+    fault: Option<SnapshotError>,
+}
+
+impl Batch {
+    fn read(mut reader: SnapshotReader) -> Self {
+        let (mut pieces, mut bytes, mut fault) = (Vec::new(), 0, None);
+        while bytes < AT_A_TIME {
+            match reader.next_body() {
+                Ok(Some(piece)) => {
+                    bytes += piece.len();
+                    pieces.push(piece);
+                }
+                Ok(None) => return Self { reader: None, pieces, fault },
+                Err(error @ SnapshotError::DamagedPiece) => fault = Some(error),
+                Err(error) => return Self { reader: None, pieces, fault: Some(error) },
+            }
+        }
+        Self { reader: Some(reader), pieces, fault }
+    }
+}
+
+/// The result of reading a file.
+#[derive(Default)]
+struct LoadResult {
+    records: Loaded,
+    /// The first reason why the file was not loaded whole.
+    fault: Option<String>,
+}
+
+impl LoadResult {
+    fn note_fault(&mut self, fault: &(impl ToString + ?Sized)) {
+        self.fault.get_or_insert_with(|| fault.to_string());
+    }
+}
+
+impl Inner {
+    /// Loads the snapshot file in a task of its own. Called before this node is a member, so that
+    /// no other node believes that it has nothing. `last_write` is the node file's clock.
+    pub(super) fn begin_warm_start(self: &Arc<Self>, last_write: u64, control: &Executor) {
+        if !self.is_new {
+            self.shared.note_restart(last_write);
+        }
+        let loads = self.config.snapshot.enabled && (!self.is_new || self.disk.had_snapshot);
+        if loads {
+            self.shared.begin_loading();
+        }
+        let (node, mut stop) = (Arc::clone(self), self.tasks.stop_signal());
+        self.tasks.spawn_on(control, "snapshot", async move {
+            let work = async {
+                if loads {
+                    node.load_snapshot().await;
+                } else if node.disk.had_snapshot {
+                    // A later start must not take it for the state of this run.
+                    node.disk.set_aside_superseded("snapshots are switched off").await;
+                }
+                node.watch_unused().await;
+            };
+            tokio::select! {
+                biased;
+                () = stop.stopped() => {}
+                () = work => {}
+            }
+        });
+    }
+
+    /// Loads the snapshot file as far as it is good, and tells the cluster layer. Expired entries
+    /// are left out, by a clock that was compared with those of the others.
+    async fn load_snapshot(&self) {
+        self.shared.clock_is_set().await;
+        match self.disk.files.run(SnapshotReader::open).await {
+            Ok(None) => {}
+            Ok(Some(reader)) if reader.head.node == self.me => return self.load_own(reader).await,
+            Ok(Some(reader)) => {
+                let reason = format!("it belongs to node {}", reader.head.node);
+                self.disk.set_aside_unused(&reason).await;
+            }
+            Err(error) => self.disk.set_aside_unused(&error.to_string()).await,
+        }
+        self.shared.loaded(0);
+    }
+
+    async fn load_own(&self, reader: SnapshotReader) {
+        let (head, began) = (reader.head, self.clock.now());
+        let outdated = self.as_outdated(head);
+        if let Some(snapshot) = outdated {
+            if self.shared.judge_outdated(snapshot) == Some(SnapshotFate::Superseded) {
+                self.disk.set_aside_superseded(WENT_ON).await;
+                return self.shared.loaded(0);
+            }
+            self.shared.begin_loading_outdated();
+        }
+        let LoadResult { records, fault } = self.load_pieces(reader).await;
+        let (Loaded { keys, expired, unknown }, now) = (records, self.clock.now());
+        tracing::info!(keys, expired, unknown, took = ?now.saturating_since(began), "snapshot loaded");
+        if let Some(reason) = &fault {
+            self.disk.set_aside_unused(reason).await;
+        }
+        // A part is as good as the whole for a sync, but no node is to rely on it alone.
+        self.shared.loaded(if fault.is_none() { head.clock } else { 0 });
+        let mut fate = SnapshotFate::Usable;
+        if let Some(snapshot) = outdated {
+            // Without entries it can bring nothing back.
+            if keys > 0 {
+                tracing::info!("snapshot is outdated: the former members must confirm it");
+                fate = self.shared.await_fate(snapshot).await;
+            }
+            match fate {
+                SnapshotFate::Usable => tracing::info!("outdated snapshot is used"),
+                _ if fault.is_some() => tracing::warn!("outdated snapshot is not used"),
+                SnapshotFate::Superseded => self.disk.set_aside_superseded(WENT_ON).await,
+                SnapshotFate::Unproved => self.disk.set_aside_unused(MAY_HAVE_GONE_ON).await,
+            }
+            self.shared.settle_outdated(fate);
+        }
+        if fault.is_none() && fate == SnapshotFate::Usable {
+            self.retire_snapshot().await;
+        }
+    }
+
+    /// Returns the snapshot as an outdated one, unless deletions since its time are remembered. One
+    /// from the future is outdated too: one of the two clocks was wrong.
+    fn as_outdated(&self, head: SnapshotHead) -> Option<OutdatedSnapshot> {
+        // Copies that were saved again before they were proved are older than their file.
+        let clock = Some(head.clock).filter(|clock| *clock > UNKNOWN_CLOCK);
+        let taken_at = clock.map_or(head.taken_at, hlc::wall_of);
+        let age = Duration::from_millis(self.clock.wall().0.abs_diff(taken_at.0));
+        let is_outdated = age >= self.members.table().facts.tombstone_grace;
+        let (clock, interval) = (hlc::reading_at(taken_at), self.config.snapshot.interval);
+        is_outdated.then_some(OutdatedSnapshot { clock, interval })
+    }
+
+    async fn load_pieces(&self, reader: SnapshotReader) -> LoadResult {
+        let (mut result, mut next) = (LoadResult::default(), Some(reader));
+        while let Some(reader) = next.take() {
+            let batch = self.disk.files.run(|_| Ok::<_, SnapshotError>(Batch::read(reader))).await;
+            let batch = batch.unwrap_or_else(|error| Batch {
+                reader: None,
+                pieces: Vec::new(),
+                fault: Some(error),
+            });
+            for (number, piece) in (1..).zip(&batch.pieces) {
+                if !self.shared.has_room() {
+                    result.note_fault("it does not fit into the memory limit");
+                    return result;
+                }
+                match self.shared.load_piece(piece) {
+                    Ok(loaded) => result.records.add(loaded),
+                    Err(error) => result.note_fault(&format!("a piece is not understood: {error}")),
+                }
+                if number % BEFORE_A_TURN == 0 {
+                    tokio::task::yield_now().await;
+                }
+            }
+            if let Some(error) = &batch.fault {
+                result.note_fault(error);
+            }
+            next = batch.reader;
+        }
+        if result.records.unknown > 0 {
+            result.note_fault("it has records of a type that this release does not know");
+        }
+        result
+    }
+
+    /// Removes the file once this node is active: after a crash it would bring back what was
+    /// deleted since. With `snapshot.interval` that is what the operator asked for.
+    async fn retire_snapshot(&self) {
+        let mut views = self.shared.view_changes();
+        while self.shared.view().phase != Phase::Active {
+            if views.changed().await.is_err() {
+                return;
+            }
+        }
+        let _one_at_a_time = self.disk.turn.acquire().await;
+        if self.config.snapshot.interval.is_zero() && !self.stopping.is_open() {
+            self.disk.discard().await;
+        }
+    }
+
+    /// Counts the unused files until an operator has removed them all.
+    async fn watch_unused(&self) {
+        while self.disk.unused() > 0 {
+            tokio::time::sleep(RECOUNT_INTERVAL).await;
+            if let Err(error) = self.disk.recount().await {
+                return tracing::warn!(%error, "unused snapshot files cannot be counted");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
