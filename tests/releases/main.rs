@@ -1,0 +1,21 @@
+//! What earlier releases offered still works, and what they stored still opens.
+//!
+//! Most tests read the fixtures that `tests/releases/record` made with the program of each release.
+//! The ignored ones run the previous release beside this one: `tests/releases/run` builds it and
+//! runs them.
+
+#![expect(clippy::unwrap_used, reason = "a test that cannot read its fixtures has failed")]
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod command_line;
+mod library;
+mod probe;
+mod record;
+mod release;
+mod replay;
+mod rolling;
+mod stored;
+mod surface;
+mod workload;

@@ -1,0 +1,130 @@
+//! A data folder that a release wrote opens whole: identity, key ring, and every key.
+//!
+//! `contents.json` beside each folder has what the release itself answered before it stopped.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::release::{ask, cluster_of, fixture, fixtures, recorded_releases};
+use crate::support::resp::{Client, Reply, ok};
+use crate::support::{Cluster, Node, PROGRAM};
+
+/// The files of a data folder.
+pub(crate) const FILES: [&str; 3] = ["node", "keys", "snapshot"];
+
+/// What a node holds.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Contents {
+    /// What [`identity`] returned.
+    pub(crate) identity: Value,
+    /// Commands that read, each with what [`read`] returned, in the order in which they ran.
+    pub(crate) reads: Vec<(String, String)>,
+    /// Keys, each with its payload of `DUMP` in Base64.
+    pub(crate) dumps: Vec<(String, String)>,
+}
+
+/// Returns the strings and numbers of a reply, in order.
+pub(crate) fn flatten(reply: &Reply) -> Vec<String> {
+    match reply {
+        Reply::Array(Some(items)) => items.iter().flat_map(flatten).collect(),
+        Reply::Int(number) => vec![number.to_string()],
+        Reply::Bulk(None) | Reply::Array(None) => vec!["(nil)".to_owned()],
+        Reply::Simple(_) | Reply::Error(_) | Reply::Bulk(Some(_)) => Vec::from_iter(reply.text()),
+    }
+}
+
+/// Runs a command that must succeed. Returns its reply as words, sorted where it has no order.
+pub(crate) fn read(client: &mut Client, line: &str) -> String {
+    let command: Vec<&str> = line.split(' ').collect();
+    let reply = client.run(&command);
+    assert!(!reply.is_error(), "{line}: {reply:?}");
+    let mut words = flatten(&reply);
+    if command[0] == "HGETALL" {
+        words = words.chunks(2).map(|pair| pair.join("=")).collect();
+    }
+    if matches!(command[0], "HGETALL" | "SMEMBERS" | "KEYS") {
+        words.sort();
+    }
+    words.join(" ")
+}
+
+/// Returns what the node file and the key ring hold.
+pub(crate) fn identity(node: &Node) -> Value {
+    let facts = node.json("/v1/cluster").unwrap();
+    let key = |key: &Value| format!("{} {} {}", key["id"], key["primary"], key["fingerprint"]);
+    let keys = node.json("/v1/keys").unwrap();
+    serde_json::json!({
+        "id": node.status().unwrap()["node"]["id"],
+        "cluster": facts["name"],
+        "ring_grace_seconds": facts["ring_grace_seconds"],
+        "keys": keys.as_array().unwrap().iter().map(key).collect::<Vec<_>>(),
+    })
+}
+
+fn contents(release: &str) -> Contents {
+    let contents: Contents = serde_json::from_value(fixture(release, "contents.json")).unwrap();
+    assert!(contents.reads.len() > 5, "{release} has too few keys");
+    contents
+}
+
+/// Copies a file with the mode that a node gives it, which git does not keep.
+fn install(from: &Path, to: &Path) {
+    fs::copy(from, to).unwrap();
+    fs::set_permissions(to, fs::Permissions::from_mode(0o600)).unwrap();
+}
+
+/// Starts a node of this release on a copy of the data folder of `release`.
+fn opened(release: &str) -> Cluster {
+    let mut cluster = cluster_of(Path::new(PROGRAM), 1);
+    install(&fixtures(release).join("secret"), &cluster.secret());
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    fs::remove_dir_all(node.data()).unwrap();
+    fs::create_dir(node.data()).unwrap();
+    for file in FILES {
+        install(&fixtures(release).join("data").join(file), &node.data().join(file));
+    }
+    node.start();
+    ask(Path::new(PROGRAM), node, "status --wait ready");
+    cluster
+}
+
+fn assert_reads(client: &mut Client, release: &str, contents: &Contents) {
+    for (line, expected) in &contents.reads {
+        assert_eq!(&read(client, line), expected, "{release}: {line}");
+    }
+}
+
+#[test]
+fn the_data_folder_of_every_release_opens_whole() {
+    for release in recorded_releases() {
+        let (cluster, contents) = (opened(&release), contents(&release));
+        assert_eq!(identity(&cluster.nodes[0]), contents.identity, "{release}");
+        assert_reads(&mut cluster.client(0), &release, &contents);
+    }
+}
+
+#[test]
+fn the_dump_payloads_of_every_release_are_restored_whole() {
+    let mut restored = 0;
+    for release in recorded_releases() {
+        let (cluster, contents) = (opened(&release), contents(&release));
+        let mut client = cluster.client(0);
+        for (key, payload) in &contents.dumps {
+            let expiry = client.run(&["PEXPIRETIME", key]).int().unwrap().max(0).to_string();
+            assert_eq!(client.run(&["DEL", key]), Reply::Int(1), "{release}: {key}");
+            let payload = STANDARD.decode(payload).unwrap();
+            let restore = [b"RESTORE", key.as_bytes(), expiry.as_bytes(), &payload, b"ABSTTL"];
+            assert_eq!(client.run(&restore), ok(), "{release}: {key}");
+            restored += 1;
+        }
+        assert_reads(&mut client, &release, &contents);
+    }
+    assert!(restored >= 10, "only {restored} payloads are recorded");
+}

@@ -1,0 +1,100 @@
+//! Writes of every type whose result follows from their number, so that a lost write shows, and so
+//! does one that ran twice.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::stored::read;
+use crate::support::resp::Client;
+
+/// Keys of each type for one writer. They fall into slots of all nodes.
+const GROUPS: usize = 12;
+
+/// A client that writes in rounds, to keys of its own.
+#[derive(Debug)]
+pub(crate) struct Writer {
+    name: &'static str,
+    /// Rounds of which every write was acknowledged.
+    rounds: AtomicUsize,
+}
+
+impl Writer {
+    pub(crate) const fn new(name: &'static str) -> Self {
+        Self { name, rounds: AtomicUsize::new(0) }
+    }
+
+    pub(crate) fn rounds(&self) -> usize {
+        self.rounds.load(Ordering::SeqCst)
+    }
+
+    /// Writes one round. Fails if a write does.
+    pub(crate) fn write_round(&self, client: &mut Client) {
+        let round = self.rounds();
+        let own = format!("{}:{round}", self.name);
+        let group = format!("{}:{}", self.name, round % GROUPS);
+        for line in [
+            format!("SET string:{own} {round} EX 86400"),
+            format!("SET deleted:{own} {round}"),
+            format!("INCR counter:{group}"),
+            format!("APPEND text:{group} {round},"),
+            format!("SETBIT bits:{group} {round} 1"),
+            format!("HSET hash:{group} {round} {round}"),
+            format!("SADD set:{group} {round}"),
+            format!("ZINCRBY sorted:{group} {round} {round}"),
+            format!("RPUSH list:{group} {round}"),
+            format!("XADD stream:{group} {round}-1 round {round}"),
+            format!("EVAL return(redis.call('INCR',KEYS[1])) 1 script:{group}"),
+            "MULTI".to_owned(),
+            format!("INCR {{{group}}}:first"),
+            format!("INCR {{{group}}}:second"),
+            "EXEC".to_owned(),
+            format!("DEL deleted:{own}"),
+        ] {
+            read(client, &line);
+        }
+        self.rounds.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Checks that the keys hold every acknowledged write, each once.
+    pub(crate) fn verify(&self, client: &mut Client) {
+        assert!(self.rounds() >= GROUPS, "{self:?} has not written every key");
+        for number in 0..GROUPS {
+            let rounds: Vec<usize> = (number..self.rounds()).step_by(GROUPS).collect();
+            self.verify_group(client, &format!("{}:{number}", self.name), &rounds);
+        }
+    }
+
+    fn verify_group(&self, client: &mut Client, group: &str, rounds: &[usize]) {
+        let each = |word: &dyn Fn(&usize) -> String| rounds.iter().map(word).collect::<Vec<_>>();
+        let keys = |kind: &str| each(&|round| format!("{kind}:{}:{round}", self.name)).join(" ");
+        let sorted = |mut words: Vec<String>| {
+            words.sort();
+            words.join(" ")
+        };
+        let numbers = each(&usize::to_string);
+        let count = rounds.len().to_string();
+        for (line, expected) in [
+            (format!("MGET {}", keys("string")), numbers.join(" ")),
+            (format!("EXISTS {}", keys("deleted")), "0".to_owned()),
+            (format!("GET counter:{group}"), count.clone()),
+            (format!("GET text:{group}"), numbers.join(",") + ","),
+            (format!("BITCOUNT bits:{group}"), count.clone()),
+            (format!("HGETALL hash:{group}"), sorted(each(&|round| format!("{round}={round}")))),
+            (format!("SMEMBERS set:{group}"), sorted(numbers.clone())),
+            (
+                format!("ZRANGE sorted:{group} 0 -1 WITHSCORES"),
+                each(&|round| format!("{round} {round}")).join(" "),
+            ),
+            (format!("LRANGE list:{group} 0 -1"), numbers.join(" ")),
+            (
+                format!("XRANGE stream:{group} - +"),
+                each(&|round| format!("{round}-1 round {round}")).join(" "),
+            ),
+            (format!("GET script:{group}"), count.clone()),
+            (format!("MGET {{{group}}}:first {{{group}}}:second"), format!("{count} {count}")),
+        ] {
+            assert_eq!(read(client, &line), expected, "{line}");
+        }
+        let expiring = format!("string:{}:{}", self.name, rounds[0]);
+        assert!(client.run(&["TTL", &expiring]).int() > Some(0), "{expiring} lost its expiry");
+    }
+}
