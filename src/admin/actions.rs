@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::admin::status::{Facts, KeyChanged, KeyRow, LargestValue, Left};
+use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left};
 use crate::tasks::BoxFuture;
 
 /// What an action came to; the error says in words for people why nothing was done.
@@ -24,6 +24,9 @@ pub trait Actions: Send + Sync + 'static {
 
     /// Changes one of the cluster's facts, by its name as in the settings' section `cluster`.
     fn set_fact(&self, name: String, value: String) -> Acted<'_, Facts>;
+
+    /// Raises the cluster level as far as all members support.
+    fn upgrade(&self) -> Acted<'_, ClusterLevel>;
 
     /// The key ring of gossip, by id.
     fn keys(&self) -> Acted<'_, Vec<KeyRow>>;

@@ -13,7 +13,7 @@ use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
 use crate::overview::Verdict;
-use crate::types::{MemberState, Phase, WallMillis};
+use crate::types::{LevelReport, MemberState, Phase, WallMillis};
 
 /// A time of day, RFC 3339 in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -57,6 +57,9 @@ pub struct Status {
     /// How the whole cluster is, as the node sees it.
     #[serde(default)]
     pub verdict: Verdict,
+    /// The cluster level; `None` from a release that has no levels.
+    #[serde(default)]
+    pub level: Option<ClusterLevel>,
     /// Whether it is ready: joined, in sync in all of its slots, not fenced.
     pub ready: bool,
     /// Where it is in its life.
@@ -75,6 +78,35 @@ pub struct Status {
     pub addresses: Addresses,
 }
 
+/// The cluster level and the progress of an upgrade; also the answer of `POST /v1/cluster/upgrade`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterLevel {
+    /// The cluster's level; 0 at a node that has never been in a cluster.
+    pub current: u16,
+    /// The newest level that the node supports.
+    pub supported: u16,
+    /// Whether the node supports a higher level than the cluster has.
+    pub pending: bool,
+    /// Names of the members that hold up the pending upgrade.
+    pub waiting_for: Vec<String>,
+    /// When the node raises the level, once all members support a higher one.
+    pub raise_at: Option<Stamp>,
+}
+
+impl ClusterLevel {
+    pub(crate) fn of(report: &LevelReport) -> Self {
+        Self {
+            current: report.current,
+            supported: report.supported,
+            pending: report.is_pending(),
+            waiting_for: report.waiting_for.clone(),
+            raise_at: report.raise_at.map(Stamp),
+        }
+    }
+}
+
 /// `GET /v1/cluster`: what the cluster agrees on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Facts {
@@ -88,6 +120,9 @@ pub struct Facts {
     pub ring_grace_seconds: f64,
     /// How long a deletion is remembered for a replica that is away.
     pub tombstone_grace_seconds: f64,
+    /// The cluster level; `None` from a release that has no levels.
+    #[serde(default)]
+    pub level: Option<u16>,
     /// Grows with each change.
     pub revision: u64,
 }
@@ -250,6 +285,9 @@ pub struct Member {
     pub generation: u64,
     /// The version of its program, once known.
     pub version: Option<String>,
+    /// The newest cluster level that it supports, once known.
+    #[serde(default)]
+    pub supported_level: Option<u16>,
     /// Smoothed round trip, if there is a connection.
     pub rtt_seconds: Option<f64>,
     /// Whether it is the node that answers.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::admin::status::Left;
+use crate::cli::answer::Field;
 use crate::cli::ask::{Ask, query_escaped};
 use crate::cli::failure::Failure;
 use crate::cli::look::facts_page;
@@ -77,6 +78,28 @@ pub(super) async fn forget(ask: &Ask, member: &str, output: Output) -> Result<()
     let _nothing_to_say: Value = ask.post(&path, SLACK).await?;
     let json = serde_json::json!({ "forgotten": member });
     output.page(&Page { json, head: &[], rows: vec![vec![format!("forgot {member}")]] })
+}
+
+/// `cluster upgrade`: prints the level afterwards.
+pub(super) async fn upgrade(ask: &Ask, output: Output) -> Result<(), Failure> {
+    let status: Value = ask.get("/v1/status").await?;
+    let status = Field(&status);
+    let Some(before) = status.at("level.current").0.as_u64() else {
+        return Err(Failure::Failed(format!(
+            "{} runs version {}, which supports only level 1: upgrade every node first",
+            status.at("node").at("name"),
+            status.at("node").at("version")
+        )));
+    };
+    let answer: Value = ask.post("/v1/cluster/upgrade", SLACK).await?;
+    let after = Field(&answer).at("current");
+    let said = if after.0.as_u64() == Some(before) {
+        format!("the cluster is at level {after} already")
+    } else {
+        format!("raised the cluster from level {before} to {after}")
+    };
+    let json = serde_json::json!({ "level": after.0, "previous_level": before });
+    output.page(&Page { json, head: &[], rows: vec![vec![said]] })
 }
 
 /// `cluster set`: prints the facts as they are then.

@@ -335,6 +335,8 @@ pub(super) enum ClusterVerb {
         /// Its value
         value: String,
     },
+    /// Raise the cluster level now; afterwards no node can be rolled back
+    Upgrade,
 }
 
 /// The gossip key ring. To rotate: add, use, remove; each counts for the whole cluster.

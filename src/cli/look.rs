@@ -86,6 +86,7 @@ pub(super) fn facts_page(json: Value) -> Page {
         ("virtual_nodes", facts.cell("virtual_nodes")),
         ("ring_grace", span("ring_grace_seconds")),
         ("tombstone_grace", span("tombstone_grace_seconds")),
+        ("level", facts.cell("level")),
     ];
     let rows = rows.map(|(name, value)| vec![name.to_owned(), value]).to_vec();
     Page { json, head: &[], rows }
@@ -134,6 +135,26 @@ fn cells(row: Field<'_>, names: &[&str]) -> Vec<String> {
     names.iter().map(|name| row.cell(name)).collect()
 }
 
+/// Describes the cluster level of a status, and a pending upgrade.
+pub(super) fn level(level: Field<'_>) -> String {
+    let current = level.cell("current");
+    if !level.at("pending").is_true() {
+        return current;
+    }
+    let pending = format!("{current}, upgrade to {} pending", level.at("supported"));
+    let waiting_for: Vec<String> =
+        level.at("waiting_for").items().map(|it| it.to_string()).collect();
+    if !waiting_for.is_empty() {
+        return format!("{pending}: waits for {}", waiting_for.join(", "));
+    }
+    match level.at("raise_at").text() {
+        Some(_) => {
+            format!("{pending}: at {}, or by `chickadee cluster upgrade`", level.at("raise_at"))
+        }
+        None => pending,
+    }
+}
+
 /// Returns the page of `status`; `why` has the reasons of a node that is not ready.
 pub(super) fn status_page(json: Value, why: &[String]) -> Page {
     let status = Field(&json);
@@ -163,6 +184,7 @@ pub(super) fn status_page(json: Value, why: &[String]) -> Page {
             format!("{} ({}), version {}", node.at("name"), node.at("id"), node.at("version")),
         ),
         row("cluster", status.cell("cluster")),
+        row("level", level(status.at("level"))),
         row("state", format!("{state}, {}, up {uptime}", status.at("phase"))),
         row("members", counts.join(", ")),
         row("placement", format!("{} of {} nodes", ring.at("placement_id"), ring.at("nodes"))),

@@ -106,6 +106,9 @@ fn dispatch(args: Args) -> Result<(), Failure> {
             Verb::Cluster { verb: ClusterVerb::Set { key, value } } => {
                 act::set_fact(&Ask::for_action(&common).await?, (&key, &value), output).await
             }
+            Verb::Cluster { verb: ClusterVerb::Upgrade } => {
+                act::upgrade(&Ask::for_action(&common).await?, output).await
+            }
             Verb::Serve(_)
             | Verb::Keygen { .. }
             | Verb::Cert { .. }

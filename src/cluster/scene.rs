@@ -98,6 +98,7 @@ impl Shared {
             replicas: facts.replicas,
             ring_grace: facts.ring_grace,
             waiting_for: (!view.table.formed).then(|| view.table.waiting_for.clone()),
+            level: view.table.level.clone(),
             members,
             slots: copies.short(&view, &served),
             snapshots: SnapshotState::default(),

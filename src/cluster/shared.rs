@@ -255,6 +255,10 @@ impl Directory for Shared {
         }
         view.peer_address(node)
     }
+
+    fn level(&self) -> u16 {
+        self.view.load().table.level.current
+    }
 }
 
 impl Cache {

@@ -44,6 +44,7 @@ pub(super) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
         since: WallMillis(0),
         removed: false,
         meta: None,
+        newest_level: None,
     };
     let facts = ClusterFacts {
         name: "test".parse().unwrap(),
@@ -56,7 +57,8 @@ pub(super) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
     };
     let members = members.iter().map(member).collect();
     let (refutations, formed, waiting_for) = (0, true, String::new());
-    MemberTable { me, members, facts, refutations, formed, waiting_for }
+    let level = crate::types::LevelReport { current: 1, ..Default::default() };
+    MemberTable { me, members, facts, level, refutations, formed, waiting_for }
 }
 
 /// A peer that answers requests for records, but for those about `damaged`, and takes writes.

@@ -11,6 +11,7 @@ use crate::command::number::parse_integer;
 use crate::command::row::{Flags, Group, Keys, Row, Runs};
 use crate::command::table::Id;
 use crate::types::WallMillis;
+use crate::types::level::FIRST_LEVEL;
 use crate::value::HashRef;
 
 /// There is no such field.
@@ -166,6 +167,7 @@ pub static DROP_ENDED: Row = Row {
     keys: Keys::one(&["RW", "delete"]),
     runs: Runs::Slot,
     function: Some(drop_ended),
+    level: FIRST_LEVEL,
     since: "",
     group: Group::Hash,
     summary: "",

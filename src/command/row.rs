@@ -2,6 +2,8 @@
 
 use crate::command::call::Function;
 use crate::command::table::Id;
+use crate::resp::errors;
+use crate::types::level::FIRST_LEVEL;
 
 /// One command, or one subcommand of a container.
 #[derive(Debug)]
@@ -21,6 +23,8 @@ pub struct Row {
     pub runs: Runs,
     /// What it does there, if that is at the slot of its keys.
     pub function: Option<Function>,
+    /// The lowest cluster level at which it may run.
+    pub level: u16,
     /// The version of Redis that has it first.
     pub since: &'static str,
     /// The group in which the reference lists it.
@@ -33,7 +37,29 @@ pub struct Row {
     pub subcommands: &'static [Self],
 }
 
+/// Command numbers of each cluster level: a command that level 2 adds is numbered from 1000.
+const NUMBERS_PER_LEVEL: u16 = 1000;
+
+/// Returns the cluster level that a command needs. One that involves no other node needs none.
+pub(super) const fn level_of(number: u16, runs: Runs) -> u16 {
+    match runs {
+        Runs::Connection | Runs::Node => FIRST_LEVEL,
+        _ => FIRST_LEVEL + number / NUMBERS_PER_LEVEL,
+    }
+}
+
 impl Row {
+    /// Returns the error for a client if the cluster's level is too low for the command.
+    pub fn check_level(&self, cluster: impl FnOnce() -> u16) -> Result<(), String> {
+        if self.level == FIRST_LEVEL {
+            return Ok(());
+        }
+        match cluster() {
+            level if level < self.level => Err(errors::needs_level(self.name, self.level, level)),
+            _ => Ok(()),
+        }
+    }
+
     /// Whether it takes this many arguments, its name included.
     pub fn accepts(&self, args: usize) -> bool {
         let least = usize::from(self.arity.unsigned_abs());

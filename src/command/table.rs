@@ -2,9 +2,10 @@
 //!
 //! Names, arities, flags and key positions are those of Redis 7.0 (checked against it side by
 //! side), so that client libraries which ask `COMMAND` route as they do there. The number of a row
-//! travels between nodes: it never changes, and a new command takes a new one.
+//! travels between nodes: it never changes. A new command takes a new one in the range of its
+//! cluster level, which begins at 1000 for level 2.
 
-use crate::command::row::{Flags, Group, Keys, Merge, Row, Runs};
+use crate::command::row::{Flags, Group, Keys, Merge, Row, Runs, level_of};
 use crate::command::type_rows::with_types;
 use crate::command::{
     bit_field, bits, geo, geo_search, hash, hash_times, hyperloglog, key, lcs, list, object, set,
@@ -125,6 +126,7 @@ macro_rules! commands {
                 keys: keys!($keys $($access)?),
                 runs: runs!($runs),
                 function: function!($($function)?),
+                level: level_of($wire, runs!($runs)),
                 since: $since,
                 group: Group::$group,
                 summary: $summary,
@@ -138,6 +140,7 @@ macro_rules! commands {
                         keys: keys!($($sub_keys $sub_access)?),
                         runs: runs!($sub_runs),
                         function: function!($($sub_function)?),
+                        level: level_of($sub_wire, runs!($sub_runs)),
                         since: $sub_since,
                         group: Group::$group,
                         summary: $sub_summary,
@@ -587,6 +590,25 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    /// Nodes of the first release would be sent a command that they do not know.
+    #[test]
+    fn no_command_that_involves_other_nodes_is_added_to_level_one() {
+        let rows = ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
+        let travels = |row: &&Row| !matches!(row.runs, Runs::Connection | Runs::Node);
+        assert_eq!(rows.filter(travels).filter(|row| row.level == 1).count(), 214);
+    }
+
+    #[test]
+    fn a_command_of_a_higher_level_says_so() {
+        let row = Row { level: level_of(1000, Runs::Slot), ..*Id::Get.row() };
+        assert_eq!(row.check_level(|| 2), Ok(()));
+        let error = row.check_level(|| 1).unwrap_err();
+        assert!(
+            error.starts_with("ERR 'get' needs cluster level 2, and the cluster is at level 1")
+        );
+        assert_eq!(level_of(1000, Runs::Node), 1);
+    }
 
     #[test]
     fn every_command_is_found_in_any_case_of_letters() {

@@ -198,6 +198,8 @@ pub struct ClusterConfig {
     pub repair_interval: Duration,
     /// `cluster.leave_timeout`: how long leaving and pausing may take.
     pub leave_timeout: Duration,
+    /// `cluster.upgrade_grace`: how long a rollback stays possible after the last node's upgrade.
+    pub upgrade_grace: Duration,
 }
 
 /// How many nodes of the replica set must have applied a write before it is acknowledged.

@@ -254,6 +254,17 @@ const BEFORE_CLIENT: &[Setting] = &[
         ..BLANK
     },
     Setting {
+        key: "cluster.upgrade_grace",
+        kind: Kind::Span { min: secs(0), max: secs(365 * DAY), zero: None },
+        default: "1h",
+        doc: "How long all members must have supported a higher cluster level before it is raised.",
+        more: "Until then nodes can be rolled back. The shortest value among the nodes counts. \
+               `chickadee cluster upgrade` raises the level at once.",
+        put: |c, v| c.cluster.upgrade_grace = v.span(),
+        get: |c| Value::Span(c.cluster.upgrade_grace),
+        ..BLANK
+    },
+    Setting {
         key: "cluster.leave_timeout",
         kind: Kind::Span { min: secs(1), max: secs(DAY), zero: None },
         default: "30s",

@@ -9,6 +9,9 @@ pub mod example {}
 #[doc = include_str!("operations.md")]
 pub mod operations {}
 
+#[doc = include_str!("upgrading.md")]
+pub mod upgrading {}
+
 #[doc = include_str!("security.md")]
 pub mod security {}
 

@@ -1,22 +1,36 @@
 //! Whether a node that asks to join is let in.
 
+use crate::members::level::LevelState;
 use crate::members::push_pull::Metas;
+use crate::members::upgrade::levels_of_join;
 use crate::membership::{Member, Membership};
 use crate::types::{ClusterFacts, Identity, MemberState, NodeId, NodeMeta, Phase};
-use crate::wire::member::{Join, MEMBER_PROTOCOL, Refusal};
+use crate::wire::member::{Join, Levels, Refusal};
 
-/// Checks what a starter can check as well: that both mean the same cluster.
-pub(super) fn same_cluster(join: &Join, facts: &ClusterFacts) -> Result<(), Refusal> {
-    if join.protocol != MEMBER_PROTOCOL {
-        return Err(Refusal::OtherProtocol { theirs: MEMBER_PROTOCOL, yours: join.protocol });
-    }
+/// Checks what a starter can check as well: that both mean the same cluster, at a level that all
+/// nodes support.
+pub(super) fn same_cluster(
+    join: &Join,
+    facts: &ClusterFacts,
+    ours: &Levels,
+) -> Result<(), Refusal> {
     if join.cluster != facts.name {
         return Err(Refusal::OtherCluster {
             theirs: facts.name.clone(),
             yours: join.cluster.clone(),
         });
     }
-    Ok(())
+    match LevelState::check_join(ours, &levels_of_join(join)) {
+        // A release that names no levels knows no other refusal for them.
+        Err(_) if join.levels.0.is_none() => {
+            let oldest = ours.supports.iter().map(|support| support.levels.oldest);
+            Err(Refusal::OtherProtocol {
+                theirs: oldest.fold(ours.level, u16::max),
+                yours: join.protocol,
+            })
+        }
+        checked => checked,
+    }
 }
 
 /// Checks the join of another node against the members; says which dead member of the same name it

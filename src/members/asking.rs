@@ -46,6 +46,8 @@ pub(super) struct Asked {
     pub(super) answers: Vec<(SocketAddr, NodeId, MemberAnswer)>,
     /// Where the connection was refused for good, and why.
     pub(super) strangers: Vec<(SocketAddr, String)>,
+    /// Where a node of the cluster runs an incompatible release, and how that showed.
+    pub(super) incompatible: Vec<(SocketAddr, String)>,
     /// Why the last of the others did not answer.
     pub(super) failure: Option<String>,
 }
@@ -132,7 +134,11 @@ impl Line {
                     asked.answers.push((address, who.node, answer));
                 }
                 Some(_) => asked.myself = true,
-                None => asked.failure = Some("answer not understood".to_owned()),
+                None => {
+                    let why = "its answer is of an unknown protocol version".to_owned();
+                    asked.incompatible.push((address, why.clone()));
+                    asked.failure = Some(why);
+                }
             },
             // This host by its own name, and this node's port, which listens on another address.
             Err(CallError::Unreachable(_))
@@ -143,6 +149,8 @@ impl Line {
             Err(error) => {
                 if let CallError::Refused(why) = &error {
                     asked.strangers.push((address, why.clone()));
+                } else if let CallError::Incompatible(why) = &error {
+                    asked.incompatible.push((address, why.clone()));
                 }
                 let own = self.own_peer.port();
                 asked.failure = Some(match error {

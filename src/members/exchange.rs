@@ -6,6 +6,7 @@ use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX, PUSH_PULL_FANOUT};
 use crate::members::asking::{CALL_BUDGET, Outcome, PING_BUDGET, Target};
 use crate::members::push_pull::{fingerprint, state_of};
 use crate::members::service::{ABSENT, LOST, PUSH_PULL, Task};
+use crate::members::upgrade::levels_of_state;
 use crate::members::{FactsChange, FactsError};
 use crate::membership::{Member, Pong};
 use crate::types::{ClusterFacts, Instant, MemberState, NodeId, NodeMeta};
@@ -17,13 +18,14 @@ const FETCH_LAST: Duration = Duration::from_secs(5);
 
 impl Task {
     pub(super) fn state(&self) -> ClusterState {
-        state_of(&self.core, &self.metas, &self.facts)
+        state_of(&self.core, &self.metas, &self.facts, self.levels())
     }
 
     pub(super) fn merge(&mut self, now: Instant, state: ClusterState) {
         if state.facts.name != self.facts.name || state.records.len() > MEMBERS_MAX {
             return;
         }
+        let levels = levels_of_state(&state);
         let mut records = state.records;
         for record in &mut records {
             let node = record.identity.node;
@@ -36,6 +38,9 @@ impl Task {
         self.core.apply_records(now, &records);
         if state.facts.supersedes(&self.facts) {
             self.adopt_facts(now, state.facts);
+        }
+        if let Some(levels) = levels {
+            self.merge_levels(&levels);
         }
     }
 
@@ -147,7 +152,7 @@ impl Task {
         let rounds = &self.rounds;
         let round = if self.is_formed() {
             let soonest = rounds.push_pull.min(rounds.lost).min(rounds.absent);
-            rounds.fetch.map_or(soonest, |fetch| soonest.min(fetch))
+            [rounds.fetch, rounds.level].into_iter().flatten().fold(soonest, Instant::min)
         } else {
             rounds.look
         };
@@ -169,6 +174,7 @@ impl Task {
             self.rounds.lost = now + ABSENT;
             self.rounds.absent = now + ABSENT;
             self.rounds.fetch = None;
+            self.rounds.level = None;
         } else if self.is_formed() {
             self.member_rounds(now);
         } else {
@@ -195,6 +201,9 @@ impl Task {
         }
         if self.rounds.fetch.is_some_and(|at| at <= now) {
             self.fetch_missing(now);
+        }
+        if self.rounds.level.is_some_and(|at| at <= now) {
+            self.level_round(now);
         }
     }
 

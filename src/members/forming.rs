@@ -13,7 +13,8 @@
 //!
 //! No node forms a cluster beside one that it found, whatever the rules above say. A node that a
 //! member refused waits until it is let in. It goes on waiting if the member does not answer any
-//! more, but not if the member looks for a cluster itself.
+//! more, but not if the member looks for a cluster itself. A node of an incompatible release counts
+//! as such a member.
 //!
 //! Every other node waits, and says which nodes it waits for. Two clusters that form in spite of
 //! this (a split during the first start) merge when they meet.

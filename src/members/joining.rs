@@ -13,11 +13,10 @@ use crate::members::asking::{Asked, Outcome};
 use crate::members::facts::founding;
 use crate::members::forming::{Decision, Forming, SeedState, Sign};
 use crate::members::service::Task;
+use crate::members::upgrade::levels_of_join;
 use crate::peers::Caller;
-use crate::types::{Instant, MemberRecord, MemberState, NodeId, Phase};
-use crate::wire::member::{
-    ClusterState, Join, MEMBER_PROTOCOL, MemberAnswer, MemberRequest, Refusal,
-};
+use crate::types::{Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
+use crate::wire::member::{ClusterState, Join, MemberAnswer, MemberRequest, Refusal};
 
 /// How often a node that looks for a cluster asks its seeds.
 const LOOKING: Duration = Duration::from_millis(500);
@@ -69,13 +68,14 @@ impl Task {
             seed.asking = true;
         }
         let join = Join {
-            protocol: MEMBER_PROTOCOL,
+            protocol: self.level.spoken(),
             cluster: self.facts.name.clone(),
             identity: self.core.identity().clone(),
             incarnation: 0,
             meta: self.own.clone(),
             formed: self.is_formed(),
             first: self.forming.as_ref().is_some_and(Forming::is_first),
+            levels: Trailer(Some(self.levels())),
         };
         let request = (self.line.codec.encode)(MemberRequest::Join(Box::new(join)));
         // A member asks only where nobody is known; a node that looks asks everywhere.
@@ -90,11 +90,16 @@ impl Task {
     }
 
     pub(super) fn handle_asked(&mut self, now: Instant, index: Option<usize>, asked: Asked) {
-        let Asked { myself, present, answers, strangers, failure } = asked;
+        let Asked { myself, present, answers, strangers, incompatible, failure } = asked;
         let mut who = myself.then_some(self.own.node);
         let mut state = SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
         for (at, why) in strangers {
             self.note_closed(now, at, None, (Sign::Stranger, why));
+        }
+        for (at, why) in incompatible {
+            // It may be a member, and cannot say so.
+            self.note_mismatch(now, at, &why);
+            self.note_closed(now, at, None, (Sign::Member, why));
         }
         for (at, node, answer) in answers {
             if matches!(answer, MemberAnswer::Joined(_)) {
@@ -140,6 +145,9 @@ impl Task {
                 if self.lines.refused.may(now).is_some() {
                     tracing::warn!(seed = %node, %refusal, "seed refused this node");
                 }
+                if refusal.is_version_mismatch() {
+                    self.note_mismatch(now, at, &refusal.to_string());
+                }
                 let leaving = refusal == Refusal::Leaving;
                 (if leaving { Sign::Unclear } else { Sign::Member }, refusal.to_string())
             }
@@ -183,8 +191,7 @@ impl Task {
             self.tell(seed, MemberRequest::Push(Box::new(state)));
             return Ok(());
         }
-        self.forming = None;
-        self.changed = true;
+        self.enter_cluster(now);
         self.parts.metrics.joins.increment(1);
         let me = self.own.node;
         let before = cluster.records.iter().find(|record| record.identity.node == me);
@@ -210,6 +217,15 @@ impl Task {
         Ok(())
     }
 
+    /// Ends the search for a cluster.
+    fn enter_cluster(&mut self, now: Instant) {
+        self.forming = None;
+        self.changed = true;
+        self.mismatch = None;
+        // A cluster that was stopped as a whole starts node by node.
+        self.former.until = now + self.facts.ring_grace;
+    }
+
     /// Forms a cluster by an operator's word, but never beside one whose members answer.
     pub(super) fn form_as_told(&mut self, now: Instant) -> Result<(), FormError> {
         let forming = self.forming.as_ref().ok_or(FormError::Formed)?;
@@ -222,12 +238,12 @@ impl Task {
 
     pub(super) fn form(&mut self, now: Instant) {
         self.facts = founding(&self.facts, self.own.node);
-        self.forming = None;
-        self.changed = true;
+        self.level.form();
+        self.enter_cluster(now);
         self.core.set_ring_grace(now, self.facts.ring_grace);
         // There is no node to sync from.
         self.core.set_phase(now, Phase::Active);
-        tracing::info!(cluster = %self.facts.name, "formed the cluster");
+        tracing::info!(cluster = %self.facts.name, level = self.level.current(), "formed the cluster");
     }
 
     /// Asks the seeds behind which no living member is known: whoever comes up there, or was parted
@@ -260,7 +276,7 @@ impl Task {
             }
             return MemberAnswer::Busy;
         }
-        if let Err(refusal) = same_cluster(&join, &self.facts) {
+        if let Err(refusal) = same_cluster(&join, &self.facts, &self.levels()) {
             return self.refuse(now, &join, refusal);
         }
         if node == self.own.node {
@@ -278,6 +294,7 @@ impl Task {
                 self.ask(None, join.meta.peer.to_string());
             } else {
                 forming.note_starter(now, join.meta.peer, node, join.first);
+                self.level.note_starter(&levels_of_join(&join));
             }
             return MemberAnswer::Starter { node: me, first };
         }
@@ -289,6 +306,8 @@ impl Task {
                     self.core.forget(now, dead);
                 }
                 let before = self.state();
+                self.merge_levels(&levels_of_join(&join));
+                self.mismatch.take_if(|mismatch| mismatch.peer == join.meta.peer);
                 self.metas.merge(join.meta);
                 self.core.apply_records(
                     now,
@@ -354,6 +373,17 @@ impl Task {
         if let Some(others) = self.lines.refusing.may(now) {
             let (node, peer) = (join.identity.node, join.meta.peer);
             tracing::warn!(target: audit::TARGET, %node, %peer, %refusal, others, "join refused");
+        }
+        if refusal.is_version_mismatch() {
+            let reason = format!(
+                "{} runs version {} and asked to join at level {}; this node runs version {} at level {}",
+                join.meta.name,
+                join.meta.version,
+                join.protocol,
+                self.own.version,
+                self.level.spoken()
+            );
+            self.note_mismatch(now, join.meta.peer, &reason);
         }
         MemberAnswer::Refused(refusal)
     }

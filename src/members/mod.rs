@@ -24,10 +24,12 @@ mod facts;
 mod forming;
 mod joining;
 mod key_ring;
+mod level;
 mod push_pull;
 mod service;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use std::io;
 use std::net::SocketAddr;
@@ -46,14 +48,17 @@ use crate::peers::{Caller, Directory, Peers};
 use crate::rng::Randomness;
 use crate::tasks::{BoxFuture, TaskGroup};
 use crate::types::{
-    ClusterFacts, Generation, Identity, MemberState, NodeId, NodeMeta, Phase, WallMillis, Weight,
+    ClusterFacts, Generation, Identity, LevelReport, MemberState, NodeId, NodeMeta, Phase,
+    WallMillis, Weight,
 };
+use crate::wire::hello::Protocols;
 use crate::wire::keys::KeyRingRecord;
 use crate::wire::member::{MemberAnswer, MemberRequest};
 
 pub use facts::{FactsChange, FactsError};
 pub use key_ring::{KeyChange, KeysChanged, KeysError, VersionedKeys};
 pub use service::MemberService;
+pub use upgrade::UpgradeError;
 
 /// Gossip datagrams, without a socket. They may be lost, doubled and reordered; what arrives may
 /// have been sent by anyone.
@@ -104,10 +109,16 @@ pub struct MembersOptions {
     pub keys: VersionedKeys,
     /// The facts kept from before, or the settings' with revision 0.
     pub facts: ClusterFacts,
+    /// The cluster level kept from before; 0 if there is none.
+    pub level: u16,
+    /// The cluster levels that this node supports.
+    pub levels: Protocols,
+    /// How long all members must have supported a higher level before it is raised.
+    pub upgrade_grace: Duration,
     /// Peer addresses of seeds as `host:port`; the order matters for forming.
     pub seeds: Vec<String>,
-    /// Peer addresses of the last known members; they count as seeds.
-    pub last_known: Vec<SocketAddr>,
+    /// The last known members and their peer addresses, which count as seeds.
+    pub last_known: Vec<(NodeId, SocketAddr)>,
     /// Form a cluster once all seeds were asked and none is a member.
     pub form: bool,
     /// How messages become bytes.
@@ -149,6 +160,8 @@ pub struct MemberInfo {
     pub removed: bool,
     /// The rest about it; `None` for the moment between gossip and push-pull.
     pub meta: Option<Arc<NodeMeta>>,
+    /// The newest cluster level that it supports, once known.
+    pub newest_level: Option<u16>,
 }
 
 impl MemberInfo {
@@ -180,6 +193,8 @@ pub struct MemberTable {
     pub members: Vec<MemberInfo>,
     /// What the cluster agrees on; before `formed`, what the settings wish for.
     pub facts: ClusterFacts,
+    /// The cluster level, and the progress of an upgrade.
+    pub level: LevelReport,
     /// How often this node refuted a suspicion of itself, or came back under a higher generation
     /// because it had been taken for dead.
     pub refutations: u64,
@@ -229,6 +244,7 @@ enum Command {
     SetWeightZone(Weight, u32),
     SetMeta(Box<NodeMeta>),
     SetFacts(FactsChange, oneshot::Sender<Result<ClusterFacts, FactsError>>),
+    Upgrade(oneshot::Sender<Result<u16, UpgradeError>>),
     Keys(oneshot::Sender<VersionedKeys>),
     ConfirmKeys(oneshot::Sender<Vec<NodeId>>),
     ChangeKeys(u64, KeyChange, oneshot::Sender<Result<u8, KeysError>>),
@@ -258,11 +274,14 @@ impl Members {
             since: WallMillis(0),
             removed: false,
             meta: Some(Arc::new(options.meta.clone())),
+            newest_level: Some(options.levels.newest),
         };
+        let (current, supported) = (options.level, options.levels.newest);
         let (publisher, table) = watch::channel(Arc::new(MemberTable {
             me: me.identity.node,
             members: vec![me],
             facts: options.facts.clone(),
+            level: LevelReport { current, supported, ..LevelReport::default() },
             refutations: 0,
             formed: false,
             waiting_for: "starting".to_owned(),
@@ -326,6 +345,15 @@ impl Members {
             .unwrap_or(Err(FactsError::Stopping))
     }
 
+    /// Raises the cluster level as far as all members support. Returns the level once it is
+    /// published.
+    pub async fn upgrade(&self) -> Result<u16, UpgradeError> {
+        let level = self.ask(Command::Upgrade).await.unwrap_or(Err(UpgradeError::Stopping))?;
+        let mut tables = self.subscribe();
+        let published = tables.wait_for(|table| table.level.current >= level).await;
+        published.map(|_| level).map_err(|_| UpgradeError::Stopping)
+    }
+
     /// The key ring of gossip; `None` if the service has stopped.
     pub async fn keys(&self) -> Option<VersionedKeys> {
         self.ask(Command::Keys).await
@@ -373,5 +401,9 @@ impl Directory for Members {
         let table = self.table();
         let member = table.get(node).filter(|member| !member.is_gone())?;
         member.meta.as_ref().map(|meta| meta.peer)
+    }
+
+    fn level(&self) -> u16 {
+        self.table.borrow().level.current
     }
 }

@@ -11,8 +11,8 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::limits::MEMBERS_MAX;
 use crate::membership::Membership;
-use crate::types::{ClusterFacts, MemberRecord, MemberState, NodeId, NodeMeta};
-use crate::wire::member::ClusterState;
+use crate::types::{ClusterFacts, MemberRecord, MemberState, NodeId, NodeMeta, Trailer};
+use crate::wire::member::{ClusterState, Levels};
 
 /// The metadata of nodes, last writer wins.
 #[derive(Debug, Default)]
@@ -45,12 +45,17 @@ impl Metas {
 }
 
 /// What this node knows, to be sent.
-pub(super) fn state_of(core: &Membership, metas: &Metas, facts: &ClusterFacts) -> ClusterState {
+pub(super) fn state_of(
+    core: &Membership,
+    metas: &Metas,
+    facts: &ClusterFacts,
+    levels: Levels,
+) -> ClusterState {
     let mut records = core.records();
     for record in &mut records {
         record.meta = metas.get(record.identity.node).map(|meta| NodeMeta::clone(meta));
     }
-    ClusterState { records, facts: facts.clone() }
+    ClusterState { records, facts: facts.clone(), levels: Trailer(Some(levels)) }
 }
 
 /// A number that two nodes share when their states are equal.
@@ -75,5 +80,12 @@ pub(super) fn fingerprint(state: &ClusterState) -> u64 {
     }
     hash.update(&state.facts.revision.to_le_bytes());
     hash.update(&state.facts.origin.to_le_bytes());
+    if let Some(levels) = &state.levels.0 {
+        hash.update(&levels.level.to_le_bytes());
+        for support in &levels.supports {
+            hash.update(&support.node.0.to_le_bytes());
+            hash.update(&support.generation.0.to_le_bytes());
+        }
+    }
     hash.digest()
 }

@@ -13,12 +13,14 @@ use crate::limits::{DATAGRAM_BATCH, GOSSIP_DATAGRAM_MAX, MEMBER_CALLS_MAX};
 use crate::members::asking::{Line, Outcome};
 use crate::members::exchange::FETCH_FIRST;
 use crate::members::forming::Forming;
+use crate::members::level::LevelState;
 use crate::members::push_pull::{Metas, fingerprint};
+use crate::members::upgrade::{FormerMembers, Mismatch};
 use crate::members::{
     Command, Keep, MemberInfo, MemberTable, MembersOptions, MembersParts, VersionedKeys,
 };
 use crate::membership::{Event, Membership, MembershipOptions, Pong};
-use crate::peers::Caller;
+use crate::peers::{CallError, Caller};
 use crate::tasks::Latch;
 use crate::types::{
     ClusterFacts, Generation, Instant, MemberState, NodeId, NodeMeta, Phase, WallMillis,
@@ -75,6 +77,7 @@ pub(super) struct Rounds {
     pub(super) absent: Instant,
     pub(super) fetch: Option<Instant>,
     pub(super) fetch_pause: Duration,
+    pub(super) level: Option<Instant>,
 }
 
 impl Rounds {
@@ -89,6 +92,7 @@ impl Rounds {
             absent: now + jitter(ABSENT / 2),
             fetch: None,
             fetch_pause: FETCH_FIRST,
+            level: Some(now),
         }
     }
 }
@@ -103,6 +107,8 @@ pub(super) struct Lines {
     pub(super) refused: Seldom,
     /// This node refused another one.
     pub(super) refusing: Seldom,
+    /// The releases of this node and another one do not fit.
+    pub(super) mismatch: Seldom,
 }
 
 pub(super) struct Task {
@@ -110,6 +116,9 @@ pub(super) struct Task {
     pub(super) metas: Metas,
     pub(super) own: NodeMeta,
     pub(super) facts: ClusterFacts,
+    pub(super) level: LevelState,
+    pub(super) former: FormerMembers,
+    pub(super) mismatch: Option<Mismatch>,
     pub(super) keys: VersionedKeys,
     /// `None` once this node is in a cluster.
     pub(super) forming: Option<Forming>,
@@ -143,15 +152,30 @@ fn millis(span: Duration) -> u64 {
 }
 
 /// The seeds that were named, and the members last known where they are not among these.
-fn all_seeds(named: Vec<String>, last_known: &[SocketAddr], own: SocketAddr) -> Vec<String> {
-    let mut addresses = named;
-    for known in last_known.iter().filter(|known| **known != own) {
+fn all_seeds(options: &MembersOptions) -> Vec<String> {
+    let mut addresses = options.seeds.clone();
+    for (_, known) in options.last_known.iter().filter(|(_, at)| *at != options.meta.peer) {
         let known = known.to_string();
         if !addresses.contains(&known) {
             addresses.push(known);
         }
     }
     addresses
+}
+
+fn membership(options: &MembersOptions, parts: &MembersParts, now: Instant) -> Membership {
+    Membership::new(
+        MembershipOptions {
+            identity: options.identity.clone(),
+            profile: options.profile,
+            probe_interval: options.probe_interval,
+            ring_grace: options.facts.ring_grace,
+        },
+        options.keys.ring.clone(),
+        parts.randomness.next_u64(),
+        parts.metrics.clone(),
+        now,
+    )
 }
 
 impl Task {
@@ -163,19 +187,11 @@ impl Task {
     ) -> Self {
         let now = parts.clock.now();
         let (me, first_generation) = (options.identity.node, options.identity.generation);
-        let core = Membership::new(
-            MembershipOptions {
-                identity: options.identity,
-                profile: options.profile,
-                probe_interval: options.probe_interval,
-                ring_grace: options.facts.ring_grace,
-            },
-            options.keys.ring.clone(),
-            parts.randomness.next_u64(),
-            parts.metrics.clone(),
-            now,
-        );
-        let addresses = all_seeds(options.seeds, &options.last_known, options.meta.peer);
+        let core = membership(&options, &parts, now);
+        let addresses = all_seeds(&options);
+        let mut level = LevelState::new(options.level, options.levels, options.upgrade_grace);
+        level.note_own(me, core.identity().generation);
+        let nodes = options.last_known.iter().map(|(node, _)| *node).collect();
         let forming = Forming::new(me, addresses.clone(), options.form, now);
         let seeds = addresses
             .into_iter()
@@ -199,6 +215,9 @@ impl Task {
             metas,
             own,
             facts: options.facts,
+            level,
+            former: FormerMembers { nodes, until: now },
+            mismatch: None,
             keys: options.keys,
             forming: Some(forming),
             waiting_for: String::new(),
@@ -310,6 +329,12 @@ impl Task {
                         self.tell(with, MemberRequest::Push(Box::new(ours)));
                     }
                 }
+                Err(CallError::Incompatible(why)) => {
+                    self.parts.metrics.push_pulls_failed.increment(1);
+                    if let Some(peer) = self.metas.get(with).map(|meta| meta.peer) {
+                        self.note_mismatch(now, peer, &why);
+                    }
+                }
                 Ok(_) | Err(_) => self.parts.metrics.push_pulls_failed.increment(1),
             },
             Outcome::Pinged { token, pong } => {
@@ -340,6 +365,9 @@ impl Task {
             Command::SetMeta(meta) => self.set_meta(*meta),
             Command::SetFacts(change, answer) => {
                 let _caller_may_have_gone = answer.send(self.set_facts(now, change));
+            }
+            Command::Upgrade(answer) => {
+                let _caller_may_have_gone = answer.send(self.upgrade());
             }
             Command::Keys(answer) => {
                 let _caller_may_have_gone = answer.send(self.keys.clone());
@@ -446,6 +474,7 @@ impl Task {
                 if self.own.generation != identity.generation {
                     self.own.generation = identity.generation;
                     self.metas.merge(self.own.clone());
+                    self.level.note_own(self.own.node, identity.generation);
                     self.push_pull_with_some();
                 }
             }
@@ -468,7 +497,7 @@ impl Task {
     }
 
     /// A member's name, for logs; its id until the name is known.
-    fn name(&self, node: NodeId) -> String {
+    pub(super) fn name(&self, node: NodeId) -> String {
         self.metas.get(node).map_or_else(|| node.to_string(), |meta| meta.name.to_string())
     }
 
@@ -492,16 +521,22 @@ impl Task {
         }
     }
 
+    /// Returns the time of day at an instant.
+    pub(super) fn wall_at(&self, at: Instant) -> WallMillis {
+        self.wall_origin.saturating_add(millis(at.since_origin()))
+    }
+
     pub(super) fn publish(&mut self) {
         let me = self.own.node;
         self.metas.keep_only(|node| node == me || self.core.member(node).is_some());
-        let since = |at: Instant| self.wall_origin.saturating_add(millis(at.since_origin()));
+        self.level.keep_only(|node| node == me || self.core.member(node).is_some());
         let own = MemberInfo {
             identity: self.core.identity().clone(),
             state: if self.has_left { MemberState::Left } else { MemberState::Alive },
-            since: since(self.started),
+            since: self.wall_at(self.started),
             removed: false,
             meta: self.metas.get(me).cloned(),
+            newest_level: Some(self.level.own().newest),
         };
         let mut members: Vec<MemberInfo> = self
             .core
@@ -509,9 +544,10 @@ impl Task {
             .map(|member| MemberInfo {
                 identity: member.identity.clone(),
                 state: member.state,
-                since: since(member.since),
+                since: self.wall_at(member.since),
                 removed: member.removed,
                 meta: self.metas.get(member.identity.node).cloned(),
+                newest_level: self.level.support_of(&member.identity).map(|levels| levels.newest),
             })
             .chain(std::iter::once(own))
             .collect();
@@ -520,7 +556,8 @@ impl Task {
         let facts = self.facts.clone();
         let formed = self.is_formed();
         let refutations = self.core.refutations();
-        let table = MemberTable { me, members, facts, refutations, formed, waiting_for };
+        let level = self.level_report();
+        let table = MemberTable { me, members, facts, level, refutations, formed, waiting_for };
         self.publisher.send_replace(Arc::new(table));
     }
 }

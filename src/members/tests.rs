@@ -9,8 +9,8 @@ use crate::clock::SimulatedClock;
 use crate::membership::{GossipKey, KeyRing, KeyRingError};
 use crate::peers::memory::MemoryNetwork;
 use crate::peers::{BulkStream, Serve, Served};
-use crate::types::{ClusterName, Generation, NodeName};
-use crate::wire::member::{Join, MEMBER_PROTOCOL, Refusal};
+use crate::types::{ClusterName, Generation, NodeName, Trailer};
+use crate::wire::member::{Join, Levels, Refusal};
 
 type Datagram = (SocketAddr, Vec<u8>);
 
@@ -121,6 +121,8 @@ struct Setup {
     form: bool,
     phase: Phase,
     profile: GossipProfile,
+    level: u16,
+    levels: Protocols,
 }
 
 impl Setup {
@@ -133,6 +135,8 @@ impl Setup {
             form: false,
             phase: Phase::Joining,
             profile: GossipProfile::Lan,
+            level: 0,
+            levels: Protocols::OWN,
         }
     }
 }
@@ -143,6 +147,8 @@ struct World {
     ether: Ether,
     randomness: Randomness,
 }
+
+const UPGRADE_GRACE: Duration = Duration::from_mins(2);
 
 const SEEDS: [&str; 3] = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"];
 
@@ -206,6 +212,9 @@ impl World {
                 GossipKey::new([1; 32]),
             )),
             facts: facts(setup.cluster),
+            level: setup.level,
+            levels: setup.levels,
+            upgrade_grace: UPGRADE_GRACE,
             seeds: setup.seeds,
             last_known: Vec::new(),
             form: setup.form,
@@ -417,13 +426,14 @@ async fn a_copy_of_a_node_is_told_so_by_one_that_looks_for_a_cluster_too() {
     let table = node.members.table();
     let own = table.get(node.id).unwrap();
     let join = |gossip| Join {
-        protocol: MEMBER_PROTOCOL,
+        protocol: 1,
         cluster: "test".parse().unwrap(),
         identity: Identity { gossip, ..own.identity.clone() },
         incarnation: 0,
         meta: NodeMeta::clone(own.meta.as_ref().unwrap()),
         formed: false,
         first: false,
+        levels: Trailer(Some(Levels::default())),
     };
     let caller = Caller { node: node.id, generation: own.identity.generation };
     let ask =
@@ -442,7 +452,7 @@ async fn a_node_id_at_a_second_address_is_refused() {
     let table = nodes[0].members.table();
     let other = table.get(nodes[1].id).unwrap();
     let join = Join {
-        protocol: MEMBER_PROTOCOL,
+        protocol: 1,
         cluster: "test".parse().unwrap(),
         identity: Identity {
             gossip: "127.0.0.1:9".parse().unwrap(),
@@ -453,6 +463,7 @@ async fn a_node_id_at_a_second_address_is_refused() {
         meta: NodeMeta::clone(other.meta.as_ref().unwrap()),
         formed: false,
         first: false,
+        levels: Trailer(Some(Levels::default())),
     };
     let caller = Caller { node: nodes[1].id, generation: Generation(1) };
     let answer = nodes[0].members.serve(caller, MemberRequest::Join(Box::new(join.clone()))).await;
@@ -647,4 +658,76 @@ async fn a_change_elsewhere_meanwhile_is_noticed_and_the_later_ring_wins_everywh
     for node in &nodes {
         assert_eq!(node.members.keys().await.unwrap().to_record(), first);
     }
+}
+
+const FIRST_RELEASE: Protocols = Protocols { oldest: 1, newest: 1 };
+
+/// Three nodes at level 1. The third supports `third`, the others support level 2.
+async fn at_first_level(world: &World, third: Protocols) -> [Node; 3] {
+    let setup = |id, levels| Setup { level: 1, levels, ..Setup::new(id, &SEEDS) };
+    let setups = [setup(1, Protocols::OWN), setup(2, Protocols::OWN), setup(3, third)];
+    let nodes = setups.map(|setup| world.start(setup));
+    world.until(20, "three nodes are one cluster", || whole(&nodes)).await;
+    nodes
+}
+
+fn level(node: &Node) -> u16 {
+    node.members.table().level.current
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_level_rises_at_all_nodes_after_the_grace_period() {
+    let world = World::new();
+    let nodes = at_first_level(&world, Protocols::OWN).await;
+    world.until(5, "a time is set", || nodes[0].members.table().level.raise_at.is_some()).await;
+    let took = world.until(130, "one raises it", || nodes.iter().any(|it| level(it) == 2)).await;
+    assert!(took + Duration::from_secs(5) > UPGRADE_GRACE, "{took:?}");
+    world.until(1, "all follow", || nodes.iter().all(|node| level(node) == 2)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_member_of_an_older_release_holds_the_level_until_it_is_forgotten() {
+    let world = World::new();
+    let nodes = at_first_level(&world, FIRST_RELEASE).await;
+    world.crash(&nodes[2]);
+    tokio::time::sleep(UPGRADE_GRACE * 2).await;
+    assert_eq!(state(&nodes[0], &nodes[2]), Some(MemberState::Dead));
+    let refused = UpgradeError::Unsupported { level: 1, members: vec!["n3".to_owned()] };
+    assert_eq!(nodes[0].members.upgrade().await, Err(refused));
+    assert_eq!([level(&nodes[0]), level(&nodes[1])], [1, 1]);
+    assert!(nodes[0].members.forget(nodes[2].id).await);
+    assert_eq!(nodes[0].members.upgrade().await, Ok(2));
+    world.until(1, "the other follows", || level(&nodes[1]) == 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_member_that_supported_the_level_does_not_hold_it() {
+    let world = World::new();
+    let nodes = at_first_level(&world, Protocols::OWN).await;
+    world.until(5, "all are known", || nodes[0].members.table().level.raise_at.is_some()).await;
+    world.crash(&nodes[2]);
+    world.until(130, "it rises", || level(&nodes[0]) == 2 && level(&nodes[1]) == 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_of_an_older_release_are_refused_and_form_no_cluster() {
+    let world = World::new();
+    let nodes = world.three().await;
+    assert_eq!(level(&nodes[0]), 2, "a new cluster has the newest level");
+    let seeds = ["127.0.0.1:7404", "127.0.0.1:7405", SEEDS[0]];
+    let setup = |id| Setup { levels: FIRST_RELEASE, ..Setup::new(id, &seeds) };
+    let older = [4, 5].map(|id| world.start(setup(id)));
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    for node in &older {
+        let table = node.members.table();
+        assert!(!table.formed);
+        assert!(table.waiting_for.contains("the cluster is at level 2"), "{}", table.waiting_for);
+    }
+    let table = nodes[0].members.table();
+    assert_eq!(table.members.len(), 3);
+    assert!(table.level.mismatch.as_ref().unwrap().contains("asked to join at level 1"));
+    for node in &older {
+        world.crash(node);
+    }
+    world.until(60, "it is over", || nodes[0].members.table().level.mismatch.is_none()).await;
 }

@@ -122,6 +122,9 @@ family! {
         "Members by state." dead: Gauge = "chickadee_members" {state = "dead"};
         "Members by state." left: Gauge = "chickadee_members" {state = "left"};
         "Nodes on the ring." ring_nodes: Gauge = "chickadee_ring_nodes";
+        "The cluster level; 0 before the node's first join." level: Gauge = "chickadee_cluster_level";
+        "The newest cluster level that this node supports." supported_level: Gauge
+            = "chickadee_cluster_level_supported";
         "Changes of the placement." ring_changes: Counter = "chickadee_ring_changes_total";
         "Slots of which this node is the preferred primary." preferred: Gauge
             = "chickadee_slots" {role = "preferred"};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::admin::status::{Facts, KeyChanged, KeyRow, LargestValue, Left};
+use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left};
 use crate::admin::{Acted, Actions};
 use crate::members::{FactsChange, KeyChange, KeysError, MemberInfo};
 use crate::membership::GossipKey;
@@ -56,8 +56,9 @@ impl Actions for NodeSource {
     fn set_fact(&self, name: String, value: String) -> Acted<'_, Facts> {
         Box::pin(async move {
             let node = &self.0;
-            let facts = node.members.table().facts.clone();
-            let wished = node.config.with_fact(&facts, &name, &value)?;
+            let table = node.members.table();
+            let (facts, level) = (&table.facts, table.level.current);
+            let wished = node.config.with_fact(facts, &name, &value)?;
             let change = FactsChange {
                 replicas: changed(facts.replicas, wished.replicas),
                 virtual_nodes: changed(facts.virtual_nodes, wished.virtual_nodes),
@@ -65,10 +66,19 @@ impl Actions for NodeSource {
                 tombstone_grace: changed(facts.tombstone_grace, wished.tombstone_grace),
             };
             if change == FactsChange::default() {
-                return Ok(shown_facts(&facts));
+                return Ok(shown_facts(facts, level));
             }
             let set = node.members.set_facts(change).await.map_err(|error| error.to_string())?;
-            Ok(shown_facts(&set))
+            Ok(shown_facts(&set, level))
+        })
+    }
+
+    fn upgrade(&self) -> Acted<'_, ClusterLevel> {
+        Box::pin(async move {
+            let node = &self.0;
+            node.members.upgrade().await.map_err(|error| error.to_string())?;
+            node.update_node_file().await;
+            Ok(ClusterLevel::of(&node.members.table().level))
         })
     }
 

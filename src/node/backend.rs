@@ -139,6 +139,10 @@ impl Backend for FrontEnd {
         topology
     }
 
+    fn level(&self) -> u16 {
+        self.node.shared.view().table.level.current
+    }
+
     fn other_copies(&self) -> usize {
         self.node.shared.other_copies()
     }

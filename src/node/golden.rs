@@ -54,8 +54,9 @@ fn the_node_file_keeps_its_bytes() {
         clock_high: 308,
         facts: Some(facts),
         members: vec![seed(309, "10.1.2.3:7401"), seed(310, "[2001:db8::7]:7402")],
+        level: 1,
     };
-    let new = NodeFile { facts: None, members: Vec::new(), ..member.clone() };
+    let new = NodeFile { facts: None, members: Vec::new(), level: 0, ..member.clone() };
     for (line, file) in [("member", member), ("new", new)] {
         let written = MemoryStorage::default();
         file.write(&written).unwrap();

@@ -59,6 +59,7 @@ impl Ground {
         let admission = admission(&config, &seams.clock)?;
         let rng = &seams.rng;
         let new_id = || NodeId(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
+        NodeFile::check_level(&*seams.storage, seams.protocols)?;
         let file = NodeFile::begin(&*seams.storage, seams.clock.wall(), new_id)?;
         let keys = key_file(&config, &seams, &secret).read(&*seams.storage, &secret)?;
         let credentials = peer_credentials(&config, seams.clock.wall())?;
@@ -114,9 +115,12 @@ impl Ground {
             profile: config.gossip.profile,
             probe_interval: config.gossip.probe_interval,
             keys: self.keys.clone(),
+            level: if kept.is_some() { file.level } else { 0 },
+            levels: self.seams.protocols,
+            upgrade_grace: cluster.upgrade_grace,
             facts: kept.unwrap_or_else(|| self.wished_facts()),
             seeds: cluster.join.iter().map(|seed| seed_address(seed)).collect(),
-            last_known: file.members.iter().map(|seed| seed.peer).collect(),
+            last_known: file.members.iter().map(|seed| (seed.node, seed.peer)).collect(),
             form: cluster.form,
             codec: MemberCodec { encode: encode_member, decode: decode_member },
             on_generation: Box::new(move |it| Box::pin(keeper.clone().note_generation(it))),

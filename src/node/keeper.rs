@@ -73,6 +73,7 @@ impl FileKeeper {
                 file.facts = Some(table.facts.clone());
                 file.members.retain(|seed| absent.contains(&seed.node));
                 file.members.extend(table.last_known().map(|(node, peer)| Seed { node, peer }));
+                file.level = table.level.current;
             }
         })
         .await;
@@ -111,7 +112,7 @@ mod tests {
     use crate::metrics::Metrics;
     use crate::persist::{MemoryStorage, Storage};
     use crate::tasks::Executor;
-    use crate::types::{ClusterFacts, NodeId, WallMillis};
+    use crate::types::{ClusterFacts, LevelReport, NodeId, WallMillis};
 
     fn keeper(storage: &MemoryStorage) -> (NodeFile, FileKeeper) {
         let waiting = Metrics::unregistered().cluster.files_waiting;
@@ -134,6 +135,7 @@ mod tests {
             me: NodeId(7),
             members: Vec::new(),
             facts,
+            level: LevelReport { current: 1, ..LevelReport::default() },
             refutations: 0,
             formed: true,
             waiting_for: String::new(),

@@ -66,6 +66,7 @@ pub use stats::Stats;
 use client::ShardHandle;
 use descriptors::Descriptors;
 use disk::Disk;
+use keeper::FileKeeper;
 use shards::Threads;
 use source::NodeSource;
 
@@ -103,6 +104,7 @@ pub(crate) struct Inner {
     resident_at_start: ByteSize,
     clock: SharedClock,
     disk: Disk,
+    keeper: FileKeeper,
     metrics: Metrics,
     recorder: PrometheusHandle,
     addresses: Addresses,
@@ -254,6 +256,12 @@ impl Drop for Node {
 }
 
 impl Inner {
+    /// Writes the node file if it is out of date.
+    async fn update_node_file(&self) {
+        self.keeper.remember(self.shared.members_to_remember());
+        self.keeper.note(&self.members.table(), self.shared.newest_stamp()).await;
+    }
+
     fn note_reload(&self, successful: bool) {
         let view = &self.metrics.view;
         view.reload_successful.set(if successful { 1.0 } else { 0.0 });

@@ -10,7 +10,7 @@ use crate::config::MemoryPolicy;
 use crate::overview::{Observer, Scene, SnapshotState};
 use crate::server::stats::{BUCKETS, p99_micros};
 use crate::tasks::Executor;
-use crate::types::{Figures, Span};
+use crate::types::{FigureId, Figures, Span, Trailer};
 
 use super::Inner;
 use super::backend::served_databases;
@@ -104,7 +104,7 @@ impl Inner {
         };
         let served = served_databases(self.shared.store(), &totals);
         let databases = served.iter().map(|it| (it.db, it.keys, it.expires)).collect();
-        let figures = Figures {
+        let mut figures = Figures {
             used_bytes: totals.used_bytes,
             limit_bytes: totals.limit_bytes,
             refuses: self.config.memory.policy == MemoryPolicy::Refuse,
@@ -114,7 +114,9 @@ impl Inner {
             lost: 0,
             databases,
             last,
+            more: Trailer(None),
         };
+        figures.set(FigureId::UPTIME_SECONDS, self.uptime().as_secs());
         (counted, figures)
     }
 

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use crate::admin::status::{
-    Convergence, Copy, Explained, Facts, Located, Member, MemberCounts, NodeStatus, Peer, Replica,
-    Ring, RingNode, RingStatus, Role, SlotFilter, SlotRow, Stamp, Status, StoreStatus,
+    ClusterLevel, Convergence, Copy, Explained, Facts, Located, Member, MemberCounts, NodeStatus,
+    Peer, Replica, Ring, RingNode, RingStatus, Role, SlotFilter, SlotRow, Stamp, Status,
+    StoreStatus,
 };
 use crate::admin::{Bound, Hosts, Seen, Served, Source};
 use crate::cluster::{Agreement, Lack};
@@ -108,6 +109,7 @@ impl Source for NodeSource {
             },
             cluster: view.table.facts.name.to_string(),
             verdict: node.overviews().borrow().overview.present.verdict.clone(),
+            level: Some(ClusterLevel::of(&view.table.level)),
             ready: node.reasons().is_empty(),
             phase: view.phase,
             fenced: node.shared.fenced().map(|why| why.to_string()),
@@ -167,6 +169,7 @@ impl Source for NodeSource {
                     weight: identity.weight.get(),
                     generation: identity.generation.0,
                     version: meta.map(|meta| meta.version.clone()),
+                    supported_level: member.newest_level,
                     rtt_seconds: rtt.map(|rtt| rtt.as_secs_f64()),
                     is_self,
                 }
@@ -367,7 +370,8 @@ impl Source for NodeSource {
     }
 
     fn facts(&self) -> Facts {
-        shown_facts(&self.0.shared.view().table.facts)
+        let view = self.0.shared.view();
+        shown_facts(&view.table.facts, view.table.level.current)
     }
 
     fn certificate_ends(&self) -> Vec<(&'static str, f64)> {
@@ -377,13 +381,14 @@ impl Source for NodeSource {
 }
 
 /// The cluster's facts as admin shows them.
-pub(super) fn shown_facts(facts: &ClusterFacts) -> Facts {
+pub(super) fn shown_facts(facts: &ClusterFacts, level: u16) -> Facts {
     Facts {
         name: facts.name.to_string(),
         replicas: facts.replicas,
         virtual_nodes: facts.virtual_nodes,
         ring_grace_seconds: facts.ring_grace.as_secs_f64(),
         tombstone_grace_seconds: facts.tombstone_grace.as_secs_f64(),
+        level: Some(level),
         revision: facts.revision,
     }
 }

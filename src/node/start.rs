@@ -29,7 +29,6 @@ use super::client::ShardHandle;
 use super::descriptors::Descriptors;
 use super::disk::Disk;
 use super::ground::Ground;
-use super::keeper::FileKeeper;
 use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
 use super::{Error, Inner, Node, Seams};
@@ -105,6 +104,7 @@ async fn start(
         resident_at_start: resident_memory().unwrap_or_default(),
         clock,
         disk,
+        keeper,
         recorder,
         addresses,
         members,
@@ -127,7 +127,7 @@ async fn start(
     inner.begin_warm_start(file.clock_high, &control);
     inner.serve_admin(ports.admin, &admin);
     service.start(gossip);
-    run(&inner, keeper, &joined, &control);
+    run(&inner, &joined, &control);
     inner.watch_certificate(&control);
     accept_clients(&inner, ports.entrances);
     inner.say_started();
@@ -154,12 +154,12 @@ fn members_parts(
 }
 
 /// The background work of a running node.
-fn run(inner: &Arc<Inner>, keeper: FileKeeper, port: &Arc<dyn MemberPort>, control: &Executor) {
+fn run(inner: &Arc<Inner>, port: &Arc<dyn MemberPort>, control: &Executor) {
     let tasks = &inner.tasks;
     let transport = Arc::clone(&inner.transport);
     tasks.spawn_on(control, "peer port", async move { transport.run().await });
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
-    tasks.spawn_on(control, "node file", keep_file(Arc::clone(inner), keeper));
+    tasks.spawn_on(control, "node file", keep_file(Arc::clone(inner)));
     inner.begin_snapshots(control);
     inner.control.spawn_workers(tasks, port);
     if let Some(shard) = inner.shards.first() {
@@ -176,7 +176,9 @@ async fn follow_members(inner: Arc<Inner>) {
     loop {
         let table = Arc::clone(&tables.borrow_and_update());
         for member in &table.members {
-            if member.state == MemberState::Dead {
+            // Connections from before the level was raised would outlive the check of the hello.
+            let is_too_old = member.newest_level.is_some_and(|it| it < table.level.current);
+            if member.state == MemberState::Dead || is_too_old {
                 inner.transport.disconnect(member.identity.node);
             } else {
                 inner.transport.started_again(member.identity.node, member.identity.generation);
@@ -191,13 +193,12 @@ async fn follow_members(inner: Arc<Inner>) {
     }
 }
 
-/// Keeps the node file: the clock's reserve, the cluster facts, the members last known.
-async fn keep_file(inner: Arc<Inner>, keeper: FileKeeper) {
+/// Keeps the node file: the clock's reserve, the cluster facts and level, the members last known.
+async fn keep_file(inner: Arc<Inner>) {
     let mut stop = inner.tasks.stop_signal();
     loop {
         let noted = async {
-            keeper.remember(inner.shared.members_to_remember());
-            keeper.note(&inner.members.table(), inner.shared.newest_stamp()).await;
+            inner.update_node_file().await;
             tokio::time::sleep(LOOK_INTERVAL).await;
         };
         tokio::select! {
@@ -344,6 +345,10 @@ impl LateDirectory {
 impl Directory for LateDirectory {
     fn locate(&self, node: NodeId) -> Option<SocketAddr> {
         self.0.get()?.locate(node)
+    }
+
+    fn level(&self) -> u16 {
+        self.0.get().map_or(0, Directory::level)
     }
 }
 

@@ -53,7 +53,12 @@ impl Inner {
         }
         self.close_clients().await;
         let left = deadline.saturating_since(self.clock.now());
-        if crate::clock::within(left, self.save_snapshot()).await.is_none() {
+        let saved = async {
+            // The level comes first: it keeps an older release from reading the snapshot.
+            self.update_node_file().await;
+            self.save_snapshot().await;
+        };
+        if crate::clock::within(left, saved).await.is_none() {
             tracing::warn!("snapshot was not written in time: this node will sync from the others");
         }
         self.end().await;

@@ -13,6 +13,7 @@
 mod history;
 mod journal;
 mod scene;
+mod upgrade;
 mod verdict;
 mod words;
 
@@ -21,11 +22,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{MemberState, NodeId, Phase, SLOTS, SPAN_SECONDS, Span, WallMillis};
+use crate::types::{FigureId, MemberState, NodeId, Phase, SLOTS, SPAN_SECONDS, Span, WallMillis};
 
 pub use history::SPANS;
 pub use journal::{Event, Kind};
 pub use scene::{Member, Scene, Share, SlotsShort, SnapshotState};
+pub use upgrade::pending_upgrade;
 pub use verdict::Verdict;
 
 use history::History;
@@ -136,6 +138,9 @@ pub struct RowFigures {
     pub p99_seconds: Option<f64>,
     /// Commands a second.
     pub commands: f64,
+    /// Seconds since its start; `None` if its release does not send them.
+    #[serde(default)]
+    pub uptime_seconds: Option<u64>,
 }
 
 /// Copies on their way.
@@ -315,6 +320,7 @@ fn row(member: &Member) -> Row {
         clients: figures.clients,
         p99_seconds: p99(&figures.last),
         commands: per_second(figures.last.commands),
+        uptime_seconds: figures.get(FigureId::UPTIME_SECONDS),
     });
     Row {
         name: member.name.clone(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::types::{Figures, MemberState, NodeId, Phase, WallMillis};
+use crate::types::{Figures, LevelReport, MemberState, NodeId, Phase, WallMillis};
 
 /// Everything that the overview is made from.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +17,8 @@ pub struct Scene {
     pub ring_grace: Duration,
     /// What a node that is in no cluster waits for; `None` if it is in one.
     pub waiting_for: Option<String>,
+    /// The cluster level.
+    pub level: LevelReport,
     /// All members that are not forgotten, by name.
     pub members: Vec<Member>,
     /// How many slots lack what.

@@ -9,6 +9,7 @@ use crate::types::{Figures, MemberState, Phase, SLOTS, WallMillis};
 
 use super::Level;
 use super::scene::{Member, Scene};
+use super::upgrade::{incompatible_releases, pending_upgrade};
 use super::words::{about, count, names, time};
 
 /// How the cluster is.
@@ -50,12 +51,14 @@ pub(super) fn verdict_on(scene: &Scene, watched: Watched) -> Verdict {
         awaits_former_members,
         lacks_data,
         has_lost_data,
+        has_members_too_old,
         disagrees,
         has_lost_nodes,
         misses_nodes,
         refuses_writes,
         moves,
         has_unused_snapshots,
+        meets_other_release,
     ];
     let judged = rules.iter().find_map(|rule| rule(scene, watched));
     judged.unwrap_or_else(|| is_well(scene, watched))
@@ -90,6 +93,9 @@ fn silent(members: &[&Member]) -> WallMillis {
 
 fn looks_for_cluster(scene: &Scene, watched: Watched) -> Option<Verdict> {
     let waits = scene.waiting_for.as_ref()?;
+    if let Some(mismatch) = incompatible_releases(&scene.level) {
+        return Some(mismatch);
+    }
     let level = if watched.is_lost { Level::Care } else { Level::Busy };
     let own = scene.members.iter().find(|member| member.is_self);
     let name = own.map_or("This node", |own| own.name.as_str());
@@ -130,6 +136,14 @@ fn has_unused_snapshots(scene: &Scene, _: Watched) -> Option<Verdict> {
     let advice =
         "The log tells why, and `chickadee doctor` names the files. Restore or remove them.";
     Some(verdict(Level::Care, said, cost, advice))
+}
+
+fn has_members_too_old(scene: &Scene, _: Watched) -> Option<Verdict> {
+    incompatible_releases(&scene.level).filter(|_| !scene.level.unsupported_by.is_empty())
+}
+
+fn meets_other_release(scene: &Scene, _: Watched) -> Option<Verdict> {
+    incompatible_releases(&scene.level)
 }
 
 /// Whether everything is served at this moment, as a sentence.
@@ -374,6 +388,10 @@ fn is_well(scene: &Scene, watched: Watched) -> Verdict {
             .to_owned()
     } else {
         "You may restart a node, one at a time.".to_owned()
+    };
+    let advice = match pending_upgrade(&scene.level) {
+        Some(pending) => format!("{advice} {pending}"),
+        None => advice,
     };
     Verdict { level: Level::Well, said, cost, advice }
 }

@@ -46,6 +46,9 @@ pub enum CallError {
     /// The peer refused the connection for good, with its reason (another secret, another cluster).
     #[error("peer refused: {0}")]
     Refused(String),
+    /// The releases of the two nodes cannot work together; nothing was sent.
+    #[error("{0}")]
+    Incompatible(String),
     /// The payload is larger than any peer accepts; nothing was sent.
     #[error("message is too large")]
     TooLarge,
@@ -60,7 +63,11 @@ impl CallError {
     /// Whether the call was certainly not executed by the peer.
     pub const fn is_certain(&self) -> bool {
         match self {
-            Self::Busy | Self::Unreachable(_) | Self::Refused(_) | Self::TooLarge => true,
+            Self::Busy
+            | Self::Unreachable(_)
+            | Self::Refused(_)
+            | Self::Incompatible(_)
+            | Self::TooLarge => true,
             Self::TimedOut | Self::Lost => false,
         }
     }
@@ -131,6 +138,9 @@ pub struct Caller {
 pub trait Directory: Send + Sync + 'static {
     /// The peer address of a member; `None` if it is not known or is dead.
     fn locate(&self, node: NodeId) -> Option<SocketAddr>;
+
+    /// Returns the cluster's level; 0 if there is none yet.
+    fn level(&self) -> u16;
 }
 
 /// Calls peers. One per shard thread: lanes belong to the thread that dials them.

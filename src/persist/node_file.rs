@@ -3,6 +3,10 @@
 //! Layout: eight bytes of marker `CHKNODE` and the version `1`; the fields in postcard; eight bytes
 //! of xxh3 over everything before, little-endian. A field is never added to a version: a change of
 //! the layout is a new version with its own struct, and the old one stays readable.
+//!
+//! Version `2` has the cluster level behind the fields of version `1`. It is written only above
+//! level 1. So an older release reads the file as long as a rollback is allowed, and refuses to
+//! start afterwards.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -13,13 +17,16 @@ use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::persist::storage::{Storage, StorageError};
+use crate::types::level::FIRST_LEVEL;
 use crate::types::{ClusterFacts, Generation, NodeId, WallMillis};
+use crate::wire::hello::Protocols;
 
 /// The file's name in the node's storage.
 pub const NAME: &str = "node";
 
 const MARKER: &[u8; 7] = b"CHKNODE";
-const VERSION: u8 = b'1';
+const VERSION_1: u8 = b'1';
+const VERSION_2: u8 = b'2';
 const CHECKSUM_BYTES: usize = 8;
 
 /// A member to be asked at the next start, beside the seeds.
@@ -44,6 +51,9 @@ pub struct NodeFile {
     pub facts: Option<ClusterFacts>,
     /// Members last heard of.
     pub members: Vec<Seed>,
+    /// The cluster's level; 0 before the first join.
+    #[serde(skip)]
+    pub level: u16,
 }
 
 /// Why there is no node file to go on with. It was not changed.
@@ -70,6 +80,21 @@ pub enum NodeFileError {
         /// Its version byte.
         version: char,
     },
+    /// The cluster is at a level that this release does not support; run one that does.
+    #[error(
+        "{path} belongs to a cluster at level {level}, and this release supports levels {oldest} \
+         to {newest}"
+    )]
+    Level {
+        /// The file.
+        path: String,
+        /// The cluster's level.
+        level: u16,
+        /// The oldest level of this release.
+        oldest: u16,
+        /// The newest level of this release.
+        newest: u16,
+    },
 }
 
 impl NodeFile {
@@ -89,10 +114,21 @@ impl NodeFile {
             clock_high: 0,
             facts: None,
             members: Vec::new(),
+            level: 0,
         });
         file.generation = Generation(file.generation.0.saturating_add(1).max(wall.0));
         file.write(storage)?;
         Ok(file)
+    }
+
+    /// Checks that a release with these levels may start from the file, if there is one.
+    pub fn check_level(storage: &dyn Storage, levels: Protocols) -> Result<(), NodeFileError> {
+        let level = Self::read(storage)?.map_or(0, |file| file.level);
+        if level == 0 || levels.speak(level) {
+            return Ok(());
+        }
+        let Protocols { oldest, newest } = levels;
+        Err(NodeFileError::Level { path: storage.describe(NAME), level, oldest, newest })
     }
 
     /// The file as it is; `None` if there is none.
@@ -114,9 +150,12 @@ impl NodeFile {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut bytes = MARKER.to_vec();
-        bytes.push(VERSION);
-        let mut bytes = postcard::to_extend(self, bytes).expect("plain fields can be encoded");
+        let bytes = if self.level > FIRST_LEVEL {
+            postcard::to_extend(&(VERSION_2, self, self.level), MARKER.to_vec())
+        } else {
+            postcard::to_extend(&(VERSION_1, self), MARKER.to_vec())
+        };
+        let mut bytes = bytes.expect("plain fields can be encoded");
         let checksum = xxh3_64(&bytes);
         bytes.extend_from_slice(&checksum.to_le_bytes());
         bytes
@@ -136,10 +175,16 @@ fn decode(bytes: &[u8]) -> Result<NodeFile, Fault> {
     }
     let rest = body.strip_prefix(MARKER).ok_or(Fault::Damaged("not a node file"))?;
     let (version, fields) = rest.split_first().ok_or(Fault::Damaged("too short"))?;
-    if *version != VERSION {
-        return Err(Fault::Later(*version));
-    }
-    postcard::from_bytes(fields).map_err(|_| Fault::Damaged("unreadable fields"))
+    let read = match *version {
+        VERSION_1 => postcard::from_bytes(fields).map(|file: NodeFile| {
+            let level = if file.facts.is_some() { FIRST_LEVEL } else { 0 };
+            (file, level)
+        }),
+        VERSION_2 => postcard::from_bytes(fields),
+        later => return Err(Fault::Later(later)),
+    };
+    let (file, level) = read.map_err(|_| Fault::Damaged("unreadable fields"))?;
+    Ok(NodeFile { level, ..file })
 }
 
 #[cfg(test)]
@@ -165,6 +210,7 @@ mod tests {
                 origin: 9,
             }),
             members: vec![Seed { node: NodeId(5), peer: "10.0.0.1:7401".parse().unwrap() }],
+            level: 1,
         }
     }
 
@@ -183,6 +229,23 @@ mod tests {
 
     const GOLDEN: &str = "43484b4e4f444531ef9bafcdf8acd1910180bcd9f29e344d010470726f64\
                           0280021e00901c0004090105000a000001e9399e286770ab2f31d3";
+
+    #[test]
+    fn a_higher_level_is_kept_in_version_2() {
+        let (storage, file) = (MemoryStorage::default(), NodeFile { level: 2, ..sample() });
+        let fields = &GOLDEN[16..GOLDEN.len() - 2 * CHECKSUM_BYTES];
+        let bytes = file.encode();
+        assert_eq!(
+            hex(&bytes[..bytes.len() - CHECKSUM_BYTES]),
+            format!("43484b4e4f444532{fields}02")
+        );
+        file.write(&storage).unwrap();
+        assert_eq!(NodeFile::read(&storage).unwrap(), Some(file));
+        let check = |oldest, newest| NodeFile::check_level(&storage, Protocols { oldest, newest });
+        assert!(check(1, 2).is_ok() && check(3, 4).is_err());
+        let error = check(1, 1).unwrap_err().to_string();
+        assert!(error.ends_with("at level 2, and this release supports levels 1 to 1"), "{error}");
+    }
 
     #[test]
     fn a_file_comes_back_as_written() {
@@ -218,12 +281,12 @@ mod tests {
         let storage = MemoryStorage::default();
         let mut bytes = sample().encode();
         bytes.truncate(bytes.len() - CHECKSUM_BYTES);
-        bytes[MARKER.len()] = b'2';
+        bytes[MARKER.len()] = b'3';
         let checksum = xxh3_64(&bytes).to_le_bytes();
         bytes.extend_from_slice(&checksum);
         storage.write(NAME, &bytes).unwrap();
         let error = NodeFile::read(&storage).unwrap_err().to_string();
-        assert!(error.contains("later release (version '2')"), "{error}");
+        assert!(error.contains("later release (version '3')"), "{error}");
     }
 
     #[test]

@@ -95,6 +95,14 @@ pub fn no_permission(command: &str) -> String {
     format!("NOPERM this user has no permissions to run the '{command}' command")
 }
 
+/// A command needs a higher level than the cluster has.
+pub fn needs_level(command: &str, needed: u16, level: u16) -> String {
+    format!(
+        "ERR '{command}' needs cluster level {needed}, and the cluster is at level {level}: upgrade \
+         all nodes, then run `chickadee cluster upgrade`"
+    )
+}
+
 /// A client of RESP2 listens to channels, and sent another command.
 pub fn only_listens(command: &str) -> String {
     format!(

@@ -69,6 +69,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Who listens to which channels at this node.
     fn channels(&self) -> &Arc<Channels>;
 
+    /// Returns the cluster level.
+    fn level(&self) -> u16 {
+        u16::MAX
+    }
+
     /// Copies beside the primary's that have a write when it is answered.
     fn other_copies(&self) -> usize {
         0

@@ -548,7 +548,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             return (None, After::Close);
         }
         let mut after = After::Continue;
-        let admitted = admit(one.row, &args, &self.session);
+        let admitted = admit(one.row, &args, &self.session, || self.backend.level());
         match admitted {
             Ok(row) if self.session.keeps(row, &args, &mut self.replies.ready) => {
                 self.counts.count(row, Route::Local);

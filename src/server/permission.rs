@@ -17,6 +17,8 @@ pub(super) enum Refused {
     Listens(&'static Row),
     /// The user lacks the right to it.
     Denied(&'static Row, Denied),
+    /// The cluster's level is too low for it; the text is the reply.
+    Level(String),
 }
 
 impl Refused {
@@ -27,6 +29,7 @@ impl Refused {
             Self::Denied(row, Denied::Command) => reply.error(errors::no_permission(row.name)),
             Self::Denied(_, Denied::Key) => reply.error(errors::NOPERM_KEY),
             Self::Denied(_, Denied::Channel) => reply.error(errors::NOPERM_CHANNEL),
+            Self::Level(error) => reply.error(error),
             Self::Listens(row) => reply.error(errors::only_listens(row.name)),
         }
     }
@@ -47,6 +50,7 @@ pub(super) fn admit(
     row: Option<&'static Row>,
     args: &[&[u8]],
     session: &Session,
+    cluster_level: impl FnOnce() -> u16,
 ) -> Result<&'static Row, Refused> {
     let row = match row {
         Some(row) => row,
@@ -55,6 +59,7 @@ pub(super) fn admit(
     if session.only_listens() && !row.flags.has(Flags::WHILE_LISTENING) {
         return Err(Refused::Listens(row));
     }
+    row.check_level(cluster_level).map_err(Refused::Level)?;
     if session.is_free || row.flags.has(Flags::NO_AUTH) {
         return Ok(row);
     }

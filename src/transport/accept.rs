@@ -214,7 +214,8 @@ fn check_hello(
 ) -> Result<(Hello, u16), Refusal> {
     let hello: Hello = hello::decode(bytes)?;
     let proved = context.proved_node(connection, hello.node).ok_or(Refusal::Malformed)?;
-    let protocol = hello.negotiate(context.protocols, &context.cluster, proved)?;
+    let protocol =
+        hello.negotiate(context.protocols_for(hello.purpose), &context.cluster, proved)?;
     if !context.possession.is_shown(connection, Side::Dialler, &hello.code) {
         return Err(Refusal::Secret);
     }

@@ -25,7 +25,7 @@ use crate::rng::Randomness;
 use crate::tls::{self, Credentials, Side, describe_alert, seed_server_name};
 use crate::types::NodeId;
 use crate::types::text::heard;
-use crate::wire::hello::{self, Hello, HelloAck, Purpose};
+use crate::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
 
 /// The largest path MTU that is ever used. Ten segments go out in one system call; above 65,507
 /// bytes in all the system refuses them, and every packet of the call is silently lost.
@@ -250,7 +250,9 @@ impl Dialer {
             }
             Ok(Err(error)) => {
                 match error {
-                    CallError::Refused(_) => metrics.handshakes_refused.increment(1),
+                    CallError::Refused(_) | CallError::Incompatible(_) => {
+                        metrics.handshakes_refused.increment(1);
+                    }
                     _ => metrics.handshakes_timeout.increment(1),
                 }
                 Err(error)
@@ -282,8 +284,9 @@ impl Dialer {
         let connection = connecting.await.map_err(|error| unconnected(&error))?;
         let (mut send, mut recv) =
             connection.open_bi().await.map_err(|error| unconnected(&error))?;
+        let protocols = self.context.protocols_for(purpose);
         let hello = Hello {
-            protocols: self.context.protocols,
+            protocols,
             cluster: cluster.clone(),
             node: own.node,
             generation: own.generation,
@@ -296,11 +299,10 @@ impl Dialer {
         };
         stream::write(&mut send, hello::encode(&hello).into()).await.map_err(lost)?;
         let bytes = stream::read_hello(&mut recv).await.map_err(lost)?;
-        let ack: HelloAck =
-            hello::decode(&bytes).map_err(|error| CallError::Refused(error.to_string()))?;
-        if !self.context.protocols.speak(ack.protocol) {
+        let ack: HelloAck = hello::decode(&bytes).map_err(|error| refused(error.to_string()))?;
+        if !protocols.speak(ack.protocol) {
             let error = format!("peer answers in protocol {} that was not offered", ack.protocol);
-            return Err(CallError::Refused(error));
+            return Err(CallError::Incompatible(error));
         }
         if !self.context.possession.is_shown(&connection, Side::Listener, &ack.code) {
             return Err(CallError::Refused(hello::Refusal::Secret.to_string()));
@@ -319,6 +321,17 @@ impl Dialer {
 }
 
 impl Context {
+    /// Returns the protocol versions that a connection may use.
+    ///
+    /// Data travels only at the cluster's level. A call to an address may use any version: an older
+    /// node forms no second cluster only if a member refuses its join, and not just its hello.
+    pub(super) fn protocols_for(&self, purpose: Purpose) -> Protocols {
+        match purpose {
+            Purpose::Address => self.protocols,
+            Purpose::Lane | Purpose::Bulk => self.protocols.at_level(self.directory.level()),
+        }
+    }
+
     /// The node that a peer has proved to be, who says to be `claimed`; `None` if it is none of
     /// this cluster.
     pub(super) fn proved_node(&self, connection: &Connection, claimed: NodeId) -> Option<NodeId> {
@@ -331,9 +344,14 @@ impl Context {
 /// What a connection that did not come up means to a caller: nothing was executed.
 pub(super) fn unconnected(error: &ConnectionError) -> CallError {
     match refusal(error) {
-        Some(reason) => CallError::Refused(reason),
+        Some(reason) => refused(reason),
         None => CallError::Unreachable(heard(error)),
     }
+}
+
+/// Classifies a refusal by its reason.
+fn refused(reason: String) -> CallError {
+    hello::version_mismatch(&reason).map_or(CallError::Refused(reason), CallError::Incompatible)
 }
 
 /// Why the peer refused the connection for good; `None` if it is merely lost.

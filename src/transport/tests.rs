@@ -127,6 +127,10 @@ impl Addresses {
 }
 
 impl Directory for Addresses {
+    fn level(&self) -> u16 {
+        0
+    }
+
     fn locate(&self, node: NodeId) -> Option<SocketAddr> {
         self.0.lock().unwrap().get(&node).copied()
     }

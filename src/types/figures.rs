@@ -1,8 +1,10 @@
 //! What a node tells the others of its work, with each of its slot reports.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-use super::{Db, WallMillis};
+use super::{Db, Trailer, WallMillis};
 
 /// Seconds that a [`Span`] lasts.
 pub const SPAN_SECONDS: u64 = 5;
@@ -65,4 +67,48 @@ pub struct Figures {
     pub databases: Vec<(Db, u64, u64)>,
     /// The last span that is over.
     pub last: Span,
+    /// Figures that releases after the first one add. This ends a slot report, so nodes skip what
+    /// they do not know.
+    pub more: Trailer<BTreeMap<FigureId, u64>>,
+}
+
+/// The number of a figure in [`Figures::more`]. A number is never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FigureId(u16);
+
+impl FigureId {
+    /// Seconds since the node's start.
+    pub const UPTIME_SECONDS: Self = Self(1);
+}
+
+impl Figures {
+    /// Returns an added figure; `None` if the node's release does not send it.
+    pub fn get(&self, id: FigureId) -> Option<u64> {
+        self.more.0.as_ref()?.get(&id).copied()
+    }
+
+    /// Sets an added figure.
+    pub fn set(&mut self, id: FigureId, value: u64) {
+        self.more.0.get_or_insert_default().insert(id, value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn added_figures_follow_the_released_bytes_and_unknown_ones_do_no_harm() {
+        let mut figures = Figures { keys: 7, ..Figures::default() };
+        let released = postcard::to_stdvec(&figures).unwrap();
+        let read: Figures = postcard::from_bytes(&released).unwrap();
+        assert_eq!((read.keys, read.get(FigureId::UPTIME_SECONDS)), (7, None));
+
+        figures.set(FigureId::UPTIME_SECONDS, 90);
+        figures.set(FigureId(300), 5);
+        let bytes = postcard::to_stdvec(&figures).unwrap();
+        assert_eq!(bytes, [&released[..], b"\xe1\x02\x01\x5a\xac\x02\x05"].concat());
+        let read: Figures = postcard::from_bytes(&bytes).unwrap();
+        assert_eq!((read.keys, read.get(FigureId::UPTIME_SECONDS)), (7, Some(90)));
+    }
 }

@@ -8,6 +8,7 @@ pub mod channel;
 pub mod event;
 pub mod figures;
 pub mod key;
+pub mod level;
 pub mod member;
 pub mod node;
 pub mod notices;
@@ -15,6 +16,7 @@ pub mod record;
 pub mod slot;
 pub mod text;
 pub mod time;
+pub mod trailer;
 pub mod units;
 pub mod version;
 
@@ -23,13 +25,15 @@ pub use blocks::{
     Splice, Splices, put_block,
 };
 pub use event::Event;
-pub use figures::{Figures, SPAN_SECONDS, Span};
+pub use figures::{FigureId, Figures, SPAN_SECONDS, Span};
 pub use key::{Db, Key};
+pub use level::LevelReport;
 pub use member::{ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, Phase};
 pub use node::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
 pub use notices::Notices;
 pub use record::{Body, BodyRef, ChangeRef, PartRef, Record, RecordRef};
 pub use slot::{SLOTS, Slot, SlotSet};
 pub use time::{Instant, WallMillis};
+pub use trailer::Trailer;
 pub use units::ByteSize;
 pub use version::{Term, Version};

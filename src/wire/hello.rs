@@ -17,7 +17,7 @@ use thiserror::Error;
 
 use crate::types::{ClusterName, Generation, NodeId};
 
-/// Which versions of the peer protocol a node speaks.
+/// The versions of the peer protocol that a node speaks: the cluster levels that it supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Protocols {
     /// The oldest of them.
@@ -28,11 +28,17 @@ pub struct Protocols {
 
 impl Protocols {
     /// Those of this program.
-    pub const OWN: Self = Self { oldest: 1, newest: 1 };
+    pub const OWN: Self = Self { oldest: 1, newest: 2 };
 
     /// Whether a version is one of them.
     pub const fn speak(self, version: u16) -> bool {
         self.oldest <= version && version <= self.newest
+    }
+
+    /// Returns the versions that a cluster at `level` still allows.
+    #[must_use]
+    pub fn at_level(self, level: u16) -> Self {
+        Self { oldest: self.oldest.max(level).min(self.newest), ..self }
     }
 
     /// The highest that both speak.
@@ -103,7 +109,10 @@ pub struct HelloAck {
 #[non_exhaustive]
 pub enum Refusal {
     /// No version is spoken by both. Upgrade the older node.
-    #[error("no common protocol version: peer speaks {theirs}, this node {ours}")]
+    #[error(
+        "{NO_COMMON_VERSION}: the dialling node speaks {theirs}, the answering node {ours}; upgrade \
+         the older one"
+    )]
     Protocol {
         /// The peer's.
         theirs: Protocols,
@@ -130,8 +139,34 @@ pub enum Refusal {
     #[error("peer uses another cluster secret")]
     Secret,
     /// The bytes are no hello.
-    #[error("the hello was not understood")]
+    #[error("the hello is damaged")]
     Malformed,
+    /// The hello has the format of another release. Upgrade the older node.
+    #[error(
+        "{NO_COMMON_VERSION}: a node that reads hello format {FORMAT} was sent format {theirs}; \
+         upgrade the older one"
+    )]
+    Format {
+        /// The format that the peer sent.
+        theirs: u8,
+    },
+}
+
+/// How the text of every refusal for a version begins, in all releases.
+const NO_COMMON_VERSION: &str = "no common protocol version";
+
+/// The text with which releases before 0.2.0 refuse a hello of another format.
+const UNKNOWN_FORMAT: &str = "the hello was not understood";
+
+/// Returns the description of a version mismatch if the text of a refusal means one.
+pub fn version_mismatch(reason: &str) -> Option<String> {
+    if reason == UNKNOWN_FORMAT {
+        return Some(format!(
+            "{NO_COMMON_VERSION}: the answering node runs an older release that cannot read hello \
+             format {FORMAT}; upgrade it"
+        ));
+    }
+    reason.starts_with(NO_COMMON_VERSION).then(|| reason.to_owned())
 }
 
 impl Hello {
@@ -168,7 +203,7 @@ pub fn encode(message: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
-/// How many bytes follow a length; more than [`HELLO_MAX`] is malformed.
+/// How many bytes follow a length; more than [`HELLO_MAX`] is malformed, in every format.
 pub fn decode_length(length: [u8; LENGTH_LEN]) -> Result<usize, Refusal> {
     let length = usize::from(u16::from_le_bytes(length));
     if length > HELLO_MAX { Err(Refusal::Malformed) } else { Ok(length) }
@@ -178,7 +213,8 @@ pub fn decode_length(length: [u8; LENGTH_LEN]) -> Result<usize, Refusal> {
 pub fn decode<'a, M: Deserialize<'a>>(bytes: &'a [u8]) -> Result<M, Refusal> {
     match bytes.split_first() {
         Some((&FORMAT, rest)) => postcard::from_bytes(rest).map_err(|_| Refusal::Malformed),
-        _ => Err(Refusal::Malformed),
+        Some((&theirs, _)) => Err(Refusal::Format { theirs }),
+        None => Err(Refusal::Malformed),
     }
 }
 
@@ -188,9 +224,11 @@ mod tests {
 
     use super::*;
 
+    const FIRST: Protocols = Protocols { oldest: 1, newest: 1 };
+
     fn hello() -> Hello {
         let cluster = "flock".parse().unwrap();
-        let (protocols, purpose, code) = (Protocols::OWN, Purpose::Bulk, [b'c'; 32]);
+        let (protocols, purpose, code) = (FIRST, Purpose::Bulk, [b'c'; 32]);
         Hello { protocols, cluster, node: NodeId(5), generation: Generation(300), purpose, code }
     }
 
@@ -222,7 +260,7 @@ mod tests {
 
     #[test]
     fn a_stranger_is_told_why() {
-        let (own, ours) = (Protocols::OWN, "flock".parse().unwrap());
+        let (own, ours) = (FIRST, "flock".parse().unwrap());
         assert_eq!(hello().negotiate(own, &ours, NodeId(5)), Ok(1));
         let text = hello().negotiate(own, &ours, NodeId(6)).unwrap_err().to_string();
         assert!(text.contains("certificate says"), "{text}");
@@ -232,7 +270,19 @@ mod tests {
         let speaks = |oldest, newest| Protocols { oldest, newest };
         let newer = Hello { protocols: speaks(2, 3), ..hello() };
         let text = newer.negotiate(own, &ours, NodeId(5)).unwrap_err().to_string();
-        assert!(text.ends_with("peer speaks 2 to 3, this node 1 to 1"), "{text}");
+        assert!(text.contains("node speaks 2 to 3, the answering node 1 to 1"), "{text}");
+        assert_eq!(version_mismatch(&text), Some(text));
+    }
+
+    #[test]
+    fn another_format_is_a_version_mismatch_and_damage_is_not() {
+        let newer = decode::<Hello>(b"\x03anything").unwrap_err().to_string();
+        assert!(version_mismatch(&newer).unwrap().contains("was sent format 3"), "{newer}");
+        let older = version_mismatch("the hello was not understood").unwrap();
+        assert!(older.contains("an older release"), "{older}");
+        let damaged = decode::<Hello>(b"\x02\x01").unwrap_err().to_string();
+        assert_eq!(version_mismatch(&damaged), None);
+        assert_eq!(version_mismatch(&Refusal::Secret.to_string()), None);
     }
 
     #[test]

@@ -9,26 +9,45 @@
 //! | `Keys` | member | member | `Keys`: the later of both rings |
 //! | `Renew` | member that disagrees with others on who is dead | the member in question | `Done` |
 //!
-//! postcard is positional: a message that changes is a new variant at the end; the tests pin the
-//! bytes.
+//! postcard is positional: a message that changes is a new variant at the end, or grows by a
+//! [`Trailer`]; the tests pin the bytes.
 
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::hello::Protocols;
 use super::keys::KeyRingRecord;
 use crate::types::{
-    ClusterFacts, ClusterName, Generation, Identity, MemberRecord, NodeId, NodeMeta, NodeName, Zone,
+    ClusterFacts, ClusterName, Generation, Identity, MemberRecord, NodeId, NodeMeta, NodeName,
+    Trailer, Zone,
 };
 
-/// The protocol version of these messages: nodes of different versions do not join each other.
-pub const MEMBER_PROTOCOL: u16 = 1;
+/// The cluster levels that one start of a node supports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Support {
+    /// The node.
+    pub node: NodeId,
+    /// The number of its start.
+    pub generation: Generation,
+    /// The levels.
+    pub levels: Protocols,
+}
+
+/// The sender's knowledge of the cluster level. Releases that support only level 1 omit it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Levels {
+    /// The level; 0 if the sender has never been in a cluster.
+    pub level: u16,
+    /// The ranges of the sender and of its members, ascending by node id.
+    pub supports: Vec<Support>,
+}
 
 /// A node introduces itself to a seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Join {
-    /// [`MEMBER_PROTOCOL`] of the sender.
+    /// The level of the sender's cluster; without one, the oldest level that the sender supports.
     pub protocol: u16,
     /// The cluster that it wants to be in.
     pub cluster: ClusterName,
@@ -42,6 +61,8 @@ pub struct Join {
     pub formed: bool,
     /// Whether its own address stands first in its list of seeds.
     pub first: bool,
+    /// Its level, and the levels that it and its members support.
+    pub levels: Trailer<Levels>,
 }
 
 /// All that a node knows of the cluster.
@@ -51,6 +72,8 @@ pub struct ClusterState {
     pub records: Vec<MemberRecord>,
     /// What the cluster agrees on.
     pub facts: ClusterFacts,
+    /// The level, and the levels that the members support.
+    pub levels: Trailer<Levels>,
 }
 
 /// Why a join was refused. Nothing changed at the one who refused; the text tells the operator
@@ -66,7 +89,7 @@ pub enum Refusal {
         /// The cluster that was asked for.
         yours: ClusterName,
     },
-    /// The seed speaks another version of the protocol.
+    /// The levels do not fit, and one of the two nodes supports only level 1.
     #[error("the seed speaks member protocol {theirs}, this node {yours}: upgrade the older one")]
     OtherProtocol {
         /// The version of the one who refuses.
@@ -111,6 +134,42 @@ pub enum Refusal {
     /// The node that was asked is leaving.
     #[error("the node that was asked is leaving the cluster")]
     Leaving,
+    /// The join would put a node into a cluster above its newest level.
+    #[error(
+        "the cluster is at level {level}, and node {node} supports levels up to {newest}: upgrade \
+         that node"
+    )]
+    ReleaseTooOld {
+        /// The higher of the levels of both sides.
+        level: u16,
+        /// The node.
+        node: NodeId,
+        /// Its newest level.
+        newest: u16,
+    },
+    /// The join would put a node into a cluster below its oldest level.
+    #[error(
+        "the cluster is at level {level}, and node {node} supports levels from {oldest} on: finish \
+         the previous upgrade first (`chickadee cluster upgrade`)"
+    )]
+    ReleaseTooNew {
+        /// The higher of the levels of both sides.
+        level: u16,
+        /// The node.
+        node: NodeId,
+        /// Its oldest level.
+        oldest: u16,
+    },
+}
+
+impl Refusal {
+    /// Returns whether the releases of two nodes cannot work together.
+    pub const fn is_version_mismatch(&self) -> bool {
+        matches!(
+            self,
+            Self::OtherProtocol { .. } | Self::ReleaseTooOld { .. } | Self::ReleaseTooNew { .. }
+        )
+    }
 }
 
 /// A request of one node to another about membership.
@@ -229,26 +288,47 @@ mod tests {
             revision: 1,
             origin: 9,
         };
-        ClusterState { records: vec![record], facts }
+        ClusterState { records: vec![record], facts, levels: Trailer(None) }
     }
 
     fn ring() -> KeyRingRecord {
         KeyRingRecord { revision: 300, origin: 9, primary: 1, keys: vec![(1, KeyBytes([7; 32]))] }
     }
 
-    #[test]
-    fn the_bytes_of_requests_are_pinned() {
-        let join = Join {
-            protocol: MEMBER_PROTOCOL,
+    fn join() -> Join {
+        Join {
+            protocol: 1,
             cluster: "c".parse().unwrap(),
             identity: identity(),
             incarnation: 3,
             meta: meta(),
             formed: true,
             first: false,
+            levels: Trailer(None),
+        }
+    }
+
+    #[test]
+    fn levels_follow_the_bytes_of_the_first_release() {
+        let support = Support {
+            node: NodeId(5),
+            generation: Generation(1000),
+            levels: Protocols { oldest: 1, newest: 3 },
         };
+        let levels = Trailer(Some(Levels { level: 2, supports: vec![support] }));
+        let join = MemberRequest::Join(Box::new(Join { levels: levels.clone(), ..join() }));
+        let push = MemberRequest::Push(Box::new(ClusterState { levels, ..state() }));
+        for (request, released) in [(join, JOIN), (push, PUSH)] {
+            let bytes = postcard::to_stdvec(&request).unwrap();
+            assert_eq!(hex(&bytes), format!("{released}e1020105e8070103"));
+            assert_eq!(postcard::from_bytes::<MemberRequest>(&bytes).unwrap(), request);
+        }
+    }
+
+    #[test]
+    fn the_bytes_of_requests_are_pinned() {
         let requests = [
-            (MemberRequest::Join(Box::new(join)), JOIN),
+            (MemberRequest::Join(Box::new(join())), JOIN),
             (MemberRequest::PushPull { fingerprint: 300 }, "01ac02"),
             (MemberRequest::Push(Box::new(state())), PUSH),
             (MemberRequest::Ping { suspected: Some((Generation(1), 2)) }, "03010102"),

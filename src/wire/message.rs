@@ -278,7 +278,7 @@ pub struct Aside {
     /// Slots of which the answering node is the primary, and a replica still misses writes.
     /// Only told to a node that says that it knows no report of this one.
     pub lagging: SlotSet,
-    /// How the answering node is.
+    /// How the answering node is. It must stay the last field of a response: it ends in a trailer.
     pub figures: Figures,
 }
 

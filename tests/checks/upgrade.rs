@@ -29,8 +29,19 @@ async fn started(
     protocols: Protocols,
     seeds: Vec<String>,
 ) -> Result<Node, Box<dyn Error>> {
+    started_with(name, folder, protocols, seeds, |_| {}).await
+}
+
+async fn started_with(
+    name: &str,
+    folder: &Path,
+    protocols: Protocols,
+    seeds: Vec<String>,
+    change: impl FnOnce(&mut Config),
+) -> Result<Node, Box<dyn Error>> {
     let mut config = Config::on_loopback(name.parse()?, folder.join(name));
     config.cluster.join = seeds;
+    change(&mut config);
     let seams = Seams {
         net: Net::Os,
         clock: Arc::new(SystemClock::new()),
@@ -39,6 +50,19 @@ async fn started(
         protocols,
     };
     Ok(Node::start_in(config, seams).await?)
+}
+
+fn level(node: &Node) -> u16 {
+    node.status().level.map_or(0, |level| level.current)
+}
+
+async fn until(holds: impl Fn() -> bool) -> Result<(), Box<dyn Error>> {
+    let held = async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    Ok(tokio::time::timeout(PATIENCE, held).await?)
 }
 
 fn seed(node: &Node) -> Vec<String> {
@@ -88,7 +112,16 @@ async fn a_cluster_goes_from_one_protocol_to_the_next_node_by_node() -> Result<(
     }
     assert!(nodes.iter().all(|node| node.status().node.protocol == 2));
 
-    // Once all know the next one, a node that does not know the first any more is one of them.
+    assert!(nodes.iter().all(|node| level(node) == 1), "a rollback is still possible");
+
+    // One more restart, with no grace period.
+    nodes.remove(0).shutdown().await;
+    let hasty = |config: &mut Config| config.cluster.upgrade_grace = Duration::ZERO;
+    nodes.push(started_with("ada", folder.path(), BOTH, seed(&nodes[0]), hasty).await?);
+    ready(&nodes).await?;
+    until(|| nodes.iter().all(|node| level(node) == 2)).await?;
+
+    // At the next level, a node that does not know the first any more is one of them.
     nodes.push(started("dee", folder.path(), NEW, seed(&nodes[0])).await?);
     ready(&nodes).await?;
     serve(&nodes, &mut counted).await?;
@@ -102,22 +135,20 @@ async fn a_cluster_goes_from_one_protocol_to_the_next_node_by_node() -> Result<(
 async fn a_node_without_a_common_protocol_stays_out_and_harms_nobody() -> Result<(), Box<dyn Error>>
 {
     let folder = tempfile::tempdir()?;
-    let mut nodes = vec![started("ada", folder.path(), BOTH, Vec::new()).await?];
-    nodes.push(started("bob", folder.path(), OLD, seed(&nodes[0])).await?);
+    let mut nodes = vec![started("ada", folder.path(), OLD, Vec::new()).await?];
+    nodes.push(started("bob", folder.path(), BOTH, seed(&nodes[0])).await?);
     ready(&nodes).await?;
-    let stranger = started("eve", folder.path(), OTHER, seed(&nodes[0])).await?;
+    // Told to form a cluster if it finds none.
+    let forms = |config: &mut Config| config.cluster.form = true;
+    let stranger = started_with("eve", folder.path(), OTHER, seed(&nodes[0]), forms).await?;
     let refused = |node: &Node| {
         let metrics = node.metrics();
         let line =
             metrics.lines().find(|line| line.contains("handshakes_total{result=\"refused\"}"));
         line.is_some_and(|line| !line.ends_with(" 0"))
     };
-    tokio::time::timeout(PATIENCE, async {
-        while !refused(&nodes[0]) {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await?;
+    until(|| refused(&nodes[0])).await?;
+    until(|| stranger.status().verdict.cost.contains("no common protocol version")).await?;
     assert!(!stranger.status().ready);
     assert!(nodes.iter().all(|node| node.members().len() == 2 && node.status().ready));
     stranger.shutdown().await;

@@ -172,6 +172,7 @@ fn table() -> MemberTable {
         since: WallMillis(0),
         removed: false,
         meta: None,
+        newest_level: None,
     };
     let facts = ClusterFacts {
         name: "fuzz".parse().expect("a name"),
@@ -186,6 +187,7 @@ fn table() -> MemberTable {
         me: ME,
         members: vec![member(ME), member(INSIDER.node)],
         facts,
+        level: chickadee::types::LevelReport { current: 2, supported: 2, ..Default::default() },
         refutations: 0,
         formed: true,
         waiting_for: String::new(),

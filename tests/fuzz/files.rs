@@ -94,6 +94,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         clock_high: 77,
         facts: Some(facts),
         members: vec![Seed { node: NodeId(5), peer: ([10, 0, 0, 1], 7401).into() }],
+        level: 1,
     };
     file.write(&storage).expect("memory takes it");
     let file = storage.read(node_file::NAME).expect("memory has it").expect("it was written");

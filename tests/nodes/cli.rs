@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee::admin::status::{
-    Addresses, Copy, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left, Located, Member,
-    MemberCounts, NodeStatus, Peer, Replica, Ring, RingNode, RingStatus, Role, SlotFilter, SlotRow,
-    Stamp, Status, StoreStatus,
+    Addresses, ClusterLevel, Copy, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left,
+    Located, Member, MemberCounts, NodeStatus, Peer, Replica, Ring, RingNode, RingStatus, Role,
+    SlotFilter, SlotRow, Stamp, Status, StoreStatus,
 };
 use chickadee::admin::{Actions, Bound, Hosts, Seen, Served, Source};
 use chickadee::config::AdminConfig;
@@ -278,6 +278,7 @@ impl Source for MadeUp {
                 socket: None,
             },
             cluster: "c".into(),
+            level: None,
             verdict: Verdict::default(),
             ready: self.ready.load(Ordering::Relaxed),
             phase: if self.leaving.load(Ordering::Relaxed) {
@@ -318,6 +319,7 @@ impl Source for MadeUp {
             weight: 1,
             generation: 1,
             version: Some("0.1.0".into()),
+            supported_level: None,
             rtt_seconds: None,
             is_self: true,
         }]
@@ -398,6 +400,7 @@ fn made_up_facts() -> Facts {
         virtual_nodes: 256,
         ring_grace_seconds: 30.0,
         tombstone_grace_seconds: 3600.0,
+        level: Some(2),
         revision: 1,
     }
 }
@@ -427,6 +430,10 @@ impl Actions for MadeUp {
     fn forget(&self, member: String) -> BoxFuture<'_, Result<(), String>> {
         let known = member == "n 2";
         Box::pin(async move { if known { Ok(()) } else { Err("no such member".to_owned()) } })
+    }
+
+    fn upgrade(&self) -> BoxFuture<'_, Result<ClusterLevel, String>> {
+        Box::pin(async { Err("n2 supports only level 1".to_owned()) })
     }
 
     fn keys(&self) -> BoxFuture<'_, Result<Vec<KeyRow>, String>> {

@@ -17,11 +17,12 @@ use super::{Node, Query, Shared, refusal};
 type Action = fn() -> MethodRouter<Arc<Shared>>;
 
 /// Every action by its path.
-pub(super) const ACTIONS: [(&str, Action); 7] = [
+pub(super) const ACTIONS: [(&str, Action); 8] = [
     ("/v1/leave", || post(leave)),
     ("/v1/form", || post(form)),
     ("/v1/forget", || post(forget)),
     ("/v1/cluster", || post(set_fact)),
+    ("/v1/cluster/upgrade", || post(upgrade)),
     ("/v1/keys/add", || post(add_key)),
     ("/v1/keys/use", || post(use_key)),
     ("/v1/keys/remove", || post(remove_key)),
@@ -67,6 +68,10 @@ async fn set_fact(State(node): Node, RawQuery(query): RawQuery) -> Response {
         Ok((name, value)) => acted(node.source.set_fact(name, value).await),
         Err(why) => wrong(why),
     }
+}
+
+async fn upgrade(State(node): Node) -> Response {
+    acted(node.source.upgrade().await)
 }
 
 async fn keys(State(node): Node) -> Response {

@@ -11,8 +11,8 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::admin::status::{
-    Addresses, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left, Located, Member,
-    MemberCounts, NodeStatus, Peer, Ring, RingStatus, SlotRow, Stamp, Status, StoreStatus,
+    Addresses, ClusterLevel, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left, Located,
+    Member, MemberCounts, NodeStatus, Peer, Ring, RingStatus, SlotRow, Stamp, Status, StoreStatus,
 };
 use crate::admin::{Actions, Seen};
 use crate::metrics::Metrics;
@@ -60,6 +60,7 @@ impl Source for FakeNode {
                 socket: None,
             },
             cluster: "c".into(),
+            level: None,
             verdict: Verdict::default(),
             ready: true,
             phase: Phase::Active,
@@ -100,6 +101,7 @@ impl Source for FakeNode {
             weight: 1,
             generation: 7,
             version: None,
+            supported_level: None,
             rtt_seconds: None,
             is_self: name == "n1",
         };
@@ -172,6 +174,7 @@ fn made_up_facts() -> Facts {
         virtual_nodes: 256,
         ring_grace_seconds: 30.0,
         tombstone_grace_seconds: 3600.0,
+        level: Some(2),
         revision: 1,
     }
 }
@@ -189,6 +192,10 @@ impl Actions for FakeNode {
     fn forget(&self, member: String) -> BoxFuture<'_, Result<(), String>> {
         let known = member == "n 2";
         Box::pin(async move { if known { Ok(()) } else { Err("no such member".to_owned()) } })
+    }
+
+    fn upgrade(&self) -> BoxFuture<'_, Result<ClusterLevel, String>> {
+        Box::pin(async { Err("n2 supports only level 1".to_owned()) })
     }
 
     fn keys(&self) -> BoxFuture<'_, Result<Vec<KeyRow>, String>> {

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admin::status::Member;
+use crate::cli::answer::Field;
+use crate::cli::look;
 use crate::cli::output::span;
 use crate::config::keys;
 use crate::config::load::Origin;
@@ -289,11 +291,31 @@ pub(super) fn versions(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
+/// A pending upgrade is normal, unless a dead member holds it up.
+pub(super) fn level(facts: &Facts) -> Vec<Finding> {
+    const CHECK: &str = "level";
+    let Some(node) = &facts.node else { return Vec::new() };
+    let found = look::level(Field(&serde_json::json!(node.status.level)));
+    let mut waiting_for = node.status.level.iter().flat_map(|level| &level.waiting_for);
+    let is_dead = |name: &&String| {
+        node.members.iter().any(|it| it.name == **name && it.state == MemberState::Dead)
+    };
+    vec![match waiting_for.find(is_dead) {
+        Some(name) => Finding::warn(
+            CHECK,
+            found,
+            format!("start {name} with the new release, or run `chickadee forget {name}`"),
+        ),
+        None => Finding::ok(CHECK, found),
+    }]
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::Level::{Fail, Ok, Warn};
     use super::super::facts::{good, good_node, member};
     use super::*;
+    use crate::admin::status::ClusterLevel;
 
     /// Good facts with a node that was changed.
     fn with(change: impl FnOnce(&mut NodeFacts)) -> Facts {
@@ -400,6 +422,27 @@ mod tests {
         assert_eq!(memory_per_weight(&limits(2 * gib, 2))[0].level, Ok);
         let silent = with(|node| node.others.clear());
         assert!(memory_per_weight(&silent).is_empty(), "nothing is known of the others");
+    }
+
+    #[test]
+    fn a_dead_member_that_holds_up_an_upgrade_is_told() {
+        let waiting = |state| {
+            let facts = with(|node| {
+                let waiting_for = vec!["n2".to_owned()];
+                node.status.level = Some(ClusterLevel {
+                    current: 1,
+                    supported: 2,
+                    pending: true,
+                    waiting_for,
+                    raise_at: None,
+                });
+                node.members[1].state = state;
+            });
+            level(&facts).remove(0)
+        };
+        assert_eq!(waiting(MemberState::Alive).found, "1, upgrade to 2 pending: waits for n2");
+        assert_eq!(waiting(MemberState::Alive).level, Ok);
+        assert_eq!(waiting(MemberState::Dead).level, Warn);
     }
 
     #[test]

@@ -233,6 +233,7 @@ mod made_up {
             weight: 1,
             generation: 1,
             version: Some("0.1.0".to_owned()),
+            supported_level: None,
             rtt_seconds: None,
             is_self: number == 1,
         }
@@ -249,6 +250,7 @@ mod made_up {
                 socket: None,
             },
             cluster: "chickadee".to_owned(),
+            level: None,
             verdict: crate::overview::Verdict::default(),
             ready: true,
             phase: Phase::Active,

@@ -95,6 +95,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     cluster::memory_per_weight,
     cluster::largest_value,
     cluster::versions,
+    cluster::level,
 ];
 
 /// `doctor`: exit 1 if a check fails.

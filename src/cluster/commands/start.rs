@@ -6,6 +6,7 @@ use crate::cluster::{Cache, CommandCall, Started};
 use crate::command::row::Group;
 use crate::command::{Runs, waiting};
 use crate::limits::READ_AHEAD_MAX;
+use crate::peers::Directory;
 use crate::resp::errors;
 use crate::store::{Access, KeyPlace};
 use crate::types::{Db, Slot};
@@ -13,6 +14,9 @@ use crate::types::{Db, Slot};
 impl Cache {
     /// Starts a command on keys. Its reply is appended to `out`, or given by the future.
     pub fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> Started {
+        if let Err(error) = call.row.check_level(|| self.shared.level()) {
+            return call.refuse(&error, out);
+        }
         if !self.shared.workspace.has_room(args_len(call.args)) {
             return call.refuse(&errors::try_again(CROWDED), out);
         }

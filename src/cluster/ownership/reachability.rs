@@ -23,12 +23,18 @@ use crate::wire::message::{Request, Response};
 
 impl Shared {
     /// Notes whether a peer answered. A refusal, or a request that never left, says nothing.
+    /// But a peer of an incompatible release will never answer.
     pub(in crate::cluster) fn note_answer(&self, node: NodeId, answer: &Answer) {
         let links = self.links.load();
         let Some(link) = links.get(&node) else { return };
         match answer {
             Ok(_) => link.regard.answered(),
-            Err(CallError::TimedOut | CallError::Lost | CallError::Unreachable(_)) => {
+            Err(
+                CallError::TimedOut
+                | CallError::Lost
+                | CallError::Unreachable(_)
+                | CallError::Incompatible(_),
+            ) => {
                 self.note_unresponsive(link);
             }
             Err(CallError::Busy | CallError::Refused(_) | CallError::TooLarge) => {}

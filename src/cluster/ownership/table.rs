@@ -24,6 +24,8 @@ impl Shared {
             self.keep_former_replicas(&last, &view);
         }
         self.view.store(Arc::clone(&view));
+        self.metrics.view.level.set(view.table.level.current);
+        self.metrics.view.supported_level.set(view.table.level.supported);
         if has_moved {
             // The slot report names the placement.
             self.reports.changed();

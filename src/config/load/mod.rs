@@ -279,6 +279,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             tombstone_grace: zero,
             repair_interval: zero,
             leave_timeout: zero,
+            upgrade_grace: zero,
         },
         security: SecurityConfig::default(),
         gossip: GossipConfig {

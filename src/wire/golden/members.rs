@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::{NODE, OTHER_NODE};
 use crate::golden::Golden;
 use crate::types::{
-    ClusterFacts, Generation, Identity, MemberRecord, MemberState, NodeMeta, Phase, Weight,
+    ClusterFacts, Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase,
+    Trailer, Weight,
 };
 use crate::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
 use crate::wire::member::{ClusterState, Refusal};
@@ -68,7 +69,7 @@ fn state() -> ClusterState {
     let (state, meta) = (MemberState::Dead, Some(meta));
     let record = MemberRecord { identity, incarnation: 322, state, removed: true, meta };
     let bare = MemberRecord { meta: None, ..record.clone() };
-    ClusterState { records: vec![record, bare], facts }
+    ClusterState { records: vec![record, bare], facts, levels: Trailer(None) }
 }
 
 #[test]
@@ -82,6 +83,8 @@ fn what_members_say_of_each_other_keeps_its_bytes() {
         Refusal::IdInUse { node: NODE, holder, yours },
         Refusal::ZoneClash { theirs: "north".parse().unwrap(), yours: "south".parse().unwrap() },
         Refusal::Leaving,
+        Refusal::ReleaseTooOld { level: 303, node: NodeId(5), newest: 302 },
+        Refusal::ReleaseTooNew { level: 304, node: NodeId(5), oldest: 305 },
     ];
     golden.check_enum("Refusal", &refusals);
     let phases = [Phase::Joining, Phase::Returning, Phase::Active, Phase::Paused, Phase::Leaving];

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{NODE, OTHER_NODE, TERM, VERSION, db, slot, slots};
 use crate::golden::{Golden, SampleNames, assert_all_variants};
 use crate::types::channel::ChannelKind;
-use crate::types::{Figures, Generation, SlotSet, Span, WallMillis};
+use crate::types::{Figures, Generation, SlotSet, Span, Trailer, WallMillis};
 use crate::wire::member::{MemberAnswer, MemberRequest};
 use crate::wire::message::*;
 use crate::wire::raw::{Args, Raw};
@@ -133,6 +133,7 @@ fn aside() -> Aside {
         lost: 345,
         databases: vec![(db(1), 346, 347), (db(15), 348, 349)],
         last,
+        more: Trailer(None),
     };
     Aside {
         wall: WallMillis(1_795_000_000_002),

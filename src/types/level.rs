@@ -1,0 +1,34 @@
+//! The cluster level as one node sees it.
+//!
+//! The level is the version of the peer protocol and of the files that all members use. A release
+//! supports a range of levels. The level of a cluster only rises.
+
+use super::WallMillis;
+
+/// The level of the first release.
+pub const FIRST_LEVEL: u16 = 1;
+
+/// The level of a cluster, and the progress of an upgrade.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LevelReport {
+    /// The cluster's level; 0 at a node that has never been in a cluster.
+    pub current: u16,
+    /// The newest level that this node supports.
+    pub supported: u16,
+    /// Names of the members that are not known to support the next level. Empty unless
+    /// [`Self::is_pending`].
+    pub waiting_for: Vec<String>,
+    /// When this node raises the level, once all members support a higher one.
+    pub raise_at: Option<WallMillis>,
+    /// Names of the living members that do not support the current level.
+    pub unsupported_by: Vec<String>,
+    /// A recent refusal between this node and a node of an incompatible release.
+    pub mismatch: Option<String>,
+}
+
+impl LevelReport {
+    /// Returns whether this node supports a higher level than its cluster has.
+    pub const fn is_pending(&self) -> bool {
+        self.current != 0 && self.current < self.supported
+    }
+}

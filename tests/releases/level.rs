@@ -1,0 +1,67 @@
+//! The cluster level between this release and the previous one.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::release::{ask, cluster_of, released_program};
+use crate::support::resp::{bulk, ok};
+use crate::support::{Cluster, Node, PROGRAM, free_port, wait_for};
+
+fn level(node: &Node) -> Option<Value> {
+    Some(node.status()?["level"].take())
+}
+
+/// Restarts a node with this release.
+fn upgrade(cluster: &mut Cluster, number: usize) {
+    assert_eq!(cluster.nodes[number].terminate(), Some(0));
+    cluster.nodes[number].program = PROGRAM.into();
+    cluster.nodes[number].start();
+    cluster.wait_settled(cluster.nodes.len());
+}
+
+fn verdict(node: &Node) -> Option<String> {
+    Some(node.status()?["verdict"]["cost"].as_str()?.to_owned())
+}
+
+#[test]
+#[ignore = "needs the previous release: tests/releases/run"]
+fn the_level_waits_for_the_last_old_node_and_then_refuses_the_old_release() {
+    let previous = released_program();
+    let mut cluster = cluster_of(&previous, 2);
+    assert_eq!(cluster.client(0).run(&["SET", "key", "value"]), ok());
+    upgrade(&mut cluster, 0);
+    let early = cluster.nodes[0].cli(&["cluster", "upgrade"]);
+    let said = String::from_utf8_lossy(&early.stderr);
+    assert!(early.status.code() == Some(1) && said.contains("n1"), "{said}");
+    assert_eq!(level(&cluster.nodes[0]).unwrap()["waiting_for"], json!(["n1"]));
+
+    upgrade(&mut cluster, 1);
+    wait_for("the grace period runs", || level(&cluster.nodes[0])?["raise_at"].as_str().map(drop));
+    assert_eq!(level(&cluster.nodes[0]).unwrap()["current"], 1);
+    ask(Path::new(PROGRAM), &cluster.nodes[0], "cluster upgrade");
+    wait_for("the other follows", || (level(&cluster.nodes[1])?["current"] == 2).then_some(()));
+
+    // The old program refuses the data folder, which the new one then opens.
+    let node = &mut cluster.nodes[1];
+    assert_eq!(node.terminate(), Some(0));
+    node.program.clone_from(&previous);
+    node.start();
+    assert_eq!(node.wait_exit(), Some(1));
+    assert!(node.log().contains("was written by a later release"));
+    node.program = PROGRAM.into();
+    node.start();
+    cluster.wait_settled(2);
+    assert_eq!(cluster.client(1).run(&["GET", "key"]), bulk("value"));
+
+    // An old node with an empty folder would form a cluster if its seed did not refuse it.
+    let seeds = [free_port(), cluster.nodes[0].address("peer").port()];
+    let old = cluster.add_with_seeds(&seeds, 0);
+    wait_for("both sides name the mismatch", || {
+        let is_named = verdict(&cluster.nodes[old])?.contains("upgrade the older one")
+            && verdict(&cluster.nodes[0])?.contains("n2 runs version");
+        is_named.then_some(())
+    });
+    assert_eq!(cluster.nodes[old].cli(&["form"]).status.code(), Some(1));
+    assert_eq!(cluster.nodes[0].status().unwrap()["members"]["alive"], 2);
+}
