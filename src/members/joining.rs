@@ -238,7 +238,7 @@ impl Task {
 
     pub(super) fn form(&mut self, now: Instant) {
         self.facts = founding(&self.facts, self.own.node);
-        self.level.form();
+        self.level.form(now);
         self.enter_cluster(now);
         self.core.set_ring_grace(now, self.facts.ring_grace);
         // There is no node to sync from.
@@ -276,6 +276,7 @@ impl Task {
             }
             return MemberAnswer::Busy;
         }
+        self.yield_to_older_cluster(now, &join);
         if let Err(refusal) = same_cluster(&join, &self.facts, &self.levels()) {
             return self.refuse(now, &join, refusal);
         }

@@ -3,7 +3,8 @@
 //! Each node knows the cluster's level and the range of levels that each member supports. Both
 //! travel with every join and push-pull. A member that sends neither supports only the first level.
 //!
-//! - The level only rises: of two levels the higher one wins.
+//! - The level only rises: of two levels the higher one wins. The one exception is a node that has
+//!   just formed a cluster alone and is found by an older one.
 //! - A range belongs to one generation of a member, because a restart may be a rollback. The range
 //!   of a paused or dead member stays valid until the member starts again.
 //! - A node raises the level when every member that has not left is known to support the new one.
@@ -17,6 +18,10 @@ use crate::types::{Generation, Identity, Instant, NodeId};
 use crate::wire::hello::Protocols;
 use crate::wire::member::{Levels, Refusal, Support};
 
+/// How long after forming a new cluster a node may step down to the level of an older one. Members
+/// ask an absent seed at least every 30 seconds.
+const STEP_DOWN_WITHIN: Duration = Duration::from_secs(75);
+
 /// The cluster level and its support among the members.
 #[derive(Debug)]
 pub(super) struct LevelState {
@@ -27,6 +32,8 @@ pub(super) struct LevelState {
     supports: BTreeMap<NodeId, Support>,
     /// The lowest level that a node asked for while this node looked for a cluster.
     founding: u16,
+    /// When this node formed a new cluster, if it did.
+    founded_at: Option<Instant>,
     /// The level that all members support, and since when.
     candidate: Option<(u16, Instant)>,
 }
@@ -42,7 +49,15 @@ impl LevelState {
     /// Creates the state of a node that supports `own` and was last at level `kept`, or 0.
     pub(super) const fn new(kept: u16, own: Protocols, grace: Duration) -> Self {
         let supports = BTreeMap::new();
-        Self { current: kept, own, grace, supports, founding: own.newest, candidate: None }
+        Self {
+            current: kept,
+            own,
+            grace,
+            supports,
+            founding: own.newest,
+            founded_at: None,
+            candidate: None,
+        }
     }
 
     /// Returns the cluster's level; 0 if there is none yet.
@@ -117,10 +132,26 @@ impl LevelState {
     }
 
     /// Sets the level of a cluster that this node forms. A cluster that restarts keeps its level.
-    pub(super) const fn form(&mut self) {
+    pub(super) const fn form(&mut self, now: Instant) {
         if self.current == 0 {
             self.current = self.founding;
+            self.founded_at = Some(now);
         }
+    }
+
+    /// Adopts the lower level of a running cluster, if this node has only just formed its own and
+    /// has no other member. Returns whether it did.
+    ///
+    /// A seed that returns with an empty folder and no seeds of its own forms a cluster at once. At
+    /// a higher level it would refuse its cluster, or take the rollback away from it.
+    pub(super) fn step_down(&mut self, now: Instant, level: u16) -> bool {
+        let is_new = self.founded_at.is_some_and(|at| now.saturating_since(at) < STEP_DOWN_WITHIN);
+        let steps_down = is_new && level < self.current && self.own.speak(level);
+        if steps_down {
+            self.current = level;
+            self.founded_at = None;
+        }
+        steps_down
     }
 
     /// Checks that all nodes of both sides can work at the level that a join would result in.
@@ -259,7 +290,7 @@ mod tests {
             for starter in starters {
                 state.note_starter(starter);
             }
-            state.form();
+            state.form(at(0));
             state.current()
         };
         assert_eq!(formed(0, &[]), 2);

@@ -731,3 +731,18 @@ async fn nodes_of_an_older_release_are_refused_and_form_no_cluster() {
     }
     world.until(60, "it is over", || nodes[0].members.table().level.mismatch.is_none()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_that_is_replaced_by_a_newer_release_rejoins_at_the_level_of_its_cluster() {
+    let world = World::new();
+    let old = |id| world.start(Setup { levels: FIRST_RELEASE, ..Setup::new(id, &SEEDS) });
+    let pair = [old(1), old(2)];
+    world.until(20, "two nodes are one cluster", || whole(&pair)).await;
+    // It has the third address of their list, no seeds, and no files.
+    let seed = world.start(Setup::new(3, &[]));
+    world.until(1, "it forms at the newest level", || level(&seed) == 2).await;
+    let [first, second] = pair;
+    let nodes = [first, second, seed];
+    world.until(60, "they merge", || whole(&nodes)).await;
+    assert_eq!(nodes.each_ref().map(level), [1, 1, 1]);
+}

@@ -99,6 +99,17 @@ impl Task {
         }
     }
 
+    /// Steps down to the level of the cluster that a join comes from, where that is allowed.
+    pub(super) fn yield_to_older_cluster(&mut self, now: Instant, join: &Join) {
+        let is_alone = self.core.members().next().is_none();
+        let is_member = join.formed && join.cluster == self.facts.name;
+        if is_alone && is_member && self.level.step_down(now, levels_of_join(join).level) {
+            tracing::info!(level = self.level.current(), "adopted the level of an older cluster");
+            self.changed = true;
+            self.rounds.level = Some(now);
+        }
+    }
+
     /// Records a refusal between this node and one of an incompatible release.
     pub(super) fn note_mismatch(&mut self, now: Instant, peer: SocketAddr, reason: &str) {
         if let Some(others) = self.lines.mismatch.may(now) {
