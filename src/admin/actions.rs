@@ -13,8 +13,8 @@ pub type Acted<'a, T> = BoxFuture<'a, Result<T, String>>;
 /// Actions of the node.
 pub trait Actions: Send + Sync + 'static {
     /// Leaves the cluster for good, within `timeout` or the node's own; the process ends
-    /// afterwards.
-    fn leave(&self, timeout: Option<Duration>) -> Acted<'_, Left>;
+    /// afterwards. If its data is not handed over by then it stays, unless `force` is set.
+    fn leave(&self, timeout: Option<Duration>, force: bool) -> Acted<'_, Left>;
 
     /// Forms a cluster now instead of waiting for a member.
     fn form(&self) -> Acted<'_, ()>;

@@ -22,18 +22,19 @@ const SLACK: Duration = Duration::from_secs(10);
 /// How often a node that was told to leave is asked whether it does.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// `leave`: exit 1 if slots remained whose only copy went with the node.
+/// `leave`: exit 1 if the node stays, or if it was forced to leave with the only copy of slots.
 pub(super) async fn leave(
     ask: &Ask,
     timeout: Option<Duration>,
+    force: bool,
     output: Output,
 ) -> Result<(), Failure> {
     let default = find(keys::LEAVE_TIMEOUT).and_then(|row| parse_span(row.default).ok());
     // The node may have been given a longer time than the default: it is the one that knows.
     let patience = timeout.or_else(|| default.map(|span| span * 4)).unwrap_or(SLACK) + SLACK;
     let path = match timeout {
-        Some(span) => format!("/v1/leave?timeout={}", format_span(span)),
-        None => "/v1/leave".to_owned(),
+        Some(span) => format!("/v1/leave?force={force}&timeout={}", format_span(span)),
+        None => format!("/v1/leave?force={force}"),
     };
     let mut asked = pin!(ask.post::<Left>(&path, patience));
     let left = tokio::select! {

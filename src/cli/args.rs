@@ -135,6 +135,9 @@ pub(super) enum Verb {
         /// How long handing over may take
         #[arg(long, value_parser = span)]
         timeout: Option<Duration>,
+        /// Leave even if some slots were not handed over; their keys are lost
+        #[arg(long)]
+        force: bool,
     },
     /// Form a cluster now instead of waiting for a member
     Form,

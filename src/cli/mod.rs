@@ -89,8 +89,8 @@ fn dispatch(args: Args) -> Result<(), Failure> {
             Verb::Top => top::top(&Ask::looking(&common)?, output).await,
             Verb::Look(look) => look::look(&Ask::looking(&common)?, &look, output).await,
             Verb::Data(data) => data::data(&Ask::looking(&common)?, &data, output).await,
-            Verb::Leave { timeout } => {
-                act::leave(&Ask::for_action(&common).await?, timeout, output).await
+            Verb::Leave { timeout, force } => {
+                act::leave(&Ask::for_action(&common).await?, timeout, force, output).await
             }
             Verb::Doctor(args) => doctor::doctor(&args, &common, output).await,
             Verb::Form => act::form(&Ask::for_action(&common).await?, output).await,

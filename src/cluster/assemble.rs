@@ -26,6 +26,7 @@ use super::ends::Ends;
 use super::events::Events;
 use super::ownership::asked::Asked;
 use super::ownership::attempt::HeardClaims;
+use super::ownership::custody::CustodyDeclined;
 use super::ownership::fence::Fence;
 use super::ownership::hints::Hints;
 use super::ownership::reports::SlotReports;
@@ -86,6 +87,7 @@ impl Shared {
             expired: AtomicU64::new(0),
             incomplete: AtomicBool::new(true),
             taken_over: AtomicUsize::new(0),
+            custody_declined: CustodyDeclined::default(),
             lost: AtomicUsize::new(0),
             told: Told::default(),
             roles_lost: AtomicUsize::new(0),

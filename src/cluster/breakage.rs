@@ -48,11 +48,15 @@ pub enum Rule {
     Calls,
     /// A node that loses a slot sends the clients that wait there on to the next primary.
     CallsAway,
+    /// No copy is promoted while a paused member may return with a newer one.
+    PausedIsAwaited,
+    /// A stopping node gives the last copy of a slot to a node that stays.
+    Custody,
 }
 
 impl Rule {
     /// All of them.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 24] = [
         Self::PrimaryRole,
         Self::Handover,
         Self::FailoverPings,
@@ -75,6 +79,8 @@ impl Rule {
         Self::PartsFollowChanges,
         Self::Calls,
         Self::CallsAway,
+        Self::PausedIsAwaited,
+        Self::Custody,
     ];
 
     /// Whether the rule is broken on this thread.

@@ -135,7 +135,8 @@ impl Shared {
                 Some(_) => counts.replica += 1,
                 None => {}
             }
-            counts.out_of_sync += usize::from(place.is_some() && !own.in_sync.contains(slot));
+            let is_own = place.is_some() && !view.has_custody(slot);
+            counts.out_of_sync += usize::from(is_own && !own.in_sync.contains(slot));
         }
         SlotCounts {
             owned: counts.preferred,
@@ -172,9 +173,16 @@ impl Shared {
             self.kick();
         }
         let view = self.view.load();
+        let peers = self.reports.peers();
+        let is_declined = |slot: Slot, node: NodeId| {
+            view.placement.custodian(slot) == Some(node)
+                && self.declines_custody(&view, node)
+                && peers.get(&node).is_none_or(|word| !word.report.in_sync.contains(slot))
+        };
         let has_heir = |slot: &Slot| {
             view.replica_set(*slot).any(|placed| {
                 placed.node != view.me
+                    && !is_declined(*slot, placed.node)
                     && placed.standing != Standing::Gone
                     && view.phase_of(placed.node) != Some(Phase::Paused)
             })

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::members::MemberInfo;
 use crate::overview::{Member, Scene, Share, SlotsShort, SnapshotState};
 use crate::tasks::lock;
-use crate::types::{Db, Figures, NodeId, SLOTS, Slot, SlotSet};
+use crate::types::{Db, FigureId, Figures, NodeId, SLOTS, Slot, SlotSet};
 use crate::wire::message::SlotReport;
 
 use super::Shared;
@@ -22,6 +22,11 @@ impl Told {
     /// Notes what a peer told.
     pub(super) fn hear(&self, node: NodeId, figures: Figures) {
         lock(&self.0).insert(node, figures);
+    }
+
+    /// Returns an added figure of a peer.
+    pub(super) fn figure(&self, node: NodeId, id: FigureId) -> Option<u64> {
+        lock(&self.0).get(&node)?.get(id)
     }
 }
 
@@ -70,7 +75,12 @@ impl Shared {
     pub(super) fn own_figures(&self) -> Figures {
         let own = lock(&self.told.0).get(&self.options.me).cloned().unwrap_or_default();
         let count = |slots: &AtomicUsize| slots.load(Ordering::Relaxed) as u64;
-        Figures { taken_over: count(&self.taken_over), lost: count(&self.lost), ..own }
+        let mut figures =
+            Figures { taken_over: count(&self.taken_over), lost: count(&self.lost), ..own };
+        if let placement @ 1.. = self.custody_declined.placement() {
+            figures.set(FigureId::CUSTODY_DECLINED, placement);
+        }
+        figures
     }
 
     /// What this node sees of the cluster now.

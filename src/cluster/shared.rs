@@ -36,6 +36,7 @@ use super::ends::Ends;
 use super::events::Events;
 use super::ownership::asked::Asked;
 use super::ownership::attempt::HeardClaims;
+use super::ownership::custody::CustodyDeclined;
 use super::ownership::fence::Fence;
 use super::ownership::hints::Hints;
 use super::ownership::progress::Progress;
@@ -128,6 +129,8 @@ pub struct Shared {
     /// Whether a replica may have missed something, as of a second ago at most.
     pub(super) incomplete: AtomicBool,
     pub(super) taken_over: AtomicUsize,
+    /// Whether this node has memory for the slots of stopping nodes.
+    pub(super) custody_declined: CustodyDeclined,
     /// Slots that began empty here because no copy was left.
     pub(super) lost: AtomicUsize,
     /// What the members told of their work.

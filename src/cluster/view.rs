@@ -14,6 +14,7 @@ use crate::members::{MemberInfo, MemberTable};
 use crate::ring::{Placement, RingMember};
 use crate::types::{MemberState, NodeId, Phase, Slot};
 
+use super::breakage::Rule;
 use super::copies::link::Link;
 pub use super::copies::regard::Standing;
 
@@ -77,6 +78,32 @@ fn ring_member(member: &MemberInfo) -> RingMember {
     }
 }
 
+/// The cluster level from which nodes agree on custodians.
+const CUSTODY_LEVEL: u16 = 2;
+
+/// Gives a custodian to each slot whose replicas are all paused or dead, unless all are dead: then
+/// there is no copy to hand over.
+fn with_custodians(placement: Placement, table: &MemberTable) -> Placement {
+    let is_paused = |member: &MemberInfo| member.identity.phase == Phase::Paused;
+    let members: Vec<&MemberInfo> =
+        placement.members().iter().filter_map(|member| table.get(member.node)).collect();
+    let applies = table.level.current >= CUSTODY_LEVEL && !Rule::Custody.is_broken();
+    if !applies || !members.iter().copied().any(is_paused) {
+        return placement;
+    }
+    let is_absent = |member: &MemberInfo| is_paused(member) || member.is_gone();
+    let needs_one = |set: &[u16]| {
+        let mut set = set.iter().filter_map(|index| members.get(usize::from(*index)).copied());
+        set.clone().all(is_absent) && set.any(is_paused)
+    };
+    placement.with_custodians(needs_one, || {
+        let staying =
+            members.iter().filter(|it| it.identity.phase == Phase::Active && !it.is_gone());
+        let staying: Vec<RingMember> = staying.copied().map(ring_member).collect();
+        Placement::compute(&staying, 1, table.facts.virtual_nodes)
+    })
+}
+
 impl View {
     /// The view of a member table; the placement of `last` is kept where its inputs are the same.
     pub(super) fn build(
@@ -92,6 +119,7 @@ impl View {
         let place = |members: &[RingMember], known: Option<&Arc<Placement>>| {
             let placement =
                 Placement::compute(members, table.facts.replicas, table.facts.virtual_nodes);
+            let placement = with_custodians(placement, &table);
             match known {
                 Some(old) if old.id() == placement.id() => Arc::clone(old),
                 _ => Arc::new(placement),
@@ -128,6 +156,18 @@ impl View {
             .replicas(slot)
             .iter()
             .filter_map(|index| self.placed.get(usize::from(*index)))
+    }
+
+    /// Returns whether this node is the custodian of a slot.
+    pub(super) fn has_custody(&self, slot: Slot) -> bool {
+        self.placement.custodian(slot) == Some(self.me)
+    }
+
+    /// Returns whether another member has paused and keeps its place. Its snapshot may hold the
+    /// newest copy of any slot, because a primary need not be in the replica set.
+    pub(super) fn awaits_paused(&self) -> bool {
+        let mut others = self.table.members.iter().filter(|it| it.identity.node != self.me);
+        others.any(|member| member.identity.phase == Phase::Paused && member.is_placed())
     }
 
     /// How a node stands; nodes that are not members are gone.

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 
 use crate::limits::SEED_ADDRESSES_MAX;
 use crate::members::{MemberCodec, Resolve};
 use crate::membership::Pong;
-use crate::peers::{CallError, Peers};
+use crate::peers::{CallError, Caller, Peers};
+use crate::rng::Randomness;
 use crate::types::NodeId;
 use crate::wire::member::{MemberAnswer, MemberRequest};
 
@@ -40,8 +42,6 @@ pub(super) enum Outcome {
 pub(super) struct Asked {
     /// One of the addresses is this node's.
     pub(super) myself: bool,
-    /// One of the addresses belongs to a member that is alive already; it was not asked again.
-    pub(super) present: bool,
     /// Who answered what, and where.
     pub(super) answers: Vec<(SocketAddr, NodeId, MemberAnswer)>,
     /// Where the connection was refused for good, and why.
@@ -66,6 +66,7 @@ pub(super) enum Target {
 pub(super) struct Line {
     pub(super) peers: Arc<dyn Peers>,
     pub(super) resolver: Arc<dyn Resolve>,
+    pub(super) randomness: Randomness,
     pub(super) codec: MemberCodec,
     pub(super) own: NodeId,
     pub(super) own_peer: SocketAddr,
@@ -94,7 +95,8 @@ impl Line {
         (self.codec.decode)(&bytes).ok_or(CallError::Lost)
     }
 
-    /// Asks every address of a seed, until one of them lets this node in.
+    /// Asks all addresses of a seed at once, so that dead ones delay no answer by more than one
+    /// timeout.
     pub(super) async fn ask_seed(
         self,
         seed: String,
@@ -109,23 +111,31 @@ impl Line {
                 return asked;
             }
         };
-        for address in addresses.into_iter().take(SEED_ADDRESSES_MAX) {
-            if address == self.own_peer {
-                asked.myself = true;
-            } else if alive.contains(&address) {
-                asked.present = true;
-            } else {
-                self.ask_address(address, request.clone(), &mut asked).await;
-            }
-            if matches!(asked.answers.last(), Some((_, _, MemberAnswer::Joined(_)))) {
-                break;
-            }
+        asked.myself = addresses.contains(&self.own_peer);
+        let mut unknown = addresses;
+        unknown.retain(|address| *address != self.own_peer && !alive.contains(address));
+        // Each try begins elsewhere in a long list, so that every address has its turn.
+        if unknown.len() > SEED_ADDRESSES_MAX {
+            let first = self.randomness.below(unknown.len() as u64);
+            unknown.rotate_left(usize::try_from(first).unwrap_or_default());
+            unknown.truncate(SEED_ADDRESSES_MAX);
+        }
+        let call =
+            |address: &SocketAddr| self.peers.call_address(*address, request.clone(), CALL_BUDGET);
+        let answers = join_all(unknown.iter().map(call)).await;
+        for (address, answer) in unknown.into_iter().zip(answers) {
+            self.note_answer(address, answer, &mut asked);
         }
         asked
     }
 
-    async fn ask_address(&self, address: SocketAddr, request: Bytes, asked: &mut Asked) {
-        match self.peers.call_address(address, request, CALL_BUDGET).await {
+    fn note_answer(
+        &self,
+        address: SocketAddr,
+        answer: Result<(Caller, Bytes), CallError>,
+        asked: &mut Asked,
+    ) {
+        match answer {
             Ok((who, bytes)) => match (self.codec.decode)(&bytes) {
                 // Under its own id only a copy of this node refuses it.
                 Some(answer)

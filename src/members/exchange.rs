@@ -197,7 +197,7 @@ impl Task {
         }
         if self.rounds.absent <= now {
             self.rounds.absent = now + ABSENT;
-            self.ask_absent();
+            self.ask_seeds();
         }
         if self.rounds.fetch.is_some_and(|at| at <= now) {
             self.fetch_missing(now);

@@ -1,6 +1,5 @@
 //! Finding the cluster: asking seeds, answering other nodes that ask, joining and forming.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,12 +27,7 @@ impl Task {
     pub(super) fn look(&mut self, now: Instant) {
         if self.rounds.look <= now {
             self.rounds.look = now + LOOKING;
-            for index in 0..self.seeds.len() {
-                if let Some(seed) = self.seeds.get(index).filter(|seed| !seed.asking) {
-                    let address = seed.address.clone();
-                    self.ask(Some(index), address);
-                }
-            }
+            self.ask_seeds();
         }
         match self.forming.as_mut().map(|forming| forming.decide(now)) {
             Some(Decision::Form) => self.form(now),
@@ -90,8 +84,7 @@ impl Task {
     }
 
     pub(super) fn handle_asked(&mut self, now: Instant, index: Option<usize>, asked: Asked) {
-        let Asked { myself, present, answers, strangers, incompatible, failure } = asked;
-        let mut who = myself.then_some(self.own.node);
+        let Asked { myself, answers, strangers, incompatible, failure } = asked;
         let mut state = SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
         for (at, why) in strangers {
             self.note_closed(now, at, None, (Sign::Stranger, why));
@@ -102,9 +95,6 @@ impl Task {
             self.note_closed(now, at, None, (Sign::Member, why));
         }
         for (at, node, answer) in answers {
-            if matches!(answer, MemberAnswer::Joined(_)) {
-                who = Some(node);
-            }
             state = self.handle_answer(now, (at, node), answer);
         }
         if myself {
@@ -113,9 +103,6 @@ impl Task {
         let Some(index) = index else { return };
         if let Some(seed) = self.seeds.get_mut(index) {
             seed.asking = false;
-            if !present {
-                seed.node = who;
-            }
         }
         if let Some(forming) = &mut self.forming {
             forming.note_seed(index, state);
@@ -246,21 +233,11 @@ impl Task {
         tracing::info!(cluster = %self.facts.name, level = self.level.current(), "formed the cluster");
     }
 
-    /// Asks the seeds behind which no living member is known: whoever comes up there, or was parted
-    /// from this cluster, is found again.
-    pub(super) fn ask_absent(&mut self) {
-        let mut present: BTreeSet<NodeId> = self
-            .core
-            .members()
-            .filter(|member| !member.is_gone())
-            .map(|member| member.identity.node)
-            .collect();
-        present.insert(self.own.node);
+    /// Asks every seed that is not being asked. A member resolves all names again, because a name
+    /// may have gained the address of another cluster, or of a node that was parted from this one.
+    pub(super) fn ask_seeds(&mut self) {
         for index in 0..self.seeds.len() {
-            let absent = self.seeds.get(index).filter(|seed| {
-                !seed.asking && seed.node.is_none_or(|node| !present.contains(&node))
-            });
-            if let Some(seed) = absent {
+            if let Some(seed) = self.seeds.get(index).filter(|seed| !seed.asking) {
                 let address = seed.address.clone();
                 self.ask(Some(index), address);
             }

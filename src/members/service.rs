@@ -34,8 +34,8 @@ pub(super) const PUSH_PULL: Duration = Duration::from_secs(30);
 /// How often a member tries a random dead member or absent seed.
 pub(super) const LOST: Duration = Duration::from_secs(10);
 
-/// How often a member asks all its absent seeds.
-pub(super) const ABSENT: Duration = Duration::from_secs(30);
+/// How often a member resolves its seeds again, and asks the addresses at which it knows no member.
+pub(super) const ABSENT: Duration = Duration::from_secs(15);
 
 /// After an error of the gossip socket it is left alone for this long.
 const SOCKET_PAUSE: Duration = Duration::from_millis(100);
@@ -65,8 +65,6 @@ pub(super) struct Seed {
     pub(super) address: String,
     /// A call is under way.
     pub(super) asking: bool,
-    /// Who answered there last.
-    pub(super) node: Option<NodeId>,
 }
 
 /// When the rounds of a member are due next.
@@ -193,13 +191,11 @@ impl Task {
         level.note_own(me, core.identity().generation);
         let nodes = options.last_known.iter().map(|(node, _)| *node).collect();
         let forming = Forming::new(me, addresses.clone(), options.form, now);
-        let seeds = addresses
-            .into_iter()
-            .map(|address| Seed { address, asking: false, node: None })
-            .collect();
+        let seeds = addresses.into_iter().map(|address| Seed { address, asking: false }).collect();
         let line = Line {
             peers: Arc::clone(&parts.peers),
             resolver: Arc::clone(&parts.resolver),
+            randomness: parts.randomness.clone(),
             codec: options.codec,
             own: me,
             own_peer: options.meta.peer,

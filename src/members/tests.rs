@@ -90,10 +90,18 @@ impl Serve for Front {
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
 }
 
-struct Literal;
+/// The name that [`Names`] resolves beside literal addresses.
+const NAME: &str = "cache.test:7401";
 
-impl Resolve for Literal {
+/// Resolves literal addresses, and [`NAME`] to a list that a test may change.
+#[derive(Default)]
+struct Names(Mutex<Vec<SocketAddr>>);
+
+impl Resolve for Names {
     fn resolve(&self, host_port: String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
+        if host_port == NAME {
+            return Box::pin(std::future::ready(Ok(self.0.lock().unwrap().clone())));
+        }
         let parsed = host_port.parse().map_err(|_| io::ErrorKind::NotFound.into());
         Box::pin(std::future::ready(parsed.map(|address| vec![address])))
     }
@@ -123,6 +131,7 @@ struct Setup {
     profile: GossipProfile,
     level: u16,
     levels: Protocols,
+    names: Arc<Names>,
 }
 
 impl Setup {
@@ -137,6 +146,7 @@ impl Setup {
             profile: GossipProfile::Lan,
             level: 0,
             levels: Protocols::OWN,
+            names: Arc::default(),
         }
     }
 }
@@ -230,7 +240,7 @@ impl World {
             randomness: self.randomness.clone(),
             datagrams: Arc::new(self.ether.bind(gossip)),
             peers,
-            resolver: Arc::new(Literal),
+            resolver: setup.names,
             metrics: GossipMetrics::unregistered(),
             tasks: tasks.clone(),
         });
@@ -745,4 +755,22 @@ async fn a_seed_that_is_replaced_by_a_newer_release_rejoins_at_the_level_of_its_
     let nodes = [first, second, seed];
     world.until(60, "they merge", || whole(&nodes)).await;
     assert_eq!(nodes.each_ref().map(level), [1, 1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn clusters_that_formed_under_one_seed_name_merge_when_it_lists_them_all() {
+    let world = World::new();
+    let addresses = SEEDS.map(|seed| seed.parse::<SocketAddr>().unwrap());
+    let names = addresses.map(|own| Arc::new(Names(Mutex::new(vec![own]))));
+    let start = |(id, names): (u128, &Arc<Names>)| {
+        world.start(Setup { names: Arc::clone(names), ..Setup::new(id, &[NAME]) })
+    };
+    let nodes: Vec<Node> = (1..).zip(&names).map(start).collect();
+    world.until(10, "each forms", || nodes.iter().all(|it| it.members.table().formed)).await;
+    // More dead addresses come first than are asked at a time.
+    let dead = (0..20).map(|port| SocketAddr::from(([127, 0, 0, 2], 9000 + port)));
+    for names in &names {
+        *names.0.lock().unwrap() = dead.clone().chain(addresses).collect();
+    }
+    world.until(60, "they merge", || whole(&nodes)).await;
 }

@@ -18,9 +18,19 @@ use super::source::{NodeSource, count, shown_facts};
 const KEY_SHOWN: usize = 100;
 
 impl Actions for NodeSource {
-    fn leave(&self, timeout: Option<Duration>) -> Acted<'_, Left> {
+    fn leave(&self, timeout: Option<Duration>, force: bool) -> Acted<'_, Left> {
         Box::pin(async move {
-            let remaining = Arc::clone(&self.0).leave(timeout).await;
+            let node = Arc::clone(&self.0);
+            let leaving = async move {
+                if force {
+                    Ok(node.leave(timeout).await)
+                } else {
+                    node.leave_or_stay(timeout).await
+                }
+            };
+            // In a task of its own, because it must come to its end if the caller goes away.
+            let left = self.0.control_thread.run("leave", leaving).await;
+            let remaining = left.ok_or("the node is stopping")??;
             Ok(Left { slots_remaining: count(remaining) })
         })
     }

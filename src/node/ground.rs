@@ -74,7 +74,7 @@ impl Ground {
     /// What the transport is made from.
     pub(super) fn transport(
         &mut self,
-        directory: Arc<dyn Directory>,
+        directory: &Arc<impl Directory>,
         metrics: &Metrics,
         tasks: &TaskGroup,
     ) -> TransportOptions {
@@ -87,7 +87,7 @@ impl Ground {
             cluster: config.cluster.name.clone(),
             secret: self.secret.clone(),
             credentials: self.credentials.take(),
-            directory,
+            directory: Arc::clone(directory) as Arc<dyn Directory>,
             clock: Arc::clone(&seams.clock),
             rng: seams.rng.clone(),
             metrics: metrics.transport.clone(),

@@ -34,6 +34,7 @@ mod tests;
 mod warm_start;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -124,6 +125,8 @@ pub(crate) struct Inner {
     overview: watch::Sender<Arc<Seen>>,
     /// Open once the node is told to stop: it is not ready any more.
     stopping: Latch,
+    /// Whether a leave is in progress that can still be given up.
+    is_leaving: AtomicBool,
     /// Open once it has stopped.
     stopped: Latch,
 }

@@ -79,8 +79,7 @@ async fn start(
     let tasks = TaskGroup::new();
     let ports = Ports::bind(&ground.config, ground.seams.net).await?;
     let directory = Arc::new(LateDirectory::default());
-    let known: Arc<dyn Directory> = Arc::clone(&directory) as Arc<dyn Directory>;
-    let transport = bind_peers(&port, ground.transport(known, &metrics, &tasks)).await?;
+    let transport = bind_peers(&port, ground.transport(&directory, &metrics, &tasks)).await?;
     let addresses = ports.addresses(&ground.config, transport.local_addr()).await?;
     let options = ground.members(addresses, keeper.clone(), files);
     let (members, service) = Members::prepare(options);
@@ -118,6 +117,7 @@ async fn start(
         listeners: TaskGroup::new(),
         overview: tokio::sync::watch::Sender::default(),
         stopping: Latch::new(),
+        is_leaving: false.into(),
         stopped: Latch::new(),
         shared,
         metrics,
@@ -128,7 +128,6 @@ async fn start(
     inner.serve_admin(ports.admin, &admin);
     service.start(gossip);
     run(&inner, &joined, &control);
-    inner.watch_certificate(&control);
     accept_clients(&inner, ports.entrances);
     inner.say_started();
     Ok(inner)
@@ -161,6 +160,7 @@ fn run(inner: &Arc<Inner>, port: &Arc<dyn MemberPort>, control: &Executor) {
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
     tasks.spawn_on(control, "node file", keep_file(Arc::clone(inner)));
     inner.begin_snapshots(control);
+    inner.watch_certificate(control);
     inner.control.spawn_workers(tasks, port);
     if let Some(shard) = inner.shards.first() {
         // What many clients are told must not hold up the control thread.

@@ -1,6 +1,7 @@
 //! The order of stopping, as code: not ready, no new clients, those sent away that can follow,
 //! slots handed over, goodbye, clients answered, snapshot written, connections closed.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ impl Inner {
         self.send_clients_away();
         let had = Mutex::new(self.shared.primary_slots());
         self.members.set_phase(Phase::Paused).await;
-        let deadline = self.clock.now() + self.config.cluster.leave_timeout;
+        let timeout = self.config.cluster.leave_timeout;
+        let deadline = self.clock.now() + timeout;
         // Until the new primaries say that they have the role: the answer to a handover may still
         // be on its way.
         let awaited = self
@@ -52,14 +54,25 @@ impl Inner {
             );
         }
         self.close_clients().await;
-        let left = deadline.saturating_since(self.clock.now());
+        // Slots that were not handed over survive only in the snapshot, so it gets its own time.
+        let has_last_copies = awaited + stranded > 0;
+        let left =
+            if has_last_copies { timeout } else { deadline.saturating_since(self.clock.now()) };
         let saved = async {
             // The level comes first: it keeps an older release from reading the snapshot.
             self.update_node_file().await;
             self.save_snapshot().await;
         };
         if crate::clock::within(left, saved).await.is_none() {
-            tracing::warn!("snapshot was not written in time: this node will sync from the others");
+            if has_last_copies {
+                tracing::error!(
+                    "snapshot was not written in time: slots that were not handed over are lost"
+                );
+            } else {
+                tracing::warn!(
+                    "snapshot was not written in time: this node will sync from the others"
+                );
+            }
         }
         self.end().await;
     }
@@ -75,15 +88,7 @@ impl Inner {
         tracing::info!("leaving: handing over slots");
         self.listeners.stop();
         self.send_clients_away();
-        self.members.set_phase(Phase::Leaving).await;
-        let patience = timeout.unwrap_or(self.config.cluster.leave_timeout);
-        let deadline = self.clock.now() + patience;
-        let held = self
-            .wait_until(deadline, |inner| {
-                let held = inner.shared.own_held();
-                (held == 0 || !inner.has_successors(), held)
-            })
-            .await;
+        let held = self.hand_everything_over(timeout, || false).await;
         if held > 0 {
             tracing::warn!(slots = held, "slots were not handed over in time");
         }
@@ -91,6 +96,63 @@ impl Inner {
         self.close_clients().await;
         self.end().await;
         held
+    }
+
+    /// Leaves if all data can be handed over within the timeout. Otherwise the node stays a member
+    /// and keeps serving; the error says why.
+    pub(super) async fn leave_or_stay(
+        self: Arc<Self>,
+        timeout: Option<Duration>,
+    ) -> Result<usize, String> {
+        const FORCE: &str = "`chickadee leave --force` leaves anyway and loses their keys";
+        if self.stopping.is_open() {
+            return Err("the node is stopping already".to_owned());
+        }
+        if self.shared.has_unproved_copies() {
+            return Err(format!(
+                "the node stays: its snapshot may have slots that no other node has; {FORCE}"
+            ));
+        }
+        if !self.has_successors() {
+            return match self.shared.store().totals(self.clock.wall()).keys {
+                0 => Ok(self.leave(timeout).await),
+                _ => Err(format!("the node stays: no other node can take its slots; {FORCE}")),
+            };
+        }
+        if self.is_leaving.swap(true, Ordering::SeqCst) {
+            return Err("the node is leaving already".to_owned());
+        }
+        tracing::info!("leaving: handing over slots");
+        let held = self.hand_everything_over(timeout, || self.stopping.is_open()).await;
+        if self.stopping.is_open() {
+            return Err("the node was stopped before it had left".to_owned());
+        }
+        if held == 0 {
+            return Ok(self.leave(timeout).await);
+        }
+        tracing::warn!(slots = held, "slots were not handed over in time: this node stays");
+        // It may have dropped some of its copies, and is active again once it has them back.
+        self.members.set_phase(Phase::Returning).await;
+        self.is_leaving.store(false, Ordering::SeqCst);
+        Err(format!(
+            "the node stays: {held} slots were not handed over in time. Try a longer --timeout; {FORCE}"
+        ))
+    }
+
+    /// Takes the node off the ring and waits until the others have its slots, or until `abort`.
+    /// Returns how many it still holds.
+    async fn hand_everything_over(
+        &self,
+        timeout: Option<Duration>,
+        abort: impl Fn() -> bool,
+    ) -> usize {
+        self.members.set_phase(Phase::Leaving).await;
+        let deadline = self.clock.now() + timeout.unwrap_or(self.config.cluster.leave_timeout);
+        self.wait_until(deadline, |inner| {
+            let held = inner.shared.own_held();
+            (held == 0 || !inner.has_successors() || abort(), held)
+        })
+        .await
     }
 
     /// Waits until `done` says so or the deadline has passed; gives what it counted last.

@@ -170,7 +170,12 @@ fn lacks_data(scene: &Scene, watched: Watched) -> Option<Verdict> {
     let said = format!("{} of the keys are not served.", part(scene.slots.unserved));
     let (who, at) = (named(&gone), time(silent(&gone)));
     let slots = count(scene.slots.gone);
-    let (cost, advice) = if gone.is_empty() {
+    let paused = of(scene, |it| it.phase == Phase::Paused && it.is_placed);
+    let (cost, advice) = if gone.is_empty() && !paused.is_empty() {
+        let (who, slots) = (named(&paused), count(scene.slots.unserved));
+        let cost = format!("{who} stopped and could not hand over {slots} slots.");
+        (cost, format!("Start {who} again now: after `cluster.ring_grace` these slots are lost."))
+    } else if gone.is_empty() {
         let cost = format!("{} slots have no primary.", count(scene.slots.unserved));
         (cost, "Wait until the nodes have agreed who serves them.".to_owned())
     } else if scene.slots.gone == 0 {
@@ -453,6 +458,18 @@ mod tests {
              their copies there. | Only cut off? Reconnect one by 2026-11-18T11:07:10Z: after that these slots \
              begin empty."
         );
+    }
+
+    #[test]
+    fn slots_that_were_not_handed_over_are_blamed_on_the_stopped_nodes() {
+        let mut scene = scene(3);
+        for member in &mut scene.members[1..] {
+            (member.phase, member.state) = (Phase::Paused, MemberState::Dead);
+        }
+        (scene.slots.gone, scene.slots.unserved) = (4_784, 4_784);
+        let verdict = verdict_on(&scene, Watched { unserved: true, ..Watched::default() });
+        assert_eq!(verdict.level, Level::Bad);
+        assert_eq!(verdict.cost, "node2 and node3 stopped and could not hand over 4,784 slots.");
     }
 
     #[test]

@@ -29,6 +29,9 @@ const BOUND_PERCENT: u64 = 110;
 /// A token points at its member with 16 bits.
 const MEMBERS_MAX: usize = u16::MAX as usize;
 
+/// Stands in the table where a slot has no custodian.
+const NO_MEMBER: u16 = u16::MAX;
+
 /// What placement reads of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RingMember {
@@ -80,9 +83,11 @@ impl fmt::Debug for PlacementId {
 #[derive(Clone)]
 pub struct Placement {
     members: Vec<RingMember>,
-    /// `width` member indexes for each slot.
+    /// `stride` member indexes for each slot: `width` replicas, then a place for a custodian if any
+    /// slot has one.
     table: Vec<u16>,
     width: usize,
+    stride: usize,
     sharing_zone: usize,
     id: PlacementId,
 }
@@ -107,7 +112,46 @@ impl Placement {
                 sharing_zone += usize::from(walk.place(slot, &mut table));
             }
         }
-        Self { members, table, width, sharing_zone, id }
+        Self { members, table, width, stride: width, sharing_zone, id }
+    }
+
+    /// Adds a custodian to the end of each replica set that `needs_one` names. It is the slot's
+    /// preferred primary in `candidates`, which is computed only if some set needs it.
+    #[must_use]
+    pub fn with_custodians(
+        self,
+        needs_one: impl Fn(&[u16]) -> bool,
+        candidates: impl FnOnce() -> Self,
+    ) -> Self {
+        if self.width == 0 || !Slot::all().any(|slot| needs_one(self.replicas(slot))) {
+            return self;
+        }
+        let candidates = candidates();
+        if candidates.width == 0 {
+            return self;
+        }
+        let stride = self.width + 1;
+        let mut table = Vec::with_capacity(stride * usize::from(SLOTS));
+        let mut inputs = self.id.0.to_le_bytes().to_vec();
+        for slot in Slot::all() {
+            let set = self.replicas(slot);
+            let custodian = candidates.replica_set(slot).next().filter(|_| needs_one(set));
+            let custodian = custodian.and_then(|node| self.index_of(node)).unwrap_or(NO_MEMBER);
+            table.extend_from_slice(set);
+            table.push(custodian);
+            inputs.extend(custodian.to_le_bytes());
+        }
+        Self { table, stride, id: PlacementId(xxh3_64(&inputs)), ..self }
+    }
+
+    /// Returns whether any slot has a custodian.
+    pub const fn has_custodians(&self) -> bool {
+        self.stride > self.width
+    }
+
+    /// Returns the custodian of a slot, if it has one.
+    pub fn custodian(&self, slot: Slot) -> Option<NodeId> {
+        self.replicas(slot).get(self.width).map(|index| self.node(*index))
     }
 
     /// The placement without members.
@@ -123,8 +167,10 @@ impl Placement {
     /// The replica set of a slot as indexes into [`Placement::members`], the preferred primary
     /// first; empty only if there are no members.
     pub fn replicas(&self, slot: Slot) -> &[u16] {
-        let start = slot.index() * self.width;
-        &self.table[start..start + self.width]
+        let start = slot.index() * self.stride;
+        match &self.table[start..start + self.stride] {
+            [set @ .., NO_MEMBER] | set => set,
+        }
     }
 
     /// The replica set of a slot, the preferred primary first.

@@ -248,6 +248,12 @@ impl Store {
         }
     }
 
+    /// Returns whether `bytes` more fit with a tenth of the budget to spare, so that nothing is
+    /// evicted for them.
+    pub fn has_free(&self, bytes: u64) -> bool {
+        self.budget.used().saturating_add(bytes) <= self.limit() / 10 * 9
+    }
+
     /// Whether entries make room for others.
     pub const fn evicts(&self) -> bool {
         matches!(self.policy, Policy::Evict)

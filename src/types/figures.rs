@@ -79,6 +79,8 @@ pub struct FigureId(u16);
 impl FigureId {
     /// Seconds since the node's start.
     pub const UPTIME_SECONDS: Self = Self(1);
+    /// The id of the last placement under which the node had no memory for custody.
+    pub const CUSTODY_DECLINED: Self = Self(2);
 }
 
 impl Figures {

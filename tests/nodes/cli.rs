@@ -406,7 +406,11 @@ fn made_up_facts() -> Facts {
 }
 
 impl Actions for MadeUp {
-    fn leave(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<Left, String>> {
+    fn leave(
+        &self,
+        timeout: Option<Duration>,
+        _force: bool,
+    ) -> BoxFuture<'_, Result<Left, String>> {
         let Some(timeout) = timeout else {
             return Box::pin(async { Ok(Left { slots_remaining: 0 }) });
         };

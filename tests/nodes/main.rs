@@ -18,6 +18,7 @@ mod oracle;
 mod peer_certificates;
 mod scripts;
 mod service;
+mod stops;
 mod strangers;
 #[path = "../support/mod.rs"]
 mod support;

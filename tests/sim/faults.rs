@@ -40,6 +40,8 @@ pub(crate) enum Kind {
     Burn,
     /// The node is told to stop, and is started again; both as a service manager does it.
     Restart,
+    /// The same, but the node is never killed in its stop.
+    Stop,
     /// The node is cut off from the others; clients still reach it.
     Cut,
     /// Cut off and reached again, second by second.
@@ -71,7 +73,13 @@ impl Kind {
     const fn is_whole(self) -> bool {
         matches!(
             self,
-            Self::Crash | Self::Burn | Self::Restart | Self::Join | Self::Leave | Self::Skew
+            Self::Crash
+                | Self::Burn
+                | Self::Restart
+                | Self::Stop
+                | Self::Join
+                | Self::Leave
+                | Self::Skew
         )
     }
 }
@@ -81,13 +89,17 @@ impl Kind {
 pub(crate) struct Trouble {
     /// Quiet milliseconds before it.
     pub(crate) quiet: u64,
-    /// What happens. Only one of them takes a node away.
+    /// What happens.
     pub(crate) faults: Vec<Fault>,
 }
 
 /// The troubles of a world.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Script {
+    /// Nodes that are there from the beginning.
+    pub(crate) nodes: usize,
+    /// Whether the nodes support only the first cluster level.
+    pub(crate) first_level: bool,
     /// Copies of each slot. With one of them nothing may befall a node that ends it.
     pub(crate) copies: u8,
     /// Whether writes that too few copies have are refused.
@@ -140,6 +152,8 @@ impl Script {
         });
         let troubles = troubles.to_vec();
         Self {
+            nodes: FIRST_NODES,
+            first_level: false,
             copies,
             strict,
             short_grace: rng.random_bool(0.5),
@@ -252,7 +266,7 @@ impl Fault {
             Kind::Noise => disturb(self.lasts),
             Kind::Narrow => narrow(sim.lookup(own)),
             Kind::Join => sim.bounce(own),
-            Kind::Lag | Kind::Restart | Kind::Leave | Kind::Skew => {}
+            Kind::Lag | Kind::Restart | Kind::Stop | Kind::Leave | Kind::Skew => {}
         }
     }
 
@@ -280,7 +294,7 @@ impl Fault {
     pub(crate) fn end(&self, sim: &mut Sim<'_>, names: &Names) {
         let own = names.nodes[self.node].as_str();
         match self.kind {
-            Kind::Crash | Kind::Burn | Kind::Restart => sim.bounce(own),
+            Kind::Crash | Kind::Burn | Kind::Restart | Kind::Stop => sim.bounce(own),
             Kind::Cut | Kind::Flap => self.others(names).for_each(|other| sim.repair(own, other)),
             Kind::OneWay { mute: true } => {
                 self.others(names).for_each(|other| sim.repair_oneway(own, other));

@@ -10,6 +10,8 @@
 //! - lost and doubled datagrams;
 //! - nodes that join or leave.
 //!
+//! Other worlds have up to seven nodes, whose orderly stops overlap (`stops`).
+//!
 //! What must hold:
 //!
 //! - no acknowledged write is lost, nothing is granted twice, and nothing is found that was
@@ -44,6 +46,7 @@ mod members;
 #[path = "../support/pipeline.rs"]
 mod pipeline;
 mod sleepers;
+mod stops;
 mod stories;
 mod story;
 mod workers;
@@ -151,6 +154,7 @@ fn a_broken_rule_is_found() {
                 Rule::Groups => order.with_script(stories::halves()),
                 Rule::OwnTime => order.with_script(stories::wrong_clocks()),
                 Rule::PartsFollowChanges | Rule::CallsAway => order.with_script(stories::comings()),
+                Rule::PausedIsAwaited | Rule::Custody => order.with_script(stops::needing(*rule)),
                 _ => order,
             }
         };

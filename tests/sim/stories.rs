@@ -1,7 +1,7 @@
 //! What seeds found, as worlds of their own: a seed draws another world when the drawing changes.
 
 use super::apart::Order;
-use super::faults::{Fault, Kind, Script, Trouble};
+use super::faults::{FIRST_NODES, Fault, Kind, Script, Trouble};
 use super::side_by_side;
 
 /// Each story is told with so many seeds, which draw what clients do and how long messages take.
@@ -16,6 +16,8 @@ fn strict(troubles: &[&[Fault]]) -> Script {
     let troubles =
         troubles.iter().map(|faults| Trouble { quiet: 2_000, faults: faults.to_vec() }).collect();
     Script {
+        nodes: FIRST_NODES,
+        first_level: false,
         copies: 2,
         strict: true,
         quorum: false,

@@ -199,13 +199,14 @@ impl World {
 
     /// A world with these troubles; the seed draws everything else.
     pub(crate) fn scripted(seed: u64, script: Script) -> Self {
-        let stage = Stage { wanted: (0..FIRST_NODES).collect(), ..Stage::default() };
+        let stage = Stage { wanted: (0..script.nodes).collect(), ..Stage::default() };
+        let hosts = NODES.max(script.nodes);
         Self {
             seed,
             script,
             stage: Arc::new(Mutex::new(stage)),
             names: Names {
-                nodes: (0..NODES).map(name).collect(),
+                nodes: (0..hosts).map(name).collect(),
                 clients: (0..CLIENTS).map(|client| format!("c{client}")).collect(),
             },
             slowest: Duration::ZERO,
@@ -242,7 +243,7 @@ impl World {
     }
 
     fn populate(&self, sim: &mut Sim<'_>) {
-        for node in 0..NODES {
+        for node in 0..self.names.nodes.len() {
             let stage = Arc::clone(&self.stage);
             let seed = self.seed.wrapping_mul(31).wrapping_add(node as u64);
             let script = self.script.clone();
@@ -345,7 +346,8 @@ impl World {
 
     /// Whether a fault may end now: where there is no other copy a node is not killed in its stop.
     fn may_end(&self, fault: &Fault) -> bool {
-        let is_patient = self.script.copies == 1 && fault.kind == Kind::Restart;
+        let is_patient =
+            fault.kind == Kind::Stop || self.script.copies == 1 && fault.kind == Kind::Restart;
         !is_patient || on(&self.stage).stopped.contains(&fault.node)
     }
 
@@ -362,7 +364,7 @@ impl World {
                 drop(stage);
                 self.retire(fault.node);
             }
-            Kind::Restart => {
+            Kind::Restart | Kind::Stop => {
                 stage.stopped.remove(&fault.node);
                 stage.lives[&fault.node].stop.notify_one();
             }
@@ -389,7 +391,7 @@ impl World {
 
     fn end(&self, fault: &Fault) {
         match fault.kind {
-            Kind::Restart => self.retire(fault.node),
+            Kind::Restart | Kind::Stop => self.retire(fault.node),
             Kind::Stall => {
                 let stage = on(&self.stage);
                 stage.lives[&fault.node].clock.skip(Duration::from_millis(fault.lasts));
@@ -630,7 +632,11 @@ async fn live(
         clock,
         rng: Randomness::from_seed(seed ^ elapsed.rotate_left(32)),
         storage: Arc::new(storage),
-        protocols: Protocols::OWN,
+        protocols: if script.first_level {
+            Protocols { oldest: 1, newest: 1 }
+        } else {
+            Protocols::OWN
+        },
     };
     let handle = Node::start_in(config(node, &script), seams).await?;
     let shared = Arc::clone(handle.cluster());
@@ -641,6 +647,7 @@ async fn live(
         () = stop.notified() => {
             handle.shutdown().await;
             on(&stage).stopped.insert(node);
+            retire(&mut on(&stage), node);
         }
         () = leave.notified() => {
             let _alone_held = handle.leave().await;

@@ -45,8 +45,14 @@ fn acted(outcome: Result<impl Serialize, String>) -> Response {
 }
 
 async fn leave(State(node): Node, RawQuery(query): RawQuery) -> Response {
-    match Query::of(query).timeout() {
-        Ok(timeout) => acted(node.source.leave(timeout).await),
+    let query = Query::of(query);
+    let force = match query.bytes("force") {
+        None | Some(b"false") => false,
+        Some(b"true") => true,
+        Some(_) => return wrong("force is true or false".to_owned()),
+    };
+    match query.timeout() {
+        Ok(timeout) => acted(node.source.leave(timeout, force).await),
         Err(why) => wrong(why),
     }
 }

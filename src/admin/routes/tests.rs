@@ -180,7 +180,11 @@ fn made_up_facts() -> Facts {
 }
 
 impl Actions for FakeNode {
-    fn leave(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<Left, String>> {
+    fn leave(
+        &self,
+        timeout: Option<Duration>,
+        _force: bool,
+    ) -> BoxFuture<'_, Result<Left, String>> {
         let slots_remaining = timeout.map_or(0, |t| u32::try_from(t.as_secs()).unwrap());
         Box::pin(async move { Ok(Left { slots_remaining }) })
     }

@@ -153,7 +153,9 @@ impl Shared {
 
     /// Whether a slot that is out of sync here is to be synced, or is being synced.
     fn is_wanted(&self, slot: Slot) -> bool {
-        self.view.load().target.holds(self.options.me, slot) || self.syncs.is_under_way(slot)
+        let view = self.view.load();
+        let is_declined = view.has_custody(slot) && self.declines_custody(&view, view.me);
+        view.target.holds(view.me, slot) && !is_declined || self.syncs.is_under_way(slot)
     }
 
     fn superseded(&self, shard: &Shard, slot: Slot, key: &[u8], origin: u32) -> Applied {

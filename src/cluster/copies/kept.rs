@@ -245,8 +245,12 @@ impl Shared {
     /// Returns the former members while this node has copies that are not proved. The node file
     /// must keep them: after another restart the node has to wait for them again.
     pub fn members_to_remember(&self) -> BTreeSet<NodeId> {
-        let is_proved = self.kept.until() == 0 && !self.kept.is_pending();
-        if is_proved { BTreeSet::new() } else { self.kept.former.clone() }
+        if self.has_unproved_copies() { self.kept.former.clone() } else { BTreeSet::new() }
+    }
+
+    /// Returns whether this node has copies from a snapshot that are not in sync yet.
+    pub fn has_unproved_copies(&self) -> bool {
+        self.kept.until() != 0 || self.kept.is_pending()
     }
 
     /// Counts the former members for which the decision on an outdated snapshot waits.

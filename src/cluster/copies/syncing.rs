@@ -35,7 +35,7 @@ impl Syncs {
     }
 
     /// Ends the sync of a slot. One that is not synced is asked for again.
-    pub(super) fn end(&self, slot: Slot, is_synced: bool) {
+    pub(in crate::cluster) fn end(&self, slot: Slot, is_synced: bool) {
         if is_synced {
             lock(&self.tries).remove(&slot);
         }

@@ -20,6 +20,7 @@ pub(super) mod table;
 
 // What the nodes say of their slots.
 pub(super) mod agreement;
+pub(super) mod custody;
 pub(super) mod exchange;
 pub(super) mod hints;
 pub(super) mod reports;

@@ -22,6 +22,7 @@ impl Shared {
         let has_moved = view.placement.id() != last.placement.id();
         if has_moved {
             self.keep_former_replicas(&last, &view);
+            self.custody_declined.reset();
         }
         self.view.store(Arc::clone(&view));
         self.metrics.view.level.set(view.table.level.current);

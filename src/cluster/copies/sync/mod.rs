@@ -123,7 +123,12 @@ impl Cache {
         self.tell_source(&stream, &SyncRequest { slots: left.clone(), had: shared.had(left) })
             .await?;
         while let Some(message) = stream.incoming.recv().await {
-            shared.receive_sync(source, &message?, left, &mut refusals)?;
+            let (message, had_slots) = (message?, !left.is_empty());
+            shared.guard_custody(message.len(), left);
+            if had_slots && left.is_empty() {
+                return Ok(());
+            }
+            shared.receive_sync(source, &message, left, &mut refusals)?;
         }
         if !refusals.is_empty() {
             self.tell_source(&stream, &refusals).await?;

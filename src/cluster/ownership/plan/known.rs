@@ -38,6 +38,12 @@ impl Shared {
         if is_undecided {
             plan.syncs.clear();
         }
+        if self.declines_custody(view, view.me) {
+            for slots in plan.syncs.values_mut() {
+                *slots = slots.iter().filter(|slot| !view.has_custody(*slot)).collect();
+            }
+            plan.syncs.retain(|_, slots| !slots.is_empty());
+        }
         if is_undecided || self.kept.awaits_others(view, self.clock.now()) {
             plan.promotes = SlotSet::new();
         }

@@ -72,6 +72,10 @@ struct Reported<'a> {
     /// Whether every member that is not gone gave its report in this round, and none of them hears
     /// a member that is dead or not known here.
     all_heard: bool,
+    /// Whether a paused member may return with newer copies.
+    awaits_paused: bool,
+    /// Whether a dead member keeps its place. It may have been a custodian.
+    awaits_dead: bool,
 }
 
 /// Decides what this node should do now.
@@ -112,7 +116,9 @@ impl<'a> Reported<'a> {
                 || known.peers.get(&node).is_some_and(|word| word.fresh && word.is_sure())
         };
         let all_heard = !hear_others(known.peers) && known.view.peers().all(is_heard);
-        Self { by_slot, known, all_heard }
+        let awaits_paused = known.view.awaits_paused() && !Rule::PausedIsAwaited.is_broken();
+        let awaits_dead = known.view.misses_somebody();
+        Self { by_slot, known, all_heard, awaits_paused, awaits_dead }
     }
 
     /// Whether every member was heard, and none said that it is the slot's primary.
@@ -150,7 +156,7 @@ impl<'a> Reported<'a> {
     /// must be true:
     ///
     /// - the slot has no primary, and no copy is in sync;
-    /// - no absent member may still have a copy;
+    /// - no dead or paused member may still have a copy;
     /// - of the copies kept over a restart this node's is the newest, in the replica set or not.
     ///
     /// Where no copy was kept the first of the set begins.
@@ -163,8 +169,10 @@ impl<'a> Reported<'a> {
             None => view.replica_set(slot).next().map(|first| first.node),
         };
         self.is_free(slot)
+            && !self.awaits_paused
             && set.all(|placed| placed.standing != Standing::Gone)
             && first() == Some(view.me)
+            && !(self.awaits_dead && self.last_kept(slot).is_some())
             && !self.known.peers.values().any(|word| word.report.in_sync.contains(slot))
     }
 
@@ -197,8 +205,10 @@ fn plan_slot(said: &Reported<'_>, slot: Slot, plan: &mut Plan) {
     let is_primary = own.primary.contains(slot);
     let in_sync = own.in_sync.contains(slot);
     let assigned = view.target.holds(view.me, slot);
-    plan.progress.assigned += usize::from(assigned);
-    plan.progress.in_sync += usize::from(assigned && in_sync);
+    // A custodian stays ready, whether or not the stopping node gets to hand its slots over.
+    let is_own = assigned && !view.has_custody(slot);
+    plan.progress.assigned += usize::from(is_own);
+    plan.progress.in_sync += usize::from(is_own && in_sync);
     plan.progress.under_replicated += usize::from(is_primary && is_under_replicated(said, slot));
     if !in_sync {
         // Left by a sync that came to nothing, or kept over a restart and not wanted.

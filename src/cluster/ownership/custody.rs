@@ -1,0 +1,69 @@
+//! Custody: a node that stays holds the slots whose replica sets have all stopped.
+//!
+//! When every member of a replica set is paused or dead, the view adds one active node to the set,
+//! the *custodian*. It syncs the slot from the stopping primary and asks for the role, as any new
+//! member of a set does. When a member of the set returns, the custodian is a former replica.
+//!
+//! A custodian evicts nothing for this. When its memory runs short it declines the remaining slots
+//! and says so in its figures, so that the stopping node does not wait for it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::cluster::Shared;
+use crate::cluster::view::View;
+use crate::types::{FigureId, NodeId, SlotSet};
+
+/// How many bytes of memory a byte of a sync message may take, with tables and headers.
+const MEMORY_PER_BYTE: u64 = 3;
+
+/// The id of the placement under which this node had no memory left for custody; 0 for none.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct CustodyDeclined(AtomicU64);
+
+impl CustodyDeclined {
+    /// Returns the id of that placement.
+    pub(in crate::cluster) fn placement(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Forgets it. The same placement may come again when there is memory.
+    pub(super) fn reset(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+}
+
+impl Shared {
+    /// Returns whether a node has declined custody under the view's placement.
+    pub(in crate::cluster) fn declines_custody(&self, view: &View, node: NodeId) -> bool {
+        let declined = if node == view.me {
+            Some(self.custody_declined.placement())
+        } else {
+            self.told.figure(node, FigureId::CUSTODY_DECLINED)
+        };
+        declined == Some(view.placement.id().get())
+    }
+
+    /// Declines custody if a sync message of `bytes` might not fit into memory. The slots in
+    /// custody are then taken out of `syncing`, and what has arrived of them is dropped.
+    pub(in crate::cluster) fn guard_custody(&self, bytes: usize, syncing: &mut SlotSet) {
+        let view = self.view();
+        let needed = (bytes as u64).saturating_mul(MEMORY_PER_BYTE);
+        if !view.placement.has_custodians() || self.store.has_free(needed) {
+            return;
+        }
+        let declined: SlotSet = syncing.iter().filter(|slot| view.has_custody(*slot)).collect();
+        if declined.is_empty() {
+            return;
+        }
+        self.custody_declined.0.store(view.placement.id().get(), Ordering::Relaxed);
+        tracing::warn!(
+            slots = declined.len(),
+            "slots of a stopping node were declined: they do not fit into memory.limit"
+        );
+        for slot in declined.iter() {
+            syncing.remove(slot);
+            self.syncs.end(slot, false);
+            self.drop_copy(&mut self.store.lock(slot), slot);
+        }
+    }
+}

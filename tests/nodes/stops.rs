@@ -1,0 +1,79 @@
+//! Orderly stops and leaves of real processes lose no data.
+
+use crate::support::resp::{Client, bulk, ok};
+use crate::support::{Cluster, wait_for};
+
+const KEYS: usize = 600;
+
+fn write(client: &mut Client, value: &str) {
+    for number in 0..KEYS {
+        assert_eq!(client.run(&["SET", &format!("key:{number}"), value]), ok());
+    }
+}
+
+fn check(client: &mut Client, value: &str) {
+    for number in 0..KEYS {
+        assert_eq!(client.run(&["GET", &format!("key:{number}")]), bulk(value), "key:{number}");
+    }
+}
+
+#[test]
+fn a_cluster_is_scaled_down_to_one_node_by_sigterm() {
+    let mut cluster = Cluster::started(4, &["cluster.ring_grace=3s"]);
+    let mut client = cluster.client(0);
+    write(&mut client, "kept");
+    for number in [3, 2, 1] {
+        assert_eq!(cluster.nodes[number].terminate(), Some(0));
+        check(&mut client, "kept");
+    }
+    cluster.wait_agreed(&[0], 1);
+    check(&mut client, "kept");
+}
+
+/// The node that stays is too full to be a custodian, so the newest copies are in a snapshot.
+#[test]
+fn a_full_node_evicts_nothing_for_a_stopping_one_and_the_newest_snapshot_wins() {
+    let mut cluster = Cluster::started(3, &["memory.limit=32MiB"]);
+    let (old, new) = ("o".repeat(64_000), "n".repeat(64_000));
+    let mut client = cluster.client(1);
+    write(&mut client, &old);
+    assert_eq!(cluster.nodes[0].terminate(), Some(0));
+    write(&mut client, &new);
+    assert_eq!(cluster.nodes[2].terminate(), Some(0));
+    assert!(cluster.nodes[2].log().contains("slots could not be handed over"));
+    wait_for("the verdict names the stopped nodes", || {
+        let status = cluster.nodes[1].status()?;
+        status["verdict"]["cost"].as_str()?.contains("could not hand over").then_some(())
+    });
+    assert!(cluster.nodes[1].metric("chickadee_evictions_total", "") < 0.5);
+    for number in [0, 2] {
+        cluster.nodes[number].start();
+        wait_for("the node has joined", || {
+            let status = cluster.nodes[number].status()?;
+            (status["ring"]["nodes"] == 3).then_some(())
+        });
+    }
+    cluster.wait_settled(3);
+    check(&mut client, &new);
+}
+
+#[test]
+fn a_node_that_cannot_leave_in_time_stays_unless_it_is_forced() {
+    let mut cluster = Cluster::started(2, &["cluster.replicas=1"]);
+    let mut client = cluster.client(0);
+    write(&mut client, "kept");
+    let refused = cluster.nodes[0].cli(&["leave", "--timeout", "1ms"]);
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(1) && said.contains("the node stays"), "{said}");
+    cluster.wait_settled(2);
+    check(&mut client, "kept");
+
+    assert!(cluster.nodes[1].cli(&["leave"]).status.success());
+    assert_eq!(cluster.nodes[1].wait_exit(), Some(0));
+    cluster.wait_agreed(&[0], 1);
+    let last = cluster.nodes[0].cli(&["leave"]);
+    assert!(String::from_utf8_lossy(&last.stderr).contains("no other node can take its slots"));
+    check(&mut client, "kept");
+    assert_eq!(cluster.nodes[0].cli(&["leave", "--force"]).status.code(), Some(1));
+    assert_eq!(cluster.nodes[0].wait_exit(), Some(0));
+}

@@ -1,0 +1,88 @@
+//! Worlds of orderly stops alone. They overlap, in any number and order, among up to seven nodes.
+//!
+//! No acknowledged write may be lost while one node stays or all come back in time. Writes are
+//! accepted with one copy, so a stopping node often has the only one.
+
+use chickadee::cluster::breakage::Rule;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+
+use super::apart::Order;
+use super::faults::{FIRST_NODES, Fault, Kind, Script, Trouble};
+use super::{seeds, side_by_side};
+
+/// The most nodes of a world.
+const NODES_MAX: usize = 7;
+/// One of so many seeds has such a world.
+const EVERY: u64 = 8;
+
+const fn stop(node: usize, after: u64, lasts: u64) -> Fault {
+    Fault { kind: Kind::Stop, node, after, lasts }
+}
+
+fn world(nodes: usize, faults: Vec<Fault>) -> Script {
+    Script {
+        nodes,
+        copies: 2,
+        strict: false,
+        quorum: false,
+        short_grace: false,
+        first_level: false,
+        forgetful: false,
+        lopsided: false,
+        saving: false,
+        slow_disks: false,
+        only_pairs: false,
+        troubles: vec![Trouble { quiet: 2_000, faults }],
+    }
+}
+
+fn draw(seed: u64) -> Script {
+    let mut rng = StdRng::seed_from_u64(!seed);
+    let nodes = rng.random_range(FIRST_NODES..=NODES_MAX);
+    let mut stopping: Vec<usize> = (0..nodes).collect();
+    stopping.shuffle(&mut rng);
+    stopping.truncate(rng.random_range(2..=nodes));
+    // All at once, as a script does it, or one after the other.
+    let spread = if rng.random_bool(0.3) { 200 } else { 5_000 };
+    let first_level = rng.random_bool(0.25);
+    // A node that is away for longer than it keeps its place needs a custodian for its slots.
+    let short_grace = !first_level && stopping.len() < nodes && rng.random_bool(0.5);
+    let mut fault = |node| stop(node, rng.random_range(0..spread), rng.random_range(2_000..9_000));
+    let faults = stopping.into_iter().map(&mut fault).collect();
+    let copies = if rng.random_bool(0.2) { 3 } else { 2 };
+    Script { first_level, copies, short_grace, ..world(nodes, faults) }
+}
+
+/// Returns the world in which breaking a rule about stops loses data.
+pub(crate) fn needing(rule: Rule) -> Script {
+    if rule == Rule::Custody {
+        // Two nodes are scaled away and lose their places.
+        let faults = vec![stop(1, 0, 14_000), stop(2, 1_000, 13_000)];
+        return Script { short_grace: true, ..world(3, faults) };
+    }
+    // The first is back, with its older copies, before the second is taken for dead.
+    let faults = vec![stop(0, 0, 2_600), stop(2, 2_000, 5_000)];
+    Script { first_level: true, ..world(3, faults) }
+}
+
+fn run(orders: &[(u64, Script)]) {
+    let passed = side_by_side(orders, |(seed, script)| {
+        (*seed, Order::of_seed(*seed).with_script(script.clone()).run(true).is_some())
+    });
+    let failed: Vec<u64> = passed.iter().filter(|(_, passed)| !passed).map(|it| it.0).collect();
+    assert!(failed.is_empty(), "seeds {failed:?} failed: CHICKADEE_SEED repeats one");
+}
+
+#[test]
+fn overlapping_stops_lose_nothing() {
+    let seeds = seeds();
+    let chosen = seeds.iter().filter(|seed| seeds.len() == 1 || seed.is_multiple_of(EVERY));
+    run(&chosen.map(|seed| (*seed, draw(*seed))).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_last_copy_outlives_its_node_and_an_older_one_waits_for_it() {
+    run(&[(0, needing(Rule::Custody)), (1, needing(Rule::PausedIsAwaited))]);
+}
