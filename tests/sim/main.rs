@@ -63,8 +63,8 @@ use world::{Outcome, SETTLING_MAX};
 /// Seeds within which each broken rule must be found.
 const BREAKAGE_SEEDS: u64 = 50;
 
-/// How many seeds run where nothing else is said.
-const SEEDS: u64 = 200;
+/// How many seeds run where nothing else is said. The gate runs 200.
+const SEEDS: u64 = 40;
 
 /// The seeds that are asked for: one, so many, or a range of them.
 fn seeds() -> Vec<u64> {
