@@ -187,12 +187,10 @@ impl Kind {
                 Ok(_) => Ok(Value::Texts(vec![text.to_owned()])),
                 Err(error) => Err(format!("not a filter of log levels: {text:?} ({error})")),
             },
-            Self::Path
-            | Self::Choice(_)
-            | Self::Notices
-            | Self::Addresses
-            | Self::Seeds
-            | Self::Hosts => Ok(Value::Texts(vec![text.to_owned()])),
+            Self::Path => parse_path(text),
+            Self::Choice(_) | Self::Notices | Self::Addresses | Self::Seeds | Self::Hosts => {
+                Ok(Value::Texts(vec![text.to_owned()]))
+            }
         }
     }
 
@@ -222,6 +220,17 @@ impl Kind {
             _ => parts.into_iter().map(parse_seed).collect::<Result<_, _>>().map(Value::Texts),
         }
     }
+}
+
+/// Refuses a secret that was given in place of its file: errors and logs show file names.
+fn parse_path(text: &str) -> Result<Value, String> {
+    let is_cluster_secret = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    // The second form is the start of a PEM file in base64, as Kubernetes stores it.
+    let is_pem = text.contains("-----BEGIN") || text.starts_with("LS0tLS1CRUdJT");
+    if is_cluster_secret || is_pem || text.contains('\n') {
+        return Err("takes the name of a file, and this looks like its content".to_owned());
+    }
+    Ok(Value::Texts(vec![text.to_owned()]))
 }
 
 fn parse_size(text: &str) -> Result<ByteSize, String> {
@@ -402,5 +411,15 @@ mod tests {
         assert!(parse(Kind::Span { min, max, zero: Some("never") }, "10s").is_err());
         let count = Kind::Count { min: 1200, max: 6500, or: Some((0, "found")) };
         assert!(parse(count, "0").is_ok() && parse(count, "7").is_err());
+    }
+
+    #[test]
+    fn a_secret_in_place_of_its_file_is_refused_and_not_quoted() {
+        let hex = "5e".repeat(32);
+        for content in ["-----BEGIN PRIVATE KEY----- MIG", "LS0tLS1CRUdJTiBQ", "one\ntwo", &hex] {
+            let error = parse(Kind::Path, content).unwrap_err();
+            assert_eq!(error, "takes the name of a file, and this looks like its content");
+        }
+        assert!(parse(Kind::Path, &format!("./{hex}")).is_ok());
     }
 }

@@ -88,8 +88,15 @@ impl Authority {
 
     /// The authority of these files.
     pub fn load(certificate: &str, key: &str) -> Result<Self, AuthorityError> {
-        let key = KeyPair::from_pem(key).map_err(AuthorityError::Load)?;
-        let issuer = Issuer::from_ca_cert_pem(certificate, key).map_err(AuthorityError::Load)?;
+        // The text of the PEM parser's error may quote the key.
+        let unquoted = |error| {
+            AuthorityError::Load(match error {
+                rcgen::Error::PemError(_) => rcgen::Error::PemError("a file is damaged".to_owned()),
+                other => other,
+            })
+        };
+        let key = KeyPair::from_pem(key).map_err(unquoted)?;
+        let issuer = Issuer::from_ca_cert_pem(certificate, key).map_err(unquoted)?;
         Ok(Self(issuer))
     }
 
@@ -120,4 +127,20 @@ fn named(name: String) -> DistinguishedName {
     let mut names = DistinguishedName::new();
     names.push(DnType::CommonName, name);
     names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_for_a_damaged_key_quotes_nothing_of_it() {
+        let validity = Validity { now: WallMillis(1 << 40), lasts: Duration::from_hours(1) };
+        let pair = Authority::make(&"test".parse().unwrap(), validity).unwrap();
+        // The parser takes what stands before an empty line for headers.
+        let body = pair.key.lines().nth(1).unwrap();
+        let damaged = pair.key.replace(body, &format!("{body}\n"));
+        let error = Authority::load(&pair.certificate, &damaged).unwrap_err().to_string();
+        assert!(error.ends_with("a file is damaged") && !error.contains(body), "{error}");
+    }
 }

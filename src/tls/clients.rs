@@ -64,7 +64,7 @@ impl ClientTls {
                 certificate: files.certificate.to_owned(),
             },
             // What is wrong with the certificate was found above.
-            other => key.unusable(&other),
+            other => key.unusable_key(&other),
         };
         let builder = ServerConfig::builder_with_details(Arc::clone(&provider), time)
             .with_protocol_versions(&[&TLS13, &TLS12])

@@ -134,7 +134,7 @@ impl Credentials {
             Unfit::Own(why) => certificate.unusable(&why),
         })?;
         let private = key.private_key()?;
-        if !fits(&private, &chain).map_err(|error| key.unusable(&error))? {
+        if !fits(&private, &chain).map_err(|error| key.unusable_key(&error))? {
             return Err(PemError::Mismatch {
                 setting: key.setting,
                 key: key.path.to_owned(),

@@ -1,10 +1,14 @@
 //! PEM files of an operator: certificates and keys, read with errors that name the setting and the
 //! file.
+//!
+//! Any of these files may hold a private key. The errors of the PEM parser quote their input, so
+//! none of them is passed on.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use memchr::memmem;
 use rustls::pki_types::pem::{Error as FormError, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use thiserror::Error;
@@ -16,6 +20,7 @@ use super::mode_of;
 use super::secret::FORBIDDEN_MODE;
 use crate::limits::{CERTIFICATE_FILE_MAX, CERTIFICATES_MAX};
 use crate::types::WallMillis;
+use crate::types::text_file::{self, BYTE_ORDER_MARK, EncodingError};
 
 /// Why a file cannot be used. A node must not start with it; a running one stays as it was.
 #[derive(Debug, Error)]
@@ -78,7 +83,8 @@ pub enum PemError {
     },
     /// The key is of another certificate.
     #[error(
-        "{setting} {}: is not the key of the certificate in {}",
+        "{setting} {}: is not the key of the certificate in {}; of a chain, the node's own \
+         certificate must come first",
         key.display(), certificate.display()
     )]
     Mismatch {
@@ -112,7 +118,7 @@ impl PemFile<'_> {
         let bytes = self.read(false)?;
         let found: Result<Vec<_>, FormError> =
             CertificateDer::pem_slice_iter(&bytes).take(CERTIFICATES_MAX + 1).collect();
-        let found = found.map_err(|error| self.unusable(&error))?;
+        let found = found.map_err(|error| self.malformed(&error))?;
         match found.len() {
             0 => Err(self.nothing("certificate")),
             1..=CERTIFICATES_MAX => Ok(found),
@@ -123,9 +129,30 @@ impl PemFile<'_> {
     /// The private key in the file, which only its owner (and readers of its group) may see.
     pub fn private_key(self) -> Result<PrivateKeyDer<'static>, PemError> {
         let bytes = self.read(true)?;
+        let without_passphrase = || self.nothing("private key without a passphrase");
+        if memmem::find(&bytes, b"Proc-Type: 4,ENCRYPTED").is_some() {
+            return Err(without_passphrase());
+        }
         PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
-            FormError::NoItemsFound => self.nothing("private key without a passphrase"),
-            other => self.unusable(&other),
+            FormError::NoItemsFound => without_passphrase(),
+            other => self.malformed(&other),
+        })
+    }
+
+    /// Returns the error for a private key that the TLS library refuses.
+    pub fn unusable_key(self, error: &rustls::Error) -> PemError {
+        self.unusable(&format_args!(
+            "{error}; supported are RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, and \
+             Ed25519"
+        ))
+    }
+
+    fn malformed(self, error: &FormError) -> PemError {
+        self.unusable(&match error {
+            FormError::MissingSectionEnd { .. } => "a BEGIN line has no matching END line",
+            FormError::IllegalSectionStart { .. } => "a BEGIN line does not end with five dashes",
+            FormError::Base64Decode(_) => "the text between BEGIN and END is not base64",
+            _ => "is not in PEM form",
         })
     }
 
@@ -153,8 +180,44 @@ impl PemFile<'_> {
         if bytes.len() > CERTIFICATE_FILE_MAX {
             return Err(self.too_large());
         }
+        if text_file::is_utf16(&bytes) {
+            return Err(self.unusable(&EncodingError::Utf16));
+        }
+        remove_byte_order_marks(&mut bytes);
+        if let Some(line) = misplaced_begin(&bytes) {
+            return Err(self.unusable(&format_args!(
+                "line {line}: BEGIN and END each need a line of their own, without indentation"
+            )));
+        }
         Ok(bytes)
     }
+}
+
+/// Removes the marks in place, which leaves no copy of a key. The parser would skip the section
+/// behind each of them, and a file that was joined from several may have many.
+fn remove_byte_order_marks(bytes: &mut Vec<u8>) {
+    let mark = BYTE_ORDER_MARK.as_bytes();
+    let mut from = 0;
+    while let Some(found) = memmem::find(&bytes[from..], mark) {
+        from += found;
+        bytes.drain(from..from + mark.len());
+    }
+}
+
+/// Returns the number of the first line in which a BEGIN marker does not stand alone. The parser
+/// would skip that section without an error.
+fn misplaced_begin(bytes: &[u8]) -> Option<usize> {
+    const BEGIN: &[u8] = b"-----BEGIN ";
+    let is_misplaced = |line: &[u8]| {
+        let label = line.strip_prefix(BEGIN).and_then(|rest| rest.strip_suffix(b"-----"));
+        let is_alone = label.is_some_and(|label| !label.contains(&b'-'));
+        !is_alone && !line.starts_with(b"#") && memmem::find(line, BEGIN).is_some()
+    };
+    // A carriage return alone ends a line too.
+    let has_one = |line: &[u8]| {
+        line.split(|byte| *byte == b'\r').any(|part| is_misplaced(part.trim_ascii_end()))
+    };
+    bytes.split(|byte| *byte == b'\n').position(has_one).map(|index| index + 1)
 }
 
 fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
@@ -213,5 +276,68 @@ fn name_text(name: &GeneralName<'_>) -> String {
                 .map_or_else(|_| "?".to_owned(), |ip| std::net::Ipv6Addr::from(ip).to_string()),
         },
         other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    /// Reads a file with this content, for its certificates and for its key.
+    fn read(bytes: impl AsRef<[u8]>) -> (Result<usize, PemError>, Result<(), PemError>) {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("file");
+        fs::write(&path, bytes).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+        let file = PemFile { setting: "setting", path: &path };
+        (file.certificates().map(|found| found.len()), file.private_key().map(drop))
+    }
+
+    /// Returns a certificate and its key.
+    fn identity() -> (String, String) {
+        let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+        (made.cert.pem(), made.signing_key.serialize_pem())
+    }
+
+    #[test]
+    fn the_error_for_a_damaged_key_names_the_cause_and_quotes_nothing() {
+        let (_, key) = identity();
+        let body = key.lines().nth(2).unwrap();
+        let alone = "line 1: BEGIN and END each need a line of their own, without indentation";
+        for (damaged, cause) in [
+            (key.replace('\n', " "), alone),
+            (key.replace('\n', ""), alone),
+            (key.replace('\n', "\\n"), alone),
+            (key.replacen('\n', "", 1), alone),
+            (key.replacen("-----\n", "", 1), alone),
+            (format!("  {key}"), alone),
+            (key.replace("-----END PRIVATE KEY-----", ""), "a BEGIN line has no matching END line"),
+            (
+                key.replace(body, &format!("{body}!")),
+                "the text between BEGIN and END is not base64",
+            ),
+        ] {
+            let (as_certificate, as_key) = read(&damaged);
+            for error in [as_certificate.unwrap_err(), as_key.unwrap_err()] {
+                let PemError::Unusable { why, .. } = &error else { panic!("{error}") };
+                assert_eq!(why, cause);
+            }
+        }
+    }
+
+    #[test]
+    fn every_certificate_of_a_joined_file_is_read_or_the_file_is_refused() {
+        let (one, key) = identity();
+        let count = |text: &[u8]| read(text).0.map_err(|error| error.to_string());
+        assert_eq!(count(format!("\u{feff}{one}\u{feff}{one}").as_bytes()), Ok(2));
+        assert_eq!(count(format!("subject=a\n{one}").replace('\n', "\r\n").as_bytes()), Ok(1));
+        assert_eq!(count(format!("# -----BEGIN CERTIFICATE-----\n{one}").as_bytes()), Ok(1));
+        let joined = count(format!("{}{one}", one.trim_end()).as_bytes()).unwrap_err();
+        assert!(joined.contains(&format!("line {}:", one.lines().count())), "{joined}");
+        assert!(count(b"\xff\xfe-\0").unwrap_err().contains("UTF-16"));
+        assert!(read(format!("\u{feff}{key}")).1.is_ok());
     }
 }

@@ -15,6 +15,7 @@ pub mod notices;
 pub mod record;
 pub mod slot;
 pub mod text;
+pub mod text_file;
 pub mod time;
 pub mod trailer;
 pub mod units;

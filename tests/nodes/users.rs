@@ -104,7 +104,7 @@ fn users_may_do_what_their_file_says_and_a_reload_counts_at_the_next_command() {
     // A wrong file changes nothing, whichever way it is read.
     fs::write(&file, "user default off\nuser app on >a +@raed\n").unwrap();
     node.signal("HUP");
-    let line = format!("{}:2: user \"app\": rule 3, \"+@raed\", names a category", file.display());
+    let line = format!("{}:2: rule 3 names a category", file.display());
     wait_for("the line is named", || node.log().contains(&line).then_some(()));
     assert!(error(&ops_client.run(&["ACL", "LOAD"])).contains(&line));
     assert_eq!(app_client.run(&["GET", "app:1"]), bulk("x"));

@@ -1,6 +1,6 @@
 //! Users from the files that the settings name.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -117,9 +117,10 @@ fn read(setting: &'static str, path: &Path) -> Result<String, UsersError> {
     Ok(text)
 }
 
-/// The users of an ACL file; else the number of a line, and what is wrong with it.
+/// The users of an ACL file; else the number of a line, and what is wrong with it. The error quotes
+/// no word: any of them may be a password with a typing error, or a part of one with a space.
 pub(super) fn parse(text: &str) -> Result<Vec<User>, (usize, String)> {
-    let (mut users, mut names) = (Vec::new(), BTreeSet::new());
+    let (mut users, mut names) = (Vec::new(), BTreeMap::new());
     for (number, line) in (1..).zip(text.lines()) {
         let wrong = |message: String| (number, message);
         let mut words = line.split_ascii_whitespace();
@@ -135,20 +136,12 @@ pub(super) fn parse(text: &str) -> Result<Vec<User>, (usize, String)> {
         if name.contains(char::is_control) {
             return Err(wrong("a name has no control characters".to_owned()));
         }
-        if !names.insert(name) {
-            return Err(wrong(format!("the user {name:?} is defined twice")));
+        if let Some(first) = names.insert(name, number) {
+            return Err(wrong(format!("this user is already defined in line {first}")));
         }
         let mut user = User::nobody(name);
         for (place, rule) in (1..).zip(words) {
-            // A rule may hold a password: it is named by its place where it could.
-            let may_hold_one = rule.starts_with(['>', '<', '#', '!']) || !is_plain(rule);
-            let shown = if may_hold_one {
-                format!("rule {place}")
-            } else {
-                format!("rule {place}, {rule:?},")
-            };
-            user.apply(rule)
-                .map_err(|message| wrong(format!("user {name:?}: {shown} {message}")))?;
+            user.apply(rule).map_err(|message| wrong(format!("rule {place} {message}")))?;
         }
         users.push(user);
         if users.len() > USERS_MAX {
@@ -156,9 +149,4 @@ pub(super) fn parse(text: &str) -> Result<Vec<User>, (usize, String)> {
         }
     }
     Ok(users)
-}
-
-/// Whether a rule begins as one that names commands, keys or channels.
-fn is_plain(rule: &str) -> bool {
-    rule.starts_with(['+', '-', '~', '%', '&', '(']) || rule.bytes().all(|b| b.is_ascii_lowercase())
 }

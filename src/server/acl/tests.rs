@@ -112,7 +112,9 @@ fn what_is_wrong_in_a_file_is_told_with_its_line_and_without_passwords() {
         ("&* &a", "write resetchannels before it"),
         ("%X~a", "is not one of %R~pattern"),
         ("(+get ~a)", "selectors"),
-        ("blah", "\"blah\", is no rule"),
+        ("secret", "rule 1 is no rule"),
+        (">a secret", "rule 2 is no rule"),
+        (">a -secret", "rule 2 names a command that does not exist here"),
         ("<absent", "rule 1 removes a password"),
         ("secret-Word", "rule 1 is no rule"),
         (&format!("#{hash}"), "64 hex digits"),
@@ -121,11 +123,12 @@ fn what_is_wrong_in_a_file_is_told_with_its_line_and_without_passwords() {
         let (line, message) = wrong(&format!("user a on\nuser b {rules}\n"));
         assert_eq!(line, 2);
         assert!(message.contains(part), "{rules}: {message}");
-        assert!(message.contains("user \"b\"") && !message.contains("secret"), "{message}");
+        assert!(!message.contains("secret"), "{message}");
     }
     let many = ">1 >2 >3 >4 >5 >6 >7 >8 >9";
     assert!(wrong(&format!("user a {many}")).1.contains("one password too many"));
     assert_eq!(wrong("user a on\nuser a off").0, 2);
+    assert!(!wrong("user a>secret blah").1.contains("secret"));
     assert!(wrong("acl a on").1.contains("begins with `user`"));
     assert!(wrong("user").1.contains("needs a name"));
 }
