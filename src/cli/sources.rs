@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::cli::failure::Failure;
 use crate::config::load::{FileText, Flag, Loaded, Machine, Sources, load, service_variables};
 use crate::persist::machine::{Folders, this_machine};
+use crate::types::text_file;
 
 /// The settings file that is read if it exists and no other is named.
 const DEFAULT_FILE: &str = "/etc/chickadee/chickadee.toml";
@@ -94,5 +95,6 @@ fn read(path: &Path) -> Result<String, Failure> {
     if size > FILE_MAX {
         return Err(fault("it is too large".to_owned()));
     }
-    fs::read_to_string(path).map_err(|error| fault(error.to_string()))
+    let bytes = fs::read(path).map_err(|error| fault(error.to_string()))?;
+    text_file::decode(&bytes).map(str::to_owned).map_err(|error| fault(format!("it {error}")))
 }

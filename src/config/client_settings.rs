@@ -119,7 +119,8 @@ pub(super) const CLIENT: &[Setting] = &[
         change: Change::Reload,
         doc: "The file with the passwords for AUTH, one in each line. A client gives any one of \
                them.",
-        more: "Use several lines, at most eight, to replace a password step by step. They are the \
+        more: "A line that begins with `#` is a comment. \
+               Use several lines, at most eight, to replace a password step by step. They are the \
                passwords of the user `default`, unless `client.acl_file` defines that user. Where \
                this is not set, the file `password` in `$CREDENTIALS_DIRECTORY` is used if there \
                is one.",

@@ -153,7 +153,7 @@ impl Kind {
                 let fits = (min..=max).contains(&number) || or.is_some_and(|(n, _)| n == number);
                 self.within(fits, Value::Count(number), text)
             }
-            Self::Switch => match text {
+            Self::Switch => match text.to_ascii_lowercase().as_str() {
                 "true" | "yes" | "on" | "1" => Ok(Value::Switch(true)),
                 "false" | "no" | "off" | "0" => Ok(Value::Switch(false)),
                 _ => Err(format!("neither true nor false: {text:?}")),
@@ -230,6 +230,9 @@ fn parse_path(text: &str) -> Result<Value, String> {
     if is_cluster_secret || is_pem || text.contains('\n') {
         return Err("takes the name of a file, and this looks like its content".to_owned());
     }
+    if text.starts_with("~/") {
+        return Err(format!("only a shell expands the ~ of {text:?}: write the whole path"));
+    }
     Ok(Value::Texts(vec![text.to_owned()]))
 }
 
@@ -259,8 +262,13 @@ fn parse_address(text: &str) -> Result<SocketAddr, String> {
 /// `host`, `host:port`, `[v6]`, `[v6]:port` or a bare v6 address, always given back with a port.
 fn parse_seed(text: &str) -> Result<String, String> {
     let wrong = || format!("not a seed: {text:?}; write host or host:port");
-    if text.parse::<SocketAddr>().is_ok() {
-        return Ok(text.to_owned());
+    if let Ok(address) = text.parse::<SocketAddr>() {
+        return if address.port() == 0 { Err(wrong()) } else { Ok(text.to_owned()) };
+    }
+    if let Some(host) = text.strip_suffix(&format!(":{SEED_PORT}"))
+        && host.parse::<std::net::Ipv6Addr>().is_ok()
+    {
+        return Err(format!("{text:?} is ambiguous: write [{host}]:{SEED_PORT} or [{text}]"));
     }
     let bare = text.trim_start_matches('[').trim_end_matches(']');
     if bare.parse::<std::net::Ipv6Addr>().is_ok() {
@@ -268,7 +276,7 @@ fn parse_seed(text: &str) -> Result<String, String> {
     }
     let (host, port) = text.split_once(':').unwrap_or((text, ""));
     let port = if port.is_empty() { Ok(SEED_PORT) } else { port.parse().map_err(|_| wrong()) }?;
-    if !is_host(host) || port == 0 {
+    if !is_host(host) || host.parse::<u16>().is_ok() || port == 0 {
         return Err(wrong());
     }
     Ok(format!("{host}:{port}"))
@@ -385,7 +393,7 @@ mod tests {
         assert_eq!(seed("::1").unwrap(), "[::1]:7401");
         assert_eq!(seed("[::1]:5").unwrap(), "[::1]:5");
         assert_eq!(seed("[fe80::2]").unwrap(), "[fe80::2]:7401");
-        for wrong in ["a:b", "a:0", "a b", ":7", "http://a"] {
+        for wrong in ["a:b", "a:0", "a b", ":7", "http://a", "7401", "127.0.0.1:0", "::1:7401"] {
             assert!(seed(wrong).is_err(), "{wrong}");
         }
     }
@@ -421,5 +429,11 @@ mod tests {
             assert_eq!(error, "takes the name of a file, and this looks like its content");
         }
         assert!(parse(Kind::Path, &format!("./{hex}")).is_ok());
+    }
+
+    #[test]
+    fn a_switch_has_any_case_and_a_path_has_no_tilde() {
+        assert_eq!(parse(Kind::Switch, "True"), Ok(Value::Switch(true)));
+        assert!(parse(Kind::Path, "~/cache").unwrap_err().contains("write the whole path"));
     }
 }

@@ -4,6 +4,7 @@ use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use thiserror::Error;
 
 use crate::limits::PASSWORDS_MAX;
+use crate::types::text_file;
 
 /// The digest of a password, so that neither its length nor a common beginning shows in the time of
 /// a comparison.
@@ -71,7 +72,9 @@ pub struct Passwords(pub(super) Vec<Hash>);
 #[non_exhaustive]
 pub enum PasswordsError {
     /// Nobody could log in.
-    #[error("holds no password: write one on a line of its own")]
+    #[error(
+        "holds no password: write one on a line of its own; a line that begins with # is a comment"
+    )]
     Empty,
     /// More than an exchange of passwords needs.
     #[error("holds more than {PASSWORDS_MAX} passwords: take the old ones out")]
@@ -79,19 +82,35 @@ pub enum PasswordsError {
 }
 
 impl Passwords {
-    /// The passwords of a file's text: every line that is not blank is one. A line break, of either
-    /// kind, is not part of it; spaces are.
+    /// The passwords of a file's text: each line that is neither blank nor a comment. A line
+    /// break, of either kind, is not part of it; spaces are.
     pub fn from_lines(text: &str) -> Result<Self, PasswordsError> {
-        let lines = text.split('\n').map(|line| line.trim_end_matches('\r'));
-        let lines = lines.filter(|line| !line.trim().is_empty());
-        let passwords: Vec<Hash> =
-            lines.take(PASSWORDS_MAX + 1).map(|line| Hash::of(line.as_bytes())).collect();
+        let lines = text_file::entries(text).take(PASSWORDS_MAX + 1);
+        let passwords: Vec<Hash> = lines.map(|(_, line)| Hash::of(line.as_bytes())).collect();
         match passwords.len() {
             0 => Err(PasswordsError::Empty),
             1..=PASSWORDS_MAX => Ok(Self(passwords)),
             _ => Err(PasswordsError::TooMany),
         }
     }
+}
+
+/// Returns the lines of a password file that may be read otherwise than they were meant: the number
+/// of each, and how it is read.
+pub(super) fn ambiguous_lines(text: &str) -> impl Iterator<Item = (usize, &'static str)> {
+    text_file::lines(text).filter_map(|(number, line)| {
+        let word = line.trim();
+        let reading = match word.strip_prefix('#') {
+            Some(rest) if rest.starts_with(|next: char| next != '#' && !next.is_whitespace()) => {
+                "it begins with #, so it is a comment and no password"
+            }
+            None if !word.is_empty() && word != line => {
+                "the spaces around it are part of the password"
+            }
+            _ => return None,
+        };
+        Some((number, reading))
+    })
 }
 
 #[cfg(test)]
@@ -125,5 +144,21 @@ mod tests {
         for wrong in ["", &hex[1..], &hex.to_uppercase(), &format!("{hex}0"), &"é".repeat(32)] {
             assert_eq!(Hash::from_hex(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_comment_or_a_byte_order_mark_is_no_password() {
+        let text = "\u{feff}\r\n# the cache\n#old\n  # indented\n\u{feff}se#cret\n";
+        let passwords = Passwords::from_lines(text).unwrap();
+        assert_eq!(passwords.0, [Hash::of(b"se#cret")]);
+        for none in ["\u{feff}", "# only this\n", "\u{feff}# only this\n"] {
+            assert_eq!(Passwords::from_lines(none).unwrap_err(), PasswordsError::Empty);
+        }
+    }
+
+    #[test]
+    fn lines_that_may_be_misread_are_reported() {
+        let text = "# a comment\n#word\nplain\r\nspaced \n \n###\n";
+        assert_eq!(ambiguous_lines(text).map(|(line, _)| line).collect::<Vec<_>>(), [2, 4]);
     }
 }

@@ -15,7 +15,7 @@ use thiserror::Error;
 use zeroize::Zeroizing;
 
 use super::mode_of;
-use crate::types::{ClusterName, NodeId};
+use crate::types::{ClusterName, NodeId, text_file};
 
 /// The fewest bytes that a secret may have.
 pub const SECRET_MIN: usize = 32;
@@ -113,6 +113,14 @@ impl Secret {
         if contents.len() > FILE_MAX {
             return Err(SecretError::TooLong);
         }
+        if let Some(encoding) = marked_encoding(contents) {
+            // Not removed: nodes that run with this file would no longer know the node.
+            tracing::warn!(
+                encoding,
+                "the secret begins with a byte-order mark, which is part of it: only nodes with \
+                 the very same file can connect"
+            );
+        }
         let trimmed = contents.trim_ascii();
         let bytes = from_hex(trimmed).unwrap_or_else(|| Zeroizing::new(trimmed.to_vec()));
         if bytes.len() < SECRET_MIN {
@@ -188,6 +196,14 @@ impl Secret {
             .expect("32 bytes are within what HKDF-SHA256 can give");
         key
     }
+}
+
+/// Returns the encoding that a byte-order mark at the start of a file announces.
+fn marked_encoding(contents: &[u8]) -> Option<&'static str> {
+    if contents.starts_with(text_file::BYTE_ORDER_MARK.as_bytes()) {
+        return Some("UTF-8");
+    }
+    text_file::is_utf16(contents).then_some("UTF-16")
 }
 
 fn first_word(key: &DerivedKey) -> u64 {
@@ -271,5 +287,14 @@ mod tests {
     #[test]
     fn a_secret_is_not_printed() {
         assert_eq!(format!("{:?}", secret()), "Secret(…)");
+    }
+
+    /// Running clusters derive their keys from such a file.
+    #[test]
+    fn a_byte_order_mark_is_noticed_and_stays_part_of_the_secret() {
+        let text = format!("\u{feff}{}", "07".repeat(SECRET_MIN));
+        assert_eq!(marked_encoding(text.as_bytes()), Some("UTF-8"));
+        assert_eq!(*Secret::parse(text.as_bytes()).unwrap().0, text.as_bytes());
+        assert_eq!(marked_encoding(secret().to_file_text().as_bytes()), None);
     }
 }

@@ -21,7 +21,7 @@ use crate::net::Net;
 use crate::persist::{aside, snapshot_file};
 use crate::tls::pem::{self, PemError};
 use crate::tls::{Secret, SecretError};
-use crate::types::ByteSize;
+use crate::types::{ByteSize, text_file};
 
 use super::facts::{
     CertificateFile, Facts, Folder, MachineFacts, NodeFacts, Port, PortState, Readable, Seed,
@@ -126,8 +126,8 @@ fn password(path: &Path) -> Readable {
             Readable::Denied
         }
         (Err(error), _) | (_, Err(error)) => Readable::Bad(format!("{}: {error}", path.display())),
-        (_, Ok(text)) if text.trim_ascii().is_empty() => {
-            Readable::Bad(format!("{} is empty", path.display()))
+        (_, Ok(text)) if let Some(why) = without_password(&text) => {
+            Readable::Bad(format!("{} {why}", path.display()))
         }
         (Ok(mode), Ok(_)) if mode & OTHERS != 0 => {
             let mode = mode & 0o777;
@@ -137,6 +137,15 @@ fn password(path: &Path) -> Readable {
             ))
         }
         (Ok(_), Ok(_)) => Readable::Good,
+    }
+}
+
+/// Returns why the content of a password file yields no password, if that is so.
+fn without_password(bytes: &[u8]) -> Option<String> {
+    match text_file::decode(bytes) {
+        Ok(text) if text_file::entries(text).next().is_some() => None,
+        Ok(_) => Some("is empty, or holds only comments".to_owned()),
+        Err(error) => Some(error.to_string()),
     }
 }
 

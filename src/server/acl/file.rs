@@ -12,8 +12,9 @@ use crate::config::keys;
 use crate::limits::{ACL_FILE_MAX, USERS_MAX};
 use crate::server::acl::Users;
 use crate::server::acl::user::{DEFAULT, User};
-use crate::server::password::{Passwords, PasswordsError};
+use crate::server::password::{Passwords, PasswordsError, ambiguous_lines};
 use crate::tls::mode_of;
+use crate::types::text_file::{self, EncodingError};
 
 /// Why there are no users. The node must not start with it; a running one stays as it was.
 #[derive(Debug, Error)]
@@ -36,6 +37,16 @@ pub enum UsersError {
         setting: &'static str,
         /// The file.
         path: PathBuf,
+    },
+    /// A file is not UTF-8.
+    #[error("{setting} {}: {source}", path.display())]
+    Encoding {
+        /// The setting that names it.
+        setting: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: EncodingError,
     },
     /// The password file gives none.
     #[error("{} {}: {source}", keys::PASSWORD_FILE, path.display())]
@@ -73,6 +84,10 @@ impl Users {
         let passwords = match &config.password_file {
             Some(path) => {
                 let text = read(keys::PASSWORD_FILE, path)?;
+                for (line, reading) in ambiguous_lines(&text) {
+                    let file = path.display();
+                    tracing::warn!(%file, line, reading, "password file has an ambiguous line");
+                }
                 let passwords = Passwords::from_lines(&text);
                 let wrong = |source| UsersError::Passwords { path: path.clone(), source };
                 Some(passwords.map_err(wrong)?)
@@ -109,28 +124,25 @@ fn read(setting: &'static str, path: &Path) -> Result<String, UsersError> {
         let (file, mode) = (path.display(), format!("{mode:03o}"));
         tracing::warn!(%file, mode, "a file of passwords is open to other users: run chmod 600");
     }
-    let mut text = String::new();
-    file.take(ACL_FILE_MAX + 1).read_to_string(&mut text).map_err(failed)?;
-    if text.len() as u64 > ACL_FILE_MAX {
-        return Err(UsersError::TooLarge { setting, path: path.to_owned() });
+    let mut bytes = Vec::new();
+    file.take(ACL_FILE_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
+    let path = path.to_owned();
+    if bytes.len() as u64 > ACL_FILE_MAX {
+        return Err(UsersError::TooLarge { setting, path });
     }
-    Ok(text)
+    let text = text_file::decode(&bytes);
+    text.map(str::to_owned).map_err(|source| UsersError::Encoding { setting, path, source })
 }
 
 /// The users of an ACL file; else the number of a line, and what is wrong with it. The error quotes
 /// no word: any of them may be a password with a typing error, or a part of one with a space.
 pub(super) fn parse(text: &str) -> Result<Vec<User>, (usize, String)> {
     let (mut users, mut names) = (Vec::new(), BTreeMap::new());
-    for (number, line) in (1..).zip(text.lines()) {
+    for (number, line) in text_file::entries(text) {
         let wrong = |message: String| (number, message);
         let mut words = line.split_ascii_whitespace();
-        match words.next() {
-            None => continue,
-            Some(word) if word.starts_with('#') => continue,
-            Some("user") => {}
-            Some(_) => {
-                return Err(wrong("a line begins with `user`, or with # and is none".into()));
-            }
+        if words.next() != Some("user") {
+            return Err(wrong("a line begins with `user`, or with # and is none".into()));
         }
         let name = words.next().ok_or_else(|| wrong("`user` needs a name".to_owned()))?;
         if name.contains(char::is_control) {

@@ -105,6 +105,8 @@ fn what_is_wrong_in_a_file_is_told_with_its_line_and_without_passwords() {
     let hash = "0".repeat(63);
     for (rules, part) in [
         ("+nope", "names a command that does not exist here"),
+        ("-flushal", "names a command that does not exist here"),
+        ("on # the shop", "rule 2 begins a comment"),
         ("+@nope", "names a category that does not exist"),
         ("+client|nope", "names a subcommand that does not exist here"),
         ("+select|0", "names an argument"),
@@ -144,4 +146,11 @@ fn a_line_of_the_list_makes_the_same_user() {
         let again = users(&line);
         assert_eq!(again.get("u").unwrap().line(), line);
     }
+}
+
+#[test]
+fn a_file_that_was_written_for_redis_is_read() {
+    let users = users("\u{feff}user u on >x ~* &* alldbs +@all -flushall -shutdown -replicaof\r\n");
+    let user = users.log_in(b"u", b"x").unwrap();
+    assert_eq!((may(user, "get a"), may(user, "flushall")), (Ok(()), Err(Denied::Command)));
 }

@@ -35,6 +35,31 @@ pub(super) const CATEGORIES: [&str; 21] = [
     "scripting",
 ];
 
+/// Commands that files written for Redis often deny, and that may not exist here. Any other unknown
+/// name is refused: a misspelt denial would leave the command allowed.
+const ONLY_IN_REDIS: &[&str] = &[
+    "bgrewriteaof",
+    "bgsave",
+    "debug",
+    "failover",
+    "fcall",
+    "fcall_ro",
+    "function",
+    "migrate",
+    "module",
+    "move",
+    "pfdebug",
+    "pfselftest",
+    "psync",
+    "replconf",
+    "replicaof",
+    "save",
+    "shutdown",
+    "slaveof",
+    "swapdb",
+    "sync",
+];
+
 /// Who a connection belongs to, and what it may do.
 #[derive(Clone, Debug)]
 pub struct User {
@@ -196,8 +221,9 @@ impl User {
             "allcommands" | "+@all" => self.put_all_commands(true),
             "nocommands" | "-@all" => self.put_all_commands(false),
             "reset" => *self = Self::nobody(&self.name),
-            // Redis writes these into its own files; what they are about is not there.
-            "sanitize-payload" | "skip-sanitize-payload" => {}
+            // Redis and Valkey write these into their own files; they change nothing here.
+            "sanitize-payload" | "skip-sanitize-payload" | "alldbs" => {}
+            "#" => return Err("begins a comment, which needs a line of its own".to_owned()),
             "clearselectors" => return Err(NO_SELECTORS.to_owned()),
             _ => return self.apply_with_value(rule),
         }
@@ -290,7 +316,11 @@ impl User {
                     .for_each(|row| self.rights.commands.put(row, allowed));
             }
         } else {
-            self.rights.commands.put(find(&name)?, allowed);
+            match find(&name) {
+                Ok(row) => self.rights.commands.put(row, allowed),
+                Err(_) if !allowed && ONLY_IN_REDIS.contains(&name.as_str()) => {}
+                Err(error) => return Err(error),
+            }
         }
         // A later rule for the same thing stands for all earlier ones; one for a command also for
         // those of its subcommands.
