@@ -21,7 +21,7 @@ use tracing_subscriber::{Layer, Registry, fmt, reload};
 
 use crate::cli::failure::Failure;
 use crate::config::keys;
-use crate::config::{LogConfig, LogFormat};
+use crate::config::{LogConfig, LogFormat, log_filter};
 use crate::metrics::LogMessages;
 
 /// What is logged, to be changed in a running process.
@@ -30,16 +30,16 @@ pub(super) struct Level(reload::Handle<Targets, Registry>);
 impl Level {
     /// Logs what the settings ask for from now on.
     pub(super) fn set(&self, config: &LogConfig) {
-        let filter: Targets = config.level.parse().unwrap_or_default();
-        if let Err(error) = self.0.reload(filter) {
-            tracing::debug!(%error, "the log level stays");
+        let reload = |filter| self.0.reload(filter).map_err(|error| error.to_string());
+        if let Err(error) = log_filter::parse(&config.level).and_then(reload) {
+            tracing::warn!(%error, "the log level stays");
         }
     }
 }
 
 /// Logs events for the rest of the process; a second call changes nothing.
 pub(super) fn start(config: &LogConfig) -> Result<Level, Failure> {
-    let filter: Targets = config.level.parse().unwrap_or_default();
+    let filter = log_filter::parse(&config.level).map_err(Failure::Usage)?;
     let (filter, handle) = reload::Layer::new(filter);
     let counted = Counted(LogMessages::of_process());
     let layer = shape(config.format)?.and_then(counted).with_filter(filter);

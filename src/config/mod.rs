@@ -9,6 +9,7 @@ mod client_settings;
 pub mod describe;
 pub mod keys;
 pub mod load;
+pub mod log_filter;
 mod relations;
 pub mod setting;
 pub mod settings;

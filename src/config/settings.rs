@@ -541,6 +541,9 @@ const AFTER_CLIENT: &[Setting] = &[
         default: "info",
         change: Change::Reload,
         doc: "What is logged, such as `info` or `info,chickadee::transport=debug`.",
+        more: "The levels of Redis are accepted too: `nothing` is `off`, `warning` is `warn`, \
+               `notice` is `info`, and `verbose` is `debug`. Without a level of its own, a target \
+               has the general level, or `info` if there is none.",
         put: |c, v| c.log.level = v.text().unwrap_or_default(),
         get: |c| text(Some(&c.log.level)),
         ..BLANK

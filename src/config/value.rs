@@ -7,8 +7,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tracing_subscriber::filter::Targets;
-
+use crate::config::log_filter;
 use crate::types::units::{format_span, parse_span};
 use crate::types::{ByteSize, NodeName, Notices};
 
@@ -183,10 +182,7 @@ impl Kind {
             Self::Choice(words) if !words.contains(&text) => {
                 Err(format!("{text:?} is none of {}", words.join(", ")))
             }
-            Self::Filter => match text.parse::<Targets>() {
-                Ok(_) => Ok(Value::Texts(vec![text.to_owned()])),
-                Err(error) => Err(format!("not a filter of log levels: {text:?} ({error})")),
-            },
+            Self::Filter => log_filter::parse(text).map(|_| Value::Texts(vec![text.to_owned()])),
             Self::Path => parse_path(text),
             Self::Choice(_) | Self::Notices | Self::Addresses | Self::Seeds | Self::Hosts => {
                 Ok(Value::Texts(vec![text.to_owned()]))
