@@ -102,6 +102,12 @@ impl Mailbox {
         Mail::Messages(messages)
     }
 
+    /// Discards the messages and returns to RESP2, for `RESET`.
+    pub fn reset(&self) {
+        self.set_proto(Proto::Resp2);
+        *lock(&self.waiting) = Waiting::default();
+    }
+
     /// Whether messages were lost: it takes no more.
     pub(super) fn is_over(&self) -> bool {
         lock(&self.waiting).is_over

@@ -4,7 +4,6 @@
 //! A key is noted when a client reads it. The first event of the key tells its clients and ends the
 //! note, as in Redis.
 
-use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -49,12 +48,12 @@ struct State {
 pub enum ToldTo {
     /// The client itself, if it speaks RESP3.
     Itself(Arc<Mailbox>),
-    /// Another client, as long as it listens to [`INVALIDATE`].
+    /// Another client, while it speaks RESP3 or listens to [`INVALIDATE`].
     Other {
         /// Its number.
         client: u64,
-        /// Something that is there as long as the client.
-        life: Weak<dyn Any + Send + Sync>,
+        /// Its mailbox, which exists as long as the client does.
+        mailbox: Weak<Mailbox>,
         /// Where the client itself hears that the other one has gone.
         own: Arc<Mailbox>,
     },
@@ -75,14 +74,16 @@ struct Keeper {
 
 impl Tracked {
     /// A client keeps values from now on. With prefixes it is told of all keys that begin with one
-    /// of them, without any of those that it reads.
+    /// of them, without any of those that it reads. A client that was tracked already retains its
+    /// keys, and `prefixes` must include its former ones.
     pub(super) fn begin(&self, client: u64, to: ToldTo, prefixes: Vec<Bytes>) {
         let mut state = lock(&self.state);
         for prefix in &prefixes {
             let of_length = state.prefixes.entry(prefix.len()).or_default();
             of_length.entry(prefix.clone()).or_default().insert(client);
         }
-        state.clients.insert(client, Keeper { to, prefixes, keys: BTreeSet::new() });
+        let keys = state.clients.remove(&client).map(|keeper| keeper.keys).unwrap_or_default();
+        state.clients.insert(client, Keeper { to, prefixes, keys });
         self.count(&state);
     }
 
@@ -225,21 +226,24 @@ impl State {
 impl Keeper {
     /// Tells it to forget a key, or all.
     fn tell(&self, name: Option<&[u8]>, tell_other: &TellOther<'_>) {
+        let speaks_resp3 = |mailbox: &Mailbox| mailbox.proto() == Proto::Resp3;
         match &self.to {
-            ToldTo::Itself(mailbox) if mailbox.proto() == Proto::Resp3 => forget(mailbox, name),
-            ToldTo::Other { client, life, .. } if life.strong_count() > 0 => {
-                tell_other(*client, name);
-            }
-            ToldTo::Other { client, own, .. } if own.proto() == Proto::Resp3 => {
-                let mut out = Vec::new();
-                let mut message = Encoder::new(&mut out, Proto::Resp3);
-                message.push(2);
-                message.bulk("tracking-redir-broken");
-                message.integer(i64::try_from(*client).unwrap_or(i64::MAX));
-                own.tell(out.into());
-            }
+            ToldTo::Itself(mailbox) if speaks_resp3(mailbox) => forget(mailbox, name),
             // RESP2 has no way to say it.
-            ToldTo::Itself(_) | ToldTo::Other { .. } => {}
+            ToldTo::Itself(_) => {}
+            ToldTo::Other { client, mailbox, own } => match mailbox.upgrade() {
+                Some(mailbox) if speaks_resp3(&mailbox) => forget(&mailbox, name),
+                Some(_) => tell_other(*client, name),
+                None if speaks_resp3(own) => {
+                    let mut out = Vec::new();
+                    let mut message = Encoder::new(&mut out, Proto::Resp3);
+                    message.push(2);
+                    message.bulk("tracking-redir-broken");
+                    message.integer(i64::try_from(*client).unwrap_or(i64::MAX));
+                    own.tell(out.into());
+                }
+                None => {}
+            },
         }
     }
 }
@@ -311,8 +315,9 @@ mod tests {
         let tracked = Tracked::default();
         let (own, other) = (Arc::new(Mailbox::new(1, usize::MAX)), Mailbox::new(2, usize::MAX));
         own.set_proto(Proto::Resp3);
-        let alive: Arc<dyn Any + Send + Sync> = Arc::new(());
-        let to = ToldTo::Other { client: 2, life: Arc::downgrade(&alive), own: Arc::clone(&own) };
+        let alive = Arc::new(Mailbox::new(2, usize::MAX));
+        let mailbox = Arc::downgrade(&alive);
+        let to = ToldTo::Other { client: 2, mailbox, own: Arc::clone(&own) };
         tracked.begin(1, to, vec![Bytes::from_static(b"user:")]);
         assert_eq!(tracked.prefixes(), 1);
         let tell_other = |client, name: Option<&[u8]>| {
@@ -348,5 +353,15 @@ mod tests {
         assert_eq!((tracked.counts(), lock(&tracked.state).bytes), ((0, 0), 0));
         let Mail::Messages(told) = mailbox.take(usize::MAX) else { panic!("they were lost") };
         assert_eq!(told.len(), many - left, "who kept them knows");
+    }
+
+    #[test]
+    fn a_client_that_begins_again_retains_its_keys() {
+        let tracked = Tracked::default();
+        keeper(&tracked, 1, Proto::Resp3, &[]);
+        tracked.note(1, b"a", NOBODY);
+        let mailbox = keeper(&tracked, 1, Proto::Resp3, &[]);
+        tracked.forget(NOBODY);
+        assert_eq!(told(&mailbox), ">2 $10 invalidate _ ");
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot};
 
+use crate::channels::Mailbox;
 use crate::command::table;
 use crate::limits;
 use crate::places::{Place, Places, Source};
@@ -65,6 +66,7 @@ pub struct Client {
     drop: Notify,
     dismissal: OnceLock<Dismissal>,
     listening: Mutex<Listening>,
+    mailbox: OnceLock<Arc<Mailbox>>,
     moving: Moving,
     /// Ends the command with which it waits.
     unblock: Mutex<Option<oneshot::Sender<Unblocked>>>,
@@ -190,6 +192,7 @@ impl Clients {
             drop: Notify::new(),
             dismissal: OnceLock::new(),
             listening: Mutex::default(),
+            mailbox: OnceLock::new(),
             moving: Moving::default(),
             unblock: Mutex::default(),
         });
@@ -284,6 +287,11 @@ impl Client {
     /// Whether it wants to know before the node stops.
     pub(super) const fn moving(&self) -> &Moving {
         &self.moving
+    }
+
+    /// Returns its mailbox. The first call creates it, for `limit` bytes.
+    pub(super) fn mailbox(&self, limit: usize) -> &Arc<Mailbox> {
+        self.mailbox.get_or_init(|| Arc::new(Mailbox::new(self.id, limit)))
     }
 
     /// What it listens to.

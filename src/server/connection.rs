@@ -30,7 +30,7 @@ use crate::server::redirects::Redirects;
 use crate::server::replies::Replies;
 use crate::server::requests::{Ahead, Requests, Stop, is_attack, request_limits};
 use crate::server::running::is_long;
-use crate::server::session::{Answers, Session};
+use crate::server::session::Session;
 use crate::server::signals::{has_mail, told};
 use crate::server::stats::{BatchCounts, Route};
 use crate::server::transaction::waits;
@@ -538,7 +538,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Starts the request at this place of the group; its reply is in `replies`, or will be.
     fn start(&mut self, at: usize, one: &Ahead) -> (Option<&'static Row>, After) {
-        let was_off = self.session.answers == Answers::Off;
+        let answers = self.session.answers;
         let mut wanted = self.session.answers_next();
         let from = self.replies.ready.len();
         let mut args = Args::new();
@@ -574,7 +574,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 after = followed;
                 self.is_wide |= row.is_wide() || waits(row);
                 self.counts.count(row, route);
-                wanted |= was_off && self.session.answers == Answers::On;
+                wanted |= self.session.resumes_answers(answers, row, &args);
             }
             Err(ref refused) => {
                 self.readings.end_lap(self.server);

@@ -10,10 +10,11 @@ use crate::command::channel::check_name;
 use crate::command::{CommandError, Id, Row, glob};
 use crate::limits::{MAILBOX_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
 use crate::resp::{Encoder, errors};
-use crate::server::Port;
 use crate::server::acl::User;
+use crate::server::clients::Client;
 use crate::server::local::{Context, Refusal};
 use crate::server::session::Session;
+use crate::server::{Port, Server};
 use crate::types::channel::{ByKind, ChannelKind};
 
 /// What listening to a name takes beside its bytes, here and where messages are given out.
@@ -143,17 +144,21 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Where messages for the client wait.
+/// Returns the client's mailbox, whose messages the connection sends from now on.
 pub(super) fn mailbox(context: &mut Context<'_>) -> Arc<Mailbox> {
     let Context { server, client, session, .. } = context;
     let mailbox = session.mailbox.get_or_insert_with(|| {
-        let limit = server.live().config.output_buffer_limit.0;
-        let limit = usize::try_from(limit).unwrap_or(usize::MAX).min(MAILBOX_MAX);
-        let mailbox = Mailbox::new(client.id(), limit);
+        let mailbox = mailbox_of(client, server);
         mailbox.set_proto(session.proto);
-        Arc::new(mailbox)
+        Arc::clone(mailbox)
     });
     Arc::clone(mailbox)
+}
+
+/// Returns the mailbox of any client. It speaks RESP3 only while its connection reads it.
+pub(super) fn mailbox_of<'c>(client: &'c Client, server: &Server) -> &'c Arc<Mailbox> {
+    let limit = server.live().config.output_buffer_limit.0;
+    client.mailbox(usize::try_from(limit).unwrap_or(usize::MAX).min(MAILBOX_MAX))
 }
 
 /// Writes the messages that wait for a client, before what tells it of a change.

@@ -239,8 +239,9 @@ fn hello(args: &[&[u8]], context: &mut Context<'_>, out: &mut Vec<u8>) -> Result
     }
     listening::put_mail(context.session, &mut Encoder::new(out, context.session.proto));
     context.session.proto = proto;
-    if let Some(mailbox) = &context.session.mailbox {
-        mailbox.set_proto(proto);
+    // In RESP3 another client may redirect its invalidations here at any time.
+    if proto == Proto::Resp3 || context.session.mailbox.is_some() {
+        listening::mailbox(context).set_proto(proto);
     }
     context.client.show(|shown| shown.proto = proto);
     introduce(context, &mut Encoder::new(out, proto));
@@ -280,7 +281,11 @@ fn look_on(context: &mut Context<'_>) {
 
 fn reset(context: &mut Context<'_>) {
     *context.client.listening() = Listening::default();
+    let mailbox = context.session.mailbox.take();
     *context.session = Session::new(&context.server.live());
+    if let Some(mailbox) = mailbox {
+        mailbox.reset();
+    }
     let user = context.session.authenticated.then(|| DEFAULT.to_owned());
     context.client.show(|shown| {
         shown.user = user;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::channels::Mailbox;
+use crate::command::{Id, Row};
 use crate::resp::Proto;
 use crate::server::Live;
 use crate::server::acl::User;
@@ -40,7 +41,7 @@ pub(super) struct Session {
     pub(super) watched_bytes: usize,
     /// Gets the database of before, if a transaction with a `SELECT` does not run.
     pub(super) former_db: Option<oneshot::Receiver<Db>>,
-    /// Where its messages wait, once it has listened to a channel.
+    /// Where its messages wait, once it may get any.
     pub(super) mailbox: Option<Arc<Mailbox>>,
     /// Whether it listens to any channel.
     pub(super) is_listening: bool,
@@ -125,6 +126,18 @@ impl Session {
 
     fn weigh(&mut self) {
         self.is_free = self.authenticated && self.user.is_free();
+    }
+
+    /// Returns whether the request that just ran turned replies on, which were as `before`. Then it
+    /// is answered itself.
+    pub(super) fn resumes_answers(&self, before: Answers, row: &Row, args: &[&[u8]]) -> bool {
+        match (before, args) {
+            (Answers::Off, _) => self.answers == Answers::On,
+            (Answers::SkipNext, [_, _, mode]) => {
+                row.id == Id::ClientReply && mode.eq_ignore_ascii_case(b"on")
+            }
+            _ => false,
+        }
     }
 
     /// Whether the reply of the next request is sent.

@@ -1,17 +1,15 @@
 //! `CLIENT TRACKING` and its kin: a client keeps values itself, and is told when they change. See
 //! <https://redis.io/docs/latest/commands/client-tracking/>.
 
-use std::any::Any;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
-use crate::channels::{Channels, ToldTo};
+use crate::channels::{Channels, Mailbox, ToldTo};
 use crate::command::number::parse_integer;
 use crate::command::{Flags, Id, Row, Runs, parse};
 use crate::limits::{PREFIX_MAX, PREFIXES_MAX};
 use crate::resp::Encoder;
-use crate::server::clients::Client;
 use crate::server::listening;
 use crate::server::local::{Context, Refusal, SYNTAX, on_or_off};
 
@@ -39,7 +37,7 @@ struct Options {
 #[derive(Clone, Debug)]
 struct Redirect {
     client: u64,
-    life: Weak<Client>,
+    mailbox: Weak<Mailbox>,
 }
 
 /// Which keys a client is told of.
@@ -163,7 +161,10 @@ fn other_client(id: &[u8], context: &Context<'_>) -> Result<Redirect, Refusal> {
     let found = all.iter().find(|client| client.id() == id);
     let text = "ERR The client ID you want redirect to does not exist";
     let found = found.ok_or(Refusal::Fixed(text))?;
-    Ok(Redirect { client: id, life: Arc::downgrade(found) })
+    Ok(Redirect {
+        client: id,
+        mailbox: Arc::downgrade(listening::mailbox_of(found, context.server)),
+    })
 }
 
 impl Tracking {
@@ -220,15 +221,16 @@ pub(super) fn switch(
     let own = listening::mailbox(context);
     let to = match &options.redirect {
         None => ToldTo::Itself(own),
-        Some(Redirect { client, life }) => {
-            let life: Weak<dyn Any + Send + Sync> = life.clone();
-            ToldTo::Other { client: *client, life, own }
+        Some(Redirect { client, mailbox }) => {
+            ToldTo::Other { client: *client, mailbox: Weak::clone(mailbox), own }
         }
     };
-    // The old state gives up the client's place when it is dropped.
-    context.session.tracking = None;
     channels.track(client, to, options.prefixes.clone());
-    context.session.tracking = Some(Tracking { client, channels, options, is_exception: false });
+    match &mut context.session.tracking {
+        // Dropping the former state would forget the keys that the client still caches.
+        Some(tracking) => tracking.options = options,
+        none => *none = Some(Tracking { client, channels, options, is_exception: false }),
+    }
     Ok(())
 }
 
@@ -286,7 +288,7 @@ pub(super) fn describe(context: &Context<'_>, reply: &mut Encoder<'_>) {
             if options.has_noloop {
                 flags.push("noloop");
             }
-            if options.redirect.as_ref().is_some_and(|to| to.life.strong_count() == 0) {
+            if options.redirect.as_ref().is_some_and(|to| to.mailbox.strong_count() == 0) {
                 flags.push("broken_redirect");
             }
             prefixes = &options.prefixes;

@@ -1,6 +1,8 @@
 //! Commands about clients, beside `redis-server`.
 
-use super::Pair;
+use chickadee::resp::Reply;
+
+use super::{Pair, Side};
 
 #[test]
 fn clients_and_what_is_told_of_them() {
@@ -72,4 +74,49 @@ fn wrong_words_about_clients_are_refused() {
          client foo
          client",
     );
+}
+
+#[test]
+fn the_same_replies_are_left_out() {
+    let Some(pair) = Pair::start() else { return };
+    let modes = ["client reply on", "client reply off", "client reply skip", "client reply foo"];
+    for first in modes {
+        for second in modes {
+            let lines = format!("{first}\r\n{second}\r\necho 1\r\necho 2\r\nclient reply on\r\n");
+            pair.same_stream(lines.as_bytes());
+        }
+    }
+}
+
+/// Each story is what the client that gets the invalidations does before and after the redirect.
+#[test]
+fn invalidations_reach_a_resp3_client_that_has_not_subscribed() {
+    let Some(pair) = Pair::with_cluster() else { return };
+    let ask = |side: &mut Side, lines: &str| {
+        side.ask(format!("{lines}\n").as_bytes(), lines.lines().count())
+    };
+    let stories = [
+        ("hello 3", "ping"),
+        ("ping", "hello 3"),
+        ("hello 3", "reset\nhello 3"),
+        ("hello 3", "multi\nhello 3\nexec"),
+    ];
+    for address in pair.addresses {
+        for (number, (before, after)) in stories.into_iter().enumerate() {
+            let [mut reader, mut told] = [address; 2].map(Side::connect);
+            let id = Reply::decode(&ask(&mut told, "client id")).unwrap().unwrap().0;
+            let Reply::Integer(id) = id else { panic!("{id:?}") };
+            ask(&mut told, before);
+            let track = format!("client tracking on redirect {id}");
+            ask(&mut reader, &track);
+            ask(&mut told, after);
+            // Turning it on again forgets nothing.
+            ask(&mut reader, &format!("get k{number}\n{track}\nset k{number} v"));
+            let key = format!(">2\r\n$10\r\ninvalidate\r\n*1\r\n$2\r\nk{number}\r\n");
+            // A node that has just begun to follow events invalidates everything.
+            let all = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
+            let message = String::from_utf8(told.ask(b"", 1)).unwrap();
+            assert!(message == key || message == all, "{before}, {after}: {message}");
+        }
+    }
 }
