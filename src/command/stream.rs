@@ -25,9 +25,24 @@ enum NewId {
     Exactly(EntryId),
 }
 
+/// Entries that Redis keeps in one node of a stream at most: `stream-node-max-entries`.
+const NODE_ENTRIES: usize = 100;
+/// Bytes at which Redis begins another node: `stream-node-max-bytes`.
+const NODE_BYTES: usize = 4096;
+/// The `LIMIT` of a trim with `~` that names none, as in Redis.
+const DEFAULT_LIMIT: usize = 100 * NODE_ENTRIES;
+
+/// A removal of entries from the beginning of a stream.
+#[derive(Clone, Copy, Debug)]
+struct Trim {
+    threshold: Threshold,
+    /// The most entries that may go.
+    limit: usize,
+}
+
 /// Which entries go.
 #[derive(Clone, Copy, Debug)]
-enum Trim {
+enum Threshold {
     /// The first ones above so many.
     Above(usize),
     /// Those before an id.
@@ -94,38 +109,53 @@ impl Trim {
             _ => (false, args),
         };
         let (threshold, mut rest) = args.split_first().ok_or(CommandError::Syntax)?;
-        let trim = if name.eq_ignore_ascii_case(b"MAXLEN") {
+        let threshold = if name.eq_ignore_ascii_case(b"MAXLEN") {
             let most = usize::try_from(parse_integer(threshold)?);
             let negative = |_| CommandError::Refused("ERR The MAXLEN argument must be >= 0.");
-            Self::Above(most.map_err(negative)?)
+            Threshold::Above(most.map_err(negative)?)
         } else {
-            Self::Before(parse_id(threshold, 0)?)
+            Threshold::Before(parse_id(threshold, 0)?)
         };
-        // All of them may go: a limit is for servers on which that takes long.
+        let mut limit = if is_about { DEFAULT_LIMIT } else { usize::MAX };
         if let [option, count, behind @ ..] = rest
             && option.eq_ignore_ascii_case(b"LIMIT")
         {
-            if parse_integer(count)? < 0 {
-                return Err(CommandError::Refused("ERR The LIMIT argument must be >= 0."));
-            }
+            let negative = |_| CommandError::Refused("ERR The LIMIT argument must be >= 0.");
+            let count = usize::try_from(parse_integer(count)?).map_err(negative)?;
             if !is_about {
                 let text = "ERR syntax error, LIMIT cannot be used without the special ~ option";
                 return Err(CommandError::Refused(text));
             }
+            limit = if count == 0 { usize::MAX } else { count };
             rest = behind;
         }
-        Ok((trim, rest))
+        Ok((Self { threshold, limit }, rest))
     }
 
     /// How many entries go from the beginning.
     fn count(self, stream: StreamRef<'_>) -> usize {
-        match self {
-            Self::Above(most) => stream.len().saturating_sub(most),
-            Self::Before(id) => {
-                stream.from(EntryId::FIRST).take_while(|(other, _)| *other < id).count()
+        let due = match self.threshold {
+            Threshold::Above(most) => stream.len().saturating_sub(most),
+            Threshold::Before(id) => {
+                let before = stream.from(EntryId::FIRST).take_while(|(other, _)| *other < id);
+                before.take(self.limit.saturating_add(1)).count()
             }
+        };
+        if due <= self.limit { due } else { in_whole_nodes(stream, self.limit) }
+    }
+}
+
+/// Returns how many of the first `limit` entries would fill whole nodes in Redis, which removes no
+/// part of a node under a limit.
+fn in_whole_nodes(stream: StreamRef<'_>, limit: usize) -> usize {
+    let (mut whole, mut bytes) = (0_usize, 0_usize);
+    for (count, (_, entry)) in (1..=limit).zip(stream.from(EntryId::FIRST)) {
+        bytes = bytes.saturating_add(entry.len());
+        if count.saturating_sub(whole) == NODE_ENTRIES || bytes >= NODE_BYTES {
+            (whole, bytes) = (count, 0);
         }
     }
+    whole
 }
 
 fn is_trim(name: &[u8]) -> bool {

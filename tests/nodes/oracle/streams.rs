@@ -55,6 +55,33 @@ fn entries() {
 }
 
 #[test]
+fn a_trim_removes_no_more_than_its_limit() {
+    let Some(mut pair) = Pair::start() else { return };
+    for id in 1..=11_000 {
+        pair.script(&format!("xadd s {id} f v"));
+    }
+    pair.script(
+        "xtrim s maxlen ~ 0 limit 1
+         xtrim s maxlen ~ 0 limit 99
+         xtrim s maxlen ~ 0 limit 100
+         xtrim s minid ~ 9000 limit 250
+         xadd s maxlen ~ 5 limit 100 11001 f v
+         xadd s minid ~ 9000 limit 10 11002 f v
+         xlen s
+         copy s t
+         xtrim s maxlen ~ 0
+         xtrim t maxlen ~ 0 limit 0
+         xtrim s maxlen ~ 0 limit -1
+         xtrim s maxlen 0",
+    );
+    let large = "v".repeat(5000);
+    for id in 1..=5 {
+        pair.script(&format!("xadd large {id} f {large}"));
+    }
+    pair.script("xtrim large maxlen ~ 0 limit 2");
+}
+
+#[test]
 fn reading_behind_ids() {
     run("xadd s 1-1 a 1
          xadd s 2-1 a 2 b 3
