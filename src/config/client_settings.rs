@@ -227,6 +227,18 @@ pub(super) const CLIENT: &[Setting] = &[
         ..BLANK
     },
     Setting {
+        key: "client.moving_address",
+        kind: Kind::Switch,
+        default: "false",
+        doc: "Whether a node that stops names another node to its clients (`MOVING`).",
+        more: "Without an address, clients reconnect to the one that they were given. Turn it on \
+               only if every client can reach the `client.advertise` address of every node: not \
+               behind a load balancer or NAT. An IPv6 address is never named.",
+        put: |c, v| c.client.moving_address = v.switch(),
+        get: |c| Value::Switch(c.client.moving_address),
+        ..BLANK
+    },
+    Setting {
         key: "client.danger_allow_anonymous",
         kind: Kind::Switch,
         default: "false",

@@ -330,6 +330,8 @@ pub struct ClientConfig {
     pub buffers_limit: ByteSize,
     /// `client.max_value_size`.
     pub max_value_size: ByteSize,
+    /// `client.moving_address`: name another node in `MOVING`.
+    pub moving_address: bool,
     /// `client.danger_allow_anonymous`: listen beyond loopback without a password.
     pub danger_allow_anonymous: bool,
 }

@@ -190,9 +190,31 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
     }
 }
 
+/// A client behind a load balancer or NAT cannot reach the address of another node.
+#[test]
+fn by_default_a_node_that_stops_names_no_address() {
+    let mut cluster = Cluster::started(2, &[]);
+    let [mut without, mut with] = ["none", "internal-ip"].map(|kind| {
+        let mut client = cluster.client(0);
+        let ask = format!("CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type {kind}");
+        for line in ["HELLO 3", &ask, &format!("CLIENT SETNAME {kind}")] {
+            client.send(&words(line)).unwrap();
+        }
+        wait_for("the node has read the request", || {
+            let clients = cluster.client(0).run(&words("CLIENT LIST")).text()?;
+            clients.contains(&format!("name={kind}")).then_some(())
+        });
+        client
+    });
+    assert_eq!(cluster.nodes[0].terminate(), Some(0));
+    let heard = without.rest();
+    assert!(heard.ends_with(">4\r\n$6\r\nMOVING\r\n:1\r\n:30\r\n_\r\n"), "{heard}");
+    assert!(!with.rest().contains("MOVING"), "it expects an address in the message");
+}
+
 #[test]
 fn clients_are_told_where_to_go_before_their_node_stops() {
-    let mut cluster = Cluster::started(2, &[]);
+    let mut cluster = Cluster::started(2, &["client.moving_address=true"]);
     let (mut client, mut other) = (cluster.client(0), cluster.client(0));
     for line in ["HELLO 3", "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type external-ip"] {
         client.send(&words(line)).unwrap();

@@ -326,6 +326,7 @@ pub(crate) fn settings() -> ClientConfig {
         output_buffer_limit: ByteSize(64 << 20),
         buffers_limit: ByteSize(1 << 30),
         max_value_size: ByteSize(512 << 20),
+        moving_address: false,
         danger_allow_anonymous: false,
     }
 }

@@ -250,6 +250,7 @@ fn blank_client() -> ClientConfig {
         output_buffer_limit: ByteSize(0),
         buffers_limit: ByteSize(0),
         max_value_size: ByteSize(0),
+        moving_address: false,
         danger_allow_anonymous: false,
     }
 }
