@@ -186,6 +186,13 @@ fn parse(args: Args<'_>, most: usize) -> Result<Vec<(Field, Operation)>, Command
     Ok(operations)
 }
 
+/// Returns whether a whole BITFIELD request is valid and changes nothing.
+pub(super) fn only_reads(args: &[&[u8]]) -> bool {
+    let is_get = |(_, operation): &(Field, Operation)| matches!(operation, Operation::Get);
+    // The bound on offsets is checked when the command runs.
+    parse(args.get(2..).unwrap_or_default(), usize::MAX).is_ok_and(|all| all.iter().all(is_get))
+}
+
 /// BITFIELD, and the one that only reads.
 pub(super) fn run(call: &mut Call<'_, '_>) -> Done {
     let ([key], args) = call.first()?;

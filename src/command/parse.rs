@@ -7,8 +7,8 @@ use crate::command::expiry::{Expiry, ExpiryArgument};
 use crate::command::number::parse_integer;
 use crate::command::row::{Flags, Keys, Row};
 use crate::command::string::SetOptions;
-use crate::command::table::{self, Id};
-use crate::command::transaction;
+use crate::command::table::{self, Id, OW_UPDATE, RO_ACCESS};
+use crate::command::{bit_field, transaction};
 use crate::resp::errors;
 
 /// The row of a request, whose number of arguments it accepts. `args` begins with the name.
@@ -111,12 +111,19 @@ const fn store_options_at(row: &Row) -> Option<usize> {
 
 /// Where SORT or GEORADIUS stores what comes of it, if it does.
 fn stored_at<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
-    let options = args.get(store_options_at(row)?..)?;
-    let is_store = |option: &&[u8]| {
-        option.eq_ignore_ascii_case(b"STORE")
-            || row.id != Id::Sort && option.eq_ignore_ascii_case(b"STOREDIST")
-    };
-    options.get(options.iter().rposition(is_store)?.saturating_add(1)).copied()
+    let mut options = args.get(store_options_at(row)?..)?;
+    let mut target = None;
+    // The value of an option may be the name of another one.
+    while let [option, rest @ ..] = options {
+        let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
+        let stores = is("STORE") || row.id != Id::Sort && is("STOREDIST");
+        if stores {
+            target = rest.first().copied().or(target);
+        }
+        let has_value = stores || is("BY") || is("GET");
+        options = rest.get(usize::from(has_value)..).unwrap_or_default();
+    }
+    target
 }
 
 /// The keys of a request in their order; none for commands without keys.
@@ -155,12 +162,20 @@ pub fn quoted_keys<'a>(args: &[&'a [u8]]) -> Result<(&'static Row, Vec<&'a [u8]>
     Ok((row, keys(row, args).collect()))
 }
 
-/// What happens to the keys of a request, in the words of `COMMAND`.
-pub fn access(row: &Row, args: &[&[u8]]) -> &'static [&'static str] {
-    // A SET reads only if it is asked for the value before it.
-    let overwrites =
-        row.id == Id::Set && SetOptions::parse(args).is_ok_and(|options| !options.answers_old());
-    if overwrites { &["OW", "update"] } else { row.keys.access }
+/// Returns what happens to each of the [`keys`] of a request, in the words of `COMMAND`. The
+/// iterator has no end.
+pub fn accesses(
+    row: &Row,
+    args: &[&[u8]],
+) -> impl Iterator<Item = &'static [&'static str]> + use<> {
+    let first = match row.id {
+        // A SET reads only if it is asked for the value before it.
+        Id::Set if SetOptions::parse(args).is_ok_and(|options| !options.answers_old()) => OW_UPDATE,
+        Id::BitField if bit_field::only_reads(args) => RO_ACCESS,
+        _ => row.keys.access,
+    };
+    let others = if store_options_at(row).is_some() { Some(OW_UPDATE) } else { row.keys.others };
+    std::iter::once(first).chain(std::iter::repeat(others.unwrap_or(first)))
 }
 
 /// Whether a request may be sent once more, to another node, when it was sent and not answered:

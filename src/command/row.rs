@@ -75,7 +75,8 @@ impl Row {
 
     /// Whether it leaves something of a value that is there.
     pub fn edits(&self) -> bool {
-        self.keys.access.contains(&"RW") && !self.keys.access.contains(&"DELETE")
+        let access = self.keys.access;
+        self.is_write() && access.contains(&"RW") && !access.contains(&"DELETE")
     }
 
     /// Whether it may take much longer than its request lets one expect: it copies a value where
@@ -255,14 +256,29 @@ pub struct Keys {
     /// The first argument that may be the word `STREAMS`, behind which as many keys stand as ids
     /// behind them; 0 if there is none.
     pub streams_from: u8,
-    /// What happens to the keys, in the words of `COMMAND`.
+    /// What happens to the first key, in the words of `COMMAND`.
     pub access: &'static [&'static str],
+    /// What happens to the other keys; `None` if it is the same.
+    pub others: Option<&'static [&'static str]>,
 }
 
 impl Keys {
     /// No key.
-    pub const NONE: Self =
-        Self { first: 0, last: 0, step: 0, counted_at: 0, streams_from: 0, access: &[] };
+    pub const NONE: Self = Self {
+        first: 0,
+        last: 0,
+        step: 0,
+        counted_at: 0,
+        streams_from: 0,
+        access: &[],
+        others: None,
+    };
+
+    /// Returns the same keys, with another access to all but the first.
+    #[must_use]
+    pub const fn then(self, others: &'static [&'static str]) -> Self {
+        Self { others: Some(others), ..self }
+    }
 
     /// Behind the word `STREAMS`, with ids behind them.
     pub const fn streams(access: &'static [&'static str]) -> Self {

@@ -18,11 +18,13 @@ pub use crate::command::lookup::{
 };
 
 const RO: &[&str] = &["RO"];
-const RO_ACCESS: &[&str] = &["RO", "access"];
-const OW_UPDATE: &[&str] = &["OW", "update"];
+pub(super) const RO_ACCESS: &[&str] = &["RO", "access"];
+pub(super) const OW_UPDATE: &[&str] = &["OW", "update"];
 const OW_INSERT: &[&str] = &["OW", "insert"];
 const RW_UPDATE: &[&str] = &["RW", "update"];
 const RW_INSERT: &[&str] = &["RW", "insert"];
+const RW_ACCESS: &[&str] = &["RW", "access"];
+const RW_ACCESS_INSERT: &[&str] = &["RW", "access", "insert"];
 const RW_ACCESS_UPDATE: &[&str] = &["RW", "access", "update"];
 const RW_ACCESS_DELETE: &[&str] = &["RW", "access", "delete"];
 const RW_DELETE: &[&str] = &["RW", "delete"];
@@ -91,15 +93,15 @@ macro_rules! keys {
     (none) => {
         Keys::NONE
     };
-    ($shape:ident $access:ident) => {
-        Keys::$shape($access)
+    ($shape:ident $access:ident $($others:ident)?) => {
+        Keys::$shape($access)$(.then($others))?
     };
 }
 
 macro_rules! commands {
     ($(
         $wire:literal $id:ident $name:literal $arity:literal, $runs:ident $(($function:path))?,
-        $keys:ident $($access:ident)?, $($flag:ident)|+,
+        $keys:ident $($access:ident $(then $others:ident)?)?, $($flag:ident)|+,
         $group:ident $since:literal $summary:literal $([$($tip:literal),+])?
         $({$(
             $sub_wire:literal $sub_id:ident $sub_name:literal $sub_arity:literal,
@@ -123,7 +125,7 @@ macro_rules! commands {
                 name: $name,
                 arity: $arity,
                 flags: Flags::NONE$(.with(Flags::$flag))+,
-                keys: keys!($keys $($access)?),
+                keys: keys!($keys $($access $($others)?)?),
                 runs: runs!($runs),
                 function: function!($($function)?),
                 level: level_of($wire, runs!($runs)),

@@ -81,7 +81,7 @@ macro_rules! with_types {
             427 SRandMember "srandmember" -2, Slot(set::rand_member), one RO_ACCESS, READONLY | SET,
                 Set "1.0.0" "Get one or multiple random members from a set"
                     ["nondeterministic_output"];
-            428 SMove "smove" 4, Slot(set::transfer), two RW_ACCESS_DELETE, WRITE | FAST | SET,
+            428 SMove "smove" 4, Slot(set::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | FAST | SET,
                 Set "1.0.0" "Move a member from one set to another";
             429 SScan "sscan" -3, Slot(set::scan), one RO_ACCESS, READONLY | SET,
                 Set "2.8.0" "Incrementally iterate Set elements"
@@ -89,19 +89,19 @@ macro_rules! with_types {
             430 SInter "sinter" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
                 Set "1.0.0" "Intersect multiple sets"
                     ["nondeterministic_output_order"];
-            431 SInterStore "sinterstore" -3, Slot(set::combine_store), all RW_UPDATE, WRITE | DENYOOM | SET,
+            431 SInterStore "sinterstore" -3, Slot(set::combine_store), all RW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET,
                 Set "1.0.0" "Intersect multiple sets and store the resulting set in a key";
             432 SInterCard "sintercard" -3, Slot(set::inter_card), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SET,
                 Set "7.0.0" "Intersect multiple sets and return the cardinality of the result";
             433 SUnion "sunion" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
                 Set "1.0.0" "Add multiple sets"
                     ["nondeterministic_output_order"];
-            434 SUnionStore "sunionstore" -3, Slot(set::combine_store), all OW_UPDATE, WRITE | DENYOOM | SET,
+            434 SUnionStore "sunionstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET,
                 Set "1.0.0" "Add multiple sets and store the resulting set in a key";
             435 SDiff "sdiff" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
                 Set "1.0.0" "Subtract multiple sets"
                     ["nondeterministic_output_order"];
-            436 SDiffStore "sdiffstore" -3, Slot(set::combine_store), all OW_UPDATE, WRITE | DENYOOM | SET,
+            436 SDiffStore "sdiffstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET,
                 Set "1.0.0" "Subtract multiple sets and store the resulting set in a key";
             440 LPush "lpush" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST,
                 List "1.0.0" "Prepend one or multiple elements to a list";
@@ -131,9 +131,9 @@ macro_rules! with_types {
                 List "1.0.0" "Trim a list to the specified range";
             453 LPos "lpos" -3, Slot(list::pos), one RO_ACCESS, READONLY | LIST,
                 List "6.0.6" "Return the index of matching elements on a list";
-            454 LMove "lmove" 5, Slot(list::transfer), two RW_ACCESS_DELETE, WRITE | DENYOOM | LIST,
+            454 LMove "lmove" 5, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | LIST,
                 List "6.2.0" "Pop an element from a list, push it to another list and return it";
-            455 RPopLPush "rpoplpush" 3, Slot(list::transfer), two RW_ACCESS_DELETE, WRITE | DENYOOM | LIST,
+            455 RPopLPush "rpoplpush" 3, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | LIST,
                 List "1.2.0" "Remove the last element in a list, prepend it to another list and return it";
             456 LMPop "lmpop" -4, Slot(list::mpop), counted_first RW_ACCESS_DELETE, WRITE | MOVABLE_KEYS | LIST,
                 List "7.0.0" "Pop elements from a list";
@@ -141,9 +141,9 @@ macro_rules! with_types {
                 List "2.0.0" "Remove and get the first element in a list, or block until one is available";
             458 BRPop "brpop" -3, Slot(list::waiting_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | LIST,
                 List "2.0.0" "Remove and get the last element in a list, or block until one is available";
-            459 BLMove "blmove" 6, Slot(list::transfer), two RW_ACCESS_DELETE, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST,
+            459 BLMove "blmove" 6, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST,
                 List "6.2.0" "Pop an element from a list, push it to another list and return it; or block until one is available";
-            460 BRPopLPush "brpoplpush" 4, Slot(list::transfer), two RW_ACCESS_DELETE, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST,
+            460 BRPopLPush "brpoplpush" 4, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST,
                 List "2.2.0" "Pop an element from a list, push it to another list and return it; or block until one is available";
             461 BLMPop "blmpop" -5, Slot(list::waiting_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | LIST,
                 List "7.0.0" "Pop elements from a list, or block until one is available";
@@ -165,7 +165,7 @@ macro_rules! with_types {
                 SortedSet "2.0.0" "Determine the index of a member in a sorted set, with scores ordered from high to low";
             478 ZRange "zrange" -4, Slot(sorted_range::get), one RO_ACCESS, READONLY | SORTED_SET,
                 SortedSet "1.2.0" "Return a range of members in a sorted set";
-            479 ZRangeStore "zrangestore" -5, Slot(sorted_range::get_store), two OW_UPDATE, WRITE | DENYOOM | SORTED_SET,
+            479 ZRangeStore "zrangestore" -5, Slot(sorted_range::get_store), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SORTED_SET,
                 SortedSet "6.2.0" "Store a range of members from sorted set into another key";
             480 ZRevRange "zrevrange" -4, Slot(sorted_range::get), one RO_ACCESS, READONLY | SORTED_SET,
                 SortedSet "1.2.0" "Return a range of members in a sorted set, by index, with scores ordered from high to low";
@@ -205,11 +205,11 @@ macro_rules! with_types {
                 SortedSet "6.2.0" "Intersect multiple sorted sets";
             497 ZDiff "zdiff" -3, Slot(sorted_sets::combine), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SORTED_SET,
                 SortedSet "6.2.0" "Subtract multiple sorted sets";
-            498 ZUnionStore "zunionstore" -4, Slot(sorted_sets::combine_store), target_counted OW_UPDATE, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET,
+            498 ZUnionStore "zunionstore" -4, Slot(sorted_sets::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET,
                 SortedSet "2.0.0" "Add multiple sorted sets and store the resulting sorted set in a new key";
-            499 ZInterStore "zinterstore" -4, Slot(sorted_sets::combine_store), target_counted OW_UPDATE, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET,
+            499 ZInterStore "zinterstore" -4, Slot(sorted_sets::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET,
                 SortedSet "2.0.0" "Intersect multiple sorted sets and store the resulting sorted set in a new key";
-            500 ZDiffStore "zdiffstore" -4, Slot(sorted_sets::combine_store), target_counted OW_UPDATE, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET,
+            500 ZDiffStore "zdiffstore" -4, Slot(sorted_sets::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET,
                 SortedSet "6.2.0" "Subtract multiple sorted sets and store the resulting sorted set in a new key";
             501 ZInterCard "zintercard" -3, Slot(sorted_sets::inter_card), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SORTED_SET,
                 SortedSet "7.0.0" "Intersect multiple sorted sets and return the cardinality of the result";
@@ -219,11 +219,11 @@ macro_rules! with_types {
                 SortedSet "5.0.0" "Remove and return the member with the highest score from one or more sorted sets, or block until one is available";
             504 BZMPop "bzmpop" -5, Slot(sorted::waiting_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | SORTED_SET,
                 SortedSet "7.0.0" "Remove and return members with scores in a sorted set or block until one is available";
-            510 Rename "rename" 3, Slot(whole::rename), two RW_ACCESS_DELETE, WRITE | KEYSPACE,
+            510 Rename "rename" 3, Slot(whole::rename), two RW_ACCESS_DELETE then OW_UPDATE, WRITE | KEYSPACE,
                 Generic "1.0.0" "Rename a key";
-            511 RenameNx "renamenx" 3, Slot(whole::rename), two RW_ACCESS_DELETE, WRITE | FAST | KEYSPACE,
+            511 RenameNx "renamenx" 3, Slot(whole::rename), two RW_ACCESS_DELETE then OW_INSERT, WRITE | FAST | KEYSPACE,
                 Generic "1.0.0" "Rename a key, only if the new key does not exist";
-            512 Copy "copy" -3, Slot(whole::copy), two RO_ACCESS, WRITE | DENYOOM | KEYSPACE,
+            512 Copy "copy" -3, Slot(whole::copy), two RO_ACCESS then OW_UPDATE, WRITE | DENYOOM | KEYSPACE,
                 Generic "6.2.0" "Copy a key";
             513 Sort "sort" -2, Slot(sort::sort), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS,
                 Generic "1.0.0" "Sort the elements in a list, set or sorted set";
@@ -242,7 +242,7 @@ macro_rules! with_types {
                 Bitmap "2.6.0" "Count set bits in a string";
             523 BitPos "bitpos" -3, Slot(bits::bit_pos), one RO_ACCESS, READONLY,
                 Bitmap "2.8.7" "Find first bit set or clear in a string";
-            524 BitOp "bitop" -4, Slot(bits::combine), behind_first OW_UPDATE, WRITE | DENYOOM,
+            524 BitOp "bitop" -4, Slot(bits::combine), behind_first OW_UPDATE then RO_ACCESS, WRITE | DENYOOM,
                 Bitmap "2.6.0" "Perform bitwise operations between strings";
             525 BitField "bitfield" -2, Slot(bit_field::run), one RW_ACCESS_UPDATE, WRITE | DENYOOM,
                 Bitmap "3.2.0" "Perform arbitrary bitfield integer operations on strings";
@@ -252,9 +252,9 @@ macro_rules! with_types {
                 String "7.0.0" "Find longest common substring";
             528 PfAdd "pfadd" -2, Slot(hyperloglog::add), one RW_INSERT, WRITE | DENYOOM | FAST,
                 HyperLogLog "2.8.9" "Adds the specified elements to the specified HyperLogLog.";
-            529 PfCount "pfcount" -2, Slot(hyperloglog::count), all RO_ACCESS, READONLY,
+            529 PfCount "pfcount" -2, Slot(hyperloglog::count), all RW_ACCESS, READONLY,
                 HyperLogLog "2.8.9" "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).";
-            530 PfMerge "pfmerge" -2, Slot(hyperloglog::merge), all RW_ACCESS_UPDATE, WRITE | DENYOOM,
+            530 PfMerge "pfmerge" -2, Slot(hyperloglog::merge), all RW_ACCESS_INSERT then RO_ACCESS, WRITE | DENYOOM,
                 HyperLogLog "2.8.9" "Merge N different HyperLogLogs into a single one.";
             531 GeoAdd "geoadd" -5, Slot(geo::add), one RW_UPDATE, WRITE | DENYOOM,
                 Geo "3.2.0" "Add one or more geospatial items in the geospatial index represented using a sorted set";
@@ -266,7 +266,7 @@ macro_rules! with_types {
                 Geo "3.2.0" "Returns longitude and latitude of members of a geospatial index";
             535 GeoSearch "geosearch" -7, Slot(geo_search::search), one RO_ACCESS, READONLY,
                 Geo "6.2.0" "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle.";
-            536 GeoSearchStore "geosearchstore" -8, Slot(geo_search::search), two OW_UPDATE, WRITE | DENYOOM,
+            536 GeoSearchStore "geosearchstore" -8, Slot(geo_search::search), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM,
                 Geo "6.2.0" "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key.";
             537 GeoRadius "georadius" -6, Slot(geo_search::search), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS,
                 Geo "3.2.0" "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a point";

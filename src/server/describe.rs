@@ -1,5 +1,6 @@
 //! `COMMAND` and its subcommands, from the table.
 
+use crate::command::row::Keys;
 use crate::command::{CommandError, Id, Row, glob, parse, table};
 use crate::limits::COMMAND_NAMES_MAX;
 use crate::resp::Encoder;
@@ -42,10 +43,10 @@ pub(super) fn run(row: &Row, args: &[&[u8]], reply: &mut Encoder<'_>) -> Result<
         (Id::CommandGetKeysAndFlags, request) => {
             let (row, keys) = parse::quoted_keys(request)?;
             reply.array(keys.len());
-            for key in keys {
+            for (key, access) in keys.into_iter().zip(parse::accesses(row, request)) {
                 reply.array(2);
                 reply.bulk(key);
-                words(parse::access(row, request).iter(), reply);
+                words(access.iter(), reply);
             }
         }
         (Id::CommandHelp, _) => about::help("command", reply),
@@ -86,11 +87,10 @@ fn describe(row: &Row, reply: &mut Encoder<'_>) {
     words(row.categories().map(|name| format!("@{name}")), reply);
     reply.set(row.tips.len());
     row.tips.iter().for_each(|tip| reply.bulk(tip));
-    if row.keys.are_none() {
-        reply.set(0);
-    } else {
-        reply.set(1);
-        key_spec(row, reply);
+    let groups = key_groups(row.keys);
+    reply.set(groups.len());
+    for keys in &groups {
+        key_spec(keys, reply);
     }
     if row.subcommands.is_empty() {
         reply.set(0);
@@ -100,10 +100,18 @@ fn describe(row: &Row, reply: &mut Encoder<'_>) {
     }
 }
 
-fn key_spec(row: &Row, reply: &mut Encoder<'_>) {
-    let keys = &row.keys;
+/// Splits the keys of a command into groups that have one access each.
+fn key_groups(keys: Keys) -> Vec<Keys> {
+    let Some(access) = keys.others else {
+        return if keys.are_none() { Vec::new() } else { vec![keys] };
+    };
+    let first = Keys { last: keys.first.cast_signed(), counted_at: 0, ..keys };
+    vec![first, Keys { first: keys.first + 1, access, ..keys }]
+}
+
+fn key_spec(keys: &Keys, reply: &mut Encoder<'_>) {
     // What a range calls its last key counts from its first.
-    let last = if keys.last < 0 { i64::from(keys.last) } else { 0 };
+    let last = i64::from(keys.last) - if keys.last < 0 { 0 } else { i64::from(keys.first) };
     let (start, kind, how) = if keys.streams_from > 0 {
         // As many ids follow.
         (keys.streams_from, "range", [("lastkey", -1), ("keystep", 1), ("limit", 2)])

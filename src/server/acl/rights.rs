@@ -93,25 +93,24 @@ impl Rights {
         if self.all_keys {
             return Ok(());
         }
-        let mut keys = parse::keys(row, args).peekable();
-        if keys.peek().is_none() {
-            return Ok(());
+        let mut keys = parse::keys(row, args).zip(parse::accesses(row, args));
+        if keys.all(|(key, access)| self.allows_key(key, access)) {
+            Ok(())
+        } else {
+            Err(Denied::Key)
         }
-        // A command that neither reads nor changes a value, such as EXISTS, needs a pattern of any
-        // kind.
-        let access = parse::access(row, args);
-        if access.contains(&"not_key") {
-            return Ok(());
-        }
+    }
+
+    /// Returns whether one pattern allows everything that happens to a key. A command that neither
+    /// reads nor changes a value, such as EXISTS, needs a pattern of any kind.
+    fn allows_key(&self, key: &[u8], access: &[&str]) -> bool {
         let reads = access.contains(&"access");
         let writes = ["update", "insert", "delete"].iter().any(|word| access.contains(word));
-        let may = |key: &[u8]| {
-            self.keys.iter().any(|pattern| {
+        access.contains(&"not_key")
+            || self.keys.iter().any(|pattern| {
                 (pattern.read || !reads)
                     && (pattern.write || !writes)
                     && glob::matches(pattern.pattern.as_bytes(), key)
             })
-        };
-        if keys.all(may) { Ok(()) } else { Err(Denied::Key) }
     }
 }

@@ -62,6 +62,11 @@ fn keys_are_checked_each_by_what_happens_to_it() {
         "ping",
         "scan 0",
         "object encoding own:a",
+        "copy shared:a log:a",
+        "sunionstore log:a shared:a own:b",
+        "rename own:a log:a",
+        "sort shared:a store log:a",
+        "bitfield shared:a get u8 0",
     ] {
         assert_eq!(may(&some, allowed), Ok(()), "{allowed}");
     }
@@ -75,6 +80,15 @@ fn keys_are_checked_each_by_what_happens_to_it() {
         "del own:a shared:b",
         "exists other",
         "memory usage other",
+        "copy shared:a shared:b replace",
+        "sunionstore own:a log:a",
+        "zunionstore own:a 2 own:b log:a",
+        "bitop or own:a log:a",
+        "bitfield shared:a get u8 0 set u8 0 1",
+        "sort own:a store shared:a",
+        "sort own:a store other by store",
+        "sort own:a store store",
+        "georadius own:a 0 0 1 m store store",
     ] {
         assert_eq!(may(&some, denied), Err(Denied::Key), "{denied}");
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use chickadee::command::table;
 use chickadee::resp::Reply;
 
 use super::{Pair, words};
@@ -111,5 +112,74 @@ fn categories_hold_the_same_commands() {
         let theirs: Vec<&String> = theirs.iter().filter(|name| known.contains(*name)).collect();
         assert!(theirs.iter().all(|name| ours.contains(*name)), "{category}: {theirs:?} {ours:?}");
         assert!(!theirs.is_empty(), "{category}");
+    }
+}
+
+/// Requests whose keys, or the access to them, depend on options.
+const WITH_OPTIONS: &str = "set a v
+    set a v nx ex 5
+    set a v get
+    bitfield a
+    bitfield a get u8 0 overflow sat
+    bitfield a get u8 0 incrby u8 0 1
+    bitfield a nope
+    sort a limit 0 1 store b
+    sort a store b store c
+    sort a store b by store
+    sort a get store store b
+    sort a store store
+    georadius a 0 0 1 m count 1 store b
+    georadius a 0 0 1 m storedist b
+    georadiusbymember a store 1 m store b
+    xread count 1 streams a b 0 0
+    xreadgroup group g c streams a b > >";
+
+#[test]
+fn every_key_of_every_command_has_the_flags_that_redis_gives_it() {
+    let Some(mut pair) = Pair::start() else { return };
+    let mut not_compared = Vec::new();
+    let rows = table::ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
+    for row in rows.filter(|row| !row.keys.are_none()) {
+        let name = row.name.replace('|', " ");
+        let requests = WITH_OPTIONS.lines().map(str::trim);
+        let mut requests: Vec<String> =
+            requests.filter(|line| line.starts_with(&format!("{name} "))).map(Into::into).collect();
+        if requests.is_empty() {
+            // Every argument is a valid number of keys, and differs from its neighbours.
+            let least = usize::from(row.arity.unsigned_abs()) - name.split(' ').count();
+            let counts =
+                [least, least + 2, least + 4].into_iter().take(if row.arity < 0 { 3 } else { 1 });
+            let arguments =
+                |count| [" 2", " 1"].into_iter().cycle().take(count).collect::<String>();
+            requests.extend(counts.map(|count| format!("{name}{}", arguments(count))));
+        }
+        let mut is_compared = false;
+        for request in requests {
+            let [ours, redis] = pair.replies(&words(&format!("command getkeysandflags {request}")));
+            if matches!(&redis, Reply::Array(keys) if !keys.is_empty()) {
+                assert_eq!(ours, redis, "{request}");
+                is_compared = true;
+            }
+        }
+        not_compared.extend((!is_compared).then_some(row.name));
+    }
+    // Channels are no keys, and Redis 7.0 has no expiry of fields.
+    let excused = "ssubscribe sunsubscribe spublish hexpire hpexpire hexpireat hpexpireat httl hpttl \
+                   hexpiretime hpexpiretime hpersist";
+    not_compared.retain(|name| !excused.split(' ').any(|other| other == *name));
+    assert_eq!(not_compared, [""; 0]);
+}
+
+/// Cluster clients and proxies read the key specifications of `COMMAND INFO`.
+#[test]
+fn commands_with_a_source_and_a_target_have_two_key_specifications() {
+    let Some(mut pair) = Pair::start() else { return };
+    for name in ["copy", "rename", "lmove", "sunionstore", "zunionstore", "bitop", "lcs"] {
+        let [ours, redis] = pair.replies(&words(&format!("command info {name}"))).map(|reply| {
+            let Reply::Array(commands) = reply else { panic!("{reply:?}") };
+            let Reply::Array(parts) = &commands[0] else { panic!("{commands:?}") };
+            format!("{:?}", parts[8])
+        });
+        assert_eq!(ours, redis, "{name}");
     }
 }
