@@ -2,7 +2,8 @@
 //! that keep values themselves, and those that listen for events.
 //!
 //! Each node is asked again and again for what is new in its log (`events`). Where something is
-//! missing, or a node does not answer, clients are told to forget all that they keep.
+//! missing, or a node does not answer, clients are told to forget all that they keep. The
+//! log warns of such a gap, because those that listen for events cannot be told.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
+use crate::audit::Seldom;
 use crate::clock::within;
 use crate::peers::Served;
 use crate::tasks::Stop;
@@ -31,6 +33,15 @@ const TOLD_AT_ONCE: usize = 16;
 /// The pause before a node is asked that did not answer.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// The progress in a node's log after an answer.
+#[derive(Clone, Copy)]
+struct Heard {
+    /// Where to go on.
+    next: EventsFrom,
+    /// Whether the answer began where the last one ended.
+    is_whole: bool,
+}
+
 impl Cache {
     /// Tells the clients of this node what happens to keys, until the node stops. To run on a
     /// thread that serves clients.
@@ -49,6 +60,7 @@ impl Cache {
     async fn hear(&self) {
         let channels = self.shared.channels();
         let (mut asked, mut answers) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut warnings = Seldom::default();
         while channels.want_events() {
             let view = self.view();
             let is_there = |node| view.standing(node) != Standing::Gone;
@@ -57,52 +69,80 @@ impl Cache {
                     answers.push(self.ask_events(node, EventsFrom::default(), Duration::ZERO));
                 }
             }
-            let Some((node, answer)) = answers.next().await else { return };
-            let next = self.shared.hear(&answer).await;
+            let Some((node, from, answer)) = answers.next().await else { return };
+            let heard = self.shared.hear(&answer).await;
+            if let Some(Heard { next, is_whole: false }) = heard {
+                self.shared.count_gap(node, from, next, &mut warnings);
+            }
             if self.view().standing(node) == Standing::Gone {
                 asked.remove(&node);
             } else {
-                let pause = if next.is_some() { Duration::ZERO } else { PAUSE };
-                answers.push(self.ask_events(node, next.unwrap_or_default(), pause));
+                // A request that failed is repeated: the log still has its events.
+                let (next, pause) = heard.map_or((from, PAUSE), |it| (it.next, Duration::ZERO));
+                answers.push(self.ask_events(node, next, pause));
             }
         }
     }
 
     /// What a node answers when it is asked for events; nothing if it does not answer.
-    async fn ask_events(&self, node: NodeId, from: EventsFrom, pause: Duration) -> (NodeId, Bytes) {
+    async fn ask_events(
+        &self,
+        node: NodeId,
+        from: EventsFrom,
+        pause: Duration,
+    ) -> (NodeId, EventsFrom, Bytes) {
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
         let shared = &self.shared;
         if node == shared.options.me {
-            return (node, shared.new_events(from).await);
+            return (node, from, shared.new_events(node, from).await);
         }
         let request = Request::Events(from).encode();
         let answer = self.peers.call(node, request, LISTENING + shared.options.call_timeout).await;
-        (node, answer.unwrap_or_default())
+        (node, from, answer.unwrap_or_default())
     }
 
     /// Answers a node that asks for events.
-    pub(super) fn tell_events(&self, from: EventsFrom) -> Served {
+    pub(super) fn tell_events(&self, reader: NodeId, from: EventsFrom) -> Served {
         let cache = self.clone();
-        Served::Later(Box::pin(async move { cache.shared.new_events(from).await }))
+        Served::Later(Box::pin(async move { cache.shared.new_events(reader, from).await }))
     }
 }
 
 impl Shared {
     /// What is new behind a place of this node's log, once there is anything or a while is over.
-    async fn new_events(&self, from: EventsFrom) -> Bytes {
+    async fn new_events(&self, reader: NodeId, from: EventsFrom) -> Bytes {
         let _nothing_may_happen = within(LISTENING, self.events.grown(from)).await;
-        let Told { next, is_whole, events } = self.events.read(from, self.clock.now());
+        let Told { next, is_whole, events } = self.events.read(reader, from, self.clock.now());
         Response::Events { next, is_whole, events: Raw(&events) }.encode()
     }
 
-    /// Tells the clients of this node what another one answered. Gives the place to go on from.
-    async fn hear(&self, answer: &[u8]) -> Option<EventsFrom> {
-        let (next, mut is_missing, told) = match Response::decode(answer) {
-            Some(Response::Events { next, is_whole, events }) => (Some(next), !is_whole, events.0),
-            _ => (None, true, &[][..]),
+    /// Counts and logs the events between two places of a node's log, which this node never got.
+    fn count_gap(&self, node: NodeId, from: EventsFrom, next: EventsFrom, warnings: &mut Seldom) {
+        if from == EventsFrom::default() {
+            // The first request only finds the end of the log.
+            return;
+        }
+        // The length of a log that has ended is not known.
+        let events = (from.log == next.log).then(|| next.place.saturating_sub(from.place));
+        self.metrics.cluster.events_dropped.increment(events.unwrap_or(0));
+        if self.channels.notices().are_on()
+            && let Some(earlier_gaps) = warnings.may(self.clock.now())
+        {
+            tracing::warn!(%node, events, earlier_gaps, "keyspace events of a node were missed");
+        }
+    }
+
+    /// Tells the clients of this node what another one answered. `None` if that is no answer.
+    async fn hear(&self, answer: &[u8]) -> Option<Heard> {
+        let (heard, told) = match Response::decode(answer) {
+            Some(Response::Events { next, is_whole, events }) => {
+                (Some(Heard { next, is_whole }), events.0)
+            }
+            _ => (None, &[][..]),
         };
+        let mut is_missing = heard.is_none_or(|heard| !heard.is_whole);
         for (number, event) in parts(told).enumerate() {
             if number % TOLD_AT_ONCE == TOLD_AT_ONCE - 1 {
                 tokio::task::yield_now().await;
@@ -119,6 +159,6 @@ impl Shared {
             self.metrics.cluster.events_missed.increment(1);
             self.channels.miss_events();
         }
-        next
+        heard
     }
 }

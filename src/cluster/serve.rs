@@ -153,7 +153,7 @@ impl Serve for PeerService {
             Request::Publish { .. } | Request::ChannelNames { .. } | Request::Listeners { .. } => {
                 Served::Now(shared.serve_channels(&decoded))
             }
-            Request::Events(from) => self.cache.tell_events(from),
+            Request::Events(place) => self.cache.tell_events(from.node, place),
             Request::Await(_) | Request::Leave(..) => self.cache.serve_waiting(&decoded),
             Request::Probe { node } => self.cache.probe(node),
             Request::Member(request) => {

@@ -11,7 +11,7 @@ use crate::limits::TOMBSTONES_PART;
 use crate::metrics::level;
 use crate::store::Remains;
 use crate::tasks::Stop;
-use crate::types::{Event, WallMillis};
+use crate::types::WallMillis;
 
 use super::copies::eviction::Evictions;
 use super::copies::link::ToDrive;
@@ -24,6 +24,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 const SWEEP_PATIENCE: Duration = Duration::from_millis(250);
 /// Entries that one sweep of one shard looks at, at most.
 const SWEEP_STEP: usize = 512;
+/// Entries that a sweep looks at before it checks again that their events have room in the log.
+const SWEEP_STEP_WITH_EVENTS: usize = 32;
 /// Every so many sweeps the slower chores run.
 const CHORES_EVERY: u32 = 10;
 /// How old a tombstone is at least when it goes, in milliseconds.
@@ -48,6 +50,7 @@ pub(super) async fn run(cache: Cache, mut stop: Stop) {
         if sweeps.is_multiple_of(CHORES_EVERY) {
             shared.reap_tombstones().await;
             cache.drop_ended_fields(&mut walk).await;
+            shared.count_withheld_events();
             shared.forget_done_followers();
             shared.forget_told(&shared.view());
             shared.show_store();
@@ -95,7 +98,11 @@ impl Shared {
         let is_seen = !self.incomplete.load(Ordering::Relaxed)
             && within(SWEEP_PATIENCE, self.has_all_arrived()).await == Some(true);
         let remains = if is_seen { Remains::Nothing } else { Remains::Tombstone };
-        for index in 0..self.store.shards() {
+        // A sweep that waits for readers of events must not always stop at the same shards.
+        let shards = self.store.shards();
+        let turn = u128::from(now.0) / SWEEP_INTERVAL.as_millis();
+        let first = usize::try_from(turn % shards as u128).unwrap_or(0);
+        for index in (first..shards).chain(0..first) {
             // What was flushed is freed a little under each lock.
             while self.store.lock_shard(index).free_garbage() {
                 tokio::task::yield_now().await;
@@ -112,16 +119,32 @@ impl Shared {
     /// Removes a little of what has expired in a shard; gives how many entries went.
     fn sweep_shard(&self, index: usize, now: WallMillis, remains: Remains) -> u64 {
         let (mut shard, mut expired) = (self.store.lock_shard(index), 0);
-        shard.sweep_promptly(self.events.are_wanted());
-        shard.sweep(now, SWEEP_STEP, &mut |gone| {
-            expired += 1;
-            if gone.header.copy.is_primary() {
-                self.events.note(Event::Expired, gone.key);
-                self.waits.gone(gone.key);
-            }
-            remains
-        });
+        let has_readers = self.events.are_wanted();
+        shard.sweep_promptly(has_readers);
+        // Waiting must not cause the eviction of live entries.
+        let waits = has_readers && self.store.pressure() == 0;
+        let step = if waits { SWEEP_STEP_WITH_EVENTS } else { SWEEP_STEP };
+        let moment = self.clock.now();
+        for _ in (0..SWEEP_STEP / step).take_while(|_| !waits || self.events.has_capacity(moment)) {
+            shard.sweep(now, step, &mut |gone| {
+                expired += 1;
+                if gone.header.copy.is_primary() {
+                    self.events.note_expired(gone.slot, gone.key, gone.expires_at.unwrap_or(now));
+                    self.waits.gone(gone.key);
+                }
+                remains
+            });
+        }
         expired
+    }
+
+    /// Counts and logs the expiries that this node left to a former primary.
+    fn count_withheld_events(&self) {
+        let events = self.events.take_withheld();
+        if events > 0 {
+            self.metrics.cluster.events_withheld.increment(events);
+            tracing::warn!(events, "keyspace events of expiries before a handover were withheld");
+        }
     }
 
     /// Removes old tombstones.

@@ -283,6 +283,10 @@ family! {
             = "chickadee_tracked_keys";
         "Times that clients were told to forget all that they keep, because events may have been missed."
             events_missed: Counter = "chickadee_events_missed_total";
+        "Events of keys that this node never got, because they left the log of their primary before it read them."
+            events_dropped: Counter = "chickadee_events_dropped_total";
+        "Expiries that this node did not report, because they happened under a former primary, which may have."
+            events_withheld: Counter = "chickadee_events_withheld_total";
         "Bytes of records that may wait for one peer, all its queues together." queue_limit: Gauge
             = "chickadee_replication_queue_limit_bytes";
         "Bytes that large values take on their way beside the store: being built, or between nodes."

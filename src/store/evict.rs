@@ -543,7 +543,7 @@ impl Shard {
         let record = self.log.entry(handle).record();
         let (key, version) = (record.key, record.version);
         let header = self.header(slot);
-        match told(&Gone { slot, header, key, version }) {
+        match told(&Gone { slot, header, key, version, expires_at: record.expires_at }) {
             Remains::Nothing => self.take_away(slot, hash, handle),
             Remains::Tombstone => {
                 let key = key.to_vec();

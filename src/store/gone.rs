@@ -1,7 +1,7 @@
 //! Entries that go without a client's word, by eviction or expiry: who is told, and what remains.
 
 use super::header::SlotHeader;
-use crate::types::{Slot, Version};
+use crate::types::{Slot, Version, WallMillis};
 
 /// An entry that is going.
 #[derive(Clone, Copy, Debug)]
@@ -14,6 +14,8 @@ pub struct Gone<'a> {
     pub key: &'a [u8],
     /// The version that goes.
     pub version: Version,
+    /// Its expiry, if it has one.
+    pub expires_at: Option<WallMillis>,
 }
 
 /// What remains of an entry that goes.

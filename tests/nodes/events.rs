@@ -1,6 +1,8 @@
 //! What clients are told without asking: what happens to keys at any node, and where to go when
 //! their node stops or their map is old.
 
+use std::collections::BTreeSet;
+
 use crate::support::resp::{Client, NIL, Reply, bulk, ok};
 use crate::support::{Cluster, wait_for};
 
@@ -188,6 +190,37 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
         writer.run(&["DEL", &name]);
         assert_eq!(hear(&name), "set del");
     }
+}
+
+/// Their events are several times as large as a node's log.
+#[test]
+fn every_key_of_a_mass_expiry_is_reported_once() {
+    const KEYS: usize = 12_000;
+    let cluster = Cluster::started(2, &["client.notify_keyspace_events=Ex"]);
+    let (mut listener, mut writer) = (cluster.client(0), cluster.client(0));
+    // Once this returns, the node reads both logs.
+    let _tracking = keeper(&cluster, 0, "");
+    listener.run(&words("SUBSCRIBE __keyevent@0__:expired"));
+    let mut unheard: BTreeSet<String> = (0..KEYS).map(|number| format!("{number:02000}")).collect();
+    // The keys share one expiry. A slow machine only spreads them over several.
+    for names in unheard.iter().collect::<Vec<_>>().chunks(500) {
+        let Reply::Array(Some(time)) = writer.run(&["TIME"]) else { panic!("TIME has two parts") };
+        let seconds: u64 = time[0].text().unwrap().parse().unwrap();
+        let end = (seconds + 3).next_multiple_of(5).to_string();
+        for name in names {
+            writer.send(&["SET", name, "v", "EXAT", &end]).unwrap();
+        }
+        for _ in names {
+            assert_eq!(writer.receive().unwrap(), ok());
+        }
+    }
+    wait_for("every expiry is reported", || {
+        for message in heard(&mut listener) {
+            let Reply::Array(Some(parts)) = message else { panic!("{message:?}") };
+            assert!(unheard.remove(&parts[2].text().unwrap()), "a key was reported twice");
+        }
+        unheard.is_empty().then_some(())
+    });
 }
 
 /// A client behind a load balancer or NAT cannot reach the address of another node.

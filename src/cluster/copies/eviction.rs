@@ -169,7 +169,10 @@ impl Shared {
 
     /// An entry goes of which this node is the primary.
     fn evicted(&self, gone: &Gone<'_>, evictions: &mut Evictions) -> Remains {
-        self.events.note(Event::Evicted, gone.key);
+        match gone.expires_at.filter(|at| self.events.are_wanted() && *at <= self.wall()) {
+            Some(at) => self.events.note_expired(gone.slot, gone.key, at),
+            None => self.events.note(Event::Evicted, gone.key),
+        }
         self.waits.gone(gone.key);
         self.count_evictions(1);
         let happened = Happened::Evicted { key: gone.key, version: gone.version };

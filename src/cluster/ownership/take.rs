@@ -30,7 +30,7 @@ impl Shared {
         let (me, newest) = (self.options.me, header.newest_term());
         if !self.is_fenced_since(attempt) && header.copy.take(me, newest, attempt.since) {
             // Nobody has told what happened to its keys before.
-            self.events.note_all();
+            self.events.note_taken(slot, self.wall());
             self.announce_term(&shard, slot, &mut attempt.to_drive);
             self.reports.changed();
         }
@@ -128,7 +128,7 @@ impl Shared {
         }
         let has_begun = header.copy.begin_hollow(view.me, attempt.since);
         if has_begun {
-            self.events.note_all();
+            self.events.note_taken(slot, self.wall());
             self.hints.set(slot, view.me, Term::HOLLOW);
             self.reports.changed();
         }

@@ -189,9 +189,11 @@ impl<'a> SlotKeyspace<'a> {
             && !entry.is_tombstone()
             && !is_there(entry, self.now)
         {
-            // Else it is a hash whose last field has ended.
-            let event = if entry.is_expired(self.now) { Event::Expired } else { Event::Del };
-            self.note_event(event, name);
+            match entry.expires_at().filter(|_| entry.is_expired(self.now)) {
+                Some(at) => self.shared.events.note_expired(self.slot, entry.key(), at),
+                // It is a hash whose last field has ended.
+                None => self.note_event(Event::Del, name),
+            }
         }
     }
 
