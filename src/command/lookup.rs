@@ -1,5 +1,6 @@
 //! Finds rows of the table: by the names that clients send, and by their numbers.
 
+use crate::command::limited;
 use crate::command::row::{Row, Runs};
 use crate::command::table::{Id, ROWS, TABLE};
 use crate::types::Event;
@@ -80,7 +81,7 @@ pub fn lookup(name: &[u8]) -> Option<&'static Row> {
 /// How many commands there are; subcommands are not counted apart.
 pub const COUNT: usize = TABLE.len();
 
-/// Above every number of a row.
+/// Above every number of a row of the table.
 pub const NUMBERS: usize = 620;
 
 /// Row number + 1 by wire number; a subcommand's is its container's, 0 is none.
@@ -113,7 +114,8 @@ pub fn by_wire(wire: u16) -> Option<&'static Row> {
 
 /// The row of the command or subcommand with this number.
 pub fn by_number(number: u16) -> Option<&'static Row> {
-    let place = usize::from(*PLACE.get(usize::from(number))?).checked_sub(1)?;
+    let place = PLACE.get(usize::from(number)).and_then(|place| usize::from(*place).checked_sub(1));
+    let Some(place) = place else { return limited::by_number(number) };
     let row = ROWS.get(place)?;
     let is_it = |row: &&Row| row.id.wire() == number;
     Some(row).filter(is_it).or_else(|| row.subcommands.iter().find(is_it))

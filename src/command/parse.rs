@@ -29,7 +29,7 @@ pub fn look_up(name: &[u8], second: Option<&[u8]>, args: usize) -> Option<&'stat
 }
 
 /// The row that the first argument, or the first two, name.
-fn find(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
+pub fn find(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
     let name = args.first().copied().unwrap_or_default();
     let row =
         table::lookup(name).ok_or_else(|| CommandError::Unknown(errors::unknown_command(args)))?;

@@ -117,6 +117,11 @@ macro_rules! commands {
         #[repr(u16)]
         pub enum Id {
             $($id = $wire, $($($sub_id = $sub_wire,)+)?)+
+            // The rows of these are in `limited`.
+            EvalLimited = 1000,
+            EvalShaLimited = 1001,
+            EvalRoLimited = 1002,
+            EvalShaRoLimited = 1003,
         }
 
         pub(super) const TABLE: &[Row] = &[$(

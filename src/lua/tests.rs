@@ -6,6 +6,10 @@ use super::*;
 struct Work(usize);
 
 impl Host for Work {
+    fn may_run(&self, _: &[&[u8]]) -> Option<bool> {
+        None
+    }
+
     fn look(&mut self, work: usize) -> Result<(), Stop> {
         self.0 = self.0.checked_sub(work).ok_or(Stop::Time)?;
         Ok(())

@@ -47,6 +47,9 @@ pub trait Host {
     /// The script cannot go on here.
     fn command(&mut self, words: &[&[u8]], reply: &mut Vec<u8>) -> Result<(), Stop>;
 
+    /// Returns whether the script's user may run a command; `None` if there is no such command.
+    fn may_run(&self, words: &[&[u8]]) -> Option<bool>;
+
     /// From now on replies have the types of RESP3, or those of RESP2.
     fn set_resp3(&mut self, is_resp3: bool);
 

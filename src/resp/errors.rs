@@ -17,6 +17,9 @@ pub const NOPERM_KEY: &str =
 /// A channel is none of the user's.
 pub const NOPERM_CHANNEL: &str =
     "NOPERM this user has no permissions to access one of the channels used as arguments";
+/// A user with limited rights sent a script, and the cluster is at level 1.
+pub const NOPERM_SCRIPT: &str = "NOPERM scripts of users with limited rights need cluster level 2: \
+upgrade all nodes, then run `chickadee cluster upgrade`";
 /// `AUTH` on a node without a password.
 pub const AUTH_WITHOUT_PASSWORD: &str = "ERR AUTH <password> called without any password \
 configured for the default user. Are you sure your configuration is correct?";

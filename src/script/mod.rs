@@ -23,6 +23,7 @@ mod texts;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use crate::command::rights::{Denied, Rights};
 use crate::command::{Flags, Row, parse};
 use crate::lua::{Error, Host, Library, Value, Vm, load};
 use crate::resp::{Encoder, Proto};
@@ -51,6 +52,8 @@ pub struct Call<'a> {
     pub arguments: &'a [&'a [u8]],
     /// Whether it may only read.
     pub is_read_only: bool,
+    /// The encoded rights of its user; `None` if it may do everything.
+    pub rights: Option<&'a [u8]>,
     /// Bytes that its values may take.
     pub memory: usize,
 }
@@ -99,6 +102,7 @@ struct Session<'c> {
     commands: &'c mut dyn Commands,
     proto: Proto,
     is_read_only: bool,
+    rights: Option<Rights>,
 }
 
 /// Runs a script and appends its reply.
@@ -167,7 +171,12 @@ impl Engine {
                 return Ok(());
             }
         };
-        let mut session = Session { commands, proto: Proto::Resp2, is_read_only };
+        let Ok(rights) = call.rights.map(|bytes| Rights::decode(bytes).ok_or(())).transpose()
+        else {
+            reply.error("NOPERM the rights of the user could not be read at the script's node");
+            return Ok(());
+        };
+        let mut session = Session { commands, proto: Proto::Resp2, is_read_only, rights };
         let mut vm = Vm::new(library, &mut session, call.memory);
         let function = match compiled.function(call.text) {
             Ok(function) => function,
@@ -210,7 +219,30 @@ impl Engine {
     }
 }
 
+impl Session<'_> {
+    /// Returns the error for a command that the script's user may not run.
+    fn denial(&self, row: &Row, words: &[&[u8]]) -> Option<&'static str> {
+        Some(match self.rights.as_ref()?.check(row, words).err()? {
+            Denied::Command => {
+                "ERR The user executing the script can't run this command or subcommand"
+            }
+            Denied::Key => {
+                "ERR The user executing the script can't access at least one of the keys mentioned \
+                 in the command arguments"
+            }
+            Denied::Channel => {
+                "ERR The user executing the script can't publish to the channel mentioned in the \
+                 command"
+            }
+        })
+    }
+}
+
 impl Host for Session<'_> {
+    fn may_run(&self, words: &[&[u8]]) -> Option<bool> {
+        parse::find(words).ok().map(|row| self.denial(row, words).is_none())
+    }
+
     fn look(&mut self, work: usize) -> Result<(), Stop> {
         self.commands.look(work)
     }
@@ -225,6 +257,7 @@ impl Host for Session<'_> {
             Ok(row) if row.flags.has(Flags::NOSCRIPT) => {
                 "ERR This Redis command is not allowed from script"
             }
+            Ok(row) if let Some(text) = self.denial(row, words) => text,
             Ok(row) if self.is_read_only && row.is_write() => {
                 "ERR Write commands are not allowed from read-only scripts."
             }

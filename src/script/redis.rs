@@ -1,7 +1,7 @@
 //! The table `redis` of a script.
 
 use crate::command::REDIS_VERSION;
-use crate::lua::{Arguments, Error, Library, Native, Outcome, Table, Value, Vm, write_with};
+use crate::lua::{Arguments, Error, Library, Native, Outcome, Table, Text, Value, Vm, write_with};
 use crate::resp::Reply;
 
 use super::replies::{error_of, field, value_of};
@@ -88,23 +88,28 @@ pub(super) fn text_of_error(vm: &mut Vm<'_>, value: &Value) -> Vec<u8> {
     text.into_iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }).collect()
 }
 
-/// Runs a command. Gives its reply, which may be an error.
-fn run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
+/// Returns the words of a command, or the error that says why the arguments are none.
+fn words_of(vm: &Vm<'_>, arguments: Arguments<'_>) -> Result<Vec<Text>, &'static str> {
+    if arguments.count == 0 {
+        return Err("ERR Please specify at least one argument for this redis lib call");
+    }
     let mut words = Vec::with_capacity(arguments.count);
     for number in 0..arguments.count {
         words.push(match vm.argument(arguments, number) {
             Value::Text(text) => text,
             Value::Number(number) => write_with(number, DIGITS).into(),
-            _ => {
-                let text = "ERR Lua redis lib command arguments must be strings or integers";
-                return Ok(error_of(vm, text.into()));
-            }
+            _ => return Err("ERR Lua redis lib command arguments must be strings or integers"),
         });
     }
-    if words.is_empty() {
-        let text = "ERR Please specify at least one argument for this redis lib call";
-        return Ok(error_of(vm, text.into()));
-    }
+    Ok(words)
+}
+
+/// Runs a command. Gives its reply, which may be an error.
+fn run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
+    let words = match words_of(vm, arguments) {
+        Ok(words) => words,
+        Err(text) => return Ok(error_of(vm, text.into())),
+    };
     let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
     vm.work(COMMAND + words.iter().map(|word| word.len()).sum::<usize>() / 64)?;
     let mut reply = Vec::new();
@@ -232,16 +237,15 @@ fn replicate_commands(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-/// Whoever may call scripts may run every command.
+/// Whether the script's user may run a command.
 fn may_run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let Some(name) = vm.argument(arguments, 0).to_text() else {
-        let text = "ERR Please specify at least one argument for this redis lib call";
-        return Err(raised(vm, text));
-    };
-    if crate::command::table::lookup(&name).is_none() {
+    let words = words_of(vm, arguments).map_err(|text| raised(vm, text))?;
+    let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
+    vm.work(COMMAND + words.iter().map(|word| word.len()).sum::<usize>() / 64)?;
+    let Some(may) = vm.host().may_run(&words) else {
         return Err(raised(vm, "ERR Invalid command passed to redis.acl_check_cmd()"));
-    }
-    vm.give(true);
+    };
+    vm.give(may);
     Ok(())
 }
 

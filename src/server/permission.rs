@@ -1,9 +1,9 @@
 //! Whether a connection may run a request: before a login hardly any, then what its user may.
 
-use crate::command::{CommandError, Flags, Row, parse};
+use crate::command::rights::Denied;
+use crate::command::{CommandError, Flags, Row, Runs, limited, parse};
 use crate::resp::{Encoder, errors};
 use crate::server::Server;
-use crate::server::acl::Denied;
 use crate::server::clients::Client;
 use crate::server::session::Session;
 
@@ -19,6 +19,8 @@ pub(super) enum Refused {
     Denied(&'static Row, Denied),
     /// The cluster's level is too low for it; the text is the reply.
     Level(String),
+    /// A script of a user with limited rights, while some node may be unable to enforce them.
+    LimitedScript,
 }
 
 impl Refused {
@@ -30,6 +32,7 @@ impl Refused {
             Self::Denied(_, Denied::Key) => reply.error(errors::NOPERM_KEY),
             Self::Denied(_, Denied::Channel) => reply.error(errors::NOPERM_CHANNEL),
             Self::Level(error) => reply.error(error),
+            Self::LimitedScript => reply.error(errors::NOPERM_SCRIPT),
             Self::Listens(row) => reply.error(errors::only_listens(row.name)),
         }
     }
@@ -50,7 +53,7 @@ pub(super) fn admit(
     row: Option<&'static Row>,
     args: &[&[u8]],
     session: &Session,
-    cluster_level: impl FnOnce() -> u16,
+    cluster_level: impl Fn() -> u16,
 ) -> Result<&'static Row, Refused> {
     let row = match row {
         Some(row) => row,
@@ -59,12 +62,73 @@ pub(super) fn admit(
     if session.only_listens() && !row.flags.has(Flags::WHILE_LISTENING) {
         return Err(Refused::Listens(row));
     }
-    row.check_level(cluster_level).map_err(Refused::Level)?;
+    row.check_level(&cluster_level).map_err(Refused::Level)?;
     if session.is_free || row.flags.has(Flags::NO_AUTH) {
         return Ok(row);
     }
     if !session.authenticated {
         return Err(Refused::Unauthenticated);
     }
-    session.user.check(row, args).map(|()| row).map_err(|denied| Refused::Denied(row, denied))
+    session.check_rights(row, args, cluster_level).map(|()| row)
+}
+
+impl Session {
+    /// Checks a request against the rights of the user. `level` returns the cluster level.
+    pub(super) fn check_rights(
+        &self,
+        row: &'static Row,
+        args: &[&[u8]],
+        level: impl FnOnce() -> u16,
+    ) -> Result<(), Refused> {
+        if self.is_free {
+            return Ok(());
+        }
+        self.user.check(row, args).map_err(|denied| Refused::Denied(row, denied))?;
+        match limited::row_for(row) {
+            Some(script) if level() < script.level => Err(Refused::LimitedScript),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the row under which a script of this user runs, and the rights that replace its
+    /// name. `None` for other commands, and for a user who may do everything.
+    #[inline]
+    pub(super) fn limited_script(&self, row: &Row) -> Option<(&'static Row, Vec<u8>)> {
+        if self.is_free || row.runs != Runs::Script {
+            return None;
+        }
+        let row = limited::row_for(row).expect("BUG: a script command without a limited row");
+        Some((row, self.user.encoded_rights()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::config::Config;
+    use crate::server::Live;
+    use crate::server::acl::Users;
+
+    /// A node of level 1 would run the script without a check.
+    #[test]
+    fn at_level_one_only_users_who_may_do_everything_run_scripts() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("users.acl");
+        std::fs::write(&file, "user app on nopass ~app:* +@all\n").unwrap();
+        let mut config = Config::on_loopback("a".parse().unwrap(), folder.path().to_owned()).client;
+        config.acl_file = Some(file);
+        let users = Arc::new(Users::read(&config).unwrap());
+        let live = Live { config, users, users_number: 0, tls: None };
+        let mut session = Session::new(&live);
+        for name in ["eval", "evalsha", "eval_ro", "evalsha_ro"] {
+            let args: [&[u8]; 3] = [name.as_bytes(), b"text", b"0"];
+            session.become_user(live.users.default_user(), &live);
+            assert!(admit(None, &args, &session, || 1).is_ok());
+            session.become_user(live.users.get("app").unwrap(), &live);
+            assert!(matches!(admit(None, &args, &session, || 1), Err(Refused::LimitedScript)));
+            assert!(admit(None, &args, &session, || 2).is_ok());
+        }
+    }
 }

@@ -66,6 +66,15 @@ impl<B: Backend> Parts<'_, B> {
             // Before it reads: what happens from then on is told.
             tracking.note(row, args);
         }
+        let limited = self.session.limited_script(row);
+        let with_rights: Vec<&[u8]>;
+        let (row, args) = match &limited {
+            Some((row, rights)) => {
+                with_rights = [&[rights.as_slice()], &args[1..]].concat();
+                (*row, with_rights.as_slice())
+            }
+            None => (row, args),
+        };
         let (db, proto) = (self.session.db, self.session.proto);
         let (port, now, turns, place) = (self.port, self.readings.now, self.turns, self.place);
         turns.set_watching(self.session.watched_bytes > 0);

@@ -13,7 +13,6 @@ use tokio::sync::oneshot;
 use crate::command::{CommandError, Id, Row, Runs};
 use crate::limits::TRANSACTION_MAX;
 use crate::resp::{Encoder, errors, is_null};
-use crate::server::acl::Denied;
 use crate::server::clients::Client;
 use crate::server::local::After;
 use crate::server::parts::Parts;
@@ -191,23 +190,23 @@ impl<B: Backend> Parts<'_, B> {
         let (mut after, db) = (After::Continue, self.session.db);
         let room = self.server.reply_room(self.replies.ready.len());
         let mut commands = Vec::with_capacity(queue.commands.len());
-        for (row, args) in queue.commands {
+        for (row, mut args) in queue.commands {
             let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             // Rights may have changed since the command was queued.
-            let denied = if self.session.is_free {
-                None
-            } else {
-                self.session.user.check(row, &borrowed).err()
-            };
+            let refused = self.session.check_rights(row, &borrowed, || self.backend.level()).err();
             if let Some(tracking) = &self.session.tracking {
                 tracking.note(row, &borrowed);
             }
             let is_local = matches!(row.runs, Runs::Connection | Runs::Node);
-            commands.push(match denied {
-                Some(denied) => Queued::Done(self.refusal(row, denied)),
+            commands.push(match refused {
+                Some(refused) => Queued::Done(self.refusal(&refused)),
                 None if is_local => Queued::Done(self.run_now(row, &borrowed, room, &mut after)),
                 // Nothing is watched any more when it runs.
                 None if row.id == Id::Unwatch => Queued::Done(Bytes::from_static(b"+OK\r\n")),
+                None if let Some((row, rights)) = self.session.limited_script(row) => {
+                    args[0] = rights.into();
+                    Queued::Command { row, db: self.session.db, args }
+                }
                 None => Queued::Command { row, db: self.session.db, args },
             });
         }
@@ -229,9 +228,9 @@ impl<B: Backend> Parts<'_, B> {
         (Route::Proxied, after)
     }
 
-    fn refusal(&self, row: &'static Row, denied: Denied) -> Bytes {
+    fn refusal(&self, refused: &Refused) -> Bytes {
         let mut out = Vec::new();
-        Refused::Denied(row, denied).encode(&mut Encoder::new(&mut out, self.session.proto));
+        refused.encode(&mut Encoder::new(&mut out, self.session.proto));
         out.into()
     }
 

@@ -25,8 +25,14 @@ impl Commands for Work {
 /// A script ends with exactly one reply, or is stopped with none.
 pub(crate) fn scripts(text: &[u8]) {
     let (keys, arguments): ([&[u8]; 1], [&[u8]; 2]) = ([b"k"], [b"1", b"x"]);
-    let call =
-        Call { text, keys: &keys, arguments: &arguments, is_read_only: false, memory: 1 << 20 };
+    let call = Call {
+        text,
+        keys: &keys,
+        arguments: &arguments,
+        is_read_only: false,
+        rights: None,
+        memory: 1 << 20,
+    };
     let mut reply = Vec::new();
     let ended = run(&call, &mut Work(100_000), &mut Encoder::new(&mut reply, Proto::Resp3));
     if ended.is_ok() {

@@ -108,17 +108,17 @@ fn users_may_do_what_their_file_says_and_a_reload_counts_at_the_next_command() {
     wait_for("the line is named", || node.log().contains(&line).then_some(()));
     assert!(error(&ops_client.run(&["ACL", "LOAD"])).contains(&line));
     assert_eq!(app_client.run(&["GET", "app:1"]), bulk("x"));
-    // A script may touch any key, so it takes a user who may do that, also in a transaction.
+    // A script in a transaction has the rights that its user has at EXEC.
     fs::write(&file, format!("user default off\n{app} +@all\n{ops} &*\n")).unwrap();
     reload(node);
     let script = ["EVAL", "return redis.call('GET', 'other')", "0"];
-    assert!(error(&app_client.run(&script)).contains("'eval'"));
+    assert!(error(&app_client.run(&script)).contains("one of the keys"));
     assert_eq!(ops_client.run(&["MULTI"]), ok());
     assert_eq!(ops_client.run(&script), Reply::Simple("QUEUED".into()));
     fs::write(&file, format!("user default off\n{app}\nuser ops on >o ~ops:* +@all\n")).unwrap();
     reload(node);
     let replies = format!("{:?}", ops_client.run(&["EXEC"]));
-    assert!(replies.contains("NOPERM"), "{replies}");
+    assert!(replies.contains("one of the keys"), "{replies}");
     fs::write(&file, format!("user default off\n{app}\n{ops}\n")).unwrap();
     reload(node);
     // ACL LOAD is a reload of users alone, from the very next command on.
@@ -195,4 +195,64 @@ fn who_is_let_in_and_who_is_not_stands_in_the_audit_log() {
     assert!(lines("client logged in")[0].contains("default"));
     let log = node.log();
     assert!(!log.contains("wrong-secret") && !log.contains("right-secret"));
+}
+
+#[test]
+fn a_script_has_the_rights_of_its_user_at_every_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("users.acl");
+    let app = "user app on >a ~*:own %R~*:shared &news +@all -del";
+    fs::write(&file, format!("user default on nopass ~* &* +@all\n{app}\n")).unwrap();
+    let cluster = Cluster::started(2, &[&setting("acl_file", &file)]);
+    let (mut free, mut app) = (cluster.client(0), cluster.client(0));
+    assert_eq!(app.run(&["AUTH", "app", "a"]), ok());
+    let call = "return redis.call(unpack(ARGV))";
+    let sha = free.run(&["SCRIPT", "LOAD", call]).text().unwrap();
+    // It runs on the thread for long scripts.
+    let long = format!("for _ = 1, 200000 do end {call}");
+    let denied = |reply: Reply, what: &str| {
+        let text = format!("{reply:?}");
+        assert!(text.contains("The user executing the script") && text.contains(what), "{text}");
+    };
+    // Both nodes are the primary of some of these tags.
+    for tag in 0..16 {
+        let [own, shared, other] = ["own", "shared", "other"].map(|end| format!("{{{tag}}}:{end}"));
+        assert_eq!(free.run(&["MSET", &shared, "kept", &other, "hidden"]), ok());
+        for start in [
+            &["EVAL", call, "1", &own][..],
+            &["EVALSHA", &sha, "1", &own],
+            &["EVAL", &long, "1", &own],
+            // It finds its slot when it touches a key.
+            &["EVAL", call, "0"],
+            // It runs command by command.
+            &["EVAL", call, "2", &own, "elsewhere:own"],
+        ] {
+            let mut run = |command: &[&str]| app.run(&[start, command].concat());
+            assert_eq!(run(&["SET", &own, "v"]), ok(), "{start:?}");
+            assert_eq!(run(&["GET", &shared]), bulk("kept"));
+            assert_eq!(run(&["PUBLISH", "news", "v"]), Reply::Int(0));
+            denied(run(&["SET", &shared, "changed"]), "keys");
+            denied(run(&["COPY", &other, &own, "REPLACE"]), "keys");
+            denied(run(&["DEL", &own]), "command or subcommand");
+            denied(run(&["PUBLISH", "gossip", "v"]), "channel");
+            app.run(&["MULTI"]);
+            for key in [&shared, &other] {
+                app.run(&[start, &["GET", key]].concat());
+            }
+            let Reply::Array(Some(replies)) = app.run(&["EXEC"]) else { panic!("{start:?}") };
+            assert_eq!(replies[0], bulk("kept"));
+            denied(replies[1].clone(), "keys");
+        }
+        for start in [["EVAL_RO", call], ["EVALSHA_RO", &sha]] {
+            let mut run = |rest: &[&str]| app.run(&[&start[..], &["1", &shared], rest].concat());
+            assert_eq!(run(&["GET", &shared]), bulk("kept"));
+            denied(run(&["GET", &other]), "keys");
+            assert!(error(&run(&["SET", &own, "v"])).contains("read-only scripts"));
+        }
+        let ask = "return redis.acl_check_cmd('get', ARGV[1]) and 1 or 0";
+        assert_eq!(app.run(&["EVAL", ask, "1", &own, &shared]), Reply::Int(1));
+        assert_eq!(app.run(&["EVAL", ask, "1", &own, &other]), Reply::Int(0));
+        assert!(error(&app.run(&["EVAL", call, "1", &other, "PING"])).starts_with("NOPERM"));
+        assert_eq!(free.run(&["EVAL", call, "1", &own, "GET", &other]), bulk("hidden"));
+    }
 }

@@ -1,7 +1,7 @@
 //! Users of the ports for clients and what they may do, in the words of Redis's ACL files.
 //!
 //! ```text
-//!   acl file ─► file: a line each ─► user: rule by rule ─► rights: commands, keys
+//!   acl file ─► file: a line each ─► user: rule by rule ─► command::rights
 //!   password file ─► the user `default`, where the acl file does not define it
 //! ```
 //!
@@ -11,7 +11,6 @@
 
 mod file;
 mod reply;
-mod rights;
 mod user;
 
 use std::collections::BTreeMap;
@@ -19,7 +18,6 @@ use std::sync::Arc;
 
 pub use file::UsersError;
 pub(in crate::server) use reply::run;
-pub(in crate::server) use rights::Denied;
 pub(in crate::server) use user::DEFAULT;
 pub use user::User;
 

@@ -3,6 +3,7 @@
 use super::file::parse;
 use super::*;
 use crate::command::parse::resolve;
+use crate::command::rights::Denied;
 
 fn users(text: &str) -> Users {
     Users::of(parse(text).unwrap(), None)

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::command::{Row, Runs, channel, glob, table};
+use crate::command::rights::{CommandSet, Denied, KeyPattern, Rights};
+use crate::command::{Row, table};
 use crate::limits::{PASSWORDS_MAX, PATTERN_MAX};
-use crate::server::acl::rights::{CommandSet, Denied, KeyPattern, Rights};
 use crate::server::password::{Hash, Passwords};
 
 /// The user of a connection that has not said otherwise.
@@ -73,8 +73,6 @@ pub struct User {
     all_commands: bool,
     /// The rules of commands behind that, as they would stand in a file.
     command_rules: Vec<String>,
-    all_channels: bool,
-    channels: Vec<String>,
 }
 
 impl User {
@@ -85,25 +83,21 @@ impl User {
             is_on: false,
             needs_no_password: false,
             passwords: Vec::new(),
-            rights: Rights::NONE,
+            rights: Rights::default(),
             all_commands: false,
             command_rules: Vec::new(),
-            all_channels: false,
-            channels: Vec::new(),
         }
     }
 
     /// The user `default` where no ACL file says otherwise: who may do everything, with one of the
     /// passwords if there are any.
     pub(super) fn default_with(passwords: Option<Passwords>) -> Self {
-        let all = Rights { commands: CommandSet::all(), all_keys: true, keys: Vec::new() };
         Self {
             is_on: true,
             needs_no_password: passwords.is_none(),
             passwords: passwords.map(|known| known.0).unwrap_or_default(),
-            rights: all,
+            rights: Rights::whole(),
             all_commands: true,
-            all_channels: true,
             ..Self::nobody(DEFAULT)
         }
     }
@@ -120,7 +114,7 @@ impl User {
 
     /// Whether it may do everything.
     pub(in crate::server) fn is_free(&self) -> bool {
-        self.rights.are_whole() && self.all_channels
+        self.rights.are_whole()
     }
 
     /// Its name.
@@ -130,22 +124,17 @@ impl User {
 
     /// Whether it may run a request.
     pub(in crate::server) fn check(&self, row: &Row, args: &[&[u8]]) -> Result<(), Denied> {
-        self.rights.check(row, args)?;
-        if row.runs == Runs::Script && !self.is_free() {
-            // It may run any command on any key.
-            return Err(Denied::Command);
-        }
-        let (channels, are_patterns) = channel::channels(row, args);
-        let may = |name: &&[u8]| self.may_hear(name, are_patterns);
-        if channels.iter().all(may) { Ok(()) } else { Err(Denied::Channel) }
+        self.rights.check(row, args)
     }
 
     /// Whether it may listen to a channel or publish to it. A pattern must be one of its own.
     pub(in crate::server) fn may_hear(&self, name: &[u8], is_pattern: bool) -> bool {
-        let fits = |own: &String| {
-            if is_pattern { own.as_bytes() == name } else { glob::matches(own.as_bytes(), name) }
-        };
-        self.all_channels || self.channels.iter().any(fits)
+        self.rights.allows_channel(name, is_pattern)
+    }
+
+    /// Returns its rights as they travel with a script.
+    pub(in crate::server) fn encoded_rights(&self) -> Vec<u8> {
+        self.rights.encode()
     }
 
     /// Its flags, in Redis's words.
@@ -171,10 +160,10 @@ impl User {
 
     /// The rules of its channels.
     pub(super) fn channels_text(&self) -> String {
-        if self.all_channels {
+        if self.rights.all_channels {
             return "&*".to_owned();
         }
-        self.channels.iter().map(|name| format!("&{name}")).collect::<Vec<_>>().join(" ")
+        self.rights.channels.iter().map(|name| format!("&{name}")).collect::<Vec<_>>().join(" ")
     }
 
     /// Its line of an ACL file.
@@ -183,7 +172,7 @@ impl User {
         words.extend(self.flags().map(str::to_owned));
         words.extend(self.passwords.iter().map(|hash| format!("#{}", hash.to_hex())));
         words.push(self.keys_text());
-        words.extend((!self.all_channels).then(|| "resetchannels".to_owned()));
+        words.extend((!self.rights.all_channels).then(|| "resetchannels".to_owned()));
         words.extend([self.channels_text(), self.commands_text()]);
         words.retain(|word| !word.is_empty());
         words.join(" ")
@@ -211,12 +200,12 @@ impl User {
                 self.rights.keys.clear();
             }
             "allchannels" | "&*" => {
-                self.all_channels = true;
-                self.channels.clear();
+                self.rights.all_channels = true;
+                self.rights.channels.clear();
             }
             "resetchannels" => {
-                self.all_channels = false;
-                self.channels.clear();
+                self.rights.all_channels = false;
+                self.rights.channels.clear();
             }
             "allcommands" | "+@all" => self.put_all_commands(true),
             "nocommands" | "-@all" => self.put_all_commands(false),
@@ -249,12 +238,12 @@ impl User {
                     _ => Err(BAD_ACCESS.to_owned()),
                 }
             }
-            '&' if self.all_channels => Err(after_all("channels")),
+            '&' if self.rights.all_channels => Err(after_all("channels")),
             '&' if value.len() > PATTERN_MAX => {
                 Err(format!("has a pattern of more than {PATTERN_MAX} bytes"))
             }
             '&' => {
-                self.channels.push(value.to_owned());
+                self.rights.channels.push(value.to_owned());
                 Ok(())
             }
             '+' => self.put_commands(value, true),
@@ -299,7 +288,7 @@ impl User {
     fn put_all_commands(&mut self, allowed: bool) {
         self.all_commands = allowed;
         self.command_rules.clear();
-        self.rights.commands = if allowed { CommandSet::all() } else { CommandSet::NONE };
+        self.rights.commands = if allowed { CommandSet::all() } else { CommandSet::default() };
     }
 
     fn put_commands(&mut self, value: &str, allowed: bool) -> Result<(), String> {

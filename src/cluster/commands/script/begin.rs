@@ -18,10 +18,7 @@ use crate::ring::slot_of;
 use crate::script::Sha;
 use crate::wire::message::Request;
 
-use super::{
-    Counted, Drafted, ENDS, IS_WIDE, OTHERS_RUN, Outcome, Pace, Parts, is_by_hash, is_read_only,
-    wide,
-};
+use super::{Counted, Drafted, ENDS, IS_WIDE, OTHERS_RUN, Outcome, Pace, Parts, is_by_hash, wide};
 
 impl Cache {
     /// Starts `EVAL`, `EVALSHA`, or one of those that only read.
@@ -195,5 +192,12 @@ impl Cache {
 
 /// The row under which a script travels with its text.
 fn row_with_text(row: &Row) -> &'static Row {
-    if is_read_only(row) { Id::EvalRo } else { Id::Eval }.row()
+    let id = match row.id {
+        Id::EvalSha => Id::Eval,
+        Id::EvalShaRo => Id::EvalRo,
+        Id::EvalShaLimited => Id::EvalLimited,
+        Id::EvalShaRoLimited => Id::EvalRoLimited,
+        with_text => with_text,
+    };
+    id.row()
 }

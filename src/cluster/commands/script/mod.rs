@@ -165,11 +165,11 @@ struct Limits {
 }
 
 const fn is_by_hash(row: &Row) -> bool {
-    matches!(row.id, Id::EvalSha | Id::EvalShaRo)
+    matches!(row.id, Id::EvalSha | Id::EvalShaRo | Id::EvalShaLimited | Id::EvalShaRoLimited)
 }
 
 const fn is_read_only(row: &Row) -> bool {
-    matches!(row.id, Id::EvalRo | Id::EvalShaRo)
+    matches!(row.id, Id::EvalRo | Id::EvalShaRo | Id::EvalRoLimited | Id::EvalShaRoLimited)
 }
 
 const fn why(stop: Stop) -> &'static str {

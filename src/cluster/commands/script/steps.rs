@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::command::transaction::{Step, steps};
-use crate::command::{Id, Keyspace, Runs};
+use crate::command::{Id, Keyspace, Runs, limited};
 use crate::resp::{Encoder, errors};
 use crate::script::{self, Call, Commands, Sha, Stop};
 
@@ -80,7 +80,8 @@ fn run_script(
     match Parts::of(args) {
         Ok(Parts { keys, arguments }) => {
             let is_read_only = is_read_only(row);
-            script::run(&Call { text, keys, arguments, is_read_only, memory }, draft, reply)
+            let rights = limited::rights(row, args);
+            script::run(&Call { text, keys, arguments, is_read_only, rights, memory }, draft, reply)
         }
         Err(error) => {
             reply.error(error);

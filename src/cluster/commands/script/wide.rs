@@ -25,7 +25,7 @@ use crate::cluster::commands::watch::{Watched, watches};
 use crate::cluster::copies::eviction::args_len;
 use crate::cluster::{Cache, CommandCall, Shared};
 use crate::command::parse::keys;
-use crate::command::{Id, Row, Runs, Seen, table, transaction};
+use crate::command::{Id, Row, Runs, Seen, limited, table, transaction};
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::script::{self, Call, Commands, Stop};
@@ -279,7 +279,8 @@ impl Shared {
         };
         let is_read_only = is_read_only(script.row);
         let memory = self.workspace.limit();
-        let call = Call { text, keys, arguments, is_read_only, memory };
+        let rights = limited::rights(script.row, &args);
+        let call = Call { text, keys, arguments, is_read_only, rights, memory };
         let mut again = Again {
             shared: self,
             steps,

@@ -1,0 +1,174 @@
+//! What a user may do: which commands, on which keys and channels.
+//!
+//! The front end checks a client's requests against these rights. They also travel with a script
+//! ([`limited`](super::limited)), so their encoding is part of the protocol between nodes.
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Row, channel, glob, parse, table};
+
+/// A set of commands and subcommands: one bit for each number.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CommandSet(Vec<u64>);
+
+impl CommandSet {
+    /// Every command that there is.
+    pub(crate) fn all() -> Self {
+        let mut set = Self::default();
+        for row in table::ROWS {
+            set.put(row, true);
+        }
+        set
+    }
+
+    /// Adds or takes away a command with its subcommands, or one subcommand.
+    pub(crate) fn put(&mut self, row: &Row, allowed: bool) {
+        for row in std::iter::once(row).chain(row.subcommands) {
+            let number = usize::from(row.id.wire());
+            if allowed && self.0.len() <= number / 64 {
+                self.0.resize(number / 64 + 1, 0);
+            }
+            if let Some(word) = self.0.get_mut(number / 64) {
+                let bit = 1 << (number % 64);
+                *word = if allowed { *word | bit } else { *word & !bit };
+            }
+        }
+    }
+
+    fn has(&self, row: &Row) -> bool {
+        let number = usize::from(row.id.wire());
+        self.0.get(number / 64).is_some_and(|word| word >> (number % 64) & 1 == 1)
+    }
+}
+
+/// Keys that may be read, written, or both.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyPattern {
+    pub(crate) read: bool,
+    pub(crate) write: bool,
+    pub(crate) pattern: String,
+}
+
+impl KeyPattern {
+    /// The pattern as a rule of an ACL file.
+    pub(crate) fn rule(&self) -> String {
+        let access = match (self.read, self.write) {
+            (true, false) => "%R~",
+            (false, true) => "%W~",
+            _ => "~",
+        };
+        format!("{access}{}", self.pattern)
+    }
+}
+
+/// Why a user may not run a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Denied {
+    /// The command is none of the user's.
+    Command,
+    /// One of the keys is not.
+    Key,
+    /// One of the channels is not.
+    Channel,
+}
+
+/// What a user may do; by default nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rights {
+    pub(crate) commands: CommandSet,
+    pub(crate) all_keys: bool,
+    pub(crate) keys: Vec<KeyPattern>,
+    pub(crate) all_channels: bool,
+    pub(crate) channels: Vec<String>,
+}
+
+impl Rights {
+    /// Returns the rights to everything.
+    pub(crate) fn whole() -> Self {
+        Self { commands: CommandSet::all(), all_keys: true, all_channels: true, ..Self::default() }
+    }
+
+    /// Whether there is nothing to be checked.
+    pub(crate) fn are_whole(&self) -> bool {
+        self.all_keys && self.all_channels && self.commands == CommandSet::all()
+    }
+
+    /// Returns the bytes that travel with a script.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        postcard::to_stdvec(self).expect("plain values can be written to a vector")
+    }
+
+    /// Reads what [`Self::encode`] wrote. Bytes behind it could be a restriction that this release
+    /// does not know, so they are refused.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (rights, rest) = postcard::take_from_bytes(bytes).ok()?;
+        rest.is_empty().then_some(rights)
+    }
+
+    /// Whether a request may run. What may run before a login needs no right.
+    pub(crate) fn check(&self, row: &Row, args: &[&[u8]]) -> Result<(), Denied> {
+        if !self.commands.has(row) {
+            return Err(Denied::Command);
+        }
+        self.check_keys(row, args)?;
+        let (channels, are_patterns) = channel::channels(row, args);
+        let may = |name: &&[u8]| self.allows_channel(name, are_patterns);
+        if channels.iter().all(may) { Ok(()) } else { Err(Denied::Channel) }
+    }
+
+    /// Returns whether a channel may be used. A pattern must be one of the user's own.
+    pub(crate) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+        let fits = |own: &String| {
+            if is_pattern { own.as_bytes() == name } else { glob::matches(own.as_bytes(), name) }
+        };
+        self.all_channels || self.channels.iter().any(fits)
+    }
+
+    fn check_keys(&self, row: &Row, args: &[&[u8]]) -> Result<(), Denied> {
+        if self.all_keys {
+            return Ok(());
+        }
+        let mut keys = parse::keys(row, args).zip(parse::accesses(row, args));
+        if keys.all(|(key, access)| self.allows_key(key, access)) {
+            Ok(())
+        } else {
+            Err(Denied::Key)
+        }
+    }
+
+    /// Returns whether one pattern allows everything that happens to a key. A command that neither
+    /// reads nor changes a value, such as EXISTS, needs a pattern of any kind.
+    fn allows_key(&self, key: &[u8], access: &[&str]) -> bool {
+        let reads = access.contains(&"access");
+        let writes = ["update", "insert", "delete"].iter().any(|word| access.contains(word));
+        access.contains(&"not_key")
+            || self.keys.iter().any(|pattern| {
+                (pattern.read || !reads)
+                    && (pattern.write || !writes)
+                    && glob::matches(pattern.pattern.as_bytes(), key)
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Id;
+
+    /// Nodes of different releases exchange these bytes: they never change.
+    #[test]
+    fn rights_travel_as_these_bytes() {
+        let mut rights = Rights::default();
+        rights.commands.put(Id::Get.row(), true);
+        rights.commands.put(Id::HSet.row(), true);
+        rights.keys.push(KeyPattern { read: true, write: false, pattern: "a*".to_owned() });
+        rights.channels.push("c".to_owned());
+        let bytes = b"\x07\x02\0\0\0\0\0\x80\x80\x04\0\x01\x01\0\x02a*\0\x01\x01c";
+        assert_eq!(rights.encode(), bytes);
+        assert_eq!(Rights::decode(bytes), Some(rights));
+        for damaged in [&b""[..], b"eval", &bytes[..bytes.len() - 1], &[bytes, &b"\0"[..]].concat()]
+        {
+            assert_eq!(Rights::decode(damaged), None, "{damaged:?}");
+        }
+    }
+}
