@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 
 use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left};
 use crate::admin::{Acted, Actions};
@@ -21,16 +22,26 @@ impl Actions for NodeSource {
     fn leave(&self, timeout: Option<Duration>, force: bool) -> Acted<'_, Left> {
         Box::pin(async move {
             let node = Arc::clone(&self.0);
-            let leaving = async move {
-                if force {
-                    Ok(node.leave(timeout).await)
-                } else {
-                    node.leave_or_stay(timeout).await
-                }
-            };
+            let (answer, answered) = oneshot::channel();
             // In a task of its own, because it must come to its end if the caller goes away.
-            let left = self.0.control_thread.run("leave", leaving).await;
-            let remaining = left.ok_or("the node is stopping")??;
+            self.0.control_thread.spawn("leave", async move {
+                let withdrawn = if force {
+                    Ok(node.withdraw(timeout).await)
+                } else {
+                    node.withdraw_or_stay(timeout).await
+                };
+                let has_withdrawn = withdrawn.is_ok();
+                let (caller, caller_gone) = oneshot::channel::<()>();
+                drop(answer.send((withdrawn, caller)));
+                let _always_by_a_drop = caller_gone.await;
+                if has_withdrawn {
+                    node.end().await;
+                }
+            });
+            let (withdrawn, _caller) = answered.await.map_err(|_| "the node is stopping")?;
+            let remaining = withdrawn?;
+            // On this thread, so that the answer is written before the process can exit.
+            self.0.end().await;
             Ok(Left { slots_remaining: count(remaining) })
         })
     }

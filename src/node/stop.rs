@@ -80,6 +80,13 @@ impl Inner {
     /// Hands everything over, says goodbye for good, and stops. Gives the number of slots that this
     /// node alone had.
     pub(super) async fn leave(self: Arc<Self>, timeout: Option<Duration>) -> usize {
+        let held = self.withdraw(timeout).await;
+        self.end().await;
+        held
+    }
+
+    /// Does all of [`Self::leave`] but the final [`Self::end`].
+    pub(super) async fn withdraw(&self, timeout: Option<Duration>) -> usize {
         if self.stopping.is_open() {
             self.stopped.opened().await;
             return 0;
@@ -94,14 +101,13 @@ impl Inner {
         }
         self.members.leave().await;
         self.close_clients().await;
-        self.end().await;
         held
     }
 
-    /// Leaves if all data can be handed over within the timeout. Otherwise the node stays a member
+    /// Withdraws if all data can be handed over within the timeout. Otherwise the node stays a member
     /// and keeps serving; the error says why.
-    pub(super) async fn leave_or_stay(
-        self: Arc<Self>,
+    pub(super) async fn withdraw_or_stay(
+        &self,
         timeout: Option<Duration>,
     ) -> Result<usize, String> {
         const FORCE: &str = "`chickadee leave --force` leaves anyway and loses their keys";
@@ -115,7 +121,7 @@ impl Inner {
         }
         if !self.has_successors() {
             return match self.shared.store().totals(self.clock.wall()).keys {
-                0 => Ok(self.leave(timeout).await),
+                0 => Ok(self.withdraw(timeout).await),
                 _ => Err(format!("the node stays: no other node can take its slots; {FORCE}")),
             };
         }
@@ -128,7 +134,7 @@ impl Inner {
             return Err("the node was stopped before it had left".to_owned());
         }
         if held == 0 {
-            return Ok(self.leave(timeout).await);
+            return Ok(self.withdraw(timeout).await);
         }
         tracing::warn!(slots = held, "slots were not handed over in time: this node stays");
         // It may have dropped some of its copies, and is active again once it has them back.
@@ -210,8 +216,11 @@ impl Inner {
         }
     }
 
-    /// Closes everything.
-    async fn end(&self) {
+    /// Closes everything, unless that is done.
+    pub(super) async fn end(&self) {
+        if self.stopped.is_open() {
+            return;
+        }
         self.transport.close().await;
         self.tasks.stop_and_join(TASK_GRACE).await;
         self.stopped.open();

@@ -11,7 +11,7 @@ const PYTHON: &str = "/usr/bin/python3";
 /// Writes keys of all sizes through one client of redis-py, reads them through the others, and
 /// counts them in every way that the library offers.
 const REDIS_PY: &str = r#"
-import random, sys
+import random, sys, time
 import redis
 from redis.cluster import RedisCluster
 
@@ -44,7 +44,11 @@ for client in plain:
 # The client port counts the whole cluster, the cluster port only the node's own slots.
 def counted(client):
     return client.info("keyspace").get("db0", {}).get("keys", 0)
-assert [counted(client) for client in plain] == [len(values)] * len(plain)
+# A node learns the counts of the others with their next slot reports.
+deadline = time.monotonic() + 60
+while (counts := [counted(client) for client in plain]) != [len(values)] * len(plain):
+    assert time.monotonic() < deadline, counts
+    time.sleep(0.05)
 shares = [counted(redis.Redis(**split(address))) for address in clusters]
 assert sum(shares) == len(values), shares
 assert all(node.server_type == "primary" for node in cluster.get_nodes()), cluster.get_nodes()
