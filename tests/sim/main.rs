@@ -141,6 +141,7 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
 /// What the simulation is worth: each rule is broken in turn, and some seed must notice; of rules
 /// that few worlds need, one of a world that does.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_broken_rule_is_found() {
     let results = side_by_side(&Rule::ALL, |rule| {
         let order = |seed| {

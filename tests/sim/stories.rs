@@ -44,6 +44,7 @@ pub(crate) fn last_words() -> Script {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_node_takes_no_acknowledged_write_with_it() {
     tell(&last_words());
 }
@@ -62,6 +63,7 @@ pub(crate) fn halves() -> Script {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn nobody_finds_half_of_what_one_command_wrote() {
     tell(&halves());
 }
@@ -79,6 +81,7 @@ pub(crate) fn comings() -> Script {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_large_set_and_waiting_clients_follow_their_slots() {
     tell_with(&comings(), 1..2);
 }
@@ -99,6 +102,7 @@ fn tell_with(script: &Script, seeds: std::ops::Range<u64>) {
 /// of all slots for itself. When it was heard again, the others dropped the copies that it claimed
 /// to have. An INCR that they had acknowledged was lost to its higher term.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_node_that_was_taken_for_dead_takes_no_write_back() {
     let mute = |lasts| fault(Kind::OneWay { mute: true }, 1, lasts);
     tell(&strict(&[&[fault(Kind::Crash, 2, 7_535)], &[mute(8_985)]]));
@@ -109,6 +113,7 @@ fn a_node_that_was_taken_for_dead_takes_no_write_back() {
 /// Nothing that the others have may be lost by that, and the first seed must not form a second
 /// cluster.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_node_that_lost_its_folder_is_replaced_by_itself() {
     let burn = |node, lasts| Trouble { quiet: 2_000, faults: vec![fault(Kind::Burn, node, lasts)] };
     let troubles =
@@ -121,6 +126,7 @@ fn a_node_that_lost_its_folder_is_replaced_by_itself() {
 /// node took the joining one for unreachable, lifted its fence without asking any node, and deposed
 /// all of them.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_member_that_cannot_be_called_still_counts_as_reachable() {
     let mute = Fault { after: 1_496, ..fault(Kind::OneWay { mute: true }, 2, 11_620) };
     let join = Fault { after: 6_860, ..fault(Kind::Join, 3, 0) };
@@ -138,6 +144,7 @@ pub(crate) fn lonely() -> Script {
 /// other dead. The node that had been cut off came back under higher terms, as the primary of its
 /// old copies. The other marked its own copies as stale, though they had all that was acknowledged.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn after_a_split_into_single_nodes_both_copies_count() {
     let cut = Fault { after: 1_025, ..fault(Kind::Cut, 0, 6_274) };
     let leave = Fault { after: 2_998, ..fault(Kind::Leave, 1, 0) };
@@ -150,6 +157,7 @@ fn after_a_split_into_single_nodes_both_copies_count() {
 /// for a moment. It was proved equal from before, so it did not ask the third node, which had
 /// acknowledged that write.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_new_primary_asks_all_replicas_where_fewer_acknowledge() {
     let crash = |node, after, lasts| Fault { after, ..fault(Kind::Crash, node, lasts) };
     let cut = fault(Kind::Cut, 2, 3_111);
@@ -169,6 +177,7 @@ fn of_three(quiet: u64, faults: &[Fault]) -> Script {
 /// When it was heard again, what it had queued deposed the last node, and INCRs that two nodes had
 /// acknowledged were lost.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_node_without_any_answer_stays_fenced() {
     let mute = Fault { after: 371, ..fault(Kind::OneWay { mute: true }, 1, 10_807) };
     let join = Fault { after: 6_488, ..fault(Kind::Join, 3, 0) };
@@ -180,6 +189,7 @@ fn a_node_without_any_answer_stays_fenced() {
 /// that node for dead and off the ring under its earlier revision, and gave its later revision no
 /// place.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_node_that_turns_active_while_taken_for_dead_gets_its_place_back() {
     let stall = Fault { after: 492, ..fault(Kind::Stall, 2, 13_861) };
     tell(&of_three(2_000, &[stall, fault(Kind::Crash, 1, 378)]));
@@ -189,6 +199,7 @@ fn a_node_that_turns_active_while_taken_for_dead_gets_its_place_back() {
 /// its slots over, told one other node, and died. The first primary went on under its old term,
 /// which that other node did not follow any more.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_new_primary_that_dies_at_once_leaves_one_term() {
     let crash = Fault { after: 979, ..fault(Kind::Crash, 0, 9_810) };
     let script = of_three(3_543, &[fault(Kind::Cut, 1, 836), crash]);
@@ -198,6 +209,7 @@ fn a_new_primary_that_dies_at_once_leaves_one_term() {
 /// Two nodes had taken slots under the same counter. The one with the lower term followed the other
 /// only with its next write: empty slots went on under two terms.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_tie_of_two_terms_is_settled_without_a_write() {
     let mute = Fault { after: 757, ..fault(Kind::OneWay { mute: true }, 1, 6_104) };
     let leave = Fault { after: 578, ..fault(Kind::Leave, 2, 0) };
@@ -207,6 +219,7 @@ fn a_tie_of_two_terms_is_settled_without_a_write() {
 /// A node took primary roles while it was fenced, because its round had begun before. Acknowledged
 /// INCRs were lost after a crash and a cut of eight seconds.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_fenced_node_takes_no_primary_role() {
     tell(&strict(&[&[fault(Kind::Crash, 2, 362)], &[fault(Kind::Cut, 1, 8_469)]]));
 }
@@ -214,6 +227,7 @@ fn a_fenced_node_takes_no_primary_role() {
 /// A node that was cut off had suspected the others where nobody heard it, and declared them dead
 /// when it was back. They were fenced, and slots had no primary, seconds after all had settled.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_node_back_from_a_cut_takes_the_others_for_alive() {
     tell(&strict(&[&[fault(Kind::Crash, 0, 6_689)], &[fault(Kind::Cut, 0, 3_081)]]));
     let mute = Kind::OneWay { mute: true };
@@ -223,6 +237,7 @@ fn a_node_back_from_a_cut_takes_the_others_for_alive() {
 /// With one copy of each slot a delete left no tombstone: a key deleted while its slot moved came
 /// back.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_deleted_key_stays_deleted_where_there_is_one_copy() {
     let restart = |node| fault(Kind::Restart, node, 400);
     let join = Fault { after: 300, ..fault(Kind::Join, 3, 0) };
@@ -240,6 +255,7 @@ fn unaware() -> Script {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_new_primary_catches_up_with_the_highest_term_of_its_slot() {
     tell_with(&unaware(), 35..38);
 }
@@ -253,6 +269,7 @@ pub(crate) fn stops() -> Script {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_command_from_before_a_stop_is_not_executed() {
     tell(&stops());
 }
@@ -261,6 +278,7 @@ fn a_command_from_before_a_stop_is_not_executed() {
 /// they had been written after its sync, and no repair had looked at them since. They came back
 /// with it. With seed 8 that node takes the slot when it is back.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_deleted_key_stays_deleted_after_its_tombstone_is_gone() {
     let script = strict(&[&[fault(Kind::Cut, 1, 20_000)], &[fault(Kind::Cut, 0, 20_000)]]);
     tell_with(&Script { forgetful: true, ..script }, 5..12);
@@ -276,6 +294,7 @@ fn strangers() -> Script {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_node_that_does_not_know_every_member_takes_no_role() {
     tell_with(&strangers(), 8..11);
     tell_with(&strangers(), 23..26);
@@ -284,6 +303,7 @@ fn a_node_that_does_not_know_every_member_takes_no_role() {
 /// A replica that was just being replaced acknowledged a write. The write had not arrived at the
 /// new replica when the primary crashed. The old replica gave its copy up, and an INCR was lost.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_former_replica_keeps_its_copy_until_every_write_has_arrived() {
     let crash = |after| Fault { after, ..fault(Kind::Crash, 1, 4_400) };
     for after in [90, 100, 110] {
@@ -295,6 +315,7 @@ fn a_former_replica_keeps_its_copy_until_every_write_has_arrived() {
 /// beside the primary's, because the dead node did not count. When the primary died too, an INCR
 /// was lost.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_former_replica_is_needed_while_a_member_of_the_set_is_dead() {
     let again = Fault { after: 9_300, ..fault(Kind::Cut, 0, 14_000) };
     let crash = Fault { after: 15_800, ..fault(Kind::Crash, 1, 1_500) };
@@ -304,6 +325,7 @@ fn a_former_replica_is_needed_while_a_member_of_the_set_is_dead() {
 }
 
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn nodes_come_and_go_while_everybody_writes() {
     let (join, leave) = (|node| fault(Kind::Join, node, 0), |node| fault(Kind::Leave, node, 0));
     tell(&strict(&[&[join(3)], &[leave(1)], &[join(1)], &[leave(0)], &[join(0)], &[leave(2)]]));
@@ -316,6 +338,7 @@ pub(crate) fn wrong_clocks() -> Script {
 
 /// Of a thousand keys with a quarter of an hour to live four hundred were gone after ten seconds.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_wrong_clock_takes_no_key_away() {
     tell(&wrong_clocks());
     // The node comes back with it.
@@ -329,6 +352,7 @@ fn a_wrong_clock_takes_no_key_away() {
 
 /// The node file was written on the thread on which the fence's tick depends.
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_slow_disk_fences_nobody() {
     let troubles = vec![Trouble { quiet: 15_000, faults: Vec::new() }];
     let script = Script { slow_disks: true, saving: true, troubles, ..strict(&[]) };
@@ -341,6 +365,7 @@ fn a_slow_disk_fences_nobody() {
 /// The ends of all slots of a sync went into the replication queues at once. They came late, and
 /// were sent again behind themselves until nothing came in time (seed 403910).
 #[test]
+#[ignore = "slow: the gate runs it"]
 fn a_node_joins_over_a_narrow_way() {
     tell(&strict(&[&[fault(Kind::Narrow, 3, 0), fault(Kind::Join, 3, 0)]]));
 }
