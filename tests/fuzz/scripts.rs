@@ -4,7 +4,7 @@ use chickadee::command::Row;
 use chickadee::resp::{Encoder, Proto, Reply};
 use chickadee::script::{Call, Commands, Stop, run};
 
-const LINES: &str = include_str!("../oracle/scripts.txt");
+const LINES: &str = include_str!("../nodes/oracle/scripts.txt");
 
 /// Lets a script do so much work. Its commands answer themselves.
 struct Work(usize);
