@@ -104,8 +104,8 @@ impl Inner {
         held
     }
 
-    /// Withdraws if all data can be handed over within the timeout. Otherwise the node stays a member
-    /// and keeps serving; the error says why.
+    /// Withdraws if all data can be handed over within the timeout. Otherwise the node stays a
+    /// member and keeps serving; the error says why.
     pub(super) async fn withdraw_or_stay(
         &self,
         timeout: Option<Duration>,
