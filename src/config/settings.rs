@@ -268,7 +268,7 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "cluster.leave_timeout",
         kind: Kind::Span { min: secs(1), max: secs(DAY), zero: None },
         default: "30s",
-        doc: "How long leaving and pausing may take before the node stops all the same.",
+        doc: "How long handing slots over may take when the node leaves or pauses.",
         put: |c, v| c.cluster.leave_timeout = v.span(),
         get: |c| Value::Span(c.cluster.leave_timeout),
         ..BLANK
