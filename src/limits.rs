@@ -283,6 +283,10 @@ pub const ADMIN_BODY_MAX: usize = 64 * 1024;
 /// The longest path of a unix socket: 108 bytes with the closing zero on Linux.
 pub const UNIX_PATH_MAX: usize = 107;
 
+/// Free bytes of disk that a start needs: the node file and the key ring are written beside their
+/// predecessors.
+pub const DISK_RESERVE: u64 = 256 * 1024;
+
 // --- store --------------------------------------------------------------------------------------
 
 /// Shards of a store: 64 locks are enough that threads seldom meet, and more of them cost memory.
@@ -331,10 +335,13 @@ pub const TOMBSTONES_PART: u64 = 8;
 /// this many of the budget.
 pub const TOMBSTONES_MAX_PART: u64 = 4;
 
+/// Times that a write tries to reserve its room: other writes may take what was made for it.
+pub const ROOM_TRIES_MAX: usize = 16;
+
 /// Entries of a page that one step of the eviction goes over.
 pub const STORE_EVICT_STEP: usize = 8;
 
-/// Steps at one write towards the soft limit; the limit itself is always kept.
+/// Steps of one small write towards the soft limit, at most; the limit itself is always kept.
 pub const STORE_EVICT_STEPS: usize = 16;
 
 // --- transport ----------------------------------------------------------------------------------

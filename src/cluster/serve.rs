@@ -126,7 +126,11 @@ impl Serve for PeerService {
             | Request::FindScript { .. }
             | Request::FlushScripts
             | Request::KillScripts => Served::Now(shared.serve_scripts(&decoded)),
-            Request::Replicate(Raw(batch)) => now(&shared.apply_batch(from.node, batch)),
+            Request::Replicate(Raw(batch)) => {
+                let response = shared.apply_batch(from.node, batch);
+                self.cache.make_room_for_copies();
+                now(&response)
+            }
             Request::SlotReport { known, heard } => now(&shared.answer_report(known, heard)),
             Request::Handover { slots } => self.cache.serve_handover(from.node, &slots),
             Request::Keys(_) => shared.serve_keys(request),

@@ -13,8 +13,6 @@ use crate::store::Remains;
 use crate::tasks::Stop;
 use crate::types::WallMillis;
 
-use super::copies::eviction::Evictions;
-use super::copies::link::ToDrive;
 use super::view::View;
 use super::{Cache, Shared};
 
@@ -42,8 +40,7 @@ pub(super) async fn run(cache: Cache, mut stop: Stop) {
         }
         shared.events.rest(shared.clock.now());
         cache.tidy().await;
-        cache.relieve();
-        shared.store.balance(shared.clock.wall());
+        cache.relieve().await;
         shared.store.release_memory();
         shared.show_slots(&mut shown);
         sweeps = sweeps.wrapping_add(1);
@@ -62,29 +59,9 @@ impl Cache {
     /// Gathers what a mass expiry left in hollow pages, a little under each lock.
     async fn tidy(&self) {
         for index in 0..self.shared.store.shards() {
-            let mut evictions = Evictions::default();
-            while self.shared.tidy(index, &mut evictions) {
-                self.tell(&std::mem::take(&mut evictions));
+            while self.shared.store.lock_shard(index).tidy() {
                 tokio::task::yield_now().await;
             }
-        }
-    }
-
-    /// Tells the replicas what was evicted.
-    fn tell(&self, evictions: &Evictions) {
-        if !evictions.0.is_empty() {
-            let mut to_drive = ToDrive::new();
-            self.shared.queue_evictions(&self.shared.view(), evictions, &mut to_drive);
-            self.drive(to_drive);
-        }
-    }
-
-    /// Brings the store back under its budget, and tells the replicas what was evicted.
-    fn relieve(&self) {
-        if self.shared.store.pressure() > 0 {
-            let mut evictions = Evictions::default();
-            self.shared.trim(1, &mut evictions);
-            self.tell(&evictions);
         }
     }
 }
@@ -122,7 +99,7 @@ impl Shared {
         let has_readers = self.events.are_wanted();
         shard.sweep_promptly(has_readers);
         // Waiting must not cause the eviction of live entries.
-        let waits = has_readers && self.store.pressure() == 0;
+        let waits = has_readers && (!self.store.evicts() || self.store.pressure() == 0);
         let step = if waits { SWEEP_STEP_WITH_EVENTS } else { SWEEP_STEP };
         let moment = self.clock.now();
         for _ in (0..SWEEP_STEP / step).take_while(|_| !waits || self.events.has_capacity(moment)) {
@@ -226,6 +203,7 @@ impl Shared {
         set(&store.memory_garbage, totals.memory.garbage);
         store.evicted_bytes.absolute(totals.eviction.evicted_bytes);
         store.moved_bytes.absolute(totals.eviction.moved_bytes);
+        store.evicted_persistent.absolute(totals.eviction.persistent);
         store.forced.absolute(totals.eviction.forced);
         store.cleaned.absolute(totals.eviction.cleaned);
         store.ghost_hits.absolute(totals.eviction.ghost_hits);

@@ -198,7 +198,7 @@ impl Shown<'_> {
             _ if value.is_empty() && !row.default.is_empty() => write!(f, "{name} = []")?,
             _ if value.is_empty() => write!(f, "# {name} is not set")?,
             Kind::Count { .. } | Kind::Switch => write!(f, "{name} = {value}")?,
-            Kind::Addresses | Kind::Seeds | Kind::Hosts => {
+            Kind::Addresses | Kind::Seeds | Kind::Hosts | Kind::Prefixes => {
                 let parts: Vec<String> = value.split(',').map(quoted).collect();
                 write!(f, "{name} = [{}]", parts.join(", "))?;
             }

@@ -355,12 +355,14 @@ pub struct ScriptConfig {
 }
 
 /// The memory budget.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct MemoryConfig {
     /// `memory.limit` in bytes (a share of the machine's memory is resolved when it is loaded).
     pub limit: ByteSize,
     /// `memory.policy`.
     pub policy: MemoryPolicy,
+    /// `memory.protect`: prefixes of the keys that are never evicted.
+    pub protect: Vec<String>,
 }
 
 /// What happens to a write when the memory budget is used up.
@@ -370,6 +372,8 @@ pub enum MemoryPolicy {
     Evict,
     /// The write is answered `OOM`.
     Refuse,
+    /// Entries with an expiry make room. If none is left, the write is answered `OOM`.
+    EvictVolatile,
 }
 
 /// The snapshot file, for a warm restart.

@@ -22,8 +22,11 @@ const SHORTFALL: [(&str, AcksShortfall); 2] =
     [("accept", AcksShortfall::Accept), ("error", AcksShortfall::Error)];
 const PROFILE: [(&str, GossipProfile); 2] =
     [("lan", GossipProfile::Lan), ("wan", GossipProfile::Wan)];
-const POLICY: [(&str, MemoryPolicy); 2] =
-    [("evict", MemoryPolicy::Evict), ("refuse", MemoryPolicy::Refuse)];
+const POLICY: [(&str, MemoryPolicy); 3] = [
+    ("evict", MemoryPolicy::Evict),
+    ("evict-volatile", MemoryPolicy::EvictVolatile),
+    ("refuse", MemoryPolicy::Refuse),
+];
 const FORMAT: [(&str, LogFormat); 4] = [
     ("auto", LogFormat::Auto),
     ("text", LogFormat::Text),
@@ -495,12 +498,30 @@ const AFTER_CLIENT: &[Setting] = &[
     },
     Setting {
         key: "memory.policy",
-        kind: Kind::Choice(&["evict", "refuse"]),
+        kind: Kind::Choice(&["evict", "evict-volatile", "refuse"]),
         default: "evict",
         doc: "What happens to a write when the budget is used up: `evict` removes other entries, \
-               `refuse` answers OOM.",
+               `evict-volatile` only those with an expiry, `refuse` answers OOM.",
+        more: "`evict-volatile` answers OOM when no key with an expiry is left. It keeps queues \
+               and sessions beside cached values. Give all nodes the same policy: a replica drops \
+               what its primary evicts.",
         put: |c, v| c.memory.policy = chosen(&POLICY, v),
         get: |c| word(&POLICY, c.memory.policy),
+        ..BLANK
+    },
+    Setting {
+        key: "memory.protect",
+        kind: Kind::Prefixes,
+        fallback: "none",
+        doc: "Prefixes of the keys that are never evicted, under any policy and in all databases.",
+        more: "Such keys still expire. Writes are answered OOM when nothing else is left to evict. \
+               A prefix is no pattern, and cannot contain a comma or begin or end with a space. \
+               Give all nodes the same list.",
+        put: |c, v| c.memory.protect = v.texts(),
+        get: |c| match c.memory.protect.as_slice() {
+            [] => Value::Nothing,
+            prefixes => Value::Texts(prefixes.to_vec()),
+        },
         ..BLANK
     },
     Setting {

@@ -59,6 +59,8 @@ pub enum Kind {
     Seeds,
     /// Names of hosts, or `.domain` for all below one.
     Hosts,
+    /// Beginnings of keys.
+    Prefixes,
     /// The name of a node, a cluster or a zone.
     Name,
     /// A file or folder.
@@ -103,7 +105,7 @@ pub struct Raw(pub Vec<String>);
 impl Kind {
     /// Whether a setting of this kind takes a list.
     pub const fn is_list(self) -> bool {
-        matches!(self, Self::Addresses | Self::Seeds | Self::Hosts)
+        matches!(self, Self::Addresses | Self::Seeds | Self::Hosts | Self::Prefixes)
     }
 
     /// The kind and its range, for help texts and the manual.
@@ -126,6 +128,7 @@ impl Kind {
             Self::Addresses => "address:port, or a list".to_owned(),
             Self::Seeds => "host or host:port, or a list".to_owned(),
             Self::Hosts => "host or .domain, or a list".to_owned(),
+            Self::Prefixes => "key prefix, or a list".to_owned(),
             Self::Name => "letters, digits, `-`, `_`, `.`".to_owned(),
             Self::Path => "path".to_owned(),
             Self::Choice(words) => words.join(", "),
@@ -184,9 +187,12 @@ impl Kind {
             }
             Self::Filter => log_filter::parse(text).map(|_| Value::Texts(vec![text.to_owned()])),
             Self::Path => parse_path(text),
-            Self::Choice(_) | Self::Notices | Self::Addresses | Self::Seeds | Self::Hosts => {
-                Ok(Value::Texts(vec![text.to_owned()]))
-            }
+            Self::Choice(_)
+            | Self::Notices
+            | Self::Addresses
+            | Self::Seeds
+            | Self::Hosts
+            | Self::Prefixes => Ok(Value::Texts(vec![text.to_owned()])),
         }
     }
 
@@ -213,6 +219,9 @@ impl Kind {
             Self::Hosts => {
                 parts.into_iter().map(parse_host).collect::<Result<_, _>>().map(Value::Texts)
             }
+            Self::Prefixes => {
+                parts.into_iter().map(parse_prefix).collect::<Result<_, _>>().map(Value::Texts)
+            }
             _ => parts.into_iter().map(parse_seed).collect::<Result<_, _>>().map(Value::Texts),
         }
     }
@@ -230,6 +239,14 @@ fn parse_path(text: &str) -> Result<Value, String> {
         return Err(format!("only a shell expands the ~ of {text:?}: write the whole path"));
     }
     Ok(Value::Texts(vec![text.to_owned()]))
+}
+
+/// Refuses a pattern, which would protect nothing.
+fn parse_prefix(text: &str) -> Result<String, String> {
+    if text.ends_with('*') {
+        return Err(format!("{text:?} is a pattern: write the prefix without `*`"));
+    }
+    Ok(text.to_owned())
 }
 
 fn parse_size(text: &str) -> Result<ByteSize, String> {
@@ -392,6 +409,14 @@ mod tests {
         for wrong in ["a:b", "a:0", "a b", ":7", "http://a", "7401", "127.0.0.1:0", "::1:7401"] {
             assert!(seed(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_prefix_is_no_pattern() {
+        let prefixes = |text| parse(Kind::Prefixes, text).map(|value| value.to_string());
+        assert_eq!(prefixes("bull:, {jobs}:,").unwrap(), "bull:,{jobs}:");
+        assert_eq!(parse(Kind::Prefixes, ""), Ok(Value::Nothing));
+        assert!(prefixes("session:*").unwrap_err().contains("without `*`"));
     }
 
     #[test]

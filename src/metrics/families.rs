@@ -171,6 +171,8 @@ family! {
             = "chickadee_eviction_moved_bytes_total";
         "Entries evicted although they had been used, because nothing else made room." forced: Counter
             = "chickadee_eviction_forced_total";
+        "Keys without an expiry that this node evicted as their primary." evicted_persistent: Counter
+            = "chickadee_evicted_persistent_keys_total";
         "Hollow pages whose entries were gathered." cleaned: Counter
             = "chickadee_pages_cleaned_total";
         "Keys written again soon after they were evicted." ghost_hits: Counter
@@ -309,6 +311,14 @@ family! {
             = "chickadee_snapshot_last_success_timestamp_seconds";
         "Size of the snapshot file last written." snapshot_bytes: Gauge
             = "chickadee_snapshot_size_bytes";
+        "Snapshots that could not be written." snapshots_failed: Counter
+            = "chickadee_snapshot_failures_total";
+        "Snapshots that failed since the last one that was written." snapshots_failing: Gauge
+            = "chickadee_snapshot_consecutive_failures";
+        "Writes of the node file that failed since the last one that succeeded." node_file_failing: Gauge
+            = "chickadee_node_file_consecutive_failures";
+        "Bytes that the disk lacks for the snapshot and the node file of a restart." disk_shortfall: Gauge
+            = "chickadee_disk_shortfall_bytes";
         "Snapshot files in the data folder that were not loaded whole." snapshots_unused: Gauge
             = "chickadee_snapshot_files_unused";
         "Snapshot files set aside because the cluster went on without them." snapshots_superseded: Counter

@@ -218,6 +218,7 @@ impl Ground {
         let seed = self.secret.digest_seed(&self.config.cluster.name);
         let policy = match self.config.memory.policy {
             MemoryPolicy::Evict => Policy::Evict,
+            MemoryPolicy::EvictVolatile => Policy::EvictVolatile,
             MemoryPolicy::Refuse => Policy::Refuse,
         };
         let store = Store::new(StoreOptions {
@@ -227,7 +228,8 @@ impl Ground {
             digest_seed: seed,
             hash_seed: seed.rotate_left(32),
             slot_of: crate::ring::slot_of,
-        });
+        })
+        .protecting(self.config.memory.protect.iter().map(|prefix| prefix.as_bytes().to_vec()));
         // Above every stamp of an earlier start, even if the wall clock was set back meanwhile.
         for index in 0..store.shards() {
             *store.lock_shard(index).clock_mut() = Hlc::starting_above(self.file.clock_high);

@@ -15,6 +15,8 @@ pub(super) const fn policy(policy: MemoryPolicy) -> &'static str {
         // Redis has no name for S3-FIFO; of those that clients know this says the same: uses are
         // counted.
         MemoryPolicy::Evict => "allkeys-lfu",
+        // Libraries that check for a policy which spares keys without an expiry all know this name.
+        MemoryPolicy::EvictVolatile => "volatile-lru",
         MemoryPolicy::Refuse => "noeviction",
     }
 }

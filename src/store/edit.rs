@@ -1,7 +1,6 @@
 //! Changes a part of a value, or when it expires, without a copy of the rest.
 //!
-//! What stands outside the pages is changed where it is. The entry of a string is out of the table
-//! meanwhile, so that making room for a longer value cannot take the value itself.
+//! What stands outside the pages is changed where it is.
 
 use super::digest::{Share, db_of};
 use super::entry::{EntryRef, Shape, head};
@@ -16,7 +15,7 @@ use crate::types::{
     Version, WallMillis,
 };
 
-/// Bytes for which a large collection has room made before a change: a few blocks.
+/// Bytes that are reserved for a large collection before a change: a few blocks.
 const CHANGE_ROOM: usize = 4 * BLOCK;
 /// A splice may begin so far behind the end of a block: at a new one.
 const BEHIND_MAX: usize = 8;
@@ -71,14 +70,14 @@ impl Edit<'_> {
 }
 
 impl Shard {
-    /// Changes the string at a place, if `make_room` has made the bytes that this takes more.
+    /// Changes the string at a place, if `reserve` grants the bytes that this takes more.
     /// Values of other types may be given another expiry. `stamp` gives the version, as for
     /// [`Shard::write`].
     pub fn edit(
         &mut self,
         place: &KeyPlace,
         edit: &Edit<'_>,
-        make_room: impl FnMut(&mut Self, usize) -> bool,
+        mut reserve: impl FnMut(&mut Self, usize) -> bool,
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> Edited {
         let Some(old) = self.find_at(place) else { return Edited::Absent };
@@ -87,7 +86,7 @@ impl Shard {
         let value = match entry.body() {
             BodyRef::String(value) => value,
             BodyRef::Collection(..) if edit.part.is_empty() => {
-                return self.change(place, expires_at, &mut |_| true, make_room, stamp);
+                return self.change(place, expires_at, &mut |_| true, reserve, stamp);
             }
             BodyRef::Collection(..) | BodyRef::Tombstone => return Edited::Absent,
         };
@@ -95,17 +94,21 @@ impl Shard {
         if !self.log.is_outside(place.stored().len(), length) {
             let value = edit.copy(value);
             let body = BodyRef::String(&value);
-            return self.rewrite((place, old), (body, expires_at), make_room, stamp);
+            return self.rewrite((place, old), (body, expires_at), reserve, stamp);
         }
         let (target, need) = self.plan_edit(place, old, edit, length);
-        let (uses, expiry) = (entry.uses() + 1, entry.expires_at());
-        let head = Head { kind: None, target, uses, version: base, expires_at: expiry };
-        let Some(value) = self.pick_up(place, old, head, need, make_room) else {
+        let uses = entry.uses() + 1;
+        if need > 0 && !reserve(self, need) {
             return Edited::Short(need);
-        };
+        }
+        let Some(value) = self.pick_up(place, old) else { return Edited::Absent };
         let version = self.stamp_at(place, base, stamp);
         let value = outside::edit(&self.budget.pool(), value, length, (edit.at, edit.part));
-        self.put_down(place, Kept::Whole(value), Head { version, expires_at, ..head });
+        self.put_down(
+            place,
+            Kept::Whole(value),
+            Head { kind: None, target, uses, version, expires_at },
+        );
         Edited::Done(base, version)
     }
 
@@ -116,18 +119,13 @@ impl Shard {
         place: &KeyPlace,
         expires_at: Option<WallMillis>,
         change: &mut dyn FnMut(&mut dyn BlocksMut) -> bool,
-        mut make_room: impl FnMut(&mut Self, usize) -> bool,
+        mut reserve: impl FnMut(&mut Self, usize) -> bool,
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> Edited {
-        let Some(mut old) = self.find_at(place) else { return Edited::Absent };
+        let Some(old) = self.find_at(place) else { return Edited::Absent };
         let is_large = matches!(self.log.entry(old).outside(), Some(Outer::Blocks(_)));
-        if is_large {
-            if !make_room(self, CHANGE_ROOM) {
-                return Edited::Short(CHANGE_ROOM);
-            }
-            // It may have gone to make room.
-            let Some(there) = self.find_at(place) else { return Edited::Absent };
-            old = there;
+        if is_large && !reserve(self, CHANGE_ROOM) {
+            return Edited::Short(CHANGE_ROOM);
         }
         let entry = self.log.entry(old);
         let Some(kind) = entry.kind() else { return Edited::Absent };
@@ -137,7 +135,7 @@ impl Shard {
             let mut edited = Edited::Done(base, base);
             if change(&mut draft) {
                 let body = BodyRef::Collection(kind, draft.view());
-                edited = self.rewrite((place, old), (body, expires_at), make_room, stamp);
+                edited = self.rewrite((place, old), (body, expires_at), reserve, stamp);
             }
             if draft.is_small() {
                 self.draft = draft;
@@ -170,7 +168,7 @@ impl Shard {
             (base, expiry)
         };
         let shape = self.log.head_shape(Some(kind), (version, expires_at), 0);
-        let (queue, entry) = (self.queue_for(slot, hash, Some(old), shape), self.log.entry(old));
+        let (queue, entry) = (self.queue_at(place, Some(old), shape), self.log.entry(old));
         let stays = self.log.queue_of(old) == queue
             && entry.has_head(shape)
             && matches!(entry.outside(), Some(Outer::Blocks(blocks)) if blocks.count() > 1);
@@ -213,54 +211,31 @@ impl Shard {
         &mut self,
         (place, old): (&KeyPlace, Handle),
         (body, expires_at): (BodyRef<'_>, Option<WallMillis>),
-        mut make_room: impl FnMut(&mut Self, usize) -> bool,
+        mut reserve: impl FnMut(&mut Self, usize) -> bool,
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> Edited {
         let (slot, hash, base) = (place.slot(), place.hash(), self.log.entry(old).version());
         let version = self.stamp_at(place, base, stamp);
         let record = RecordRef { key: place.stored(), version, expires_at, body };
-        let mut plan = self.plan(slot, hash, Some(old), &record);
+        let plan = self.plan(slot, hash, Some(old), &record);
         let need = self.need(&plan);
-        if need > 0 {
-            if !make_room(self, need) {
-                return Edited::Short(need);
-            }
-            // It may have gone to make room.
-            plan = self.plan(slot, hash, self.find_at(place), &record);
+        if need > 0 && !reserve(self, need) {
+            return Edited::Short(need);
         }
         self.store(&plan, &record);
         Edited::Done(base, version)
     }
 
-    /// Takes a value out of the table, as one that stands outside the pages, and has room made; or
-    /// leaves it there, if there is none.
-    fn pick_up(
-        &mut self,
-        place: &KeyPlace,
-        old: Handle,
-        head: Head,
-        need: usize,
-        mut make_room: impl FnMut(&mut Self, usize) -> bool,
-    ) -> Option<Extent> {
-        let (slot, hash) = (place.slot(), place.hash());
+    /// Takes a string out of the table, as one that stands outside the pages.
+    fn pick_up(&mut self, place: &KeyPlace, old: Handle) -> Option<Extent> {
+        let (slot, hash) = place.spot();
         let entry = self.log.entry(old);
         if entry.outside().is_some() {
             let Some(Kept::Whole(value)) = self.take_value(slot, hash, old) else { return None };
-            if need == 0 || make_room(self, need) {
-                return Some(value);
-            }
-            self.put_down(place, Kept::Whole(value), head);
-            return None;
+            return Some(value);
         }
         let copy = outside::of(&self.budget.pool(), &entry.record());
-        if need > 0 && !make_room(self, need) {
-            self.log.give_back(Kept::Whole(copy));
-            return None;
-        }
-        // It may have gone to make room.
-        if let Some(old) = self.find_at(place) {
-            self.take_away(slot, hash, old);
-        }
+        self.take_away(slot, hash, old);
         Some(copy)
     }
 
@@ -271,7 +246,7 @@ impl Shard {
             (self.place(slot, db_of(key), key.get(1..).unwrap_or_default()), body.kind());
         let shape = self.log.head_shape(kind, (version, expires_at), kept.charged());
         let old = self.find_at(&place);
-        let target = Target::End(self.queue_for(slot, place.hash(), old, shape));
+        let target = Target::End(self.queue_at(&place, old, shape));
         if let Some(old) = old {
             self.take_away(slot, place.hash(), old);
         }
@@ -294,6 +269,7 @@ impl Shard {
         let shape = self.log.head_shape(kind, (version, expires_at), kept.charged());
         self.sweep.note(expires_at);
         self.header_mut(slot).add(&share, shape.charged());
+        self.note_queue(slot, target.queue());
         self.open_for(target, shape.len);
         let new = self.log.append_value(target, (version, expires_at), shape, uses, (kind, kept));
         self.insert(slot, hash, new);
@@ -312,14 +288,11 @@ impl Shard {
         let record = RecordRef { expires_at: edit.expires_at, ..self.log.entry(old).record() };
         // The longest that it may be: the version is not known yet.
         let head = Shape::of(&record, 0, false);
-        let target = Target::End(self.queue_for(place.slot(), place.hash(), Some(old), head));
-        let charged = |value| outside::charged(record.key.len(), value);
-        // It moves if it does not fit where it is, and the old place goes afterwards.
-        let stays = match self.log.entry(old).outside() {
-            Some(Outer::Whole(_, value)) => charged(value.len()) == charged(length),
-            Some(Outer::Blocks(_)) | None => false,
-        };
-        (target, if stays { 0 } else { charged(length) } + self.page_for(target, head.len))
+        let target = Target::End(self.queue_at(place, Some(old), head));
+        // If it moves, its old place is freed under the same lock.
+        let freed = self.log.entry(old).outside().map_or(0, Outer::charged);
+        let growth = outside::charged(record.key.len(), length).saturating_sub(freed);
+        (target, growth + self.page_for(target, head.len))
     }
 
     /// Whether a change can be taken in, or need not be.

@@ -124,6 +124,10 @@ impl Shape {
         self.flags & TOMBSTONE != 0
     }
 
+    pub(super) const fn expires(self) -> bool {
+        self.flags & EXPIRES != 0
+    }
+
     /// Bytes charged beside the page.
     pub(super) const fn outside_bytes(self) -> usize {
         self.outside

@@ -1,72 +1,50 @@
-//! Eviction: making room within the byte budget, in bounded steps, in the order of S3-FIFO
-//! (Yang et al., "FIFO queues are all you need for cache eviction", SOSP 2023).
+//! Eviction within one shard, in bounded steps, by the rules of S3-FIFO (Yang et al., "FIFO queues
+//! are all you need for cache eviction", SOSP 2023). [`super::order`] chooses the shard and queue.
 //!
-//! A page is emptied a few entries at a time. Entries that were used go on to the main queue. The
-//! others are dropped, and the ghost remembers those that were new. When its last entry is done the
-//! page is free. Where pages are hollow the hollowest one is *cleaned* instead: its live entries
-//! are gathered in a page that takes its place in the order.
+//! A segment of a page is emptied a few entries at a time. Entries that were used go on to the main
+//! queue. The others are dropped, and the ghost remembers those that were new. When its last entry
+//! is done the page is free. Where pages are hollow the hollowest one is *cleaned* instead: its
+//! live entries are gathered in a page that takes its place in the order.
 //!
 //! Entries whose primary is another node are evicted when that node says so. An entry may be in the
 //! wrong queue, because its slot has another primary by now: where it is found, it is moved to the
 //! right one. Tombstones are never evicted: a deleted key would come back from a replica that
 //! missed the deletion.
 
+use std::mem;
 use std::ops::AddAssign;
 
-use super::Policy;
+use super::exempt::{Candidate, Exemption, Pins};
 use super::gone::{Gone, OnGone, Remains};
 use super::handle::Handle;
-use super::header::SlotHeader;
+use super::order::{Holes, Scope, Summary, Tally, Task};
+use super::pages::Segment;
 use super::queue::{Queue, Target};
 use super::shard::Shard;
-use super::table::NEVER;
-use crate::limits::{STORE_EVICT_STEP, STORE_EVICT_STEPS};
-use crate::types::{BodyRef, RecordRef, Slot, WallMillis};
+use crate::limits::STORE_EVICT_STEP;
+use crate::types::{BodyRef, RecordRef, Slot};
 
-/// Pages are cleaned while more than one part in this many of them is dead.
+/// Pages are cleaned first while more than one part in this many of a shard's bytes is dead.
 const CLEAN_PART: usize = 16;
+/// Pages are cleaned without pressure while one part in this many of a shard's bytes is dead.
+const TIDY_PART: usize = 4;
 /// A page is worth cleaning while so many eighths of it live at most. A page that was filled and
 /// has no dead entry has more, because entries are smaller than an eighth.
 const HOLLOW_EIGHTHS: usize = 7;
-/// Slots whose sums are added up for each victim on average.
-const SLOTS_PER_VICTIM: usize = 256;
-/// The small queue has one part in this many of the bytes that this node has as primary.
-const SMALL_PART: usize = 10;
 /// Uses that take an entry from the small queue to the main one.
 const PROMOTING_USES: u8 = 2;
-/// Steps of one trim: it holds the lock.
-const TRIM_STEPS_MAX: usize = 128;
 /// Steps of one write in what was flushed, before it may pass the limit.
 const FLUSHED_STEPS: usize = 16;
-/// So many pages are emptied in a row without one to show for it, before there is no room.
-const IN_VAIN_PAGES_MAX: usize = 32;
-/// So many pages' worth of entries may be moved in vain before the main queue spares less.
-const IN_VAIN_PAGES: usize = 4;
-
-/// Whose entries are evicted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whose {
-    /// Those of slots whose primary is this node.
-    Own,
-    /// Those of slots whose primary is another node: only where what that node evicts does not
-    /// suffice.
-    Replicas,
-}
-
-impl Whose {
-    const fn are(self, header: &SlotHeader) -> bool {
-        match self {
-            Self::Own => header.copy.is_primary(),
-            Self::Replicas => !header.copy.is_primary(),
-        }
-    }
-}
+/// A change of this many dead bytes is published.
+const DEAD_RESOLUTION: usize = 1024;
 
 /// What the eviction of a shard did since it was made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EvictionCounts {
     /// Bytes of entries that were evicted.
     pub evicted_bytes: u64,
+    /// Entries without an expiry that were evicted from primary slots.
+    pub persistent: u64,
     /// Bytes of entries that were moved to another page.
     pub moved_bytes: u64,
     /// Entries that were dropped although they had been used, because nothing else made room.
@@ -80,6 +58,7 @@ pub struct EvictionCounts {
 impl AddAssign for EvictionCounts {
     fn add_assign(&mut self, other: Self) {
         self.evicted_bytes += other.evicted_bytes;
+        self.persistent += other.persistent;
         self.moved_bytes += other.moved_bytes;
         self.forced += other.forced;
         self.cleaned += other.cleaned;
@@ -91,35 +70,44 @@ impl AddAssign for EvictionCounts {
 #[derive(Debug)]
 pub(super) struct Eviction {
     victim: Option<Victim>,
-    /// Bytes spared by the main queue since a page's worth was last dropped.
-    in_vain: usize,
-    dropped: usize,
-    /// Replica pages emptied in a row to find entries whose primary is this node by now.
-    sorted: usize,
-    counted: Counted,
-    /// How long a page of the small queue lasted, in milliseconds.
-    pub(super) age: u64,
-    pub(super) counts: EvictionCounts,
+    /// By slot of the shard: whether the replica queue may hold entries of it.
+    has_replicas: Box<[bool]>,
+    /// Pages at the front of the replica queue that may hold entries of primary slots.
+    inherited_pages: usize,
+    /// Dead bytes that are known to lie in no hollow page.
+    scattered: usize,
+    /// The entries of primary slots when the victim was chosen. They size the ghost.
+    keys: usize,
+    published: Revision,
+    counts: EvictionCounts,
 }
 
-impl Default for Eviction {
-    fn default() -> Self {
-        Self {
-            victim: None,
-            in_vain: 0,
-            dropped: 0,
-            sorted: 0,
-            counted: Counted::default(),
-            age: NEVER,
-            counts: EvictionCounts::default(),
-        }
-    }
+/// What tells whether a shard has changed enough to publish its summary again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Revision {
+    used: usize,
+    opened: u64,
+    dead: usize,
+    is_started: bool,
 }
 
 impl Eviction {
+    pub(super) fn new(slots: usize) -> Self {
+        Self {
+            victim: None,
+            has_replicas: vec![false; slots].into(),
+            inherited_pages: 0,
+            scattered: 0,
+            keys: 0,
+            published: Revision::default(),
+            counts: EvictionCounts::default(),
+        }
+    }
+
     /// All pages are others.
     pub(super) fn start_over(&mut self) {
-        *self = Self { counts: self.counts, ..Self::default() };
+        let fresh = Self::new(self.has_replicas.len());
+        *self = Self { counts: self.counts, published: self.published, ..fresh };
     }
 
     /// The page that is being emptied.
@@ -128,126 +116,68 @@ impl Eviction {
     }
 }
 
-/// What may be evicted, as counted last.
-#[derive(Clone, Copy, Debug, Default)]
-struct Counted {
-    whose: Option<Whose>,
-    keys: usize,
-    bytes: usize,
-    /// Victims that were chosen by it.
-    victims: usize,
-}
-
-/// A page that is being emptied.
+/// A page that is being emptied: its oldest segment, or all of it if it is cleaned.
 #[derive(Clone, Copy, Debug)]
 struct Victim {
     page: u16,
     queue: Queue,
-    /// Its place in the order.
-    place: usize,
-    /// Where to go on in it.
-    at: usize,
+    /// What is left of the segment.
+    segment: Segment,
     cleans: bool,
 }
 
-/// What a step came to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
-    /// There is nothing that could be emptied.
-    Nothing,
-    /// A page is on its way.
-    Going,
-    /// A page was emptied. What it held may fill another one.
-    Emptied,
+/// The terms of one step, and the bytes that it has handled.
+pub(super) struct Step<'a> {
+    scope: Scope,
+    pins: &'a Pins,
+    pub(super) tally: Tally,
+}
+
+impl<'a> Step<'a> {
+    pub(super) fn new(scope: Scope, pins: &'a Pins) -> Self {
+        Self { scope, pins, tally: Tally::default() }
+    }
 }
 
 /// What becomes of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    Move { target: Target, uses: u8, must: bool },
+    Move { target: Target, uses: u8 },
     Drop { remembered: bool },
 }
 
 impl Shard {
-    /// Reserves `need` bytes, evicting entries of this shard as far as that takes. `false` if they
-    /// cannot be had now: the policy forbids eviction, or the entries of this shard are not
-    /// enough. In the second case the other shards have been told to give; once
-    /// [`super::Store::pressure`] is relieved by [`Shard::trim`] on them, the same call succeeds.
+    /// Reserves `need` bytes if the budget has them. It evicts nothing: after `false` the caller
+    /// unlocks the shard and calls [`super::Store::make_room`].
     ///
     /// The reservation is used up by the next writes and given back with the guard. What is
     /// reserved already counts.
-    pub fn make_room(&mut self, need: usize, evicted: &mut OnGone<'_>) -> bool {
+    pub fn reserve(&mut self, need: usize) -> bool {
         let missing = need.saturating_sub(self.reserved);
-        let done = missing == 0 || self.reserve(missing, evicted);
-        if done {
-            self.reserved += missing;
-        }
-        done
+        missing == 0
+            || !self.log.is_full()
+                && (self.reserve_more(missing) || self.reserve_against_garbage(missing))
     }
 
-    /// Does a little of what the next page will take, so that no write does all of it. To be called
-    /// before a write.
-    pub fn go_ahead(&mut self, evicted: &mut OnGone<'_>) {
-        let half = self.log.page_cost() / 2;
-        if self.policy == Policy::Evict
-            && self.budget.is_near(self.place.index, self.used())
-            && self.log.room(Target::End(Queue::Small)) < half
-        {
-            self.step(Whose::Own, STORE_EVICT_STEP, evicted);
-        }
+    /// Adds to what is reserved, if the budget has it.
+    fn reserve_more(&mut self, bytes: usize) -> bool {
+        let reserved = self.budget.reserve(bytes);
+        self.reserved += if reserved { bytes } else { 0 };
+        reserved
     }
 
-    fn reserve(&mut self, need: usize, evicted: &mut OnGone<'_>) -> bool {
-        if self.reserve_soft(need) {
-            return true;
-        }
-        let below_target = (self.used() + need) as u64 <= self.budget.target(self.place.index);
-        if self.policy == Policy::Evict && below_target && self.reserve_hard(need) {
-            return true;
-        }
-        let own = self.could_give(need);
-        if !self.budget.could_fit(need, own) {
-            self.want(need);
+    /// Frees a part of what was flushed, and lets a small write pass the limit. The rest is as good
+    /// as gone, and there may be too much of it to wait for.
+    fn reserve_against_garbage(&mut self, bytes: usize) -> bool {
+        if !self.is_freeing() || !self.budget.is_small(bytes) {
             return false;
         }
-        // Up to the limit what must go goes; back down to the soft limit only a step at a time.
-        let (mut steps, mut in_vain, mut lowest) = (0, 0, self.used());
-        while in_vain < IN_VAIN_PAGES_MAX {
-            let may_pass = steps >= STORE_EVICT_STEPS;
-            if self.reserve_soft(need) || may_pass && self.reserve_hard(need) {
-                return true;
-            }
-            match self.step(Whose::Own, STORE_EVICT_STEP, evicted) {
-                Progress::Nothing => break,
-                // What waits to be freed is as good as gone, and there may be much of it.
-                Progress::Going
-                    if steps >= FLUSHED_STEPS && self.is_page(need) && self.is_freeing() =>
-                {
-                    self.budget.add(need);
-                    return true;
-                }
-                // A page that is emptied into another one is no gain.
-                _ if self.used() < lowest => (in_vain, lowest) = (0, self.used()),
-                Progress::Going => {}
-                Progress::Emptied => in_vain += 1,
-            }
-            steps += 1;
+        if !(0..FLUSHED_STEPS).all(|_| self.free_garbage()) {
+            return self.reserve_more(bytes);
         }
-        let fits = self.reserve_hard(need);
-        if !fits {
-            self.want(need);
-        }
-        fits
-    }
-
-    /// About the bytes that this shard could evict. They are counted for what is large only: a
-    /// shard that gave all it has for nothing would be empty.
-    fn could_give(&mut self, need: usize) -> usize {
-        if self.is_page(need) || self.is_freeing() {
-            return self.used();
-        }
-        let evicted = if self.policy == Policy::Evict { self.count(Whose::Own) } else { 0 };
-        evicted + self.log.dead()
+        self.budget.add(bytes);
+        self.reserved += bytes;
+        true
     }
 
     /// Whether anything that is gone waits to be freed.
@@ -255,75 +185,23 @@ impl Shard {
         self.garbage.waits() || self.log.is_freeing()
     }
 
-    /// Whether so many bytes are what a write takes that needs a page, and not more.
-    fn is_page(&self, bytes: usize) -> bool {
-        bytes <= 2 * self.log.page_cost()
-    }
-
-    /// Reserves below the soft limit, unless the shard has all the pages it may have.
-    fn reserve_soft(&self, need: usize) -> bool {
-        !self.log.is_full() && self.budget.reserve_soft(need)
-    }
-
-    /// Reserves below the limit, unless the shard has all the pages it may have.
-    fn reserve_hard(&self, need: usize) -> bool {
-        !self.log.is_full() && self.budget.reserve_hard(need)
-    }
-
-    /// Tells the other shards to give what this one cannot.
-    fn want(&self, need: usize) {
-        if self.policy == Policy::Evict {
-            self.budget.want(need);
-        }
-    }
-
-    /// Adds to what is reserved, if the budget has it.
-    fn reserve_more(&mut self, bytes: usize) -> bool {
-        let reserved = self.budget.reserve_hard(bytes);
-        self.reserved += if reserved { bytes } else { 0 };
-        reserved
-    }
-
-    /// Evicts up to `limit` entries while the store as a whole is short of room and this shard
-    /// holds more than its share. Returns how many went. To be called on every shard from time to
-    /// time, and when [`Shard::make_room`] fails on another one.
-    pub fn trim(&mut self, whose: Whose, limit: usize, evicted: &mut OnGone<'_>) -> usize {
-        let mut count = 0;
-        for _ in 0..TRIM_STEPS_MAX {
-            if !self.is_asked_to_give() || count >= limit {
-                break;
-            }
-            let mut counted = |gone: &Gone<'_>| {
-                count += 1;
-                evicted(gone)
-            };
-            if self.step(whose, STORE_EVICT_STEP, &mut counted) == Progress::Nothing {
-                break;
-            }
-        }
-        count
-    }
-
-    fn is_asked_to_give(&self) -> bool {
-        self.policy == Policy::Evict
-            && self.budget.pressure() > 0
-            && self.used() as u64 > self.budget.target_under_pressure(self.place.index)
-    }
-
-    /// Cleans a little where a quarter of the pages is dead, as after a mass expiry. Says whether
-    /// there was something to do. Where the budget is used up entries may go.
-    pub fn tidy(&mut self, evicted: &mut OnGone<'_>) -> bool {
-        let (dead, size) = (self.log.dead(), self.log.size());
-        if self.garbage.hides_entries() || self.eviction.victim.is_none() && dead * 4 < size {
+    /// Cleans a little where a quarter of the shard is dead, as after a mass expiry. Returns
+    /// whether there was something to do. It evicts nothing.
+    pub fn tidy(&mut self) -> bool {
+        if self.garbage.hides_entries() {
             return false;
         }
-        let begins = self.eviction.victim.is_none();
-        if begins {
+        if self.eviction.victim.is_none() && self.log.dead() * TIDY_PART >= self.log.bytes() {
             self.eviction.victim = self.hollow();
         }
-        let cleans = self.eviction.victim.is_some_and(|victim| victim.cleans);
-        let step = STORE_EVICT_STEP * 8;
-        cleans && self.step(Whose::Own, step, evicted) != Progress::Nothing
+        let Some(victim) = self.eviction.victim.filter(|victim| victim.cleans) else {
+            return false;
+        };
+        let pins = Pins::default();
+        let mut step = Step::new(Scope::Primary, &pins);
+        self.empty(victim, STORE_EVICT_STEP * 8, &mut step, &mut |_| Remains::Nothing);
+        self.charge();
+        true
     }
 
     /// What the eviction did since the store was made.
@@ -331,26 +209,91 @@ impl Shard {
         EvictionCounts { ghost_hits: self.ghost.hits, ..self.eviction.counts }
     }
 
-    /// Goes over the next `limit` entries of the page that is being emptied, or of the next such
-    /// page. What was flushed is freed first.
-    fn step(&mut self, whose: Whose, limit: usize, evicted: &mut OnGone<'_>) -> Progress {
+    /// Goes over the next entries of the page that is being emptied, or begins `task` if there is
+    /// no such page. What was flushed is freed first.
+    pub(super) fn step(&mut self, task: Task, step: &mut Step<'_>, evicted: &mut OnGone<'_>) {
         if self.free_garbage() {
-            return Progress::Going;
+            return;
         }
-        let Some(mut victim) = self.eviction.victim.take().or_else(|| self.choose(whose)) else {
-            return Progress::Nothing;
+        let resumed = self.eviction.victim;
+        if let Some(victim) = resumed.or_else(|| self.begin(task)) {
+            self.empty(victim, STORE_EVICT_STEP, step, evicted);
+            self.budget.order().settle(step.tally);
+        }
+        self.charge();
+        if resumed.is_none() || self.eviction.victim.is_none() {
+            self.publish();
+        }
+    }
+
+    /// Returns the task that frees a page of this shard, whatever the order of the whole store.
+    pub(super) fn local_task(&self, skipped: u64) -> Option<Task> {
+        if self.eviction.victim.is_some() || self.is_freeing() {
+            return Some(Task::Resume);
+        }
+        let has_pages = |queue: &Queue| self.log.pages_of(*queue) > 0;
+        let queue = [Queue::Small, Queue::Main].into_iter().find(has_pages);
+        let evict = queue.filter(|_| skipped <= self.used() as u64).map(Task::Evict);
+        match self.holes() {
+            Holes::Many => Some(Task::Clean),
+            Holes::Few => evict.or(Some(Task::Clean)),
+            Holes::None => evict,
+        }
+    }
+
+    fn begin(&mut self, task: Task) -> Option<Victim> {
+        match task {
+            Task::Resume => None,
+            Task::Clean => self.hollow(),
+            Task::Evict(queue) => {
+                let page = self.log.oldest(queue)?;
+                let segment = self.log.take_out(page);
+                let eviction = &mut self.eviction;
+                eviction.keys = self.log.entries(Queue::Small) + self.log.entries(Queue::Main);
+                if queue == Queue::Replica && segment.end.is_none() {
+                    eviction.inherited_pages = eviction.inherited_pages.saturating_sub(1);
+                }
+                Some(Victim { page, queue, segment, cleans: false })
+            }
+        }
+    }
+
+    /// Takes out the hollowest page, if cleaning it is worth its cost.
+    fn hollow(&mut self) -> Option<Victim> {
+        let live_max = self.budget.page_size() * HOLLOW_EIGHTHS / 8;
+        let Some((page, _)) = self.log.hollowest().filter(|(_, live)| *live <= live_max) else {
+            self.eviction.scattered = self.log.dead();
+            return None;
         };
+        let queue = self.log.queue_of_page(page);
+        let segment = Segment { end: None, ..self.log.take_out(page) };
+        self.eviction.counts.cleaned += 1;
+        Some(Victim { page, queue, segment, cleans: true })
+    }
+
+    /// Passes over up to `limit` entries of the victim, and stops once a page's worth is evicted.
+    fn empty(
+        &mut self,
+        mut victim: Victim,
+        limit: usize,
+        step: &mut Step<'_>,
+        evicted: &mut OnGone<'_>,
+    ) {
+        self.eviction.victim = None;
         for _ in 0..limit {
-            let Some(handle) = self.log.next_entry(victim.page, &mut victim.at) else {
-                self.log.free(victim.page);
-                self.charge();
-                return Progress::Emptied;
+            let Some(handle) = self.log.next_entry(victim.page, &mut victim.segment.start) else {
+                return self.log.free(victim.page);
             };
-            self.pass(&victim, handle, whose, evicted);
+            if victim.segment.end.is_some_and(|end| handle.offset() >= end) {
+                return self.log.put_back(victim.page);
+            }
+            self.pass(&victim, handle, step, evicted);
+            if step.tally.evicted >= self.budget.page_size() {
+                break;
+            }
         }
         self.eviction.victim = Some(victim);
-        self.charge();
-        Progress::Going
+        self.drop_empty_victim();
     }
 
     /// What was left of the page that is being emptied is gone. Nothing may ever go on with it.
@@ -361,118 +304,47 @@ impl Shard {
         }
     }
 
-    /// Chooses the next page to be emptied.
-    fn choose(&mut self, whose: Whose) -> Option<Victim> {
-        if self.log.dead() * CLEAN_PART > self.log.size()
-            && let Some(victim) = self.hollow()
-        {
-            return Some(victim);
-        }
-        let wanted = self.count(whose);
-        if self.policy == Policy::Refuse || wanted == 0 {
-            return self.hollow();
-        }
-        let queue = match whose {
-            Whose::Own => self.queue_to_evict(wanted),
-            Whose::Replicas => {
-                let all = [Queue::Replica, Queue::Small, Queue::Main];
-                all.into_iter().find(|queue| self.log.pages_of(*queue) > 0)
-            }
-        }?;
-        let (page, opened_at) = self.log.oldest(queue)?;
-        if queue == Queue::Small {
-            self.eviction.age = self.present().saturating_since(opened_at);
-        }
-        let place = self.log.take_out(page);
-        Some(Victim { page, queue, place, at: 0, cleans: false })
-    }
-
-    /// Bytes of the values that may be evicted. They are counted for every victim where a shard has
-    /// few slots, else once for several.
-    fn count(&mut self, whose: Whose) -> usize {
-        let known = self.eviction.counted;
-        if known.whose == Some(whose) && known.victims < self.slots.len() / SLOTS_PER_VICTIM {
-            self.eviction.counted.victims += 1;
-            return known.bytes;
-        }
-        let headers = self.slots.iter().map(|data| &data.header).filter(|it| whose.are(it));
-        let (keys, bytes) = headers.fold((0, 0), |(keys, bytes), header| {
-            (keys + header.keys() as usize, bytes + header.bytes())
-        });
-        self.eviction.counted = Counted { whose: Some(whose), keys, bytes, victims: 0 };
-        bytes
-    }
-
-    /// The queue whose oldest page is emptied next, where `acted` bytes are of slots whose primary
-    /// is this node.
-    fn queue_to_evict(&mut self, acted: usize) -> Option<Queue> {
-        let (small, main) = (self.log.weight(Queue::Small), self.log.weight(Queue::Main));
-        let page = self.log.page_cost();
-        // Entries whose primary is this node by now, and which are still among the replicas'.
-        let astray = acted.saturating_sub(small + main);
-        let replicas = self.log.pages_of(Queue::Replica);
-        // One of those, one of the others: what is astray may be little among much.
-        let looks_there = astray > 2 * page && self.eviction.sorted < 2 * replicas;
-        self.eviction.sorted = if looks_there { self.eviction.sorted + 1 } else { 0 };
-        if looks_there && self.eviction.sorted % 2 == 1 {
-            return Some(Queue::Replica);
-        }
-        let has = |queue: &Queue| self.log.pages_of(*queue) > 0;
-        let small_first = small >= (small + main) / SMALL_PART + page / 2;
-        let order = if small_first {
-            [Queue::Small, Queue::Main, Queue::Replica]
-        } else {
-            [Queue::Main, Queue::Small, Queue::Replica]
-        };
-        order.into_iter().find(has)
-    }
-
-    /// The hollowest page, if cleaning it is worth its cost.
-    fn hollow(&mut self) -> Option<Victim> {
-        let (page, live) = self.log.hollowest()?;
-        if live * 8 > self.budget.page_size() * HOLLOW_EIGHTHS {
-            return None;
-        }
-        let queue = self.log.queue_of_page(page);
-        let place = self.log.take_out(page);
-        self.eviction.counts.cleaned += 1;
-        Some(Victim { page, queue, place, at: 0, cleans: true })
-    }
-
     /// Decides on one entry of the victim, and does it.
-    fn pass(&mut self, victim: &Victim, handle: Handle, whose: Whose, evicted: &mut OnGone<'_>) {
+    fn pass(
+        &mut self,
+        victim: &Victim,
+        handle: Handle,
+        step: &mut Step<'_>,
+        evicted: &mut OnGone<'_>,
+    ) {
         let entry = self.log.entry(handle);
-        let (key, length) = (entry.key(), entry.len());
+        let (key, expires_at) = (entry.key(), entry.expires_at());
         let (slot, hash) = (self.slot_of(key), self.key_hash(key));
-        let mut fate = self.fate(victim, handle, slot, whose);
-        if let Fate::Move { target, must, .. } = fate
-            && self.log.room(target) < length
-            && !self.open_for_survivors(target, victim.place, must)
-        {
-            self.eviction.counts.forced += 1;
-            fate = Fate::Drop { remembered: false };
-        }
-        match fate {
-            Fate::Move { target, uses, must } => {
+        let candidate = Candidate { slot, key, hash, expires: expires_at.is_some() };
+        match self.fate(victim, handle, candidate, step) {
+            Fate::Move { target, uses } => {
+                let length = entry.len();
+                // This may pass the limit by a page, until the victim is free.
+                if self.log.room(target) < length {
+                    self.log.open(target, Some(victim.segment.position));
+                }
+                self.note_queue(slot, target.queue());
                 let moved = self.log.relocate(handle, target, uses);
-                let table = &mut self.slots[self.place.local(slot)].table;
-                table.replace(hash, handle, moved);
+                self.slots[self.place.local(slot)].table.replace(hash, handle, moved);
                 self.eviction.counts.moved_bytes += length as u64;
-                self.eviction.in_vain += if must || victim.cleans { 0 } else { length };
-                self.sweep.note(self.log.entry(moved).expires_at());
+                self.sweep.note(expires_at);
             }
             Fate::Drop { remembered } => {
-                self.eviction.dropped += length;
-                self.eviction.counts.evicted_bytes += length as u64;
-                if self.eviction.dropped >= self.log.page_cost() {
-                    (self.eviction.dropped, self.eviction.in_vain) = (0, 0);
-                }
+                let (weight, clock) = (entry.charged(), entry.version().clock);
+                let is_forced = victim.queue == Queue::Main
+                    && entry.uses() > 0
+                    && !entry.is_expired(self.present());
+                let is_persistent = expires_at.is_none() && self.header(slot).copy.is_primary();
+                step.tally.evicted += weight;
+                let counts = &mut self.eviction.counts;
+                counts.evicted_bytes += weight as u64;
+                counts.forced += u64::from(is_forced);
+                counts.persistent += u64::from(is_persistent);
                 if remembered {
                     self.remember(hash);
                 }
                 // Also of a replica: this node may be the slot's primary tomorrow, when another
                 // replica comes back with what it had before.
-                let clock = self.log.entry(handle).version().clock;
                 self.header_mut(slot).forget(clock);
                 self.part_with(slot, hash, handle, evicted);
             }
@@ -482,7 +354,7 @@ impl Shard {
     fn remember(&mut self, hash: u64) {
         // Where the budget has no room for all of it, it grows as pages become free; where it has
         // none at all nothing is remembered.
-        let mut keys = self.eviction.counted.keys;
+        let mut keys = self.eviction.keys;
         while keys > 0 {
             let growth = self.ghost.growth(keys);
             if growth == 0 || self.reserve_more(growth) {
@@ -492,43 +364,133 @@ impl Shard {
         }
     }
 
-    fn fate(&self, victim: &Victim, handle: Handle, slot: Slot, whose: Whose) -> Fate {
+    fn fate(
+        &self,
+        victim: &Victim,
+        handle: Handle,
+        candidate: Candidate<'_>,
+        step: &mut Step<'_>,
+    ) -> Fate {
         let entry = self.log.entry(handle);
         let uses = entry.uses();
-        let header = self.header(slot);
         if victim.cleans {
-            let must = entry.is_tombstone() || !whose.are(header) || self.policy == Policy::Refuse;
-            return Fate::Move { target: Target::Gathered(victim.queue), uses, must };
+            return Fate::Move { target: Target::Gathered(victim.queue), uses };
         }
-        let stay = |queue| Fate::Move { target: Target::End(queue), uses, must: true };
-        if entry.is_tombstone() {
-            return stay(Queue::Tombstones);
+        let move_to = |queue, uses| Fate::Move { target: Target::End(queue), uses };
+        let is_primary = self.header(candidate.slot).copy.is_primary();
+        if !is_primary && (step.scope != Scope::Replicas || victim.queue != Queue::Replica) {
+            return move_to(Queue::Replica, uses);
         }
-        if !whose.are(header) {
-            let small = if victim.queue == Queue::Main { Queue::Main } else { Queue::Small };
-            return stay(if header.copy.is_primary() { small } else { Queue::Replica });
+        // A pass that drops replicas may have no way to tell other nodes of a victim.
+        if is_primary && step.scope == Scope::Replicas {
+            let queue = if victim.queue == Queue::Main { Queue::Main } else { Queue::Small };
+            return move_to(queue, uses);
         }
-        if whose == Whose::Replicas || entry.is_expired(self.present()) {
+        let next = if is_primary { Queue::Main } else { Queue::Replica };
+        match self.exemption(candidate, Some(step.pins)) {
+            Some(Exemption::Lasting) => return move_to(Queue::Retained, uses),
+            Some(Exemption::Temporary) => {
+                step.tally.skipped += entry.charged();
+                return move_to(next, uses);
+            }
+            None if entry.is_expired(self.present()) => return Fate::Drop { remembered: false },
+            None => {}
+        }
+        if victim.queue != next {
+            let is_promoted = uses >= PROMOTING_USES;
+            return if is_promoted { move_to(next, 0) } else { Fate::Drop { remembered: true } };
+        }
+        if u64::from(uses) <= self.budget.order().disregarded_uses() {
             return Fate::Drop { remembered: false };
         }
-        let spare = |uses| Fate::Move { target: Target::End(Queue::Main), uses, must: false };
-        if victim.queue == Queue::Main {
-            let unmoved = self.eviction.in_vain / (IN_VAIN_PAGES * self.log.page_cost());
-            let spared = usize::from(uses) > unmoved;
-            return if spared { spare(uses - 1) } else { Fate::Drop { remembered: false } };
-        }
-        if uses >= PROMOTING_USES { spare(0) } else { Fate::Drop { remembered: true } }
+        step.tally.spared += entry.charged();
+        step.tally.copied += entry.len();
+        move_to(next, uses - 1)
     }
 
-    /// Opens a page for entries of the victim that are to stay, out of the reserve of the budget;
-    /// if they `must` stay and that is used up, beyond it until the victim is free.
-    fn open_for_survivors(&mut self, target: Target, place: usize, must: bool) -> bool {
-        if !self.reserve_more(self.log.page_cost()) && !must {
-            return false;
+    /// Notes that an entry of a slot is appended to a queue.
+    #[inline]
+    pub(super) fn note_queue(&mut self, slot: Slot, queue: Queue) {
+        if queue == Queue::Replica {
+            self.eviction.has_replicas[self.place.local(slot)] = true;
         }
-        self.log.open(target, self.present(), Some(place));
-        self.charge();
-        true
+    }
+
+    /// Schedules a walk of the replica queue if this node has become the primary of a slot with
+    /// entries there.
+    pub(super) fn find_inherited(&mut self) {
+        let mut is_found = false;
+        for (has_replicas, data) in self.eviction.has_replicas.iter_mut().zip(&self.slots) {
+            if *has_replicas && data.header.copy.is_primary() {
+                is_found |= mem::take(has_replicas);
+            }
+        }
+        if is_found {
+            let taken_out = usize::from(self.eviction.victim.is_some());
+            self.eviction.inherited_pages = self.log.pages_of(Queue::Replica) + taken_out;
+        }
+        self.publish();
+    }
+
+    fn holes(&self) -> Holes {
+        let dead = self.log.dead();
+        if dead < self.eviction.scattered + self.budget.page_size() / 4 {
+            Holes::None
+        } else if dead * CLEAN_PART > self.log.bytes() {
+            Holes::Many
+        } else {
+            Holes::Few
+        }
+    }
+
+    fn revision(&self) -> Revision {
+        Revision {
+            used: self.used(),
+            opened: self.log.opened(),
+            dead: self.log.dead() / DEAD_RESOLUTION,
+            is_started: self.eviction.victim.is_some() || self.is_freeing(),
+        }
+    }
+
+    /// Publishes the shard's summary if pages or large values have changed.
+    #[inline]
+    pub(super) fn publish_if_changed(&mut self) {
+        if self.revision() != self.eviction.published {
+            self.publish();
+        }
+    }
+
+    fn publish(&mut self) {
+        let (revision, order) = (self.revision(), self.budget.order());
+        let eviction = &mut self.eviction;
+        if revision.is_started != eviction.published.is_started {
+            order.set_started(self.place.index, revision.is_started);
+        }
+        eviction.published = revision;
+        eviction.scattered = eviction.scattered.min(self.log.dead());
+        if self.log.pages_of(Queue::Replica) == 0 && eviction.victim.is_none() {
+            eviction.inherited_pages = 0;
+        }
+        let summary = Summary {
+            tickets: Queue::EVICTABLE.map(|queue| self.log.oldest_ticket(queue)),
+            weights: Queue::EVICTABLE.map(|queue| self.log.weight(queue)),
+            reclaimable: self.reclaimable(),
+            holes: self.holes(),
+            has_inherited: self.eviction.inherited_pages > 0,
+        };
+        order.publish(self.place.index, &summary);
+    }
+
+    /// Estimates the bytes that evicting and cleaning everything would free.
+    fn reclaimable(&self) -> usize {
+        if self.garbage.hides_entries() {
+            return self.used();
+        }
+        let kept = [Queue::Retained, Queue::Tombstones];
+        let weight: usize = kept.map(|queue| self.log.weight(queue)).iter().sum();
+        let entries: usize = kept.map(|queue| self.log.entries(queue)).iter().sum();
+        let tables = self.table_bytes * entries / self.held.max(1);
+        self.used().saturating_sub(weight + tables + self.ghost.bytes())
     }
 
     /// Tells of an entry's going, and takes it away; a tombstone takes its place where that is
@@ -560,11 +522,4 @@ impl Shard {
             }
         }
     }
-}
-
-/// How long an entry of a shard lasts, in milliseconds, if nobody asks for it.
-pub(super) fn age_of(shard: &Shard, now: WallMillis) -> Option<u64> {
-    let (_, opened_at) = shard.log.oldest(Queue::Small)?;
-    let last = shard.eviction.age;
-    (last != NEVER).then(|| last.max(now.saturating_since(opened_at)))
 }

@@ -78,7 +78,7 @@ impl Shard {
 
     /// No entry of this shard is in a table: no page is worth a look.
     fn discard_pages(&mut self) {
-        let fresh = Log::new(self.budget.pool());
+        let fresh = Log::new(&self.budget);
         let (pages, values) = mem::replace(&mut self.log, fresh).into_parts();
         self.eviction.start_over();
         self.sweep.start_over();

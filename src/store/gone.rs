@@ -1,6 +1,7 @@
 //! Entries that go without a client's word, by eviction or expiry: who is told, and what remains.
 
 use super::header::SlotHeader;
+use super::shard::Shard;
 use crate::types::{Slot, Version, WallMillis};
 
 /// An entry that is going.
@@ -29,3 +30,19 @@ pub enum Remains {
 
 /// Is told of an entry that is going, under the shard lock, and says what shall remain of it.
 pub type OnGone<'f> = dyn FnMut(&Gone<'_>) -> Remains + 'f;
+
+/// The receiver of evicted entries. Both methods run under the lock of the entries' shard.
+pub trait EvictionSink {
+    /// Takes note of an entry that is being evicted, and says what shall remain of it.
+    fn evicted(&mut self, gone: &Gone<'_>) -> Remains;
+
+    /// Ends a step of the eviction, before its shard is unlocked.
+    fn flush(&mut self, _shard: &Shard) {}
+}
+
+/// Tells nobody, for a store without a cluster.
+impl EvictionSink for () {
+    fn evicted(&mut self, _: &Gone<'_>) -> Remains {
+        Remains::Nothing
+    }
+}

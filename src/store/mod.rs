@@ -5,7 +5,7 @@
 //!          ├─ shard 1             ├─ slot 64   header │ table
 //!          ⋮                      ⋮
 //!          │                      └─ pages     the entries, in the order of the eviction
-//!          └─ budget    one number of bytes for all shards
+//!          └─ budget    one number of bytes, and one order of eviction, for all shards
 //! ```
 //!
 //! A slot belongs to the shard with its number modulo the number of shards. A reader or writer
@@ -16,10 +16,11 @@
 //!
 //! Invariants, checked against a model by the tests: the header's sums (keys, tombstones, digest)
 //! are those of the entries; every byte that grows with the data is charged; the bytes charged
-//! never pass the limit as long as room is asked for before a write, but for a page of a write that
-//! comes while much of what was flushed waits to be freed.
+//! never pass the limit as long as room is asked for before a write, but for a page that takes the
+//! survivors of an eviction, and a page of a write while flushed entries wait to be freed.
 
 mod arrival;
+mod balance;
 mod blocks;
 mod budget;
 mod copy;
@@ -28,17 +29,20 @@ mod digest;
 mod edit;
 mod entry;
 mod evict;
+mod exempt;
 mod expire;
 mod garbage;
 mod ghost;
 mod gone;
 mod handle;
 mod header;
+mod order;
 mod outside;
 mod pages;
 mod place;
 mod put;
 mod queue;
+mod reclaim;
 mod shard;
 mod slabs;
 mod stamps;
@@ -55,14 +59,14 @@ use crate::limits::{STORE_SHARD_MIN, STORE_SHARDS_MAX, TOMBSTONES_MAX_PART};
 use crate::types::{ByteSize, Db, SLOTS, Slot, SlotSet, WallMillis};
 use budget::Budget;
 use digest::Seeds;
-use evict::age_of;
 
 pub use copy::{Moment, SlotCopy};
 pub use cursor::Cursor;
 pub use edit::{Edit, Edited};
 pub use entry::EntryRef;
-pub use evict::{EvictionCounts, Whose};
-pub use gone::{Gone, OnGone, Remains};
+pub use evict::EvictionCounts;
+pub use exempt::Pins;
+pub use gone::{EvictionSink, Gone, OnGone, Remains};
 pub use header::SlotHeader;
 pub use place::KeyPlace;
 pub use shard::{Merged, Reads, Shard};
@@ -94,6 +98,8 @@ pub struct StoreOptions {
 pub enum Policy {
     /// Other entries make room.
     Evict,
+    /// Entries with an expiry make room.
+    EvictVolatile,
     /// There is no room.
     Refuse,
 }
@@ -134,6 +140,8 @@ pub struct Store {
     policy: Policy,
     /// The most bytes that were charged, as [`Store::totals`] saw it.
     peak: AtomicU64,
+    /// The sum of the queues' clocks when [`Store::balance`] last counted the keys.
+    balanced_at: AtomicU64,
 }
 
 impl Store {
@@ -157,7 +165,18 @@ impl Store {
             slot_of: options.slot_of,
             policy: options.policy,
             peak: AtomicU64::default(),
+            balanced_at: AtomicU64::default(),
         }
+    }
+
+    /// Exempts the keys whose names begin with one of `prefixes` from eviction, in all databases.
+    #[must_use]
+    pub fn protecting(self, prefixes: impl IntoIterator<Item = Vec<u8>>) -> Self {
+        let prefixes: Arc<[Vec<u8>]> = prefixes.into_iter().collect();
+        for index in 0..self.shards() {
+            self.lock_shard(index).protected = Arc::clone(&prefixes);
+        }
+        self
     }
 
     /// The number of shards.
@@ -237,15 +256,11 @@ impl Store {
         digest::hashes_of(db)
     }
 
-    /// Bytes that the shards must give up together, because they are over their part of the budget
-    /// or because [`Shard::make_room`] failed for one that could not do so alone.
-    ///
-    /// None where nothing is evicted.
+    /// Returns by how many bytes the store must shrink: those above the soft limit, and those for
+    /// which writes are making room.
+    #[inline]
     pub fn pressure(&self) -> u64 {
-        match self.policy {
-            Policy::Evict => self.budget.pressure(),
-            Policy::Refuse => 0,
-        }
+        self.budget.pressure()
     }
 
     /// Returns whether `bytes` more fit with a tenth of the budget to spare, so that nothing is
@@ -256,7 +271,7 @@ impl Store {
 
     /// Whether entries make room for others.
     pub const fn evicts(&self) -> bool {
-        matches!(self.policy, Policy::Evict)
+        !matches!(self.policy, Policy::Refuse)
     }
 
     /// By how many bytes more is used than should be.
@@ -267,16 +282,6 @@ impl Store {
     /// Takes and gives back every lock once: where one is never given back this does not return.
     pub fn pass_locks(&self) {
         (0..self.shards()).for_each(|index| drop(self.lock_shard(index)));
-    }
-
-    /// Lets shards whose entries last long give memory to those whose entries go soon. To be called
-    /// some times a second.
-    pub fn balance(&self, now: WallMillis) {
-        if self.budget.is_used_up() {
-            let ages: Vec<_> =
-                (0..self.shards()).map(|index| age_of(&self.lock_shard(index), now)).collect();
-            self.budget.balance(&ages);
-        }
     }
 
     /// Gives memory that no shard has a use for back to the system, some megabytes of it at each

@@ -2,10 +2,11 @@
 //! queue.
 //!
 //! Where it goes is worked out once, as a [`Plan`]. The plan tells how many bytes that takes, and
-//! holds until the shard changes: whoever makes room plans anew.
+//! holds until the shard's entries change.
 
 use super::digest::db_of;
 use super::entry::Shape;
+use super::exempt::{Candidate, Exemption};
 use super::handle::Handle;
 use super::place::KeyPlace;
 use super::queue::{Queue, Target};
@@ -41,7 +42,11 @@ impl Shard {
         record: &RecordRef<'_>,
     ) -> Plan {
         let shape = self.log.shape(record);
-        let queue = self.queue_for(slot, hash, old, shape);
+        let queue = self.queue_for(
+            Candidate { slot, key: record.key, hash, expires: shape.expires() },
+            old,
+            shape,
+        );
         let stays = old.filter(|handle| self.log.queue_of(*handle) == queue);
         let way = match stays.map(|handle| (handle, self.log.entry(handle))) {
             Some((handle, entry)) if entry.has_shape(shape) => Way::Over(handle),
@@ -55,7 +60,6 @@ impl Shard {
     #[inline]
     pub(super) fn need(&self, plan: &Plan) -> usize {
         let Way::Appended(queue, _) = plan.way else { return 0 };
-        // What is there now may be evicted before the record comes.
         self.table(plan.slot).growth(plan.hash)
             + plan.shape.outside_bytes()
             + self.page_for(Target::End(queue), plan.shape.len)
@@ -90,6 +94,7 @@ impl Shard {
         let uses = old.map_or(0, |handle| self.log.entry(handle).uses() + 1);
         self.ghost.take(hash);
         let target = Target::End(queue);
+        self.note_queue(slot, queue);
         self.open_for(target, shape.len);
         let new = self.log.append(target, record, shape, uses);
         if let Some(old) = old {
@@ -105,22 +110,31 @@ impl Shard {
     #[inline]
     pub(super) fn queue_for(
         &self,
-        slot: Slot,
-        hash: u64,
+        candidate: Candidate<'_>,
         old: Option<Handle>,
         shape: Shape,
     ) -> Queue {
         if shape.is_tombstone() {
             return Queue::Tombstones;
         }
-        if !self.header(slot).copy.is_primary() {
+        if self.exemption(candidate, None) == Some(Exemption::Lasting) {
+            return Queue::Retained;
+        }
+        if !self.header(candidate.slot).copy.is_primary() {
             return Queue::Replica;
         }
         match old.map(|handle| self.log.queue_of(handle)) {
             Some(queue @ (Queue::Small | Queue::Main)) => queue,
-            _ if self.ghost.contains(hash) => Queue::Main,
+            _ if self.ghost.contains(candidate.hash) => Queue::Main,
             _ => Queue::Small,
         }
+    }
+
+    /// The same for the key of a place.
+    pub(super) fn queue_at(&self, place: &KeyPlace, old: Option<Handle>, shape: Shape) -> Queue {
+        let (slot, hash) = place.spot();
+        let candidate = Candidate { slot, key: place.stored(), hash, expires: shape.expires() };
+        self.queue_for(candidate, old, shape)
     }
 
     /// The version of a write: above that of what is there, and above the floors.

@@ -9,11 +9,19 @@ pub(super) enum Queue {
     Main,
     /// Entries of slots whose primary is another node. They go when it says so.
     Replica,
+    /// Entries that are exempt from eviction, at primaries and replicas.
+    Retained,
     /// Tombstones. They go when every replica has seen them.
     Tombstones,
 }
 
 impl Queue {
+    pub(super) const COUNT: usize = 5;
+    /// The queues that eviction walks. They have the lowest indexes.
+    pub(super) const EVICTABLE: [Self; 3] = [Self::Small, Self::Main, Self::Replica];
+    /// The queues that hold values.
+    pub(super) const VALUES: [Self; 4] = [Self::Small, Self::Main, Self::Replica, Self::Retained];
+
     pub(super) const fn index(self) -> usize {
         self as usize
     }

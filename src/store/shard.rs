@@ -60,6 +60,8 @@ pub struct Shard {
     pub(super) place: ShardPlace,
     pub(super) seeds: Seeds,
     pub(super) policy: Policy,
+    /// Prefixes of the names that are never evicted.
+    pub(super) protected: Arc<[Vec<u8>]>,
     pub(super) slots: Box<[SlotData]>,
     pub(super) log: Log,
     pub(super) ghost: Ghost,
@@ -94,8 +96,9 @@ impl Shard {
             place,
             seeds,
             policy,
+            protected: Arc::default(),
             slots: (0..place.slots()).map(|_| SlotData::default()).collect(),
-            log: Log::new(budget.pool()),
+            log: Log::new(&budget),
             ghost: Ghost::default(),
             clock: Hlc::default(),
             reads: Reads::default(),
@@ -106,7 +109,7 @@ impl Shard {
             tombstones: 0,
             reserved: 0,
             garbage: Garbage::default(),
-            eviction: Eviction::default(),
+            eviction: Eviction::new(place.slots()),
             sweep: Sweep::default(),
             draft: OwnBlocks::default(),
         }
@@ -193,13 +196,13 @@ impl Shard {
     }
 
     /// Stores a value or a tombstone in the place of whatever the key has, which is looked up once.
-    /// If that takes more bytes, `make_room` is asked for them, and may evict. `stamp` gives the
-    /// version: above that of what is there, of which it is told, and above the floors.
+    /// If that takes more bytes, `reserve` is asked for them. `stamp` gives the version: above that
+    /// of what is there, of which it is told, and above the floors.
     pub fn write(
         &mut self,
         place: &KeyPlace,
         (body, expires_at): (BodyRef<'_>, Option<WallMillis>),
-        mut make_room: impl FnMut(&mut Self, usize),
+        reserve: impl FnOnce(&mut Self, usize),
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> Version {
         let (slot, hash, key) = (place.slot(), place.hash(), place.stored());
@@ -207,15 +210,10 @@ impl Shard {
         let stored = old.map_or(Version::ZERO, |handle| self.log.entry(handle).version());
         let record =
             RecordRef { key, version: self.stamp_at(place, stored, stamp), expires_at, body };
-        let (mut plan, mut made) = (self.plan(slot, hash, old, &record), 0);
-        // What is to be replaced may go for its own successor, which then takes more.
-        for _ in 0..2 {
-            let need = self.need(&plan);
-            if need <= made {
-                break;
-            }
-            make_room(self, need);
-            (plan, made) = (self.plan(slot, hash, self.find_at(place), &record), need);
+        let plan = self.plan(slot, hash, old, &record);
+        let need = self.need(&plan);
+        if need > 0 {
+            reserve(self, need);
         }
         self.store(&plan, &record);
         record.version
@@ -270,11 +268,11 @@ impl Shard {
     /// reserved, and from beyond it if that was not enough.
     pub(super) fn open_for(&mut self, target: Target, length: usize) {
         if self.log.room(target) < length {
-            self.log.open(target, self.present(), None);
+            self.log.open(target, None);
         }
     }
 
-    /// Bytes that putting this record adds to the budget at most: what [`Shard::make_room`] should
+    /// Bytes that putting this record adds to the budget at most: what [`Shard::reserve`] should
     /// be asked for before.
     pub fn room_for(&self, slot: Slot, record: &RecordRef<'_>) -> usize {
         let hash = self.key_hash(record.key);
@@ -285,8 +283,12 @@ impl Shard {
     /// Bytes that writes of so many bytes of records add to the budget at most.
     pub fn room_for_bytes(&self, bytes: usize) -> usize {
         let queues = [Queue::Tombstones, Queue::Main, Queue::Small];
+        let retains = self.policy != Policy::Evict || !self.protected.is_empty();
         let fits = |queue: &Queue| self.log.room(Target::End(*queue)) >= bytes;
-        if self.log.is_inside(bytes) && queues.iter().all(fits) {
+        if self.log.is_inside(bytes)
+            && queues.iter().all(fits)
+            && (!retains || fits(&Queue::Retained))
+        {
             0
         } else {
             bytes + self.log.page_cost()
@@ -404,12 +406,12 @@ impl Shard {
             self.used -= before - after;
             self.budget.subtract(before - after);
         }
+        self.publish_if_changed();
     }
 
     /// What the bytes charged are made of.
     pub(super) fn memory(&self) -> MemoryKinds {
-        let values = [Queue::Small, Queue::Main, Queue::Replica];
-        let entries = values.map(|queue| self.log.weight(queue)).iter().sum::<usize>();
+        let entries = Queue::VALUES.map(|queue| self.log.weight(queue)).iter().sum::<usize>();
         let tombstones = self.log.weight(Queue::Tombstones);
         MemoryKinds {
             entries: entries as u64,

@@ -14,7 +14,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use chickadee::ring::slot_of;
-use chickadee::store::{Moment, Policy, Remains, Shard, Store, StoreOptions};
+use chickadee::store::{Moment, Pins, Policy, Remains, Shard, Store, StoreOptions};
 use chickadee::types::{
     BLOCK, BlocksRef, BodyRef, ByteSize, Db, Kind, NodeId, Slot, Version, WallMillis,
 };
@@ -83,7 +83,7 @@ fn store(limit: u64) -> Store {
     store
 }
 
-/// Writes as the node does, under one lock.
+/// Writes as the node does: a share of the eviction, then the record.
 fn write(store: &Store, name: &str, clock: u64, value: &[u8], expires_at: Option<WallMillis>) {
     put(store, name, clock, (BodyRef::String(value), expires_at));
 }
@@ -91,10 +91,12 @@ fn write(store: &Store, name: &str, clock: u64, value: &[u8], expires_at: Option
 fn put(store: &Store, name: &str, clock: u64, value: (BodyRef<'_>, Option<WallMillis>)) {
     let place = store.place(Db::default(), name.as_bytes());
     let version = Version { term: 1, clock, origin: 1 };
+    if store.pressure() > 0 {
+        store.evict_ahead(value.0.len(), &Pins::new(place.slot(), [place.hash()]), &mut ());
+    }
     let mut shard = store.lock(place.slot());
-    shard.go_ahead(&mut |_| Remains::Nothing);
     let make_room = |shard: &mut Shard, need| {
-        let _made = shard.make_room(need, &mut |_| Remains::Nothing);
+        let _made = shard.reserve(need);
     };
     shard.write(&place, value, make_room, |_, _| version);
 }
@@ -141,7 +143,7 @@ fn mass_expiry() {
             let gone = spans
                 .time(|| store.lock_shard(index).sweep(now, SWEEP_STEP, &mut |_| Remains::Nothing));
             left -= gone as u64;
-            while spans.time(|| store.lock_shard(index).tidy(&mut |_| Remains::Nothing)) {}
+            while spans.time(|| store.lock_shard(index).tidy()) {}
         }
     }
     spans.tell("a million values due at once, sweeps and cleaning");

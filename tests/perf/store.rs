@@ -9,7 +9,9 @@
 use std::hint::black_box;
 
 use chickadee::ring::slot_of;
-use chickadee::store::{Access, KeyPlace, Moment, Policy, Remains, Shard, Store, StoreOptions};
+use chickadee::store::{
+    Access, KeyPlace, Moment, Pins, Policy, Remains, Shard, Store, StoreOptions,
+};
 use chickadee::types::{BodyRef, ByteSize, Db, NodeId, Slot, Version, WallMillis};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 
@@ -41,10 +43,12 @@ fn store(limit: u64) -> Store {
 fn write(store: &Store, number: u64, clock: u64, expires_at: Option<WallMillis>) {
     let place = place(store, number);
     let version = Version { term: 1, clock, origin: 1 };
+    if store.pressure() > 0 {
+        store.evict_ahead(VALUE.len(), &Pins::new(place.slot(), [place.hash()]), &mut ());
+    }
     let mut shard = store.lock(place.slot());
-    shard.go_ahead(&mut |_| Remains::Nothing);
     let make_room = |shard: &mut Shard, need| {
-        let fits = shard.make_room(need, &mut |_| Remains::Nothing);
+        let fits = shard.reserve(need);
         assert!(fits, "a small entry finds room");
     };
     shard.write(&place, (BodyRef::String(&VALUE), expires_at), make_room, |_, _| version);

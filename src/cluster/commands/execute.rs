@@ -2,14 +2,14 @@
 //! primary role is checked, and writes are stamped, applied and queued for the replicas.
 
 use crate::cluster::breakage::Rule;
-use crate::cluster::copies::eviction::{Evictions, needs_memory, room_for};
+use crate::cluster::copies::eviction::{needs_memory, room_for};
 use crate::cluster::copies::group::Group;
 use crate::cluster::copies::link::ToDrive;
 use crate::cluster::copies::quorum::Awaited;
 use crate::cluster::view::View;
 use crate::cluster::{Cache, Shared};
 use crate::command::{Row, transaction};
-use crate::limits::LANE_PAYLOAD_MAX;
+use crate::limits::{LANE_PAYLOAD_MAX, ROOM_TRIES_MAX};
 use crate::resp::{Encoder, Grows, errors};
 use crate::store::{KeyPlace, Shard, SlotHeader};
 use crate::types::{Slot, WallMillis};
@@ -128,21 +128,26 @@ impl Shared {
         let bytes = room_for(run);
         let sent = if bytes > LANE_PAYLOAD_MAX && self.view.load().is_alone() { 0 } else { bytes };
         let Ok(mut room) = self.workspace.take_if_large(sent) else { return Executed::Crowded };
-        let (mut evictions, mut more, mut has_made_way) = (Evictions::default(), 0, false);
-        loop {
+        self.evict_ahead(row, run, to_drive);
+        let mut more = 0;
+        for _ in 0..ROOM_TRIES_MAX {
             let mut shard = self.store.lock(run.slot);
             let needs = more > 0 || needs_memory(row, run);
-            if !needs || self.prepare(&mut shard, row, run, more, &mut evictions) {
+            let prepared = if needs { self.prepare(&mut shard, row, run, more) } else { Ok(()) };
+            if let Err(need) = prepared {
+                drop(shard);
+                if !self.make_room(row, run, need, to_drive) {
+                    break;
+                }
+            } else {
                 // The replicas by the view of this moment. If a view was published before this lock
                 // was taken, its repair has compared only what was written before.
                 let view = self.view.load();
                 if let Some(elsewhere) = self.elsewhere(shard.header(run.slot), row, run) {
-                    drop(shard);
-                    self.queue_evictions(&view, &evictions, to_drive);
                     return elsewhere;
                 }
                 let mut keyspace = SlotKeyspace::new(self, &mut shard, operation);
-                (keyspace.evictions, keyspace.room) = (evictions, room);
+                keyspace.room = room;
                 keyspace.may_repeat = more == 0;
                 keyspace.is_replicated_in(&view, bytes);
                 keyspace.run(row, run, reply.again());
@@ -150,50 +155,32 @@ impl Shared {
                     let written = keyspace.end();
                     return self.queue_written(&view, &shard, run.slot, written, to_drive);
                 };
-                (evictions, room) = (keyspace.evictions, keyspace.room);
+                room = keyspace.room;
                 reply.out.truncate(start);
                 match short {
                     Short::Store(bytes) => more = bytes,
-                    Short::Beside => {
-                        drop(shard);
-                        self.queue_evictions(&view, &evictions, to_drive);
-                        return Executed::Crowded;
-                    }
+                    Short::Beside => return Executed::Crowded,
                 }
-            } else if has_made_way {
-                break;
             }
-            // Other shards can give what this one cannot; their locks are taken without this one.
-            drop(shard);
-            self.make_way(&mut evictions);
-            self.queue_evictions(&self.view(), &std::mem::take(&mut evictions), to_drive);
-            has_made_way = true;
         }
-        self.queue_evictions(&self.view(), &evictions, to_drive);
         self.metrics.store.refused.increment(1);
         refuse(reply.out, errors::OOM)
     }
 
-    /// Queues what an operation wrote and evicted.
+    /// Queues what an operation wrote.
     fn queue_written(
         &self,
         view: &View,
         shard: &Shard,
         slot: Slot,
-        (items, evictions): (Option<Group>, Evictions),
+        items: Option<Group>,
         to_drive: &mut ToDrive,
     ) -> Executed {
-        let executed = items.map_or(Executed::Done, |items| {
+        items.map_or(Executed::Done, |items| {
             self.metrics.store.writes_client.increment(1);
             let awaited = self.queue_write(view, shard, slot, &items, to_drive);
             awaited.map_or(Executed::Done, Executed::Waiting)
-        });
-        // Behind the records, of which a later write of the same command may have evicted one. They
-        // are of this shard, whatever their slots.
-        for (slot, group) in &evictions.0 {
-            self.queue(view, shard, *slot, group, to_drive);
-        }
-        executed
+        })
     }
 
     /// The answer if this node may not execute the operation. Either it is not the primary, or its

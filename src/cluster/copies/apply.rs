@@ -79,6 +79,7 @@ impl Shared {
         let Some(item) = items.first() else { return };
         let mut all = |outcome: Applied| items.iter().for_each(|_| outcomes(outcome));
         let slot = item.slot;
+        self.shed_replicas(items);
         let mut shard = self.store.lock(slot);
         let header = shard.header_mut(slot);
         if item.term < header.copy.lowest_accepted() {
@@ -112,10 +113,6 @@ impl Shared {
             (true, true) => Applied::Gap,
             (false, _) => Applied::OutOfSync,
         };
-        // Never within the group: a later item may change what an earlier one wrote.
-        for _ in items {
-            self.shed_replicas(&mut shard);
-        }
         if !Rule::Bases.is_broken() && lacks(&shard, slot, items) {
             // The primary sends all of it whole, but for large values.
             self.change_large(&mut shard, wall, items);

@@ -1,16 +1,16 @@
 //! Room in the store: the primary evicts, and the replicas follow.
 //!
-//! A write makes room among the entries of which this node is the primary. The replicas hear of
-//! each victim in the ordered queues. A node drops entries of which it is only a replica in two
-//! cases: it is well over its budget, or it would have to refuse a write otherwise.
+//! A write makes room before it takes its lock, among the entries whose primary is this node.
+//! Its own keys are pinned. The replicas hear of each victim in the ordered queues. A node that is
+//! sent more than it has room for evicts in the same way. It drops entries of which it is only a
+//! replica in two cases: it is well over its budget, or it would have to refuse a write otherwise.
 
 use std::sync::atomic::Ordering;
 
-use crate::cluster::Shared;
-use crate::cluster::view::View;
+use crate::cluster::{Cache, Shared};
 use crate::command::transaction::{self, Step};
 use crate::command::{Id, Row, parse};
-use crate::store::{EntryRef, Gone, Remains, Shard, Whose};
+use crate::store::{EntryRef, EvictionSink, Gone, Pins, Remains, Shard};
 use crate::types::{Event, Slot};
 use crate::wire::message::Run;
 use crate::wire::replication::{Happened, Item};
@@ -20,16 +20,57 @@ use super::link::ToDrive;
 
 /// What an entry takes beside its key and value, at most, tables included.
 const ENTRY_OVERHEAD: usize = 160;
-/// Entries that one trim of one shard evicts at most.
-const TRIM_STEP: usize = 64;
-/// Rounds of such trims for a write that waits: a large value may need the room of many small ones.
-const TRIM_ROUNDS: usize = 64;
-/// A node drops replicas by itself when it is over its budget by this part of it.
-const FAR_OVER: u64 = 20;
+/// Bytes of a write from which the value that it replaces counts as free.
+const REPLACES_MIN: usize = 16 * 1024;
+/// Steps of eviction that housekeeping takes before it yields.
+const UPKEEP_STEPS: usize = 128;
+/// Times that it does so in one round, so that its other work is not held up.
+const UPKEEP_TURNS: usize = 256;
 
-/// Entries that were evicted, for the replicas of their slots.
-#[derive(Default)]
-pub(in crate::cluster) struct Evictions(pub(in crate::cluster) Vec<(Slot, Group)>);
+/// Tells clients and replicas of evicted entries.
+struct Notifier<'a> {
+    shared: &'a Shared,
+    to_drive: &'a mut ToDrive,
+    /// The notices of the present step.
+    notices: Vec<(Slot, Group)>,
+    /// The entries that the present step has evicted.
+    count: u64,
+}
+
+impl EvictionSink for Notifier<'_> {
+    fn evicted(&mut self, gone: &Gone<'_>) -> Remains {
+        self.count += 1;
+        if !gone.header.copy.is_primary() {
+            return Remains::Nothing;
+        }
+        let Shared { events, waits, .. } = self.shared;
+        match gone.expires_at.filter(|at| events.are_wanted() && *at <= self.shared.wall()) {
+            Some(at) => events.note_expired(gone.slot, gone.key, at),
+            None => events.note(Event::Evicted, gone.key),
+        }
+        waits.gone(gone.key);
+        let has_replicas = || self.shared.view.load().links(gone.slot).next().is_some();
+        if !gone.header.followers.is_empty() || has_replicas() {
+            let happened = Happened::Evicted { key: gone.key, version: gone.version };
+            let item = Item { slot: gone.slot, term: gone.header.copy.term(), happened };
+            self.notices.push((gone.slot, Group::of(&item)));
+        }
+        Remains::Nothing
+    }
+
+    fn flush(&mut self, shard: &Shard) {
+        let count = std::mem::take(&mut self.count);
+        if count == 0 {
+            return;
+        }
+        self.shared.evicted.fetch_add(count, Ordering::Relaxed);
+        self.shared.metrics.store.evicted_memory.increment(count);
+        let view = self.shared.view.load();
+        for (slot, group) in self.notices.drain(..) {
+            self.shared.queue(&view, shard, slot, &group, self.to_drive);
+        }
+    }
+}
 
 /// Bytes of a command's arguments.
 pub(in crate::cluster) fn args_len(args: &[&[u8]]) -> usize {
@@ -51,20 +92,62 @@ pub(in crate::cluster) fn needs_memory(row: &Row, run: &Run<'_>) -> bool {
     row.needs_memory() || row.id == Id::Exec && steps(row, run).any(|step| step.row.needs_memory())
 }
 
+/// Returns the bytes of the value that an operation replaces whole. That value is pinned, so
+/// without this a value of half the budget could never be written again.
+fn replaced_len(shard: &Shard, row: &Row, run: &Run<'_>) -> usize {
+    let replaces = matches!(row.id, Id::Set | Id::SetEx | Id::PSetEx | Id::GetSet);
+    let name = run.args.get(1).filter(|_| replaces);
+    let stored = name.and_then(|name| shard.look(&shard.place(run.slot, run.db, name)));
+    stored.map_or(0, EntryRef::charged)
+}
+
 impl Shared {
-    /// Makes sure that an operation will have room in a shard for its arguments and `more` bytes;
-    /// `false` if it cannot be had now.
+    /// Reserves room in a shard for an operation's arguments and `more` bytes. If the budget does
+    /// not have it, returns the bytes to pass to [`Shared::make_room`].
     pub(in crate::cluster) fn prepare(
         &self,
         shard: &mut Shard,
         row: &Row,
         run: &Run<'_>,
         more: usize,
-        evictions: &mut Evictions,
+    ) -> Result<(), usize> {
+        let bytes = room_for(run);
+        let replaced = if bytes < REPLACES_MIN { 0 } else { replaced_len(shard, row, run) };
+        let need = shard.room_for_bytes(bytes.saturating_sub(replaced) + more)
+            + self.table_growth(shard, row, run);
+        if shard.reserve(need) { Ok(()) } else { Err(need) }
+    }
+
+    /// Takes an operation's share of the eviction, if the store is full. No lock may be held.
+    #[inline]
+    pub(in crate::cluster) fn evict_ahead(&self, row: &Row, run: &Run<'_>, to_drive: &mut ToDrive) {
+        if self.store.pressure() > 0 {
+            let pins = self.pins(row, run);
+            self.store.evict_ahead(args_len(&run.args), &pins, &mut self.notifier(to_drive));
+        }
+    }
+
+    /// Evicts until `need` bytes of an operation fit; `false` if they cannot. No lock may be held.
+    pub(in crate::cluster) fn make_room(
+        &self,
+        row: &Row,
+        run: &Run<'_>,
+        need: usize,
+        to_drive: &mut ToDrive,
     ) -> bool {
-        shard.go_ahead(&mut |gone| self.evicted(gone, evictions));
-        let need = shard.room_for_bytes(room_for(run) + more) + self.table_growth(shard, row, run);
-        self.make_room(shard, need, evictions)
+        self.store.make_room(need, &self.pins(row, run), &mut self.notifier(to_drive))
+    }
+
+    /// Returns the keys of all commands of an operation, watched ones included.
+    fn pins(&self, row: &Row, run: &Run<'_>) -> Pins {
+        let hashes = steps(row, run).flat_map(|Step { row, db, args }| {
+            parse::keys(row, args).map(move |name| self.store.place_in(run.slot, db, name).hash())
+        });
+        Pins::new(run.slot, hashes)
+    }
+
+    const fn notifier<'a>(&'a self, to_drive: &'a mut ToDrive) -> Notifier<'a> {
+        Notifier { shared: self, to_drive, notices: Vec::new(), count: 0 }
     }
 
     /// Bytes of the values that an operation edits, as far as this node has them or the arguments
@@ -91,103 +174,58 @@ impl Shared {
         steps(row, run).map(grown).max().unwrap_or(0)
     }
 
-    /// Reserves `need` bytes in a shard; `false` if it cannot give them now.
-    pub(in crate::cluster) fn make_room(
-        &self,
-        shard: &mut Shard,
-        need: usize,
-        evictions: &mut Evictions,
-    ) -> bool {
-        shard.make_room(need, &mut |gone| self.evicted(gone, evictions))
-    }
-
-    /// Brings every shard that holds more than its share back under the budget. Entries of which
-    /// this node is the primary go first; if that is not enough, replicas. Each lock is held for a
-    /// step, and there are at most so many rounds over all shards.
-    pub(in crate::cluster) fn trim(&self, rounds: usize, evictions: &mut Evictions) {
-        self.relieve(rounds, |shard| {
-            shard.trim(Whose::Own, TRIM_STEP, &mut |gone| self.evicted(gone, evictions))
+    /// Drops replicas while the node is far over its budget, except those that `items` change.
+    /// No lock may be held.
+    pub(in crate::cluster) fn shed_replicas(&self, items: &[Item<'_>]) {
+        if !self.store.evicts() || !self.store.is_far_over() {
+            return;
+        }
+        let bases = items.iter().filter_map(|item| match item.happened {
+            Happened::Changed(change) => Some(self.store.key_hash(change.key)),
+            _ => None,
         });
-        if self.is_far_over() {
-            for index in 0..self.store.shards() {
-                self.shed_replicas(&mut self.store.lock_shard(index));
-            }
-        }
+        let pins = items.first().map_or_else(Pins::default, |item| Pins::new(item.slot, bases));
+        self.store.shed_replicas(&pins, &mut ShedCounter(self));
     }
+}
 
-    /// Makes as much room as the shards can give together, for a write that would be refused
-    /// otherwise. Entries of which this node is the primary go first, then replicas. A node with
-    /// less memory than the others of its weight is full of what they send.
-    pub(in crate::cluster) fn make_way(&self, evictions: &mut Evictions) {
-        self.trim(TRIM_ROUNDS, evictions);
-        self.relieve(TRIM_ROUNDS, |shard| self.shed(shard));
-    }
+/// Counts dropped replicas, of which nobody is told.
+struct ShedCounter<'a>(&'a Shared);
 
-    /// Has `evict` take a little from every shard while there is need, for at most so many rounds.
-    /// It gives how many went: a round in which none did is the last.
-    fn relieve(&self, rounds: usize, mut evict: impl FnMut(&mut Shard) -> usize) {
-        for _ in 0..rounds {
-            let shards = (0..self.store.shards()).take_while(|_| self.store.pressure() > 0);
-            let gone: usize = shards.map(|index| evict(&mut self.store.lock_shard(index))).sum();
-            if gone == 0 {
-                return;
-            }
-        }
-    }
-
-    /// Gathers a little of what is left in hollow pages of a shard; `false` if there is nothing to
-    /// do.
-    pub(in crate::cluster) fn tidy(&self, index: usize, evictions: &mut Evictions) -> bool {
-        self.store.lock_shard(index).tidy(&mut |gone| self.evicted(gone, evictions))
-    }
-
-    /// Drops replicas of a shard while the node is far over its budget.
-    pub(in crate::cluster) fn shed_replicas(&self, shard: &mut Shard) {
-        if self.is_far_over() {
-            self.shed(shard);
-        }
-    }
-
-    /// Drops some replicas of a shard if it is asked to give. Gives how many went.
-    fn shed(&self, shard: &mut Shard) -> usize {
-        let dropped = shard.trim(Whose::Replicas, TRIM_STEP, &mut |_| Remains::Nothing);
-        self.count_evictions(dropped);
-        dropped
-    }
-
-    /// Tells the replicas of evicted entries. Takes the shard lock of each slot in turn.
-    pub(in crate::cluster) fn queue_evictions(
-        &self,
-        view: &View,
-        evictions: &Evictions,
-        to_drive: &mut ToDrive,
-    ) {
-        for (slot, group) in &evictions.0 {
-            self.queue(view, &self.store.lock(*slot), *slot, group, to_drive);
-        }
-    }
-
-    /// An entry goes of which this node is the primary.
-    fn evicted(&self, gone: &Gone<'_>, evictions: &mut Evictions) -> Remains {
-        match gone.expires_at.filter(|at| self.events.are_wanted() && *at <= self.wall()) {
-            Some(at) => self.events.note_expired(gone.slot, gone.key, at),
-            None => self.events.note(Event::Evicted, gone.key),
-        }
-        self.waits.gone(gone.key);
-        self.count_evictions(1);
-        let happened = Happened::Evicted { key: gone.key, version: gone.version };
-        let item = Item { slot: gone.slot, term: gone.header.copy.term(), happened };
-        evictions.0.push((gone.slot, Group::of(&item)));
+impl EvictionSink for ShedCounter<'_> {
+    fn evicted(&mut self, _: &Gone<'_>) -> Remains {
+        self.0.evicted.fetch_add(1, Ordering::Relaxed);
+        self.0.metrics.store.evicted_memory.increment(1);
         Remains::Nothing
     }
+}
 
-    fn is_far_over(&self) -> bool {
-        self.store.excess() > self.store.limit() / FAR_OVER
+impl Cache {
+    /// Evicts entries of this node's own slots if records from other nodes took it over its limit.
+    pub(in crate::cluster) fn make_room_for_copies(&self) {
+        let shared = &self.shared;
+        if shared.store.is_over_limit() {
+            let mut to_drive = ToDrive::new();
+            shared.store.return_to_limit(&mut shared.notifier(&mut to_drive));
+            self.drive(to_drive);
+        }
     }
 
-    fn count_evictions(&self, count: usize) {
-        self.evicted.fetch_add(count as u64, Ordering::Relaxed);
-        self.metrics.store.evicted_memory.increment(count as u64);
+    /// Brings the store back under its soft limit, a few steps at a time.
+    pub(in crate::cluster) async fn relieve(&self) {
+        let shared = &self.shared;
+        shared.store.balance();
+        for _ in 0..UPKEEP_TURNS {
+            let (pins, mut to_drive) = (Pins::default(), ToDrive::new());
+            let has_more =
+                shared.store.relieve(UPKEEP_STEPS, &pins, &mut shared.notifier(&mut to_drive));
+            self.drive(to_drive);
+            if !has_more {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        shared.shed_replicas(&[]);
     }
 }
 
@@ -256,7 +294,7 @@ mod tests {
             let record = RecordRef { key: &key, version, expires_at: None, body };
             shared.store.lock(slot).merge(slot, record);
         }
-        assert!(!shared.is_far_over());
+        assert!(!shared.store.is_far_over());
         let held = shared.store.totals(shared.clock.wall()).keys;
         let value = [b'v'; 4_000];
         for number in 0..20 {

@@ -21,6 +21,9 @@ use crate::tasks::lock;
 use crate::types::{Db, Instant, NodeId, SLOTS, Slot, SlotSet, WallMillis};
 use crate::wire::snapshot::{DecodeError, Reader, put_record};
 
+/// A snapshot is loaded until the store is over its soft limit by this part of the budget.
+const SNAPSHOT_EXCESS_PART: u64 = 25;
+
 /// How long before a snapshot a write may have been stamped and not have arrived yet: longer than a
 /// replication queue keeps it.
 const ARRIVES_WITHIN_MILLIS: u64 = 10_000;
@@ -326,8 +329,9 @@ impl Shared {
         Ok(loaded)
     }
 
-    /// Whether the store has room for more of a snapshot.
+    /// Whether the store has room for more of a snapshot. That of a full node may take a little
+    /// more than the budget when it is loaded.
     pub fn has_room(&self) -> bool {
-        self.store.pressure() == 0
+        !self.store.evicts() || self.store.excess() <= self.store.limit() / SNAPSHOT_EXCESS_PART
     }
 }

@@ -69,7 +69,7 @@ proptest! {
                     !splices.is_empty()
                 };
                 let make_room = |shard: &mut Shard, need| {
-                    shard.make_room(need, &mut |_| Remains::Nothing)
+                    shard.reserve(need)
                 };
                 shard.change(&place, None, &mut noted, make_room, |_, _| next)
             };

@@ -43,7 +43,7 @@ proptest! {
                         prop_assert_eq!(found.map(|it| it.body), Some(BodyRef::String(&model)));
                         let make_room = |shard: &mut Shard, more| {
                             assert!(more <= need, "{more} after {need}");
-                            shard.make_room(more, &mut |_| Remains::Nothing)
+                            shard.reserve(more)
                         };
                         shard.edit(&place, &edit, make_room, |_, _| version)
                     }
@@ -109,7 +109,7 @@ fn room_for_a_longer_value_does_not_take_the_value() {
         let place = shard.place_of(of, key.stored());
         let edit = Edit { at: 1_200_000, part: &tail, expires_at: None };
         let make_room = |shard: &mut Shard, need| {
-            let _it_may_pass_the_limit = shard.make_room(need, &mut |_| Remains::Nothing);
+            let _it_may_pass_the_limit = shard.reserve(need);
             true
         };
         let edited = shard.edit(&place, &edit, make_room, |_, _| version(clock));

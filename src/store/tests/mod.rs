@@ -2,6 +2,8 @@
 
 mod collections;
 mod edits;
+mod exemptions;
+mod order;
 mod policy;
 mod room;
 
@@ -137,8 +139,7 @@ fn check(store: &Store, of: Slot) {
     assert_eq!(shard.held, held);
     assert_eq!(shard.log.check(shard.eviction.victim()), held);
     let weights: usize = shard.slots.iter().map(|data| data.header.bytes()).sum();
-    let values = [Queue::Small, Queue::Main, Queue::Replica];
-    assert_eq!(values.iter().map(|queue| shard.log.weight(*queue)).sum::<usize>(), weights);
+    assert_eq!(Queue::VALUES.iter().map(|queue| shard.log.weight(*queue)).sum::<usize>(), weights);
     let charged = shard.log.bytes() + shard.table_bytes + shard.ghost.bytes();
     assert_eq!(shard.used(), charged + shard.garbage.bytes());
     drop(shard);

@@ -4,18 +4,36 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
 
-pub(super) fn put_with_room(store: &Store, of: Slot, record: &Record) -> bool {
-    let mut shard = store.lock(of);
-    shard.go_ahead(&mut |_| Remains::Nothing);
-    let need = shard.room_for(of, &record.as_ref());
-    let fits = shard.make_room(need, &mut |_| Remains::Nothing);
-    if fits {
-        shard.put(of, record.as_ref());
+/// Writes as the cluster layer does: a share of the eviction, then a reservation, and more eviction
+/// if that fails.
+fn write(store: &Store, of: Slot, record: &Record) -> bool {
+    let pins = Pins::new(of, [store.key_hash(record.key.stored())]);
+    store.evict_ahead(record.as_ref().body.len(), &pins, &mut ());
+    loop {
+        let mut shard = store.lock(of);
+        let need = shard.room_for(of, &record.as_ref());
+        if shard.reserve(need) {
+            shard.put(of, record.as_ref());
+            break true;
+        }
+        drop(shard);
+        if !store.make_room(need, &pins, &mut ()) {
+            break false;
+        }
     }
-    drop(shard);
+}
+
+/// The same, and checks the limit.
+pub(super) fn put_with_room(store: &Store, of: Slot, record: &Record) -> bool {
+    let fits = write(store, of, record);
     let (used, limit) = (store.budget.used(), store.budget.limit());
-    assert!(used <= limit, "{used} of {limit}");
+    assert!(used <= limit + survivors(store), "{used} of {limit}");
     fits
+}
+
+/// Returns the bytes by which pages for the survivors of an eviction may pass the limit.
+fn survivors(store: &Store) -> u64 {
+    (store.shards() * store.lock_shard(0).log.page_cost()) as u64
 }
 
 /// Random bits, the same in every run.
@@ -100,36 +118,14 @@ fn a_huge_value_gets_room_when_every_shard_gives() {
     }
     let of = slot(1);
     let huge = sized(&key_in(of, 0), 1 << 40, 2 << 20);
-    assert!(!put_with_room(&store, of, &huge));
-    assert!(store.pressure() > 0);
-    let trim = || {
-        for index in 0..store.shards() {
-            let mut shard = store.lock_shard(index);
-            while shard.trim(Whose::Own, 100, &mut |_| Remains::Nothing) > 0 {}
-        }
-    };
-    trim();
     assert!(put_with_room(&store, of, &huge));
-    trim();
     assert_eq!(store.pressure(), 0);
+    let keys = store.totals(WallMillis(0)).keys;
     // What can never fit is refused and does not press on the others.
     let more = sized(&key_in(of, 0), 2 << 40, 5 << 20);
     assert!(!put_with_room(&store, of, &more));
-    assert_eq!(store.pressure(), 0);
+    assert_eq!((store.pressure(), store.totals(WallMillis(0)).keys), (0, keys));
     check(&store, of);
-}
-
-/// What could not be had once pressed on the store for good: it went on as if it were smaller.
-#[test]
-fn what_was_wanted_is_forgotten_when_there_is_room() {
-    let store = store(1, 8 << 20, Policy::Evict);
-    store.budget.want(2 << 20);
-    assert_eq!(store.pressure(), 0);
-    for number in 0..20_000u64 {
-        put_with_room(&store, slot(1), &sized(&key_in(slot(1), number), number + 1, 450));
-    }
-    assert_eq!(store.pressure(), 0);
-    assert!(store.totals(WallMillis(0)).used_bytes > 7_700_000);
 }
 
 /// Eight of these fill a page but for a little more than a tenth: pages were cleaned again and
@@ -155,7 +151,6 @@ fn a_quiet_shard_can_write_beside_one_that_holds_everything() {
     let written = (0..2_000u64)
         .filter(|number| {
             let record = sized(&key_in(quiet, *number), number + 1, 450);
-            store.lock(busy).trim(Whose::Own, 16, &mut |_| Remains::Nothing);
             put_with_room(&store, quiet, &record)
         })
         .count();
@@ -167,36 +162,23 @@ fn a_quiet_shard_can_write_beside_one_that_holds_everything() {
 #[test]
 fn memory_moves_to_the_shard_that_needs_it() {
     let store = store(4, 8 << 20, Policy::Evict);
-    let mut held = Vec::new();
-    for number in 0..400_000u64 {
+    for number in 0..100_000u64 {
         let of =
             if number % 20 == 0 { Slot::from_hash((number / 20 % 64) as u16) } else { slot(1) };
-        let now = WallMillis(1_600_000_000_000 + number);
-        store.lock(of).clock_mut().tick(now, 0);
         put_with_room(&store, of, &sized(&key_in(of, number), number + 1, 100));
-        if number % 100 == 0 {
-            store.balance(now);
-            for index in 0..store.shards() {
-                store.lock_shard(index).trim(Whose::Own, 64, &mut |_| Remains::Nothing);
-            }
-        }
-        if number % 100_000 == 50_000 {
-            held.push(store.lock(slot(1)).used());
-        }
     }
-    held.push(store.lock(slot(1)).used());
-    assert!(*held.last().unwrap() > 4 << 20, "{held:?}");
+    assert!(store.lock(slot(1)).used() > 7 << 20, "{}", store.lock(slot(1)).used());
 }
 
 #[test]
 fn threads_that_write_at_once_do_not_pass_the_limit_together() {
     let limit = 4 << 20;
     let store = store(4, limit, Policy::Evict);
-    let done = AtomicBool::new(false);
+    let (done, most) = (AtomicBool::new(false), limit + survivors(&store));
     std::thread::scope(|scope| {
         let watcher = scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
-                assert!(store.budget.used() <= limit);
+                assert!(store.budget.used() <= most);
             }
         });
         let writers: Vec<_> = (0..4u64)
@@ -247,6 +229,21 @@ fn what_is_used_outlives_what_is_not() {
     check(&store, slot(0));
 }
 
+/// Leaves a tombstone of every victim, all of which must be of one primary slot.
+struct Burying {
+    slot: Slot,
+    victims: u32,
+}
+
+impl EvictionSink for Burying {
+    fn evicted(&mut self, gone: &Gone<'_>) -> Remains {
+        assert_eq!(gone.slot, self.slot);
+        assert!(gone.header.copy.is_primary());
+        self.victims += 1;
+        Remains::Tombstone
+    }
+}
+
 #[test]
 fn an_eviction_names_its_victim_and_leaves_what_is_asked_for() {
     let store = store(1, 256 << 10, Policy::Evict);
@@ -258,22 +255,12 @@ fn an_eviction_names_its_victim_and_leaves_what_is_asked_for() {
             store.lock(of).put(of, record.as_ref());
         }
     }
-    let mut victims = 0;
-    let mut shard = store.lock(taken);
-    let mut leaves = |gone: &Gone<'_>| {
-        assert_eq!(gone.slot, taken);
-        assert!(gone.header.copy.is_primary());
-        victims += 1;
-        Remains::Tombstone
-    };
-    assert!(shard.make_room(100 << 10, &mut leaves));
-    assert!(victims > 0);
-    assert_eq!(shard.header(taken).tombstones(), victims);
-    assert_eq!(shard.header(taken).keys(), 600 - victims);
-    assert_eq!(shard.header(spared).keys(), 600);
-    // Neither tombstones nor entries whose primary is another node are victims: with nothing else
-    // left there is no room.
-    assert!(!shard.make_room(220 << 10, &mut |_| Remains::Nothing));
+    let mut sink = Burying { slot: taken, victims: 0 };
+    assert!(store.make_room(100 << 10, &Pins::default(), &mut sink));
+    assert!(sink.victims > 0);
+    let shard = store.lock(taken);
+    assert_eq!(shard.header(taken).tombstones(), sink.victims);
+    assert_eq!(shard.header(taken).keys(), 600 - sink.victims);
     assert_eq!(shard.header(spared).keys(), 600);
     drop(shard);
     check(&store, taken);
@@ -296,6 +283,9 @@ fn entries_are_evicted_by_their_present_primary() {
     store.lock(came).header_mut(came).copy = SlotCopy::PRIMARY;
     store.lock(went).header_mut(went).copy = SlotCopy::IN_SYNC;
     for number in 3_000..30_000 {
+        if number % 100 == 0 {
+            store.balance();
+        }
         put(came, number);
     }
     let shard = store.lock(came);
@@ -306,31 +296,8 @@ fn entries_are_evicted_by_their_present_primary() {
     drop(shard);
     check(&store, came);
     // Only where that does not suffice replicas go.
-    let mut shard = store.lock(went);
-    assert!(!shard.make_room(900 << 10, &mut |_| Remains::Nothing));
-    while shard.trim(Whose::Replicas, 100, &mut |_| Remains::Nothing) > 0 {}
-    assert!(shard.header(went).keys() < 3_000);
-}
-
-/// A value for which there can be no room beside the replicas once cost everything else its place
-/// first.
-#[test]
-fn what_cannot_fit_beside_replicas_empties_nothing() {
-    let store = store(1, 1 << 20, Policy::Evict);
-    let (acted, replica) = (slot(1), slot(2));
-    store.lock(replica).header_mut(replica).copy = SlotCopy::IN_SYNC;
-    for number in 0..7_500 {
-        let of = if number % 3 == 0 { acted } else { replica };
-        assert!(put_with_room(&store, of, &sized(&key_in(of, number), number + 1, 100)));
-    }
-    let keys = store.lock(acted).header(acted).keys();
-    assert!(keys > 1_000);
-    let huge = |length| sized(&key_in(acted, 1), 1 << 40, length);
-    assert!(!put_with_room(&store, acted, &huge(500 << 10)));
-    assert_eq!(store.lock(acted).header(acted).keys(), keys);
-    assert!(put_with_room(&store, acted, &huge(60 << 10)));
-    assert!(store.lock(acted).header(acted).keys() < keys);
-    check(&store, acted);
+    assert!(store.make_room(900 << 10, &Pins::default(), &mut ()));
+    assert!(store.lock(went).header(went).keys() < 3_000);
 }
 
 /// The first write after a flush once freed all of it under one lock.
@@ -341,22 +308,13 @@ fn a_write_frees_a_part_of_what_was_flushed() {
     let of = slot(77);
     let record = |db: u8, number: u64| sized(&key(db, &number.to_string()), number + 1, 100);
     for number in 0..300_000 {
-        let record = record(u8::from(number % 8 > 0), number);
-        let mut shard = store.lock(of);
-        let need = shard.room_for(of, &record.as_ref());
-        assert!(shard.make_room(need, &mut |_| Remains::Nothing));
-        shard.put(of, record.as_ref());
+        assert!(put_with_room(&store, of, &record(u8::from(number % 8 > 0), number)));
     }
     store.lock(of).set_floor(of, Db::new(1), version(300_000));
     let (mut writes, mut most, mut last) = (0, 0, usize::MAX);
     while store.lock(of).garbage.waits() {
         writes += 1;
-        let record = record(0, 400_000 + writes);
-        let mut shard = store.lock(of);
-        let need = shard.room_for(of, &record.as_ref());
-        assert!(shard.make_room(need, &mut |_| Remains::Nothing));
-        shard.put(of, record.as_ref());
-        drop(shard);
+        assert!(write(&store, of, &record(0, 400_000 + writes)));
         most = most.max(store.budget.used());
         let left = store.lock(of).garbage.entries();
         assert!(last == usize::MAX || last - left < 20_000, "{last} {left}");
@@ -383,7 +341,7 @@ fn memory_comes_back_when_most_has_expired() {
         expired += shard.sweep(WallMillis(1_000 + tick), 512, &mut |_| Remains::Nothing);
     }
     assert_eq!(expired, 90_000);
-    while shard.tidy(&mut |_| Remains::Nothing) {}
+    while shard.tidy() {}
     assert_eq!(shard.header(of).keys(), 10_000);
     drop(shard);
     let after = store.totals(WallMillis(0)).used_bytes;
@@ -406,7 +364,7 @@ fn memory_goes_back_to_the_system_when_most_is_gone() {
         assert!(store.lock(of).remove(of, key.stored(), Version::MAX));
     }
     for of in of {
-        while store.lock(of).tidy(&mut |_| Remains::Nothing) {}
+        while store.lock(of).tidy() {}
     }
     for _ in 0..100 {
         store.release_memory();
@@ -469,7 +427,7 @@ fn a_flush_frees_in_steps_and_what_comes_meanwhile_stays() {
     assert!(steps > 50, "{steps}");
     check(&store, of);
     assert_eq!(store.lock(of).header(of).keys(), 25_000 + u32::try_from(steps).unwrap());
-    while store.lock(of).tidy(&mut |_| Remains::Nothing) {}
+    while store.lock(of).tidy() {}
     assert!(store.totals(WallMillis(0)).used_bytes < before * 3 / 4);
     // Where nothing is left pages go as they are.
     store.lock(of).set_floor(of, None, version(1 << 40));
@@ -493,9 +451,7 @@ fn what_is_past_the_limit_is_brought_back() {
         store.lock(of).merge(of, sized(&key_in(of, number), number + 1, 100).as_ref());
     }
     assert!(store.totals(WallMillis(0)).used_bytes > 400 << 10);
-    let mut shard = store.lock(of);
-    while shard.trim(Whose::Own, 64, &mut |_| Remains::Nothing) > 0 {}
-    drop(shard);
+    while store.relieve(64, &Pins::default(), &mut ()) {}
     assert_eq!(store.pressure(), 0);
     check(&store, of);
 }
@@ -509,7 +465,6 @@ fn a_store_that_refuses_keeps_what_it_has_and_reclaims_what_was_overwritten() {
         .count() as u64;
     assert!((1_300..2_000).contains(&accepted), "{accepted}");
     assert_eq!(store.totals(WallMillis(0)).keys, accepted);
-    assert_eq!(store.pressure(), 0);
     // What is deleted leaves holes, which are room for others.
     for number in (0..accepted).step_by(2) {
         assert!(store.lock(of).remove(of, key_in(of, number).stored(), version(1 << 40)));

@@ -59,13 +59,10 @@ impl SlotKeyspace<'_> {
             noting.is_changed
         };
         // What takes away, or has begun, is not refused: it makes room in the end.
-        let (command, may_pass) = (self.command, self.wrote || self.may_pass(false));
+        let (command, may_pass) = (self.command, self.wrote || self.may_pass(false, 0));
         let takes = || !command.row().needs_memory();
-        let (shared, stamp) = (self.shared, self.stamp());
-        let evictions = &mut self.evictions;
-        let make_room = |shard: &mut Shard, need| {
-            shared.make_room(shard, need, evictions) || may_pass || takes()
-        };
+        let stamp = self.stamp();
+        let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass || takes();
         match self.shard.change(place, expires_at, &mut noting, make_room, stamp) {
             Edited::Absent => return Ok(Changed::Gone),
             Edited::Short(bytes) => return Err(self.refused(bytes)),
@@ -100,6 +97,6 @@ pub(super) enum Changed {
     Nothing,
     /// No items are left.
     Emptied,
-    /// There is no value, or it went to make room before it could be changed.
+    /// There is no value.
     Gone,
 }

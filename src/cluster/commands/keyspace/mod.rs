@@ -13,7 +13,6 @@ use change::Changed;
 
 use crate::cluster::Shared;
 use crate::cluster::breakage::Rule;
-use crate::cluster::copies::eviction::Evictions;
 use crate::cluster::copies::group::Group;
 use crate::cluster::copies::watermarks;
 use crate::cluster::ends::is_there;
@@ -80,7 +79,6 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     written: usize,
     /// What happened, for the nodes that must hear it.
     items: Group,
-    pub(in crate::cluster) evictions: Evictions,
 }
 
 impl<'a> SlotKeyspace<'a> {
@@ -109,7 +107,6 @@ impl<'a> SlotKeyspace<'a> {
             room: None,
             written: 0,
             items: Group::default(),
-            evictions: Evictions::default(),
         }
     }
 
@@ -142,14 +139,14 @@ impl<'a> SlotKeyspace<'a> {
         command::execute(row, &run.args, self, &mut reply);
     }
 
-    /// What was written, if anything was, and what was evicted for it.
+    /// What was written, if anything was.
     #[inline]
-    pub(in crate::cluster) fn end(mut self) -> (Option<Group>, Evictions) {
+    pub(in crate::cluster) fn end(mut self) -> Option<Group> {
         if self.wrote {
             self.items.end(self.shard.header_mut(self.slot).copy.count_write());
         }
         self.items.travel_alone(self.room);
-        (self.wrote.then_some(self.items), self.evictions)
+        self.wrote.then_some(self.items)
     }
 
     /// Tells whoever wants to know what happened to a key, and who waits for something under it.
@@ -236,7 +233,7 @@ impl<'a> SlotKeyspace<'a> {
         // What was reserved before the command was enough for it. A command that is never refused
         // for want of memory (a delete, a new expiry) may pass the limit for a moment.
         let make_room = |shard: &mut Shard, need| {
-            let _reserved = self.shared.make_room(shard, need, &mut self.evictions);
+            let _reserved = shard.reserve(need);
         };
         let version = self.shard.write(&place, (body, expires_at), make_room, stamp);
         let record = RecordRef { key: place.stored(), version, expires_at, body };
@@ -282,11 +279,9 @@ impl<'a> SlotKeyspace<'a> {
         }
         // A new expiry is refused only where nothing may be evicted.
         let is_light = edit.part.is_empty() && (had_expiry || edit.expires_at.is_none());
-        let may_pass = has_begun || is_light || self.may_pass(edit.part.is_empty());
-        let (shared, stamp) = (self.shared, self.stamp());
-        let evictions = &mut self.evictions;
-        let make_room =
-            |shard: &mut Shard, need| shared.make_room(shard, need, evictions) || may_pass;
+        let may_pass = has_begun || is_light || self.may_pass(edit.part.is_empty(), length);
+        let stamp = self.stamp();
+        let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass;
         match self.shard.edit(&place, edit, make_room, stamp) {
             Edited::Done(base, version) if is_change => {
                 let (Edit { at, part, expires_at }, key) = (*edit, place.stored());
@@ -303,14 +298,15 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Whether the store may pass its limit for a moment. Where entries make room for others that
     /// is better than to refuse, if the operation cannot run once more.
-    fn may_pass(&self, is_light: bool) -> bool {
-        self.shared.store.evicts() && (is_light || self.wrote || !self.may_repeat)
+    fn may_pass(&self, is_light: bool, bytes: usize) -> bool {
+        let store = &self.shared.store;
+        store.evicts() && (is_light || (self.wrote || !self.may_repeat) && store.could_fit(bytes))
     }
 
-    /// Has room made in the store.
+    /// Reserves room in the store.
     fn reserve(&mut self, bytes: usize) -> Result<(), CommandError> {
-        let has_room = self.shared.make_room(self.shard, bytes, &mut self.evictions);
-        if has_room || self.may_pass(false) { Ok(()) } else { Err(self.refused(bytes)) }
+        let has_room = self.shard.reserve(bytes);
+        if has_room || self.may_pass(false, bytes) { Ok(()) } else { Err(self.refused(bytes)) }
     }
 
     /// There is no room for so many bytes in the store.

@@ -129,6 +129,7 @@ impl Cache {
                 return Ok(());
             }
             shared.receive_sync(source, &message, left, &mut refusals)?;
+            self.make_room_for_copies();
         }
         if !refusals.is_empty() {
             self.tell_source(&stream, &refusals).await?;

@@ -4,6 +4,7 @@
 //!   small       ▢▢▢▢▣      entries as primary that came lately     the last page of a queue is
 //!   main        ▢▢▢▢▢▢▢▣   entries as primary that were used       open: it takes what comes next
 //!   replica     ▢▢▢▢▢▣     entries whose primary is another node
+//!   retained    ▢▢▣        entries that are exempt from eviction
 //!   tombstones  ▢▣         never evicted
 //! ```
 //!
@@ -12,17 +13,24 @@
 //! its page is freed: because all in it are dead, or because the eviction or the cleaner walked it
 //! and moved what is to stay.
 
+mod segments;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::budget::Budget;
 use super::entry::{self, EntryRef, Named, Numbers, Shape, head};
 use super::handle::{Handle, PAGES_MAX};
+use super::order::Order;
 use super::outside::{Kept, Outside};
 use super::queue::{Queue, Target};
 use super::slabs::{Extent, SlabPool};
 use super::stamps::{Stamp, Stamps};
 use super::table::NEVER;
 use crate::types::{BlocksMut, Kind, RecordRef, Version, WallMillis};
+use segments::{Position, Segments};
+
+pub(super) use segments::Segment;
 
 /// An entry takes at most this part of its page; what is larger stands outside.
 const INSIDE_PART: usize = 8;
@@ -45,8 +53,7 @@ struct Page {
     scan_from: u64,
     /// At most the lowest clock of a tombstone here.
     oldest: u64,
-    /// Wall milliseconds of the shard's clock when it was opened.
-    opened_at: u64,
+    segments: Segments,
     /// Another one for each page that was ever opened.
     serial: u64,
 }
@@ -55,14 +62,19 @@ struct Page {
 #[derive(Debug)]
 pub(super) struct Log {
     pool: Arc<SlabPool>,
+    order: Arc<Order>,
     pages: Vec<Page>,
     /// Numbers that have no page.
     vacant: Vec<u16>,
-    queues: [VecDeque<u16>; 4],
-    open: [Option<u16>; 4],
-    gathered: [Option<u16>; 4],
+    queues: [VecDeque<u16>; Queue::COUNT],
+    open: [Option<u16>; Queue::COUNT],
+    gathered: [Option<u16>; Queue::COUNT],
     /// Bytes of live entries by queue, those outside included.
-    weight: [usize; 4],
+    weight: [usize; Queue::COUNT],
+    /// Live entries by queue.
+    entries: [usize; Queue::COUNT],
+    /// Bytes appended to each queue that its clock does not count yet.
+    unreported: [usize; Queue::COUNT],
     /// Bytes without a live entry in pages that are not open.
     dead: usize,
     in_use: usize,
@@ -71,16 +83,20 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub(super) fn new(pool: Arc<SlabPool>) -> Self {
+    pub(super) fn new(budget: &Budget) -> Self {
+        let pool = budget.pool();
         let outside = Outside::new(Arc::clone(&pool));
         Self {
             pool,
+            order: Arc::clone(budget.order()),
             pages: Vec::new(),
             vacant: Vec::new(),
-            queues: [const { VecDeque::new() }; 4],
-            open: [None; 4],
-            gathered: [None; 4],
-            weight: [0; 4],
+            queues: [const { VecDeque::new() }; Queue::COUNT],
+            open: [None; Queue::COUNT],
+            gathered: [None; Queue::COUNT],
+            weight: [0; Queue::COUNT],
+            entries: [0; Queue::COUNT],
+            unreported: [0; Queue::COUNT],
             dead: 0,
             in_use: 0,
             opened: 0,
@@ -103,9 +119,14 @@ impl Log {
         self.dead
     }
 
-    /// Bytes of pages that hold entries.
-    pub(super) fn size(&self) -> usize {
-        self.in_use * self.pool.page_size()
+    /// The number of pages that were ever opened.
+    pub(super) const fn opened(&self) -> u64 {
+        self.opened
+    }
+
+    /// The number of live entries in a queue.
+    pub(super) const fn entries(&self, queue: Queue) -> usize {
+        self.entries[queue.index()]
     }
 
     /// Bytes of live entries in a queue, those outside included.
@@ -264,13 +285,15 @@ impl Log {
             .map_or(0, |page| self.pool.page_size() - self.pages[usize::from(page)].used)
     }
 
-    /// Opens a page, in the place of the one that was. `before` is the page whose place in the
-    /// order a gathered one takes.
-    pub(super) fn open(&mut self, target: Target, now: WallMillis, before: Option<usize>) {
+    /// Opens a page, in the place of the one that was. A gathered one takes `position` in its
+    /// queue.
+    pub(super) fn open(&mut self, target: Target, position: Option<Position>) {
         if let Some(closed) = self.close(target) {
             self.free_if_empty(closed);
         }
         let queue = target.queue();
+        let position = position.filter(|_| matches!(target, Target::Gathered(_)));
+        let ticket = position.map_or_else(|| self.order.advance(queue, 1), |it| it.ticket);
         let bytes = self.pool.take_page();
         let page = Page {
             bytes,
@@ -280,7 +303,7 @@ impl Log {
             live: 0,
             scan_from: NEVER,
             oldest: NEVER,
-            opened_at: now.0,
+            segments: Segments::new(ticket),
             serial: self.opened,
         };
         self.opened += 1;
@@ -301,7 +324,7 @@ impl Log {
             }
             Target::Gathered(_) => {
                 self.gathered[queue.index()] = Some(number);
-                order.insert(before.unwrap_or(0).min(order.len()), number);
+                order.insert(position.map_or(0, |it| it.index).min(order.len()), number);
             }
         }
     }
@@ -352,20 +375,22 @@ impl Log {
         outside: u32,
     ) -> Handle {
         let stamp = self.number(Stamp::of(record.version), shape);
-        let handle = self.extend(target, shape.len);
-        self.weight[target.queue().index()] += shape.charged();
+        let handle = self.extend(target, shape.len, shape.charged());
         shape.write(self.bytes_mut(handle), record, uses, Numbers { stamp, outside });
         self.note(handle.page(), record.expires_at, record.version.clock);
         handle
     }
 
-    /// Takes the next bytes of the open page of a target.
-    fn extend(&mut self, target: Target, length: usize) -> Handle {
+    /// Takes the next bytes of the open page of a target, for an entry of this weight.
+    fn extend(&mut self, target: Target, length: usize, weight: usize) -> Handle {
         let number = self.open_page(target).expect("there is room: a page is open");
         let page = &mut self.pages[usize::from(number)];
         let handle = Handle::new(number, page.used);
         page.used += length;
         page.live += length;
+        self.weight[target.queue().index()] += weight;
+        self.entries[target.queue().index()] += 1;
+        self.date(handle, target, weight);
         handle
     }
 
@@ -373,8 +398,8 @@ impl Log {
     pub(super) fn relocate(&mut self, from: Handle, target: Target, uses: u8) -> Handle {
         let (length, weight) = (self.entry(from).len(), self.entry(from).charged());
         self.weight[self.queue_of(from).index()] -= weight;
-        self.weight[target.queue().index()] += weight;
-        let to = self.extend(target, length);
+        self.entries[self.queue_of(from).index()] -= 1;
+        let to = self.extend(target, length, weight);
         let places = [from, to].map(|handle| usize::from(handle.page()));
         let [source, place] =
             self.pages.get_disjoint_mut(places).expect("an entry moves to another page");
@@ -417,6 +442,7 @@ impl Log {
     /// As [`Log::kill`], but what the entry had outside is the caller's.
     pub(super) fn take_value(&mut self, handle: Handle) -> Option<Kept> {
         self.weight[self.queue_of(handle).index()] -= self.entry(handle).charged();
+        self.entries[self.queue_of(handle).index()] -= 1;
         let bytes = self.bytes_mut(handle);
         let (outside, stamp) = (entry::outside_number(bytes), entry::stamp_number(bytes));
         let length = entry::len(bytes);
@@ -449,23 +475,6 @@ impl Log {
             order.remove(at);
             self.vacate(number);
         }
-    }
-
-    /// Takes a page out of its queue, to be emptied; it takes no entries any more. Gives its place
-    /// in the order.
-    pub(super) fn take_out(&mut self, number: u16) -> usize {
-        let queue = self.pages[usize::from(number)].queue;
-        for target in [Target::End(queue), Target::Gathered(queue)] {
-            if self.open_page(target) == Some(number) {
-                self.close(target);
-            }
-        }
-        let order = &mut self.queues[queue.index()];
-        let at = order.iter().position(|queued| *queued == number);
-        if let Some(at) = at {
-            order.remove(at);
-        }
-        at.unwrap_or(0)
     }
 
     /// Frees a page that was taken out and has no live entry left.
@@ -501,22 +510,6 @@ impl Log {
             place.copy_from_slice(extent);
             self.pool.give_back(std::mem::replace(extent, place));
         }
-    }
-
-    /// The oldest page of a queue, and when it was opened.
-    pub(super) fn oldest(&self, queue: Queue) -> Option<(u16, WallMillis)> {
-        let number = *self.queues[queue.index()].front()?;
-        Some((number, WallMillis(self.pages[usize::from(number)].opened_at)))
-    }
-
-    /// Of the pages that are not open the one with the fewest live bytes.
-    pub(super) fn hollowest(&self) -> Option<(u16, usize)> {
-        let numbers = self.queues.iter().flatten();
-        numbers
-            .map(|number| (*number, &self.pages[usize::from(*number)]))
-            .filter(|(_, page)| !page.is_open)
-            .map(|(number, page)| (number, page.live))
-            .min_by_key(|(_, live)| *live)
     }
 
     /// Bytes of live entries of a page.
@@ -599,7 +592,7 @@ mod tests {
     impl Log {
         /// Recounts every sum, and gives the number of live entries.
         pub(in super::super) fn check(&self, taken_out: Option<u16>) -> usize {
-            let (mut weight, mut dead, mut entries, mut outside) = ([0; 4], 0, 0, 0);
+            let (mut weight, mut dead, mut entries, mut outside) = ([0; Queue::COUNT], 0, 0, 0);
             let mut stamped = BTreeMap::<_, u32>::new();
             for number in self.queues.iter().flatten().chain(&taken_out) {
                 let page = &self.pages[usize::from(*number)];
@@ -625,6 +618,7 @@ mod tests {
             for (number, count) in self.named.stamps.counts() {
                 assert_eq!(stamped.get(&Some(number)).copied().unwrap_or(0), count);
             }
+            assert_eq!(self.entries.iter().sum::<usize>(), entries);
             let queued = self.queues.iter().map(VecDeque::len).sum::<usize>();
             assert_eq!(queued + usize::from(taken_out.is_some()), self.in_use);
             entries

@@ -1,0 +1,96 @@
+//! Divides the eviction among nodes that hold each other's copies.
+//!
+//! What a primary evicts is freed at its replicas too. So of two full nodes, the one that is fuller
+//! by a page would do all the evicting: its keys would dwindle, while the other's unread keys stay.
+//!
+//! Keys spread evenly over the slots, so a node sees this without a message: its primary slots hold
+//! more keys than its replica slots when others evict in its place. It then begins to evict a
+//! *margin* earlier, in proportion to the difference.
+
+use std::sync::atomic::Ordering;
+
+use super::Store;
+use super::queue::Queue;
+use super::shard::Shard;
+
+/// The margin is at most one part in this many of the budget. It gets there when primary slots hold
+/// twice the keys of replica slots.
+const MARGIN_PART: u64 = 16;
+
+/// Keys in a number of slots.
+#[derive(Clone, Copy, Debug, Default)]
+struct Density {
+    slots: u64,
+    keys: u64,
+}
+
+/// The keys of a node, by the role of their slots.
+#[derive(Clone, Copy, Debug, Default)]
+struct Census {
+    primary: Density,
+    replica: Density,
+}
+
+impl Census {
+    fn add(&mut self, shard: &Shard) {
+        // A hash tag with many keys says nothing about who evicts.
+        let most = 2 * (shard.held / shard.slots.len()) as u64 + 2;
+        for (_, header) in shard.headers().filter(|(_, header)| header.copy.is_in_sync()) {
+            let of_role =
+                if header.copy.is_primary() { &mut self.primary } else { &mut self.replica };
+            of_role.slots += 1;
+            of_role.keys += u64::from(header.keys()).min(most);
+        }
+    }
+
+    fn margin(&self, limit: u64) -> u64 {
+        let own = u128::from(self.primary.keys * self.replica.slots);
+        let theirs = u128::from(self.replica.keys * self.primary.slots);
+        let surplus = own.saturating_sub(theirs).min(theirs);
+        let margin = (u128::from(limit / MARGIN_PART) * surplus).checked_div(theirs);
+        margin.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0)
+    }
+}
+
+impl Store {
+    /// Adapts the eviction to the roles of the slots: sets the margin, and finds the entries of
+    /// slots whose primary this node has become. To be called some times a second.
+    pub fn balance(&self) {
+        if !self.evicts() || self.has_free(self.budget.page_size() as u64) {
+            return self.budget.set_margin(0);
+        }
+        // An idle node does not count its keys again.
+        let order = self.budget.order();
+        let appended = Queue::EVICTABLE.map(|queue| order.ticket(queue)).iter().sum();
+        let has_changed = self.balanced_at.swap(appended, Ordering::Relaxed) != appended;
+        let mut census = has_changed.then(Census::default);
+        for index in 0..self.shards() {
+            let mut shard = self.lock_shard(index);
+            shard.find_inherited();
+            if let Some(census) = &mut census {
+                census.add(&shard);
+            }
+        }
+        if let Some(census) = census {
+            self.budget.set_margin(census.margin(self.limit()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_margin_grows_with_the_surplus_of_primary_slots_up_to_its_bound() {
+        let margin = |own, theirs| {
+            let primary = Density { slots: 100, keys: own };
+            Census { primary, replica: Density { slots: 200, keys: theirs } }.margin(1_600)
+        };
+        assert_eq!(
+            [400, 500, 750, 1_000, 9_000].map(|own| margin(own, 1_000)),
+            [0, 0, 50, 100, 100]
+        );
+        assert_eq!(margin(1_000, 0), 0, "a node without replicas uses its whole budget");
+    }
+}

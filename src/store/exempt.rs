@@ -1,0 +1,78 @@
+//! Which entries may be evicted. [`Shard::exemption`] alone decides that.
+
+use smallvec::SmallVec;
+
+use super::Policy;
+use super::shard::Shard;
+use crate::types::Slot;
+
+/// Why an entry is not evicted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Exemption {
+    /// It holds until the entry is written again, so it may depend on the key and the expiry only.
+    /// The entry lives in the retained queue, which eviction never walks.
+    Lasting,
+    /// It can end at any time. The entry stays in the order, and is spared when its turn comes.
+    Temporary,
+}
+
+/// A value, as far as its exemption depends on it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Candidate<'a> {
+    pub(super) slot: Slot,
+    /// The stored key: the number of the database, then the name.
+    pub(super) key: &'a [u8],
+    pub(super) hash: u64,
+    pub(super) expires: bool,
+}
+
+/// The keys of an operation, which are not evicted to make room for it.
+#[derive(Clone, Debug, Default)]
+pub struct Pins {
+    slot: Option<Slot>,
+    /// Sorted, without duplicates.
+    hashes: SmallVec<[u64; 4]>,
+}
+
+impl Pins {
+    /// Pins the keys of a slot that have these hashes.
+    pub fn new(slot: Slot, hashes: impl IntoIterator<Item = u64>) -> Self {
+        let mut hashes: SmallVec<_> = hashes.into_iter().collect();
+        hashes.sort_unstable();
+        hashes.dedup();
+        Self { slot: Some(slot), hashes }
+    }
+
+    pub(super) const fn slot(&self) -> Option<Slot> {
+        self.slot
+    }
+
+    pub(super) fn hashes(&self) -> &[u64] {
+        &self.hashes
+    }
+}
+
+impl Shard {
+    /// Returns why a value may not be evicted; `None` if it may. Writes ask, without `pins`, to
+    /// choose the value's queue. Eviction asks again for each victim, at primaries and replicas.
+    #[inline]
+    pub(super) fn exemption(
+        &self,
+        candidate: Candidate<'_>,
+        pins: Option<&Pins>,
+    ) -> Option<Exemption> {
+        let Candidate { slot, key, hash, expires } = candidate;
+        let name = key.get(1..).unwrap_or_default();
+        let is_kept = match self.policy {
+            Policy::Evict => false,
+            Policy::EvictVolatile => !expires,
+            Policy::Refuse => true,
+        };
+        if is_kept || self.protected.iter().any(|prefix| name.starts_with(prefix)) {
+            return Some(Exemption::Lasting);
+        }
+        let is_pinned =
+            |pins: &Pins| pins.slot == Some(slot) && pins.hashes.binary_search(&hash).is_ok();
+        pins.is_some_and(is_pinned).then_some(Exemption::Temporary)
+    }
+}

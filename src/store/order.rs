@@ -1,0 +1,327 @@
+//! The order of eviction across shards: the queues of all shards act as one.
+//!
+//! Each queue has one clock for the whole store, which counts the bytes appended to it. Pages note
+//! its reading as their *ticket*. Every shard publishes its oldest tickets and its weights, so the
+//! next victim is found without a lock: S3-FIFO picks the queue by the sums of the weights, and the
+//! lowest ticket picks the shard.
+//!
+//! What a shard has published may be about a page out of date. It only guides the choice, which the
+//! shard checks under its lock. So all atomics are relaxed.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use super::queue::Queue;
+use crate::limits::STORE_SHARDS_MAX;
+
+/// The small queue has one part in this many of the evictable bytes of primary slots.
+const SMALL_PART: u64 = 10;
+/// The small queue shrinks to one part in this many while the main queue yields no victim.
+const SMALL_PART_MIN: u64 = 100;
+/// Bytes of used entries that may be moved for each evicted byte without running up a debt.
+const MOVES_PER_EVICTION: u64 = 32;
+/// Pages of debt from which the small queue is preferred.
+const DEBT_PAGES: u64 = 32;
+/// Bytes of debt, at most, for which one use of an entry is disregarded.
+const DEBT_PER_USE_MAX: u64 = 32 << 20;
+/// Entries of primary slots are spared while replicas take this many times their bytes. Otherwise
+/// the writes of other primaries could displace all of them.
+const REPLICA_RATIO_MAX: u64 = 8;
+/// The ticket of an empty queue.
+const NO_TICKET: u64 = u64::MAX;
+
+const _: () = assert!(STORE_SHARDS_MAX <= u64::BITS as usize, "a shard is a bit of `started`");
+
+/// The entries that a pass may evict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// Those of slots whose primary is this node, unless replicas have nearly displaced them.
+    Primary,
+    /// Those of slots whose primary is another node.
+    Replicas,
+    /// Those of slots whose primary is this node, down to the last.
+    LastResort,
+}
+
+/// What a shard does to free memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Task {
+    /// Goes on with what it has started.
+    Resume,
+    /// Gathers the live entries of its hollowest page.
+    Clean,
+    /// Empties the oldest segment of a queue.
+    Evict(Queue),
+}
+
+/// The bytes that a step has handled.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tally {
+    /// The weight of the evicted entries.
+    pub(super) evicted: usize,
+    /// The weight of the entries with a temporary exemption.
+    pub(super) skipped: usize,
+    /// The weight of the entries that stay because they were used.
+    pub(super) spared: usize,
+    /// What these take in their pages.
+    pub(super) copied: usize,
+}
+
+/// How much cleaning would free in a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Holes {
+    None,
+    /// Worth cleaning only if nothing can be evicted.
+    Few,
+    /// Worth cleaning before anything is evicted.
+    Many,
+}
+
+/// What a shard publishes. The arrays follow [`Queue::EVICTABLE`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Summary {
+    pub(super) tickets: [Option<u64>; 3],
+    pub(super) weights: [usize; 3],
+    /// An estimate of the bytes that evicting and cleaning everything would free.
+    pub(super) reclaimable: usize,
+    pub(super) holes: Holes,
+    /// Whether its replica queue may hold entries of slots whose primary is now this node.
+    pub(super) has_inherited: bool,
+}
+
+/// A [`Summary`] in a cache line of its own.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Published {
+    tickets: [AtomicU64; 3],
+    weights: [AtomicU64; 3],
+    reclaimable: AtomicU64,
+    has_holes: AtomicBool,
+    has_many_holes: AtomicBool,
+    has_inherited: AtomicBool,
+}
+
+/// The shard with the lowest ticket so far.
+#[derive(Clone, Copy, Debug)]
+struct Oldest {
+    ticket: u64,
+    shard: Option<usize>,
+}
+
+impl Default for Oldest {
+    fn default() -> Self {
+        Self { ticket: NO_TICKET, shard: None }
+    }
+}
+
+impl Oldest {
+    const fn consider(&mut self, shard: usize, ticket: u64) {
+        if ticket < self.ticket {
+            *self = Self { ticket, shard: Some(shard) };
+        }
+    }
+}
+
+/// The summaries of all shards, combined.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    oldest: [Oldest; 3],
+    inherited: Oldest,
+    weights: [u64; 3],
+    pub(super) reclaimable: u64,
+    with_holes: Option<usize>,
+    with_many_holes: Option<usize>,
+}
+
+impl Survey {
+    const fn weight(&self, queue: Queue) -> u64 {
+        self.weights[queue.index()]
+    }
+
+    const fn primary_weight(&self) -> u64 {
+        self.weight(Queue::Small) + self.weight(Queue::Main)
+    }
+
+    /// Returns the bytes of all entries that may be evicted.
+    pub(super) const fn evictable(&self) -> u64 {
+        self.primary_weight() + self.weight(Queue::Replica)
+    }
+
+    const fn is_displaced(&self) -> bool {
+        self.primary_weight() * REPLICA_RATIO_MAX < self.weight(Queue::Replica)
+    }
+
+    /// Returns whether a pass of [`Scope::Primary`] has entries to evict.
+    pub(super) const fn has_primary_victims(&self) -> bool {
+        self.inherited.shard.is_some() || self.primary_weight() > 0 && !self.is_displaced()
+    }
+
+    fn evict(&self, queue: Queue) -> Option<(usize, Task)> {
+        self.oldest[queue.index()].shard.map(|shard| (shard, Task::Evict(queue)))
+    }
+}
+
+/// Bytes of used entries that were spared, less [`MOVES_PER_EVICTION`] for each evicted byte.
+#[derive(Debug, Default)]
+struct Debt(AtomicU64);
+
+impl Debt {
+    fn get(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+
+    fn settle(&self, spared: usize, evicted: usize) {
+        let before = self.get();
+        let after = (before + spared as u64).saturating_sub(evicted as u64 * MOVES_PER_EVICTION);
+        // An update that is lost to another thread only delays the debt by a step.
+        if after != before {
+            self.0.store(after, Relaxed);
+        }
+    }
+}
+
+/// The state of eviction that all shards share.
+#[derive(Debug)]
+pub(super) struct Order {
+    clocks: [AtomicU64; Queue::COUNT],
+    shards: Box<[Published]>,
+    /// One bit for each shard that is emptying a page or has garbage to free.
+    started: AtomicU64,
+    /// The weight of spared entries. It turns the eviction to the small queue.
+    spared: Debt,
+    /// The bytes that were copied to spare them. They bound the search for a victim.
+    copied: Debt,
+    /// Whether inherited entries had the last turn.
+    took_inherited: AtomicBool,
+    page_size: u64,
+    debt_per_use: u64,
+}
+
+impl Order {
+    pub(super) fn new(limit: u64, shards: usize, page_size: usize) -> Self {
+        let empty =
+            |_| Published { tickets: [NO_TICKET; 3].map(AtomicU64::new), ..Published::default() };
+        Self {
+            clocks: Default::default(),
+            shards: (0..shards).map(empty).collect(),
+            started: AtomicU64::new(0),
+            spared: Debt::default(),
+            copied: Debt::default(),
+            took_inherited: AtomicBool::new(false),
+            page_size: page_size as u64,
+            debt_per_use: (limit / 2).clamp(1, DEBT_PER_USE_MAX),
+        }
+    }
+
+    /// Returns the clock of a queue.
+    pub(super) fn ticket(&self, queue: Queue) -> u64 {
+        self.clocks[queue.index()].load(Relaxed)
+    }
+
+    /// Advances the clock of a queue, and returns its previous reading.
+    pub(super) fn advance(&self, queue: Queue, bytes: usize) -> u64 {
+        self.clocks[queue.index()].fetch_add(bytes as u64, Relaxed)
+    }
+
+    /// Returns the ticks that one segment covers: twice those in which every shard fills a page.
+    pub(super) const fn segment_span(&self) -> u64 {
+        2 * self.shards.len() as u64 * self.page_size
+    }
+
+    pub(super) fn publish(&self, shard: usize, summary: &Summary) {
+        let published = &self.shards[shard];
+        for index in Queue::EVICTABLE.map(Queue::index) {
+            published.tickets[index].store(summary.tickets[index].unwrap_or(NO_TICKET), Relaxed);
+            published.weights[index].store(summary.weights[index] as u64, Relaxed);
+        }
+        published.reclaimable.store(summary.reclaimable as u64, Relaxed);
+        published.has_holes.store(summary.holes != Holes::None, Relaxed);
+        published.has_many_holes.store(summary.holes == Holes::Many, Relaxed);
+        published.has_inherited.store(summary.has_inherited, Relaxed);
+    }
+
+    /// Returns one bit for each shard that has work for [`Task::Resume`].
+    pub(super) fn started(&self) -> u64 {
+        self.started.load(Relaxed)
+    }
+
+    pub(super) fn set_started(&self, shard: usize, is_started: bool) {
+        if is_started {
+            self.started.fetch_or(1 << shard, Relaxed);
+        } else {
+            self.started.fetch_and(!(1 << shard), Relaxed);
+        }
+    }
+
+    /// Accounts for a step.
+    pub(super) fn settle(&self, tally: Tally) {
+        self.spared.settle(tally.spared, tally.evicted);
+        self.copied.settle(tally.copied, tally.evicted);
+    }
+
+    /// Returns how many uses do not spare an entry. This bounds the search for a victim when all
+    /// entries are in use.
+    pub(super) fn disregarded_uses(&self) -> u64 {
+        self.copied.get() / self.debt_per_use
+    }
+
+    pub(super) fn survey(&self) -> Survey {
+        let mut survey = Survey::default();
+        for (shard, published) in self.shards.iter().enumerate() {
+            for index in Queue::EVICTABLE.map(Queue::index) {
+                survey.oldest[index].consider(shard, published.tickets[index].load(Relaxed));
+                survey.weights[index] += published.weights[index].load(Relaxed);
+            }
+            survey.reclaimable += published.reclaimable.load(Relaxed);
+            if published.has_holes.load(Relaxed) {
+                survey.with_holes = Some(shard);
+            }
+            if published.has_many_holes.load(Relaxed) {
+                survey.with_many_holes = Some(shard);
+            }
+            if published.has_inherited.load(Relaxed) {
+                let ticket = published.tickets[Queue::Replica.index()].load(Relaxed);
+                survey.inherited.consider(shard, ticket);
+            }
+        }
+        survey
+    }
+
+    /// Chooses the next task and its shard; `None` if nothing is left to free. `skipped` is the
+    /// weight of the pinned entries that the caller has met since its last eviction.
+    pub(super) fn choose(&self, scope: Scope, skipped: u64) -> Option<(usize, Task)> {
+        /// Rounds of a queue after which every entry that is not pinned has run out of uses.
+        const ROUNDS: u64 = 5;
+        let survey = self.survey();
+        let clean = |shard: Option<usize>| shard.map(|shard| (shard, Task::Clean));
+        let evict = || match scope {
+            Scope::Replicas if skipped > ROUNDS * survey.weight(Queue::Replica) => None,
+            Scope::Replicas => survey.evict(Queue::Replica),
+            Scope::Primary | Scope::LastResort => {
+                let is_spared = scope == Scope::Primary && survey.is_displaced();
+                let is_exhausted = skipped > ROUNDS * survey.primary_weight();
+                let own = self.choose_queue(&survey, skipped);
+                self.alternate(&survey, own.filter(|_| !is_spared && !is_exhausted))
+            }
+        };
+        clean(survey.with_many_holes).or_else(evict).or_else(|| clean(survey.with_holes))
+    }
+
+    /// Chooses between the small and the main queue.
+    fn choose_queue(&self, survey: &Survey, skipped: u64) -> Option<(usize, Task)> {
+        let (small, all) = (survey.weight(Queue::Small), survey.primary_weight());
+        let is_in_debt = self.spared.get() > DEBT_PAGES * self.page_size;
+        let part = if is_in_debt { SMALL_PART_MIN } else { SMALL_PART };
+        let small_first = small * part >= all || skipped > survey.weight(Queue::Main);
+        let queues =
+            if small_first { [Queue::Small, Queue::Main] } else { [Queue::Main, Queue::Small] };
+        queues.into_iter().find_map(|queue| survey.evict(queue))
+    }
+
+    /// Gives inherited entries every second turn: they may be few among many replicas.
+    fn alternate(&self, survey: &Survey, own: Option<(usize, Task)>) -> Option<(usize, Task)> {
+        let Some(shard) = survey.inherited.shard else { return own };
+        let took_inherited = self.took_inherited.fetch_xor(true, Relaxed);
+        own.filter(|_| took_inherited).or(Some((shard, Task::Evict(Queue::Replica))))
+    }
+}

@@ -1,0 +1,122 @@
+//! The age of the entries in a page, and how a page leaves its queue to be emptied.
+//!
+//! A page is too coarse a unit of age in two cases: it holds the heads of hundreds of large values,
+//! or its shard gets few writes. So a page consists of *segments*: runs of entries that were
+//! appended at about the same time, each with a ticket of its queue ([`Order::ticket`]). A page of
+//! small entries under an even load is one segment.
+//!
+//! [`Order::ticket`]: crate::store::order::Order::ticket
+
+use std::mem;
+
+use thin_vec::ThinVec;
+
+use super::Log;
+use crate::store::handle::Handle;
+use crate::store::queue::{Queue, Target};
+
+/// The start of a segment.
+#[derive(Clone, Copy, Debug)]
+struct Mark {
+    offset: usize,
+    ticket: u64,
+}
+
+/// The segments of a page that eviction has not passed yet.
+#[derive(Debug)]
+pub(super) struct Segments {
+    first: Mark,
+    later: ThinVec<Mark>,
+}
+
+impl Segments {
+    pub(super) fn new(ticket: u64) -> Self {
+        Self { first: Mark { offset: 0, ticket }, later: ThinVec::new() }
+    }
+}
+
+/// A place in a queue.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Position {
+    pub(super) index: usize,
+    pub(super) ticket: u64,
+}
+
+/// The oldest segment of a page that was taken out of its queue.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Segment {
+    /// The place that the page had.
+    pub(in crate::store) position: Position,
+    /// The offset of the first entry.
+    pub(in crate::store) start: usize,
+    /// The offset of the next segment; `None` if this is the last one.
+    pub(in crate::store) end: Option<usize>,
+}
+
+impl Log {
+    /// Records the age of an entry of `weight` bytes that was just appended.
+    pub(super) fn date(&mut self, handle: Handle, target: Target, weight: usize) {
+        let Target::End(queue @ (Queue::Small | Queue::Main | Queue::Replica)) = target else {
+            return;
+        };
+        let ticket = self.order.ticket(queue);
+        let Segments { first, later } = &mut self.pages[usize::from(handle.page())].segments;
+        if ticket.saturating_sub(later.last().unwrap_or(first).ticket) > self.order.segment_span() {
+            later.push(Mark { offset: handle.offset(), ticket });
+        }
+        // All threads share the clock, so it advances a page at a time.
+        let unreported = &mut self.unreported[queue.index()];
+        *unreported += weight;
+        if *unreported >= self.pool.page_size() {
+            self.order.advance(queue, mem::take(unreported));
+        }
+    }
+
+    /// Returns the oldest page of a queue.
+    pub(in crate::store) fn oldest(&self, queue: Queue) -> Option<u16> {
+        self.queues[queue.index()].front().copied()
+    }
+
+    /// Returns the ticket of the oldest segment of a queue.
+    pub(in crate::store) fn oldest_ticket(&self, queue: Queue) -> Option<u64> {
+        self.oldest(queue).map(|page| self.pages[usize::from(page)].segments.first.ticket)
+    }
+
+    /// Returns the closed page with the fewest live bytes, and those bytes. A page that eviction
+    /// has begun is left out: it is the next to be freed anyway.
+    pub(in crate::store) fn hollowest(&self) -> Option<(u16, usize)> {
+        let numbers = self.queues.iter().flatten();
+        numbers
+            .map(|number| (*number, &self.pages[usize::from(*number)]))
+            .filter(|(_, page)| !page.is_open && page.segments.first.offset == 0)
+            .map(|(number, page)| (number, page.live))
+            .min_by_key(|(_, live)| *live)
+    }
+
+    /// Closes a page and takes it out of its queue. The caller frees it or puts it back.
+    pub(in crate::store) fn take_out(&mut self, number: u16) -> Segment {
+        let queue = self.queue_of_page(number);
+        for target in [Target::End(queue), Target::Gathered(queue)] {
+            if self.open_page(target) == Some(number) {
+                self.close(target);
+            }
+        }
+        let pages = &mut self.queues[queue.index()];
+        let index = pages.iter().position(|queued| *queued == number);
+        let index = index.expect("BUG: a page was taken out twice");
+        pages.remove(index);
+        let Segments { first, later } = &self.pages[usize::from(number)].segments;
+        Segment {
+            position: Position { index, ticket: first.ticket },
+            start: first.offset,
+            end: later.first().map(|next| next.offset),
+        }
+    }
+
+    /// Returns a page to the front of its queue, without its oldest segment.
+    pub(in crate::store) fn put_back(&mut self, number: u16) {
+        let page = &mut self.pages[usize::from(number)];
+        page.segments.first = page.segments.later.remove(0);
+        self.queues[page.queue.index()].push_front(number);
+    }
+}

@@ -1,0 +1,193 @@
+//! Frees memory across all shards, in the order that [`super::order`] gives.
+//!
+//! The caller holds no shard lock. A step locks one shard, passes over a few entries and unlocks.
+//! So nothing is evicted while a command runs, and the keys of the command that needs the memory
+//! are pinned while it waits.
+
+use std::sync::TryLockError;
+
+use super::evict::Step;
+use super::exempt::Pins;
+use super::gone::EvictionSink;
+use super::order::{Scope, Task};
+use super::queue::Queue;
+use super::{ShardGuard, Store};
+use crate::limits::STORE_EVICT_STEPS;
+
+/// Bytes of a write for which it takes one more step: about what a step frees at least.
+const BYTES_PER_STEP: usize = 256;
+/// A store drops replicas by itself when it is over its soft limit by this part of the budget.
+const FAR_OVER_PART: u64 = 20;
+
+/// A sequence of steps on behalf of one caller.
+struct Pass<'a> {
+    store: &'a Store,
+    scope: Scope,
+    pins: &'a Pins,
+    sink: &'a mut dyn EvictionSink,
+    /// The weight of the pinned entries that were met since the last eviction.
+    skipped: u64,
+}
+
+impl<'a> Pass<'a> {
+    const fn new(
+        store: &'a Store,
+        scope: Scope,
+        pins: &'a Pins,
+        sink: &'a mut dyn EvictionSink,
+    ) -> Self {
+        Self { store, scope, pins, sink, skipped: 0 }
+    }
+
+    /// Takes steps until `is_done`. Returns `false` if nothing was left to free before that.
+    fn run(mut self, mut is_done: impl FnMut() -> bool) -> bool {
+        while !is_done() {
+            let Some((shard, task)) = self.next() else { return false };
+            self.step(shard, task);
+        }
+        true
+    }
+
+    /// Locks the shard for the next step. Started work comes first, but a thread starts on another
+    /// shard rather than wait for a lock: otherwise all threads would queue at one victim.
+    fn next(&self) -> Option<(ShardGuard<'a>, Task)> {
+        let (store, order) = (self.store, self.store.budget.order());
+        let started = order.started();
+        let mut left = started;
+        while left != 0 {
+            if let Some(shard) = store.try_lock_shard(left.trailing_zeros() as usize) {
+                return Some((shard, Task::Resume));
+            }
+            left &= left - 1;
+        }
+        let busy = (started != 0).then_some((started.trailing_zeros() as usize, Task::Resume));
+        let (index, task) = order.choose(self.scope, self.skipped).or(busy)?;
+        Some((store.lock_shard(index), task))
+    }
+
+    fn step(&mut self, mut shard: ShardGuard<'_>, task: Task) {
+        let sink = &mut *self.sink;
+        let mut step = Step::new(self.scope, self.pins);
+        shard.step(task, &mut step, &mut |gone| sink.evicted(gone));
+        sink.flush(&shard);
+        self.skipped =
+            if step.tally.evicted > 0 { 0 } else { self.skipped + step.tally.skipped as u64 };
+    }
+}
+
+impl Store {
+    fn try_lock_shard(&self, index: usize) -> Option<ShardGuard<'_>> {
+        match self.shards[index].try_lock() {
+            Ok(shard) => Some(ShardGuard(shard)),
+            Err(TryLockError::Poisoned(poisoned)) => Some(ShardGuard(poisoned.into_inner())),
+            Err(TryLockError::WouldBlock) => None,
+        }
+    }
+
+    /// Takes a write's share of the steps back to the soft limit, so that no write takes all of
+    /// them. To be called before a write of `bytes` while there is [`Store::pressure`].
+    pub fn evict_ahead(&self, bytes: usize, pins: &Pins, sink: &mut dyn EvictionSink) {
+        let pages = self.pressure() / self.budget.page_size() as u64;
+        let behind = usize::try_from(pages).unwrap_or(usize::MAX).clamp(1, STORE_EVICT_STEPS);
+        self.relieve(behind + bytes / BYTES_PER_STEP, pins, sink);
+    }
+
+    /// Takes up to `steps` steps while there is [`Store::pressure`]. Returns whether more steps
+    /// would help.
+    pub fn relieve(&self, mut steps: usize, pins: &Pins, sink: &mut dyn EvictionSink) -> bool {
+        let has_more = Pass::new(self, Scope::Primary, pins, sink).run(|| {
+            let is_done = steps == 0 || self.pressure() == 0;
+            steps = steps.saturating_sub(1);
+            is_done
+        });
+        has_more && self.pressure() > 0
+    }
+
+    /// Frees memory until `need` bytes can be reserved for the operation on `pins`. Replicas are
+    /// dropped only if the write would be refused otherwise.
+    ///
+    /// Returns `false` if the bytes cannot be had. If that is known beforehand, nothing is evicted.
+    pub fn make_room(&self, need: usize, pins: &Pins, sink: &mut dyn EvictionSink) -> bool {
+        if !self.could_fit_beside(need, pins) || !self.free_page_numbers(pins, sink) {
+            return false;
+        }
+        // Other writers evict for themselves meanwhile, and leave this room alone.
+        let _claim = self.budget.claim(need);
+        Pass::new(self, Scope::Primary, pins, sink).run(|| self.budget.fits_soft(need))
+            || [Scope::Replicas, Scope::LastResort]
+                .into_iter()
+                .any(|scope| Pass::new(self, scope, pins, sink).run(|| self.budget.fits(need)))
+    }
+
+    /// Evicts from the shard of `pins` while it has as many pages as handles can name.
+    fn free_page_numbers(&self, pins: &Pins, sink: &mut dyn EvictionSink) -> bool {
+        let Some(slot) = pins.slot() else { return true };
+        let mut pass = Pass::new(self, Scope::LastResort, pins, sink);
+        loop {
+            let shard = self.lock(slot);
+            if !shard.log.is_full() {
+                return true;
+            }
+            let Some(task) = shard.local_task(pass.skipped) else { return false };
+            pass.step(shard, task);
+        }
+    }
+
+    /// Evicts entries of primary slots while the store is over its limit, as records from other
+    /// nodes can make it.
+    pub fn return_to_limit(&self, sink: &mut dyn EvictionSink) {
+        Pass::new(self, Scope::Primary, &Pins::default(), sink).run(|| !self.is_over_limit());
+    }
+
+    /// Drops replicas while the store is far over its budget, unless it can evict entries of its
+    /// own instead. A node with less memory than its peers fills up with what they send.
+    pub fn shed_replicas(&self, pins: &Pins, sink: &mut dyn EvictionSink) {
+        if !self.budget.order().survey().has_primary_victims() {
+            Pass::new(self, Scope::Replicas, pins, sink).run(|| !self.is_far_over());
+        }
+    }
+
+    /// Returns whether more is used than the budget.
+    pub fn is_over_limit(&self) -> bool {
+        !self.budget.fits(0)
+    }
+
+    /// Returns whether so much more is used than the budget that replicas are dropped.
+    pub fn is_far_over(&self) -> bool {
+        self.excess() > self.limit() / FAR_OVER_PART
+    }
+
+    /// Returns whether any entry may be evicted. It takes no lock.
+    pub fn has_victims(&self) -> bool {
+        self.budget.order().survey().evictable() > 0
+    }
+
+    /// Returns whether eviction could make room for `need` bytes, by an estimate. It takes no lock.
+    pub fn could_fit(&self, need: usize) -> bool {
+        self.budget.is_small(need) || self.would_fit(need as u64)
+    }
+
+    fn could_fit_beside(&self, need: usize, pins: &Pins) -> bool {
+        self.budget.is_small(need) || self.would_fit(need as u64 + self.pinned_bytes(pins))
+    }
+
+    fn would_fit(&self, bytes: u64) -> bool {
+        let reclaimable = self.budget.order().survey().reclaimable;
+        self.budget.used().saturating_sub(reclaimable).saturating_add(bytes) <= self.limit()
+    }
+
+    /// Returns the bytes of the pinned entries that count as reclaimable.
+    fn pinned_bytes(&self, pins: &Pins) -> u64 {
+        let Some(slot) = pins.slot() else { return 0 };
+        let (shard, mut bytes) = (self.lock(slot), 0);
+        for hash in pins.hashes() {
+            shard.each_of_hash(slot, *hash, |entry| {
+                let handle = shard.table(slot).find(&shard.log, *hash, entry.key());
+                if handle.is_some_and(|it| Queue::EVICTABLE.contains(&shard.log.queue_of(it))) {
+                    bytes += entry.charged() as u64;
+                }
+            });
+        }
+        bytes
+    }
+}

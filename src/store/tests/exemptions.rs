@@ -1,0 +1,91 @@
+//! Entries that the policy or a protected prefix exempts from eviction.
+
+use super::order::ColdWriter;
+use super::room::put_with_room;
+use super::*;
+
+const LIMIT: u64 = 4 << 20;
+const LATER: Option<WallMillis> = Some(WallMillis(1 << 45));
+
+fn keys_of(store: &Store, of: Slot) -> u32 {
+    store.lock(of).header(of).keys()
+}
+
+fn expiring_writer() -> ColdWriter {
+    ColdWriter { expires_at: LATER, ..ColdWriter::of(300) }
+}
+
+#[test]
+fn only_keys_with_an_expiry_are_evicted_and_then_writes_are_refused() {
+    let store = store(4, LIMIT, Policy::EvictVolatile);
+    let mut lasting = ColdWriter { next: 0, ..ColdWriter::of(300) };
+    lasting.write(&store, LIMIT / 2);
+    expiring_writer().write(&store, 2 * LIMIT);
+    while lasting.try_write(&store) {}
+    let totals = store.totals(WallMillis(0));
+    assert_eq!((totals.keys, totals.dbs[0].expiring), (lasting.next - 1, 0));
+    assert!(totals.used_bytes > LIMIT * 99 / 100);
+    assert_eq!(totals.eviction.persistent, 0);
+    assert_eq!(totals.eviction.moved_bytes, 0, "what is exempt is never walked");
+    assert!(!store.has_victims());
+    check(&store, slot(0));
+}
+
+#[test]
+fn a_key_becomes_a_victim_with_its_expiry_and_ceases_to_be_one_without() {
+    let (store, of) = (store(4, LIMIT, Policy::EvictVolatile), slot(2_000));
+    for (number, length) in [(0, 10), (2, 50_000)] {
+        for (number, expiries) in [(number, [None, LATER]), (number + 1, [LATER, None])] {
+            let record = sized(&key_in(of, number), 1, length);
+            let record = Record { expires_at: expiries[0], ..record };
+            assert!(put_with_room(&store, of, &record));
+            let mut shard = store.lock(of);
+            let place = shard.place_of(of, record.key.stored());
+            let edit = Edit { at: 0, part: &[], expires_at: expiries[1] };
+            let edited = shard.edit(&place, &edit, Shard::reserve, |_, _| version(2));
+            assert_eq!(edited, Edited::Done(version(1), version(2)));
+        }
+    }
+    expiring_writer().write(&store, 2 * LIMIT);
+    let is_there = |number| store.lock(of).find(of, key_in(of, number).stored()).is_some();
+    assert_eq!([0, 1, 2, 3].map(is_there), [false, true, false, true]);
+    check(&store, of);
+}
+
+#[test]
+fn protected_keys_stay_under_every_policy_at_primaries_and_replicas() {
+    for policy in [Policy::Evict, Policy::EvictVolatile] {
+        let store = store(4, LIMIT, policy).protecting([b"{2000}".to_vec(), b"{2001}".to_vec()]);
+        let [own, theirs, plain] = [2_000, 2_001, 2_002].map(slot);
+        for of in [theirs, plain] {
+            store.lock(of).header_mut(of).copy = SlotCopy::IN_SYNC;
+        }
+        for number in 0..1_000 {
+            for of in [own, theirs, plain] {
+                let record = Record { expires_at: LATER, ..sized(&key_in(of, number), 1, 500) };
+                store.lock(of).merge(of, record.as_ref());
+            }
+        }
+        expiring_writer().write(&store, 2 * LIMIT);
+        let keys = store.totals(WallMillis(0)).keys;
+        assert!(!store.make_room(3 << 20, &Pins::default(), &mut ()));
+        assert_eq!(store.totals(WallMillis(0)).keys, keys, "nothing goes in vain");
+        assert!(store.make_room(2_800_000, &Pins::default(), &mut ()));
+        assert_eq!([own, theirs].map(|of| keys_of(&store, of)), [1_000, 1_000]);
+        assert!(keys_of(&store, plain) < 1_000);
+        check(&store, own);
+    }
+}
+
+#[test]
+fn holes_in_other_shards_make_room_when_nothing_may_be_evicted() {
+    let (store, full, other) = (store(4, LIMIT, Policy::EvictVolatile), slot(1), slot(2));
+    let put = |of, number| put_with_room(&store, of, &sized(&key_in(of, number), 1, 300));
+    let count = (0..100_000).find(|number| !put(full, *number)).unwrap();
+    assert!(!put(other, 0));
+    for number in (0..count).step_by(5) {
+        assert!(store.lock(full).remove(full, key_in(full, number).stored(), Version::MAX));
+    }
+    assert!((0..count / 8).all(|number| put(other, number)));
+    check(&store, full);
+}
