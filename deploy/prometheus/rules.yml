@@ -130,8 +130,28 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes because its memory is full"
           runbook: >-
-            memory.policy is `refuse` and the budget is used up, or a value is too large to make
-            room for. See chickadee_memory_bytes by kind.
+            The budget is used up by keys that memory.policy or memory.protect exempt from eviction,
+            or a value is too large to make room for. See chickadee_memory_bytes by kind.
+
+      - alert: ChickadeeDiskFull
+        expr: chickadee_disk_shortfall_bytes > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} lacks {{ $value | humanize1024 }}B for a restart"
+          runbook: >-
+            Do not restart the node: its snapshot does not fit, and its next start may fail. Free
+            space in node.data_dir. A read-only file system, or one without inodes, counts as full.
+
+      - alert: ChickadeeDiskWritesFailing
+        expr: chickadee_snapshot_consecutive_failures + chickadee_node_file_consecutive_failures > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its snapshot or its node file"
+          runbook: >-
+            Do not restart the node. Its log has the error. Free space in node.data_dir or repair
+            it; the alert ends with the next write that succeeds.
 
       - alert: ChickadeeOutcomesUnknown
         expr: sum by (cluster, instance) (rate(chickadee_outcome_unknown_total[5m])) > 0.1

@@ -19,9 +19,12 @@ use crate::metrics::{Metrics, level};
 use crate::persist::snapshot_file::{NAME, SUPERSEDED_NAME};
 use crate::persist::{Files, SnapshotReader, Storage, StorageError, aside};
 
+use super::disk_health::DiskHealth;
+
 /// The snapshot files of a node.
 pub(super) struct Disk {
     pub(super) files: Files,
+    pub(super) health: DiskHealth,
     /// Held by the task that writes or removes the snapshot file.
     pub(super) turn: Semaphore,
     /// Whether there was a snapshot file at the start.
@@ -43,6 +46,7 @@ impl Disk {
     ) -> Result<Self, StorageError> {
         let disk = Self {
             files,
+            health: DiskHealth::new(storage),
             turn: Semaphore::new(1),
             had_snapshot: storage.contains(NAME)?,
             unused: AtomicUsize::new(0),

@@ -34,6 +34,8 @@ struct State {
     wanted: NodeFile,
     /// Members that stay in the file even if the member table lacks them.
     remembered: BTreeSet<NodeId>,
+    /// Writes that failed since the file was last as wanted.
+    failures: u64,
 }
 
 /// The high-water mark of the clock, once a node has given the stamp `newest`.
@@ -46,7 +48,8 @@ impl FileKeeper {
     /// A keeper of `file`, which is on disk as it is.
     pub(super) fn new(file: NodeFile, files: Files) -> Self {
         let floor = file.clock_high;
-        let state = State { kept: file.clone(), wanted: file, remembered: BTreeSet::new() };
+        let state =
+            State { kept: file.clone(), wanted: file, remembered: BTreeSet::new(), failures: 0 };
         Self { state: Arc::new(Mutex::new(state)), files, floor }
     }
 
@@ -79,12 +82,18 @@ impl FileKeeper {
         .await;
     }
 
+    /// Returns how many writes have failed since the file was last as wanted.
+    pub(super) fn failures(&self) -> u64 {
+        lock(&self.state).failures
+    }
+
     /// A write that fails is logged and tried again in the next round.
     async fn update(&self, change: impl FnOnce(&mut NodeFile)) {
         {
             let mut state = lock(&self.state);
             change(&mut state.wanted);
             if state.wanted == state.kept {
+                state.failures = 0;
                 return;
             }
         }
@@ -98,8 +107,12 @@ impl FileKeeper {
             }
             Ok::<(), NodeFileError>(())
         });
-        if let Err(error) = written.await {
-            tracing::error!(%error, "node file could not be written");
+        match written.await {
+            Ok(()) => lock(&self.state).failures = 0,
+            Err(error) => {
+                lock(&self.state).failures += 1;
+                tracing::error!(%error, "node file could not be written");
+            }
         }
     }
 }

@@ -14,6 +14,7 @@ mod certificates;
 mod client;
 mod descriptors;
 mod disk;
+mod disk_health;
 mod error;
 #[cfg(test)]
 mod golden;

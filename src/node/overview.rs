@@ -6,17 +6,41 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::admin::Seen;
-use crate::config::MemoryPolicy;
 use crate::overview::{Observer, Scene, SnapshotState};
 use crate::server::stats::{BUCKETS, p99_micros};
 use crate::tasks::Executor;
-use crate::types::{FigureId, Figures, Span, Trailer};
+use crate::types::{FigureId, Figures, Instant, Span, Trailer};
 
 use super::Inner;
 use super::backend::served_databases;
 
 /// How often it is made.
 const EVERY: Duration = Duration::from_secs(1);
+/// How long evictions of keys without an expiry are reported after the last one.
+const EVICTIONS_REPORTED: Duration = Duration::from_mins(10);
+
+/// The present run of evictions of keys without an expiry.
+#[derive(Debug, Default)]
+struct EvictionRun {
+    /// The store's count before the run.
+    before: u64,
+    /// Its count at the last look.
+    total: u64,
+    /// When the count last grew.
+    grew_at: Option<Instant>,
+}
+
+impl EvictionRun {
+    /// Takes in the store's count, and returns the evictions of the run; 0 if it has ended.
+    fn observe(&mut self, total: u64, now: Instant) -> u64 {
+        if total > self.total {
+            (self.total, self.grew_at) = (total, Some(now));
+        } else if self.grew_at.is_some_and(|at| now.saturating_since(at) >= EVICTIONS_REPORTED) {
+            (self.before, self.grew_at) = (total, None);
+        }
+        total - self.before
+    }
+}
 
 /// What the node had counted when a span began.
 #[derive(Debug, Default)]
@@ -60,9 +84,10 @@ impl Inner {
         self.tasks.spawn_on(there, "overview", async move {
             let mut stop = inner.tasks.stop_signal();
             let (mut observer, mut last) = (Observer::default(), Span::default());
-            let (mut counted, _) = inner.count(last);
+            let mut evictions = EvictionRun::default();
+            let (mut counted, _) = inner.count(last, &mut evictions);
             loop {
-                let (now, mut figures) = inner.count(last);
+                let (now, mut figures) = inner.count(last, &mut evictions);
                 if now.number != counted.number {
                     last = counted.turn(now);
                     figures.last = last;
@@ -90,7 +115,7 @@ impl Inner {
     }
 
     /// What the node counted up to now, and how it is.
-    fn count(&self, last: Span) -> (Counted, Figures) {
+    fn count(&self, last: Span, evictions: &mut EvictionRun) -> (Counted, Figures) {
         let (wall, stats) = (self.clock.wall(), self.server.stats());
         let totals = self.shared.store().totals(wall);
         let counted = Counted {
@@ -107,7 +132,7 @@ impl Inner {
         let mut figures = Figures {
             used_bytes: totals.used_bytes,
             limit_bytes: totals.limit_bytes,
-            refuses: self.config.memory.policy == MemoryPolicy::Refuse,
+            refuses: !self.shared.store().has_victims(),
             keys: totals.keys,
             clients: u32::try_from(self.server.clients().count()).unwrap_or(u32::MAX),
             taken_over: 0,
@@ -117,11 +142,39 @@ impl Inner {
             more: Trailer(None),
         };
         figures.set(FigureId::UPTIME_SECONDS, self.uptime().as_secs());
+        let faults = self.disk_faults(&totals);
+        let evicted = evictions.observe(totals.eviction.persistent, self.clock.now());
+        let warnings = [
+            (FigureId::PERSISTENT_EVICTIONS, evicted),
+            (FigureId::FAILED_SNAPSHOTS, faults.failed_snapshots),
+            (FigureId::FAILED_NODE_FILES, faults.failed_node_files),
+            (FigureId::DISK_SHORTFALL, faults.shortfall),
+        ];
+        for (id, value) in warnings.into_iter().filter(|(_, value)| *value > 0) {
+            figures.set(id, value);
+        }
         (counted, figures)
     }
 
     /// The overviews, one after the other.
     pub(super) fn overviews(&self) -> watch::Receiver<Arc<Seen>> {
         self.overview.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn evictions_are_reported_until_none_came_for_ten_minutes() {
+        let at = |seconds| Instant::default() + Duration::from_secs(seconds);
+        let mut run = EvictionRun::default();
+        assert_eq!(run.observe(0, at(0)), 0);
+        assert_eq!(run.observe(5, at(1)), 5);
+        assert_eq!(run.observe(7, at(500)), 7);
+        assert_eq!(run.observe(7, at(1_099)), 7);
+        assert_eq!(run.observe(7, at(1_100)), 0);
+        assert_eq!(run.observe(9, at(1_101)), 2);
     }
 }

@@ -62,8 +62,8 @@ impl Inner {
         }
     }
 
-    /// Writes the snapshot file, if this node is to have one. A failure is logged: the node then
-    /// syncs from the others.
+    /// Writes the snapshot file, if this node is to have one. A failure is logged and counted:
+    /// the node then syncs from the others.
     pub(super) async fn save_snapshot(&self) {
         if !self.config.snapshot.enabled {
             return;
@@ -85,9 +85,14 @@ impl Inner {
                 let metrics = &self.metrics.cluster;
                 metrics.snapshot_written.set(seconds(self.clock.wall()));
                 metrics.snapshot_bytes.set(level(usize::try_from(bytes).unwrap_or(usize::MAX)));
+                self.disk.health.note_snapshot_written();
                 tracing::info!(keys, bytes, ?took, "snapshot written");
             }
-            Err(error) => tracing::error!(%error, "snapshot could not be written"),
+            Err(error) => {
+                self.disk.health.note_snapshot_failed();
+                self.metrics.cluster.snapshots_failed.increment(1);
+                tracing::error!(%error, "snapshot could not be written");
+            }
         }
     }
 

@@ -160,6 +160,7 @@ fn run(inner: &Arc<Inner>, port: &Arc<dyn MemberPort>, control: &Executor) {
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
     tasks.spawn_on(control, "node file", keep_file(Arc::clone(inner)));
     inner.begin_snapshots(control);
+    inner.watch_disk(control);
     inner.watch_certificate(control);
     inner.control.spawn_workers(tasks, port);
     if let Some(shard) = inner.shards.first() {

@@ -10,6 +10,7 @@
 //! Every node makes its own overview from what all members tell it with their slot reports. So it
 //! can be asked at any node, also about nodes that are gone. All of it is a function of the scenes.
 
+mod disk;
 mod history;
 mod journal;
 mod scene;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::types::{Figures, LevelReport, MemberState, NodeId, Phase, WallMillis};
+use crate::types::{FigureId, Figures, LevelReport, MemberState, NodeId, Phase, WallMillis};
 
 /// Everything that the overview is made from.
 #[derive(Clone, Debug, Default)]
@@ -91,6 +91,11 @@ pub struct Member {
 }
 
 impl Member {
+    /// Returns an added figure that it told; 0 if it told none.
+    pub fn figure(&self, id: FigureId) -> u64 {
+        self.figures.as_ref().and_then(|figures| figures.get(id)).unwrap_or(0)
+    }
+
     /// Whether it is alive and answers.
     pub fn is_well(&self) -> bool {
         self.state == MemberState::Alive && self.answers

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Figures, MemberState, Phase, SLOTS, WallMillis};
+use crate::types::{FigureId, Figures, MemberState, Phase, SLOTS, WallMillis};
 
 use super::Level;
+use super::disk::has_disk_faults;
 use super::scene::{Member, Scene};
 use super::upgrade::{incompatible_releases, pending_upgrade};
 use super::words::{about, count, names, time};
@@ -55,6 +56,7 @@ pub(super) fn verdict_on(scene: &Scene, watched: Watched) -> Verdict {
         disagrees,
         has_lost_nodes,
         misses_nodes,
+        |scene: &Scene, _| has_disk_faults(scene),
         refuses_writes,
         moves,
         has_unused_snapshots,
@@ -292,7 +294,7 @@ fn refuses_writes(scene: &Scene, _: Watched) -> Option<Verdict> {
     }
     let its = one_or_more(&full, "its", "their");
     let said = format!("Writes are refused on {}: {its} memory is full.", named(&full));
-    let cost = "Keys that are there can be read and deleted.".to_owned();
+    let cost = "Nothing there may be evicted. Keys can be read and deleted.".to_owned();
     Some(verdict(Level::Care, said, cost, "Raise `memory.limit`, or add a node."))
 }
 
@@ -398,6 +400,15 @@ fn is_well(scene: &Scene, watched: Watched) -> Verdict {
         Some(pending) => format!("{advice} {pending}"),
         None => advice,
     };
+    let evicting = of(scene, |it| it.is_well() && it.figure(FigureId::PERSISTENT_EVICTIONS) > 0);
+    if evicting.is_empty() {
+        return Verdict { level: Level::Well, said, cost, advice };
+    }
+    let cost = format!("{cost} Keys without an expiry are being evicted on {}.", named(&evicting));
+    let advice = format!(
+        "{advice} To keep queues and sessions, set `memory.policy` to `evict-volatile` or list \
+         them in `memory.protect`."
+    );
     Verdict { level: Level::Well, said, cost, advice }
 }
 
@@ -509,6 +520,16 @@ mod tests {
         assert_eq!((lost.level, &*lost.said), (Level::Care, "node1 has not found its cluster."));
         assert_eq!(lost.cost, "It is looking for members: 10.0.0.1:7401 (no answer).");
         assert_eq!(scene.now, NOW);
+    }
+
+    #[test]
+    fn evictions_of_keys_without_an_expiry_are_mentioned() {
+        let mut scene = scene(3);
+        scene.members[2].figures.as_mut().unwrap().set(FigureId::PERSISTENT_EVICTIONS, 12);
+        let (level, text) = said(&scene);
+        assert_eq!(level, Level::Well);
+        assert!(text.contains("Keys without an expiry are being evicted on node3."), "{text}");
+        assert!(text.contains("`evict-volatile`"), "{text}");
     }
 
     #[test]

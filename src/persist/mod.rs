@@ -15,4 +15,4 @@ pub mod storage;
 pub use files::Files;
 pub use node_file::{NodeFile, NodeFileError, Seed};
 pub use snapshot_file::{SnapshotError, SnapshotHead, SnapshotReader, SnapshotWriter};
-pub use storage::{DirectoryStorage, MemoryStorage, NewFile, Storage, StorageError};
+pub use storage::{DirectoryStorage, MemoryStorage, NewFile, Storage, StorageError, available_in};

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use rustix::fs::{StatVfsMountFlags, statvfs};
 use thiserror::Error;
 
 /// Why storage did not do as asked.
@@ -78,6 +79,11 @@ pub trait Storage: Send + Sync + 'static {
         }
         target.commit()?;
         self.remove(from)
+    }
+
+    /// Returns the bytes that can still be written; `None`, the default, if there is no bound.
+    fn available(&self) -> Result<Option<u64>, StorageError> {
+        Ok(None)
     }
 
     /// Where `name` is, for messages.
@@ -156,6 +162,17 @@ impl DirectoryStorage {
     }
 }
 
+/// Returns the bytes that can be written below `folder`: 0 if its file system is read-only or has
+/// no inode left, `None` if it reports no size.
+pub fn available_in(folder: &Path) -> io::Result<Option<u64>> {
+    let system = statvfs(folder)?;
+    let lacks_inodes = system.f_files > 0 && system.f_favail == 0;
+    if lacks_inodes || system.f_flag.contains(StatVfsMountFlags::RDONLY) {
+        return Ok(Some(0));
+    }
+    Ok((system.f_blocks > 0).then(|| system.f_bavail.saturating_mul(system.f_frsize)))
+}
+
 fn private() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).mode(0o600);
@@ -217,6 +234,10 @@ impl Storage for DirectoryStorage {
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
         let path = self.folder.join(from);
         fs::rename(&path, self.folder.join(to)).map_err(fault("cannot rename", &path))
+    }
+
+    fn available(&self) -> Result<Option<u64>, StorageError> {
+        available_in(&self.folder).map_err(fault("cannot measure", &self.folder))
     }
 
     fn describe(&self, name: &str) -> String {
@@ -374,6 +395,16 @@ mod tests {
             let permissions = fs::metadata(path).unwrap().permissions();
             assert_eq!(permissions.mode() & 0o777, mode);
         }
+    }
+
+    #[test]
+    fn only_a_folder_has_a_bound() {
+        let folder = tempfile::tempdir().unwrap();
+        let storage = DirectoryStorage::open(&folder.path().join("data")).unwrap();
+        assert!(storage.available().unwrap().is_some_and(|bytes| bytes > 0));
+        assert_eq!(MemoryStorage::default().available().unwrap(), None);
+        fs::remove_dir_all(folder.path().join("data")).unwrap();
+        assert!(storage.available().is_err());
     }
 
     #[test]

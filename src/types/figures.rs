@@ -53,7 +53,7 @@ pub struct Figures {
     pub used_bytes: u64,
     /// The budget.
     pub limit_bytes: u64,
-    /// Whether it refuses writes when the budget is used up.
+    /// Whether it has nothing to evict, and so refuses writes when the budget is used up.
     pub refuses: bool,
     /// Keys in memory, copies of others included.
     pub keys: u64,
@@ -81,6 +81,14 @@ impl FigureId {
     pub const UPTIME_SECONDS: Self = Self(1);
     /// The id of the last placement under which the node had no memory for custody.
     pub const CUSTODY_DECLINED: Self = Self(2);
+    /// Keys without an expiry that the node has evicted since it last evicted none for ten minutes.
+    pub const PERSISTENT_EVICTIONS: Self = Self(3);
+    /// Snapshots that failed since the last one that was written.
+    pub const FAILED_SNAPSHOTS: Self = Self(4);
+    /// Writes of the node file that failed since the last one that succeeded.
+    pub const FAILED_NODE_FILES: Self = Self(5);
+    /// Bytes that the disk lacks for a restart.
+    pub const DISK_SHORTFALL: Self = Self(6);
 }
 
 impl Figures {

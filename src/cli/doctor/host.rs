@@ -1,7 +1,7 @@
 //! Checks of the machine: what it gives to a node.
 
 use crate::config::keys;
-use crate::limits::{UDP_BUFFER, UNUSED_SNAPSHOTS_MAX};
+use crate::limits::{DISK_RESERVE, UDP_BUFFER, UNUSED_SNAPSHOTS_MAX};
 use crate::node::files_for;
 use crate::types::ByteSize;
 
@@ -121,6 +121,10 @@ pub(super) fn data_folder(facts: &Facts) -> Vec<Finding> {
     let limit = facts.config().memory.limit;
     let Some(free) = free else { return vec![Finding::ok(CHECK, found)] };
     let found = format!("{found}, {free} free");
+    if free.0 < DISK_RESERVE {
+        let fix = "free space; do not restart a node here before that";
+        return vec![Finding::fail(CHECK, format!("{found}: a node cannot start"), fix)];
+    }
     let fits = !facts.config().snapshot.enabled || free >= limit;
     vec![if fits {
         Finding::ok(CHECK, found)
@@ -131,6 +135,23 @@ pub(super) fn data_folder(facts: &Facts) -> Vec<Finding> {
             "make room, or a restart of a full node fetches all its data from the others",
         )
     }]
+}
+
+/// A node that cannot write its files loses its data at a stop, and may not start again.
+pub(super) fn disk(facts: &Facts) -> Vec<Finding> {
+    const CHECK: &str = "disk";
+    const FIX: &str = "free space or repair the data folder; do not restart the node before that";
+    let Some(node) = &facts.node else { return Vec::new() };
+    let figure = |name| node.figures.get(name).map(|value| whole(*value)).filter(|it| *it > 0);
+    let faults = [
+        figure("snapshot_consecutive_failures")
+            .map(|count| format!("snapshots that failed in a row: {count}")),
+        figure("node_file_consecutive_failures")
+            .map(|_| "the node file cannot be written".to_owned()),
+        figure("disk_shortfall_bytes")
+            .map(|bytes| format!("{} too little space for a restart", ByteSize(bytes))),
+    ];
+    faults.into_iter().flatten().map(|found| Finding::fail(CHECK, found, FIX)).collect()
 }
 
 /// A snapshot that was set aside may have the only copy of some keys.
@@ -252,6 +273,23 @@ mod tests {
     }
 
     #[test]
+    fn faults_of_the_nodes_disk_fail() {
+        let mut facts = good();
+        facts.node = Some(good_node());
+        assert!(disk(&facts).is_empty());
+        for name in [
+            "snapshot_consecutive_failures",
+            "node_file_consecutive_failures",
+            "disk_shortfall_bytes",
+        ] {
+            let mut node = good_node();
+            node.figures.insert(name.to_owned(), 5.0);
+            facts.node = Some(node);
+            assert_eq!(level(&disk(&facts)), Fail, "{name}");
+        }
+    }
+
+    #[test]
     fn the_folder_must_be_writable_and_have_room() {
         let mut facts = good();
         facts.loaded.config.memory.limit = ByteSize(1 << 30);
@@ -261,6 +299,7 @@ mod tests {
             (Folder::ToBeMade(None), Ok),
             (Folder::Writable(small), Warn),
             (Folder::ToBeMade(small), Warn),
+            (Folder::Writable(Some(ByteSize(0))), Fail),
             (Folder::Refused("read-only".to_owned()), Fail),
         ] {
             facts.folder = folder;

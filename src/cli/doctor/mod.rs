@@ -80,6 +80,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     host::memory,
     host::huge_pages,
     host::data_folder,
+    host::disk,
     host::snapshot_files,
     trust::secret,
     trust::password,

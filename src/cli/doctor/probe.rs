@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{Access, access, statvfs};
+use rustix::fs::{Access, access};
 use rustix::process::{Resource, geteuid, getrlimit};
 
 use crate::cli::sources;
@@ -18,7 +18,7 @@ use crate::config::load::Loaded;
 use crate::config::{Config, seed_address};
 use crate::limits::UDP_BUFFER;
 use crate::net::Net;
-use crate::persist::{aside, snapshot_file};
+use crate::persist::{aside, available_in, snapshot_file};
 use crate::tls::pem::{self, PemError};
 use crate::tls::{Secret, SecretError};
 use crate::types::{ByteSize, text_file};
@@ -102,8 +102,7 @@ fn folder(path: &Path) -> Folder {
     if !existing.is_dir() {
         return Folder::Refused(format!("{} is no folder", existing.display()));
     }
-    let free = statvfs(existing).ok();
-    let free = free.map(|system| ByteSize(system.f_bavail.saturating_mul(system.f_frsize)));
+    let free = available_in(existing).ok().flatten().map(ByteSize);
     if existing == path { Folder::Writable(free) } else { Folder::ToBeMade(free) }
 }
 

@@ -1,0 +1,114 @@
+//! Watches whether the disk would let the node stop and start again.
+//!
+//! A stop writes the snapshot, and a start writes the node file. By default no snapshot is written
+//! before the stop, so failed writes alone would warn too late: the free space is measured too.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::limits::DISK_RESERVE;
+use crate::metrics::level;
+use crate::persist::{Storage, StorageError};
+use crate::store::Totals;
+use crate::tasks::Executor;
+
+use super::Inner;
+
+/// How often the free space is measured.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
+/// The free space of a storage that has no bound.
+const UNBOUNDED: u64 = u64::MAX;
+
+/// The last observations of a disk.
+pub(super) struct DiskHealth {
+    available: AtomicU64,
+    failed_snapshots: AtomicU64,
+}
+
+/// What is wrong with a disk: nothing if all are zero.
+pub(super) struct DiskFaults {
+    /// Snapshots that failed since the last one that was written.
+    pub(super) failed_snapshots: u64,
+    /// Writes of the node file that failed since the last one that succeeded.
+    pub(super) failed_node_files: u64,
+    /// Bytes that the disk lacks for a restart.
+    pub(super) shortfall: u64,
+}
+
+/// Returns the free space of a storage. One that cannot be measured counts as full.
+fn measure(storage: &dyn Storage) -> u64 {
+    match storage.available() {
+        Ok(bytes) => bytes.unwrap_or(UNBOUNDED),
+        Err(error) => {
+            tracing::warn!(%error, "free disk space could not be measured");
+            0
+        }
+    }
+}
+
+impl DiskHealth {
+    /// Measures the disk once. It blocks the thread.
+    pub(super) fn new(storage: &dyn Storage) -> Self {
+        Self { available: measure(storage).into(), failed_snapshots: AtomicU64::new(0) }
+    }
+
+    pub(super) fn note_snapshot_written(&self) {
+        self.failed_snapshots.store(0, Ordering::Relaxed);
+    }
+
+    pub(super) fn note_snapshot_failed(&self) {
+        self.failed_snapshots.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl Inner {
+    /// Measures the free space until the node stops, if the storage has a bound.
+    pub(super) fn watch_disk(self: &Arc<Self>, control: &Executor) {
+        if self.disk.health.available.load(Ordering::Relaxed) == UNBOUNDED {
+            return;
+        }
+        let (inner, mut stop) = (Arc::clone(self), self.tasks.stop_signal());
+        self.tasks.spawn_on(control, "disk", async move {
+            while stop.sleep(MEASURE_INTERVAL).await {
+                tokio::select! {
+                    biased;
+                    () = stop.stopped() => return,
+                    () = inner.measure_disk() => {}
+                }
+            }
+        });
+    }
+
+    async fn measure_disk(&self) {
+        // A snapshot that is being written takes space that its predecessor is about to free.
+        let _no_snapshot = self.disk.turn.acquire().await;
+        let measured = |storage: &dyn Storage| Ok::<_, StorageError>(measure(storage));
+        match self.disk.files.run(measured).await {
+            Ok(bytes) => self.disk.health.available.store(bytes, Ordering::Relaxed),
+            Err(error) => tracing::debug!(%error, "free disk space was not measured"),
+        }
+    }
+
+    /// Returns what is wrong with the disk, given the store's `totals`, and updates its metrics.
+    pub(super) fn disk_faults(&self, totals: &Totals) -> DiskFaults {
+        let DiskHealth { available, failed_snapshots } = &self.disk.health;
+        // A record in the file is about as long as its entry in memory.
+        let records = totals.memory.entries + totals.memory.tombstones;
+        let needed = DISK_RESERVE + if self.config.snapshot.enabled { records } else { 0 };
+        let faults = DiskFaults {
+            failed_snapshots: failed_snapshots.load(Ordering::Relaxed),
+            failed_node_files: self.keeper.failures(),
+            shortfall: needed.saturating_sub(available.load(Ordering::Relaxed)),
+        };
+        let metrics = &self.metrics.cluster;
+        for (gauge, value) in [
+            (&metrics.snapshots_failing, faults.failed_snapshots),
+            (&metrics.node_file_failing, faults.failed_node_files),
+            (&metrics.disk_shortfall, faults.shortfall),
+        ] {
+            gauge.set(level(usize::try_from(value).unwrap_or(usize::MAX)));
+        }
+        faults
+    }
+}

@@ -1,0 +1,33 @@
+//! A node that cannot write its snapshot says so, and so do its peers.
+
+use std::fs;
+
+use crate::support::{Cluster, Node, wait_for};
+
+fn advice(node: &Node) -> Option<String> {
+    Some(node.status()?["verdict"]["advice"].as_str()?.to_owned())
+}
+
+#[test]
+fn failing_snapshots_warn_at_every_node_until_one_is_written() {
+    let cluster = Cluster::started(2, &["snapshot.interval=1s"]);
+    let faulty = &cluster.nodes[1];
+    // A folder in the place of the unfinished file fails every snapshot, for root too.
+    let obstacle = faulty.data().join("snapshot.new");
+    wait_for("no snapshot is being written", || fs::create_dir(&obstacle).ok());
+    let name = faulty.status().unwrap()["node"]["name"].as_str().unwrap().to_owned();
+    for node in &cluster.nodes {
+        let warning = format!("Do not restart {name}.");
+        wait_for("the verdict warns", || advice(node)?.starts_with(&warning).then_some(()));
+    }
+    assert!(faulty.metric("chickadee_snapshot_failures_total", "") > 0.5);
+    assert!(faulty.metric("chickadee_snapshot_consecutive_failures", "") > 0.5);
+    let doctor = faulty.cli(&["doctor"]);
+    let findings = String::from_utf8_lossy(&doctor.stdout);
+    assert!(findings.contains("snapshots that failed in a row"), "{findings}");
+    assert_eq!(doctor.status.code(), Some(1));
+    fs::remove_dir(&obstacle).unwrap();
+    for node in &cluster.nodes {
+        wait_for("the warning ends", || advice(node)?.starts_with("You may restart").then_some(()));
+    }
+}

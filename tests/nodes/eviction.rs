@@ -1,0 +1,131 @@
+//! A full cache keeps what is in use, and what its settings exempt from eviction.
+
+#![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
+
+use std::io::Write as _;
+use std::ops::Range;
+
+use crate::support::resp::{Client, Reply, bulk, ok};
+use crate::support::{Cluster, Node, wait_for};
+
+/// Sets keys of 5,000 bytes, with an expiry if `ttl` is given. Returns how many were accepted.
+fn fill(client: &mut Client, prefix: &str, numbers: Range<usize>, ttl: Option<u32>) -> usize {
+    let (value, mut accepted) = ("x".repeat(5_000), 0);
+    let ttl = ttl.map_or_else(String::new, |seconds| format!(" EX {seconds}"));
+    for batch in numbers.collect::<Vec<_>>().chunks(50) {
+        let mut pipeline = Vec::new();
+        for number in batch {
+            write!(pipeline, "SET {prefix}{number} {value}{ttl}\r\n").unwrap();
+        }
+        client.send_raw(&pipeline).unwrap();
+        for _ in batch {
+            let reply = client.receive().unwrap();
+            assert!(reply == ok() || is_oom(&reply), "{reply:?}");
+            accepted += usize::from(reply == ok());
+        }
+    }
+    accepted
+}
+
+fn is_oom(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with("OOM"))
+}
+
+fn count(client: &mut Client, prefix: &str, numbers: Range<usize>) -> usize {
+    numbers.filter(|it| client.run(&["EXISTS", &format!("{prefix}{it}")]) == Reply::Int(1)).count()
+}
+
+fn wait_verdict(node: &Node, part: &str, words: &str) {
+    wait_for(words, || node.status()?["verdict"][part].as_str()?.contains(words).then_some(()));
+}
+
+/// Each value grows to twice the share of a shard while unread keys are written.
+#[test]
+fn values_of_all_types_grow_in_a_full_cache_and_reach_their_replicas() {
+    let mut cluster = Cluster::started(2, &["memory.limit=32MiB"]);
+    let mut client = cluster.client(0);
+    assert_eq!(fill(&mut client, "cold:", 0..8_000, None), 8_000);
+    let lengths = |client: &mut Client| {
+        [("LLEN", "l"), ("HLEN", "h"), ("SCARD", "s"), ("ZCARD", "z"), ("XLEN", "x")]
+            .map(|(command, key)| client.run(&[command, key]))
+    };
+    for round in 1..=100 {
+        let item = format!("{round:020000}");
+        let commands: [&[&str]; 6] = [
+            &["RPUSH", "l", &item],
+            &["HSET", "h", &round.to_string(), &item],
+            &["SADD", "s", &item],
+            &["ZADD", "z", "1", &item],
+            &["XADD", "x", "*", "f", &item],
+            &["APPEND", "a", &item],
+        ];
+        assert!(commands.iter().all(|command| !client.run(command).is_error()));
+        assert_eq!(lengths(&mut client), [round; 5].map(Reply::Int));
+        assert_eq!(client.run(&["STRLEN", "a"]), Reply::Int(round * 20_000));
+        assert_eq!(fill(&mut client, &format!("cold:{round}:"), 0..50, None), 50);
+    }
+    wait_verdict(&cluster.nodes[0], "cost", "Keys without an expiry are being evicted");
+    cluster.nodes[0].kill();
+    let mut client = cluster.client(1);
+    wait_for("the other node has all values whole", || {
+        let is_whole = lengths(&mut client) == [100; 5].map(Reply::Int)
+            && client.run(&["STRLEN", "a"]) == Reply::Int(2_000_000);
+        is_whole.then_some(())
+    });
+}
+
+#[test]
+fn a_transaction_evicts_none_of_its_keys_and_a_value_can_take_most_of_the_budget() {
+    let cluster = Cluster::started(1, &["memory.limit=16MiB"]);
+    let (mut client, large) = (cluster.client(0), "v".repeat(10 << 20));
+    assert_eq!(client.run(&["SET", "{t}oldest", "unread"]), ok());
+    assert_eq!(fill(&mut client, "cold:", 0..2_500, None), 2_500);
+    assert_eq!(client.run(&["MULTI"]), ok());
+    assert!(!client.run(&["SET", "{t}large", &large]).is_error());
+    assert!(!client.run(&["GET", "{t}oldest"]).is_error());
+    assert_eq!(client.run(&["EXEC"]), Reply::Array(Some(vec![ok(), bulk("unread")])));
+    assert_eq!(client.run(&["SET", "{t}large", &large]), ok(), "it replaces itself");
+    let keys = client.run(&["DBSIZE"]);
+    assert!(is_oom(&client.run(&["APPEND", "{t}large", &large])));
+    assert_eq!(client.run(&["STRLEN", "{t}large"]), Reply::Int(10 << 20));
+    assert_eq!(client.run(&["DBSIZE"]), keys, "nothing was evicted in vain");
+}
+
+#[test]
+fn evict_volatile_keeps_keys_without_an_expiry_through_a_restart() {
+    let mut cluster = Cluster::started(1, &["memory.limit=16MiB", "memory.policy=evict-volatile"]);
+    let mut client = cluster.client(0);
+    let info = client.run(&["INFO", "memory"]).text().unwrap();
+    assert!(info.contains("maxmemory_policy:volatile-lru\r\n"), "{info}");
+    let policy = Reply::Array(Some(vec![bulk("maxmemory-policy"), bulk("volatile-lru")]));
+    assert_eq!(client.run(&["CONFIG", "GET", "maxmemory-policy"]), policy);
+    assert_eq!(fill(&mut client, "job:", 0..1_000, None), 1_000);
+    assert_eq!(fill(&mut client, "page:", 0..6_000, Some(3_600)), 6_000);
+    let jobs = 1_000 + fill(&mut client, "job:", 1_000..4_000, None);
+    assert!((2_800..3_400).contains(&jobs), "{jobs}");
+    assert_eq!(count(&mut client, "page:", 0..6_000), 0);
+    wait_verdict(&cluster.nodes[0], "said", "Writes are refused");
+    assert_eq!(cluster.nodes[0].terminate(), Some(0));
+    cluster.nodes[0].start();
+    cluster.wait_settled(1);
+    assert_eq!(count(&mut cluster.client(0), "job:", 0..4_000), jobs);
+}
+
+/// The second node has half the memory, so it drops replicas by itself.
+#[test]
+fn protected_keys_stay_at_a_replica_that_is_too_small() {
+    let mut cluster = Cluster::new(&["memory.protect=session:,bull:"]);
+    cluster.add(&["memory.limit=32MiB"]);
+    cluster.add(&["memory.limit=16MiB"]);
+    cluster.wait_settled(2);
+    let mut client = cluster.client(0);
+    assert_eq!(fill(&mut client, "session:", 0..500, Some(3_600)), 500);
+    assert_eq!(fill(&mut client, "bull:", 0..500, None), 500);
+    assert_eq!(fill(&mut client, "page:", 0..12_000, None), 12_000);
+    cluster.nodes[0].kill();
+    let mut client = cluster.client(1);
+    wait_for("the small node has all protected keys", || {
+        let kept = count(&mut client, "session:", 0..500) + count(&mut client, "bull:", 0..500);
+        (kept == 1_000).then_some(())
+    });
+}
