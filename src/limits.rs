@@ -134,6 +134,23 @@ pub const MOMENT_KEYS_MAX: usize = 128;
 
 /// How often such a transaction reads while others change its keys. Then its last replies stand.
 pub const MOMENT_TRIES_MAX: usize = 4;
+/// Keys after which a `MULTI` without `WATCH` commits and goes on in a new transaction, so that a
+/// bulk load holds few locks at a time. A script does the same after its first `SCAN` or `KEYS`.
+pub const ATOMIC_KEYS_MAX: usize = 16 * 1024;
+/// Keys that a script may touch and changes that it may make, together. The changes of a slot are
+/// applied under one lock.
+pub const SCRIPT_CHANGES_MAX: usize = 400_000;
+/// Messages that a script may publish. Each is sent to all members when the script ends.
+pub const SCRIPT_MESSAGES_MAX: usize = 64 * 1024;
+/// Bytes that the draft of a transaction may take, however large the workspace is. Its writes to a
+/// slot must fit one call.
+pub const DRAFT_BYTES_MAX: usize = 512 * 1024 * 1024;
+const _: () = assert!(DRAFT_BYTES_MAX < CALL_PAYLOAD_MAX);
+/// Transactions over several slots that one node coordinates at a time. Others wait.
+pub const TRANSACTIONS_MAX: usize = 1024;
+/// Requests of other nodes that wait for locks at one node. Each may occupy a call.
+pub const TICKETS_MAX: usize = 3 * 1024;
+const _: () = assert!(TICKETS_MAX < SERVED_LATER_MAX);
 
 /// Keys that one `SCAN` call looks at, whatever its `COUNT` says.
 pub const SCAN_COUNT_MAX: usize = 65_536;

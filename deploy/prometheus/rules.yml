@@ -153,6 +153,16 @@ groups:
             Do not restart the node. Its log has the error. Free space in node.data_dir or repair
             it; the alert ends with the next write that succeeds.
 
+      - alert: ChickadeeTransactionStalled
+        expr: chickadee_transaction_orphan_age_seconds > 10
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot resolve a transaction"
+          runbook: >-
+            Commands on the transaction's keys fail until the node that knows its outcome answers.
+            `chickadee doctor` on the instance names that node.
+
       - alert: ChickadeeOutcomesUnknown
         expr: sum by (cluster, instance) (rate(chickadee_outcome_unknown_total[5m])) > 0.1
         for: 5m

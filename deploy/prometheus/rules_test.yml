@@ -64,6 +64,7 @@ tests:
       - {series: 'chickadee_disk_shortfall_bytes{cluster="c",instance="a"}', values: '4096x80'}
       - {series: 'chickadee_snapshot_consecutive_failures{cluster="c",instance="a"}', values: '0+1x80'}
       - {series: 'chickadee_node_file_consecutive_failures{cluster="c",instance="a"}', values: '0x80'}
+      - {series: 'chickadee_transaction_orphan_age_seconds{cluster="c",instance="a"}', values: '0+15x80'}
       - {series: 'chickadee_outcome_unknown_total{cluster="c",instance="a"}', values: '0+7x80'}
       - {series: 'chickadee_command_duration_seconds_bucket{cluster="c",instance="a",class="read",route="local",le="0.025"}', values: '0+1000x80'}
       - {series: 'chickadee_command_duration_seconds_bucket{cluster="c",instance="a",class="read",route="local",le="+Inf"}', values: '0+1000x80'}
@@ -90,6 +91,7 @@ tests:
           - {labels: '{alertname="ChickadeeWritesRefused"}', value: 1}
           - {labels: '{alertname="ChickadeeDiskFull"}', value: 1}
           - {labels: '{alertname="ChickadeeDiskWritesFailing"}', value: 1}
+          - {labels: '{alertname="ChickadeeTransactionStalled"}', value: 1}
           - {labels: '{alertname="ChickadeeOutcomesUnknown"}', value: 1}
           - {labels: '{alertname="ChickadeeSlow"}', value: 1}
           - {labels: '{alertname="ChickadeeGossipRejected"}', value: 1}

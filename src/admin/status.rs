@@ -76,6 +76,25 @@ pub struct Status {
     pub uptime_seconds: f64,
     /// Where it is reached.
     pub addresses: Addresses,
+    /// The oldest transaction that this node has been unable to resolve for a while.
+    #[serde(default)]
+    pub stalled_intent: Option<StalledIntent>,
+}
+
+/// The prepared writes of a transaction whose outcome a node cannot learn. Commands on their keys
+/// fail meanwhile.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StalledIntent {
+    /// The slot of the keys.
+    pub slot: u16,
+    /// The slot whose primary knows the outcome.
+    pub home_slot: u16,
+    /// The names of the members that should hold that slot.
+    pub home_nodes: Vec<String>,
+    /// Seconds since the writes were prepared.
+    pub age_seconds: f64,
 }
 
 /// The cluster level and the progress of an upgrade; also the answer of `POST /v1/cluster/upgrade`.

@@ -32,6 +32,7 @@ use super::ownership::hints::Hints;
 use super::ownership::reports::SlotReports;
 use super::scene::Told;
 use super::shared::{ClusterOptions, Shared};
+use super::transaction::Transactions;
 use super::view::View;
 use super::workspace::Workspace;
 
@@ -64,11 +65,13 @@ impl Shared {
         let kept = Kept::new(options.former.clone(), clock.now());
         let queue = parts.store.shards().saturating_mul(REPLICATION_QUEUE_MAX);
         parts.metrics.cluster.queue_limit.set(level(queue));
+        let origin = parts.rng.next_u64() ^ u64::from(options.me.tag());
         Arc::new(Self {
             workspace: Workspace::new(parts.store.limit(), &parts.metrics.cluster),
             reports: SlotReports::new(options.generation),
             sync_rate: AtomicU64::new(options.sync_rate.0),
-            scripts: Scripts::new(parts.scripts, options.script_time),
+            scripts: Scripts::new(parts.scripts, options.script_time, origin),
+            transactions: Transactions::new(origin, parts.store.shards()),
             hints: Hints::new(options.me),
             options,
             store: parts.store,

@@ -52,10 +52,34 @@ pub enum Rule {
     PausedIsAwaited,
     /// A stopping node gives the last copy of a slot to a node that stays.
     Custody,
+    /// Writes to several slots are stored as intents before any is applied.
+    Intents,
+    /// Every step of a transaction needs the locks that it began with.
+    StillHeld,
+    /// A home that reports a transaction as aborted never commits it.
+    ResolveDropsLock,
+    /// The outcome of a transaction is reported when the replicas have it.
+    ResolveIsAcknowledged,
+    /// An intent counts as applied when the replicas have its writes.
+    FinishIsAcknowledged,
+    /// A home finishes the participants only when its replicas have the commit record.
+    RecordIsAcknowledged,
+    /// A transaction whose commit was not answered is not repeated.
+    CommitOnce,
+    /// Reads wait for intents.
+    ReadsWait,
+    /// Writes wait for locks and intents.
+    WritesWait,
+    /// A read over several slots is repeated under locks if a ledger changed meanwhile.
+    MgetAge,
+    /// A transaction waits only for slots above those that it holds.
+    WaitUpward,
+    /// Intents without a coordinator are resolved.
+    Recovery,
 }
 
 impl Rule {
-    /// All of them.
+    /// The rules that simulated worlds must miss when they are broken.
     pub const ALL: [Self; 24] = [
         Self::PrimaryRole,
         Self::Handover,
@@ -81,6 +105,23 @@ impl Rule {
         Self::CallsAway,
         Self::PausedIsAwaited,
         Self::Custody,
+    ];
+
+    /// The rules of transactions. Most matter only between two particular messages, so each has a
+    /// scenario of its own in `transaction::tests`.
+    pub const OF_TRANSACTIONS: [Self; 12] = [
+        Self::Intents,
+        Self::StillHeld,
+        Self::ResolveDropsLock,
+        Self::ResolveIsAcknowledged,
+        Self::FinishIsAcknowledged,
+        Self::RecordIsAcknowledged,
+        Self::CommitOnce,
+        Self::ReadsWait,
+        Self::WritesWait,
+        Self::MgetAge,
+        Self::WaitUpward,
+        Self::Recovery,
     ];
 
     /// Whether the rule is broken on this thread.

@@ -19,6 +19,7 @@
 mod commands;
 mod copies;
 mod ownership;
+mod transaction;
 
 // What all of them work with.
 mod assemble;
@@ -61,8 +62,8 @@ pub use aliases::SlotReport;
 pub use assemble::ClusterParts;
 pub use commands::bundle::{Bundles, Came, InBundle, Sent};
 pub use commands::call::{CommandCall, Port, Started};
-pub use commands::transaction::{Queued, Transaction};
-pub use commands::turns::Turns;
+pub use commands::exec::{Queued, Transaction};
+pub use commands::turns::{LockWait, Turns};
 pub use commands::watch::Watched;
 pub use copies::kept::{Loaded, UNKNOWN_CLOCK};
 pub use copies::outdated::{OutdatedSnapshot, SnapshotFate};
@@ -73,6 +74,7 @@ pub use ownership::fence::FenceReason;
 pub use ownership::progress::Progress;
 pub use serve::PeerService;
 pub use shared::{Cache, ClusterOptions, MemberPort, Shared};
+pub use transaction::StalledIntent;
 pub use view::{Placed, Standing, View};
 
 impl Cache {

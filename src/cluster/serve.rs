@@ -7,14 +7,12 @@ use bytes::Bytes;
 
 use crate::command::{self, Row};
 use crate::peers::{BulkStream, Caller, Serve, Served};
-use crate::resp::Proto;
 use crate::store::Access;
-use crate::types::Instant;
+use crate::types::{Instant, Slot};
 use crate::wire::bundle;
 use crate::wire::message::{Request, Response, Run};
 use crate::wire::raw::Raw;
 
-use super::commands::call::proto_of;
 use super::commands::execute::Executed;
 use super::{Cache, MemberPort};
 
@@ -39,20 +37,28 @@ impl PeerService {
             Executed::NotPrimary(_) if run.failover && row.is_write() => {
                 self.run_in_failover(row, run, budget)
             }
-            Executed::Long => {
-                self.run_long(Request::Run(run.clone()).encode(), proto_of(run), false)
-            }
-            executed => answer(&self.cache, executed, reply, proto_of(run)),
+            executed => self.cache.respond(executed, reply, run),
         }
     }
 
-    /// Runs a script that takes longer, or waits for another one.
-    fn run_long(&self, request: Bytes, proto: Proto, is_patient: bool) -> Served {
+    /// Runs a script that takes longer than a call.
+    fn run_long(&self, request: Bytes) -> Served {
         let cache = self.cache.clone();
         Served::Later(Box::pin(async move {
-            let (executed, out) = cache.run_script_patiently(request, is_patient).await;
-            let reply = Response::Reply(Raw(&out)).encode();
-            when_ready(answer(&cache, executed, reply, proto)).await
+            let Some(Request::RunLong(run)) = Request::decode(&request) else {
+                return Response::Unsupported.encode();
+            };
+            let (executed, out) = cache.run_long_script(&run).await;
+            cache.respond(executed, Response::Reply(Raw(&out)).encode(), &run).ready().await
+        }))
+    }
+
+    /// Answers when it is clear whether this node becomes the primary of a slot.
+    fn fail_over(&self, slot: Slot, budget: Duration) -> Served {
+        let cache = self.cache.clone();
+        Served::Later(Box::pin(async move {
+            cache.failover(slot, budget).await;
+            Response::Present(true).encode()
         }))
     }
 
@@ -71,38 +77,9 @@ impl PeerService {
             if cache.shared.clock.now() >= deadline {
                 return Response::NotPrimary(None).encode();
             }
-            let ((executed, reply), proto) = (cache.run_for_peer(row, &run), proto_of(&run));
-            drop(run);
-            when_ready(answer(&cache, executed, reply, proto)).await
+            let (executed, reply) = cache.run_for_peer(row, &run);
+            cache.respond(executed, reply, &run).ready().await
         }))
-    }
-}
-
-/// What the coordinator is answered, once the acknowledgements are there.
-fn answer(cache: &Cache, executed: Executed, reply: Bytes, proto: Proto) -> Served {
-    match executed {
-        Executed::Done => Served::Now(reply),
-        Executed::NotPrimary(hint) => now(&Response::NotPrimary(hint)),
-        Executed::Crowded => now(&Response::Crowded),
-        Executed::Long => now(&Response::Long),
-        Executed::Waiting(awaited) => {
-            let cache = cache.clone();
-            let deadline = cache.shared.clock.now() + awaited.patience();
-            Served::Later(Box::pin(async move {
-                awaited.decided(|| cache.shared.clock.now() >= deadline).await;
-                match cache.unknown_outcome(&awaited, proto) {
-                    Some(text) => Response::Reply(Raw(&text)).encode(),
-                    None => reply,
-                }
-            }))
-        }
-    }
-}
-
-async fn when_ready(served: Served) -> Bytes {
-    match served {
-        Served::Now(answer) => answer,
-        Served::Later(answer) => answer.await,
     }
 }
 
@@ -119,9 +96,11 @@ impl Serve for PeerService {
         match decoded {
             Request::Run(run) => self.run(&run, budget),
             Request::RunAll(Raw(bundle)) => self.cache.run_all(bundle),
-            Request::RunLong(run) => {
-                self.run_long(Bytes::copy_from_slice(request), proto_of(&run), true)
-            }
+            Request::RunLong(_) => self.run_long(Bytes::copy_from_slice(request)),
+            Request::Round(round) => self.cache.serve_round(&round),
+            Request::WaitForLock { id, slot, request } => self.cache.serve_lock(id, slot, request),
+            Request::Collect(ticket) => self.cache.serve_ticket(ticket),
+            Request::Failover(slot) => self.fail_over(slot, budget),
             Request::KeepScript { .. }
             | Request::FindScript { .. }
             | Request::FlushScripts

@@ -42,6 +42,7 @@ use super::ownership::hints::Hints;
 use super::ownership::progress::Progress;
 use super::ownership::reports::SlotReports;
 use super::scene::Told;
+use super::transaction::Transactions;
 use super::view::{Standing, View};
 use super::workspace::Workspace;
 
@@ -157,6 +158,7 @@ pub struct Shared {
     pub(super) clocks: Clocks,
     pub(super) workspace: Arc<Workspace>,
     pub(super) scripts: Scripts,
+    pub(super) transactions: Transactions,
     /// Told whenever a new view is published.
     pub(super) viewed: tokio::sync::watch::Sender<u64>,
     pub(super) publishing: Mutex<()>,

@@ -44,6 +44,7 @@ pub(super) async fn run(cache: Cache, mut stop: Stop) {
         shared.store.release_memory();
         shared.show_slots(&mut shown);
         sweeps = sweeps.wrapping_add(1);
+        cache.maintain_transactions(sweeps.is_multiple_of(CHORES_EVERY));
         if sweeps.is_multiple_of(CHORES_EVERY) {
             shared.reap_tombstones().await;
             cache.drop_ended_fields(&mut walk).await;

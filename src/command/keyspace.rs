@@ -19,6 +19,17 @@ pub trait Keyspace {
     /// The longest value that may be stored, in bytes.
     fn max_value_size(&self) -> usize;
 
+    /// Returns whether a command may read keys that it does not name, of any slot.
+    fn spans_slots(&self) -> bool {
+        false
+    }
+
+    /// Returns the milliseconds since a transaction over several slots last changed the slot;
+    /// `None` if none did lately.
+    fn ledger_age(&self) -> Option<u64> {
+        None
+    }
+
     /// This command runs now. Only who tells clients what happens to keys needs to know.
     fn begins(&mut self, _command: Id) {}
 

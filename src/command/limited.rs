@@ -17,7 +17,7 @@ static ROWS: [Row; 4] = [
 ];
 
 /// Returns the row of `plain` under another number.
-const fn like(plain: Id, id: Id) -> Row {
+pub(super) const fn like(plain: Id, id: Id) -> Row {
     let mut place = 0;
     while TABLE[place].id.wire() != plain.wire() {
         place += 1;

@@ -1,8 +1,8 @@
 //! Finds rows of the table: by the names that clients send, and by their numbers.
 
-use crate::command::limited;
 use crate::command::row::{Row, Runs};
 use crate::command::table::{Id, ROWS, TABLE};
+use crate::command::{aged, limited};
 use crate::types::Event;
 
 /// Where a name's place in [`INDEX`] begins; 4 times as many places as rows keep runs short.
@@ -82,7 +82,7 @@ pub fn lookup(name: &[u8]) -> Option<&'static Row> {
 pub const COUNT: usize = TABLE.len();
 
 /// Above every number of a row of the table.
-pub const NUMBERS: usize = 620;
+pub const NUMBERS: usize = 1005;
 
 /// Row number + 1 by wire number; a subcommand's is its container's, 0 is none.
 static PLACE: [u8; NUMBERS] = {
@@ -115,7 +115,9 @@ pub fn by_wire(wire: u16) -> Option<&'static Row> {
 /// The row of the command or subcommand with this number.
 pub fn by_number(number: u16) -> Option<&'static Row> {
     let place = PLACE.get(usize::from(number)).and_then(|place| usize::from(*place).checked_sub(1));
-    let Some(place) = place else { return limited::by_number(number) };
+    let Some(place) = place else {
+        return limited::by_number(number).or_else(|| aged::by_number(number));
+    };
     let row = ROWS.get(place)?;
     let is_it = |row: &&Row| row.id.wire() == number;
     Some(row).filter(is_it).or_else(|| row.subcommands.iter().find(is_it))

@@ -6,6 +6,7 @@
 //!
 //! Replies and errors are those of Redis 7.0.15 to the byte; `tests/nodes/oracle` asks both.
 
+pub(crate) mod aged;
 mod bit_field;
 mod bits;
 mod call;

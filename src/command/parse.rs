@@ -8,7 +8,7 @@ use crate::command::number::parse_integer;
 use crate::command::row::{Flags, Keys, Row};
 use crate::command::string::SetOptions;
 use crate::command::table::{self, Id, OW_UPDATE, RO_ACCESS};
-use crate::command::{bit_field, transaction};
+use crate::command::{bit_field, sort, transaction};
 use crate::resp::errors;
 
 /// The row of a request, whose number of arguments it accepts. `args` begins with the name.
@@ -124,6 +124,11 @@ fn stored_at<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
         options = rest.get(usize::from(has_value)..).unwrap_or_default();
     }
     target
+}
+
+/// Returns whether a request reads keys that it does not name: `SORT` with a pattern.
+pub fn reads_other_keys(row: &Row, args: &[&[u8]]) -> bool {
+    matches!(row.id, Id::Sort | Id::SortRo) && sort::has_patterns(row.id, args)
 }
 
 /// The keys of a request in their order; none for commands without keys.

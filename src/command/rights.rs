@@ -128,6 +128,10 @@ impl Rights {
         if self.all_keys {
             return Ok(());
         }
+        let reads_all = |pattern: &KeyPattern| pattern.read && pattern.pattern == "*";
+        if parse::reads_other_keys(row, args) && !self.keys.iter().any(reads_all) {
+            return Err(Denied::Key);
+        }
         let mut keys = parse::keys(row, args).zip(parse::accesses(row, args));
         if keys.all(|(key, access)| self.allows_key(key, access)) {
             Ok(())
@@ -154,6 +158,20 @@ impl Rights {
 mod tests {
     use super::*;
     use crate::command::Id;
+
+    #[test]
+    fn a_pattern_of_sort_needs_the_right_to_read_all_keys() {
+        let check = |pattern: &str, line: &str| {
+            let keys = vec![KeyPattern { read: true, write: false, pattern: pattern.to_owned() }];
+            let rights = Rights { commands: CommandSet::all(), keys, ..Rights::default() };
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            rights.check(Id::SortRo.row(), &args)
+        };
+        assert_eq!(check("own*", "sort_ro own by nosort get #"), Ok(()));
+        assert_eq!(check("own*", "sort_ro own by secret*"), Err(Denied::Key));
+        assert_eq!(check("own*", "sort_ro own get # get secret*"), Err(Denied::Key));
+        assert_eq!(check("*", "sort_ro own get secret*"), Ok(()));
+    }
 
     /// Nodes of different releases exchange these bytes: they never change.
     #[test]

@@ -89,6 +89,7 @@ impl Row {
     /// and those behind it wait.
     pub const fn is_wide(&self) -> bool {
         matches!(self.runs, Runs::Keyspace | Runs::Nodes | Runs::Script)
+            || matches!(self.id, Id::Sort | Id::SortRo)
     }
 
     /// Whether it must be refused when the memory budget is used up and nothing may be evicted.

@@ -1,70 +1,84 @@
 //! `SORT` and `SORT_RO`.
 //!
-//! Weights and answers that stand under other keys are refused, as in a Redis Cluster: those keys
-//! lie in other slots.
+//! The patterns of `BY` and `GET` name keys of any slot. They are refused, as in a Redis Cluster,
+//! unless the keyspace spans all slots.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 use crate::command::call::{Args, Call, Done};
 use crate::command::error::CommandError;
-use crate::command::keyspace::Value;
+use crate::command::keyspace::{Keyspace, Value};
 use crate::command::number::parse_integer;
 use crate::command::score::parse_score;
 use crate::command::table::Id;
+use crate::limits::SLOT_REPLY_MAX;
+use crate::resp::errors;
 use crate::types::{BlocksMut, Kind, OwnBlocks};
-use crate::value::{ListMut, ListRef, SetRef, SortedRef};
+use crate::value::{HashRef, ListMut, ListRef, SetRef, SortedRef};
 
 const NOT_A_NUMBER: CommandError =
     CommandError::Refused("ERR One or more scores can't be converted into double");
+const BY_DENIED: CommandError =
+    CommandError::Refused("ERR BY option of SORT denied in cluster mode.");
+const GET_DENIED: CommandError =
+    CommandError::Refused("ERR GET option of SORT denied in cluster mode.");
+
+/// The pattern of `GET` that stands for the element itself.
+const ITSELF: &[u8] = b"#";
 
 /// The options.
 #[derive(Default)]
-struct Asked<'a> {
+struct SortOptions<'a> {
     descends: bool,
     by_text: bool,
+    /// Whether the elements keep their order.
     stays: bool,
+    /// The pattern of the keys that hold the weights.
+    weights: Option<&'a [u8]>,
     limit: Option<(i64, i64)>,
-    answers: usize,
+    /// The patterns of `GET`.
+    columns: Vec<&'a [u8]>,
     target: Option<&'a [u8]>,
 }
 
-impl<'a> Asked<'a> {
-    fn parse(id: Id, options: Args<'a>) -> Result<Self, CommandError> {
-        let (mut asked, mut rest) = (Self::default(), options);
+impl<'a> SortOptions<'a> {
+    fn parse(id: Id, options: Args<'a>, spans_slots: bool) -> Result<Self, CommandError> {
+        let (mut parsed, mut rest) = (Self::default(), options);
         while let Some((option, behind)) = rest.split_first() {
             rest = behind;
             match (option.to_ascii_lowercase().as_slice(), rest) {
-                (b"asc", _) => asked.descends = false,
-                (b"desc", _) => asked.descends = true,
-                (b"alpha", _) => asked.by_text = true,
+                (b"asc", _) => parsed.descends = false,
+                (b"desc", _) => parsed.descends = true,
+                (b"alpha", _) => parsed.by_text = true,
                 (b"limit", [start, count, behind @ ..]) => {
-                    asked.limit = Some((parse_integer(start)?, parse_integer(count)?));
+                    parsed.limit = Some((parse_integer(start)?, parse_integer(count)?));
                     rest = behind;
                 }
                 (b"store", [target, behind @ ..]) if id == Id::Sort => {
-                    asked.target = Some(target);
+                    parsed.target = Some(target);
                     rest = behind;
                 }
                 (b"by", [pattern, behind @ ..]) => {
-                    if pattern.contains(&b'*') {
-                        let text = "ERR BY option of SORT denied in cluster mode.";
-                        return Err(CommandError::Refused(text));
+                    if !pattern.contains(&b'*') {
+                        parsed.stays = true;
+                    } else if spans_slots {
+                        parsed.weights = Some(pattern);
+                    } else {
+                        return Err(BY_DENIED);
                     }
-                    asked.stays = true;
                     rest = behind;
                 }
                 (b"get", [pattern, behind @ ..]) => {
-                    if *pattern != b"#" {
-                        let text = "ERR GET option of SORT denied in cluster mode.";
-                        return Err(CommandError::Refused(text));
+                    if *pattern != ITSELF && !spans_slots {
+                        return Err(GET_DENIED);
                     }
-                    asked.answers = asked.answers.saturating_add(1);
+                    parsed.columns.push(pattern);
                     rest = behind;
                 }
                 _ => return Err(CommandError::Syntax),
             }
         }
-        Ok(asked)
+        Ok(parsed)
     }
 
     /// The part of so many elements that is wanted.
@@ -75,16 +89,30 @@ impl<'a> Asked<'a> {
         (start, usize::try_from(count).map_or(left, |count| count.min(left)))
     }
 
-    fn sort(&self, elements: &mut Vec<Vec<u8>>) -> Result<(), CommandError> {
-        if self.by_text {
-            elements.sort_unstable();
-        } else {
-            let weighed = std::mem::take(elements).into_iter();
-            let weighed = weighed.map(|it| Ok((parse_score(&it).map_err(|_| NOT_A_NUMBER)?, it)));
+    fn sort(
+        &self,
+        keyspace: &mut dyn Keyspace,
+        elements: &mut Vec<Vec<u8>>,
+    ) -> Result<(), CommandError> {
+        if !self.by_text {
+            let weigh = |element: Vec<u8>| {
+                let weight = match self.weights {
+                    Some(pattern) => {
+                        look_up(keyspace, pattern, &element).map_or(Ok(0.0), |it| weight_of(&it))
+                    }
+                    None => weight_of(&element),
+                };
+                Ok((weight?, element))
+            };
+            let weighed = std::mem::take(elements).into_iter().map(weigh);
             let mut weighed = weighed.collect::<Result<Vec<(f64, Vec<u8>)>, CommandError>>()?;
             weighed
                 .sort_by(|one, other| one.0.total_cmp(&other.0).then_with(|| one.1.cmp(&other.1)));
             elements.extend(weighed.into_iter().map(|(_, element)| element));
+        } else if let Some(pattern) = self.weights {
+            elements.sort_by_cached_key(|element| look_up(keyspace, pattern, element));
+        } else {
+            elements.sort_unstable();
         }
         if self.descends {
             elements.reverse();
@@ -93,43 +121,108 @@ impl<'a> Asked<'a> {
     }
 }
 
-pub(super) fn sort(call: &mut Call<'_, '_>) -> Done {
-    let ([key], options) = call.first()?;
-    let asked = Asked::parse(call.row.id, options)?;
-    let seed = call.keyspace.seed();
-    let mut elements: Vec<Vec<u8>> = match call.keyspace.get(key).map(|entry| entry.value) {
+fn weight_of(text: &[u8]) -> Result<f64, CommandError> {
+    // Adding 0 makes -0 equal to 0.
+    if text.is_empty() { Ok(0.0) } else { Ok(parse_score(text).map_err(|_| NOT_A_NUMBER)? + 0.0) }
+}
+
+/// Returns whether a request has a pattern that names other keys.
+pub(super) fn has_patterns(id: Id, args: &[&[u8]]) -> bool {
+    let parsed = SortOptions::parse(id, args.get(2..).unwrap_or_default(), false);
+    matches!(parsed, Err(error) if error == BY_DENIED || error == GET_DENIED)
+}
+
+/// Returns the string that a pattern names for an element. The element replaces the first `*`, and
+/// `->` behind that introduces the field of a hash.
+fn look_up(keyspace: &mut dyn Keyspace, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
+    if pattern == ITSELF {
+        return Some(element.to_vec());
+    }
+    let (prefix, rest) = pattern.split_at(pattern.iter().position(|byte| *byte == b'*')?);
+    let rest = rest.get(1..)?;
+    let arrow = rest.windows(2).position(|pair| pair == b"->").map(|at| rest.split_at(at));
+    let (suffix, field) = match arrow {
+        Some((suffix, [_, _, field @ ..])) if !field.is_empty() => (suffix, Some(field)),
+        _ => (rest, None),
+    };
+    let (seed, now) = (keyspace.seed(), keyspace.now());
+    match (keyspace.get(&[prefix, element, suffix].concat())?.value, field) {
+        (Value::String(value), None) => Some(value.to_vec()),
+        (Value::Collection(Kind::Hash, blocks), Some(field)) => {
+            HashRef::new(blocks, seed, now).get(field).map(<[u8]>::to_vec)
+        }
+        _ => None,
+    }
+}
+
+/// Returns the elements of the list, set or sorted set at `key`, in their stored order.
+fn read_elements(
+    keyspace: &mut dyn Keyspace,
+    key: &[u8],
+    options: &mut SortOptions<'_>,
+) -> Result<Vec<Vec<u8>>, CommandError> {
+    let seed = keyspace.seed();
+    let elements = match keyspace.get(key).map(|entry| entry.value) {
         None => Vec::new(),
         Some(Value::Collection(Kind::List, blocks)) => {
-            ListRef::new(blocks).from(0).map(<[u8]>::to_vec).collect()
+            let mut elements: Vec<_> = ListRef::new(blocks).from(0).map(<[u8]>::to_vec).collect();
+            if options.stays && options.descends {
+                elements.reverse();
+            }
+            elements
         }
         Some(Value::Collection(Kind::Set, blocks)) => {
+            if options.stays && options.target.is_some() {
+                // A set has no order of its own that could be stored.
+                (options.stays, options.by_text, options.weights) = (false, true, None);
+            }
             SetRef::new(blocks, seed).iter().map(<[u8]>::to_vec).collect()
         }
         Some(Value::Collection(Kind::Sorted, blocks)) => {
             let members = SortedRef::new(blocks, seed).from(0);
             let mut members: Vec<_> = members.map(|(member, _)| member.to_vec()).collect();
-            if asked.stays && asked.descends {
+            if options.stays && options.descends {
                 members.reverse();
             }
             members
         }
         Some(_) => return Err(CommandError::WrongType),
     };
-    if !asked.stays {
-        asked.sort(&mut elements)?;
+    Ok(elements)
+}
+
+pub(super) fn sort(call: &mut Call<'_, '_>) -> Done {
+    let ([key], options) = call.first()?;
+    let mut options = SortOptions::parse(call.row.id, options, call.keyspace.spans_slots())?;
+    let mut elements = read_elements(call.keyspace, key, &mut options)?;
+    if !options.stays {
+        options.sort(call.keyspace, &mut elements)?;
     }
-    let (start, count) = asked.part(elements.len());
+    let (start, count) = options.part(elements.len());
+    let columns = if options.columns.is_empty() { &[ITSELF][..] } else { &options.columns };
     let wanted = elements.iter().skip(start).take(count);
-    let answers = asked.answers.max(1);
-    let wanted = wanted.flat_map(|element| std::iter::repeat_n(element, answers));
-    let Some(target) = asked.target else {
-        call.reply.array(count.saturating_mul(answers));
-        wanted.for_each(|element| call.reply.bulk(element));
+    let cells = wanted.flat_map(|element| columns.iter().map(move |pattern| (pattern, element)));
+    let Some(target) = options.target else {
+        call.reply.array(count.saturating_mul(columns.len()));
+        for (pattern, element) in cells {
+            if call.reply.is_over() {
+                break;
+            }
+            call.reply.optional(look_up(call.keyspace, pattern, element).as_deref());
+        }
         return Ok(());
     };
-    let mut blocks = OwnBlocks::default();
+    let (mut blocks, mut bytes) = (OwnBlocks::default(), 0_usize);
     let mut list = ListMut::new(&mut blocks);
-    wanted.for_each(|element| list.push_back(element));
+    for (pattern, element) in cells {
+        let value = look_up(call.keyspace, pattern, element).unwrap_or_default();
+        // Patterns can name one long value for every element.
+        bytes = bytes.saturating_add(value.len()).saturating_add(1);
+        if !options.columns.is_empty() && bytes > SLOT_REPLY_MAX {
+            return Err(CommandError::Refused(errors::TRANSACTION_TOO_LARGE));
+        }
+        list.push_back(&value);
+    }
     let length = list.view().len();
     if length > 0 {
         call.keyspace.put(target, (Kind::List, blocks.view()), None)?;

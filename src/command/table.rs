@@ -122,6 +122,9 @@ macro_rules! commands {
             EvalShaLimited = 1001,
             EvalRoLimited = 1002,
             EvalShaRoLimited = 1003,
+            // The rows of these are in `aged`.
+            MGetAged = 1005,
+            ExistsAged = 1006,
         }
 
         pub(super) const TABLE: &[Row] = &[$(
@@ -683,7 +686,7 @@ mod tests {
              zlexcount=486 zremrangebyrank=487 zremrangebyscore=488 zremrangebylex=489 zpopmin=490 \
              zpopmax=491 zmpop=492 zrandmember=493 zscan=494 zunion=495 zinter=496 zdiff=497 \
              zunionstore=498 zinterstore=499 zdiffstore=500 zintercard=501 bzpopmin=502 \
-             bzpopmax=503 bzmpop=504 rename=510 renamenx=511 copy=512 sort=513 sort_ro=514 dump=515 \
+             bzpopmax=503 bzmpop=504 rename=510 renamenx=511 copy=512 move=1004 sort=513 sort_ro=514 dump=515 \
              restore=516 setbit=520 getbit=521 bitcount=522 bitpos=523 bitop=524 bitfield=525 \
              bitfield_ro=526 lcs=527 pfadd=528 pfcount=529 pfmerge=530 geoadd=531 geodist=532 \
              geohash=533 geopos=534 geosearch=535 geosearchstore=536 georadius=537 \

@@ -225,6 +225,8 @@ macro_rules! with_types {
                 Generic "1.0.0" "Rename a key, only if the new key does not exist";
             512 Copy "copy" -3, Slot(whole::copy), two RO_ACCESS then OW_UPDATE, WRITE | DENYOOM | KEYSPACE,
                 Generic "6.2.0" "Copy a key";
+            1004 Move "move" 3, Slot(whole::move_to_db), one RW_ACCESS_UPDATE, WRITE | FAST | KEYSPACE,
+                Generic "1.0.0" "Move a key to another database";
             513 Sort "sort" -2, Slot(sort::sort), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS,
                 Generic "1.0.0" "Sort the elements in a list, set or sorted set";
             514 SortRo "sort_ro" -2, Slot(sort::sort), one RO_ACCESS, READONLY | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS,

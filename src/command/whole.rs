@@ -21,6 +21,8 @@ use crate::value::{HashMut, HashRef, ListMut, ListRef, SetMut, SetRef, SortedMut
 
 const NO_SUCH_KEY: CommandError = CommandError::Refused("ERR no such key");
 const BUSY: CommandError = CommandError::Refused("BUSYKEY Target key name already exists.");
+const SAME_OBJECT: CommandError =
+    CommandError::Refused("ERR source and destination objects are the same");
 const DAMAGED: CommandError =
     CommandError::Refused("ERR DUMP payload version or checksum are wrong");
 
@@ -66,6 +68,35 @@ pub(super) fn rename(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
+fn parse_db(text: &[u8]) -> Result<Db, CommandError> {
+    let db = u8::try_from(parse_integer(text)?).ok().and_then(Db::new);
+    db.ok_or(CommandError::Refused("ERR DB index is out of range"))
+}
+
+/// MOVE.
+pub(super) fn move_to_db(call: &mut Call<'_, '_>) -> Done {
+    let [key, db] = call.all()?;
+    let (source, target) = (call.keyspace.db(), parse_db(db)?);
+    if source == target {
+        return Err(SAME_OBJECT);
+    }
+    let held = call.keyspace.peek(key).map(Held::from);
+    call.keyspace.select(target);
+    let stored = match held {
+        Some(held) if call.keyspace.peek(key).is_none() => {
+            store(call.keyspace, key, &held).map(|()| true)
+        }
+        _ => Ok(false),
+    };
+    call.keyspace.select(source);
+    let is_moved = stored?;
+    if is_moved {
+        call.keyspace.remove(key)?;
+    }
+    call.reply.integer(i64::from(is_moved));
+    Ok(())
+}
+
 pub(super) fn copy(call: &mut Call<'_, '_>) -> Done {
     let ([source, target], options) = call.first()?;
     let (mut db, mut replaces, mut rest) = (None, false, options);
@@ -74,16 +105,14 @@ pub(super) fn copy(call: &mut Call<'_, '_>) -> Done {
         match (option.to_ascii_lowercase().as_slice(), rest) {
             (b"replace", _) => replaces = true,
             (b"db", [number, behind @ ..]) => {
-                let number = parse_integer(number)?;
-                let number = u8::try_from(number).ok().and_then(Db::new);
-                db = Some(number.ok_or(CommandError::Refused("ERR DB index is out of range"))?);
+                db = Some(parse_db(number)?);
                 rest = behind;
             }
             _ => return Err(CommandError::Syntax),
         }
     }
     if source == target && db.is_none_or(|db| db == call.keyspace.db()) {
-        return Err(CommandError::Refused("ERR source and destination objects are the same"));
+        return Err(SAME_OBJECT);
     }
     let held = call.keyspace.peek(source).map(Held::from);
     let own = call.keyspace.db();

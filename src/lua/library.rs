@@ -72,6 +72,8 @@ pub struct Library {
     /// What strings have in the place of a metatable.
     pub of_text: Rc<Table>,
     events: [Text; EVENTS.len()],
+    /// `math.random`, which keeps the state of its generator.
+    random: Option<Rc<Native>>,
 }
 
 impl Library {
@@ -81,13 +83,18 @@ impl Library {
         heap::seed(seed);
         let globals = Table::new(0);
         let of_text = Table::new(0);
-        let library = Self { globals, of_text, events: EVENTS.map(Text::from) };
+        let mut library = Self { globals, of_text, events: EVENTS.map(Text::from), random: None };
         super::base::add(&library);
-        super::maths::add(&library);
+        library.random = Some(super::maths::add(&library));
         super::tables::add(&library);
         super::strings::add(&library);
         super::coroutines::add(&library);
         library
+    }
+
+    /// Makes `math.random` return the numbers that follow from a seed.
+    pub fn seed_random(&self, seed: u64) {
+        self.random.iter().for_each(|generator| super::maths::seed_random(generator, seed));
     }
 
     /// Adds a table of functions under a name.

@@ -2,6 +2,8 @@
 
 use std::f64::consts::PI;
 
+use std::rc::Rc;
+
 use super::library::Library;
 use super::value::{Native, Run, Value};
 use super::vm::{Arguments, Outcome, Vm};
@@ -25,7 +27,7 @@ macro_rules! of_one {
 }
 
 /// Adds the table.
-pub(super) fn add(library: &Library) {
+pub(super) fn add(library: &Library) -> Rc<Native> {
     let functions = of_one![
         ("abs", f64::abs),
         ("acos", f64::acos),
@@ -61,12 +63,13 @@ pub(super) fn add(library: &Library) {
     for (name, run) in others {
         table.define(name, Value::Native(Native::new(name, run)));
     }
-    // Every thread begins with another number, and goes on from script to script.
-    let state = Value::Native(Native::keeping("random", random, vec![Value::Number(0.0)]));
+    let generator = Native::keeping("random", random, vec![Value::Number(0.0)]);
+    let state = Value::Native(Rc::clone(&generator));
     table.define("random", state.clone());
     table.define("randomseed", Value::Native(Native::keeping("randomseed", seed, vec![state])));
     table.define("pi", PI);
     table.define("huge", f64::INFINITY);
+    generator
 }
 
 fn of_two(vm: &mut Vm<'_>, arguments: Arguments<'_>, run: fn(f64, f64) -> f64) -> Outcome {
@@ -139,6 +142,13 @@ fn modf(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     vm.give(number.trunc());
     vm.give(if number.is_infinite() { 0.0 } else { number.fract() });
     Ok(())
+}
+
+/// Sets the state of `math.random`.
+pub(super) fn seed_random(generator: &Native, seed: u64) {
+    if let Some(state) = generator.kept.borrow_mut().first_mut() {
+        *state = Value::Number(f64::from_bits(seed));
+    }
 }
 
 /// The next random number from 0 to 1. Its state is the one value that the function keeps.

@@ -38,3 +38,6 @@ pub mod settings {}
 
 #[doc = include_str!("metrics.md")]
 pub mod metrics {}
+
+#[doc = include_str!("transactions.md")]
+pub mod transactions {}

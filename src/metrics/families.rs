@@ -371,6 +371,43 @@ family! {
 }
 
 family! {
+    /// Transactions and key locks.
+    TransactionMetrics {
+        "Transactions under key locks that this node coordinated, by outcome." committed: Counter
+            = "chickadee_transactions_total" {result = "committed"};
+        "Transactions under key locks that this node coordinated, by outcome." failed: Counter
+            = "chickadee_transactions_total" {result = "failed"};
+        "Transactions under key locks that this node coordinated, by outcome." unknown: Counter
+            = "chickadee_transactions_total" {result = "unknown"};
+        "Attempts that lost a lock or a primary, and were repeated." retries: Counter
+            = "chickadee_transaction_retries_total";
+        "Runs that were repeated because they needed further keys or blocks." reruns: Counter
+            = "chickadee_transaction_reruns_total";
+        "Times that a `MULTI` or a script committed a part of its writes before its end."
+            splits: Counter = "chickadee_transaction_splits_total";
+        "Transactions without a coordinator that this node has ended, by outcome."
+            recovered_commits: Counter
+            = "chickadee_transaction_recoveries_total" {result = "committed"};
+        "Transactions without a coordinator that this node has ended, by outcome."
+            recovered_aborts: Counter
+            = "chickadee_transaction_recoveries_total" {result = "aborted"};
+        "Prepared writes of transactions that this node has yet to apply as a primary."
+            intents: Gauge = "chickadee_transaction_intents";
+        "Age of the oldest intent or commit record without a coordinator; 0 if there is none."
+            orphan_age: Gauge = "chickadee_transaction_orphan_age_seconds";
+        "Keys that are locked at this node." locked_keys: Gauge = "chickadee_locked_keys";
+        "Times that locks were released because their coordinator fell silent."
+            leases_expired: Counter = "chickadee_lock_leases_expired_total";
+        "Commands and transactions that wait for a lock at this node." waiting: Gauge
+            = "chickadee_lock_waiters";
+        "Waits for a lock at this node that have ended, by outcome." waits: Counter
+            = "chickadee_lock_waits_total" {result = "served"};
+        "Waits for a lock at this node that have ended, by outcome." wait_timeouts: Counter
+            = "chickadee_lock_waits_total" {result = "timeout"};
+    }
+}
+
+family! {
     /// QUIC.
     TransportMetrics {
         "Open QUIC connections, both directions." connections: Gauge

@@ -12,7 +12,8 @@ mod process;
 pub mod rendered;
 
 pub use families::{
-    ClusterMetrics, GossipMetrics, ServerMetrics, StoreMetrics, TransportMetrics, ViewMetrics,
+    ClusterMetrics, GossipMetrics, ServerMetrics, StoreMetrics, TransactionMetrics,
+    TransportMetrics, ViewMetrics,
 };
 pub use process::{LogMessages, ProcessMetrics};
 
@@ -108,6 +109,8 @@ pub struct Metrics {
     pub server: ServerMetrics,
     /// Cluster operations.
     pub cluster: ClusterMetrics,
+    /// Transactions and key locks.
+    pub transactions: TransactionMetrics,
     /// QUIC.
     pub transport: TransportMetrics,
 }
@@ -123,6 +126,7 @@ impl Metrics {
             store: StoreMetrics::register(&recorder),
             server: ServerMetrics::register(&recorder),
             cluster: ClusterMetrics::register(&recorder),
+            transactions: TransactionMetrics::register(&recorder),
             transport: TransportMetrics::register(&recorder),
         };
         (metrics, handle)
@@ -136,6 +140,7 @@ impl Metrics {
             store: StoreMetrics::unregistered(),
             server: ServerMetrics::unregistered(),
             cluster: ClusterMetrics::unregistered(),
+            transactions: TransactionMetrics::unregistered(),
             transport: TransportMetrics::unregistered(),
         }
     }
@@ -148,6 +153,7 @@ impl Metrics {
             StoreMetrics::ROWS,
             ServerMetrics::ROWS,
             ClusterMetrics::ROWS,
+            TransactionMetrics::ROWS,
             TransportMetrics::ROWS,
             commands::ROWS,
             process::ROWS,

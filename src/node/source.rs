@@ -76,6 +76,16 @@ impl NodeSource {
         }
     }
 
+    fn stalled_intent(&self) -> Option<crate::admin::status::StalledIntent> {
+        let (intent, view) = (self.0.shared.stalled_intent()?, self.0.shared.view());
+        Some(crate::admin::status::StalledIntent {
+            slot: intent.slot.get(),
+            home_slot: intent.home.get(),
+            home_nodes: view.placement.replica_set(intent.home).map(|it| self.name(it)).collect(),
+            age_seconds: intent.age.as_secs_f64(),
+        })
+    }
+
     fn state(&self, node: NodeId) -> MemberState {
         let view = self.0.shared.view();
         view.table.get(node).map_or(MemberState::Dead, |member| member.state)
@@ -134,6 +144,7 @@ impl Source for NodeSource {
             },
             uptime_seconds: node.uptime().as_secs_f64(),
             addresses: node.addresses,
+            stalled_intent: self.stalled_intent(),
         }
     }
 

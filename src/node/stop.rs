@@ -204,6 +204,13 @@ impl Inner {
         })
         .await;
         self.server.clients().close_all();
+        // Their clients get the replies. So do those of other nodes, for which scripts run here.
+        let deadline = self.clock.now() + self.shared.transaction_timeout();
+        self.wait_until(deadline, |inner| {
+            let running = inner.shared.running_transactions();
+            (running == 0, running)
+        })
+        .await;
         let deadline = self.clock.now() + self.config.client.op_timeout;
         let clients = self
             .wait_until(deadline, |inner| {

@@ -173,6 +173,16 @@ pub enum Served {
     Later(BoxFuture<'static, Bytes>),
 }
 
+impl Served {
+    /// Waits for the answer.
+    pub async fn ready(self) -> Bytes {
+        match self {
+            Self::Now(answer) => answer,
+            Self::Later(answer) => answer.await,
+        }
+    }
+}
+
 /// Answers peers. Called on the thread that the lane was handed to; must not block.
 pub trait Serve: Send + Sync + 'static {
     /// Answers one request. `request` lives in the lane's buffer; `budget` is what is left of the

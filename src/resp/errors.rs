@@ -57,6 +57,9 @@ or DISCARD, and send the rest in another one";
 /// A write of a transaction whose writes before it fill the memory that commands have on their way.
 pub const TRANSACTION_TOO_LARGE: &str = "ERR the writes of this transaction are too large: this one \
 did not run";
+/// The commands of a transaction over several slots do not fit the memory for commands in flight.
+pub const TRANSACTION_NEEDS_MEMORY: &str =
+    "ERR the transaction needs too much memory; nothing that it wrote was stored";
 /// A part of a transaction over several slots that did not run. Redis has no such transactions on
 /// several nodes.
 pub const WATCHED_CHANGED: &str = "ERR a watched key was changed after the first slots of this \
@@ -128,6 +131,15 @@ pub fn try_again(why: &str) -> String {
 /// The node stood still since the connection was made, which is closed with this: what comes over
 /// it may be from before.
 pub const STOOD_STILL: &str = "TRYAGAIN this node stood still for a while: connect anew";
+
+/// Returns the error for a script or `MULTI` that fails after a part of it was committed. It is
+/// never `TRYAGAIN`, which would tell the client that nothing was executed.
+pub fn after_writes(error: &str) -> String {
+    let (code, cause) = error.split_once(' ').unwrap_or(("ERR", error));
+    let cause = cause.strip_suffix("; nothing that it wrote was stored").unwrap_or(cause);
+    let code = if code == "OOM" { code } else { "ERR" };
+    format!("{code} {}; the writes of an earlier part are stored", cause.trim_end_matches('.'))
+}
 
 /// The write may have been executed or not.
 pub fn outcome_unknown(why: &str) -> String {

@@ -39,7 +39,7 @@ const HEAD: usize = 256;
 /// Bytes of a script.
 pub const TEXT_MAX: usize = 1024 * 1024;
 /// Bytes of a script that is compiled in a moment.
-pub const SHORT_MAX: usize = 32 * 1024;
+pub const SHORT_MAX: usize = 64 * 1024;
 
 /// A script as it is called.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +56,8 @@ pub struct Call<'a> {
     pub rights: Option<&'a [u8]>,
     /// Bytes that its values may take.
     pub memory: usize,
+    /// The seed of `math.random`.
+    pub random_seed: u64,
 }
 
 /// Where the commands of a script run.
@@ -177,6 +179,7 @@ impl Engine {
             return Ok(());
         };
         let mut session = Session { commands, proto: Proto::Resp2, is_read_only, rights };
+        library.seed_random(call.random_seed);
         let mut vm = Vm::new(library, &mut session, call.memory);
         let function = match compiled.function(call.text) {
             Ok(function) => function,

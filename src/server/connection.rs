@@ -21,6 +21,7 @@ use crate::command::{Flags, Row, Runs};
 use crate::limits;
 use crate::metrics::UnderWay;
 use crate::resp::{Args, Encoder, ProtocolError, errors, is_null};
+use crate::server::barrier::Barrier;
 use crate::server::clients::Client;
 use crate::server::exchange::Exchange;
 use crate::server::local::After;
@@ -33,7 +34,6 @@ use crate::server::running::is_long;
 use crate::server::session::Session;
 use crate::server::signals::{has_mail, told};
 use crate::server::stats::{BatchCounts, Route};
-use crate::server::transaction::waits;
 use crate::server::{Awaited, Backend, Bundles, Port, Server, Turns};
 use crate::tasks::{self, BoxFuture};
 use crate::types::Instant;
@@ -111,8 +111,7 @@ pub(super) struct Connection<'a, B, S> {
     began: Instant,
     /// Commands that leave for other nodes when the connection waits.
     bundles: Bundles,
-    /// Whether a command over the keyspace is under way.
-    is_wide: bool,
+    barrier: Barrier,
     /// Replies that may be under way: so many as fit the client's buffer if they are as large as
     /// the last.
     under_way_max: usize,
@@ -147,7 +146,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             turns: Arc::default(),
             began: server.clock.now(),
             bundles: Bundles::default(),
-            is_wide: false,
+            barrier: Barrier::default(),
             under_way_max: limits::UNDER_WAY_FIRST,
             stops,
             readings: Readings::default(),
@@ -338,6 +337,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             return Next::End(Ended::Output);
         }
         self.measure_replies();
+        if self.replies.late().next().is_some() {
+            self.server.log_lock_waits(&self.turns, &self.client);
+        }
         for failure in self.replies.late().filter(|reply| reply.first() == Some(&b'-')) {
             self.server.stats.failed(failure);
         }
@@ -457,7 +459,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Waits for all replies; `false` if they are more than a client may let pile up, and then none
     /// is sent any more.
     async fn await_replies(&mut self) -> bool {
-        self.is_wide = false;
+        self.barrier = Barrier::default();
         if !self.replies.all_at_once() {
             for sent in self.backend.send(&self.bundles) {
                 self.replies.wait_for_all(sent);
@@ -494,17 +496,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Whether the request could see that one before it is still under way.
     fn must_wait(&self, one: &Ahead) -> bool {
-        if self.replies.all_at_once() {
-            return false;
-        }
-        let Some(row) = one.row else { return false };
-        match row.runs {
-            _ if self.session.is_queueing(row) => false,
-            Runs::Connection | Runs::Node => false,
-            Runs::Keyspace | Runs::Nodes | Runs::Script => true,
-            Runs::Transaction => waits(row),
-            Runs::Slot | Runs::FanOut(_) => self.is_wide,
-        }
+        let is_held = |row| !self.session.is_queueing(row) && self.barrier.holds(row);
+        !self.replies.all_at_once() && one.row.is_some_and(is_held)
     }
 
     /// What to wait for before a request is started that takes more memory on its way than there
@@ -572,7 +565,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 };
                 let (route, followed) = parts.run(row, &args, wanted);
                 after = followed;
-                self.is_wide |= row.is_wide() || waits(row);
+                self.barrier.note(row, args.len(), route);
                 self.counts.count(row, route);
                 wanted |= self.session.resumes_answers(answers, row, &args);
             }

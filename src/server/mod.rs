@@ -17,6 +17,7 @@
 mod about;
 pub mod acl;
 pub mod backend;
+mod barrier;
 mod buffers;
 pub mod clients;
 mod connection;

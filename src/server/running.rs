@@ -4,11 +4,12 @@
 use std::mem;
 
 use crate::command::{Flags, Row, Runs};
+use crate::server::clients::Client;
 use crate::server::local::After;
 use crate::server::monitor::has_secrets;
 use crate::server::parts::{Blocked, Parts};
 use crate::server::stats::Route;
-use crate::server::{Backend, CommandCall, Port, Started};
+use crate::server::{Backend, CommandCall, Port, Server, Started, Turns};
 
 impl<B: Backend> Parts<'_, B> {
     /// Starts a command. Its reply is in `replies`, or will be. Clients that look on are shown it,
@@ -134,6 +135,18 @@ impl<B: Backend> Parts<'_, B> {
             if reply.is_some_and(|reply| reply.starts_with(b"-MOVED")) {
                 self.redirects.redirected(self.server.clock.now());
             }
+        }
+    }
+}
+
+impl Server {
+    /// Adds the commands of a connection that have waited long for a lock to the slow log.
+    pub(super) fn log_lock_waits(&self, turns: &Turns, client: &Client) {
+        for wait in turns.take_lock_waits().iter().filter(|wait| self.slow.wants(wait.waited)) {
+            let mut args: Vec<&[u8]> = wait.args.iter().map(Vec::as_slice).collect();
+            args.push(b"(waited for a lock)");
+            let client = (client.from().to_string(), client.shown().name);
+            self.slow.add((self.clock.wall(), wait.waited), &args, client);
         }
     }
 }

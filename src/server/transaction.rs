@@ -211,7 +211,8 @@ impl<B: Backend> Parts<'_, B> {
             });
         }
         let (proto, port) = (self.session.proto, self.port);
-        let transaction = Transaction { commands, watched, proto, port, room };
+        let turns = Arc::clone(self.turns);
+        let transaction = Transaction { commands, watched, proto, port, room, turns };
         let mut reply = self.backend.transact(transaction);
         if self.session.db != db {
             let (take_back, former) = oneshot::channel();

@@ -8,10 +8,13 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::entry::EntryRef;
-use crate::types::{BodyRef, Db, Kind, RecordRef, Version, WallMillis};
+use crate::types::{BodyRef, Db, Kind, LEDGER_PREFIX, RecordRef, Version, WallMillis};
 
 /// The kind of a string value in digests.
 const KIND_STRING: u8 = 0;
+
+/// The key hash of every ledger. A slot has one at most.
+pub const LEDGER_HASH: u64 = 0;
 
 /// The seeds of a store.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +29,9 @@ impl Seeds {
     /// The hash by which a key is found, ordered and named in cursors: the database's number in
     /// the upper four bits, so that a database is one range of hashes, and 60 bits of the key.
     pub(super) fn key_hash(self, stored_key: &[u8]) -> u64 {
+        if stored_key.first() == Some(&LEDGER_PREFIX) {
+            return LEDGER_HASH;
+        }
         let db = u64::from(db_of(stored_key).get());
         db << 60 | xxh3_64_with_seed(stored_key, self.hash) >> 4
     }
@@ -58,7 +64,14 @@ impl Seeds {
     ) -> Share {
         let db = Db::new(key_hash.to_be_bytes()[0] >> 4).unwrap_or_default();
         let Some((kind, length)) = value else {
-            return Share { db, version, digest: 0, tombstone: true, expiring: false };
+            return Share {
+                db,
+                version,
+                digest: 0,
+                tombstone: true,
+                expiring: false,
+                ledger: false,
+            };
         };
         let mut bytes = [0; 37];
         bytes[..8].copy_from_slice(&key_hash.to_le_bytes());
@@ -69,7 +82,8 @@ impl Seeds {
         bytes[28] = kind.map_or(KIND_STRING, Kind::number);
         bytes[29..].copy_from_slice(&(length as u64).to_le_bytes());
         let digest = xxh3_64_with_seed(&bytes, self.digest);
-        Share { db, version, digest, tombstone: false, expiring: expires_at.is_some() }
+        let ledger = key_hash == LEDGER_HASH;
+        Share { db, version, digest, tombstone: false, expiring: expires_at.is_some(), ledger }
     }
 }
 
@@ -82,9 +96,11 @@ pub(super) struct Share {
     pub(super) digest: u64,
     pub(super) tombstone: bool,
     pub(super) expiring: bool,
+    /// Whether it is the slot's ledger, which does not count as a key.
+    pub(super) ledger: bool,
 }
 
-/// The database of a stored key; 0 if it names none, which keys made by `types::Key` cannot.
+/// The database of a stored key; 0 for a ledger.
 pub(super) fn db_of(stored_key: &[u8]) -> Db {
     stored_key.first().copied().and_then(Db::new).unwrap_or_default()
 }

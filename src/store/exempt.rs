@@ -2,8 +2,8 @@
 
 use smallvec::SmallVec;
 
-use super::Policy;
 use super::shard::Shard;
+use super::{LEDGER_HASH, Policy};
 use crate::types::Slot;
 
 /// Why an entry is not evicted.
@@ -68,11 +68,16 @@ impl Shard {
             Policy::EvictVolatile => !expires,
             Policy::Refuse => true,
         };
-        if is_kept || self.protected.iter().any(|prefix| name.starts_with(prefix)) {
+        if is_kept
+            || hash == LEDGER_HASH
+            || self.protected.iter().any(|prefix| name.starts_with(prefix))
+        {
             return Some(Exemption::Lasting);
         }
         let is_pinned =
             |pins: &Pins| pins.slot == Some(slot) && pins.hashes.binary_search(&hash).is_ok();
-        pins.is_some_and(is_pinned).then_some(Exemption::Temporary)
+        // An intent changes the version that it has found, at the primary or at its successor.
+        let has_intents = || self.header(slot).has_ledger();
+        pins.is_some_and(|pins| is_pinned(pins) || has_intents()).then_some(Exemption::Temporary)
     }
 }

@@ -191,6 +191,11 @@ impl Shard {
         }
         let key = entry.key();
         let (slot, hash) = (self.slot_of(key), self.key_hash(key));
+        if self.header(slot).has_ledger() {
+            // An intent may have found the value before its expiry.
+            look.count(1, entry.len());
+            return false;
+        }
         self.part_with(slot, hash, handle, expired);
         true
     }

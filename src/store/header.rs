@@ -28,6 +28,10 @@ pub struct SlotHeader {
     /// were removed though a replica may not have seen them. What this copy lacks at or below it
     /// may have been evicted or deleted.
     pub forgotten: u64,
+    /// Whether any key of the slot is locked, or any request waits for one.
+    pub has_locks: bool,
+    /// Entries that are a ledger: 0 or 1, and 2 while one replaces the other.
+    ledgers: u8,
     floors: Floors,
     sums: ThinVec<(Db, Sums)>,
 }
@@ -55,7 +59,18 @@ struct Sums {
 impl SlotHeader {
     /// Whether the slot has values or tombstones.
     pub fn has_entries(&self) -> bool {
-        self.sums.iter().any(|(_, sums)| sums.keys > 0 || sums.tombstones > 0)
+        self.has_ledger() || self.sums.iter().any(|(_, sums)| sums.keys > 0 || sums.tombstones > 0)
+    }
+
+    /// Returns whether the slot has records of open transactions.
+    pub const fn has_ledger(&self) -> bool {
+        self.ledgers > 0
+    }
+
+    /// Returns whether a command may have to wait for a transaction.
+    #[inline]
+    pub const fn is_guarded(&self) -> bool {
+        self.has_locks || self.has_ledger()
     }
 
     /// Something of this clock went without a trace.
@@ -109,7 +124,7 @@ impl SlotHeader {
 
     /// Reads a little of what every operation looks at.
     pub(super) fn warm(&self) -> u8 {
-        u8::from(self.copy.is_primary()) ^ u8::from(self.copy.term().counter == 0)
+        u8::from(self.copy.is_primary()) ^ u8::from(self.copy.term().counter == 0) ^ self.ledgers
     }
 
     /// Reads a little of what writes look at besides. The length of a list lies with its items.
@@ -168,6 +183,8 @@ impl SlotHeader {
         sums.newest = sums.newest.max(share.version);
         if share.tombstone {
             sums.tombstones += 1;
+        } else if share.ledger {
+            self.ledgers += 1;
         } else {
             sums.keys += 1;
             sums.bytes += bytes as u64;
@@ -182,6 +199,8 @@ impl SlotHeader {
         sums.digest ^= share.digest;
         if share.tombstone {
             sums.tombstones -= 1;
+        } else if share.ledger {
+            self.ledgers -= 1;
         } else {
             sums.keys -= 1;
             sums.bytes -= bytes as u64;
@@ -221,11 +240,15 @@ impl SlotHeader {
     /// All entries of one database are gone.
     pub(super) fn forget_db(&mut self, db: Db) {
         self.sums.retain(|(of, _)| *of != db);
+        if db == Db::default() {
+            self.ledgers = 0;
+        }
     }
 
     /// All entries and floors are gone.
     pub(super) fn forget_data(&mut self) {
         self.forgotten = 0;
+        self.ledgers = 0;
         self.sums.clear();
         self.floors = Floors::default();
     }

@@ -62,6 +62,7 @@ use digest::Seeds;
 
 pub use copy::{Moment, SlotCopy};
 pub use cursor::Cursor;
+pub use digest::LEDGER_HASH;
 pub use edit::{Edit, Edited};
 pub use entry::EntryRef;
 pub use evict::EvictionCounts;

@@ -1,7 +1,7 @@
 //! Where a key has its entry.
 
-use super::digest::Seeds;
-use crate::types::{Db, Slot};
+use super::digest::{LEDGER_HASH, Seeds};
+use crate::types::{Db, Slot, ledger_key};
 
 /// A key with its place in the store. Made once for a command, and used wherever the key is looked
 /// for.
@@ -37,6 +37,13 @@ impl KeyPlace {
             }
         };
         Self { slot, hash, stored }
+    }
+
+    /// Returns the place of a slot's ledger.
+    pub fn of_ledger(slot: Slot) -> Self {
+        let mut bytes = [0; SHORT_MAX];
+        bytes[..3].copy_from_slice(&ledger_key(slot));
+        Self { slot, hash: LEDGER_HASH, stored: Stored::Short { length: 3, bytes } }
     }
 
     /// The key's slot.

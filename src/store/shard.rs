@@ -24,7 +24,7 @@ use super::queue::{Queue, Target};
 use super::table::{Keys, SlotTable};
 use super::{MemoryKinds, Policy, ShardPlace};
 use crate::hlc::{self, Hlc};
-use crate::types::{BodyRef, Db, OwnBlocks, RecordRef, Slot, Version, WallMillis};
+use crate::types::{BodyRef, Db, OwnBlocks, RecordRef, Slot, Version, WallMillis, ledger_slot};
 
 /// What [`Shard::merge`] did with a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -444,7 +444,8 @@ impl Shard {
 
     /// The slot of a stored key, which must be one of this shard's.
     pub(super) fn slot_of(&self, stored_key: &[u8]) -> Slot {
-        (self.place.slot_of)(stored_key.get(1..).unwrap_or_default())
+        ledger_slot(stored_key)
+            .unwrap_or_else(|| (self.place.slot_of)(stored_key.get(1..).unwrap_or_default()))
     }
 
     pub(super) fn data(&self, slot: Slot) -> &SlotData {

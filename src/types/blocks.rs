@@ -363,9 +363,10 @@ impl BlocksMut for LayerMut<'_> {
         let kept = self.kept;
         let bytes = self.layer.changed.entry(block).or_insert_with(|| kept.block(block).to_vec());
         splice.apply(bytes);
+        let is_emptied = bytes.is_empty();
         self.layer.count = self.layer.count.max(block + 1);
         let (view, count) = (self.view(), self.layer.count);
-        if view.block(count - 1).is_empty() && (1..count).all(|it| view.block(it).is_empty()) {
+        if is_emptied && (1..count).all(|it| view.block(it).is_empty()) {
             self.layer.count = 1;
         }
     }

@@ -121,10 +121,14 @@ pub enum Event {
     XGroupDelConsumer,
     /// A stream was given another last id.
     XSetId,
+    /// Its value was moved to another database.
+    MoveFrom,
+    /// It was given the value of another database.
+    MoveTo,
 }
 
 /// Every event with its name and its class, in the order of their numbers.
-const EVENTS: [(Event, &str, u8); Event::XSetId as usize + 1] = [
+const EVENTS: [(Event, &str, u8); Event::MoveTo as usize + 1] = [
     (Event::Set, "set", b'$'),
     (Event::SetRange, "setrange", b'$'),
     (Event::Append, "append", b'$'),
@@ -184,6 +188,8 @@ const EVENTS: [(Event, &str, u8); Event::XSetId as usize + 1] = [
     (Event::XGroupCreateConsumer, "xgroup-createconsumer", b't'),
     (Event::XGroupDelConsumer, "xgroup-delconsumer", b't'),
     (Event::XSetId, "xsetid", b't'),
+    (Event::MoveFrom, "move_from", b'g'),
+    (Event::MoveTo, "move_to", b'g'),
 ];
 
 impl Event {

@@ -1,9 +1,29 @@
 //! Keys as the store knows them: the database number is part of the key.
 
+use std::borrow::Borrow;
 use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
+
+use super::Slot;
+
+/// The first byte of the stored key of a ledger, where other keys have their database.
+pub const LEDGER_PREFIX: u8 = u8::MAX;
+
+/// Returns the stored key of the entry that holds a slot's open transactions.
+pub const fn ledger_key(slot: Slot) -> [u8; 3] {
+    let [low, high] = slot.get().to_le_bytes();
+    [LEDGER_PREFIX, low, high]
+}
+
+/// Returns the slot if `stored_key` is that of a ledger.
+pub const fn ledger_slot(stored_key: &[u8]) -> Option<Slot> {
+    match stored_key {
+        [LEDGER_PREFIX, low, high] => Slot::new(u16::from_le_bytes([*low, *high])),
+        _ => None,
+    }
+}
 
 /// A database number, 0 to 15.
 #[derive(
@@ -41,8 +61,23 @@ impl Db {
 }
 
 /// An owned key: the database's byte, then the bytes the client gave.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "Bytes")]
 pub struct Key(Bytes);
+
+impl TryFrom<Bytes> for Key {
+    type Error = &'static str;
+
+    fn try_from(stored: Bytes) -> Result<Self, &'static str> {
+        Self::from_stored(stored).ok_or("a stored key begins with its database")
+    }
+}
+
+impl Borrow<[u8]> for Key {
+    fn borrow(&self) -> &[u8] {
+        &self.0
+    }
+}
 
 impl Key {
     /// The key `name` in database `db`.

@@ -27,7 +27,7 @@ pub use blocks::{
 };
 pub use event::Event;
 pub use figures::{FigureId, Figures, SPAN_SECONDS, Span};
-pub use key::{Db, Key};
+pub use key::{Db, Key, LEDGER_PREFIX, ledger_key, ledger_slot};
 pub use level::LevelReport;
 pub use member::{ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, Phase};
 pub use node::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};

@@ -6,7 +6,7 @@
 //!
 //! | request | from → to | answered by |
 //! |---|---|---|
-//! | `Run` | coordinator → primary or replica | `Reply`, `ReplyUnder`, `NotPrimary`, `Crowded`, `Long` |
+//! | `Run` | coordinator → primary or replica | `Reply`, `ReplyUnder`, `NotPrimary`, `Crowded`, `Long`, `Parked` |
 //! | `Replicate` | primary → replica | `Replicated` |
 //! | `SlotReport` | any → any | `SlotReport`, `Unchanged` |
 //! | `Handover` | next primary → primary | `HandedOver` |
@@ -22,6 +22,10 @@
 //! | `FindScript` | coordinator → every node | `Script` |
 //! | `Await` | coordinator → primary | `Present`, `NotPrimary`, `Crowded` |
 //! | `Leave` | coordinator → primary | `Present` |
+//! | `Round` | coordinator → primary | `Round` |
+//! | `WaitForLock` | coordinator → primary | `Round`, `Parked`, `Crowded` |
+//! | `Collect` | coordinator → primary | as the request that waits |
+//! | `Failover` | coordinator → replica | `Present` |
 //! | `Present`, `Probe` | replica in a failover → the primary, a witness | `Present` |
 
 use std::collections::BTreeMap;
@@ -32,6 +36,7 @@ use serde::{Deserialize, Serialize};
 
 use super::member::{MemberAnswer, MemberRequest};
 use super::raw::{Args, Raw};
+use super::transaction::{LockRequest, Round, SlotResponse, TransactionId};
 use crate::types::channel::ChannelKind;
 use crate::types::{Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Version, WallMillis};
 
@@ -194,6 +199,21 @@ pub enum Request<'a> {
     Await(AwaitedKeys<'a>),
     /// Who waits at this slot with this ticket is gone.
     Leave(Slot, Ticket),
+    /// Execute these requests of a transaction. Needs cluster level 2, like all that follow.
+    Round(Round),
+    /// Grant these locks when they are free.
+    WaitForLock {
+        /// The transaction.
+        id: TransactionId,
+        /// The slot of the keys.
+        slot: Slot,
+        /// The keys.
+        request: LockRequest,
+    },
+    /// Answer with the response for which this ticket was given.
+    Collect(u64),
+    /// The primary of this slot does not answer. Answer when you have taken over, or will not.
+    Failover(Slot),
 }
 
 /// The place of a command among those that wait: in the order in which they came to the cluster.
@@ -477,6 +497,10 @@ pub enum Response<'a> {
         /// happened.
         events: Raw<'a>,
     },
+    /// One response for each request of a round.
+    Round(Vec<SlotResponse>),
+    /// The request waits for locks. Its response is to be collected with this ticket.
+    Parked(u64),
 }
 
 impl Request<'_> {

@@ -17,3 +17,4 @@ pub mod message;
 pub mod raw;
 pub mod replication;
 pub mod snapshot;
+pub mod transaction;

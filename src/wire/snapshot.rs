@@ -14,7 +14,9 @@
 use bytes::BufMut;
 use thiserror::Error;
 
-use crate::types::{BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis, put_block};
+use crate::types::{
+    BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis, ledger_slot, put_block,
+};
 
 const STRING: u8 = 1;
 const STRING_EXPIRING: u8 = 2;
@@ -173,7 +175,8 @@ impl<'a> Reader<'a> {
             (unknown, _) => return Err(DecodeError::Kind(unknown)),
         };
         let key = self.bytes()?;
-        if key.first().is_none_or(|db| *db >= crate::types::Db::COUNT) {
+        let is_ledger = || matches!(kind, STRING | TOMBSTONE) && ledger_slot(key).is_some();
+        if key.first().is_none_or(|db| *db >= crate::types::Db::COUNT) && !is_ledger() {
             return Err(DecodeError::Range);
         }
         let body = match (kind, other) {

@@ -26,6 +26,7 @@ impl Commands for Work {
 pub(crate) fn scripts(text: &[u8]) {
     let (keys, arguments): ([&[u8]; 1], [&[u8]; 2]) = ([b"k"], [b"1", b"x"]);
     let call = Call {
+        random_seed: 0,
         text,
         keys: &keys,
         arguments: &arguments,

@@ -269,6 +269,7 @@ impl Source for MadeUp {
     fn status(&self) -> Status {
         let none = SocketAddr::from(([127, 0, 0, 1], 1));
         Status {
+            stalled_intent: None,
             node: NodeStatus {
                 id: "0f".into(),
                 name: "n1".into(),

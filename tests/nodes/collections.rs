@@ -66,7 +66,7 @@ fn values_of_every_type_are_the_same_at_every_node_and_outlive_one() {
 }
 
 #[test]
-fn commands_that_only_read_take_keys_of_any_slots() {
+fn commands_take_keys_of_any_slots_on_the_client_port() {
     let cluster = Cluster::started(2, &[]);
     let mut client = cluster.client(0);
     run(&mut client, "sadd a 1 2 3\nsadd b 2 3 4\nsadd c 3\nzadd z 1 x 5 3\nset text x");
@@ -76,8 +76,7 @@ fn commands_that_only_read_take_keys_of_any_slots() {
     assert_eq!(run(&mut other, "sdiff a c none"), array(&["1", "2"]));
     assert_eq!(run(&mut other, "zunion 2 z c withscores"), array(&["x", "1", "3", "6"]));
     assert!(format!("{:?}", run(&mut other, "sunion a text")).contains("WRONGTYPE"));
-    // What stores something must do so as a whole.
-    assert!(format!("{:?}", run(&mut other, "sinterstore d a b")).contains("CROSSSLOT"));
+    assert_eq!(run(&mut other, "sinterstore d a b"), Reply::Int(2));
     let mut cluster_client = Client::connect(cluster.nodes[1].address("cluster"));
     assert!(format!("{:?}", run(&mut cluster_client, "sinter a b")).contains("CROSSSLOT"));
 }

@@ -14,6 +14,7 @@ mod eviction;
 mod example;
 mod failover;
 mod journal;
+mod locks;
 #[path = "../support/memory_backend.rs"]
 mod memory_backend;
 mod oracle;

@@ -166,9 +166,8 @@ fn a_long_script_may_find_its_key_by_itself() {
     assert!(text(&reply).contains("published too much"), "{reply:?}");
 }
 
-/// Its keys may belong to another node than the watched ones, so nothing could compare them.
 #[test]
-fn a_script_does_not_run_in_a_transaction_that_watches_another_slot() {
+fn a_script_runs_in_a_transaction_that_watches_another_slot() {
     let cluster = Cluster::started(2, &[]);
     let mut client = cluster.client(0);
     let script = ["eval", "return redis.call('incr', KEYS[1])", "1", "n"];
@@ -178,8 +177,8 @@ fn a_script_does_not_run_in_a_transaction_that_watches_another_slot() {
         assert_eq!(client.run(&script), Reply::Simple("QUEUED".into()));
         client.run(&["exec"])
     };
-    assert!(text(&exec(&["watch", "other"])).contains("while keys are watched"));
-    assert_eq!(exec(&["select", "0"]), Reply::Array(Some(vec![Reply::Int(1)])));
+    assert_eq!(exec(&["watch", "other"]), Reply::Array(Some(vec![Reply::Int(1)])));
+    assert_eq!(exec(&["select", "0"]), Reply::Array(Some(vec![Reply::Int(2)])));
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn a_transaction_does_not_run_once_a_watched_key_has_changed() {
 
 /// One transfer between two accounts; `false` if the connection has to be made anew.
 fn transfer(client: &mut Client, from: usize, to: usize) -> std::io::Result<()> {
-    let (from, to) = (format!("{{bank}}{from}"), format!("{{bank}}{to}"));
+    let (from, to) = (format!("account:{from}"), format!("account:{to}"));
     client.try_run(&["watch", &from, &to])?;
     let balances = [client.try_run(&["get", &from])?, client.try_run(&["get", &to])?];
     let [Some(less), Some(more)] = balances.map(|it| it.text().and_then(|it| it.parse().ok()))
@@ -101,7 +101,7 @@ fn transfer(client: &mut Client, from: usize, to: usize) -> std::io::Result<()> 
 
 /// What all accounts have together; `None` while they cannot be read.
 fn sum(client: &mut Client) -> Option<i64> {
-    let names: Vec<String> = (0..ACCOUNTS).map(|account| format!("{{bank}}{account}")).collect();
+    let names: Vec<String> = (0..ACCOUNTS).map(|account| format!("account:{account}")).collect();
     let command = [vec!["mget".to_owned()], names].concat();
     let Ok(Reply::Array(Some(balances))) = client.try_run(&command) else { return None };
     balances.iter().map(|balance| balance.text()?.parse::<i64>().ok()).sum()
@@ -128,7 +128,7 @@ fn transfers_keep_their_sum_at_every_node_through_a_kill() {
     cluster.wait_settled(3);
     let mut first = cluster.client(0);
     for account in 0..ACCOUNTS {
-        assert_eq!(first.run(&["set", &format!("{{bank}}{account}"), "100"]), ok());
+        assert_eq!(first.run(&["set", &format!("account:{account}"), "100"]), ok());
     }
     let over = Arc::new(AtomicBool::new(false));
     // The transfers or sums that each thread has completed.

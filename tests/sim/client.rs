@@ -95,7 +95,7 @@ impl Client {
     }
 }
 
-fn request(args: &[&str]) -> String {
+pub(crate) fn request(args: &[&str]) -> String {
     let bulks: Vec<String> =
         args.iter().map(|arg| format!("${}\r\n{arg}\r\n", arg.len())).collect();
     format!("*{}\r\n{}", args.len(), bulks.concat())

@@ -19,6 +19,7 @@
 //! - commands that one client sends together run in their order (`pipeline`);
 //! - a client that keeps values itself is told when they change (`keeper`);
 //! - elements of queues are taken once, in their order, by workers that wait for them (`workers`);
+//! - transactions over untagged keys are applied whole and once (`bank`);
 //! - a client that has waited through all troubles is woken at once (`sleepers`);
 //! - a large set keeps its members while it travels in parts (`members`);
 //! - copies with the same version have the same content;
@@ -37,6 +38,7 @@
 #![expect(clippy::panic, reason = "a world whose promise was broken has failed")]
 
 mod apart;
+mod bank;
 mod client;
 mod entropy;
 mod faults;
@@ -143,7 +145,9 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_broken_rule_is_found() {
-    let results = side_by_side(&Rule::ALL, |rule| {
+    // The other rules of transactions matter only between two particular messages.
+    let of_transactions = [Rule::ReadsWait, Rule::WritesWait, Rule::MgetAge, Rule::Recovery];
+    let results = side_by_side(&[&Rule::ALL[..], &of_transactions].concat(), |rule| {
         let order = |seed| {
             let order = Order::of_seed(seed).without(*rule);
             match rule {
@@ -156,6 +160,10 @@ fn a_broken_rule_is_found() {
                 Rule::OwnTime => order.with_script(stories::wrong_clocks()),
                 Rule::PartsFollowChanges | Rule::CallsAway => order.with_script(stories::comings()),
                 Rule::PausedIsAwaited | Rule::Custody => order.with_script(stops::needing(*rule)),
+                _ if of_transactions.contains(rule) => {
+                    let order = Order::of_seed(seed * world::BANK_EVERY).without(*rule);
+                    order.with_script(stories::comings())
+                }
                 _ => order,
             }
         };

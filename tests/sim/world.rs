@@ -29,7 +29,7 @@ use super::keeper::Keeper;
 use super::pipeline::{Model, Step};
 use super::story::{Claims, Counts, Story, Told};
 use super::workers::work;
-use super::{members, sleepers, story, workers};
+use super::{bank, members, sleepers, story, workers};
 
 /// As many at each of the first nodes.
 const CLIENTS: usize = 2 * FIRST_NODES;
@@ -37,6 +37,8 @@ const CLIENTS: usize = 2 * FIRST_NODES;
 const KEEPER_EVERY: u64 = 4;
 /// In one of so many there are workers who take elements from queues.
 const WORKERS_EVERY: u64 = 3;
+/// In one of so many there are transactions over several slots.
+pub(crate) const BANK_EVERY: u64 = 3;
 const CLIENT_PORT: u16 = 6379;
 const CLUSTER_PORT: u16 = 16_379;
 const PEER_PORT: u16 = 7401;
@@ -261,6 +263,10 @@ impl World {
         }
         if self.seed % WORKERS_EVERY == 1 {
             sim.client("workers", work_and_check(self.seed, self.stage.clone()));
+        }
+        if self.seed.is_multiple_of(BANK_EVERY) && !self.script.first_level {
+            let is_whole = self.script.is_whole();
+            sim.client("bank", trade_and_check(self.seed, is_whole, self.stage.clone()));
         }
         let stage = Arc::clone(&self.stage);
         sim.client("end", async move {
@@ -758,20 +764,44 @@ async fn keep_and_check(seed: u64, stage: SharedStage) -> Result<(), Box<dyn std
 async fn work_and_check(seed: u64, stage: SharedStage) -> Result<(), Box<dyn std::error::Error>> {
     let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
     let (nodes, over) = (|| (0..FIRST_NODES).map(address).collect(), || on(&stage).checking);
-    let settled = async || {
-        while !over() {
-            tokio::time::sleep(Duration::from_millis(LOOK_EVERY)).await;
-        }
-        tokio::time::sleep(STRAGGLING).await;
-        let node = on(&stage).wanted.iter().next().copied().expect("a node is left");
-        address(node)
-    };
+    let settled = || settled_node(&stage);
     tokio::join!(
         work(seed, nodes(), over, settled()),
         members::change(nodes(), over, settled()),
         sleepers::wait(nodes(), settled()),
     );
     Ok(())
+}
+
+/// Runs transactions until told to stop, then checks what they have left.
+async fn trade_and_check(
+    seed: u64,
+    is_whole: bool,
+    stage: SharedStage,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
+    let (nodes, over) = ((0..FIRST_NODES).map(address).collect(), || on(&stage).checking);
+    bank::trade(seed, nodes, is_whole, over, settled_node(&stage)).await;
+    let is_guarded = |node: &Arc<Shared>| {
+        !node.store().slots_where(chickadee::store::SlotHeader::is_guarded).is_empty()
+    };
+    for _ in 0..STRAGGLING.as_millis() / u128::from(LOOK_EVERY) {
+        if !on(&stage).running.values().any(is_guarded) {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(LOOK_EVERY)).await;
+    }
+    panic!("a lock or an intent stays");
+}
+
+/// Waits until the world has settled and no command is in flight. Returns the address of a node.
+async fn settled_node(stage: &SharedStage) -> SocketAddr {
+    while !on(stage).checking {
+        tokio::time::sleep(Duration::from_millis(LOOK_EVERY)).await;
+    }
+    tokio::time::sleep(STRAGGLING).await;
+    let node = on(stage).wanted.iter().next().copied().expect("a node is left");
+    SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT)
 }
 
 /// What a client sends many commands at a time.

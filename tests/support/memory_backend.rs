@@ -169,7 +169,7 @@ impl Backend for Memory {
     }
 
     fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
-        let Transaction { commands, watched, proto, port, room } = transaction;
+        let Transaction { commands, watched, proto, port, room, .. } = transaction;
         let memory = self.clone();
         Box::pin(async move {
             let (mut out, turns) = (Vec::new(), Arc::default());

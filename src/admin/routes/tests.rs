@@ -51,6 +51,7 @@ fn address(port: u16) -> std::net::SocketAddr {
 impl Source for FakeNode {
     fn status(&self) -> Status {
         Status {
+            stalled_intent: None,
             node: NodeStatus {
                 id: "01".into(),
                 name: "n1".into(),

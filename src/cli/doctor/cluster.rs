@@ -103,6 +103,25 @@ pub(super) fn members(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
+/// Names a transaction that the node cannot resolve.
+pub(super) fn transactions(facts: &Facts) -> Vec<Finding> {
+    let intent = facts.node.as_ref().and_then(|node| node.status.stalled_intent.as_ref());
+    let Some(intent) = intent else { return Vec::new() };
+    vec![Finding::fail(
+        "transactions",
+        format!(
+            "an intent in slot {} has been unresolved for {}: commands on its keys fail",
+            intent.slot,
+            span(intent.age_seconds)
+        ),
+        format!(
+            "its outcome is kept in slot {}: make sure that {} run and can be reached",
+            intent.home_slot,
+            intent.home_nodes.join(" and ")
+        ),
+    )]
+}
+
 /// What the cluster was formed with counts, whatever the settings say later.
 pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "cluster facts";
@@ -315,7 +334,7 @@ mod tests {
     use super::super::Level::{Fail, Ok, Warn};
     use super::super::facts::{good, good_node, member};
     use super::*;
-    use crate::admin::status::ClusterLevel;
+    use crate::admin::status::{ClusterLevel, StalledIntent};
 
     /// Good facts with a node that was changed.
     fn with(change: impl FnOnce(&mut NodeFacts)) -> Facts {
@@ -333,6 +352,16 @@ mod tests {
         assert_eq!(node(&with(|_| {}))[0].level, Ok);
         assert_eq!(node(&good())[0].level, Ok, "there need not be one yet");
         assert!(members(&good()).is_empty() && clocks(&good()).is_empty());
+    }
+
+    #[test]
+    fn an_unresolved_intent_is_named_with_the_nodes_that_know_its_outcome() {
+        assert!(transactions(&with(|_| {})).is_empty());
+        let home_nodes = vec!["n2".to_owned(), "n3".to_owned()];
+        let intent = StalledIntent { slot: 5, home_slot: 9, home_nodes, age_seconds: 30.0 };
+        let found = transactions(&with(|node| node.status.stalled_intent = Some(intent)));
+        assert_eq!(found[0].level, Fail);
+        assert!(format!("{found:?}").contains("slot 9: make sure that n2 and n3"), "{found:?}");
     }
 
     #[test]

@@ -241,6 +241,7 @@ mod made_up {
 
     fn status(number: u16) -> Status {
         Status {
+            stalled_intent: None,
             node: NodeStatus {
                 id: format!("{number:032x}"),
                 name: format!("n{number}"),

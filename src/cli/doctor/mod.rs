@@ -95,6 +95,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     cluster::zones,
     cluster::memory_per_weight,
     cluster::largest_value,
+    cluster::transactions,
     cluster::versions,
     cluster::level,
 ];

@@ -22,7 +22,7 @@ use crate::peers::{Answer, Served};
 use crate::resp::Proto;
 use crate::store::{Access, KeyPlace};
 use crate::tasks::{BoxFuture, lock};
-use crate::types::{NodeId, WallMillis};
+use crate::types::{NodeId, Slot, WallMillis};
 use crate::wire::bundle::{parts, put};
 use crate::wire::message::{HEAD_MAX, Request, Response, Run};
 use crate::wire::raw::Raw;
@@ -213,6 +213,8 @@ struct Answering {
     /// Writes that count once copies have acknowledged them, with the numbers of their parts.
     written: Vec<Awaited>,
     numbers: Vec<(usize, Proto)>,
+    /// Slots in which a command could not wait for a lock. Later ones must not overtake it.
+    refused: Vec<Slot>,
 }
 
 impl Cache {
@@ -255,7 +257,7 @@ impl Cache {
         place: Option<&KeyPlace>,
         answering: &mut Answering,
     ) {
-        let Answering { out, rooms, written, numbers } = answering;
+        let Answering { out, rooms, written, numbers, refused } = answering;
         let mut room = None;
         put(out, |out| {
             let Some((row, run)) =
@@ -267,7 +269,12 @@ impl Cache {
             let start = out.len();
             out.push(REPLY);
             let operation = Operation { row, run, now, place };
-            let response = match self.run_behind(operation, out, &mut room) {
+            let executed = if refused.contains(&run.slot) {
+                Executed::Crowded
+            } else {
+                self.run_behind(operation, out, &mut room)
+            };
+            let response = match executed {
                 Executed::Done => return,
                 Executed::Waiting(awaited) => {
                     written.push(awaited);
@@ -276,6 +283,11 @@ impl Cache {
                 Executed::NotPrimary(hint) => Response::NotPrimary(hint),
                 Executed::Crowded => Response::Crowded,
                 Executed::Long => Response::Long,
+                Executed::Locked => {
+                    let ticket = self.issue_ticket(|| self.park_command(run));
+                    refused.extend(ticket.is_none().then_some(run.slot));
+                    ticket.map_or(Response::Crowded, Response::Parked)
+                }
             };
             out.truncate(start);
             out.push(RESPONSE);

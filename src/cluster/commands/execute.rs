@@ -6,9 +6,10 @@ use crate::cluster::copies::eviction::{needs_memory, room_for};
 use crate::cluster::copies::group::Group;
 use crate::cluster::copies::link::ToDrive;
 use crate::cluster::copies::quorum::Awaited;
+use crate::cluster::transaction::Access;
 use crate::cluster::view::View;
 use crate::cluster::{Cache, Shared};
-use crate::command::{Row, transaction};
+use crate::command::{Row, parse, transaction};
 use crate::limits::{LANE_PAYLOAD_MAX, ROOM_TRIES_MAX};
 use crate::resp::{Encoder, Grows, errors};
 use crate::store::{KeyPlace, Shard, SlotHeader};
@@ -28,8 +29,10 @@ pub(in crate::cluster) enum Executed {
     NotPrimary(Option<PrimaryHint>),
     /// Not executed: other commands have the memory that it takes.
     Crowded,
-    /// Not executed: a script that takes longer than a moment, or has to wait for another one.
+    /// Not executed: a script that takes longer than a moment, or keeps meeting other writes.
     Long,
+    /// Not executed: it has to wait in the slot's queue for a transaction.
+    Locked,
 }
 
 /// An operation that this node is to execute.
@@ -99,8 +102,8 @@ impl Shared {
     fn read(&self, operation: Operation<'_, '_>, reply: ReplyTo<'_>) -> Executed {
         let Operation { row, run, .. } = operation;
         let mut shard = self.store.lock(run.slot);
-        if let Some(elsewhere) = self.elsewhere(shard.header(run.slot), row, run) {
-            return elsewhere;
+        if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
+            return obstacle;
         }
         SlotKeyspace::new(self, &mut shard, operation).run(row, run, reply);
         Executed::Done
@@ -143,8 +146,8 @@ impl Shared {
                 // The replicas by the view of this moment. If a view was published before this lock
                 // was taken, its repair has compared only what was written before.
                 let view = self.view.load();
-                if let Some(elsewhere) = self.elsewhere(shard.header(run.slot), row, run) {
-                    return elsewhere;
+                if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
+                    return obstacle;
                 }
                 let mut keyspace = SlotKeyspace::new(self, &mut shard, operation);
                 keyspace.room = room;
@@ -183,16 +186,43 @@ impl Shared {
         })
     }
 
+    /// Returns why this node cannot execute an operation now, if it cannot.
+    #[inline]
+    fn obstacle(&self, shard: &mut Shard, row: &Row, run: &Run<'_>) -> Option<Executed> {
+        self.obstacle_for(shard, row, run, || {
+            transaction::steps(row, run.db, &run.args).flat_map(|step| {
+                let access = if step.row.is_write() { Access::Write } else { Access::Read };
+                parse::keys(step.row, step.args).map(move |name| (name, access))
+            })
+        })
+    }
+
+    /// The same for an operation that accesses these keys.
+    #[inline]
+    pub(in crate::cluster) fn obstacle_for<'k, K: Iterator<Item = (&'k [u8], Access)>>(
+        &self,
+        shard: &mut Shard,
+        row: &Row,
+        run: &Run<'_>,
+        keys: impl FnOnce() -> K,
+    ) -> Option<Executed> {
+        let header = shard.header(run.slot);
+        let elsewhere = self.elsewhere(header, row, run);
+        if elsewhere.is_some() || !header.is_guarded() {
+            return elsewhere;
+        }
+        // A replica has no queue. It refuses a read, which then waits for the next primary.
+        let is_primary = header.copy.is_primary();
+        self.is_blocked(shard, run.slot, keys()).then(|| {
+            if is_primary { Executed::Locked } else { Executed::NotPrimary(self.hint(run.slot)) }
+        })
+    }
+
     /// The answer if this node may not execute the operation. Either it is not the primary, or its
     /// term is not the one that the coordinator knows. Under that term it may have refused an
     /// earlier command.
     #[inline]
-    pub(in crate::cluster) fn elsewhere(
-        &self,
-        header: &SlotHeader,
-        row: &Row,
-        run: &Run<'_>,
-    ) -> Option<Executed> {
+    fn elsewhere(&self, header: &SlotHeader, row: &Row, run: &Run<'_>) -> Option<Executed> {
         let may_read = run.failover
             && !row.is_write()
             && header.copy.is_in_sync()

@@ -9,11 +9,13 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::copies::eviction::args_len;
 use crate::cluster::copies::quorum::{Awaited, acknowledgements};
+use crate::cluster::transaction::Program;
 use crate::cluster::{Cache, CommandCall, Started};
 use crate::command::parse::keys;
-use crate::command::{Merge, Row};
+use crate::command::{Merge, Row, aged};
 use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
 use crate::tasks::BoxFuture;
+use crate::types::Instant;
 
 use super::call::run_of;
 use super::merged::Merged;
@@ -31,6 +33,10 @@ struct FanOut {
     under_way: FuturesUnordered<Join<Ready<Vec<usize>>, BoxFuture<'static, Bytes>>>,
     /// Parts that were written here.
     written: Vec<Awaited>,
+    /// The row of the parts.
+    row: &'static Row,
+    /// When a read began that must not see half of a transaction.
+    began: Option<Instant>,
 }
 
 impl Cache {
@@ -47,6 +53,11 @@ impl Cache {
         let total = keys(call.row, call.args).count();
         let mut merged = Merged::new(merge, total, call.proto, call.room);
         let (under_way, mut written) = (FuturesUnordered::new(), Vec::new());
+        let aged = aged::row_for(call.row).filter(|_| total > 1 && self.shared.has_transactions());
+        let (row, began) = (aged.unwrap_or(call.row), aged.map(|_| self.shared.clock.now()));
+        if aged.is_some() {
+            merged.expect_ages();
+        }
         let arg = |at| call.args.get(at).copied().unwrap_or_default();
         while under_way.len() < FAN_OUT_MAX
             && parts.given() < FAN_OUT_STEP
@@ -57,7 +68,7 @@ impl Cache {
                 return self.start_run(call, run_of(call, part.slot), out);
             }
             let call =
-                CommandCall { args: &part.args, room: merged.room(), bundles: None, ..*call };
+                CommandCall { row, args: &part.args, room: merged.room(), bundles: None, ..*call };
             let mut reply = Vec::new();
             match self.start_run(&call, run_of(&call, part.slot), &mut reply) {
                 Started::Done => merged.add(&part.places, reply.into()),
@@ -71,18 +82,30 @@ impl Cache {
         }
         let slots = parts.slots().filter(|_| !is_in_vain(call.row, &merged));
         let turns: Vec<Turn> = slots.map(|slot| call.turns.join(slot, None)).collect();
-        if under_way.is_empty() && written.is_empty() && turns.is_empty() {
+        if under_way.is_empty()
+            && written.is_empty()
+            && turns.is_empty()
+            && !self.is_torn(began, &merged)
+        {
             merged.encode(out);
             return Started::Done;
         }
-        self.end_fan_out(call, FanOut { parts, turns, merged, under_way, written })
+        self.end_fan_out(call, FanOut { parts, turns, merged, under_way, written, row, began })
+    }
+
+    /// Returns whether the parts of a read may have seen half of a transaction.
+    fn is_torn(&self, began: Option<Instant>, merged: &Merged) -> bool {
+        began
+            .zip(merged.ledger_age())
+            .is_some_and(|(began, age)| self.shared.may_be_torn(began, age))
     }
 
     /// Starts the other parts as the first ones end, and waits for all.
     fn end_fan_out(&self, call: &CommandCall<'_>, fan_out: FanOut) -> Started {
-        let FanOut { mut parts, turns, mut merged, mut under_way, written } = fan_out;
-        let (cache, CommandCall { row, db, proto, port, .. }) = (self.clone(), *call);
-        let later = (!turns.is_empty()).then(|| Copied::of(call.args));
+        let FanOut { mut parts, turns, mut merged, mut under_way, written, row, began } = fan_out;
+        let (cache, CommandCall { row: whole, db, proto, port, room, .. }) = (self.clone(), *call);
+        let later = (!turns.is_empty() || began.is_some()).then(|| Copied::of(call.args));
+        let connection = Arc::clone(call.turns);
         // Until the parts are started that the arguments belong to.
         let mut held =
             later.as_ref().and_then(|_| self.shared.workspace.charge(args_len(call.args)));
@@ -112,6 +135,11 @@ impl Cache {
                 } else {
                     break;
                 }
+            }
+            if let Some(args) = later.filter(|_| cache.is_torn(began, &merged)) {
+                drop((merged, held));
+                let program = Program { row: whole, db, args: args.into_args(), proto, room };
+                return cache.run_transaction(program, &connection).await;
             }
             acknowledgements(&written).await;
             let unknown = written.iter().filter_map(|write| cache.unknown_outcome(write, proto));

@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use crate::cluster::copies::group::Group;
 use crate::cluster::copies::link::ToDrive;
 use crate::cluster::copies::quorum::Awaited;
 use crate::cluster::view::View;
@@ -14,7 +13,6 @@ use crate::cluster::{Cache, Port, Shared};
 use crate::resp::errors;
 use crate::types::{Db, Slot, SlotSet, Version};
 use crate::wire::message::{Request, Response};
-use crate::wire::replication::{Happened, Item};
 
 /// The pause before a flush is repeated.
 const FLUSH_PAUSE: Duration = Duration::from_millis(100);
@@ -129,7 +127,8 @@ impl Cache {
             if !header.copy.is_primary() || shared.refusal(slot).is_some() {
                 continue;
             }
-            if is_whole && header.is_flushed(db) && shared.is_copied(&view, slot) {
+            let is_empty = header.is_flushed(db) && !header.is_guarded();
+            if is_whole && is_empty && shared.is_copied(&view, slot) {
                 flushed.insert(slot);
                 continue;
             }
@@ -137,11 +136,9 @@ impl Cache {
             let clock = shard.clock_mut().tick(wall, 0);
             let origin = shared.options.me.tag();
             let version = Version { term: term.counter.max(newest), clock, origin };
-            shard.set_floor(slot, db, version);
+            let mut group = shared.flush_slot(&mut shard, slot, db, version);
             shared.events.note_all();
             shared.waits.all_gone();
-            let happened = Happened::Floor { db, version };
-            let mut group = Group::of(&Item { slot, term, happened });
             group.end(shard.header_mut(slot).copy.count_write());
             match shared.queue_write(&view, &shard, slot, &group, &mut to_drive) {
                 Some(awaited) => waiting.push((slot, awaited)),

@@ -6,8 +6,11 @@ use crate::cluster::Cache;
 use crate::cluster::workspace::Room;
 use crate::command::{Id, Row, transaction};
 use crate::limits::LANE_PAYLOAD_MAX;
+use crate::peers::Served;
 use crate::wire::message::{HEAD_MAX, Response, Run};
+use crate::wire::raw::Raw;
 
+use super::call::proto_of;
 use super::execute::{Executed, Operation, ReplyTo};
 
 /// Bytes for which a reply is made ready: most are shorter.
@@ -51,6 +54,34 @@ impl Cache {
         };
         let executed = self.run_here(operation, ReplyTo { out, grows: Some(&mut grows) });
         if is_crowded { Executed::Crowded } else { executed }
+    }
+
+    /// Returns the response to a peer's operation, which waits for acknowledgements or locks.
+    pub(in crate::cluster) fn respond(
+        &self,
+        executed: Executed,
+        reply: Bytes,
+        run: &Run<'_>,
+    ) -> Served {
+        let response = match executed {
+            Executed::Done => return Served::Now(reply),
+            Executed::NotPrimary(hint) => Response::NotPrimary(hint),
+            Executed::Crowded => Response::Crowded,
+            Executed::Long => Response::Long,
+            Executed::Locked => return self.serve_parked(|| self.park_command(run)),
+            Executed::Waiting(awaited) => {
+                let (cache, proto) = (self.clone(), proto_of(run));
+                let deadline = cache.shared.clock.now() + awaited.patience();
+                return Served::Later(Box::pin(async move {
+                    awaited.decided(|| cache.shared.clock.now() >= deadline).await;
+                    match cache.unknown_outcome(&awaited, proto) {
+                        Some(text) => Response::Reply(Raw(&text)).encode(),
+                        None => reply,
+                    }
+                }));
+            }
+        };
+        Served::Now(response.encode())
     }
 
     /// Executes a peer's operation. The reply takes room here until it is sent.

@@ -3,9 +3,11 @@
 //! Values are never decoded: each stays the piece of its part's reply that it came in, and is
 //! copied once, into the reply for the client.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
-use crate::command::Merge;
+use crate::command::{Merge, aged};
 use crate::limits::REPLY_ROOM_MIN;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
 
@@ -20,6 +22,10 @@ pub(in crate::cluster) struct Merged {
     answer: Answer,
     /// Bytes that the parts may still answer.
     room: usize,
+    /// Whether the replies begin with the age of their slot's ledger.
+    has_ages: bool,
+    /// The lowest of those ages, in milliseconds.
+    ledger_age: Option<u64>,
 }
 
 enum Answer {
@@ -37,7 +43,17 @@ impl Merged {
             Merge::Array => Answer::Values(vec![Bytes::new(); total]),
             Merge::Ok => Answer::Ok,
         };
-        Self { proto, answer, room: room.max(REPLY_ROOM_MIN) }
+        Self { proto, answer, room: room.max(REPLY_ROOM_MIN), has_ages: false, ledger_age: None }
+    }
+
+    /// Expects replies of the rows in `command::aged`.
+    pub(in crate::cluster) const fn expect_ages(&mut self) {
+        self.has_ages = true;
+    }
+
+    /// Returns the age of the youngest ledger among the slots of the parts.
+    pub(in crate::cluster) fn ledger_age(&self) -> Option<Duration> {
+        self.ledger_age.filter(|_| !self.has_failed()).map(Duration::from_millis)
     }
 
     /// Bytes that the parts may still answer.
@@ -55,6 +71,8 @@ impl Merged {
         if self.has_failed() {
             return;
         }
+        let (age, reply) = if self.has_ages { aged::split_reply(reply) } else { (None, reply) };
+        self.ledger_age = self.ledger_age.into_iter().chain(age).min();
         if reply.starts_with(b"-") {
             self.answer = Answer::Failed(reply);
         } else if let Err(text) = self.merge(places, &reply) {

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!  start ─┬─► walk · flush · publish                     all nodes are asked
-//!         ├─► fanout · script · blocked · transaction    more than one operation
+//!         ├─► fanout · script · blocked · exec           more than one operation
 //!         ▼            │
-//!       gather: are the keys of one slot?
+//!       are the keys of one slot? ── no ──► cluster::transaction
 //!         ▼            ▼
 //!       send: one operation on one slot
 //!         ├── route: this node ─────────► here ─► execute ─► keyspace    under the slot's lock
@@ -37,7 +37,6 @@ pub(super) mod keyspace;
 // Commands over many slots, or all nodes.
 pub(super) mod fanout;
 pub(super) mod flush;
-pub(super) mod gather;
 pub(super) mod merged;
 pub(super) mod parts;
 pub(super) mod publish;
@@ -45,7 +44,10 @@ pub(super) mod walk;
 
 // More than one command, and more than one moment.
 pub(super) mod blocked;
+pub(super) mod exec;
 pub(super) mod script;
-pub(super) mod transaction;
 pub(super) mod waits;
 pub(super) mod watch;
+
+// Keys of several slots in a cluster that has not been upgraded.
+mod level_one;

@@ -18,7 +18,7 @@ impl Cache {
 
     /// Whether a write has its acknowledgements, after it was waited for; or why its outcome is not
     /// known.
-    fn outcome_of(&self, awaited: &Awaited) -> Result<(), &'static str> {
+    pub(in crate::cluster) fn outcome_of(&self, awaited: &Awaited) -> Result<(), &'static str> {
         match awaited.verdict() {
             Some(Verdict::Enough) => Ok(()),
             Some(Verdict::Short) => {

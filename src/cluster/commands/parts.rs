@@ -1,5 +1,7 @@
 //! The parts of a command on keys of several slots. Each has keys of one slot, and not too many.
 
+use bytes::Bytes;
+
 use crate::command::Row;
 use crate::command::parse::keys;
 use crate::limits::FAN_OUT_STEP;
@@ -81,6 +83,12 @@ impl Copied {
             end
         });
         Self { ends: ends.collect(), bytes }
+    }
+
+    /// Returns all arguments.
+    pub(in crate::cluster) fn into_args(self) -> Vec<Bytes> {
+        let (bytes, mut start) = (Bytes::from(self.bytes), 0);
+        self.ends.iter().map(|end| bytes.slice(std::mem::replace(&mut start, *end)..*end)).collect()
     }
 
     /// An argument; empty if there is none at this place.

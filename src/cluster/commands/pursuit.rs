@@ -71,6 +71,8 @@ pub(in crate::cluster) enum Tried {
     Crowded,
     /// Not executed there yet: a script that takes longer than a call does.
     Long,
+    /// It waits there for a lock. Its response is to be collected with this ticket.
+    Parked(u64),
     Failed(CallError),
 }
 
@@ -81,6 +83,7 @@ impl Tried {
             Ok(Some(Response::NotPrimary(hint))) => Self::Elsewhere(hint),
             Ok(Some(Response::Crowded)) | Err(CallError::Busy) => Self::Crowded,
             Ok(Some(Response::Long)) => Self::Long,
+            Ok(Some(Response::Parked(ticket))) => Self::Parked(ticket),
             Ok(_) => Self::Failed(CallError::not_understood()),
             Err(error) => Self::Failed(error),
         }
@@ -129,7 +132,7 @@ impl Cache {
     /// Whether a node answers a ping. A write that asks for a failover may take a second, and
     /// cannot be called back. So it is sent only to a node that is there: the primary may be well,
     /// and silent because it waits for this very node.
-    async fn answers_ping(&self, node: NodeId) -> bool {
+    pub(in crate::cluster) async fn answers_ping(&self, node: NodeId) -> bool {
         let answers = self.answers_of(node);
         let answer = self.call(node, &Request::Present.encode(), false, Duration::ZERO).await;
         self.note_call(node, answers, &answer);
@@ -165,6 +168,9 @@ impl Pursuit {
     pub(in crate::cluster) async fn go_on(mut self, mut last: Option<(Target, Tried)>) -> Bytes {
         let (mut has_turn, mut needs_primary) = (false, false);
         loop {
+            if let Some((asked, Tried::Parked(ticket))) = last {
+                last = Some((asked, self.collect(asked, ticket).await));
+            }
             let was_sent = last.is_some();
             let failed_at = match &last {
                 Some((asked, Tried::Failed(_))) => asked.node,
@@ -211,6 +217,24 @@ impl Pursuit {
         }
     }
 
+    /// Waits for the response of a command that waits for a lock at another node.
+    async fn collect(&mut self, asked: Target, ticket: u64) -> Tried {
+        let Some(node) = asked.node else { return Tried::Elsewhere(None) };
+        let (since, answers) = (self.cache.shared.clock.now(), self.cache.answers_of(node));
+        let answer = self.cache.collect(node, ticket).await;
+        self.note_lock_wait(since);
+        self.read_answer(asked, answers, answer)
+    }
+
+    /// Notes a wait for a lock, which does not count against the command's timeout.
+    fn note_lock_wait(&mut self, since: Instant) {
+        let waited = self.cache.shared.clock.now().saturating_since(since);
+        self.deadline += waited;
+        if let Some(Request::Run(run)) = Request::decode(&self.request) {
+            self.turn.turns().note_lock_wait(waited, self.row, &run.args);
+        }
+    }
+
     /// What to do after a try: to answer the client, or to go on, at a certain node if one is
     /// given.
     fn handle_tried(&mut self, asked: Target, tried: Tried) -> ControlFlow<Bytes, Option<Target>> {
@@ -233,7 +257,7 @@ impl Pursuit {
                     return ControlFlow::Break(self.fail(&error.to_string()));
                 }
             }
-            Tried::Failed(_) => {}
+            Tried::Failed(_) | Tried::Parked(_) => {}
         }
         ControlFlow::Continue(None)
     }
@@ -287,13 +311,12 @@ impl Pursuit {
     }
 
     /// Asks the other members of the replica set for a read.
-    async fn try_replicas(&self, asked: NodeId) -> Option<Bytes> {
+    async fn try_replicas(&mut self, asked: NodeId) -> Option<Bytes> {
         let view = self.cache.view();
-        for placed in view.replica_set(self.slot) {
-            if placed.node == asked || placed.standing == Standing::Gone {
-                continue;
-            }
-            let target = Target { node: Some(placed.node), term: 0, failover: true };
+        let others = view.replica_set(self.slot).filter(|it| it.standing != Standing::Gone);
+        let others: Vec<NodeId> = others.map(|it| it.node).filter(|it| *it != asked).collect();
+        for node in others {
+            let target = Target { node: Some(node), term: 0, failover: true };
             if let Tried::Reply(reply) = self.try_at(target).await {
                 return Some(reply);
             }
@@ -301,7 +324,7 @@ impl Pursuit {
         None
     }
 
-    async fn try_at(&self, target: Target) -> Tried {
+    async fn try_at(&mut self, target: Target) -> Tried {
         let Some(node) = target.node else { return Tried::Elsewhere(None) };
         let fails_over = target.failover && self.row.is_write();
         if node == self.cache.shared.options.me {
@@ -311,20 +334,15 @@ impl Pursuit {
                     return Tried::Elsewhere(None);
                 }
             }
-            let mut out = Vec::new();
-            let mut executed = self.run_here(target.failover, &mut out);
-            if matches!(executed, Executed::Long) {
-                let request = self.request.clone();
-                (executed, out) = self.cache.run_script_patiently(request, true).await;
-            }
-            return self.finish_here(executed, out).await;
+            return self.try_here(target.failover).await;
         }
         if fails_over && (!self.cache.answers_ping(node).await || self.is_over()) {
             return Tried::Elsewhere(None);
         }
         let request = self.addressed(target);
         let answers = self.cache.answers_of(node);
-        let longer = if self.is_long { self.cache.longest_script() } else { Duration::ZERO };
+        let longer =
+            if self.is_long { self.cache.shared.transaction_timeout() } else { Duration::ZERO };
         let answer = self.cache.call(node, &request, fails_over, self.transfer + longer).await;
         self.read_answer(target, answers, answer)
     }
@@ -340,15 +358,6 @@ impl Pursuit {
             }
             _ => self.request.clone(),
         }
-    }
-
-    fn run_here(&self, failover: bool, out: &mut Vec<u8>) -> Executed {
-        let Some(Request::Run(run)) = Request::decode(&self.request) else {
-            return Executed::NotPrimary(None);
-        };
-        let (row, run) = (self.row, &Run { failover, term: 0, ..run });
-        let now = self.cache.shared.clock.wall();
-        self.cache.run_here(Operation { row, run, now, place: None }, out.into())
     }
 
     /// Reads a node's answer. `answers` is how many the node had given when it was asked.
@@ -369,17 +378,44 @@ impl Pursuit {
         }
     }
 
-    async fn finish_here(&self, executed: Executed, out: Vec<u8>) -> Tried {
-        match executed {
+    async fn try_here(&mut self, failover: bool) -> Tried {
+        let (cache, request, mut out) = (self.cache.clone(), self.request.clone(), Vec::new());
+        let Some(Request::Run(run)) = Request::decode(&request) else {
+            return Tried::Elsewhere(None);
+        };
+        let (row, run, now) = (self.row, &Run { failover, term: 0, ..run }, cache.shared.wall());
+        let mut executed = Executed::Long;
+        if !self.is_long {
+            executed = cache.run_here(Operation { row, run, now, place: None }, (&mut out).into());
+        }
+        if matches!(executed, Executed::Long) {
+            (executed, out) = Box::pin(cache.run_long_script(run)).await;
+        }
+        let tried = match executed {
             Executed::Done => Tried::Reply(out.into()),
             Executed::Waiting(awaited) => {
-                Tried::Reply(self.cache.finish(Started::Written(awaited), out, self.proto).await)
+                Tried::Reply(cache.finish(Started::Written(awaited), out, self.proto).await)
             }
-            Executed::NotPrimary(hint) => {
-                Tried::Elsewhere(hint.filter(|hint| hint.node != self.cache.shared.options.me))
-            }
+            Executed::NotPrimary(hint) => Tried::Elsewhere(hint),
             Executed::Crowded => Tried::Crowded,
             Executed::Long => Tried::Long,
+            Executed::Locked => {
+                let since = cache.shared.clock.now();
+                let response = cache.park_command(run).await;
+                self.note_lock_wait(since);
+                match Response::decode(&response) {
+                    Some(Response::Reply(Raw(reply)) | Response::ReplyUnder(_, Raw(reply))) => {
+                        Tried::Reply(response.slice_ref(reply))
+                    }
+                    other => Tried::without_reply(Ok(other)),
+                }
+            }
+        };
+        match tried {
+            Tried::Elsewhere(Some(hint)) if hint.node == cache.shared.options.me => {
+                Tried::Elsewhere(None)
+            }
+            other => other,
         }
     }
 

@@ -64,7 +64,7 @@ impl Cache {
     }
 
     /// The same, also if the primary is stopping.
-    pub(super) fn route_to_primary(&self, view: &View, slot: Slot) -> Target {
+    pub(in crate::cluster) fn route_to_primary(&self, view: &View, slot: Slot) -> Target {
         let me = self.shared.options.me;
         let (hint, term) = self.shared.hints.get(slot).unzip();
         let node = hint.or_else(|| self.shared.believed_primary(view, slot));

@@ -9,9 +9,12 @@ use crate::cluster::breakage::Rule;
 use crate::cluster::copies::eviction::args_len;
 use crate::cluster::workspace::CROWDED;
 use crate::cluster::{Cache, CommandCall, Port, Started};
+use crate::command::parse::{keys, only_key, reads_other_keys};
 use crate::command::{Id, Row};
 use crate::limits::LANE_PAYLOAD_MAX;
 use crate::resp::{Proto, errors};
+use crate::ring::slot_of;
+use crate::store::KeyPlace;
 use crate::tasks::BoxFuture;
 use crate::types::{Db, Slot};
 use crate::wire::message::Run;
@@ -22,6 +25,34 @@ use super::route::Target;
 use super::turns::{Before, Route, Turn};
 
 impl Cache {
+    /// Starts a command that runs as one piece. It is one operation if its keys share a slot, and
+    /// otherwise a transaction.
+    pub(in crate::cluster) fn start_on_slot(
+        &self,
+        call: &CommandCall<'_>,
+        out: &mut Vec<u8>,
+    ) -> Started {
+        if let Some(name) = only_key(call.row, call.args).filter(|_| call.row.id != Id::SortRo) {
+            let place = call.place.filter(|place| place.is_of(call.db, name));
+            let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
+            return self.start_run(call, run_of(call, slot), out);
+        }
+        let mut slots = keys(call.row, call.args).map(slot_of);
+        // Without any key, the command's function knows what is wrong with the arguments.
+        let slot = slots.next().unwrap_or_else(|| slot_of(b""));
+        let is_spread = slots.any(|other| other != slot);
+        let needs_locks = is_spread || reads_other_keys(call.row, call.args);
+        if needs_locks && call.port == Port::Client && self.shared.has_transactions() {
+            return self.start_transaction(call);
+        }
+        if is_spread {
+            return self
+                .start_gathered(call)
+                .unwrap_or_else(|| call.refuse(errors::CROSSSLOT, out));
+        }
+        self.start_run(call, run_of(call, slot), out)
+    }
+
     /// Starts an operation in one of three ways. It runs here, if nothing of the connection is
     /// under way on the slot that it could overtake. Or it is sent behind that. Or it waits.
     #[inline]
@@ -53,7 +84,7 @@ impl Cache {
             match self.run_here(Operation { row, run, now, place }, out.into()) {
                 Executed::Done => return Started::Done,
                 Executed::Waiting(awaited) => return Started::Written(awaited),
-                Executed::NotPrimary(_) | Executed::Crowded | Executed::Long => {
+                Executed::NotPrimary(_) | Executed::Crowded | Executed::Long | Executed::Locked => {
                     target = Target::default();
                 }
             }
@@ -125,7 +156,7 @@ impl Cache {
     }
 
     /// Runs a command that follows no other of its connection, from its `start` to its reply.
-    pub(super) async fn run_alone(
+    pub(in crate::cluster) async fn run_alone(
         &self,
         (row, db): (&'static Row, Db),
         args: &[Bytes],

@@ -14,10 +14,12 @@ use std::iter::successors;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use hashbrown::HashTable;
 use tokio::sync::Notify;
 
+use crate::command::{Id, Row};
 use crate::tasks::lock;
 use crate::types::{NodeId, Slot};
 
@@ -90,7 +92,25 @@ pub struct Turns {
     /// Whether it is to end.
     ends_wait: AtomicBool,
     told: Notify,
+    /// Commands that have waited for a lock, until the connection takes them for its slow log.
+    lock_waits: Mutex<Vec<LockWait>>,
 }
+
+/// A command that has waited for a lock.
+#[derive(Debug)]
+pub struct LockWait {
+    /// How long it waited.
+    pub waited: Duration,
+    /// Its name and the start of its first arguments.
+    pub args: Vec<Vec<u8>>,
+}
+
+/// The shortest wait that is noted.
+const LOCK_WAIT_MIN: Duration = Duration::from_millis(1);
+/// Waits that are kept, arguments of each, and bytes of each argument.
+const LOCK_WAITS_MAX: usize = 32;
+const LOCK_WAIT_ARGS_MAX: usize = 16;
+const LOCK_WAIT_ARG_BYTES_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 struct Places {
@@ -199,6 +219,26 @@ impl Turns {
             }
             told.await;
         }
+    }
+
+    /// Notes that a command has waited for a lock.
+    pub(in crate::cluster) fn note_lock_wait(&self, waited: Duration, row: &Row, args: &[&[u8]]) {
+        if waited < LOCK_WAIT_MIN {
+            return;
+        }
+        // The name may carry a user's rights, and the arguments of `EXEC` are encoded commands.
+        let shown = args.iter().skip(1).take(LOCK_WAIT_ARGS_MAX).filter(|_| row.id != Id::Exec);
+        let shown = shown.map(|arg| arg[..arg.len().min(LOCK_WAIT_ARG_BYTES_MAX)].to_vec());
+        let mut waits = lock(&self.lock_waits);
+        if waits.len() < LOCK_WAITS_MAX {
+            let args = std::iter::once(row.name.as_bytes().to_vec()).chain(shown).collect();
+            waits.push(LockWait { waited, args });
+        }
+    }
+
+    /// Returns the commands that have waited for a lock since the last call.
+    pub fn take_lock_waits(&self) -> Vec<LockWait> {
+        std::mem::take(&mut lock(&self.lock_waits))
     }
 
     /// Whether nothing is under way.
@@ -355,6 +395,10 @@ impl Turn {
         let places = lock(&self.turns.places);
         let mut before = successors(places.at(self.at).previous, |at| places.at(*at).previous);
         before.any(|at| places.at(at).state == State::Over(End::Served))
+    }
+
+    pub(in crate::cluster) fn turns(&self) -> &Turns {
+        &self.turns
     }
 
     /// Whether its connection watches keys.

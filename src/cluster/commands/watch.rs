@@ -63,7 +63,7 @@ pub(in crate::cluster) fn watches(watched: &[Watched]) -> Vec<Bytes> {
 }
 
 /// Whether all are the same.
-pub(super) fn are_equal(mut slots: impl Iterator<Item = Slot>) -> bool {
+pub(in crate::cluster) fn are_equal(mut slots: impl Iterator<Item = Slot>) -> bool {
     let first = slots.next();
     slots.all(|slot| Some(slot) == first)
 }

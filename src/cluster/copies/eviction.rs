@@ -138,6 +138,29 @@ impl Shared {
         self.store.make_room(need, &self.pins(row, run), &mut self.notifier(to_drive))
     }
 
+    /// Evicts until `need` bytes fit, sparing these stored keys of a slot; `false` if they cannot.
+    /// No lock may be held.
+    pub(in crate::cluster) fn make_room_for_keys<'k>(
+        &self,
+        slot: Slot,
+        keys: impl Iterator<Item = &'k [u8]>,
+        need: usize,
+        to_drive: &mut ToDrive,
+    ) -> bool {
+        if self.store.pressure() == 0 && self.store.has_free(need as u64) {
+            return true;
+        }
+        let pins = Pins::new(slot, keys.map(|key| self.store.key_hash(key)));
+        if self.store.pressure() > 0 {
+            self.store.evict_ahead(need, &pins, &mut self.notifier(to_drive));
+        }
+        let mut shard = self.store.lock(slot);
+        let need = shard.room_for_bytes(need);
+        let is_free = shard.reserve(need);
+        drop(shard);
+        is_free || self.store.make_room(need, &pins, &mut self.notifier(to_drive))
+    }
+
     /// Returns the keys of all commands of an operation, watched ones included.
     fn pins(&self, row: &Row, run: &Run<'_>) -> Pins {
         let hashes = steps(row, run).flat_map(|Step { row, db, args }| {

@@ -29,9 +29,9 @@ use crate::hlc;
 use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
 use crate::metrics::level;
 use crate::peers::CallError;
-use crate::store::{Merged, Shard};
+use crate::store::{LEDGER_HASH, Merged, Shard};
 use crate::tasks::Stop;
-use crate::types::{Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version};
+use crate::types::{Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version, ledger_slot};
 use crate::wire::message::{Listed, Request, Response};
 use crate::wire::raw::Raw;
 use crate::wire::replication::{Happened, Item};
@@ -238,7 +238,7 @@ impl Cache {
         let mended = async {
             let (theirs, _) = self.list_at(link.node, slot).await?;
             let (ours, watermark) = self.shared.list_whole(slot, link.node);
-            let difference = differ(&ours, &theirs, watermark, up_to);
+            let mut difference = differ(&ours, &theirs, watermark, up_to);
             if !difference.fetch.is_empty() {
                 let _one_at_a_time = fetching.acquire().await;
                 self.fetch_from(link.node, slot, &difference.fetch).await?;
@@ -246,9 +246,13 @@ impl Cache {
             let has_floors = self.shared.store.lock(slot).header(slot).floors().next().is_some();
             let has_sent =
                 has_floors || !(difference.send.is_empty() && difference.absent.is_empty());
-            let mut large = Vec::new();
+            // A replica that gets a ledger without an intent must already have the intent's writes.
+            let ledger = difference.send.extract_if(.., |hash| *hash == LEDGER_HASH).collect();
+            let (ledger, mut large) =
+                (Difference { send: ledger, ..Difference::default() }, vec![]);
             let is_whole = self.send_to(link, slot, &difference, &mut large)
-                && self.send_large(link, slot, large, SentFor::Repair).await;
+                && self.send_large(link, slot, large, SentFor::Repair).await
+                && (ledger.send.is_empty() || self.send_to(link, slot, &ledger, &mut Vec::new()));
             Ok((has_sent, is_whole))
         };
         let mended = mended.await;
@@ -335,7 +339,9 @@ impl Cache {
             shard.clock_mut().observe(wall, record.version.clock);
             if shard.merge(slot, record) == Merged::Applied {
                 if shard.header(slot).copy.is_primary() {
-                    shared.events.note(Event::Set, record.key);
+                    if ledger_slot(record.key).is_none() {
+                        shared.events.note(Event::Set, record.key);
+                    }
                     self.pass_on(&shard, slot, Happened::Record(record));
                 }
                 shared.metrics.cluster.repaired_pulled.increment(1);

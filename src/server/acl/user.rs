@@ -47,7 +47,6 @@ const ONLY_IN_REDIS: &[&str] = &[
     "function",
     "migrate",
     "module",
-    "move",
     "pfdebug",
     "pfselftest",
     "psync",

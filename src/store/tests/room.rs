@@ -502,7 +502,7 @@ fn tombstones_have_a_part_of_the_budget_and_give_it_back() {
 
 #[test]
 fn empty_slots_cost_next_to_nothing() {
-    assert!(size_of::<shard::SlotData>() <= 168, "{}", size_of::<shard::SlotData>());
+    assert!(size_of::<shard::SlotData>() <= 176, "{}", size_of::<shard::SlotData>());
     assert_eq!(store(64, 1 << 30, Policy::Evict).totals(WallMillis(0)).used_bytes, 0);
 }
 

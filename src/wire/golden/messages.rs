@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::transactions::{ID, lock_request};
 use super::{NODE, OTHER_NODE, TERM, VERSION, db, slot, slots};
 use crate::golden::{Golden, SampleNames, assert_all_variants};
 use crate::types::channel::ChannelKind;
@@ -9,6 +10,7 @@ use crate::types::{Figures, Generation, SlotSet, Span, Trailer, WallMillis};
 use crate::wire::member::{MemberAnswer, MemberRequest};
 use crate::wire::message::*;
 use crate::wire::raw::{Args, Raw};
+use crate::wire::transaction::{Round, SlotRequest, SlotResponse};
 
 pub(super) fn run(resp3: bool) -> Run<'static> {
     Run {
@@ -60,6 +62,10 @@ fn requests_of_clients() -> Vec<Request<'static>> {
             marks: Args::Borrowed(&[b"1-2", b"ggroup"]),
         }),
         Request::Leave(slot(308), TICKET),
+        Request::Round(Round { id: ID, requests: vec![(slot(390), SlotRequest::Renew)] }),
+        Request::WaitForLock { id: ID, slot: slot(391), request: lock_request() },
+        Request::Collect(392),
+        Request::Failover(slot(393)),
     ]
 }
 
@@ -173,6 +179,8 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Script(None),
         Response::Long,
         Response::Events { next, is_whole: true, events: Raw(b"events") },
+        Response::Round(vec![SlotResponse::Done, SlotResponse::Busy]),
+        Response::Parked(394),
     ]
 }
 

@@ -5,6 +5,7 @@
 mod items;
 mod members;
 mod messages;
+mod transactions;
 
 use crate::types::{Db, NodeId, Slot, SlotSet, Term, Version};
 

@@ -25,6 +25,7 @@ mod channels;
 mod clients;
 mod exporter;
 mod scripts;
+mod slots;
 mod streams;
 mod transactions;
 mod types;
@@ -177,8 +178,12 @@ impl Pair {
 
     /// With real nodes, for what the cluster does and a front end alone only imitates.
     fn with_cluster() -> Option<Self> {
+        Self::with_nodes(2)
+    }
+
+    fn with_nodes(count: usize) -> Option<Self> {
         let oracle = Oracle::start(None)?;
-        let cluster = crate::support::Cluster::started(2, &["peer.call_timeout=1s"]);
+        let cluster = crate::support::Cluster::started(count, &["peer.call_timeout=1s"]);
         Some(Self::of(cluster.nodes[0].address("client"), Box::new(cluster), oracle))
     }
 

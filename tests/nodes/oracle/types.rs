@@ -5,7 +5,7 @@ use chickadee::resp::Reply;
 use super::{Pair, Seeded, words};
 
 /// Replies whose order is of no meaning.
-const UNORDERED: [&str; 8] =
+pub(crate) const UNORDERED: [&str; 8] =
     ["spop", "smembers", "sinter", "sunion", "sdiff", "hgetall", "hkeys", "hvals"];
 
 fn sorted(reply: Reply) -> Reply {
@@ -18,7 +18,7 @@ fn sorted(reply: Reply) -> Reply {
     }
 }
 
-fn same(pair: &mut Pair, line: &str, story: &str) {
+pub(crate) fn same(pair: &mut Pair, line: &str, story: &str) {
     let args = words(line);
     let name = line.split(' ').next().unwrap_or_default().to_ascii_lowercase();
     if UNORDERED.contains(&name.as_str()) {
@@ -432,13 +432,13 @@ fn whole_values() {
     );
 }
 
-const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "{t}1"];
+pub(crate) const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "{t}1"];
 const ITEMS: [&str; 12] = ["x", "y", "z", "1", "2", "3", "10", "-5", "long-item", "''", "w", "v"];
 const SCORES: [&str; 10] = ["0", "1", "2", "2.5", "-1", "10", "0.25", "inf", "-inf", "x"];
 const PLACES: [&str; 9] = ["0", "1", "2", "-1", "-2", "5", "-100", "100", "x"];
 
 /// `k` is a key, `i` an item, `s` a score, `p` a place; other words stand for themselves.
-const SHAPES: [&str; 78] = [
+pub(crate) const SHAPES: [&str; 78] = [
     "hset k i i",
     "hset k i i i i",
     "hsetnx k i i",
@@ -526,17 +526,20 @@ fn random_commands_on_all_types() {
     let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(20_261_224);
     let mut random = Seeded(seed);
     for step in 0..20_000 {
-        let shape = random.pick(&SHAPES);
-        let parts: Vec<&str> = shape
-            .split(' ')
-            .map(|part| match part {
-                "k" => random.pick(&KEYS),
-                "i" => random.pick(&ITEMS),
-                "s" => random.pick(&SCORES),
-                "p" => random.pick(&PLACES),
-                other => other,
-            })
-            .collect();
-        same(&mut pair, &parts.join(" "), &format!("SEED={seed} step {step}: "));
+        let line = random_line(&mut random, &SHAPES);
+        same(&mut pair, &line, &format!("SEED={seed} step {step}: "));
     }
+}
+
+/// Returns a command of one of these shapes.
+pub(crate) fn random_line(random: &mut Seeded, shapes: &[&'static str]) -> String {
+    let shape = random.pick(shapes);
+    let word = |part| match part {
+        "k" => random.pick(&KEYS),
+        "i" => random.pick(&ITEMS),
+        "s" => random.pick(&SCORES),
+        "p" => random.pick(&PLACES),
+        other => other,
+    };
+    shape.split(' ').map(word).collect::<Vec<_>>().join(" ")
 }

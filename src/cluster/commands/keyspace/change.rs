@@ -10,14 +10,23 @@ use crate::wire::replication::Happened;
 use super::{CHANGED_MIN, LARGE, SlotKeyspace};
 
 /// Notes how a collection is changed.
-struct Noting<'n> {
+pub(in crate::cluster) struct SpliceRecorder<'n> {
     blocks: &'n mut dyn BlocksMut,
     /// The changes, if anybody is to be told them.
     splices: Option<&'n mut Vec<u8>>,
     is_changed: bool,
 }
 
-impl BlocksMut for Noting<'_> {
+impl<'n> SpliceRecorder<'n> {
+    pub(in crate::cluster) fn new(
+        blocks: &'n mut dyn BlocksMut,
+        splices: Option<&'n mut Vec<u8>>,
+    ) -> Self {
+        Self { blocks, splices, is_changed: false }
+    }
+}
+
+impl BlocksMut for SpliceRecorder<'_> {
     fn view(&self) -> BlocksRef<'_> {
         self.blocks.view()
     }
@@ -53,7 +62,7 @@ impl SlotKeyspace<'_> {
         let notes = self.heard && !sends_whole;
         let mut noting = |blocks: &mut dyn BlocksMut| {
             let splices = notes.then_some(&mut splices);
-            let mut noting = Noting { blocks, splices, is_changed: false };
+            let mut noting = SpliceRecorder::new(blocks, splices);
             change(&mut noting);
             is_empty = noting.is_changed && value::is_empty(noting.blocks.view());
             noting.is_changed

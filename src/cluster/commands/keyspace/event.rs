@@ -23,6 +23,7 @@ pub(super) fn of_write(command: Id) -> Option<Event> {
         Id::Sort => Event::SortStore,
         Id::Rename | Id::RenameNx => Event::RenameTo,
         Id::Copy => Event::CopyTo,
+        Id::Move => Event::MoveTo,
         Id::HMSet | Id::HSetNx => Event::HSet,
         Id::SMove => Event::SAdd,
         Id::BitField => Event::SetBit,
@@ -31,4 +32,13 @@ pub(super) fn of_write(command: Id) -> Option<Event> {
         Id::GeoRadius | Id::GeoRadiusByMember => Event::GeoSearchStore,
         command => command.event(),
     })
+}
+
+/// Returns the event of a value that a command removes.
+pub(super) const fn of_removal(command: Id) -> Event {
+    match command {
+        Id::Rename | Id::RenameNx => Event::RenameFrom,
+        Id::Move => Event::MoveFrom,
+        _ => Event::Del,
+    }
 }

@@ -10,6 +10,7 @@ mod event;
 use std::borrow::Cow;
 
 use change::Changed;
+pub(in crate::cluster) use change::SpliceRecorder;
 
 use crate::cluster::Shared;
 use crate::cluster::breakage::Rule;
@@ -73,6 +74,8 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     pub(in crate::cluster) short: Option<Short>,
     /// Whether the operation can run once more when others have made room.
     pub(in crate::cluster) may_repeat: bool,
+    /// Whether the writes belong to a committed transaction, and so cannot be refused.
+    is_committed: bool,
     /// The memory beside the store that the records of large values take.
     pub(in crate::cluster) room: Option<Room>,
     /// Bytes of the values that were.
@@ -90,14 +93,33 @@ impl<'a> SlotKeyspace<'a> {
         operation: Operation<'a, '_>,
     ) -> Self {
         let Operation { run, now, place, .. } = operation;
+        let (db, command) = (run.db, operation.row.id);
+        Self { known: place, db, command, ..Self::of_slot(shared, shard, run.slot, now) }
+    }
+
+    /// Returns the slot for the writes of a transaction, at the transaction's time.
+    pub(in crate::cluster) fn for_transaction(
+        shared: &'a Shared,
+        shard: &'a mut Shard,
+        slot: Slot,
+        now: WallMillis,
+    ) -> Self {
+        // Its versions must not lie in the past, although its time may.
+        shard.clock_mut().tick(shared.clock.wall(), 0);
+        Self { is_committed: true, ..Self::of_slot(shared, shard, slot, now) }
+    }
+
+    #[inline]
+    fn of_slot(shared: &'a Shared, shard: &'a mut Shard, slot: Slot, now: WallMillis) -> Self {
         Self {
             shared,
-            known: place,
-            slot: run.slot,
-            db: run.db,
-            command: operation.row.id,
+            known: None,
+            slot,
+            db: Db::default(),
+            command: Id::Exec,
             now,
-            term: shard.header(run.slot).copy.term(),
+            term: shard.header(slot).copy.term(),
+            is_committed: false,
             shard,
             heard: false,
             view: None,
@@ -240,6 +262,21 @@ impl<'a> SlotKeyspace<'a> {
         self.note(Happened::Record(record), body.len());
     }
 
+    /// Replaces the slot's ledger; `None` removes it. It always leaves a tombstone, whose version
+    /// tells when the ledger last changed.
+    pub(in crate::cluster) fn write_ledger(&mut self, ledger: Option<&[u8]>) {
+        self.db = Db::default();
+        let (place, body) =
+            (KeyPlace::of_ledger(self.slot), ledger.map_or(BodyRef::Tombstone, BodyRef::String));
+        let reserve = |shard: &mut Shard, need| {
+            let _may_pass_the_limit = shard.reserve(need);
+        };
+        let stamp = self.stamp();
+        let version = self.shard.write(&place, (body, None), reserve, stamp);
+        let record = RecordRef { key: place.stored(), version, expires_at: None, body };
+        self.note(Happened::Record(record), body.len());
+    }
+
     /// Gives the versions of writes: above everything known of the key and the slot.
     fn stamp(&self) -> impl FnOnce(&mut Shard, Version) -> Version + use<> {
         let (slot, db, now, own) = (self.slot, self.db, self.now, self.term);
@@ -300,7 +337,9 @@ impl<'a> SlotKeyspace<'a> {
     /// is better than to refuse, if the operation cannot run once more.
     fn may_pass(&self, is_light: bool, bytes: usize) -> bool {
         let store = &self.shared.store;
-        store.evicts() && (is_light || (self.wrote || !self.may_repeat) && store.could_fit(bytes))
+        self.is_committed
+            || store.evicts()
+                && (is_light || (self.wrote || !self.may_repeat) && store.could_fit(bytes))
     }
 
     /// Reserves room in the store.
@@ -326,7 +365,7 @@ impl<'a> SlotKeyspace<'a> {
             Some(room) => room.grow(bytes),
             room => workspace.take_if_large(bytes).map(|taken| *room = taken).is_ok(),
         };
-        if !has_room && self.wrote {
+        if !has_room && (self.wrote || self.is_committed) {
             // It has begun, and comes to its end.
             self.room = self.room.take().or_else(|| workspace.charge(bytes));
         } else if !has_room {
@@ -382,6 +421,10 @@ impl Keyspace for SlotKeyspace<'_> {
 
     fn db(&self) -> Db {
         self.db
+    }
+
+    fn ledger_age(&self) -> Option<u64> {
+        self.shared.ledger_age(self.shard, self.slot, self.now)
     }
 
     fn is_full(&self) -> bool {
@@ -541,8 +584,7 @@ impl Keyspace for SlotKeyspace<'_> {
             self.wrote = true;
         }
         if was_live {
-            let renames = matches!(self.command, Id::Rename | Id::RenameNx);
-            self.tell(if renames { Event::RenameFrom } else { Event::Del }, name);
+            self.tell(event::of_removal(self.command), name);
         }
         Ok(was_live)
     }

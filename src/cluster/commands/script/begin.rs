@@ -2,23 +2,21 @@
 //! primary of its keys.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::clock::within;
 use crate::cluster::commands::call::{Start, error_reply, run_of};
 use crate::cluster::commands::owned::Owned;
+use crate::cluster::transaction::{Pace, Program, RunResult, Scope};
 use crate::cluster::{Cache, CommandCall, Port, Started};
 use crate::command::{Id, Row};
-use crate::limits::SCRIPTS_WAITING_MAX;
-use crate::resp::errors;
+use crate::resp::{Proto, errors};
 use crate::ring::slot_of;
 use crate::script::Sha;
-use crate::wire::message::Request;
+use crate::types::Slot;
 
-use super::{Counted, Drafted, ENDS, IS_WIDE, OTHERS_RUN, Outcome, Pace, Parts, is_by_hash, wide};
+use super::{IS_WIDE, Parts, is_by_hash, is_wide};
 
 impl Cache {
     /// Starts `EVAL`, `EVALSHA`, or one of those that only read.
@@ -90,7 +88,7 @@ impl Cache {
         let from = out.len();
         let started = self.start_narrow(call, text, out);
         let is_settled = match &started {
-            Started::Done => out.get(from..).is_none_or(|reply| !wide::is_wide(reply)),
+            Started::Done => out.get(from..).is_none_or(|reply| !is_wide(reply)),
             Started::Waiting(_) => false,
             Started::Written(_) | Started::Gathered(_) => true,
         };
@@ -110,11 +108,16 @@ impl Cache {
         Started::Waiting(Box::pin(async move {
             if let Some(reply) = first {
                 let reply = reply.await;
-                if !wide::is_wide(&reply) {
+                if !is_wide(&reply) {
                     return reply;
                 }
             }
-            cache.run_by_command(owned, start).await
+            if !cache.shared.has_transactions() {
+                return Box::pin(cache.run_by_command(owned, start)).await;
+            }
+            let Owned { row, db, args, proto, room, turns, .. } = owned;
+            let program = Program { row: row_with_text(row), db, args, proto, room };
+            cache.run_transaction(program, &turns).await
         }))
     }
 
@@ -137,14 +140,14 @@ impl Cache {
             }
             None => {
                 let run = run_of(&call, slot_of(b""));
-                match self.shared.draft((&run, None), call.now, Pace::Brief) {
-                    Drafted::Done(Outcome { reply, messages, .. }) => {
+                let result = self.shared.run_unlocked(call.row, &run, Scope::NoKeys, Pace::Brief);
+                match result.map(|result| self.end_without_keys(result, call.proto)) {
+                    Ok(Some(Ok(slot))) => slot,
+                    Ok(Some(Err(reply))) => {
                         out.extend_from_slice(&reply);
-                        self.publish(messages);
                         return Started::Done;
                     }
-                    Drafted::Touched(slot) => slot,
-                    Drafted::Stale | Drafted::Elsewhere | Drafted::Long => {
+                    Ok(None) | Err(_) => {
                         let (cache, owned) = (self.clone(), Owned::of(&call));
                         return Started::Waiting(Box::pin(async move {
                             cache.run_without_keys(owned).await
@@ -158,35 +161,36 @@ impl Cache {
 
     /// Runs a script that names no key and takes long, until it touches one.
     async fn run_without_keys(&self, owned: Owned) -> Bytes {
-        let (shared, proto) = (&self.shared, owned.proto);
-        let patience = shared.scripts.time_limit;
-        let is_crowded = shared.scripts.waiting.load(Ordering::Relaxed) >= SCRIPTS_WAITING_MAX;
-        let waits = Counted::on(&shared.scripts.waiting);
-        let turn = within(patience, shared.scripts.turn.acquire());
-        let turn = if is_crowded { None } else { turn.await };
-        let Some(Ok(turn)) = turn else {
-            return error_reply(proto, &errors::try_again(OTHERS_RUN));
-        };
         let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
-        let request = Request::Run(run_of(&owned.call(&args, shared), slot_of(b""))).encode();
-        let until = shared.clock.now() + patience;
-        let drafted = self.draft_long(&request, None, until).await;
-        drop((turn, waits));
-        match drafted {
-            Drafted::Done(Outcome { reply, messages, .. }) => {
-                self.publish(messages);
-                reply.into()
-            }
-            Drafted::Touched(slot) => {
-                let mut out = Vec::new();
-                let call = owned.call(&args, shared);
+        let call = owned.call(&args, &self.shared);
+        let run = run_of(&call, slot_of(b""));
+        let result = self.run_on_thread(call.row, &run, Scope::NoKeys).await;
+        match result.ok().and_then(|result| self.end_without_keys(result, call.proto)) {
+            Some(Ok(slot)) => {
+                let (call, mut out) = (owned.call(&args, &self.shared), Vec::new());
                 let started = self.start_run(&call, run_of(&call, slot), &mut out);
-                self.finish(started, out, proto).await
+                self.finish(started, out, call.proto).await
             }
-            Drafted::Stale | Drafted::Elsewhere | Drafted::Long => {
-                error_reply(proto, &errors::try_again(ENDS))
-            }
+            Some(Err(reply)) => reply,
+            None => error_reply(call.proto, super::OTHERS_RUN),
         }
+    }
+
+    /// Returns the slot of the first key that a script without declared keys has touched, or else
+    /// its reply. Returns `None` if it needs more time.
+    fn end_without_keys(&self, result: RunResult, proto: Proto) -> Option<Result<Slot, Bytes>> {
+        Some(match result {
+            RunResult::Complete(completion) => {
+                self.publish(completion.messages);
+                Err(completion.reply.into())
+            }
+            RunResult::OutOfScope(Some(slot)) => Ok(slot),
+            RunResult::OutOfScope(None) | RunResult::NeedsHistory => {
+                Err(error_reply(proto, IS_WIDE))
+            }
+            RunResult::Failed(error) => Err(error_reply(proto, error)),
+            RunResult::Long | RunResult::Incomplete(_) => return None,
+        })
     }
 }
 

@@ -2,28 +2,23 @@
 //!
 //! 1. The coordinator finds the text and the slot, and sends both to the slot's primary as it sends
 //!    any operation. A script that names no key runs here until it touches one.
-//! 2. The primary runs the script on a [draft]: reads take what is stored, and nothing is
-//!    written. A script that takes longer than a moment, or whose slot is taken by another one,
-//!    waits; it may run on a thread of its own.
-//! 3. What the script read must be there still when its commands run for good, in one transaction.
-//!    Else it begins anew.
+//! 2. The primary runs the script on a draft, without locks. A script that takes longer than a
+//!    moment runs on a thread of its own.
+//! 3. The writes are applied in one step if nothing has changed that the script has read. After a
+//!    conflict the script runs again under key locks, which hold off other writers.
 //!
-//! So a script that is stopped leaves nothing, and no lock is held while one runs. Those that look
-//! at keys of several slots, or at the whole keyspace, are another matter (`wide`).
+//! A script that needs keys of several slots, or the whole keyspace, runs at its coordinator as a
+//! transaction (`cluster::transaction`). A script that is stopped leaves nothing.
 
 mod begin;
-mod draft;
 mod primary;
 mod shared_texts;
-mod steps;
-mod wide;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
-use draft::Message;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::cluster::Shared;
 use crate::command::number::parse_integer;
@@ -31,25 +26,17 @@ use crate::command::{Id, Row};
 use crate::resp::errors;
 use crate::script::{Stop, Texts};
 use crate::tasks::Executor;
-use crate::types::{Instant, Slot, WallMillis};
-
-pub(super) use wide::is_wide;
+use crate::types::Instant;
 
 /// Why a script did not run.
-const OTHERS_RUN: &str = "other scripts took all its time (script.time_limit)";
-const OTHERS_WRITE: &str = "others kept changing what the script had read";
-const ENDS: &str = "this node ends";
+pub(super) const OTHERS_RUN: &str = "TRYAGAIN other scripts took all its time (script.time_limit)";
+pub(in crate::cluster) const ENDS: &str = "this node ends";
 /// What stands in the place of a reply until a script over many slots runs as one.
-const IS_WIDE: &str = "ERR Script attempted to access keys that do not hash to the same \
+pub(in crate::cluster) const IS_WIDE: &str = "ERR Script attempted to access keys that do not hash to the same \
 slot, or all keys: that is for the client port";
-/// How often a script begins anew because others changed what it had read.
-const TRIES_MAX: usize = 16;
-/// Scripts of so many groups of slots may run beside each other.
-const GROUPS: usize = 64;
-/// Scripts over the whole keyspace that run at a time, and those over several slots.
+/// Scripts over the whole keyspace that run at a time, and those over several slots, at
+/// cluster level 1.
 const WIDE_AT_ONCE: [usize; 2] = [2, 64];
-/// Bytes of a script's values that any thread takes; more belongs to the scripts' own.
-const BRIEF_MEMORY: usize = 1024 * 1024;
 
 /// The work that no machine does in a microsecond.
 const MOST_A_MICROSECOND: u128 = 1_000;
@@ -58,30 +45,30 @@ const MOST_A_MICROSECOND: u128 = 1_000;
 #[derive(Debug)]
 pub(in crate::cluster) struct Scripts {
     /// The thread of those that take long.
-    thread: Executor,
+    pub(super) thread: Executor,
     /// How long one may take.
-    time_limit: Duration,
+    pub(super) time_limit: Duration,
     texts: std::sync::Mutex<Texts>,
-    /// One script at a time for each group of slots.
-    groups: [Semaphore; GROUPS],
+    /// The source of the seeds of `math.random`.
+    seeds: AtomicU64,
     /// Their own thread is given to one at a time.
     turn: Semaphore,
     /// Scripts over the whole keyspace that run at a time, and those over several slots.
-    wide: [Semaphore; 2],
+    pub(super) wide: [Semaphore; 2],
     /// Scripts that wait, or run on their own thread.
     waiting: AtomicUsize,
-    running: AtomicUsize,
+    pub(super) running: AtomicUsize,
     /// Raised to stop what runs.
     kills: AtomicU64,
 }
 
 impl Scripts {
-    pub(in crate::cluster) fn new(thread: Executor, time_limit: Duration) -> Self {
+    pub(in crate::cluster) fn new(thread: Executor, time_limit: Duration, seed: u64) -> Self {
         Self {
             thread,
             time_limit,
             texts: std::sync::Mutex::default(),
-            groups: std::array::from_fn(|_| Semaphore::new(1)),
+            seeds: AtomicU64::new(seed),
             turn: Semaphore::new(1),
             wide: WIDE_AT_ONCE.map(Semaphore::new),
             waiting: AtomicUsize::new(0),
@@ -98,19 +85,57 @@ impl Scripts {
         self.thread.run("gather", work).await
     }
 
-    fn group(&self, slot: Slot) -> &Semaphore {
-        &self.groups[slot.index() % GROUPS]
+    /// Returns the seed for the random numbers of one script.
+    pub(in crate::cluster) fn next_seed(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&self.seeds.fetch_add(1, Ordering::Relaxed).to_le_bytes())
+    }
+
+    /// Returns whether long scripts have a thread of their own. In a simulation they have not.
+    pub(in crate::cluster) const fn has_own_thread(&self) -> bool {
+        !matches!(self.thread, Executor::Caller)
+    }
+
+    /// Waits until the thread of scripts is free.
+    pub(in crate::cluster) async fn wait_for_thread(&self) -> ThreadTurn<'_> {
+        ThreadTurn { _permit: self.turn.acquire().await.ok() }
     }
 }
 
+/// The right to use the thread of scripts for one run.
+pub(in crate::cluster) struct ThreadTurn<'s> {
+    _permit: Option<SemaphorePermit<'s>>,
+}
+
+impl ThreadTurn<'_> {
+    /// Runs a script on that thread. Returns `None` if the node ends.
+    pub(in crate::cluster) async fn run<T: Send + 'static>(
+        self,
+        shared: &Arc<Shared>,
+        script: impl FnOnce(&Shared) -> T + Send + 'static,
+    ) -> Option<T> {
+        let there = Arc::clone(shared);
+        let run = async move {
+            let _runs = Counted::on(&there.scripts.running);
+            script(&there)
+        };
+        shared.scripts.thread.run("script", run).await
+    }
+}
+
+/// Returns whether a reply is that of a script which needs more than one slot.
+pub(in crate::cluster) fn is_wide(reply: &[u8]) -> bool {
+    let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
+    text == Some(IS_WIDE.as_bytes())
+}
+
 /// The arguments of `EVAL`.
-struct Parts<'a> {
-    keys: &'a [&'a [u8]],
-    arguments: &'a [&'a [u8]],
+pub(in crate::cluster) struct Parts<'a> {
+    pub(in crate::cluster) keys: &'a [&'a [u8]],
+    pub(in crate::cluster) arguments: &'a [&'a [u8]],
 }
 
 impl<'a> Parts<'a> {
-    fn of(args: &'a [&'a [u8]]) -> Result<Self, &'static str> {
+    pub(in crate::cluster) fn of(args: &'a [&'a [u8]]) -> Result<Self, &'static str> {
         let [_, _, count, rest @ ..] = args else { return Err(errors::SYNTAX) };
         let count = parse_integer(count).map_err(|_| errors::NOT_AN_INTEGER)?;
         let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
@@ -121,58 +146,24 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// What a script came to.
-struct Outcome {
-    /// The moment that was all of its time.
-    now: WallMillis,
-    reply: Vec<u8>,
-    /// The transaction that makes its writes last if all is as it was read.
-    steps: Vec<Bytes>,
-    /// What it published.
-    messages: Vec<Message>,
-}
-
-/// How a script ended that ran on a draft.
-enum Drafted {
-    /// It has its reply. If it was stopped, or its reply is too long, an error is all it leaves.
-    Done(Outcome),
-    /// It touched a key of this slot first, and ran for no slot.
-    Touched(Slot),
-    /// Something has changed that it had looked at.
-    Stale,
-    /// This node is not the primary.
-    Elsewhere,
-    /// It takes longer than this thread may give it.
-    Long,
-}
-
-/// How long a script may run.
-#[derive(Clone, Copy, Debug)]
-enum Pace {
-    /// A moment.
-    Brief,
-    /// As long as scripts may take: on their own thread.
-    Long(Limits),
-}
-
 /// What stops a script that may take long.
 #[derive(Clone, Copy, Debug)]
-struct Limits {
+pub(in crate::cluster) struct Limits {
     /// How many scripts were stopped when it began.
     kills: u64,
     /// When its time is over.
-    until: Instant,
+    pub(in crate::cluster) until: Instant,
 }
 
-const fn is_by_hash(row: &Row) -> bool {
+pub(in crate::cluster) const fn is_by_hash(row: &Row) -> bool {
     matches!(row.id, Id::EvalSha | Id::EvalShaRo | Id::EvalShaLimited | Id::EvalShaRoLimited)
 }
 
-const fn is_read_only(row: &Row) -> bool {
+pub(in crate::cluster) const fn is_read_only(row: &Row) -> bool {
     matches!(row.id, Id::EvalRo | Id::EvalShaRo | Id::EvalRoLimited | Id::EvalShaRoLimited)
 }
 
-const fn why(stop: Stop) -> &'static str {
+pub(in crate::cluster) const fn why(stop: Stop) -> &'static str {
     match stop {
         Stop::Time => errors::SCRIPT_TOOK_TOO_LONG,
         Stop::Memory => errors::SCRIPT_TOO_LARGE,
@@ -182,10 +173,10 @@ const fn why(stop: Stop) -> &'static str {
 }
 
 /// Counts up while it lives.
-struct Counted<'c>(&'c AtomicUsize);
+pub(in crate::cluster) struct Counted<'c>(&'c AtomicUsize);
 
 impl<'c> Counted<'c> {
-    fn on(counter: &'c AtomicUsize) -> Self {
+    pub(in crate::cluster) fn on(counter: &'c AtomicUsize) -> Self {
         counter.fetch_add(1, Ordering::Relaxed);
         Self(counter)
     }
@@ -198,8 +189,18 @@ impl Drop for Counted<'_> {
 }
 
 impl Shared {
+    /// Returns the limits of a script that starts now.
+    pub(in crate::cluster) fn script_limits(&self) -> Limits {
+        let kills = self.scripts.kills.load(Ordering::Relaxed);
+        Limits { kills, until: self.clock.now() + self.scripts.time_limit }
+    }
+
     /// Whether a script may go on that has done so much work.
-    fn may_go_on(&self, work: usize, Limits { kills, until }: Limits) -> Result<(), Stop> {
+    pub(in crate::cluster) fn may_go_on(
+        &self,
+        work: usize,
+        Limits { kills, until }: Limits,
+    ) -> Result<(), Stop> {
         if self.scripts.kills.load(Ordering::Relaxed) != kills {
             return Err(Stop::Killed);
         }

@@ -12,7 +12,6 @@
 //! wait. Then it waits for replies that come soon, for a bounded turn.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -21,22 +20,24 @@ use bytes::Bytes;
 use crate::clock::within;
 use crate::cluster::commands::call::{Start, error_reply};
 use crate::cluster::commands::owned::Owned;
+use crate::cluster::commands::script::{
+    self as scripts, Counted, ENDS, Limits, OTHERS_RUN, Parts, is_read_only,
+};
 use crate::cluster::commands::watch::{Watched, watches};
 use crate::cluster::copies::eviction::args_len;
+use crate::cluster::transaction::{answer_plainly, selected};
 use crate::cluster::{Cache, CommandCall, Shared};
 use crate::command::parse::keys;
 use crate::command::{Id, Row, Runs, Seen, limited, table, transaction};
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::script::{self, Call, Commands, Stop};
-use crate::tasks::Executor;
 use crate::types::{Db, Instant, Slot};
 
-use super::draft::{answer_plainly, selected};
-use super::{
-    Counted, ENDS, IS_WIDE, Limits, OTHERS_RUN, OTHERS_WRITE, Parts, TRIES_MAX, is_read_only,
-};
-
+/// Why a script did not run.
+const OTHERS_WRITE: &str = "others kept changing what the script had read";
+/// How often a script starts again because others changed what it had read.
+const TRIES_MAX: usize = 16;
 /// Commands after which a script waits for replies.
 const MANY: usize = 32;
 /// How long it waits for one. A later reply is there when the script runs once more.
@@ -54,7 +55,7 @@ const fn why(stop: Stop) -> &'static str {
         Stop::Memory => {
             "ERR the script took too much memory and was stopped; what it wrote before is stored"
         }
-        Stop::Killed | Stop::Again => super::why(stop),
+        Stop::Killed | Stop::Again => scripts::why(stop),
     }
 }
 
@@ -90,12 +91,6 @@ struct Line {
     replies: mpsc::Receiver<Bytes>,
 }
 
-/// Whether a reply is that of a script which has to run command by command.
-pub(in crate::cluster) fn is_wide(reply: &[u8]) -> bool {
-    let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
-    text == Some(IS_WIDE.as_bytes())
-}
-
 /// Whether a text names a command over the whole keyspace.
 fn may_be_wide(text: &[u8]) -> bool {
     let is_quote = |byte: &u8| matches!(byte, b'\'' | b'"');
@@ -106,7 +101,7 @@ fn may_be_wide(text: &[u8]) -> bool {
 
 impl Cache {
     /// Runs a script command by command.
-    pub(super) async fn run_by_command(&self, owned: Owned, start: Start) -> Bytes {
+    pub(in crate::cluster) async fn run_by_command(&self, owned: Owned, start: Start) -> Bytes {
         let shared = &self.shared;
         let (owned, mut steps) = (Arc::new(owned), Vec::new());
         // A few over all keys come to their end; many together would not.
@@ -115,11 +110,10 @@ impl Cache {
         let turns = if is_of_all { of_all } else { of_slots };
         let turn = within(shared.scripts.time_limit, turns.acquire()).await;
         let Some(Ok(_turn)) = turn else {
-            return error_reply(owned.proto, &errors::try_again(OTHERS_RUN));
+            return error_reply(owned.proto, OTHERS_RUN);
         };
         let _runs = Counted::on(&shared.scripts.running);
-        let kills = shared.scripts.kills.load(Ordering::Relaxed);
-        let until = shared.clock.now() + shared.scripts.time_limit;
+        let (limits, seed) = (shared.script_limits(), shared.scripts.next_seed());
         let mut left = shared.workspace.limit();
         let (mut looked, mut tries) = (Looked::default(), 0);
         loop {
@@ -128,7 +122,7 @@ impl Cache {
             let (there, script) = (Arc::clone(shared), Arc::clone(&owned));
             let run = shared.scripts.thread.run("script", async move {
                 let line = Line { steps: asks, replies };
-                (there.run_again(&script, (&steps, line), Limits { kills, until }, left), steps)
+                (there.run_again(&script, (&steps, line), limits, left, seed), steps)
             });
             let serve = async {
                 let (answers, mut new) = (answers, Vec::new());
@@ -251,7 +245,7 @@ impl Cache {
         let mut out = Vec::new();
         if !matches!(step.row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes) {
             let mut reply = Encoder::new(&mut out, step.proto);
-            answer_plainly(&self.shared, (step.row, &args), &mut reply);
+            answer_plainly(&self.shared, step.row, &args, &mut reply);
             return out.into();
         }
         let now = self.shared.clock.wall();
@@ -272,6 +266,7 @@ impl Shared {
         (steps, line): (&[Step], Line),
         limits: Limits,
         left: usize,
+        random_seed: u64,
     ) -> Option<Bytes> {
         let args: Vec<&[u8]> = script.args.iter().map(|arg| &**arg).collect();
         let (Ok(Parts { keys, arguments }), Some(text)) = (Parts::of(&args), args.get(1)) else {
@@ -280,7 +275,7 @@ impl Shared {
         let is_read_only = is_read_only(script.row);
         let memory = self.workspace.limit();
         let rights = limited::rights(script.row, &args);
-        let call = Call { text, keys, arguments, is_read_only, rights, memory };
+        let call = Call { text, keys, arguments, is_read_only, rights, memory, random_seed };
         let mut again = Again {
             shared: self,
             steps,
@@ -312,7 +307,7 @@ impl Again<'_> {
     fn waits(&mut self) -> bool {
         let now = self.shared.clock.now();
         self.next > MANY
-            && !matches!(self.shared.scripts.thread, Executor::Caller)
+            && self.shared.scripts.has_own_thread()
             && now.saturating_since(*self.since.get_or_insert(now)) < TURN
     }
 }

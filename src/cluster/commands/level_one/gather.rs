@@ -8,17 +8,15 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use crate::cluster::commands::call::{error_reply, run_of};
+use crate::cluster::commands::owned::Owned;
 use crate::cluster::workspace::CROWDED;
 use crate::cluster::{Cache, CommandCall, Port, Started};
-use crate::command::parse::{keys, only_key};
+use crate::command::parse::keys;
 use crate::command::{self, HeldByKey, HeldKeyspace, Id, transaction};
 use crate::limits::FAN_OUT_STEP;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
 use crate::ring::slot_of;
-use crate::store::KeyPlace;
-
-use super::call::{error_reply, run_of};
-use super::owned::Owned;
 
 /// Bytes of values that any thread takes; more belongs to the scripts' own.
 const BRIEF: usize = 256 * 1024;
@@ -108,29 +106,5 @@ impl Cache {
         }
         let done = shared.scripts.run_aside(run).await;
         done.unwrap_or_else(|| error_reply(proto, &errors::try_again("this node ends")))
-    }
-
-    /// Starts a command whose keys must share a slot.
-    pub(in crate::cluster) fn start_on_slot(
-        &self,
-        call: &CommandCall<'_>,
-        out: &mut Vec<u8>,
-    ) -> Started {
-        if let Some(name) = only_key(call.row, call.args) {
-            let place = call.place.filter(|place| place.is_of(call.db, name));
-            let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
-            return self.start_run(call, run_of(call, slot), out);
-        }
-        let mut slots = keys(call.row, call.args).map(slot_of);
-        let Some(slot) = slots.next() else {
-            // Its function knows what is wrong with them.
-            return self.start_run(call, run_of(call, slot_of(b"")), out);
-        };
-        if slots.any(|other| other != slot) {
-            return self
-                .start_gathered(call)
-                .unwrap_or_else(|| call.refuse(errors::CROSSSLOT, out));
-        }
-        self.start_run(call, run_of(call, slot), out)
     }
 }

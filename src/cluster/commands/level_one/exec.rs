@@ -1,4 +1,4 @@
-//! Transactions: `EXEC` of a client.
+//! `EXEC`, slot by slot.
 //!
 //! The commands of a transaction are put together by slot. The part of a slot is one operation: its
 //! primary runs it under one lock, and no other command sees half of it. The parts of several slots
@@ -13,6 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
+use crate::cluster::commands::call::{error_reply, null_reply};
+use crate::cluster::commands::exec::{Queued, Transaction, is_message, splits};
+use crate::cluster::commands::merged::Merged;
+use crate::cluster::commands::parts::Parts;
+use crate::cluster::commands::script::is_wide;
+use crate::cluster::commands::watch::{Watched, are_equal, watches};
 use crate::cluster::{Cache, Port};
 use crate::command::parse::keys;
 use crate::command::{Id, Row, Runs, Seen, transaction};
@@ -21,43 +27,6 @@ use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::tasks::BoxFuture;
 use crate::types::{Db, Slot};
-
-use super::call::{error_reply, null_reply};
-use super::merged::Merged;
-use super::parts::Parts;
-use super::script::is_wide;
-use super::watch::{Watched, are_equal, watches};
-
-/// A command of a transaction, as `EXEC` finds it.
-#[derive(Clone, Debug)]
-pub enum Queued {
-    /// One that runs at the connection or the node: its reply.
-    Done(Bytes),
-    /// One on keys.
-    Command {
-        /// Its row of the command table.
-        row: &'static Row,
-        /// The database that was chosen before it.
-        db: Db,
-        /// Its name and arguments.
-        args: Vec<Bytes>,
-    },
-}
-
-/// Everything that `EXEC` runs.
-#[derive(Debug)]
-pub struct Transaction {
-    /// The commands, in their order.
-    pub commands: Vec<Queued>,
-    /// The keys that must not have changed.
-    pub watched: Vec<Watched>,
-    /// The protocol of the connection.
-    pub proto: Proto,
-    /// The port of the connection.
-    pub port: Port,
-    /// Bytes that the reply may have.
-    pub room: usize,
-}
 
 /// What is known of a command's reply.
 enum Answer {
@@ -109,9 +78,12 @@ struct Execution {
 }
 
 impl Cache {
-    /// Runs a transaction. Gives the whole reply.
-    pub fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
-        let Transaction { commands, watched, proto, port, room } = transaction;
+    /// Runs a transaction slot by slot, and returns the whole reply.
+    pub(in crate::cluster) fn transact_by_slot(
+        &self,
+        transaction: Transaction,
+    ) -> BoxFuture<'static, Bytes> {
+        let Transaction { commands, watched, proto, port, room, .. } = transaction;
         let mut of_slots: BTreeMap<Slot, Vec<Watched>> = BTreeMap::new();
         for key in watched {
             of_slots.entry(slot_of(&key.key)).or_default().push(key);
@@ -430,25 +402,6 @@ fn keys_read(commands: &[Queued]) -> Option<KeysBySlot> {
     Some(read)
 }
 
-/// Whether a command publishes. It waits until the parts around it have run.
-const fn is_message(row: &Row) -> bool {
-    matches!(row.id, Id::Publish | Id::SPublish)
-}
-
-/// Whether everything before a command must have run before it does.
-const fn splits(row: &Row) -> bool {
-    row.is_wide() && !is_message(row)
-}
-
-impl Queued {
-    const fn row(&self) -> Option<&'static Row> {
-        match self {
-            Self::Done(_) => None,
-            Self::Command { row, .. } => Some(row),
-        }
-    }
-}
-
 impl Part {
     fn put(&mut self, (row, db): (&Row, Db), place: (usize, Vec<usize>), args: Vec<Bytes>) {
         transaction::put(&mut self.args, row, db, args.into_iter());
@@ -500,8 +453,9 @@ mod tests {
             proto: Proto::Resp2,
             port: Port::Client,
             room: usize::MAX,
+            turns: Arc::default(),
         };
-        cache.transact(transaction).await
+        cache.transact_by_slot(transaction).await
     }
 
     /// Clients repeat a transaction that answers null: the first counter could rise twice.

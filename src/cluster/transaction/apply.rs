@@ -1,0 +1,205 @@
+//! Applies the writes of a draft at the primary of their slot.
+
+use crate::cluster::commands::execute::Executed;
+use crate::cluster::commands::keyspace::SlotKeyspace;
+use crate::cluster::copies::link::ToDrive;
+use crate::cluster::copies::quorum::Awaited;
+use crate::cluster::ends::is_there;
+use crate::cluster::{Cache, Shared};
+use crate::command::{CommandError, Keyspace, Row, Seen, table};
+use crate::resp::errors;
+use crate::store::{EntryRef, Shard};
+use crate::types::{BlocksMut, BlocksRef, Db, Key, Kind, Slot, Splices, Version, WallMillis};
+use crate::wire::message::Run;
+use crate::wire::raw::Raw;
+use crate::wire::transaction::{Change, Effect, Writes, WrittenKey};
+
+use super::locks::Access;
+
+/// Blocks that a collection gains at once when it outgrows a single block.
+const BLOCKS_AHEAD_MAX: usize = 8;
+/// Bytes that an entry takes apart from its key and value, at most.
+const ENTRY_OVERHEAD: usize = 160;
+
+/// The ledger's part of a write.
+#[derive(Clone, Copy)]
+pub(super) enum LedgerUpdate<'a> {
+    Keep,
+    /// An encoded ledger; `None` if no record is left.
+    Replace(Option<&'a [u8]>),
+}
+
+/// Returns the bytes that writes add to the store, roughly.
+fn room_for(writes: &Writes<'_>) -> usize {
+    let keys = writes.keys.iter().map(|written| written.key.0.len() + ENTRY_OVERHEAD);
+    writes.effects.0.len() + keys.sum::<usize>()
+}
+
+/// Returns whether the effects on a key can be applied to what is stored now.
+pub(super) fn is_intact(shard: &Shard, slot: Slot, written: &WrittenKey<'_>) -> bool {
+    let entry = shard.find(slot, written.key.0);
+    if written.needs_base {
+        entry.is_some_and(|entry| entry.version() == written.base && !entry.is_tombstone())
+    } else {
+        entry.is_none_or(|entry| entry.version() <= written.base)
+    }
+}
+
+/// Applies the effects on the keys for which `is_included` is set.
+fn apply(keyspace: &mut dyn Keyspace, writes: &Writes<'_>, is_included: &[bool]) {
+    for Effect { key, command, change } in writes.effects() {
+        let written = writes.keys.get(key as usize).zip(is_included.get(key as usize));
+        let Some((written, true)) = written else { continue };
+        let key = written.key.0.split_first().and_then(|(db, name)| Some((Db::new(*db)?, name)));
+        let (Some((db, name)), Some(row)) = (key, table::by_number(command)) else { continue };
+        keyspace.select(db);
+        keyspace.begins(row.id);
+        match apply_change(keyspace, name, change) {
+            // An absent key needs no tombstone for the transaction to be complete.
+            Ok(()) | Err(CommandError::TooManyTombstones) => {}
+            Err(error) => tracing::error!(%error, "a write of a transaction was not applied"),
+        }
+    }
+}
+
+fn apply_change(
+    keyspace: &mut dyn Keyspace,
+    name: &[u8],
+    change: Change<'_>,
+) -> Result<(), CommandError> {
+    const DAMAGED: CommandError = CommandError::Refused("ERR the write is damaged");
+    match change {
+        Change::Set { value: Raw(value), expires_at } => keyspace.set(name, value, expires_at),
+        Change::Put { kind, blocks: Raw(blocks), expires_at } => {
+            let value = Kind::numbered(kind).zip(BlocksRef::encoded(blocks)).ok_or(DAMAGED)?;
+            keyspace.put(name, value, expires_at)?;
+        }
+        Change::Splice { kind, splices: Raw(splices) } => {
+            let kind = Kind::numbered(kind).ok_or(DAMAGED)?;
+            let mut is_whole = true;
+            keyspace.change(name, kind, &mut |blocks| is_whole = splice(blocks, splices))?;
+            is_whole.then_some(()).ok_or(DAMAGED)?;
+        }
+        Change::Overwrite { at, part: Raw(part), expires_at } => {
+            let fits = (at as usize).saturating_add(part.len()) <= keyspace.max_value_size();
+            fits.then_some(()).ok_or(DAMAGED)?;
+            keyspace.overwrite(name, (at as usize, part), expires_at)?;
+        }
+        Change::Expire(expires_at) => drop(keyspace.expire(name, expires_at)?),
+        Change::FieldExpiry(at) => keyspace.ends_in_part(name, at),
+        Change::Remove => drop(keyspace.remove(name)?),
+    }
+    Ok(())
+}
+
+/// Applies encoded splices to a stored collection. Returns `false` if they do not fit it.
+fn splice(blocks: &mut dyn BlocksMut, splices: &[u8]) -> bool {
+    // No stored collection has an empty first block.
+    !blocks.view().block(0).is_empty()
+        && Splices(splices).iter().all(|splice| {
+            let view = blocks.view();
+            let splice = splice.ok().filter(|splice| {
+                splice.block <= view.count() + BLOCKS_AHEAD_MAX
+                    && splice.at <= view.block(splice.block).len() + 1
+            });
+            splice.map(|splice| blocks.splice(splice)).is_some()
+        })
+}
+
+impl Shared {
+    /// Returns the error for writes that this node does not accept now. Evicts what is needed for
+    /// them, so the caller must hold no shard lock.
+    pub(super) fn admit(
+        &self,
+        slot: Slot,
+        writes: &Writes<'_>,
+        to_drive: &mut ToDrive,
+    ) -> Result<(), &'static str> {
+        if let Some(refusal) = self.refusal(slot) {
+            return Err(refusal);
+        }
+        let keys = writes.keys.iter().map(|written| written.key.0);
+        if writes.needs_memory && !self.make_room_for_keys(slot, keys, room_for(writes), to_drive) {
+            self.metrics.store.refused.increment(1);
+            return Err(errors::OOM);
+        }
+        Ok(())
+    }
+
+    /// Updates the ledger and applies writes, as one group for the replicas. Nothing is refused
+    /// for lack of memory. Returns the acknowledgements to wait for.
+    pub(super) fn write_group(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        ledger: LedgerUpdate<'_>,
+        writes: Option<(&Writes<'_>, &[bool])>,
+        to_drive: &mut ToDrive,
+    ) -> Option<Awaited> {
+        let (view, wall) = (self.view.load(), self.clock.wall());
+        let mut bytes = writes.map_or(0, |(writes, _)| room_for(writes));
+        if let LedgerUpdate::Replace(ledger) = ledger {
+            bytes += ledger.map_or(0, <[u8]>::len) + ENTRY_OVERHEAD;
+        }
+        let now = writes.map_or(wall, |(writes, _)| writes.now);
+        let mut keyspace = SlotKeyspace::for_transaction(self, shard, slot, now);
+        keyspace.is_replicated_in(&view, bytes);
+        keyspace.room = self.workspace.charge(bytes);
+        if let Some((writes, is_included)) = writes {
+            apply(&mut keyspace, writes, is_included);
+        }
+        if let LedgerUpdate::Replace(ledger) = ledger {
+            keyspace.write_ledger(ledger);
+        }
+        let group = keyspace.end()?;
+        self.metrics.store.writes_client.increment(u64::from(writes.is_some()));
+        self.queue_write(&view, shard, slot, &group, to_drive)
+    }
+}
+
+impl Cache {
+    /// Commits a draft of one slot that was made without locks, if nothing that it read has
+    /// changed. Returns `None` otherwise, and the error for the client if the writes are refused.
+    pub(in crate::cluster) fn commit_unlocked(
+        &self,
+        row: &Row,
+        run: &Run<'_>,
+        reads: &[(Key, Seen)],
+        writes: Option<&Writes<'_>>,
+        now: WallMillis,
+    ) -> Option<Result<Executed, &'static str>> {
+        let mut to_drive = ToDrive::new();
+        let mut commit = || {
+            let (shared, slot) = (&self.shared, run.slot);
+            if let Some(Err(error)) = writes.map(|it| shared.admit(slot, it, &mut to_drive)) {
+                return Some(Err(error));
+            }
+            let mut shard = shared.store.lock(slot);
+            let written = writes.iter().flat_map(|writes| &writes.keys);
+            let written = written.map(|it| (it.key.0.get(1..).unwrap_or_default(), Access::Write));
+            let keys = reads.iter().map(|(key, _)| (key.name(), Access::Read)).chain(written);
+            if let Some(obstacle) = shared.obstacle_for(&mut shard, row, run, || keys) {
+                return Some(Ok(obstacle));
+            }
+            let is_unchanged = |(key, seen): &(Key, Seen)| {
+                let entry = shard.find(slot, key.stored());
+                entry.map_or(Version::ZERO, EntryRef::version) == seen.version
+                    && entry.is_some_and(|entry| is_there(entry, now)) == seen.is_live
+            };
+            if !reads.iter().all(is_unchanged) {
+                return None;
+            }
+            let awaited = writes.and_then(|writes| {
+                let all = smallvec::SmallVec::<[bool; 16]>::from_elem(true, writes.keys.len());
+                let writes = Some((writes, all.as_slice()));
+                shared.write_group(&mut shard, slot, LedgerUpdate::Keep, writes, &mut to_drive)
+            });
+            Some(Ok(awaited.map_or(Executed::Done, Executed::Waiting)))
+        };
+        let executed = commit();
+        if !to_drive.is_empty() {
+            self.drive(to_drive);
+        }
+        executed
+    }
+}

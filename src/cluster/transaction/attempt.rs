@@ -1,0 +1,340 @@
+//! One attempt of a transaction at its coordinator: the locks that it holds, and their values.
+//!
+//! Locks are requested from all slots at once, without waiting. If a slot is busy, the attempt
+//! releases that slot and all higher ones, waits there, and requests the rest again. So no
+//! transaction waits below a slot that it holds, and there is no deadlock.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::Cache;
+use crate::cluster::breakage::Rule;
+use crate::cluster::workspace::{CROWDED, Room};
+use crate::resp::errors;
+use crate::ring::slot_of;
+use crate::tasks::lock;
+use crate::types::{Blocks, Key, NodeId, Slot, WallMillis};
+use crate::wire::transaction::{
+    FetchRequest, KeyRequest, LockMode, LockRequest, SlotRequest, SlotResponse, StoredValue,
+    TransactionId,
+};
+
+use super::LEASE;
+use super::base::BaseValue;
+use super::queue::LOCKED;
+use super::rounds::{Envelope, Messenger};
+
+/// The base values of the locked keys.
+pub(super) type LockedValues = BTreeMap<Key, Arc<BaseValue>>;
+
+/// The keys that a program needs, and whether it needs their values.
+pub(super) type WantedKeys = BTreeMap<Key, bool>;
+
+/// The reason why an attempt has ended without a commit.
+#[derive(Debug)]
+pub(super) enum Interruption {
+    /// Nothing was written, and another attempt may succeed. The text is for the client if none
+    /// does.
+    Retry(&'static str),
+    /// Nothing was written. The text is the client's error.
+    Refused(String),
+    /// The transaction may have committed.
+    Unknown(&'static str),
+}
+
+/// The error if the primaries keep changing, or do not answer.
+pub(super) const NO_PRIMARY: &str = "a slot of the transaction has no primary at the moment";
+
+/// The slots in which an attempt may hold locks, with their primaries.
+#[derive(Default)]
+pub(super) struct Leases(Mutex<BTreeMap<Slot, NodeId>>);
+
+/// One attempt.
+pub(super) struct Attempt<'a, 'c> {
+    pub(super) cache: &'c Cache,
+    pub(super) messenger: &'a mut Messenger<'c>,
+    pub(super) id: TransactionId,
+    leases: &'a Leases,
+    mode: LockMode,
+    /// Whether only this node may be asked. That needs no message of cluster level 2.
+    is_local: bool,
+    values: Arc<LockedValues>,
+    /// The memory of the fetched blocks.
+    room: Room,
+    /// The time spent in queues.
+    pub(super) waited: Duration,
+}
+
+impl Leases {
+    pub(super) fn snapshot(&self) -> BTreeMap<Slot, NodeId> {
+        lock(&self.0).clone()
+    }
+
+    /// Returns one request for each slot.
+    pub(super) fn envelopes(&self, request: &SlotRequest) -> Vec<Envelope> {
+        let envelope = |(slot, node): (&Slot, &NodeId)| Envelope {
+            slot: *slot,
+            node: *node,
+            request: request.clone(),
+        };
+        lock(&self.0).iter().map(envelope).collect()
+    }
+
+    /// Renews the leases for as long as it is polled. A lost lease shows at the next step.
+    pub(super) async fn keep(&self, cache: &Cache, id: TransactionId) -> Infallible {
+        loop {
+            tokio::time::sleep(LEASE / 4).await;
+            drop(cache.send_round(id, self.envelopes(&SlotRequest::Renew), Duration::ZERO));
+        }
+    }
+}
+
+impl From<SlotResponse> for Interruption {
+    fn from(response: SlotResponse) -> Self {
+        match response {
+            SlotResponse::Refused(error) => Self::Refused(error),
+            _ => Self::Retry(NO_PRIMARY),
+        }
+    }
+}
+
+impl<'a, 'c> Attempt<'a, 'c> {
+    pub(super) fn new(
+        cache: &'c Cache,
+        messenger: &'a mut Messenger<'c>,
+        leases: &'a Leases,
+        mode: LockMode,
+        is_local: bool,
+    ) -> Self {
+        Self {
+            cache,
+            messenger,
+            id: cache.shared.transactions.next_id(),
+            leases,
+            mode,
+            is_local,
+            values: Arc::default(),
+            room: cache.shared.workspace.empty_room(),
+            waited: Duration::ZERO,
+        }
+    }
+
+    pub(super) const fn leases(&self) -> &'a Leases {
+        self.leases
+    }
+
+    pub(super) const fn values(&self) -> &Arc<LockedValues> {
+        &self.values
+    }
+
+    /// Locks all wanted keys that are not locked yet.
+    pub(super) async fn acquire(&mut self, wanted: &WantedKeys) -> Result<(), Interruption> {
+        let shared = &self.cache.shared;
+        let contention = &shared.transactions.contention;
+        loop {
+            let (mut pending, now) = (self.pending(wanted.iter()), shared.clock.wall());
+            let highest = lock(&self.leases.0).last_key_value().map(|(slot, _)| *slot);
+            // Waiting costs no further round if the slot is the only one. A slot that is probably
+            // busy is worth one, unless the attempt has passed such a slot already.
+            let is_worth_waiting = |slot: &Slot| {
+                pending.len() == 1 || highest.is_none() && contention.is_busy(*slot, now)
+            };
+            let mut queue =
+                pending.keys().copied().filter(|slot| Some(*slot) > highest).find(is_worth_waiting);
+            if let Some(slot) = queue {
+                pending.split_off(&slot);
+            }
+            if let Some(busy) = self.try_lock(pending).await? {
+                contention.note_busy(busy, now);
+                self.release_from(busy).await?;
+                queue = Some(busy);
+            }
+            let Some(slot) = queue else { return Ok(()) };
+            let keys = self.pending(wanted.iter()).remove(&slot).unwrap_or_default();
+            self.wait_for_lock(slot, keys).await?;
+        }
+    }
+
+    /// Returns the requests for the locks of a program that reads nothing. They are sent with its
+    /// writes, which saves a round.
+    pub(super) async fn blind_locks(&mut self, wanted: &WantedKeys) -> BTreeMap<Slot, LockRequest> {
+        let pending = self.pending(wanted.iter());
+        let slots: Vec<Slot> = pending.keys().copied().collect();
+        let nodes = self.locate(&slots).await;
+        lock(&self.leases.0).extend(slots.into_iter().zip(nodes));
+        let request = |keys| LockRequest { mode: self.mode, extends: false, has_copy: true, keys };
+        pending.into_iter().map(|(slot, keys)| (slot, request(keys))).collect()
+    }
+
+    /// Locks one more key if it is free, and returns its value.
+    pub(super) async fn extend(&mut self, key: Key, wants_value: bool) -> Option<Arc<BaseValue>> {
+        let pending = self.pending(std::iter::once((&key, &wants_value)));
+        self.try_lock(pending).await.ok()?;
+        self.values.get(&key).cloned()
+    }
+
+    /// Groups the keys that are not locked yet by slot.
+    fn pending<'k>(
+        &self,
+        wanted: impl Iterator<Item = (&'k Key, &'k bool)>,
+    ) -> BTreeMap<Slot, Vec<KeyRequest>> {
+        let mut pending = BTreeMap::<Slot, Vec<KeyRequest>>::new();
+        for (key, wants_value) in wanted.filter(|(key, _)| !self.values.contains_key(*key)) {
+            let request = KeyRequest { key: key.clone(), wants_value: *wants_value };
+            pending.entry(slot_of(key.name())).or_default().push(request);
+        }
+        pending
+    }
+
+    /// Returns the node to ask for each slot: the one that has granted its locks, if any has.
+    async fn locate(&mut self, slots: &[Slot]) -> Vec<NodeId> {
+        if self.is_local {
+            return vec![self.cache.shared.options.me; slots.len()];
+        }
+        let mut nodes = self.messenger.locate(slots).await;
+        let leases = lock(&self.leases.0);
+        for (slot, node) in slots.iter().zip(&mut nodes) {
+            *node = leases.get(slot).copied().unwrap_or(*node);
+        }
+        nodes
+    }
+
+    fn lock_request(&self, slot: Slot, keys: Vec<KeyRequest>) -> LockRequest {
+        let view = self.cache.shared.view.load();
+        let has_copy = self.is_local || view.placement.holds(view.me, slot);
+        let extends = lock(&self.leases.0).contains_key(&slot);
+        LockRequest { mode: self.mode, extends, has_copy, keys }
+    }
+
+    /// Requests locks without waiting. Returns the lowest slot that is busy.
+    async fn try_lock(
+        &mut self,
+        pending: BTreeMap<Slot, Vec<KeyRequest>>,
+    ) -> Result<Option<Slot>, Interruption> {
+        if pending.is_empty() {
+            return Ok(None);
+        }
+        let slots: Vec<Slot> = pending.keys().copied().collect();
+        let nodes = self.locate(&slots).await;
+        let envelopes = pending.iter().zip(&nodes).map(|((slot, keys), node)| {
+            let request = SlotRequest::Lock(self.lock_request(*slot, keys.clone()));
+            Envelope { slot: *slot, node: *node, request }
+        });
+        let round = self.cache.send_round(self.id, envelopes.collect(), Duration::ZERO);
+        let responses = round.responses().await;
+        let (mut busy, mut failure) = (None, None);
+        for (((slot, keys), node), response) in pending.into_iter().zip(nodes).zip(responses) {
+            match self.note_lock(slot, node, keys, response) {
+                Ok(()) => {}
+                Err(SlotResponse::Busy) => busy = busy.or(Some(slot)),
+                Err(response) => failure = Some(response),
+            }
+        }
+        failure.map_or(Ok(busy), |response| Err(response.into()))
+    }
+
+    async fn wait_for_lock(
+        &mut self,
+        slot: Slot,
+        keys: Vec<KeyRequest>,
+    ) -> Result<(), Interruption> {
+        let clock = &self.cache.shared.clock;
+        let node = self.locate(&[slot]).await[0];
+        let (request, since) = (self.lock_request(slot, keys.clone()), clock.now());
+        let response = self.cache.wait_for_lock(self.id, slot, node, request).await;
+        self.waited += clock.now().saturating_since(since);
+        self.note_lock(slot, node, keys, response).map_err(|response| match response {
+            SlotResponse::Busy => Interruption::Refused(errors::try_again(LOCKED)),
+            other => other.into(),
+        })
+    }
+
+    /// Takes in the response to a request for locks. Returns it if they were not granted.
+    fn note_lock(
+        &mut self,
+        slot: Slot,
+        node: NodeId,
+        keys: Vec<KeyRequest>,
+        response: SlotResponse,
+    ) -> Result<(), SlotResponse> {
+        self.messenger.note(slot, node, &response);
+        if matches!(response, SlotResponse::Values(_) | SlotResponse::Unconfirmed) {
+            lock(&self.leases.0).insert(slot, node);
+        }
+        let stored: Vec<StoredValue> = match response {
+            SlotResponse::Values(stored) if stored.len() == keys.len() => stored,
+            other => return Err(other),
+        };
+        let (store, values) = (&self.cache.shared.store, Arc::make_mut(&mut self.values));
+        for (KeyRequest { key, .. }, stored) in keys.into_iter().zip(stored) {
+            let base = Arc::new(BaseValue::new(store, slot, &key, stored));
+            values.insert(key, base);
+        }
+        Ok(())
+    }
+
+    /// Releases the locks of a slot and of all higher ones.
+    async fn release_from(&mut self, lowest: Slot) -> Result<(), Interruption> {
+        let highest = if Rule::WaitUpward.is_broken() { lowest } else { Slot::LAST };
+        let mut envelopes = self.leases.envelopes(&SlotRequest::Release);
+        envelopes.retain(|envelope| (lowest..=highest).contains(&envelope.slot));
+        if envelopes.is_empty() {
+            return Ok(());
+        }
+        let responses = self.cache.send_round(self.id, envelopes, Duration::ZERO).responses().await;
+        // A release that arrives late would end the locks that are granted next.
+        if responses.contains(&SlotResponse::Unconfirmed) {
+            return Err(Interruption::Retry(NO_PRIMARY));
+        }
+        let is_kept = |slot: &Slot| !(lowest..=highest).contains(slot);
+        lock(&self.leases.0).retain(|slot, _| is_kept(slot));
+        Arc::make_mut(&mut self.values).retain(|key, _| is_kept(&slot_of(key.name())));
+        Ok(())
+    }
+
+    /// Fetches the missing blocks of locked values, and those that the traced commands read.
+    pub(super) async fn fetch(
+        &mut self,
+        missing: Vec<(Key, Vec<Bytes>)>,
+        now: WallMillis,
+    ) -> Result<(), Interruption> {
+        let (mut envelopes, mut bases, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (key, commands) in missing {
+            let slot = slot_of(key.name());
+            let node = lock(&self.leases.0).get(&slot).copied();
+            // The slot may have been released since the run.
+            let (Some(base), Some(node)) = (self.values.get(&key), node) else { continue };
+            let wanted = base.take_wanted();
+            bytes += wanted.len().saturating_mul(base.bytes() / base.count().max(1));
+            let known = base.loaded_blocks().map(|(number, _)| number).collect();
+            let version = base.seen().version;
+            let request = Box::new(FetchRequest { key, version, now, wanted, known, commands });
+            envelopes.push(Envelope { slot, node, request: SlotRequest::Fetch(request) });
+            bases.push(base);
+        }
+        if !self.room.grow(bytes) {
+            return Err(Interruption::Retry(CROWDED));
+        }
+        // A traced command may read the whole value.
+        let most = bases.iter().map(|base| base.bytes()).sum();
+        let round =
+            self.cache.send_round(self.id, envelopes, crate::cluster::shared::transfer_time(most));
+        for (base, response) in bases.into_iter().zip(round.responses().await) {
+            let SlotResponse::Blocks(blocks) = response else { return Err(response.into()) };
+            for (number, block) in blocks {
+                base.insert(number, block);
+            }
+        }
+        Ok(())
+    }
+
+    /// Discards the intents and releases the locks, without waiting for the answers.
+    pub(super) fn abort(&self) {
+        let envelopes = self.leases.envelopes(&SlotRequest::Abort);
+        drop(self.cache.send_round(self.id, envelopes, Duration::ZERO));
+    }
+}

@@ -1,0 +1,248 @@
+//! The stored value of a key, as a transaction found it.
+//!
+//! A small value is copied whole. The blocks of a large one are loaded when a command reads them:
+//! from this node's store if that has the same version, or else from the primary. Until a block has
+//! arrived it reads as empty and is noted as missing, which invalidates the current run.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use bytes::Bytes;
+
+use crate::cluster::ends::is_there;
+use crate::command::Seen;
+use crate::store::{EntryRef, Shard, Store};
+use crate::tasks::lock;
+use crate::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMillis};
+use crate::wire::transaction::{StoredValue, ValueHead};
+
+/// Bytes of the largest value that is always copied whole.
+const SMALL_MAX: usize = 4 * 1024;
+/// Bytes of a larger value that travel with its lock.
+const PREFIX_MAX: usize = 12 * 1024;
+/// The blocks at the start of a large collection that hold its tables. Every command reads some.
+const TABLE_BLOCKS: usize = 7;
+/// Blocks whose cells are allocated together.
+const PAGE: usize = 64;
+/// The most blocks that a value can have: each takes at least four bytes of a message.
+const BLOCKS_MAX: usize = 1 << 27;
+/// Fetches of one value after which each further one also asks for the neighbouring blocks.
+const EXACT_FETCHES: u32 = 3;
+
+type Page = Box<[OnceLock<Bytes>; PAGE]>;
+
+/// How much of a value is copied at first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Prefetch {
+    Nothing,
+    /// A small value. The reader has a store with the blocks of a large one.
+    Small,
+    /// A small value, or the first blocks of a large one.
+    Prefix,
+}
+
+/// One version of a key.
+pub(in crate::cluster) struct BaseValue {
+    version: Version,
+    head: Option<ValueHead>,
+    /// `None` if the head has all blocks.
+    rest: Option<Box<LazyBlocks>>,
+}
+
+/// The blocks that are loaded on demand.
+struct LazyBlocks {
+    store: Arc<Store>,
+    slot: Slot,
+    key: Key,
+    pages: Box<[OnceLock<Page>]>,
+    missing: Mutex<BTreeSet<usize>>,
+    /// Whether a block was found missing since the last call of `take_miss`.
+    has_missed: AtomicBool,
+    fetches: AtomicU32,
+}
+
+/// Returns the blocks of a live entry. A string is one block.
+fn blocks_of(entry: EntryRef<'_>) -> BlocksRef<'_> {
+    match entry.body() {
+        BodyRef::String(value) => BlocksRef::One(value),
+        BodyRef::Collection(_, blocks) => blocks,
+        BodyRef::Tombstone => BlocksRef::One(&[]),
+    }
+}
+
+/// Reads what a shard stores under a key. Unless nothing is copied, it counts as a hit or a miss.
+pub(super) fn read(
+    shard: &mut Shard,
+    slot: Slot,
+    key: &Key,
+    prefetch: Prefetch,
+    now: WallMillis,
+) -> StoredValue {
+    let place = shard.place(slot, key.db(), key.name());
+    if prefetch != Prefetch::Nothing {
+        shard.get(&place, now);
+    }
+    let Some(entry) = shard.look(&place) else { return StoredValue::default() };
+    let value = is_there(entry, now).then(|| {
+        let (blocks, bytes) = (blocks_of(entry), entry.value_len());
+        let (count, mut room) = match prefetch {
+            Prefetch::Small | Prefetch::Prefix if bytes <= SMALL_MAX => (usize::MAX, SMALL_MAX),
+            Prefetch::Prefix if bytes <= PREFIX_MAX => (usize::MAX, PREFIX_MAX),
+            Prefetch::Prefix => (TABLE_BLOCKS, PREFIX_MAX),
+            Prefetch::Small | Prefetch::Nothing => (0, 0),
+        };
+        let fits = |block: &&[u8]| room.checked_sub(block.len()).map(|left| room = left).is_some();
+        ValueHead {
+            kind: entry.kind().map_or(0, Kind::number),
+            expires_at: entry.expires_at(),
+            count: u32::try_from(blocks.count()).unwrap_or(u32::MAX),
+            bytes: bytes as u64,
+            first: blocks.iter().take(count).take_while(fits).map(Bytes::copy_from_slice).collect(),
+        }
+    });
+    StoredValue { version: entry.version(), value }
+}
+
+impl BaseValue {
+    pub(super) fn new(store: &Arc<Store>, slot: Slot, key: &Key, stored: StoredValue) -> Self {
+        let StoredValue { version, value: head } = stored;
+        let is_partial = |head: &&ValueHead| head.first.len() < head.count as usize;
+        let rest = head.as_ref().filter(is_partial).map(|head| {
+            let pages = (head.count as usize).min(BLOCKS_MAX).div_ceil(PAGE);
+            Box::new(LazyBlocks {
+                store: Arc::clone(store),
+                slot,
+                key: key.clone(),
+                pages: (0..pages).map(|_| OnceLock::new()).collect(),
+                missing: Mutex::default(),
+                has_missed: AtomicBool::new(false),
+                fetches: AtomicU32::new(0),
+            })
+        });
+        Self { version, head, rest }
+    }
+
+    /// Returns the base of a write that replaces whatever is stored.
+    pub(super) const fn unknown() -> Self {
+        Self { version: Version::MAX, head: None, rest: None }
+    }
+
+    /// Reads a key from a shard of this node's store.
+    pub(in crate::cluster) fn local(
+        store: &Arc<Store>,
+        shard: &mut Shard,
+        slot: Slot,
+        key: &Key,
+        wants_value: bool,
+        now: WallMillis,
+    ) -> Self {
+        let prefetch = if wants_value { Prefetch::Small } else { Prefetch::Nothing };
+        Self::new(store, slot, key, read(shard, slot, key, prefetch, now))
+    }
+
+    /// Returns what `WATCH` compares.
+    pub(in crate::cluster) const fn seen(&self) -> Seen {
+        Seen { version: self.version, is_live: self.head.is_some() }
+    }
+
+    /// Returns the description of the value; `None` if the key had no live value.
+    pub(super) const fn head(&self) -> Option<&ValueHead> {
+        self.head.as_ref()
+    }
+
+    /// Returns whether reading a block can fail.
+    pub(super) const fn is_partial(&self) -> bool {
+        self.rest.is_some()
+    }
+
+    /// Returns whether a block was found missing since the last call.
+    pub(super) fn take_miss(&self) -> bool {
+        self.rest.as_ref().is_some_and(|rest| rest.has_missed.swap(false, Ordering::Relaxed))
+    }
+
+    /// Returns whether any block that was read is missing.
+    pub(super) fn has_missing(&self) -> bool {
+        self.rest.as_ref().is_some_and(|rest| !lock(&rest.missing).is_empty())
+    }
+
+    /// Returns the numbers of the blocks to fetch next. A program that keeps missing blocks is
+    /// probably scanning the value, so each further fetch covers four times as many neighbours.
+    pub(super) fn take_wanted(&self) -> Vec<u32> {
+        let Some(rest) = &self.rest else { return Vec::new() };
+        let fetches = rest.fetches.fetch_add(1, Ordering::Relaxed);
+        let doublings = 2 * (fetches + 1).saturating_sub(EXACT_FETCHES);
+        let reach = 1_usize.checked_shl(doublings).map_or(usize::MAX, |blocks| blocks - 1);
+        let (mut wanted, mut next) = (Vec::new(), 0);
+        let missing = std::mem::take(&mut *lock(&rest.missing));
+        for number in missing {
+            let end = number.saturating_add(reach).saturating_add(1).min(self.count());
+            let around = number.saturating_sub(reach).max(next)..end;
+            let absent = around.filter(|number| self.loaded(*number).is_none());
+            wanted.extend(absent.filter_map(|number| u32::try_from(number).ok()));
+            next = end;
+        }
+        wanted
+    }
+
+    /// Returns the blocks that are in memory, with their numbers.
+    pub(super) fn loaded_blocks(&self) -> impl Iterator<Item = (u32, &Bytes)> {
+        let first = self.head.iter().flat_map(|head| head.first.iter().enumerate());
+        let pages = self.rest.iter().flat_map(|rest| rest.pages.iter().enumerate());
+        let lazy = pages.filter_map(|(index, page)| Some((index * PAGE, page.get()?))).flat_map(
+            |(start, page)| (start..).zip(page.iter()).filter_map(|(at, it)| Some((at, it.get()?))),
+        );
+        first.chain(lazy).filter_map(|(number, block)| Some((u32::try_from(number).ok()?, block)))
+    }
+
+    /// Stores a block that the primary has sent.
+    pub(super) fn insert(&self, number: u32, block: Bytes) {
+        if let Some(cell) = self.rest.as_ref().and_then(|rest| rest.cell(number as usize)) {
+            cell.get_or_init(|| block);
+        }
+    }
+
+    fn loaded(&self, number: usize) -> Option<&Bytes> {
+        let lazy = || self.rest.as_ref()?.pages.get(number / PAGE)?.get()?[number % PAGE].get();
+        self.head.as_ref()?.first.get(number).or_else(lazy)
+    }
+
+    /// Copies a block from this node's store. The caller must hold no shard lock.
+    #[cold]
+    fn load(&self, number: usize) -> Option<&Bytes> {
+        let rest = self.rest.as_ref().filter(|_| number < self.count())?;
+        let block = {
+            let shard = rest.store.lock(rest.slot);
+            let entry = shard.find(rest.slot, rest.key.stored());
+            let entry = entry.filter(|it| it.version() == self.version && !it.is_tombstone());
+            entry.map(|entry| Bytes::copy_from_slice(blocks_of(entry).block(number)))
+        };
+        let Some(block) = block else {
+            lock(&rest.missing).insert(number);
+            rest.has_missed.store(true, Ordering::Relaxed);
+            return None;
+        };
+        Some(rest.cell(number)?.get_or_init(|| block))
+    }
+}
+
+impl LazyBlocks {
+    fn cell(&self, number: usize) -> Option<&OnceLock<Bytes>> {
+        let page = self.pages.get(number / PAGE)?;
+        page.get_or_init(|| Box::new([const { OnceLock::new() }; PAGE])).get(number % PAGE)
+    }
+}
+
+impl Blocks for BaseValue {
+    fn count(&self) -> usize {
+        self.head.as_ref().map_or(0, |head| (head.count as usize).min(BLOCKS_MAX))
+    }
+
+    fn block(&self, number: usize) -> &[u8] {
+        self.loaded(number).or_else(|| self.load(number)).map_or(&[], |block| block)
+    }
+
+    fn bytes(&self) -> usize {
+        self.head.as_ref().map_or(0, |head| usize::try_from(head.bytes).unwrap_or(usize::MAX))
+    }
+}

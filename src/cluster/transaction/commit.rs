@@ -1,0 +1,167 @@
+//! The commit of an attempt: prepare, commit, finish and forget.
+//!
+//! `Commit` is sent once. If its answer is lost, the attempt is never repeated: the outcome is the
+//! one that the home reports, or unknown. So no clock decides what is stored.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::cluster::breakage::Rule;
+use crate::cluster::shared::transfer_time;
+use crate::limits::FAILOVER_PATIENCE;
+use crate::types::{NodeId, Slot, WallMillis};
+use crate::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
+
+use super::attempt::{Attempt, Interruption, NO_PRIMARY};
+use super::draft::SlotWrites;
+use super::rounds::Envelope;
+
+/// Bytes by which the writes to two slots must differ to decide which of them is the home.
+const HOME_SIZE_STEP: usize = 16 * 1024;
+/// The pause before a primary is asked again for the outcome, or to finish.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// Why the outcome of a transaction is not known.
+const UNANSWERED: &str = "the commit of the transaction was not acknowledged";
+
+impl Attempt<'_, '_> {
+    /// Commits the writes of a complete run and releases all locks. After an error the caller
+    /// aborts the attempt, unless its outcome is unknown. `locks` are those that the attempt has
+    /// yet to get.
+    pub(super) async fn commit(
+        &mut self,
+        mut writes: BTreeMap<Slot, SlotWrites>,
+        mut locks: BTreeMap<Slot, LockRequest>,
+        now: WallMillis,
+    ) -> Result<(), Interruption> {
+        let (shared, leases) = (&self.cache.shared, self.leases().snapshot());
+        let bytes: usize = writes.values().map(SlotWrites::len).sum();
+        let _room = shared.workspace.charge(2 * bytes);
+        // Large writes are applied sooner at the home, and a local home saves a round trip.
+        let rank = |(slot, writes): &(&Slot, &SlotWrites)| {
+            (writes.len() / HOME_SIZE_STEP, leases.get(*slot) == Some(&shared.options.me))
+        };
+        let home = writes.iter().max_by_key(rank).map(|(slot, _)| *slot);
+        let Some((home, own)) = home.and_then(|home| writes.remove_entry(&home)) else {
+            return self.confirm(self.leases().envelopes(&SlotRequest::Release)).await;
+        };
+        let home_node = *leases.get(&home).ok_or(Interruption::Retry(NO_PRIMARY))?;
+
+        // The slots that were only read confirm their locks, and keep them until the commit.
+        let mut envelopes = Vec::with_capacity(leases.len() + locks.len());
+        for (&slot, &node) in &leases {
+            let prepare = writes
+                .get(&slot)
+                .map(|writes| SlotRequest::Prepare { home, writes: writes.view(now).encode() });
+            let confirm = prepare.or_else(|| (slot != home).then_some(SlotRequest::Renew));
+            let requests = locks.remove(&slot).map(SlotRequest::Lock).into_iter().chain(confirm);
+            envelopes.extend(requests.map(|request| Envelope { slot, node, request }));
+        }
+        self.confirm(envelopes).await?;
+
+        let participants: Vec<Slot> = writes.into_keys().collect();
+        let has_record = !participants.is_empty();
+        let request = SlotRequest::Commit {
+            participants: participants.clone(),
+            writes: own.view(now).encode(),
+        };
+        let envelope = Envelope { slot: home, node: home_node, request };
+        let round = self.cache.send_round(self.id, vec![envelope], shared.options.op_timeout / 2);
+        let response = round.responses().await.pop().unwrap_or(SlotResponse::Unconfirmed);
+        self.messenger.note(home, home_node, &response);
+        match response {
+            SlotResponse::Done => {}
+            SlotResponse::Unconfirmed if !Rule::CommitOnce.is_broken() => {
+                self.learn_outcome(home, has_record).await?;
+            }
+            refusal => return Err(refusal.into()),
+        }
+
+        let (mut written, mut read) = (Vec::new(), Vec::new());
+        for (slot, node) in leases {
+            if participants.binary_search(&slot).is_ok() || slot == home && has_record {
+                written.push(Envelope { slot, node, request: SlotRequest::Finish });
+            } else if slot != home {
+                read.push(Envelope { slot, node, request: SlotRequest::Release });
+            }
+        }
+        self.finish(home, written, read, transfer_time(bytes)).await;
+        Ok(())
+    }
+
+    /// Sends a round that has to succeed in every slot.
+    async fn confirm(&mut self, envelopes: Vec<Envelope>) -> Result<(), Interruption> {
+        let targets: Vec<(Slot, NodeId)> = envelopes.iter().map(|it| (it.slot, it.node)).collect();
+        let shared = &self.cache.shared;
+        let extra_time = shared.options.call_timeout;
+        let responses = self.cache.send_round(self.id, envelopes, extra_time).responses().await;
+        let mut result = Ok(());
+        for ((slot, node), response) in targets.into_iter().zip(responses) {
+            self.messenger.note(slot, node, &response);
+            if response == SlotResponse::Busy {
+                shared.transactions.contention.note_busy(slot, shared.clock.wall());
+            }
+            let is_done = matches!(response, SlotResponse::Done | SlotResponse::Values(_));
+            if !is_done && !matches!(result, Err(Interruption::Refused(_))) {
+                result = Err(response.into());
+            }
+        }
+        result
+    }
+
+    /// Returns `Ok` if an unanswered commit turns out to have succeeded.
+    async fn learn_outcome(&mut self, home: Slot, has_record: bool) -> Result<(), Interruption> {
+        let shared = &self.cache.shared;
+        let deadline = shared.clock.now() + shared.options.op_timeout;
+        while has_record && shared.clock.now() < deadline {
+            match self.messenger.resolve(self.id, home).await {
+                Some(true) => return Ok(()),
+                // Either it has not committed, or recovery has finished and forgotten it. In both
+                // cases no intent is left that has to be applied.
+                Some(false) => {
+                    self.abort();
+                    break;
+                }
+                None => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+        }
+        if !has_record {
+            self.abort();
+        }
+        Err(Interruption::Unknown(UNANSWERED))
+    }
+
+    /// Applies the intents of a committed transaction. What this does not achieve in time is left
+    /// to recovery; the intents keep other commands from seeing the old values meanwhile.
+    async fn finish(
+        &mut self,
+        home: Slot,
+        mut written: Vec<Envelope>,
+        mut read: Vec<Envelope>,
+        extra_time: Duration,
+    ) {
+        let mut slots: Vec<Slot> = written.iter().map(|envelope| envelope.slot).collect();
+        let home_node = written.iter().find(|it| it.slot == home).map(|it| it.node);
+        written.append(&mut read);
+        let round = self.cache.send_round(self.id, written, extra_time);
+        let Some(home_node) = home_node else { return };
+        let mut responses = round.responses().await;
+        let clock = &self.cache.shared.clock;
+        let deadline = clock.now() + FAILOVER_PATIENCE;
+        for retry in 0.. {
+            let mut done = responses.iter().map(|response| *response == SlotResponse::Done);
+            slots.retain(|_| done.next() != Some(true));
+            if slots.is_empty() {
+                break;
+            }
+            if clock.now() >= deadline {
+                return;
+            }
+            if retry > 0 {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            responses = self.messenger.broadcast(self.id, &slots, &SlotRequest::Finish).await;
+        }
+        let forget = Envelope { slot: home, node: home_node, request: SlotRequest::Forget };
+        drop(self.cache.send_round(self.id, vec![forget], Duration::ZERO));
+    }
+}

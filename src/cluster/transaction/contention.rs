@@ -1,0 +1,53 @@
+//! The slots in which this node's transactions had to wait lately.
+//!
+//! A transaction that meets a busy slot has to give back the locks that it got above it, and those
+//! have held up others meanwhile. So the next transactions queue at that slot first.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::types::{Slot, WallMillis};
+
+/// Slots that are remembered at a time.
+const ENTRIES: usize = 256;
+/// How long a slot counts as busy, in milliseconds.
+const MEMORY_MILLIS: u64 = 200;
+/// The low bits of an entry hold the time, and the others the slot.
+const TIME_BITS: u32 = 48;
+
+/// A lossy set of slots.
+#[derive(Debug)]
+pub(super) struct Contention([AtomicU64; ENTRIES]);
+
+impl Contention {
+    pub(super) const fn new() -> Self {
+        Self([const { AtomicU64::new(0) }; ENTRIES])
+    }
+
+    pub(super) fn note_busy(&self, slot: Slot, now: WallMillis) {
+        self.0[slot.index() % ENTRIES].store(entry(slot, now), Ordering::Relaxed);
+    }
+
+    pub(super) fn is_busy(&self, slot: Slot, now: WallMillis) -> bool {
+        let noted = self.0[slot.index() % ENTRIES].load(Ordering::Relaxed);
+        entry(slot, now).wrapping_sub(noted) < MEMORY_MILLIS
+    }
+}
+
+fn entry(slot: Slot, time: WallMillis) -> u64 {
+    u64::from(slot.get()) << TIME_BITS | time.0 & ((1 << TIME_BITS) - 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_is_busy_for_a_moment_and_no_other_one_with_it() {
+        let (contention, now) = (Contention::new(), WallMillis(1_800_000_000_000));
+        let [slot, other] = [3, 259].map(Slot::from_hash);
+        assert!(!contention.is_busy(slot, now));
+        contention.note_busy(slot, now);
+        assert!(contention.is_busy(slot, now) && !contention.is_busy(other, now));
+        assert!(!contention.is_busy(slot, now.saturating_add(MEMORY_MILLIS)));
+    }
+}

@@ -1,0 +1,454 @@
+//! Sees a program through at its coordinator: locks, runs, commit, and retries.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::clock::within;
+use crate::cluster::commands::call::{error_reply, run_of};
+use crate::cluster::commands::script::{Counted, ENDS, IS_WIDE, Limits, why};
+use crate::cluster::commands::turns::{Effect, End};
+use crate::cluster::{Cache, CommandCall, Port, Started, Turns};
+use crate::command::parse::keys;
+use crate::command::transaction::has_script;
+use crate::resp::{Encoder, Proto, errors};
+use crate::ring::slot_of;
+use crate::script::Stop;
+use crate::types::{Blocks as _, Instant, Key, Slot, WallMillis};
+use crate::wire::transaction::LockMode;
+
+use super::attempt::{Attempt, Interruption, Leases, LockedValues, WantedKeys};
+use super::base::BaseValue;
+use super::draft::Source;
+use super::history::{History, Record, as_scan};
+use super::program::{Program, declared_keys, walks_values};
+use super::queue::LOCKED;
+use super::rounds::Messenger;
+use super::runner::{Checkpoint, Completion, Pace, RunOptions, RunResult, Scope};
+
+/// The first pause before another attempt, and the longest.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(100));
+/// Runs keep the time of the previous one for this long, so that they touch the same keys.
+const TIME_KEPT_MILLIS: u64 = 50;
+/// Runs in a row that find only one or two missing keys, after which a script waits for each key.
+const SHORT_RUNS_MAX: usize = 8;
+/// Bytes of values from which a command that reads them whole runs on the thread of scripts.
+const HEAVY_BYTES: usize = 256 * 1024;
+/// How long the thread of scripts waits for one key.
+const KEY_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// The reason why a program has no reply of its own.
+#[derive(Debug)]
+pub(in crate::cluster) enum Failure {
+    /// The error for the client.
+    Error(String),
+    /// A program of one slot was not executed: this node is not the primary any more.
+    NotPrimary,
+}
+
+/// One program on its way.
+struct Coordinator<'c> {
+    cache: &'c Cache,
+    program: Arc<Program>,
+    scope: Scope,
+    mode: LockMode,
+    pace: Pace,
+    limits: Limits,
+    /// No commit begins after this time.
+    deadline: Instant,
+    random_seed: u64,
+    now: WallMillis,
+    wanted: WantedKeys,
+    history: Arc<History>,
+    /// Whether a checkpoint has stored anything.
+    has_written: bool,
+    /// Whether the program may only replace values, so that it can run before it has its locks.
+    is_blind: bool,
+    /// Whether a program without scripts is too slow for a thread that serves clients.
+    is_heavy: bool,
+    short_runs: usize,
+    waited: Duration,
+}
+
+/// The locked values, as the source of a draft.
+struct LockedSource {
+    values: Arc<LockedValues>,
+    /// Set while the run waits for each further key, instead of going on without it.
+    line: Option<KeyLine>,
+}
+
+/// The channels by which the thread of scripts asks for a key and gets it.
+struct KeyLine {
+    requests: tokio::sync::mpsc::Sender<(Key, bool)>,
+    values: mpsc::Receiver<Option<Arc<BaseValue>>>,
+}
+
+impl Source for LockedSource {
+    fn load(&mut self, key: &Key, wants_value: bool) -> Option<Arc<BaseValue>> {
+        if let Some(base) = self.values.get(key) {
+            return Some(Arc::clone(base));
+        }
+        // After one failure the line is closed: a late answer must not pass for the next key's.
+        let line = self.line.take()?;
+        line.requests.try_send((key.clone(), wants_value)).ok()?;
+        let base = line.values.recv_timeout(KEY_TIMEOUT).ok()??;
+        self.line = Some(line);
+        Some(base)
+    }
+}
+
+/// A source in which every key is absent.
+struct BlindSource(Arc<BaseValue>);
+
+impl Source for BlindSource {
+    fn load(&mut self, _key: &Key, wants_value: bool) -> Option<Arc<BaseValue>> {
+        (!wants_value).then(|| Arc::clone(&self.0))
+    }
+}
+
+impl Failure {
+    /// Returns the encoded reply for the client.
+    pub(in crate::cluster) fn reply(&self, proto: Proto) -> Bytes {
+        match self {
+            Self::Error(text) => error_reply(proto, text),
+            Self::NotPrimary => error_reply(proto, &errors::try_again(super::attempt::NO_PRIMARY)),
+        }
+    }
+}
+
+impl Cache {
+    /// Starts a command as a transaction. It runs behind the earlier commands of its connection on
+    /// the same slots, and before the later ones.
+    pub(in crate::cluster) fn start_transaction(&self, call: &CommandCall<'_>) -> Started {
+        if let Some(bundles) = call.bundles {
+            self.send_open(bundles);
+        }
+        let mut slots: Vec<Slot> = keys(call.row, call.args).map(slot_of).collect();
+        slots.sort_unstable();
+        slots.dedup();
+        let mut places: Vec<_> = slots.iter().map(|slot| call.turns.join(*slot, None)).collect();
+        let program = Program::of(call.row, &run_of(call, Slot::from_hash(0)));
+        let (cache, turns) = (self.clone(), Arc::clone(call.turns));
+        Started::Waiting(Box::pin(async move {
+            for place in &places {
+                // Nothing is sent behind these places, so nothing can overtake them.
+                place.come(Effect::Changes, false).await;
+            }
+            let reply = cache.run_transaction(program, &turns).await;
+            for place in &mut places {
+                place.ends(End::Served);
+            }
+            reply
+        }))
+    }
+
+    /// Runs a program over any keys as a transaction, and returns its reply.
+    pub(in crate::cluster) async fn run_transaction(
+        &self,
+        program: Program,
+        turns: &Turns,
+    ) -> Bytes {
+        let deadline = self.shared.clock.now() + self.shared.transaction_timeout();
+        let mut coordinator = Box::new(Coordinator::new(self, program, Scope::Cluster, deadline));
+        let result = Box::pin(coordinator.run()).await;
+        let program = &coordinator.program;
+        program.with_step(|step| turns.note_lock_wait(coordinator.waited, step.row, step.args));
+        result.unwrap_or_else(|failure| failure.reply(program.proto))
+    }
+
+    /// Runs a program under locks in a slot of which this node is the primary.
+    pub(in crate::cluster) async fn run_locked(
+        &self,
+        program: Program,
+        slot: Slot,
+        deadline: Instant,
+    ) -> Result<Bytes, Failure> {
+        Box::pin(Coordinator::new(self, program, Scope::Slot(slot), deadline).run()).await
+    }
+}
+
+impl<'c> Coordinator<'c> {
+    fn new(cache: &'c Cache, program: Program, scope: Scope, deadline: Instant) -> Self {
+        let shared = &cache.shared;
+        let (wanted, mode) = program.with_step(declared_keys);
+        let is_script = program.with_step(|step| has_script(step.row, step.args));
+        Self {
+            cache,
+            program: Arc::new(program),
+            scope,
+            mode,
+            pace: if is_script { Pace::Brief } else { Pace::Plain },
+            limits: shared.script_limits(),
+            deadline,
+            random_seed: shared.scripts.next_seed(),
+            now: WallMillis(0),
+            is_blind: !is_script && !wanted.values().any(|wants_value| *wants_value),
+            is_heavy: false,
+            wanted,
+            history: Arc::default(),
+            has_written: false,
+            short_runs: 0,
+            waited: Duration::ZERO,
+        }
+    }
+
+    async fn run(&mut self) -> Result<Bytes, Failure> {
+        let shared = &self.cache.shared;
+        let _running = Counted::on(shared.transactions.running());
+        let metrics = &shared.metrics.transactions;
+        let permit = within(self.time_left(), shared.transactions.permits.acquire()).await;
+        let result = match permit {
+            Some(_permit) => self.run_to_end().await,
+            None => Err(Interruption::Retry(LOCKED)),
+        };
+        let error = match result {
+            Ok(reply) => {
+                metrics.committed.increment(1);
+                return Ok(reply);
+            }
+            Err(Interruption::Unknown(why)) => {
+                metrics.unknown.increment(1);
+                shared.metrics.cluster.outcome_unknown.increment(1);
+                return Err(Failure::Error(errors::outcome_unknown(why)));
+            }
+            Err(Interruption::Retry(_)) if self.has_lost_slot() => return Err(Failure::NotPrimary),
+            Err(Interruption::Retry(why)) => errors::try_again(why),
+            Err(Interruption::Refused(error)) => error,
+        };
+        metrics.failed.increment(1);
+        Err(Failure::Error(if self.has_written { errors::after_writes(&error) } else { error }))
+    }
+
+    async fn run_to_end(&mut self) -> Result<Bytes, Interruption> {
+        let mut messenger = Messenger::new(self.cache);
+        loop {
+            let (completion, has_written) = self.run_attempts(&mut messenger).await?;
+            self.has_written |= has_written;
+            self.cache.publish(completion.messages);
+            let Some(Checkpoint { records, next }) = completion.checkpoint else {
+                return Ok(completion.reply.into());
+            };
+            self.cache.shared.metrics.transactions.splits.increment(u64::from(has_written));
+            let history = Arc::make_mut(&mut self.history);
+            for record in records {
+                history.push(record);
+            }
+            self.wanted.clear();
+            if let Some(command) = next {
+                self.has_written |= command.row.is_write();
+                let record = self.run_on_keyspace(command).await?;
+                Arc::make_mut(&mut self.history).push(record);
+            }
+        }
+    }
+
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_since(self.cache.shared.clock.now())
+    }
+
+    /// Returns whether a program of one slot has to go to another node.
+    fn has_lost_slot(&self) -> bool {
+        matches!(self.scope, Scope::Slot(slot) if self.cache.shared.own_term(slot) == 0)
+    }
+
+    /// Makes attempts until one commits. Returns its run, and whether it has written anything.
+    async fn run_attempts(
+        &mut self,
+        messenger: &mut Messenger<'c>,
+    ) -> Result<(Completion, bool), Interruption> {
+        let (cache, shared) = (self.cache, &self.cache.shared);
+        let (mut pause, mut retries_until) = (Duration::ZERO, None);
+        loop {
+            let (leases, began) = (Leases::default(), shared.clock.now());
+            let is_local = self.scope != Scope::Cluster;
+            let mut attempt = Attempt::new(cache, messenger, &leases, self.mode, is_local);
+            let (id, until) = (attempt.id, self.limits.until);
+            let result = tokio::select! {
+                biased;
+                result = self.run_attempt(&mut attempt) => result,
+                never = leases.keep(cache, id) => match never {},
+            };
+            self.waited += attempt.waited;
+            if matches!(result, Err(Interruption::Retry(_) | Interruption::Refused(_))) {
+                attempt.abort();
+            }
+            let Err(Interruption::Retry(_)) = result else { return result };
+            let now = shared.clock.now();
+            let retries_until = *retries_until.get_or_insert(now + shared.options.op_timeout);
+            if now >= retries_until.min(self.deadline) || self.has_lost_slot() {
+                return result;
+            }
+            shared.metrics.transactions.retries.increment(1);
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+            pause = (pause * 2).clamp(PAUSES.0, PAUSES.1);
+            // An attempt that was interrupted does not use up the time of the script.
+            self.limits.until = until + shared.clock.now().saturating_since(began);
+        }
+    }
+
+    async fn run_attempt(
+        &mut self,
+        attempt: &mut Attempt<'_, 'c>,
+    ) -> Result<(Completion, bool), Interruption> {
+        // Only the first attempt is blind: its locks cannot wait.
+        let blind = std::mem::take(&mut self.is_blind).then(|| self.run_blind()).flatten();
+        let (mut completion, locks) = if let Some(completion) = blind {
+            (completion, attempt.blind_locks(&self.wanted).await)
+        } else {
+            let completion = within(self.time_left(), self.complete_run(attempt)).await;
+            (completion.ok_or(Interruption::Retry(LOCKED))??, BTreeMap::new())
+        };
+        let writes = std::mem::take(&mut completion.writes);
+        let has_written = !writes.is_empty();
+        attempt.commit(writes, locks, completion.now).await?;
+        Ok((completion, has_written))
+    }
+
+    /// Runs the program without any stored value. Returns `None` if it depends on one, or if it
+    /// would probably have to wait for a lock.
+    fn run_blind(&self) -> Option<Completion> {
+        let (shared, now) = (&self.cache.shared, self.cache.shared.clock.wall());
+        let Self { random_seed, pace, scope, .. } = *self;
+        let (Program { proto, room, .. }, history) = (&*self.program, &*self.history);
+        let (proto, room) = (*proto, *room);
+        let options =
+            RunOptions { now, random_seed, pace, scope, speculates: false, history, proto, room };
+        let mut source = BlindSource(Arc::new(BaseValue::unknown()));
+        let result = self.program.with_step(|step| shared.run_program(step, &mut source, options));
+        let RunResult::Complete(completion) = result else { return None };
+        let is_busy = |slot: &Slot| shared.transactions.contention.is_busy(*slot, now);
+        let is_blind = completion.reads.is_empty() && !completion.writes.is_empty();
+        (is_blind && !completion.writes.keys().any(is_busy)).then_some(completion)
+    }
+
+    /// Runs the program until a run has all that it needs.
+    async fn complete_run(
+        &mut self,
+        attempt: &mut Attempt<'_, 'c>,
+    ) -> Result<Completion, Interruption> {
+        let shared = &self.cache.shared;
+        let refused = |error: &str| Err(Interruption::Refused(error.to_owned()));
+        loop {
+            let waited = attempt.waited;
+            attempt.acquire(&self.wanted).await?;
+            self.limits.until += attempt.waited.saturating_sub(waited);
+            if !matches!(self.pace, Pace::Plain) && shared.clock.now() >= self.limits.until {
+                return refused(why(Stop::Time));
+            }
+            let wall = shared.clock.wall();
+            if wall.saturating_since(self.now) > TIME_KEPT_MILLIS {
+                self.now = wall;
+            }
+            match self.run_once(attempt).await? {
+                RunResult::Complete(completion) => return Ok(completion),
+                RunResult::Incomplete(missing) => {
+                    shared.metrics.transactions.reruns.increment(1);
+                    let is_short = (1..=2).contains(&missing.keys.len());
+                    self.short_runs = if is_short { self.short_runs + 1 } else { 0 };
+                    if self.short_runs >= SHORT_RUNS_MAX && matches!(self.pace, Pace::Brief) {
+                        self.pace = Pace::Long(self.limits);
+                    }
+                    self.wanted.extend(missing.keys);
+                    attempt.fetch(missing.blocks, self.now).await?;
+                }
+                RunResult::Long => self.pace = Pace::Long(self.limits),
+                RunResult::NeedsHistory => Arc::make_mut(&mut self.history).start_recording(),
+                RunResult::OutOfScope(_) => return refused(IS_WIDE),
+                RunResult::Failed(error) => return refused(error),
+            }
+            // Local rounds never wait, and other clients of this thread need their turn.
+            crate::tasks::requeue().await;
+        }
+    }
+
+    /// Runs the program once on the locked values.
+    async fn run_once(&mut self, attempt: &mut Attempt<'_, 'c>) -> Result<RunResult, Interruption> {
+        let shared = &self.cache.shared;
+        let mut thread = None;
+        if matches!(self.pace, Pace::Plain) && !self.is_heavy {
+            let bytes: usize = attempt.values().values().map(|base| base.bytes()).sum();
+            self.is_heavy = bytes > HEAVY_BYTES && self.program.with_step(walks_values);
+        }
+        if matches!(self.pace, Pace::Long(_)) || self.is_heavy {
+            let since = shared.clock.now();
+            thread = Some(shared.scripts.wait_for_thread().await);
+            self.limits.until += shared.clock.now().saturating_since(since);
+        }
+        if let Pace::Long(limits) = &mut self.pace {
+            *limits = self.limits;
+        }
+        let (program, history) = (Arc::clone(&self.program), Arc::clone(&self.history));
+        let Self { now, random_seed, pace, scope, .. } = *self;
+        let mut source = LockedSource { values: Arc::clone(attempt.values()), line: None };
+        let run = move |shared: &crate::cluster::Shared, source: &mut LockedSource| {
+            let Program { proto, room, .. } = *program;
+            let history = &history;
+            let options = RunOptions {
+                now,
+                random_seed,
+                pace,
+                scope,
+                speculates: true,
+                history,
+                proto,
+                room,
+            };
+            program.with_step(|step| shared.run_program(step, source, options))
+        };
+        let Some(thread) = thread else {
+            let since = shared.clock.now();
+            let result = run(shared, &mut source);
+            // No lease is renewed during a run on this thread.
+            let is_slow = shared.clock.now().saturating_since(since) > super::LEASE / 4;
+            self.is_heavy = is_slow && matches!(pace, Pace::Plain);
+            return Ok(result);
+        };
+
+        // A script that stops at each missing key would need as many runs as it has keys.
+        let (requests, mut asked) = tokio::sync::mpsc::channel(1);
+        let (answers, values) = mpsc::sync_channel(1);
+        let waits = self.short_runs >= SHORT_RUNS_MAX && shared.scripts.has_own_thread();
+        source.line = waits.then_some(KeyLine { requests, values });
+        let serve_keys = async {
+            let answers = answers;
+            while let Some((key, wants_value)) = asked.recv().await {
+                self.wanted.insert(key.clone(), wants_value);
+                let _the_run_may_have_gone_on =
+                    answers.try_send(attempt.extend(key, wants_value).await);
+            }
+        };
+        let run = thread.run(shared, move |shared| run(shared, &mut source));
+        tokio::join!(biased; run, serve_keys).0.ok_or(Interruption::Retry(ENDS))
+    }
+
+    /// Runs a script's command over the whole keyspace, and returns its record.
+    async fn run_on_keyspace(&mut self, command: Program) -> Result<Record, Interruption> {
+        let Program { row, db, args, proto, room } = command;
+        let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+        let (scan, mut sent) = (as_scan(row, &borrowed), args.clone());
+        if let Some(scan) = &scan {
+            sent.extend(["count".into(), self.history.page_count(scan).to_string().into()]);
+        }
+        let shape = (proto, Port::Client, room);
+        let mut reply = self.cache.run_alone((row, db), &sent, shape, Cache::start_wide).await;
+        // The script cannot handle these errors: it may have written, or not.
+        if errors::is_outcome_unknown(&reply) {
+            return Err(Interruption::Unknown("a flush of the script was not acknowledged"));
+        }
+        if reply.starts_with(b"-TRYAGAIN") {
+            return Err(Interruption::Retry(super::attempt::NO_PRIMARY));
+        }
+        if let Some(scan) = scan {
+            let (history, mut portion) = (Arc::make_mut(&mut self.history), Vec::new());
+            let mut encoder = Encoder::new(&mut portion, proto);
+            if history.begin_page(&self.cache.shared.store, db, &scan, &reply, &mut encoder) {
+                reply = portion.into();
+            }
+        }
+        Ok(Record::new(&borrowed, reply))
+    }
+}

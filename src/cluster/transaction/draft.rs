@@ -1,0 +1,533 @@
+//! The keyspace that a program sees before it commits.
+//!
+//! Reads go to the base values of a [`Source`]. Writes stay in the draft, and are recorded as
+//! effects that the primaries apply later. The effects are the changed bytes, not the commands, so
+//! the stored result equals the draft even for `SPOP` or `XADD *`.
+//!
+//! A key that the source cannot supply reads as absent, and a missing block as empty. From then on
+//! the draft is *incomplete*: it serves only to collect what else the program needs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::cluster::commands::keyspace::SpliceRecorder;
+use crate::command::{
+    CommandError, EntryView, Held, Id, Kept, Keyspace, Row, Seen, Value, transaction,
+};
+use crate::ring::slot_of;
+use crate::types::{
+    Blocks, BlocksMut, BlocksRef, Db, Key, Kind, Layer, LayerMut, Slot, Version, WallMillis,
+    put_block,
+};
+use crate::value;
+use crate::wire::raw::Raw;
+use crate::wire::transaction::{Change, Effect, Writes, WrittenKey};
+
+use super::base::BaseValue;
+
+/// Bytes that a key takes in a draft, apart from its name and value.
+const KEY_OVERHEAD: usize = 256;
+/// Bytes of the commands that are sent with the request for missing blocks.
+const TRACED_MAX: usize = 64 * 1024;
+
+/// The origin of the base values of a draft.
+pub(in crate::cluster) trait Source {
+    /// Returns the base value of a key; `None` if the transaction may not use the key yet.
+    fn load(&mut self, key: &Key, wants_value: bool) -> Option<Arc<BaseValue>>;
+}
+
+/// The fixed inputs of a draft.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DraftOptions {
+    pub(super) now: WallMillis,
+    pub(super) max_value_size: usize,
+    pub(super) hash_seed: u64,
+    /// The seed of commands that choose at random. It is the same for each run of a program.
+    pub(super) random_seed: u64,
+    /// Whether a command may read keys of any slot.
+    pub(super) spans_slots: bool,
+}
+
+/// The keys that a program has touched, and its writes.
+pub(super) struct Draft<'d> {
+    source: &'d mut dyn Source,
+    options: DraftOptions,
+    db: Db,
+    command: Id,
+    entries: Vec<Entry>,
+    positions: BTreeMap<Key, usize>,
+    /// The stored form of the key that is being looked up.
+    scratch: Vec<u8>,
+    writes: BTreeMap<Slot, SlotWrites>,
+    /// The entries with a partial base that the current command has read.
+    partial: SmallVec<[usize; 2]>,
+    /// Keys that the source could not supply, and commands that missed a block.
+    misses: usize,
+    changes: usize,
+    draws: u64,
+    bytes: usize,
+}
+
+/// One key of a draft.
+struct Entry {
+    key: Key,
+    /// `None` if the source could not supply it.
+    base: Option<Arc<BaseValue>>,
+    content: Content,
+    /// Whether the program depends on the base value.
+    is_read: bool,
+    /// The slot and the position among its written keys.
+    written: Option<(Slot, u32)>,
+    /// The commands that missed a block of the base value.
+    traced: Vec<Bytes>,
+    traced_bytes: usize,
+}
+
+enum Content {
+    /// The base value, which no command has read yet.
+    Unread,
+    Absent,
+    /// A value that is held whole.
+    Own(Held),
+    /// The base value, with the blocks that commands have changed.
+    Base {
+        kind: Option<Kind>,
+        layer: Layer,
+        expires_at: Option<WallMillis>,
+    },
+}
+
+/// The writes of a draft to one slot.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct SlotWrites {
+    keys: Vec<WrittenEntry>,
+    effects: Vec<u8>,
+    needs_memory: bool,
+}
+
+#[derive(Debug)]
+struct WrittenEntry {
+    key: Key,
+    base: Version,
+    needs_base: bool,
+}
+
+/// What an incomplete draft lacks.
+#[derive(Default)]
+pub(in crate::cluster) struct Missing {
+    /// Keys that are not locked, and whether their values are wanted.
+    pub(super) keys: Vec<(Key, bool)>,
+    /// Keys with missing blocks, and the commands that missed them.
+    pub(super) blocks: Vec<(Key, Vec<Bytes>)>,
+}
+
+impl SlotWrites {
+    /// Returns the writes as the primary applies them at the time `now`.
+    pub(in crate::cluster) fn view(&self, now: WallMillis) -> Writes<'_> {
+        let keys = self.keys.iter().map(|WrittenEntry { key, base, needs_base }| WrittenKey {
+            key: Raw(key.stored()),
+            base: *base,
+            needs_base: *needs_base,
+        });
+        let (keys, effects) = (keys.collect(), Raw(&self.effects));
+        Writes { now, needs_memory: self.needs_memory, keys, effects }
+    }
+
+    /// Returns the bytes of the effects.
+    pub(super) const fn len(&self) -> usize {
+        self.effects.len()
+    }
+}
+
+impl Entry {
+    fn view(&self) -> Option<EntryView<'_>> {
+        match &self.content {
+            Content::Unread | Content::Absent => None,
+            Content::Own(held) => Some(held.view()),
+            Content::Base { kind, layer, expires_at } => {
+                let base = self.base.as_deref()?;
+                let value = match kind {
+                    None => Value::String(base.block(0)),
+                    Some(kind) => Value::Collection(*kind, BlocksRef::Over(layer, base)),
+                };
+                Some(EntryView { value, expires_at: *expires_at })
+            }
+        }
+    }
+
+    fn has_only_expired_fields(&self, now: WallMillis) -> bool {
+        let is_hash = matches!(
+            self.content,
+            Content::Own(Held { kind: Some(Kind::Hash), .. })
+                | Content::Base { kind: Some(Kind::Hash), .. }
+        );
+        is_hash
+            && matches!(self.view(), Some(EntryView { value: Value::Collection(_, blocks), .. })
+                if value::has_ended(blocks, now))
+    }
+
+    /// Replaces [`Content::Unread`] by the base value, if that has not expired.
+    fn read_base(&mut self, now: WallMillis) {
+        self.is_read = true;
+        self.content = Content::Absent;
+        let Some(base) = self.base.as_deref() else { return };
+        if let Some(head) = base.head().filter(|head| head.expires_at.is_none_or(|at| at > now)) {
+            let (kind, expires_at) = (Kind::numbered(head.kind), head.expires_at);
+            self.content = Content::Base { kind, layer: Layer::over(base), expires_at };
+        }
+    }
+}
+
+impl<'d> Draft<'d> {
+    pub(super) fn new(source: &'d mut dyn Source, options: DraftOptions) -> Self {
+        Self {
+            source,
+            options,
+            db: Db::default(),
+            command: Id::Get,
+            entries: Vec::new(),
+            positions: BTreeMap::new(),
+            scratch: Vec::new(),
+            writes: BTreeMap::new(),
+            partial: SmallVec::new(),
+            misses: 0,
+            changes: 0,
+            draws: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Returns the memory that the draft takes, roughly.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the number of keys that the program has touched.
+    pub(super) const fn key_count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Returns the number of recorded effects.
+    pub(super) const fn change_count(&self) -> usize {
+        self.changes
+    }
+
+    /// Returns how often something was missing. The draft is complete while this is 0.
+    pub(super) const fn misses(&self) -> usize {
+        self.misses
+    }
+
+    /// Returns what `WATCH` compares; `None` if the key is missing.
+    pub(super) fn watched(&mut self, name: &[u8]) -> Option<Seen> {
+        let position = self.position(name, false);
+        let entry = &mut self.entries[position];
+        entry.is_read = true;
+        entry.base.as_deref().map(BaseValue::seen)
+    }
+
+    /// Notes the blocks that a command has missed. It must be called after each command.
+    pub(super) fn end_command(&mut self, row: &Row, args: &[&[u8]]) {
+        for position in std::mem::take(&mut self.partial) {
+            let entry = &mut self.entries[position];
+            if !entry.base.as_deref().is_some_and(BaseValue::take_miss) {
+                continue;
+            }
+            self.misses += 1;
+            if entry.traced.is_empty() {
+                entry.traced = transaction::begin();
+            }
+            entry.traced_bytes += args.iter().map(|arg| arg.len() + 8).sum::<usize>();
+            if entry.traced_bytes <= TRACED_MAX {
+                let args = args.iter().map(|arg| Bytes::copy_from_slice(arg));
+                transaction::put(&mut entry.traced, row, self.db, args);
+            }
+            // Changes that were made without the block have left garbage.
+            entry.content = Content::Unread;
+        }
+    }
+
+    /// Returns what an incomplete draft lacks.
+    pub(super) fn into_missing(self) -> Missing {
+        let mut missing = Missing::default();
+        for Entry { key, base, is_read, traced, .. } in self.entries {
+            if base.is_none() {
+                missing.keys.push((key, is_read));
+            } else if !traced.is_empty() {
+                missing.blocks.push((key, traced));
+            }
+        }
+        missing
+    }
+
+    /// Returns what a complete draft has read, and its writes.
+    pub(super) fn into_parts(self) -> (Vec<(Key, Seen)>, BTreeMap<Slot, SlotWrites>) {
+        debug_assert_eq!(self.misses, 0, "BUG: an incomplete draft is committed");
+        let read = self.entries.into_iter().filter(|entry| entry.is_read);
+        (read.filter_map(|entry| Some((entry.key, entry.base?.seen()))).collect(), self.writes)
+    }
+
+    /// Returns the position of a key's entry, which is created at the first access.
+    fn position(&mut self, name: &[u8], wants_value: bool) -> usize {
+        self.scratch.clear();
+        self.scratch.push(self.db.get());
+        self.scratch.extend_from_slice(name);
+        if let Some(position) = self.positions.get(self.scratch.as_slice()) {
+            return *position;
+        }
+        let key = Key::new(self.db, name);
+        let base = self.source.load(&key, wants_value);
+        self.misses += usize::from(base.is_none());
+        self.bytes += KEY_OVERHEAD + name.len();
+        self.positions.insert(key.clone(), self.entries.len());
+        self.entries.push(Entry {
+            key,
+            base,
+            content: Content::Unread,
+            is_read: false,
+            written: None,
+            traced: Vec::new(),
+            traced_bytes: 0,
+        });
+        self.entries.len() - 1
+    }
+
+    /// Returns the position of an entry whose content the current command reads.
+    fn read(&mut self, name: &[u8]) -> usize {
+        let (position, now) = (self.position(name, true), self.options.now);
+        let entry = &mut self.entries[position];
+        if matches!(entry.content, Content::Unread) {
+            entry.read_base(now);
+            if let (Content::Base { kind: None, .. }, Some(base)) = (&entry.content, &entry.base) {
+                self.bytes += base.bytes();
+            }
+        }
+        if entry.has_only_expired_fields(now) {
+            entry.content = Content::Absent;
+        }
+        let is_partial = entry.base.as_deref().is_some_and(BaseValue::is_partial);
+        if is_partial && !self.partial.contains(&position) {
+            self.partial.push(position);
+        }
+        position
+    }
+
+    fn record(&mut self, position: usize, change: Change<'_>) {
+        let entry = &mut self.entries[position];
+        let slot = entry.written.map_or_else(|| slot_of(entry.key.name()), |(slot, _)| slot);
+        let writes = self.writes.entry(slot).or_default();
+        let (_, key) = *entry.written.get_or_insert_with(|| {
+            writes.keys.push(WrittenEntry {
+                key: entry.key.clone(),
+                base: entry.base.as_ref().map_or(Version::ZERO, |base| base.seen().version),
+                needs_base: !matches!(
+                    change,
+                    Change::Set { .. } | Change::Put { .. } | Change::Remove
+                ),
+            });
+            (slot, u32::try_from(writes.keys.len() - 1).unwrap_or(u32::MAX))
+        });
+        let length = writes.effects.len();
+        Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
+        writes.needs_memory |= self.command.row().needs_memory();
+        self.changes += 1;
+        // Once as an effect, and once in the value.
+        self.bytes += 2 * (writes.effects.len() - length);
+    }
+
+    /// Replaces the value of an entry.
+    fn replace(&mut self, position: usize, held: Held) {
+        let (expires_at, mut blocks) = (held.expires_at, Vec::new());
+        let change = match held.view().value {
+            Value::String(value) => Change::Set { value: Raw(value), expires_at },
+            Value::Collection(kind, own) => {
+                own.iter().for_each(|block| put_block(&mut blocks, block));
+                Change::Put { kind: kind.number(), blocks: Raw(&blocks), expires_at }
+            }
+        };
+        self.record(position, change);
+        self.entries[position].content = Content::Own(held);
+    }
+}
+
+impl Keyspace for Draft<'_> {
+    fn now(&self) -> WallMillis {
+        self.options.now
+    }
+
+    fn max_value_size(&self) -> usize {
+        self.options.max_value_size
+    }
+
+    fn spans_slots(&self) -> bool {
+        self.options.spans_slots
+    }
+
+    fn begins(&mut self, command: Id) {
+        self.command = command;
+    }
+
+    fn select(&mut self, db: Db) {
+        self.db = db;
+    }
+
+    fn db(&self) -> Db {
+        self.db
+    }
+
+    fn seen(&self, _name: &[u8]) -> Seen {
+        // Only `WATCH` and `EXEC` ask, and no program runs them as commands.
+        Seen::default()
+    }
+
+    fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
+        let position = self.read(name);
+        self.entries[position].view()
+    }
+
+    fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
+        self.get(name)
+    }
+
+    fn kept(&mut self, name: &[u8]) -> Option<Kept> {
+        let position = self.read(name);
+        let entry = &self.entries[position];
+        let bytes = match &entry.content {
+            Content::Unread | Content::Absent => return None,
+            Content::Own(held) => held.len(),
+            Content::Base { .. } => entry.base.as_deref()?.bytes(),
+        };
+        Some(Kept { uses: 0, bytes: name.len() + bytes })
+    }
+
+    fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {
+        let position = self.position(name, false);
+        self.replace(position, Held::string(value, expires_at));
+    }
+
+    fn put(
+        &mut self,
+        name: &[u8],
+        (kind, blocks): (Kind, BlocksRef<'_>),
+        expires_at: Option<WallMillis>,
+    ) -> Result<(), CommandError> {
+        let position = self.position(name, false);
+        self.replace(position, Held::collection(kind, blocks, expires_at));
+        Ok(())
+    }
+
+    fn change(
+        &mut self,
+        name: &[u8],
+        kind: Kind,
+        change: &mut dyn FnMut(&mut dyn BlocksMut),
+    ) -> Result<(), CommandError> {
+        let position = self.read(name);
+        let Entry { content, base, .. } = &mut self.entries[position];
+        let mut splices = Vec::new();
+        let mut change_recorded = |blocks: &mut dyn BlocksMut| {
+            change(&mut SpliceRecorder::new(blocks, Some(&mut splices)));
+            value::is_empty(blocks.view())
+        };
+        let is_empty = match (&mut *content, base.as_deref()) {
+            (Content::Own(held), _) if held.kind == Some(kind) => change_recorded(&mut held.blocks),
+            (Content::Base { kind: own, layer, .. }, Some(kept)) if *own == Some(kind) => {
+                change_recorded(&mut LayerMut { layer, kept })
+            }
+            (Content::Own(_) | Content::Base { .. }, _) => return Err(CommandError::WrongType),
+            (Content::Unread | Content::Absent, _) => {
+                let mut held = Held::none(kind);
+                held.change(kind, change)?;
+                if !held.is_empty() {
+                    self.replace(position, held);
+                }
+                return Ok(());
+            }
+        };
+        if is_empty {
+            *content = Content::Absent;
+        }
+        if !splices.is_empty() {
+            self.record(position, Change::Splice { kind: kind.number(), splices: Raw(&splices) });
+        }
+        Ok(())
+    }
+
+    fn ends_in_part(&mut self, name: &[u8], at: WallMillis) {
+        let position = self.position(name, false);
+        if self.entries[position].written.is_some() {
+            self.record(position, Change::FieldExpiry(at));
+        }
+    }
+
+    fn seed(&self) -> u64 {
+        self.options.hash_seed
+    }
+
+    fn random(&mut self) -> u64 {
+        self.draws += 1;
+        xxhash_rust::xxh3::xxh3_64_with_seed(&self.draws.to_le_bytes(), self.options.random_seed)
+    }
+
+    fn overwrite(
+        &mut self,
+        name: &[u8],
+        (at, part): (usize, &[u8]),
+        expires_at: Option<WallMillis>,
+    ) -> Result<(), CommandError> {
+        let position = self.read(name);
+        let entry = &mut self.entries[position];
+        let (mut held, exists) = match std::mem::replace(&mut entry.content, Content::Absent) {
+            Content::Own(held) if held.kind.is_none() => (held, true),
+            Content::Base { kind: None, .. } => {
+                (Held::string(entry.base.as_deref().map_or(&[], |base| base.block(0)), None), true)
+            }
+            Content::Unread | Content::Absent => (Held::string(&[], None), false),
+            collection => {
+                entry.content = collection;
+                return Err(CommandError::WrongType);
+            }
+        };
+        self.bytes += (at + part.len()).saturating_sub(held.len());
+        held.overwrite((at, part));
+        held.expires_at = expires_at;
+        if exists {
+            entry.content = Content::Own(held);
+            let at = u32::try_from(at).unwrap_or(u32::MAX);
+            self.record(position, Change::Overwrite { at, part: Raw(part), expires_at });
+        } else {
+            self.replace(position, held);
+        }
+        Ok(())
+    }
+
+    fn expire(&mut self, name: &[u8], expiry: Option<WallMillis>) -> Result<bool, CommandError> {
+        let position = self.read(name);
+        match &mut self.entries[position].content {
+            Content::Unread | Content::Absent => return Ok(false),
+            Content::Own(Held { expires_at, .. }) | Content::Base { expires_at, .. } => {
+                *expires_at = expiry;
+            }
+        }
+        self.record(position, Change::Expire(expiry));
+        Ok(true)
+    }
+
+    fn remove(&mut self, name: &[u8]) -> Result<bool, CommandError> {
+        let position = self.position(name, false);
+        let entry = &mut self.entries[position];
+        if matches!(entry.content, Content::Unread) {
+            // The description of the value is enough, so no block is read.
+            entry.read_base(self.options.now);
+            entry.is_read = entry.base.is_some();
+        } else {
+            self.read(name);
+        }
+        let content = std::mem::replace(&mut self.entries[position].content, Content::Absent);
+        // The removal of an absent key is recorded too: an outdated copy may have the key.
+        self.record(position, Change::Remove);
+        Ok(!matches!(content, Content::Absent))
+    }
+}

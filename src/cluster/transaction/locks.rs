@@ -1,0 +1,318 @@
+//! The key locks and the wait queue of each slot, at its primary.
+//!
+//! A key is locked by the hash of its name, in all databases at once. So a command that names
+//! another database, such as `MOVE`, needs no special case. A collision only causes a needless wait.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Mutex;
+use std::thread::ThreadId;
+
+use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::cluster::Shared;
+use crate::cluster::breakage::Rule;
+use crate::store::Shard;
+use crate::tasks::lock;
+use crate::types::{Instant, Slot, Term};
+use crate::wire::transaction::{LockMode, TransactionId};
+
+use super::queue::Waiter;
+use super::{LEASE, ledger};
+
+/// What a command outside a transaction does to a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum Access {
+    Read,
+    Write,
+}
+
+/// The hashes of key names.
+pub(super) type KeyHashes = SmallVec<[u64; 2]>;
+
+/// The locks of one transaction in one slot.
+#[derive(Debug)]
+struct Holder {
+    id: TransactionId,
+    mode: LockMode,
+    /// Sorted.
+    keys: KeyHashes,
+    renewed_at: Instant,
+}
+
+/// The locks of one slot, and the requests that wait for them.
+#[derive(Debug)]
+pub(super) struct SlotLocks<W> {
+    /// The term under which the locks were granted.
+    term: Term,
+    holders: Vec<Holder>,
+    queue: VecDeque<W>,
+    /// The thread that executes the first waiter. Only that thread may pass the queue.
+    drainer: Option<ThreadId>,
+    /// Whether a lock may have ended while the first waiter was being executed.
+    has_changed: bool,
+}
+
+/// The slots of one store shard that have locks or waiters.
+type ShardLocks<W> = Mutex<BTreeMap<Slot, SlotLocks<W>>>;
+
+/// The slots that have locks or waiters, by store shard.
+#[derive(Debug)]
+pub(super) struct LockTable<W>(Box<[ShardLocks<W>]>);
+
+impl<W> LockTable<W> {
+    pub(super) fn new(shards: usize) -> Self {
+        Self((0..shards).map(|_| Mutex::default()).collect())
+    }
+
+    /// Returns the slots that have locks or waiters.
+    pub(super) fn slots(&self) -> Vec<Slot> {
+        self.0.iter().flat_map(|slots| lock(slots).keys().copied().collect::<Vec<_>>()).collect()
+    }
+}
+
+impl<W> SlotLocks<W> {
+    const fn new(term: Term) -> Self {
+        Self {
+            term,
+            holders: Vec::new(),
+            queue: VecDeque::new(),
+            drainer: None,
+            has_changed: false,
+        }
+    }
+
+    fn is_unused(&self) -> bool {
+        self.holders.is_empty() && !self.has_waiters()
+    }
+
+    /// Returns whether a lock in this mode conflicts with that of a transaction other than `id`.
+    pub(super) fn conflicts(&self, id: Option<TransactionId>, mode: LockMode, key: u64) -> bool {
+        self.holders.iter().any(|holder| {
+            Some(holder.id) != id
+                && (holder.mode == LockMode::Exclusive || mode == LockMode::Exclusive)
+                && holder.keys.binary_search(&key).is_ok()
+        })
+    }
+
+    /// Adds keys to the locks of a transaction. The caller has checked for conflicts.
+    pub(super) fn grant(
+        &mut self,
+        id: TransactionId,
+        mode: LockMode,
+        keys: KeyHashes,
+        now: Instant,
+    ) {
+        debug_assert!(keys.iter().all(|key| !self.conflicts(Some(id), mode, *key)));
+        let position = self.holders.iter().position(|holder| holder.id == id);
+        let position = position.unwrap_or_else(|| {
+            self.holders.push(Holder { id, mode, keys: KeyHashes::new(), renewed_at: now });
+            self.holders.len() - 1
+        });
+        let holder = &mut self.holders[position];
+        holder.renewed_at = now;
+        holder.keys.extend(keys);
+        holder.keys.sort_unstable();
+    }
+
+    /// Extends the lease of a transaction. Returns `false` if it has none.
+    pub(super) fn renew(&mut self, id: TransactionId, now: Instant) -> bool {
+        let holder = self.holders.iter_mut().find(|holder| holder.id == id);
+        holder.map(|holder| holder.renewed_at = now).is_some() || Rule::StillHeld.is_broken()
+    }
+
+    /// Returns whether a transaction has a lease.
+    pub(super) fn has_lease(&self, id: TransactionId) -> bool {
+        self.holders.iter().any(|holder| holder.id == id)
+    }
+
+    /// Returns whether any transaction has a lease.
+    pub(super) fn has_leases(&self) -> bool {
+        !self.holders.is_empty()
+    }
+
+    /// Releases the locks of a transaction and keeps its lease.
+    pub(super) fn unlock(&mut self, id: TransactionId) {
+        let own = self.holders.iter_mut().filter(|holder| holder.id == id);
+        own.for_each(|holder| holder.keys.clear());
+    }
+
+    /// Releases the locks and the lease of a transaction. Returns `false` if it has none.
+    pub(super) fn release(&mut self, id: TransactionId) -> bool {
+        let count = self.holders.len();
+        self.holders.retain(|holder| holder.id != id);
+        self.holders.len() < count || Rule::StillHeld.is_broken()
+    }
+
+    /// Releases the locks of all transactions.
+    pub(super) fn release_all(&mut self) {
+        self.holders.clear();
+    }
+
+    /// Releases the locks whose lease is over. Returns the number of their transactions.
+    pub(super) fn release_expired(&mut self, now: Instant) -> usize {
+        let count = self.holders.len();
+        self.holders.retain(|holder| now.saturating_since(holder.renewed_at) < LEASE);
+        count - self.holders.len()
+    }
+
+    /// Returns the number of locked keys.
+    pub(super) fn locked_keys(&self) -> usize {
+        self.holders.iter().map(|holder| holder.keys.len()).sum()
+    }
+
+    /// Returns whether any request waits, or is being taken from the queue.
+    pub(super) fn has_waiters(&self) -> bool {
+        !self.queue.is_empty() || self.drainer.is_some()
+    }
+
+    /// Returns whether a request on the current thread has to queue behind others.
+    pub(super) fn must_queue(&self) -> bool {
+        self.has_waiters() && self.drainer != Some(std::thread::current().id())
+    }
+
+    pub(super) const fn queue_mut(&mut self) -> &mut VecDeque<W> {
+        &mut self.queue
+    }
+
+    /// Starts to drain the queue on the current thread, and returns the first waiter. Returns
+    /// `None` if there is none, or if another caller is draining: that caller then tries again.
+    pub(super) fn begin_drain(&mut self) -> Option<W> {
+        if self.drainer.is_some() {
+            self.has_changed = true;
+            return None;
+        }
+        self.continue_drain(None)
+    }
+
+    /// Ends the drain although waiters may be left, and returns none. The caller must start another.
+    pub(super) const fn end_drain(&mut self) -> Option<W> {
+        self.drainer = None;
+        None
+    }
+
+    /// Returns the next waiter to execute, or ends the drain. `blocked` is the previous waiter if
+    /// it has to wait longer.
+    pub(super) fn continue_drain(&mut self, blocked: Option<W>) -> Option<W> {
+        let has_changed = std::mem::take(&mut self.has_changed);
+        let next = match blocked {
+            Some(waiter) if !has_changed => {
+                self.queue.push_front(waiter);
+                None
+            }
+            Some(waiter) => Some(waiter),
+            None => self.queue.pop_front(),
+        };
+        self.drainer = next.as_ref().map(|_| std::thread::current().id());
+        next
+    }
+}
+
+impl Shared {
+    /// Returns the hash by which a key is locked.
+    pub(super) fn lock_hash(&self, name: &[u8]) -> u64 {
+        xxh3_64_with_seed(name, self.store.hash_seed())
+    }
+
+    /// Calls `access` with the locks of a slot. Locks of an earlier term are dropped first.
+    pub(super) fn with_locks<T>(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        access: impl FnOnce(&mut SlotLocks<Waiter>) -> T,
+    ) -> T {
+        let header = shard.header_mut(slot);
+        let mut slots = lock(&self.transactions.locks.0[self.store.shard_index(slot)]);
+        let term = header.copy.term();
+        let locks = slots.entry(slot).or_insert_with(|| SlotLocks::new(term));
+        if locks.term != term || !header.copy.is_primary() {
+            locks.term = term;
+            locks.release_all();
+        }
+        let result = access(locks);
+        header.has_locks = !locks.is_unused();
+        if !header.has_locks {
+            slots.remove(&slot);
+        }
+        result
+    }
+
+    /// Returns whether a command outside a transaction has to wait before it accesses these keys.
+    #[cold]
+    pub(in crate::cluster) fn is_blocked<'k>(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        keys: impl Iterator<Item = (&'k [u8], Access)>,
+    ) -> bool {
+        let waits = |(_, access): &(&[u8], Access)| match access {
+            Access::Read => !Rule::ReadsWait.is_broken(),
+            Access::Write => !Rule::WritesWait.is_broken(),
+        };
+        let keys = keys.filter(waits).map(|(name, access)| (self.lock_hash(name), access));
+        let keys: SmallVec<[(u64, Access); 4]> = keys.collect();
+        let is_locked = |locks: &mut SlotLocks<Waiter>| {
+            let mut written = keys.iter().filter(|(_, access)| *access == Access::Write);
+            locks.must_queue()
+                || written.any(|(key, _)| locks.conflicts(None, LockMode::Exclusive, *key))
+        };
+        self.with_locks(shard, slot, is_locked)
+            || self.has_intent(shard, slot, keys.iter().map(|(key, _)| *key))
+    }
+
+    /// Returns whether an intent writes any of these keys.
+    pub(super) fn has_intent(
+        &self,
+        shard: &Shard,
+        slot: Slot,
+        mut keys: impl Iterator<Item = u64>,
+    ) -> bool {
+        let mut written = KeyHashes::new();
+        ledger::each_intent_key(shard, slot, |name| written.push(self.lock_hash(name)));
+        written.sort_unstable();
+        !written.is_empty() && keys.any(|key| written.binary_search(&key).is_ok())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::{Clock as _, SystemClock};
+
+    const fn id(number: u64) -> TransactionId {
+        TransactionId { origin: 1, number }
+    }
+
+    #[test]
+    fn only_shared_locks_coexist_and_a_lease_ends_by_itself() {
+        let (mut locks, start) = (SlotLocks::<()>::new(Term::default()), SystemClock::new().now());
+        locks.grant(id(1), LockMode::Shared, [7, 3].into(), start);
+        locks.grant(id(2), LockMode::Exclusive, [5, 9].into(), start);
+        assert!(!locks.conflicts(Some(id(3)), LockMode::Shared, 3));
+        assert!(locks.conflicts(Some(id(3)), LockMode::Exclusive, 3));
+        assert!(locks.conflicts(Some(id(3)), LockMode::Shared, 9));
+        assert!(!locks.conflicts(Some(id(2)), LockMode::Exclusive, 9), "it is its own lock");
+
+        assert!(locks.renew(id(1), start + LEASE / 2));
+        assert_eq!(locks.release_expired(start + LEASE), 1);
+        assert!(!locks.renew(id(2), start + LEASE));
+        assert!(locks.release(id(1)) && locks.is_unused());
+    }
+
+    #[test]
+    fn a_release_during_a_drain_makes_the_drainer_try_again() {
+        let mut locks = SlotLocks::new(Term::default());
+        locks.queue_mut().extend(["first", "second"]);
+        assert!(locks.must_queue());
+        assert_eq!(locks.begin_drain(), Some("first"));
+        assert!(!locks.must_queue(), "the drainer passes the queue");
+        assert_eq!(locks.begin_drain(), None);
+        assert_eq!(locks.continue_drain(Some("first")), Some("first"));
+        assert_eq!(locks.continue_drain(Some("first")), None);
+        assert!(locks.must_queue());
+        assert_eq!(locks.begin_drain(), Some("first"));
+        assert_eq!(locks.continue_drain(None), Some("second"));
+        assert_eq!(locks.continue_drain(None), None);
+        assert!(locks.is_unused());
+    }
+}

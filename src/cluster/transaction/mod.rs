@@ -1,0 +1,128 @@
+//! Transactions over keys of several slots: key locks, drafts and a two-phase commit.
+//!
+//! A *program* is a command, a script or the commands of a `MULTI`. Its coordinator runs it in
+//! these steps:
+//!
+//! 1. **Lock** the declared keys at their primaries. The answers carry the values, or the first
+//!    blocks of large ones (`attempt`).
+//! 2. **Run** the program on a local `draft` of those values. If it touches a key or a block that
+//!    is missing, the run only serves to find out what else is needed: the coordinator locks and
+//!    fetches all of that in one round, and runs the program again (`coordinator`).
+//! 3. **Prepare** each written slot but one, the *home*. The primary stores the writes as an
+//!    *intent* in the slot's `ledger`, which is replicated like any entry.
+//! 4. **Commit** at the home, which stores its own intent and the *commit record*.
+//! 5. **Finish** all slots: each applies its intent. Then the home **forgets** the record.
+//!
+//! A transaction that writes one slot skips the ledger: its commit applies the writes.
+//!
+//! Locks exist only in the memory of the primary. They end with its term, or when the coordinator
+//! stops renewing their lease. Writes wait for locks and intents, and reads wait for intents, in
+//! one `queue` for each slot. An intent without a lease is resolved at its home (`recovery`).
+
+// At the coordinator.
+mod attempt;
+mod commit;
+mod contention;
+mod coordinator;
+mod rounds;
+mod snapshot_read;
+
+// Running a program on a draft.
+mod base;
+mod draft;
+mod history;
+mod program;
+mod runner;
+
+// At the primary of a slot.
+mod apply;
+mod ledger;
+mod locks;
+mod participant;
+mod queue;
+mod recovery;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+use crate::limits::TRANSACTIONS_MAX;
+use crate::wire::transaction::TransactionId;
+
+pub(super) use base::BaseValue;
+pub(super) use coordinator::Failure;
+pub(super) use draft::Source;
+pub(super) use history::History;
+pub(super) use locks::Access;
+pub(super) use program::Program;
+pub use recovery::StalledIntent;
+pub(super) use runner::{
+    Completion, Message, Pace, RunOptions, RunResult, Scope, answer_plainly, selected,
+};
+
+/// The cluster level that adds transactions over several slots.
+const LEVEL: u16 = 2;
+
+/// How long locks stay without a message from their coordinator.
+const LEASE: Duration = Duration::from_millis(500);
+
+/// The state that a node keeps for transactions.
+#[derive(Debug)]
+pub(super) struct Transactions {
+    origin: u64,
+    attempts: AtomicU64,
+    /// Bounds the transactions that this node coordinates at a time, and so their locks.
+    permits: Semaphore,
+    /// Transactions and long scripts in flight. An orderly stop waits for them.
+    running: AtomicUsize,
+    contention: contention::Contention,
+    locks: locks::LockTable<queue::Waiter>,
+    tickets: queue::Tickets,
+    recovery: recovery::Recovery,
+}
+
+impl Transactions {
+    /// Creates the state of a node with `shards` store shards. `origin` is a random number.
+    pub(super) fn new(origin: u64, shards: usize) -> Self {
+        Self {
+            origin,
+            attempts: AtomicU64::new(0),
+            permits: Semaphore::new(TRANSACTIONS_MAX),
+            running: AtomicUsize::new(0),
+            contention: contention::Contention::new(),
+            locks: locks::LockTable::new(shards),
+            tickets: queue::Tickets::starting_at(origin),
+            recovery: recovery::Recovery::default(),
+        }
+    }
+
+    fn next_id(&self) -> TransactionId {
+        TransactionId { origin: self.origin, number: self.attempts.fetch_add(1, Ordering::Relaxed) }
+    }
+
+    /// Returns the counter of the work that an orderly stop waits for.
+    pub(super) const fn running(&self) -> &AtomicUsize {
+        &self.running
+    }
+}
+
+impl super::Shared {
+    /// Returns whether all members support transactions over several slots.
+    pub(super) fn has_transactions(&self) -> bool {
+        self.view.load().table.level.current >= LEVEL
+    }
+
+    /// Returns the number of transactions and long scripts in flight at this node.
+    pub fn running_transactions(&self) -> usize {
+        self.transactions.running.load(Ordering::Relaxed)
+    }
+
+    /// Returns how long a transaction may take: it may wait for a script, and then run one.
+    pub fn transaction_timeout(&self) -> Duration {
+        2 * self.options.script_time + self.options.op_timeout
+    }
+}

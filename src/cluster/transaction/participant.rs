@@ -1,0 +1,394 @@
+//! The requests of a transaction, at the primary of a slot.
+//!
+//! Every request after `Lock` needs the lease. Every answer that decides an outcome is sent only
+//! when the replicas have acknowledged a write of the ledger, even an unchanged one: that proves
+//! that this node is still the primary, and that the next one would give the same answer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::breakage::Rule;
+use crate::cluster::copies::link::ToDrive;
+use crate::cluster::copies::quorum::{Awaited, Verdict, acknowledgements};
+use crate::cluster::{Cache, Shared};
+use crate::peers::Served;
+use crate::store::Shard;
+use crate::types::{Blocks, Db, Slot};
+use crate::wire::message::Response;
+use crate::wire::raw::Raw;
+use crate::wire::transaction::{
+    FetchRequest, LedgerRecord, LockRequest, Round, SlotRequest, SlotResponse, TransactionId,
+    Writes, WrittenKey, encode_ledger,
+};
+
+use super::apply::{LedgerUpdate, is_intact};
+use super::base::{self, BaseValue, Prefetch};
+use super::ledger;
+use super::locks::KeyHashes;
+
+/// Bytes of values in one answer to `Lock` after which no more are included.
+const PREFETCH_MAX: usize = 4 * 1024 * 1024;
+
+/// The responses to a round. Some count only when their writes are acknowledged.
+#[derive(Default)]
+pub(super) struct PendingRound {
+    responses: Vec<SlotResponse>,
+    awaited: Vec<Awaited>,
+    /// For each of `awaited` its position among the responses, and its slot.
+    positions: Vec<(usize, Slot)>,
+}
+
+/// One request that is being executed.
+struct Participant<'p> {
+    shared: &'p Shared,
+    id: TransactionId,
+    slot: Slot,
+    to_drive: &'p mut ToDrive,
+    awaited: Option<Awaited>,
+    /// Whether locks or intents have ended while others wait.
+    wakes_waiters: bool,
+}
+
+impl Cache {
+    /// Executes the requests of a round. After a lock was refused, no further one is granted: the
+    /// coordinator would have to release it.
+    pub(super) fn execute_round(&self, Round { id, requests }: &Round) -> PendingRound {
+        let (mut pending, mut to_drive) = (PendingRound::default(), ToDrive::new());
+        let (mut is_busy, mut woken) = (false, Vec::new());
+        for (slot, request) in requests {
+            let is_lock = matches!(request, SlotRequest::Lock(_));
+            let mut participant = Participant::new(&self.shared, *id, *slot, &mut to_drive);
+            let response =
+                if is_busy && is_lock { SlotResponse::Busy } else { participant.execute(request) };
+            is_busy |= is_lock && response == SlotResponse::Busy;
+            woken.extend(participant.wakes_waiters.then_some(*slot));
+            if let Some(awaited) = participant.awaited {
+                pending.awaited.push(awaited);
+                pending.positions.push((pending.responses.len(), *slot));
+            }
+            pending.responses.push(response);
+        }
+        if !to_drive.is_empty() {
+            self.drive(to_drive);
+        }
+        for slot in woken {
+            self.drain(slot);
+        }
+        pending
+    }
+
+    /// Waits for the acknowledgements of a round, and returns its responses.
+    pub(super) async fn confirm_round(&self, mut pending: PendingRound) -> Vec<SlotResponse> {
+        acknowledgements(&pending.awaited).await;
+        for (awaited, (position, slot)) in pending.awaited.iter().zip(pending.positions) {
+            if awaited.verdict() != Some(Verdict::Enough) {
+                self.shared.transactions.recovery.note_unacknowledged(slot);
+            }
+            if self.outcome_of(awaited).is_err() {
+                pending.responses[position] = SlotResponse::Unconfirmed;
+            }
+        }
+        pending.responses
+    }
+
+    /// Answers the round of another node.
+    pub(in crate::cluster) fn serve_round(&self, round: &Round) -> Served {
+        let pending = self.execute_round(round);
+        if pending.awaited.is_empty() {
+            return Served::Now(Response::Round(pending.responses).encode());
+        }
+        let cache = self.clone();
+        Served::Later(Box::pin(async move {
+            Response::Round(cache.confirm_round(pending).await).encode()
+        }))
+    }
+}
+
+impl Shared {
+    /// Grants locks if they are free.
+    pub(super) fn try_lock(
+        &self,
+        id: TransactionId,
+        slot: Slot,
+        request: &LockRequest,
+    ) -> SlotResponse {
+        let mut shard = self.store.lock(slot);
+        if !shard.header(slot).copy.is_primary() {
+            return SlotResponse::NotPrimary(self.hint(slot));
+        }
+        let LockRequest { mode, extends, has_copy, keys } = request;
+        let hashes: KeyHashes = keys.iter().map(|it| self.lock_hash(it.key.name())).collect();
+        let has_intent = self.has_intent(&shard, slot, hashes.iter().copied());
+        let now = self.clock.now();
+        let refusal = self.with_locks(&mut shard, slot, |locks| {
+            if *extends && !locks.renew(id, now) {
+                return Some(SlotResponse::Lost);
+            }
+            // A holder passes the queue: those in it may be waiting for this very transaction.
+            let is_busy = has_intent
+                || !extends && locks.must_queue()
+                || hashes.iter().any(|key| locks.conflicts(Some(id), *mode, *key));
+            if !is_busy {
+                locks.grant(id, *mode, hashes, now);
+            }
+            is_busy.then_some(SlotResponse::Busy)
+        });
+        let (wall, mut bytes) = (self.clock.wall(), 0);
+        let values = keys.iter().map(|wanted| {
+            let prefetch = match (wanted.wants_value && bytes < PREFETCH_MAX, has_copy) {
+                (false, _) => Prefetch::Nothing,
+                (true, true) => Prefetch::Small,
+                (true, false) => Prefetch::Prefix,
+            };
+            let stored = base::read(&mut shard, slot, &wanted.key, prefetch, wall);
+            bytes += stored.value.iter().flat_map(|it| &it.first).map(Bytes::len).sum::<usize>();
+            stored
+        });
+        refusal.unwrap_or_else(|| SlotResponse::Values(values.collect()))
+    }
+}
+
+/// Returns whether the writes to a key are applied when an intent of this clock is finished.
+fn is_due(shard: &Shard, slot: Slot, written: &WrittenKey<'_>, clock: u64) -> bool {
+    let db = written.key.0.first().copied().and_then(Db::new).unwrap_or_default();
+    if shard.header(slot).floor(db).clock >= clock {
+        // The key was flushed since then, and stays so.
+        return false;
+    }
+    // The successor of a primary may still have an expired value or a tombstone that the primary had
+    // removed. A version that is newer than the intent can only come from the other side of a split.
+    let is_due = if written.needs_base {
+        is_intact(shard, slot, written)
+    } else {
+        shard.find(slot, written.key.0).is_none_or(|entry| entry.version().clock < clock)
+    };
+    if !is_due {
+        tracing::warn!(%slot, "a write of a committed transaction was dropped: its key has changed");
+    }
+    is_due || Rule::WritesWait.is_broken()
+}
+
+impl<'p> Participant<'p> {
+    const fn new(
+        shared: &'p Shared,
+        id: TransactionId,
+        slot: Slot,
+        to_drive: &'p mut ToDrive,
+    ) -> Self {
+        Self { shared, id, slot, to_drive, awaited: None, wakes_waiters: false }
+    }
+
+    fn execute(&mut self, request: &SlotRequest) -> SlotResponse {
+        let done = match request {
+            SlotRequest::Lock(request) => Ok(self.shared.try_lock(self.id, self.slot, request)),
+            SlotRequest::Fetch(request) => self.fetch(request),
+            SlotRequest::Renew => self.with_shard(|this, shard| this.renew(shard)),
+            SlotRequest::Release => self.with_shard(Self::release),
+            SlotRequest::Prepare { home, writes } => self.prepare(*home, &[], writes),
+            SlotRequest::Commit { participants, writes } => {
+                self.prepare(self.slot, participants, writes)
+            }
+            SlotRequest::Finish => self.with_shard(Self::finish),
+            SlotRequest::Abort => self.with_shard(Self::abort),
+            SlotRequest::Resolve => self.with_shard(Self::resolve),
+            SlotRequest::Forget => self.with_shard(Self::forget),
+        };
+        done.unwrap_or_else(|refusal| refusal)
+    }
+
+    /// Runs a step under the shard lock, if this node is the primary.
+    fn with_shard<T>(
+        &mut self,
+        step: impl FnOnce(&mut Self, &mut Shard) -> Result<T, SlotResponse>,
+    ) -> Result<T, SlotResponse> {
+        let shared = self.shared;
+        let mut shard = shared.store.lock(self.slot);
+        if !shard.header(self.slot).copy.is_primary() {
+            return Err(SlotResponse::NotPrimary(shared.hint(self.slot)));
+        }
+        step(self, &mut shard)
+    }
+
+    fn renew(&self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        let now = self.shared.clock.now();
+        let is_held = self.shared.with_locks(shard, self.slot, |locks| locks.renew(self.id, now));
+        if is_held { Ok(SlotResponse::Done) } else { Err(SlotResponse::Lost) }
+    }
+
+    fn release(&mut self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        if self.end_lease(shard) { Ok(SlotResponse::Done) } else { Err(SlotResponse::Lost) }
+    }
+
+    /// Releases the locks and the lease. Returns whether there was one.
+    fn end_lease(&mut self, shard: &mut Shard) -> bool {
+        self.shared.with_locks(shard, self.slot, |locks| {
+            self.wakes_waiters = locks.has_waiters();
+            locks.release(self.id)
+        })
+    }
+
+    /// Returns the wanted blocks of a value, and those that the traced commands read.
+    fn fetch(&mut self, request: &FetchRequest) -> Result<SlotResponse, SlotResponse> {
+        let FetchRequest { key, version, now, wanted, known, commands } = request;
+        let (shared, slot) = (self.shared, self.slot);
+        let base = self.with_shard(|this, shard| {
+            this.renew(shard)?;
+            Ok(Arc::new(BaseValue::local(&shared.store, shard, slot, key, false, *now)))
+        })?;
+        shared.trace(key, &base, commands, *now);
+        for number in wanted {
+            base.block(*number as usize);
+        }
+        if base.seen().version != *version || !base.seen().is_live || base.has_missing() {
+            return Err(SlotResponse::Lost);
+        }
+        let known: BTreeSet<u32> = known.iter().copied().collect();
+        let new = base.loaded_blocks().filter(|(number, _)| !known.contains(number));
+        Ok(SlotResponse::Blocks(new.map(|(number, block)| (number, block.clone())).collect()))
+    }
+
+    /// Executes `Prepare` or `Commit`.
+    fn prepare(
+        &mut self,
+        home: Slot,
+        participants: &[Slot],
+        encoded: &[u8],
+    ) -> Result<SlotResponse, SlotResponse> {
+        let (shared, slot) = (self.shared, self.slot);
+        let refused = |error: &str| SlotResponse::Refused(error.to_owned());
+        let writes = Writes::decode(encoded).ok_or_else(|| refused("ERR the write is damaged"))?;
+        let is_of_slot = |written: &WrittenKey<'_>| {
+            written.key.0.get(1..).is_some_and(|name| crate::ring::slot_of(name) == slot)
+        };
+        if !writes.keys.iter().all(is_of_slot) {
+            return Err(refused("ERR the write is damaged"));
+        }
+        shared.admit(slot, &writes, self.to_drive).map_err(refused)?;
+        self.with_shard(|this, shard| {
+            this.renew(shard)?;
+            let are_intact = writes.keys.iter().all(|written| is_intact(shard, slot, written));
+            if !are_intact && !Rule::StillHeld.is_broken() && !Rule::WritesWait.is_broken() {
+                return Err(SlotResponse::Lost);
+            }
+            if home == slot && participants.is_empty() || Rule::Intents.is_broken() {
+                let all = vec![true; writes.keys.len()];
+                let writes = Some((&writes, all.as_slice()));
+                this.awaited =
+                    shared.write_group(shard, slot, LedgerUpdate::Keep, writes, this.to_drive);
+                this.end_lease(shard);
+                return Ok(SlotResponse::Done);
+            }
+            this.check_replicas(shard)?;
+            let stored = writes.keys.iter().filter_map(|written| shard.find(slot, written.key.0));
+            let clocks = stored.map(|entry| entry.version().clock);
+            let newest = clocks.fold(shard.header(slot).newest_clock(), u64::max);
+            let record = LedgerRecord {
+                id: this.id,
+                home,
+                clock: shard.clock_mut().tick(shared.clock.wall(), newest),
+                participants: participants.to_vec(),
+                intent: Some(Raw(encoded)),
+            };
+            let mut records = ledger::records(ledger::value(shard, slot));
+            records.retain(|other| other.id != this.id);
+            records.push(record);
+            let ledger = encode_ledger(&records);
+            this.write_ledger(shard, Some(&ledger), None);
+            Ok(SlotResponse::Done)
+        })
+    }
+
+    fn finish(&mut self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        self.check_replicas(shard)?;
+        let slot = self.slot;
+        let value = ledger::value(shard, slot).map(<[u8]>::to_vec);
+        let mut records = ledger::records(value.as_deref());
+        let own = records.iter_mut().find(|record| record.id == self.id);
+        let is_home = own.as_ref().is_some_and(|record| record.is_commit());
+        let intent = own.and_then(|record| Some((record.intent.take()?, record.clock)));
+        records.retain(|record| record.intent.is_some() || record.is_commit());
+        let ledger = (!records.is_empty()).then(|| encode_ledger(&records));
+        match intent.and_then(|(Raw(intent), clock)| Some((Writes::decode(intent)?, clock))) {
+            Some((writes, clock)) => {
+                let is_included = |written: &WrittenKey<'_>| is_due(shard, slot, written, clock);
+                let included: Vec<bool> = writes.keys.iter().map(is_included).collect();
+                self.write_ledger(shard, ledger.as_deref(), Some((&writes, &included)));
+            }
+            None => self.write_ledger(shard, ledger.as_deref(), None),
+        }
+        if Rule::FinishIsAcknowledged.is_broken() {
+            self.awaited = None;
+        }
+        if is_home {
+            // The lease stays until `Forget`, so that recovery leaves the record alone.
+            self.wakes_waiters = self.shared.with_locks(shard, slot, |locks| {
+                locks.unlock(self.id);
+                locks.has_waiters()
+            });
+        } else {
+            self.end_lease(shard);
+        }
+        Ok(SlotResponse::Done)
+    }
+
+    fn abort(&mut self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        self.end_lease(shard);
+        self.remove_record(shard, |record| !record.is_commit())
+    }
+
+    fn forget(&mut self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        self.end_lease(shard);
+        self.remove_record(shard, |record| record.intent.is_none())
+    }
+
+    /// Removes the transaction's record if it is of the expected kind. Nobody waits for the
+    /// replicas: recovery removes a record that comes back.
+    fn remove_record(
+        &mut self,
+        shard: &mut Shard,
+        is_expected: fn(&LedgerRecord<'_>) -> bool,
+    ) -> Result<SlotResponse, SlotResponse> {
+        let mut records = ledger::records(ledger::value(shard, self.slot));
+        let count = records.len();
+        records.retain(|record| record.id != self.id || !is_expected(record));
+        if records.len() < count {
+            self.check_replicas(shard)?;
+            let ledger = (!records.is_empty()).then(|| encode_ledger(&records));
+            self.write_ledger(shard, ledger.as_deref(), None);
+            self.awaited = None;
+        }
+        Ok(SlotResponse::Done)
+    }
+
+    fn resolve(&mut self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        self.check_replicas(shard)?;
+        let value = ledger::value(shard, self.slot).map(<[u8]>::to_vec);
+        let records = ledger::records(value.as_deref());
+        let is_committed = records.iter().any(|record| record.id == self.id && record.is_commit());
+        if !is_committed && !Rule::ResolveDropsLock.is_broken() {
+            self.end_lease(shard);
+        }
+        if !Rule::ResolveIsAcknowledged.is_broken() {
+            self.write_ledger(shard, value.as_deref(), None);
+        }
+        Ok(SlotResponse::Outcome { is_committed })
+    }
+
+    /// Refuses to write the ledger while a replica lacks an earlier write of a transaction. The
+    /// replica would get a ledger without an intent whose writes it does not have.
+    fn check_replicas(&self, shard: &Shard) -> Result<(), SlotResponse> {
+        if self.shared.awaits_repair(shard, self.slot) { Err(SlotResponse::Busy) } else { Ok(()) }
+    }
+
+    fn write_ledger(
+        &mut self,
+        shard: &mut Shard,
+        ledger: Option<&[u8]>,
+        writes: Option<(&Writes<'_>, &[bool])>,
+    ) {
+        let ledger = LedgerUpdate::Replace(ledger);
+        self.awaited = self.shared.write_group(shard, self.slot, ledger, writes, self.to_drive);
+    }
+}

@@ -1,0 +1,167 @@
+//! A program: a command, a script, or the commands of a `MULTI` with its watched keys.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::cluster::commands::script::{Parts, is_by_hash, is_read_only};
+use crate::command::transaction::{Step, steps};
+use crate::command::{Flags, Id, Row, Runs, Seen, limited, parse};
+use crate::resp::{Encoder, Proto, errors};
+use crate::script::{self, Call, Commands, Sha, Stop};
+use crate::types::{Db, Key};
+use crate::wire::message::Run;
+use crate::wire::transaction::LockMode;
+
+use super::attempt::WantedKeys;
+use super::runner::Runner;
+
+/// The work that is counted for each command of a `MULTI`.
+const STEP_WORK: usize = 200;
+
+/// A program that outlives its request. `args` has the form of an operation on one slot, with the
+/// texts of its scripts spelled out.
+#[derive(Debug)]
+pub(in crate::cluster) struct Program {
+    pub(in crate::cluster) row: &'static Row,
+    pub(in crate::cluster) db: Db,
+    pub(in crate::cluster) args: Vec<Bytes>,
+    pub(in crate::cluster) proto: Proto,
+    /// Bytes that the reply may have.
+    pub(in crate::cluster) room: usize,
+}
+
+impl Program {
+    /// Copies the program of an operation.
+    pub(in crate::cluster) fn of(row: &'static Row, run: &Run<'_>) -> Self {
+        let (joined, mut end) = (Bytes::from(run.args.concat()), 0);
+        let slice = |arg: &&[u8]| {
+            end += arg.len();
+            joined.slice(end - arg.len()..end)
+        };
+        Self {
+            row,
+            db: run.db,
+            args: run.args.iter().map(slice).collect(),
+            proto: crate::cluster::commands::call::proto_of(run),
+            room: usize::try_from(run.room).unwrap_or(usize::MAX),
+        }
+    }
+
+    /// Calls `visit` with the program as one step.
+    pub(in crate::cluster) fn with_step<T>(&self, visit: impl FnOnce(Step<'_, '_>) -> T) -> T {
+        let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
+        visit(Step { row: self.row, db: self.db, args: &args })
+    }
+}
+
+/// Returns the keys that a program names, and the mode in which it locks them.
+pub(super) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, LockMode) {
+    let (mut keys, mut mode) = (WantedKeys::new(), LockMode::Shared);
+    for step in steps(whole.row, whole.db, whole.args) {
+        if let Some((name, _)) = step.compared() {
+            keys.entry(Key::new(step.db, name)).or_insert(false);
+            continue;
+        }
+        if step.row.is_write() && !is_read_only(step.row) {
+            mode = LockMode::Exclusive;
+        }
+        let replaces = matches!(step.row.id, Id::Del | Id::Unlink)
+            || step.row.is_write() && parse::is_repeatable(step.row, step.args);
+        for name in parse::keys(step.row, step.args) {
+            *keys.entry(Key::new(step.db, name)).or_insert(false) |= !replaces;
+        }
+    }
+    (keys, mode)
+}
+
+/// Returns whether a program has a command over several keys that reads their values whole.
+pub(super) fn walks_values(whole: Step<'_, '_>) -> bool {
+    steps(whole.row, whole.db, whole.args).any(|Step { row, args, .. }| {
+        let moves_elements = row.flags.has(Flags::BLOCKING)
+            || matches!(row.id, Id::LMove | Id::RPopLPush | Id::SMove | Id::LMPop | Id::ZMPop);
+        let has_several = parse::keys(row, args).nth(1).is_some();
+        row.runs == Runs::Slot
+            && !moves_elements
+            && (has_several || parse::reads_other_keys(row, args))
+    })
+}
+
+/// Runs a program and appends its reply.
+pub(super) fn run(
+    runner: &mut Runner<'_>,
+    whole: Step<'_, '_>,
+    reply: &mut Encoder<'_>,
+) -> Result<(), Stop> {
+    if whole.row.id != Id::Exec {
+        runner.select(whole.db);
+        return match whole.row.runs {
+            Runs::Script => run_script(runner, whole, text_of(whole), reply),
+            _ => runner.run(whole.row.id.row(), whole.args, reply),
+        };
+    }
+    let all = || steps(whole.row, whole.db, whole.args);
+    for step in all() {
+        let Some((name, seen)) = step.compared() else { continue };
+        runner.select(step.db);
+        if runner.has_changed(name, Seen::from_bytes(seen))? {
+            reply.null_array();
+            return Ok(());
+        }
+    }
+    let commands = || all().filter(|step| step.compared().is_none());
+    reply.array(commands().count());
+    // A text travels once: later steps name it by its hash.
+    let mut texts = BTreeMap::new();
+    for step in commands() {
+        let row = step.row.id.row();
+        if reply.is_over() {
+            break;
+        }
+        runner.select(step.db);
+        runner.look(STEP_WORK)?;
+        reply.part(|reply| {
+            if row.runs != Runs::Script {
+                return runner.run(row, step.args, reply);
+            }
+            let named = text_of(step);
+            let text = if is_by_hash(row) {
+                Sha::parse(named).and_then(|sha| texts.get(&sha).copied())
+            } else {
+                Some(*texts.entry(Sha::of(named)).or_insert(named))
+            };
+            let Some(text) = text else {
+                reply.error(errors::NOSCRIPT);
+                return Ok(());
+            };
+            run_script(runner, step, text, reply)
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns the text of a script, or its hash.
+fn text_of<'a>(step: Step<'_, 'a>) -> &'a [u8] {
+    step.args.get(1).copied().unwrap_or_default()
+}
+
+fn run_script(
+    runner: &mut Runner<'_>,
+    Step { row, args, .. }: Step<'_, '_>,
+    text: &[u8],
+    reply: &mut Encoder<'_>,
+) -> Result<(), Stop> {
+    let (memory, random_seed) = runner.begin_script(text)?;
+    match Parts::of(args) {
+        Ok(Parts { keys, arguments }) => {
+            let is_read_only = is_read_only(row);
+            let rights = limited::rights(row, args);
+            let call = Call { text, keys, arguments, is_read_only, rights, memory, random_seed };
+            script::run(&call, runner, reply)
+        }
+        Err(error) => {
+            reply.error(error);
+            Ok(())
+        }
+    }
+}

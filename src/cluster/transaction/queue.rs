@@ -1,0 +1,294 @@
+//! Commands and lock requests that wait for the locks of a slot.
+//!
+//! They wait at the primary, in one queue for each slot. While the queue is not empty every new
+//! request of the slot joins it, which keeps the order of each connection. The thread that releases
+//! a lock executes the requests at the head of the queue.
+//!
+//! A wait may last longer than a call between two nodes. The primary then answers with a *ticket*,
+//! and the coordinator collects the result with further calls. The request keeps its place.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use crate::clock::within;
+use crate::cluster::Cache;
+use crate::cluster::commands::call::{error_reply, proto_of};
+use crate::cluster::commands::execute::Executed;
+use crate::cluster::workspace::Room;
+use crate::command::{Row, table};
+use crate::limits::TICKETS_MAX;
+use crate::metrics::UnderWay;
+use crate::peers::{Answer, CallError, Served};
+use crate::resp::errors;
+use crate::tasks::{self, BoxFuture, lock};
+use crate::types::{Instant, NodeId, Slot};
+use crate::wire::message::{Request, Response, Run};
+use crate::wire::raw::Raw;
+use crate::wire::transaction::{LockRequest, SlotResponse, TransactionId};
+
+use super::locks::SlotLocks;
+
+/// Bytes that a waiter takes apart from its request.
+const WAITER_OVERHEAD: usize = 512;
+/// How long a ticket outlives the last call for it, apart from the timeout of that call.
+const TICKET_GRACE: Duration = Duration::from_millis(750);
+/// How often a response that waits for acknowledgements is polled, at least.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long one call drains a queue.
+const DRAIN_TIME: Duration = Duration::from_millis(1);
+/// The error of a request that has waited too long.
+pub(super) const LOCKED: &str = "another transaction holds the keys";
+
+/// A request in the queue of a slot.
+pub(super) struct Waiter {
+    work: Work,
+    since: Instant,
+    result: oneshot::Sender<Served>,
+    _room: Room,
+    _counted: UnderWay,
+}
+
+enum Work {
+    /// An encoded `Request::Run`.
+    Command(Bytes),
+    Lock(TransactionId, LockRequest),
+}
+
+/// The results that other nodes have yet to collect.
+pub(super) struct Tickets {
+    next: AtomicU64,
+    results: Mutex<BTreeMap<u64, Ticket>>,
+}
+
+struct Ticket {
+    response: BoxFuture<'static, Bytes>,
+    collected_at: Instant,
+}
+
+impl Tickets {
+    /// Creates an empty set. Its numbers must differ from those of the node's previous run.
+    pub(super) const fn starting_at(first: u64) -> Self {
+        Self { next: AtomicU64::new(first), results: Mutex::new(BTreeMap::new()) }
+    }
+}
+
+impl std::fmt::Debug for Tickets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Tickets").finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for Waiter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Waiter").field("since", &self.since).finish_non_exhaustive()
+    }
+}
+
+fn decode_run(request: &[u8]) -> Option<(&'static Row, Run<'_>)> {
+    let Request::Run(run) = Request::decode(request)? else { return None };
+    Some((table::by_wire(run.command)?, run))
+}
+
+/// Returns the ticket if an encoded response says that its request waits.
+pub(super) fn ticket_of(response: &[u8]) -> Option<u64> {
+    let Some(Response::Parked(ticket)) = Response::decode(response) else { return None };
+    Some(ticket)
+}
+
+fn lock_response(response: SlotResponse) -> Served {
+    Served::Now(Response::Round(vec![response]).encode())
+}
+
+impl Cache {
+    /// Queues a command that found its keys locked. The future returns the encoded response.
+    pub(in crate::cluster) fn park_command(&self, run: &Run<'_>) -> BoxFuture<'static, Bytes> {
+        let request = Request::Run(run.clone()).encode();
+        self.park(run.slot, request.len(), Work::Command(request))
+    }
+
+    /// Queues a request for locks. The future returns the encoded response.
+    pub(in crate::cluster) fn park_lock(
+        &self,
+        id: TransactionId,
+        slot: Slot,
+        request: LockRequest,
+    ) -> BoxFuture<'static, Bytes> {
+        let bytes = request.keys.iter().map(|wanted| wanted.key.stored().len()).sum();
+        self.park(slot, bytes, Work::Lock(id, request))
+    }
+
+    fn park(&self, slot: Slot, bytes: usize, work: Work) -> BoxFuture<'static, Bytes> {
+        let shared = &self.shared;
+        let Some(room) = shared.workspace.take(bytes + WAITER_OVERHEAD) else {
+            return Box::pin(std::future::ready(Response::Crowded.encode()));
+        };
+        let (result, receiver) = oneshot::channel();
+        let counted = UnderWay::on(&shared.metrics.transactions.waiting);
+        let since = shared.clock.now();
+        let waiter = Waiter { work, since, result, _room: room, _counted: counted };
+        shared.with_locks(&mut shared.store.lock(slot), slot, |locks| {
+            locks.queue_mut().push_back(waiter);
+        });
+        // The lock may have been released since the request was refused.
+        self.drain(slot);
+        Box::pin(async move {
+            let Ok(served) = receiver.await else { return Response::NotPrimary(None).encode() };
+            // A response notices its timeout only when it is polled.
+            let mut response = std::pin::pin!(served.ready());
+            loop {
+                if let Some(response) = within(POLL_INTERVAL, &mut response).await {
+                    return response;
+                }
+            }
+        })
+    }
+
+    /// Executes the requests at the head of a slot's queue, up to the first that has to wait.
+    /// After a moment it leaves the rest to a new task, so that the thread's other work goes on.
+    pub(super) fn drain(&self, slot: Slot) {
+        let shared = &self.shared;
+        let mut next =
+            shared.with_locks(&mut shared.store.lock(slot), slot, SlotLocks::begin_drain);
+        let until = shared.clock.now() + DRAIN_TIME;
+        while let Some(waiter) = next {
+            let blocked = self.execute_waiter(slot, waiter);
+            let pauses = blocked.is_none() && shared.clock.now() >= until;
+            next = shared.with_locks(&mut shared.store.lock(slot), slot, |locks| {
+                if pauses { locks.end_drain() } else { locks.continue_drain(blocked) }
+            });
+            if pauses {
+                let cache = self.clone();
+                tasks::spawn("lock queue", async move {
+                    tokio::task::yield_now().await;
+                    cache.drain(slot);
+                });
+            }
+        }
+    }
+
+    /// Executes a waiter, or returns it if it has to wait longer.
+    fn execute_waiter(&self, slot: Slot, waiter: Waiter) -> Option<Waiter> {
+        if waiter.result.is_closed() {
+            return None;
+        }
+        let served = match &waiter.work {
+            Work::Lock(id, request) => match self.shared.try_lock(*id, slot, request) {
+                SlotResponse::Busy => None,
+                response => Some(lock_response(response)),
+            },
+            Work::Command(request) => {
+                let (row, run) = decode_run(request)?;
+                match self.run_for_peer(row, &run) {
+                    (Executed::Locked, _) => None,
+                    (executed, reply) => Some(self.respond(executed, reply, &run)),
+                }
+            }
+        };
+        let Some(served) = served else { return Some(waiter) };
+        self.shared.metrics.transactions.waits.increment(1);
+        drop(waiter.result.send(served));
+        None
+    }
+
+    /// Fails the waiters of a slot that have waited too long. Behind a lease they wait for as long
+    /// as a script may run. Behind an intent without one they wait as for a failover.
+    pub(super) fn expire_waiters(&self, slot: Slot) {
+        let (shared, now) = (&self.shared, self.shared.clock.now());
+        let expired = shared.with_locks(&mut shared.store.lock(slot), slot, |locks| {
+            let script =
+                if locks.has_leases() { shared.options.script_time } else { Duration::ZERO };
+            let timeout = shared.options.op_timeout + script;
+            let is_expired = |waiter: &&Waiter| now.saturating_since(waiter.since) >= timeout;
+            let queue = locks.queue_mut();
+            let count = queue.iter().take_while(is_expired).count();
+            queue.drain(..count).collect::<Vec<_>>()
+        });
+        shared.metrics.transactions.wait_timeouts.increment(expired.len() as u64);
+        for Waiter { work, result, .. } in expired {
+            let served = match &work {
+                Work::Lock(..) => lock_response(SlotResponse::Busy),
+                Work::Command(request) => {
+                    let Some((_, run)) = decode_run(request) else { continue };
+                    let error = error_reply(proto_of(&run), &errors::try_again(LOCKED));
+                    Served::Now(Response::Reply(Raw(&error)).encode())
+                }
+            };
+            drop(result.send(served));
+        }
+    }
+
+    /// Calls `park` and returns the ticket for its response; `None` if no ticket can be given. A
+    /// node of cluster level 1 could not collect it.
+    pub(in crate::cluster) fn issue_ticket(
+        &self,
+        park: impl FnOnce() -> BoxFuture<'static, Bytes>,
+    ) -> Option<u64> {
+        let tickets = &self.shared.transactions.tickets;
+        if !self.shared.has_transactions() || lock(&tickets.results).len() >= TICKETS_MAX {
+            return None;
+        }
+        let number = tickets.next.fetch_add(1, Ordering::Relaxed);
+        let ticket = Ticket { response: park(), collected_at: self.shared.clock.now() };
+        lock(&tickets.results).insert(number, ticket);
+        Some(number)
+    }
+
+    /// Calls `park` for another node, and answers with the response or with its ticket.
+    pub(in crate::cluster) fn serve_parked(
+        &self,
+        park: impl FnOnce() -> BoxFuture<'static, Bytes>,
+    ) -> Served {
+        match self.issue_ticket(park) {
+            Some(number) => self.serve_ticket(number),
+            None => Served::Now(Response::Crowded.encode()),
+        }
+    }
+
+    /// Answers with the response of a ticket, or with the ticket again after a part of the call's
+    /// timeout.
+    pub(in crate::cluster) fn serve_ticket(&self, number: u64) -> Served {
+        let shared = std::sync::Arc::clone(&self.shared);
+        let ticket = lock(&shared.transactions.tickets.results).remove(&number);
+        let Some(Ticket { mut response, .. }) = ticket else {
+            return Served::Now(Response::Unsupported.encode());
+        };
+        Served::Later(Box::pin(async move {
+            within(shared.options.call_timeout / 4, &mut response).await.unwrap_or_else(|| {
+                let ticket = Ticket { response, collected_at: shared.clock.now() };
+                lock(&shared.transactions.tickets.results).insert(number, ticket);
+                Response::Parked(number).encode()
+            })
+        }))
+    }
+
+    /// Drops the tickets that nobody collects. Their requests leave the queue unexecuted.
+    pub(super) fn expire_tickets(&self) {
+        let (now, grace) =
+            (self.shared.clock.now(), self.shared.options.call_timeout + TICKET_GRACE);
+        let is_wanted = |ticket: &Ticket| now.saturating_since(ticket.collected_at) < grace;
+        lock(&self.shared.transactions.tickets.results).retain(|_, ticket| is_wanted(ticket));
+    }
+
+    /// Collects the response of a request that waits at another node. After any error the request
+    /// may have been executed.
+    pub(in crate::cluster) async fn collect(&self, node: NodeId, ticket: u64) -> Answer {
+        let request = Request::Collect(ticket).encode();
+        loop {
+            let answers = self.answers_of(node);
+            let answer = self.call(node, &request, false, Duration::ZERO).await;
+            self.note_call(node, answers, &answer);
+            let bytes = answer.map_err(|it| if it.is_certain() { CallError::Lost } else { it })?;
+            if matches!(Response::decode(&bytes), Some(Response::Unsupported) | None) {
+                return Err(CallError::Lost);
+            }
+            if ticket_of(&bytes).is_none() {
+                return Ok(bytes);
+            }
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Ends what a coordinator has left behind: locks, intents and commit records.
+//!
+//! A record in the ledger is an orphan when its transaction has no lease in the slot: the
+//! coordinator stopped renewing it, or this node inherited the ledger. The primary then asks the
+//! transaction's home for the outcome, and applies or discards the intent. The home of a committed
+//! transaction finishes all participants before it forgets the record.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use crate::cluster::breakage::Rule;
+use crate::cluster::{Cache, Shared};
+use crate::hlc;
+use crate::metrics::level;
+use crate::store::Shard;
+use crate::tasks::{self, lock};
+use crate::types::{Slot, SlotSet};
+use crate::wire::transaction::{SlotRequest, SlotResponse, TransactionId};
+
+use super::ledger;
+use super::rounds::Messenger;
+
+/// The age from which an orphan is reported. A failover of its home takes less.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+/// The state of recovery at one node.
+#[derive(Debug, Default)]
+pub(super) struct Recovery(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// Slots that had orphans at the last look.
+    watched: SlotSet,
+    /// The revision of this node's roles when all slots were last searched for ledgers.
+    revision: u64,
+    /// Transactions that a task is resolving.
+    resolving: BTreeSet<TransactionId>,
+    /// Slots in which a replica did not acknowledge a write of a transaction.
+    unacknowledged: BTreeSet<Slot>,
+    oldest: Option<StalledIntent>,
+}
+
+/// A ledger record that could not be resolved so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StalledIntent {
+    /// The slot whose ledger has the record.
+    pub slot: Slot,
+    /// The slot that knows the outcome.
+    pub home: Slot,
+    /// The time since the record was written.
+    pub age: Duration,
+}
+
+/// The orphans of one transaction at this node.
+struct Orphans {
+    home: Slot,
+    /// The slots of this node with an intent.
+    intents: Vec<Slot>,
+    /// All other participants, if this node has the commit record.
+    participants: Vec<Slot>,
+}
+
+/// The result of one look at the slots with locks or ledgers.
+#[derive(Default)]
+struct Survey {
+    orphans: BTreeMap<TransactionId, Orphans>,
+    watched: SlotSet,
+    oldest: Option<StalledIntent>,
+    locked_keys: usize,
+    intents: usize,
+}
+
+impl Recovery {
+    pub(super) fn note_unacknowledged(&self, slot: Slot) {
+        lock(&self.0).unacknowledged.insert(slot);
+    }
+}
+
+impl Shared {
+    /// Returns whether a replica that could take over has missed a write of a transaction, and
+    /// has not been repaired since.
+    pub(super) fn awaits_repair(&self, shard: &Shard, slot: Slot) -> bool {
+        let recovery = &self.transactions.recovery;
+        let view = self.view.load();
+        let mut lagging = view.links(slot).filter(|link| link.missed().contains(slot)).peekable();
+        if lagging.peek().is_none() {
+            return false;
+        }
+        // A write is noted as unacknowledged only when the wait for it has ended.
+        let age = self.ledger_age(shard, slot, self.clock.wall()).map(Duration::from_millis);
+        let may_have_missed = age.is_some_and(|age| age <= self.options.op_timeout)
+            || lock(&recovery.0).unacknowledged.contains(&slot);
+        may_have_missed
+            && lagging
+                .any(|link| link.regard.is_waited_for() && self.reports.is_in_sync(link.node, slot))
+    }
+
+    /// Returns the oldest record of this node's ledgers that should have been resolved by now.
+    pub fn stalled_intent(&self) -> Option<StalledIntent> {
+        lock(&self.transactions.recovery.0).oldest.filter(|oldest| oldest.age >= STALLED_AFTER)
+    }
+
+    /// Ends the expired leases of a slot, and adds its orphans to the survey.
+    fn survey(&self, slot: Slot, survey: &mut Survey) {
+        let (now, wall) = (self.clock.now(), self.clock.wall());
+        let mut shard = self.store.lock(slot);
+        let ids: Vec<TransactionId> =
+            ledger::records(ledger::value(&shard, slot)).iter().map(|record| record.id).collect();
+        let leased: Vec<bool> = self.with_locks(&mut shard, slot, |locks| {
+            let expired = locks.release_expired(now);
+            self.metrics.transactions.leases_expired.increment(expired as u64);
+            survey.locked_keys += locks.locked_keys();
+            ids.iter().map(|id| locks.has_lease(*id)).collect()
+        });
+        if !shard.header(slot).copy.is_primary() {
+            return;
+        }
+        let records = ledger::records(ledger::value(&shard, slot));
+        survey.intents += records.iter().filter(|record| record.intent.is_some()).count();
+        for (record, _) in records.into_iter().zip(leased).filter(|(_, is_leased)| !is_leased) {
+            let home = record.home;
+            let age = Duration::from_millis(wall.saturating_since(hlc::wall_of(record.clock)));
+            if survey.oldest.is_none_or(|oldest| oldest.age < age) {
+                survey.oldest = Some(StalledIntent { slot, home, age });
+            }
+            survey.watched.insert(slot);
+            let empty = Orphans { home, intents: Vec::new(), participants: Vec::new() };
+            let orphans = survey.orphans.entry(record.id).or_insert(empty);
+            if record.is_commit() {
+                orphans.participants = record.participants;
+            } else {
+                orphans.intents.push(slot);
+            }
+        }
+    }
+}
+
+impl Cache {
+    /// Ends expired leases, waits and tickets, and starts to resolve orphans. Ledgers that came
+    /// with a new role are found at once; with `searches_all` also those that a repair brought.
+    pub(in crate::cluster) fn maintain_transactions(&self, searches_all: bool) {
+        let shared = &self.shared;
+        let recovery = &shared.transactions.recovery.0;
+        let revision = shared.reports.revision();
+        let (mut slots, has_new_roles) = {
+            let state = &mut *lock(recovery);
+            (state.watched.clone(), std::mem::replace(&mut state.revision, revision) != revision)
+        };
+        if searches_all || has_new_roles {
+            slots.union_with(
+                &shared.store.slots_where(|it| it.has_ledger() && it.copy.is_primary()),
+            );
+        }
+        for slot in shared.transactions.locks.slots() {
+            slots.insert(slot);
+        }
+        self.expire_tickets();
+        let mut survey = Survey::default();
+        for slot in slots.iter() {
+            shared.survey(slot, &mut survey);
+            self.drain(slot);
+            self.expire_waiters(slot);
+        }
+        let metrics = &shared.metrics.transactions;
+        metrics.locked_keys.set(level(survey.locked_keys));
+        metrics.intents.set(level(survey.intents));
+        metrics.orphan_age.set(survey.oldest.map_or(0.0, |oldest| oldest.age.as_secs_f64()));
+        let (mut state, view) = (lock(recovery), shared.view.load());
+        state.unacknowledged.retain(|slot| view.links(*slot).any(|it| it.missed().contains(*slot)));
+        (state.watched, state.oldest) = (survey.watched, survey.oldest);
+        for (id, orphans) in survey.orphans {
+            if !Rule::Recovery.is_broken() && state.resolving.insert(id) {
+                let cache = self.clone();
+                tasks::spawn("recovery", async move {
+                    cache.resolve_orphans(id, orphans).await;
+                    lock(&cache.shared.transactions.recovery.0).resolving.remove(&id);
+                });
+            }
+        }
+    }
+
+    /// Makes one attempt to end a transaction. What is left is found again by the next look.
+    async fn resolve_orphans(&self, id: TransactionId, orphans: Orphans) {
+        let Orphans { home, mut intents, participants } = orphans;
+        let (mut messenger, is_home) = (Messenger::new(self), !participants.is_empty());
+        // A home asks itself too: until then it may be the only copy that has the record.
+        let outcome = if is_home && Rule::RecordIsAcknowledged.is_broken() {
+            Some(true)
+        } else {
+            messenger.resolve(id, home).await
+        };
+        let metrics = &self.shared.metrics.transactions;
+        match outcome {
+            None => {}
+            Some(false) => {
+                metrics.recovered_aborts.increment(1);
+                messenger.broadcast(id, &intents, &SlotRequest::Abort).await;
+            }
+            Some(true) => {
+                metrics.recovered_commits.increment(1);
+                if is_home {
+                    intents = participants;
+                    intents.push(home);
+                }
+                let responses = messenger.broadcast(id, &intents, &SlotRequest::Finish).await;
+                if is_home && responses.iter().all(|response| *response == SlotResponse::Done) {
+                    messenger.broadcast(id, &[home], &SlotRequest::Forget).await;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Sends the requests of a transaction to the primaries of their slots.
+//!
+//! The requests for one node travel together, and all nodes are asked at once. A call that fails is
+//! reported like a response: `NotPrimary` if it was certainly not executed, else `Unconfirmed`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::Cache;
+use crate::cluster::shared::transfer_time;
+use crate::limits::{BUNDLE_MAX, FAILOVER_PATIENCE};
+use crate::peers::{Answer, Call};
+use crate::types::{NodeId, Slot};
+use crate::wire::message::{Request, Response};
+use crate::wire::transaction::{LockRequest, Round, SlotRequest, SlotResponse, TransactionId};
+
+use super::participant::PendingRound;
+use super::queue::ticket_of;
+
+/// A request with its destination.
+pub(super) struct Envelope {
+    pub(super) slot: Slot,
+    pub(super) node: NodeId,
+    pub(super) request: SlotRequest,
+}
+
+/// The requests for one node that travel in one call.
+struct Batch {
+    node: NodeId,
+    /// Their positions in the round.
+    positions: Vec<usize>,
+    requests: Vec<(Slot, SlotRequest)>,
+    bytes: usize,
+}
+
+enum BatchCall {
+    Local(PendingRound),
+    Remote { call: Call, answers: u64 },
+}
+
+/// A round that was sent. Dropping it gives up the responses, not the requests.
+pub(super) struct RoundInFlight {
+    cache: Cache,
+    count: usize,
+    calls: Vec<(NodeId, Vec<usize>, BatchCall)>,
+}
+
+/// Finds the primaries of slots for one transaction.
+pub(super) struct Messenger<'c> {
+    cache: &'c Cache,
+    /// The nodes that a `NotPrimary` has named. Each is asked once, even if it seems unresponsive.
+    redirects: BTreeMap<Slot, NodeId>,
+}
+
+/// Returns the bytes that a request and its response take, roughly.
+fn size_of(request: &SlotRequest) -> usize {
+    8 + match request {
+        SlotRequest::Lock(lock) => lock.keys.iter().map(|it| it.key.stored().len() + 8).sum(),
+        SlotRequest::Fetch(fetch) => {
+            let commands: usize = fetch.commands.iter().map(Bytes::len).sum();
+            commands + fetch.known.len() * 4 + fetch.wanted.len() * crate::types::BLOCK
+        }
+        SlotRequest::Prepare { writes, .. } => writes.len(),
+        SlotRequest::Commit { participants, writes } => writes.len() + participants.len() * 3,
+        SlotRequest::Renew
+        | SlotRequest::Release
+        | SlotRequest::Finish
+        | SlotRequest::Abort
+        | SlotRequest::Resolve
+        | SlotRequest::Forget => 0,
+    }
+}
+
+fn batches(envelopes: Vec<Envelope>) -> Vec<Batch> {
+    let (mut full, mut open) = (Vec::new(), Vec::<Batch>::new());
+    for (position, Envelope { slot, node, request }) in envelopes.into_iter().enumerate() {
+        let index = open.iter().position(|batch| batch.node == node).unwrap_or_else(|| {
+            open.push(Batch { node, positions: Vec::new(), requests: Vec::new(), bytes: 0 });
+            open.len() - 1
+        });
+        let batch = &mut open[index];
+        batch.bytes += size_of(&request);
+        batch.positions.push(position);
+        batch.requests.push((slot, request));
+        if batch.bytes >= BUNDLE_MAX {
+            full.push(open.remove(index));
+        }
+    }
+    full.append(&mut open);
+    full
+}
+
+/// Returns the responses of a call with `count` requests.
+fn responses_of(answer: &Answer, count: usize) -> Vec<SlotResponse> {
+    let failure = match answer.as_deref().map(Response::decode) {
+        Ok(Some(Response::Round(responses))) if responses.len() == count => return responses,
+        Ok(Some(Response::Crowded | Response::Unsupported)) => SlotResponse::NotPrimary(None),
+        Err(error) if error.is_certain() => SlotResponse::NotPrimary(None),
+        Ok(_) | Err(_) => SlotResponse::Unconfirmed,
+    };
+    vec![failure; count]
+}
+
+impl Cache {
+    /// Sends a round. Each call may take `extra_time` longer than calls usually do.
+    pub(super) fn send_round(
+        &self,
+        id: TransactionId,
+        envelopes: Vec<Envelope>,
+        extra_time: Duration,
+    ) -> RoundInFlight {
+        let (count, me) = (envelopes.len(), self.shared.options.me);
+        let mut batches = batches(envelopes);
+        let extra_time = extra_time + transfer_time(batches.iter().map(|it| it.bytes).sum());
+        // The other nodes work while this one does.
+        batches.sort_by_key(|batch| batch.node == me);
+        let send = |Batch { node, positions, requests, .. }| {
+            let round = Round { id, requests };
+            let call = if node == me {
+                BatchCall::Local(self.execute_round(&round))
+            } else {
+                let answers = self.answers_of(node);
+                let call = self.call(node, &Request::Round(round).encode(), false, extra_time);
+                BatchCall::Remote { call, answers }
+            };
+            (node, positions, call)
+        };
+        RoundInFlight { cache: self.clone(), count, calls: batches.into_iter().map(send).collect() }
+    }
+
+    /// Asks for locks, and waits in the slot's queue until they are free.
+    pub(super) async fn wait_for_lock(
+        &self,
+        id: TransactionId,
+        slot: Slot,
+        node: NodeId,
+        request: LockRequest,
+    ) -> SlotResponse {
+        let mut answer = if node == self.shared.options.me {
+            match self.shared.try_lock(id, slot, &request) {
+                SlotResponse::Busy => Ok(self.park_lock(id, slot, request).await),
+                response => return response,
+            }
+        } else {
+            let answers = self.answers_of(node);
+            let request = Request::WaitForLock { id, slot, request }.encode();
+            let answer = self.call(node, &request, false, transfer_time(request.len())).await;
+            self.note_call(node, answers, &answer);
+            answer
+        };
+        if let Some(ticket) = answer.as_deref().ok().and_then(ticket_of) {
+            answer = self.collect(node, ticket).await;
+        }
+        responses_of(&answer, 1).pop().unwrap_or(SlotResponse::Unconfirmed)
+    }
+
+    /// Answers another node's request for locks, when they are free.
+    pub(in crate::cluster) fn serve_lock(
+        &self,
+        id: TransactionId,
+        slot: Slot,
+        request: LockRequest,
+    ) -> crate::peers::Served {
+        match self.shared.try_lock(id, slot, &request) {
+            SlotResponse::Busy => self.serve_parked(|| self.park_lock(id, slot, request)),
+            response => crate::peers::Served::Now(Response::Round(vec![response]).encode()),
+        }
+    }
+}
+
+impl RoundInFlight {
+    /// Returns the responses, in the order of the requests.
+    pub(super) async fn responses(self) -> Vec<SlotResponse> {
+        let mut all = vec![SlotResponse::Unconfirmed; self.count];
+        for (node, positions, call) in self.calls {
+            let responses = match call {
+                BatchCall::Local(pending) => self.cache.confirm_round(pending).await,
+                BatchCall::Remote { call, answers } => {
+                    let answer = call.await;
+                    self.cache.note_call(node, answers, &answer);
+                    responses_of(&answer, positions.len())
+                }
+            };
+            for (position, response) in positions.into_iter().zip(responses) {
+                all[position] = response;
+            }
+        }
+        all
+    }
+}
+
+impl<'c> Messenger<'c> {
+    pub(super) const fn new(cache: &'c Cache) -> Self {
+        Self { cache, redirects: BTreeMap::new() }
+    }
+
+    /// Returns the node to ask for each slot. If a primary does not answer, the next replica is
+    /// asked to take over first, as for any write.
+    pub(super) async fn locate(&mut self, slots: &[Slot]) -> Vec<NodeId> {
+        let (cache, view) = (self.cache, self.cache.view());
+        let (mut nodes, mut asked) = (Vec::with_capacity(slots.len()), Vec::new());
+        for slot in slots {
+            if let Some(node) = self.redirects.remove(slot) {
+                nodes.push(node);
+                continue;
+            }
+            let target = cache.route_to_primary(&view, *slot);
+            // Without any candidate this node answers `NotPrimary` itself.
+            let node = target.node.unwrap_or(view.me);
+            if target.failover && !asked.contains(&node) {
+                asked.push(node);
+                if node == view.me {
+                    cache.failover(*slot, FAILOVER_PATIENCE).await;
+                } else if cache.answers_ping(node).await {
+                    let request = Request::Failover(*slot).encode();
+                    // The result shows in the answer to the next request.
+                    drop(cache.call(node, &request, true, Duration::ZERO).await);
+                }
+            }
+            nodes.push(node);
+        }
+        nodes
+    }
+
+    /// Learns from the response of a node where the primary of a slot is.
+    pub(super) fn note(&mut self, slot: Slot, node: NodeId, response: &SlotResponse) {
+        let shared = &self.cache.shared;
+        match response {
+            SlotResponse::NotPrimary(Some(hint)) if hint.node != node => {
+                shared.hints.set(slot, hint.node, hint.term);
+                // A node that is known to be silent is not tried again before the failover.
+                if shared.view().standing(hint.node) != crate::cluster::Standing::Gone {
+                    self.redirects.insert(slot, hint.node);
+                }
+            }
+            SlotResponse::NotPrimary(_) => shared.hints.clear_if(slot, node),
+            SlotResponse::Unconfirmed => {}
+            _ if node != shared.options.me && shared.hints.node(slot) != Some(node) => {
+                shared.hints.set(slot, node, 0);
+            }
+            _ => {}
+        }
+    }
+
+    /// Sends the same request to the current primaries of these slots, and returns the responses.
+    pub(super) async fn broadcast(
+        &mut self,
+        id: TransactionId,
+        slots: &[Slot],
+        request: &SlotRequest,
+    ) -> Vec<SlotResponse> {
+        let nodes = self.locate(slots).await;
+        let envelope = |(slot, node): (&Slot, &NodeId)| Envelope {
+            slot: *slot,
+            node: *node,
+            request: request.clone(),
+        };
+        let envelopes = slots.iter().zip(&nodes).map(envelope).collect();
+        let extra_time = self.cache.shared.options.call_timeout;
+        let responses = self.cache.send_round(id, envelopes, extra_time).responses().await;
+        for ((slot, node), response) in slots.iter().zip(nodes).zip(&responses) {
+            self.note(*slot, node, response);
+        }
+        responses
+    }
+
+    /// Asks the home of a transaction whether it has committed; `None` if it does not answer.
+    pub(super) async fn resolve(&mut self, id: TransactionId, home: Slot) -> Option<bool> {
+        match self.broadcast(id, &[home], &SlotRequest::Resolve).await.pop()? {
+            SlotResponse::Outcome { is_committed } => Some(is_committed),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,463 @@
+//! One run of a program on a draft.
+//!
+//! A run has no effect outside its result, so the caller may repeat it as often as it likes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::Shared;
+use crate::cluster::commands::script::{Limits, why};
+use crate::cluster::copies::eviction::args_len;
+use crate::command::channel::check_name;
+use crate::command::transaction::{Step, steps};
+use crate::command::{self, Id, Keyspace, Row, Runs, Seen, parse};
+use crate::limits::{
+    ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, REPLY_ROOM_MIN, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
+    SLOT_REPLY_MAX,
+};
+use crate::peers::Directory as _;
+use crate::resp::{Encoder, Proto, errors};
+use crate::ring::slot_of;
+use crate::script::{self, Commands, Stop};
+use crate::types::channel::ChannelKind;
+use crate::types::{Db, Key, Slot, WallMillis};
+
+use super::base::BaseValue;
+use super::draft::{Draft, DraftOptions, Missing, SlotWrites, Source};
+use super::history::{History, Record, as_scan};
+use super::program;
+
+/// The work of a brief run: about a millisecond.
+const BRIEF_WORK: usize = 100_000;
+/// Bytes that a brief run may take.
+const BRIEF_MEMORY: usize = 1024 * 1024;
+/// Bytes that a message takes apart from its text.
+const MESSAGE_OVERHEAD: usize = 256;
+/// The error of a script whose commands differ from those of its history.
+const NOT_REPEATABLE: &str = "ERR the script does not do the same when it runs once more";
+
+/// How long a run may take.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cluster) enum Pace {
+    /// A script on a thread that serves clients.
+    Brief,
+    /// A script on the thread of scripts.
+    Long(Limits),
+    /// A program without scripts. It takes as long as its commands do.
+    Plain,
+}
+
+/// The keys that a program may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum Scope {
+    NoKeys,
+    Slot(Slot),
+    Cluster,
+}
+
+/// The inputs of a run, apart from the program and the values.
+#[derive(Clone, Copy)]
+pub(in crate::cluster) struct RunOptions<'o> {
+    pub(in crate::cluster) now: WallMillis,
+    /// The same for all runs of a program, so that they touch the same keys.
+    pub(in crate::cluster) random_seed: u64,
+    pub(in crate::cluster) pace: Pace,
+    pub(in crate::cluster) scope: Scope,
+    /// Whether the run goes on after a miss, to find out what else is missing.
+    pub(in crate::cluster) speculates: bool,
+    pub(in crate::cluster) history: &'o History,
+    pub(in crate::cluster) proto: Proto,
+    /// Bytes that the reply may have.
+    pub(in crate::cluster) room: usize,
+}
+
+/// How a run has ended.
+pub(in crate::cluster) enum RunResult {
+    /// The run is valid, and may be committed.
+    Complete(Completion),
+    /// The program needs keys or blocks that the source lacks.
+    Incomplete(Missing),
+    /// The program needs more time or memory than a brief run has.
+    Long,
+    /// The program needs more than its scope. With [`Scope::NoKeys`] this is the slot of its first
+    /// key, if one slot may be enough.
+    OutOfScope(Option<Slot>),
+    /// The script uses a command over the whole keyspace, and its commands were not recorded.
+    NeedsHistory,
+    /// The program was stopped, with this error.
+    Failed(&'static str),
+}
+
+/// The result of a valid run.
+pub(in crate::cluster) struct Completion {
+    pub(in crate::cluster) now: WallMillis,
+    pub(in crate::cluster) reply: Vec<u8>,
+    pub(in crate::cluster) reads: Vec<(Key, Seen)>,
+    pub(in crate::cluster) writes: BTreeMap<Slot, SlotWrites>,
+    pub(in crate::cluster) messages: Vec<Message>,
+    /// Set if the script goes on after the commit; `reply` is void then.
+    pub(super) checkpoint: Option<Checkpoint>,
+}
+
+/// The point at which a script commits before its end.
+pub(super) struct Checkpoint {
+    /// The commands since the previous one.
+    pub(super) records: Vec<Record>,
+    /// The command over the whole keyspace that comes next; `None` if the transaction is full.
+    pub(super) next: Option<program::Program>,
+}
+
+/// A message that a script has published: `PUBLISH` or `SPUBLISH`.
+pub(in crate::cluster) struct Message {
+    pub(in crate::cluster) row: &'static Row,
+    pub(in crate::cluster) args: Vec<Bytes>,
+}
+
+/// Executes the commands of a program on a draft.
+pub(super) struct Runner<'r> {
+    shared: &'r Shared,
+    options: RunOptions<'r>,
+    draft: Draft<'r>,
+    memory: usize,
+    /// Bytes of the messages and records.
+    bytes: usize,
+    work: usize,
+    /// The work and the number of misses when the last one happened.
+    last_miss: (usize, usize),
+    /// The number of commands so far.
+    position: usize,
+    scripts: u64,
+    messages: Vec<Message>,
+    records: Vec<Record>,
+    /// The reason for [`Stop::Again`].
+    interruption: Option<Interruption>,
+}
+
+enum Interruption {
+    Result(RunResult),
+    Checkpoint(Option<program::Program>),
+}
+
+impl Shared {
+    fn draft_options(&self, now: WallMillis, random_seed: u64, scope: Scope) -> DraftOptions {
+        DraftOptions {
+            now,
+            max_value_size: self.options.max_value(),
+            hash_seed: self.store.hash_seed(),
+            random_seed,
+            spans_slots: scope == Scope::Cluster,
+        }
+    }
+
+    /// Runs a program on a new draft. The caller must hold no shard lock.
+    pub(in crate::cluster) fn run_program(
+        &self,
+        whole: Step<'_, '_>,
+        source: &mut dyn Source,
+        options: RunOptions<'_>,
+    ) -> RunResult {
+        let draft = self.draft_options(options.now, options.random_seed, options.scope);
+        let is_brief = matches!(options.pace, Pace::Brief);
+        let mut runner = Runner {
+            shared: self,
+            options,
+            draft: Draft::new(source, draft),
+            memory: if is_brief {
+                BRIEF_MEMORY
+            } else {
+                self.workspace.limit().min(DRAFT_BYTES_MAX)
+            },
+            bytes: if is_brief { 0 } else { options.history.bytes() },
+            work: 0,
+            last_miss: (0, 0),
+            position: 0,
+            scripts: 0,
+            messages: Vec::new(),
+            records: Vec::new(),
+            interruption: None,
+        };
+        let longest = self.options.max_value().saturating_add(REPLY_ROOM_MIN).max(SLOT_REPLY_MAX);
+        let mut reply = Vec::new();
+        let mut encoder = Encoder::within(&mut reply, options.proto, options.room.min(longest));
+        let ended = program::run(&mut runner, whole, &mut encoder);
+        let is_too_long = encoder.take_back();
+        runner.end(ended, (!is_too_long).then_some(reply))
+    }
+
+    /// Runs commands on one value and discards the results. That loads the blocks which they read.
+    pub(super) fn trace(
+        &self,
+        key: &Key,
+        base: &Arc<BaseValue>,
+        commands: &[Bytes],
+        now: WallMillis,
+    ) {
+        struct OneKey<'k>(&'k Key, &'k Arc<BaseValue>);
+        impl Source for OneKey<'_> {
+            fn load(&mut self, key: &Key, _wants_value: bool) -> Option<Arc<BaseValue>> {
+                (key == self.0).then(|| Arc::clone(self.1))
+            }
+        }
+        let mut source = OneKey(key, base);
+        let mut draft = Draft::new(&mut source, self.draft_options(now, 0, Scope::Cluster));
+        let (args, mut reply): (Vec<&[u8]>, _) =
+            (commands.iter().map(|it| &**it).collect(), vec![]);
+        for step in steps(Id::Exec.row(), Db::default(), &args) {
+            if step.row.runs == Runs::Script || draft.bytes() > self.workspace.limit() {
+                break;
+            }
+            draft.select(step.db);
+            reply.clear();
+            let mut encoder = Encoder::within(&mut reply, Proto::Resp2, SLOT_REPLY_MAX);
+            command::execute(step.row, step.args, &mut draft, &mut encoder);
+        }
+    }
+}
+
+impl Runner<'_> {
+    pub(super) fn select(&mut self, db: Db) {
+        self.draft.select(db);
+    }
+
+    /// Returns whether a watched key differs from what the client has seen.
+    pub(super) fn has_changed(&mut self, name: &[u8], seen: Option<Seen>) -> Result<bool, Stop> {
+        // A script with a history has passed this test in its first transaction.
+        if !self.options.history.is_empty() {
+            return Ok(false);
+        }
+        let found = self.draft.watched(name);
+        self.note_misses()?;
+        Ok(found.is_some() && found != seen)
+    }
+
+    /// Returns the memory limit and the random seed for the next script.
+    pub(super) fn begin_script(&mut self, text: &[u8]) -> Result<(usize, u64), Stop> {
+        if text.len() > script::SHORT_MAX && matches!(self.options.pace, Pace::Brief) {
+            return self.interrupt(RunResult::Long);
+        }
+        self.scripts += 1;
+        Ok((self.memory, self.options.random_seed.wrapping_add(self.scripts)))
+    }
+
+    fn interrupt<T>(&mut self, result: RunResult) -> Result<T, Stop> {
+        self.interruption.get_or_insert(Interruption::Result(result));
+        Err(Stop::Again)
+    }
+
+    fn checkpoint(&mut self, next: Option<program::Program>) -> Result<(), Stop> {
+        self.interruption.get_or_insert(Interruption::Checkpoint(next));
+        Err(Stop::Again)
+    }
+
+    /// Ends an incomplete run, unless it speculates.
+    fn note_misses(&mut self) -> Result<(), Stop> {
+        if self.draft.misses() > self.last_miss.1 {
+            self.last_miss = (self.work, self.draft.misses());
+        }
+        if self.draft.misses() > 0 && !self.options.speculates { Err(Stop::Again) } else { Ok(()) }
+    }
+
+    fn check_memory(&self, more: usize) -> Result<(), Stop> {
+        let bytes = (self.bytes + self.draft.bytes()).saturating_add(more);
+        let is_too_much = !matches!(self.options.pace, Pace::Plain)
+            && (self.draft.key_count() + self.draft.change_count() > SCRIPT_CHANGES_MAX
+                || self.messages.len() > SCRIPT_MESSAGES_MAX);
+        if bytes > self.memory || is_too_much { Err(Stop::Memory) } else { Ok(()) }
+    }
+
+    fn end(self, ended: Result<(), Stop>, reply: Option<Vec<u8>>) -> RunResult {
+        if self.draft.misses() > 0 && !matches!(ended, Err(Stop::Killed | Stop::Time)) {
+            return RunResult::Incomplete(self.draft.into_missing());
+        }
+        let (reply, checkpoint) = match (ended, self.interruption, reply) {
+            (_, Some(Interruption::Result(result)), _) => return result,
+            (_, Some(Interruption::Checkpoint(next)), _) => {
+                (Vec::new(), Some(Checkpoint { records: self.records, next }))
+            }
+            (Ok(()), None, Some(reply)) => (reply, None),
+            (Ok(()), None, None) => return RunResult::Failed(errors::REPLY_TOO_LONG),
+            (Err(Stop::Memory), None, _) => {
+                return match self.options.pace {
+                    Pace::Brief => RunResult::Long,
+                    Pace::Long(_) => RunResult::Failed(why(Stop::Memory)),
+                    Pace::Plain => RunResult::Failed(errors::TRANSACTION_NEEDS_MEMORY),
+                };
+            }
+            (Err(stop), None, _) => return RunResult::Failed(why(stop)),
+        };
+        if self.draft.misses() > 0 {
+            return RunResult::Incomplete(self.draft.into_missing());
+        }
+        let (reads, writes) = self.draft.into_parts();
+        let (now, messages) = (self.options.now, self.messages);
+        RunResult::Complete(Completion { now, reply, reads, writes, messages, checkpoint })
+    }
+
+    /// Runs a command that is not part of the history.
+    fn execute(
+        &mut self,
+        row: &'static Row,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), Stop> {
+        if let Err(error) = row.check_level(|| self.shared.level()) {
+            reply.error(error);
+            return Ok(());
+        }
+        if row.runs == Runs::Keyspace {
+            return self.run_on_keyspace(row, args, reply);
+        }
+        if !matches!(row.runs, Runs::Slot | Runs::FanOut(_)) {
+            self.run_without_keys(row, args, reply);
+            return Ok(());
+        }
+        let mut slots = parse::keys(row, args).map(slot_of);
+        match self.options.scope {
+            Scope::Cluster => {}
+            _ if parse::reads_other_keys(row, args) => {
+                return self.interrupt(RunResult::OutOfScope(None));
+            }
+            Scope::NoKeys if let Some(slot) = slots.next() => {
+                return self.interrupt(RunResult::OutOfScope(Some(slot)));
+            }
+            Scope::Slot(own) if !slots.all(|slot| slot == own) => {
+                return self.interrupt(RunResult::OutOfScope(None));
+            }
+            Scope::NoKeys | Scope::Slot(_) => {}
+        }
+        command::execute(row, args, &mut self.draft, reply);
+        self.draft.end_command(row, args);
+        self.note_misses()
+    }
+
+    fn run_on_keyspace(
+        &mut self,
+        row: &'static Row,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), Stop> {
+        let (history, db) = (self.options.history, self.draft.db());
+        if self.options.scope != Scope::Cluster {
+            return self.interrupt(RunResult::OutOfScope(None));
+        }
+        if !history.is_recording() {
+            return self.interrupt(RunResult::NeedsHistory);
+        }
+        if as_scan(row, args).is_some_and(|scan| history.continue_page(db, &scan, reply)) {
+            return Ok(());
+        }
+        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        let (proto, room) = (reply.proto(), self.shared.workspace.limit());
+        self.checkpoint(Some(program::Program { row, db, args, proto, room }))
+    }
+
+    /// Runs one of the few commands that are about no key.
+    fn run_without_keys(&mut self, row: &'static Row, args: &[&[u8]], reply: &mut Encoder<'_>) {
+        let (Id::Publish | Id::SPublish, [_, channel, message]) = (row.id, args) else {
+            return answer_plainly(self.shared, row, args, reply);
+        };
+        if let Err(error) = check_name(channel) {
+            return error.encode(reply);
+        }
+        let kind = if row.id == Id::Publish { ChannelKind::Plain } else { ChannelKind::Shard };
+        // The subscribers of this node, as in a Redis Cluster.
+        reply.count(self.shared.channels.hearers(kind, channel));
+        self.bytes += MESSAGE_OVERHEAD + channel.len() + message.len();
+        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        self.messages.push(Message { row, args });
+    }
+}
+
+impl Commands for Runner<'_> {
+    fn look(&mut self, work: usize) -> Result<(), Stop> {
+        self.work = self.work.saturating_add(work);
+        let is_plain = matches!(self.options.pace, Pace::Plain);
+        // On wrong values a script may never end. It goes on only while it finds more misses.
+        if self.draft.misses() > 0 && !is_plain && self.work - self.last_miss.0 > BRIEF_WORK {
+            return Err(Stop::Again);
+        }
+        match self.options.pace {
+            Pace::Brief if self.work > BRIEF_WORK => self.interrupt(RunResult::Long),
+            Pace::Brief | Pace::Plain => Ok(()),
+            Pace::Long(limits) => self.shared.may_go_on(self.work, limits),
+        }
+    }
+
+    fn run(
+        &mut self,
+        row: &'static Row,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), Stop> {
+        let history = self.options.history;
+        self.position += 1;
+        if let Some(record) = history.get(self.position - 1) {
+            let Some(recorded) = record.reply_to(args) else {
+                return self.interrupt(RunResult::Failed(NOT_REPEATABLE));
+            };
+            reply.encoded(recorded);
+        } else {
+            // A script may pass one long text many times. A command by itself may be of any size.
+            let is_plain = matches!(self.options.pace, Pace::Plain);
+            self.check_memory(if is_plain {
+                0
+            } else {
+                args_len(args) + parse::offset(row, args)
+            })?;
+            if !history.is_empty() && self.draft.key_count() >= ATOMIC_KEYS_MAX {
+                return self.checkpoint(None);
+            }
+            if history.is_recording() {
+                let mut own = Vec::new();
+                self.execute(
+                    row,
+                    args,
+                    &mut Encoder::within(&mut own, reply.proto(), reply.room()),
+                )?;
+                reply.encoded(&own);
+                let record = Record::new(args, own.into());
+                self.bytes += record.len();
+                self.records.push(record);
+            } else {
+                self.execute(row, args, reply)?;
+            }
+            if !is_plain {
+                self.check_memory(0)?;
+            }
+        }
+        if let Some(db) = selected(row, args) {
+            self.draft.select(db);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the database that a command selects.
+pub(in crate::cluster) fn selected(row: &Row, args: &[&[u8]]) -> Option<Db> {
+    let (Id::Select, [_, number]) = (row.id, args) else { return None };
+    str::from_utf8(number).ok()?.parse().ok().and_then(Db::new)
+}
+
+/// Answers a script's command that is about no key, or refuses it.
+pub(in crate::cluster) fn answer_plainly(
+    shared: &Shared,
+    row: &Row,
+    args: &[&[u8]],
+    reply: &mut Encoder<'_>,
+) {
+    match (row.id, args) {
+        (Id::Ping, [_]) => reply.simple("PONG"),
+        (Id::Ping | Id::Echo, [_, message]) => reply.bulk(message),
+        (Id::Time, _) => {
+            let millis = shared.clock.wall().0;
+            reply.array(2);
+            reply.bulk((millis / 1_000).to_string());
+            reply.bulk((millis % 1_000 * 1_000).to_string());
+        }
+        (Id::Select, _) if selected(row, args).is_some() => reply.ok(),
+        (Id::Select, _) => reply.error("ERR DB index is out of range"),
+        _ => reply.error("ERR This Redis command is not allowed from script"),
+    }
+}

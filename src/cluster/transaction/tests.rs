@@ -1,0 +1,490 @@
+//! Tests of the protocol on nodes in memory, with faults at exact messages.
+//!
+//! Each scenario returns whether the transaction was atomic. It must be, and must not be when the
+//! rule that the scenario is about is broken.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::breakage::Rule;
+use crate::cluster::commands::call::run_of;
+use crate::cluster::tests::{clock, node_by, table_of};
+use crate::cluster::{Cache, CommandCall, MemberPort, PeerService, Port, Queued, Transaction};
+use crate::command::Id;
+use crate::command::parse::resolve;
+use crate::config::AcksShortfall;
+use crate::peers::memory::MemoryNetwork;
+use crate::peers::{BulkStream, Caller, Serve, Served};
+use crate::resp::Proto;
+use crate::ring::slot_of;
+use crate::store::SlotCopy;
+use crate::tasks::{self, BoxFuture, lock};
+use crate::types::{Db, Key, NodeId, Phase, Slot, SlotSet, Term, Version};
+use crate::wire::member::{MemberAnswer, MemberRequest};
+use crate::wire::message::{Request, SlotReport};
+use crate::wire::transaction::SlotRequest;
+
+/// Node 0 coordinates. Nodes 1 and 2 are the primaries of the two keys, 3 and 4 their replicas.
+const NODES: u128 = 5;
+const HOME: usize = 1;
+const PARTICIPANT: usize = 2;
+const TO_REPLICA: usize = 2;
+/// Long enough for every timeout and recovery.
+const LONG: Duration = Duration::from_secs(20);
+
+/// What happens to a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Delivered,
+    Lost,
+    /// It is executed, and its answer is lost.
+    Unanswered,
+    Delayed(Duration),
+}
+
+/// Decides the fate of a request from its sender, its receiver and its content.
+type Filter = Box<dyn FnMut(usize, usize, &Request<'_>) -> Fate + Send>;
+
+struct Wire {
+    to: usize,
+    service: Mutex<Option<Arc<PeerService>>>,
+    filter: Arc<Mutex<Filter>>,
+}
+
+impl Serve for Wire {
+    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> Served {
+        let service = lock(&self.service).clone().unwrap();
+        let sender = usize::try_from(from.node.0).unwrap();
+        let fate = lock(&self.filter)(sender, self.to, &Request::decode(request).unwrap());
+        match fate {
+            Fate::Delivered => return service.serve(from, request, budget),
+            Fate::Lost => {}
+            Fate::Unanswered => drop(service.serve(from, request, budget)),
+            Fate::Delayed(delay) => {
+                let request = request.to_vec();
+                let late = tasks::spawn("late", async move {
+                    tokio::time::sleep(delay).await;
+                    drop(service.serve(from, &request, budget));
+                });
+                drop(late);
+            }
+        }
+        Served::Later(Box::pin(std::future::pending()))
+    }
+
+    fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+}
+
+struct NoMembers;
+
+impl MemberPort for NoMembers {
+    fn announce(&self, _phase: Phase) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
+    fn serve(&self, _from: Caller, _request: MemberRequest) -> BoxFuture<'static, MemberAnswer> {
+        Box::pin(std::future::pending())
+    }
+}
+
+struct Cluster {
+    nodes: Vec<Cache>,
+    filter: Arc<Mutex<Filter>>,
+    /// The key at the home, and the one at the other participant.
+    keys: [String; 2],
+}
+
+fn has(request: &Request<'_>, is_it: fn(&SlotRequest) -> bool) -> bool {
+    matches!(request, Request::Round(round) if round.requests.iter().any(|(_, it)| is_it(it)))
+}
+
+fn is_commit(request: &Request<'_>) -> bool {
+    has(request, |it| matches!(it, SlotRequest::Commit { .. }))
+}
+
+const fn lost_if(is_lost: bool) -> Fate {
+    if is_lost { Fate::Lost } else { Fate::Delivered }
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let (network, clock) = (MemoryNetwork::new(), clock());
+        let filter: Arc<Mutex<Filter>> = Arc::new(Mutex::new(Box::new(|_, _, _| Fate::Delivered)));
+        let members: Vec<_> = (0..NODES).map(|node| (node, Phase::Active)).collect();
+        let start = |(to, (node, _)): (usize, &(u128, Phase))| {
+            let mut table = table_of(NodeId(*node), &members);
+            table.level.current = 2;
+            let table = Arc::new(table);
+            let mut shared = node_by(Arc::clone(&clock), Arc::clone(&table));
+            Arc::get_mut(&mut shared).unwrap().options.acks_shortfall = AcksShortfall::Error;
+            shared.publish(table);
+            for (other, _) in &members {
+                let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
+                shared.reports.heard(NodeId(*other), Some(report), false);
+            }
+            let wire =
+                Arc::new(Wire { to, service: Mutex::default(), filter: Arc::clone(&filter) });
+            let cache = Cache::new(shared, network.join(NodeId(*node), Arc::clone(&wire) as _));
+            *lock(&wire.service) =
+                Some(PeerService::new(cache.clone(), Arc::new(NoMembers)).into());
+            let maintained = cache.clone();
+            tasks::spawn("upkeep", async move {
+                loop {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    maintained.maintain_transactions(true);
+                }
+            });
+            cache
+        };
+        let nodes: Vec<Cache> = members.iter().enumerate().map(start).collect();
+        let view = nodes[0].view();
+        let key_at = |primary: usize, below: Slot| {
+            let set = [primary, primary + TO_REPLICA].map(|node| NodeId(node as u128));
+            let fits = |slot| slot < below && view.placement.replica_set(slot).eq(set);
+            (0..100_000)
+                .map(|it| format!("k{it}"))
+                .find(|key| fits(slot_of(key.as_bytes())))
+                .unwrap()
+        };
+        // Of two equal writes, the higher slot is the home.
+        let home = key_at(HOME, Slot::LAST);
+        let keys = [home.clone(), key_at(PARTICIPANT, slot_of(home.as_bytes()))];
+        let cluster = Self { nodes, filter, keys };
+        for primary in [HOME, PARTICIPANT] {
+            cluster.set_copy(primary + TO_REPLICA, primary, SlotCopy::IN_SYNC, 1);
+            cluster.set_primary(primary, primary, 1);
+        }
+        cluster
+    }
+
+    fn slot(&self, of: usize) -> Slot {
+        slot_of(self.keys[of - HOME].as_bytes())
+    }
+
+    fn set_copy(&self, node: usize, of: usize, copy: SlotCopy, counter: u16) {
+        let slot = self.slot(of);
+        let copy = copy.under(Term { counter, node: 0 });
+        self.nodes[node].shared.store.lock(slot).header_mut(slot).copy = copy;
+    }
+
+    fn set_primary(&self, node: usize, of: usize, counter: u16) {
+        self.set_copy(node, of, SlotCopy::PRIMARY, counter);
+        for cache in &self.nodes {
+            cache.shared.hints.set(self.slot(of), NodeId(node as u128), counter);
+        }
+    }
+
+    /// Replaces a primary by its replica. The old one comes back as a replica.
+    fn fail_over(&self, primary: usize) {
+        self.set_copy(primary, primary, SlotCopy::IN_SYNC, 1);
+        self.nodes[primary].shared.store.lock(self.slot(primary)).clear_slot(self.slot(primary));
+        self.set_primary(primary + TO_REPLICA, primary, 2);
+    }
+
+    fn filter(&self, filter: impl FnMut(usize, usize, &Request<'_>) -> Fate + Send + 'static) {
+        *lock(&self.filter) = Box::new(filter);
+    }
+
+    /// Delivers everything again, and makes all nodes believe it.
+    fn heal(&self) {
+        self.filter(|_, _, _| Fate::Delivered);
+        for cache in &self.nodes {
+            cache.shared.links.load().values().for_each(|link| link.regard.answered());
+        }
+    }
+
+    /// Starts a command at a node. `A` and `B` stand for the two keys.
+    fn run(&self, node: usize, command: &[&str]) -> impl Future<Output = Bytes> + use<> {
+        let word = |word: &&str| match *word {
+            "A" => self.keys[0].clone(),
+            "B" => self.keys[1].clone(),
+            other => other.to_owned(),
+        };
+        let words: Vec<String> = command.iter().map(word).collect();
+        let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
+        let (cache, turns, mut out) = (self.nodes[node].clone(), Arc::default(), Vec::new());
+        let call = CommandCall::alone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
+        let started = cache.start(&call, &mut out);
+        async move { cache.finish(started, out, Proto::Resp2).await }
+    }
+
+    /// Adds 1 to both keys in one transaction.
+    fn increment(&self) -> impl Future<Output = Bytes> + use<> {
+        let script = "redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])";
+        self.run(0, &["eval", script, "2", "A", "B"])
+    }
+
+    /// Starts [`Self::increment`], and ends its coordinator after `lifetime`.
+    async fn increment_and_crash(&self, lifetime: Duration) {
+        crate::clock::within(lifetime, self.increment()).await;
+    }
+
+    /// Heals the network, waits for recovery, and returns the two values.
+    async fn values(&self) -> [Bytes; 2] {
+        self.heal();
+        tokio::time::sleep(LONG).await;
+        [self.run(HOME, &["get", "A"]).await, self.run(HOME, &["get", "B"]).await]
+    }
+
+    async fn has_values(&self, expected: [&str; 2]) -> bool {
+        let encoded = |value: &str| match value {
+            "" => "$-1\r\n".to_owned(),
+            value => format!("${}\r\n{value}\r\n", value.len()),
+        };
+        let is_clean = |cache: &Cache| {
+            let is_guarded =
+                |it: &crate::store::SlotHeader| it.is_guarded() && it.copy.is_primary();
+            cache.shared.store.slots_where(is_guarded).is_empty()
+        };
+        self.values().await == expected.map(encoded) && self.nodes.iter().all(is_clean)
+    }
+}
+
+const MOMENT: Duration = Duration::from_millis(50);
+
+async fn the_coordinator_dies_before_the_commit(cluster: Cluster) -> bool {
+    cluster.filter(|_, _, request| lost_if(is_commit(request)));
+    cluster.increment_and_crash(MOMENT).await;
+    cluster.has_values(["", ""]).await
+}
+
+async fn the_coordinator_dies_behind_the_commit(cluster: Cluster) -> bool {
+    cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
+    cluster.increment_and_crash(MOMENT).await;
+    cluster.has_values(["1", "1"]).await
+}
+
+async fn the_answer_to_the_commit_is_lost(cluster: Cluster) -> bool {
+    let mut is_first = true;
+    cluster.filter(move |_, _, request| {
+        let is_lost = is_commit(request) && std::mem::take(&mut is_first);
+        if is_lost { Fate::Unanswered } else { Fate::Delivered }
+    });
+    cluster.increment().await == ":1\r\n" && cluster.has_values(["1", "1"]).await
+}
+
+/// The home loses its locks, and another client writes, while the commit is on its way.
+async fn a_commit_arrives_without_its_locks(cluster: Cluster) -> bool {
+    cluster
+        .filter(|_, _, it| if is_commit(it) { Fate::Delayed(2 * MOMENT) } else { Fate::Delivered });
+    cluster.increment_and_crash(MOMENT).await;
+    cluster.set_primary(HOME, HOME, 2);
+    cluster.run(HOME, &["set", "A", "7"]).await;
+    cluster.has_values(["7", ""]).await
+}
+
+/// A participant inherits its intent and asks for the outcome while the commit is on its way.
+async fn a_commit_arrives_behind_a_resolve(cluster: Cluster) -> bool {
+    cluster
+        .filter(|_, _, it| if is_commit(it) { Fate::Delayed(7 * MOMENT) } else { Fate::Delivered });
+    cluster.increment_and_crash(MOMENT).await;
+    cluster.fail_over(PARTICIPANT);
+    cluster.has_values(["", ""]).await
+}
+
+/// The home has the only copy of the commit record when it is replaced.
+async fn the_commit_record_is_not_replicated(cluster: Cluster) -> bool {
+    cluster.filter(|from, to, _| lost_if((from, to) == (HOME, HOME + TO_REPLICA)));
+    cluster.increment_and_crash(MOMENT).await;
+    tokio::time::sleep(LONG).await;
+    let is_reported = cluster.nodes[PARTICIPANT].shared.stalled_intent().is_some();
+    cluster.fail_over(HOME);
+    cluster.has_values(["", ""]).await && is_reported
+}
+
+/// A participant has applied its intent and is replaced before its replica has the writes.
+async fn the_applied_intent_is_not_replicated(cluster: Cluster) -> bool {
+    let mut has_committed = false;
+    cluster.filter(move |from, to, request| {
+        has_committed |= is_commit(request);
+        lost_if(has_committed && (from, to) == (PARTICIPANT, PARTICIPANT + TO_REPLICA))
+    });
+    cluster.increment().await;
+    tokio::time::sleep(LONG).await;
+    cluster.fail_over(PARTICIPANT);
+    cluster.has_values(["1", "1"]).await
+}
+
+/// Starts a transaction whose `Finish` reaches the other participant late.
+async fn start_slow_finish(cluster: &Cluster) {
+    cluster.filter(|_, to, request| {
+        let is_late = to == PARTICIPANT && has(request, |it| *it == SlotRequest::Finish);
+        if is_late { Fate::Delayed(4 * MOMENT) } else { Fate::Delivered }
+    });
+    cluster.increment_and_crash(MOMENT).await;
+}
+
+async fn a_read_meets_an_intent(cluster: Cluster) -> bool {
+    start_slow_finish(&cluster).await;
+    cluster.run(0, &["get", "A"]).await == "$1\r\n1\r\n"
+        && cluster.run(0, &["get", "B"]).await == "$1\r\n1\r\n"
+}
+
+async fn a_write_meets_an_intent(cluster: Cluster) -> bool {
+    start_slow_finish(&cluster).await;
+    cluster.run(0, &["incr", "B"]).await == ":2\r\n" && cluster.has_values(["1", "2"]).await
+}
+
+/// One part of an `MGET` runs before a transaction, and the other behind it.
+async fn a_transaction_passes_between_the_parts_of_a_read(cluster: Cluster) -> bool {
+    let mut is_first = true;
+    cluster.filter(move |from, to, _| {
+        lost_if(from == HOME && to != HOME + TO_REPLICA && std::mem::take(&mut is_first))
+    });
+    let read = cluster.run(HOME, &["mget", "A", "B"]);
+    cluster.increment().await;
+    read.await == "*2\r\n$1\r\n1\r\n$1\r\n1\r\n"
+}
+
+/// Two transactions each get the slot of their own node first.
+async fn two_transactions_lock_in_opposite_order(cluster: Cluster) -> bool {
+    let script = "redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])";
+    let [one, other] =
+        [HOME, PARTICIPANT].map(|it| cluster.run(it, &["eval", script, "2", "A", "B"]));
+    let (one, other) = tokio::join!(biased; one, other);
+    one.starts_with(b":") && other.starts_with(b":") && cluster.has_values(["2", "2"]).await
+}
+
+macro_rules! scenarios {
+    ($($rule:ident: $test:ident = $scenario:ident;)+) => {$(
+        #[tokio::test(start_paused = true)]
+        async fn $test() {
+            assert!($scenario(Cluster::new()).await);
+            #[cfg(feature = "simulation")]
+            {
+                crate::cluster::breakage::break_rule(Some(Rule::$rule));
+                assert!(!$scenario(Cluster::new()).await, "it holds without its rule");
+            }
+        }
+    )+
+        #[test]
+        fn every_rule_of_transactions_has_a_scenario() {
+            assert_eq!([$(Rule::$rule),+], Rule::OF_TRANSACTIONS);
+        }
+    };
+}
+
+scenarios! {
+    Intents: nothing_is_applied_before_the_commit = the_coordinator_dies_before_the_commit;
+    StillHeld: a_commit_needs_its_locks = a_commit_arrives_without_its_locks;
+    ResolveDropsLock: an_aborted_transaction_never_commits = a_commit_arrives_behind_a_resolve;
+    ResolveIsAcknowledged: an_outcome_is_reported_once_it_is_replicated
+        = the_commit_record_is_not_replicated;
+    FinishIsAcknowledged: a_record_stays_until_all_writes_are_replicated
+        = the_applied_intent_is_not_replicated;
+    RecordIsAcknowledged: a_home_finishes_only_by_a_replicated_record
+        = the_commit_record_is_not_replicated;
+    CommitOnce: an_unanswered_commit_is_not_repeated = the_answer_to_the_commit_is_lost;
+    ReadsWait: a_read_waits_for_an_intent = a_read_meets_an_intent;
+    WritesWait: a_write_waits_for_an_intent = a_write_meets_an_intent;
+    MgetAge: a_read_over_two_slots_sees_all_of_a_transaction
+        = a_transaction_passes_between_the_parts_of_a_read;
+    WaitUpward: transactions_do_not_deadlock = two_transactions_lock_in_opposite_order;
+    Recovery: a_committed_transaction_outlives_its_coordinator
+        = the_coordinator_dies_behind_the_commit;
+}
+
+/// Flushes a database in the participant's slot while its intent waits.
+async fn flush_beside_an_intent(db: u8, key_db: u8) -> Bytes {
+    let cluster = Cluster::new();
+    cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
+    let select = format!("redis.call('select', {key_db})");
+    let write = format!("{select} redis.call('set', KEYS[1], 1) redis.call('set', KEYS[2], 1)");
+    crate::clock::within(MOMENT, cluster.run(0, &["eval", &write, "2", "A", "B"])).await;
+    let slots = [cluster.slot(PARTICIPANT)].into_iter().collect();
+    let db = Db::new(db);
+    assert_eq!(cluster.nodes[PARTICIPANT].flush_here(db, &slots, LONG).await, slots);
+    // The replica has kept the ledger too.
+    cluster.fail_over(PARTICIPANT);
+    cluster.values().await;
+    cluster
+        .run(0, &["eval", &format!("{select} return redis.call('get', KEYS[1])"), "1", "B"])
+        .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_removes_only_the_intents_of_its_database() {
+    assert_eq!(flush_beside_an_intent(0, 1).await, "$1\r\n1\r\n");
+    assert_eq!(flush_beside_an_intent(1, 1).await, "$-1\r\n");
+    assert_eq!(flush_beside_an_intent(0, 0).await, "$-1\r\n");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
+    let cluster = Cluster::new();
+    cluster.run(0, &["rpush", "B", "first"]).await;
+    cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
+    let write = "redis.call('set', KEYS[1], 1) redis.call('rpush', KEYS[2], 'second')";
+    crate::clock::within(MOMENT, cluster.run(0, &["eval", write, "2", "A", "B"])).await;
+    let (participant, slot) = (&cluster.nodes[PARTICIPANT], cluster.slot(PARTICIPANT));
+    assert_eq!(participant.shared.store.lock(slot).header(slot).keys(), 1);
+
+    // Four times the memory of the node passes through another slot.
+    let (filler, value) = (slot_of(b"filler"), "v".repeat(4_000));
+    participant.shared.store.lock(filler).header_mut(filler).copy = SlotCopy::PRIMARY;
+    for number in 0..1_000 {
+        let (key, turns) = (format!("{{filler}}{number}"), Arc::default());
+        let args = ["set", &key, &value].map(str::as_bytes);
+        let call =
+            CommandCall::alone(resolve(&args).unwrap(), &args, &turns, participant.shared.wall());
+        drop(participant.run_for_peer(call.row, &run_of(&call, filler)));
+    }
+    assert!(participant.shared.store.lock(filler).header(filler).keys() < 500);
+    cluster.values().await;
+    let expected = "*2\r\n$5\r\nfirst\r\n$6\r\nsecond\r\n";
+    assert_eq!(cluster.run(0, &["lrange", "B", "0", "-1"]).await, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn commands_keep_their_order_while_they_wait_longer_than_a_call() {
+    let cluster = Cluster::new();
+    cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
+    cluster.increment_and_crash(MOMENT).await;
+    let commands = [&["incrby", "B", "10"][..], &["get", "B"], &["incrby", "B", "100"]];
+    let replies = futures_util::future::join_all(commands.map(|it| cluster.run(0, it))).await;
+    assert_eq!(replies, [":11\r\n", "$2\r\n11\r\n", ":111\r\n"]);
+}
+
+/// The replica had a tombstone that the primary had already removed.
+#[tokio::test(start_paused = true)]
+async fn an_intent_replaces_a_dead_entry_that_only_the_next_primary_has() {
+    let cluster = Cluster::new();
+    cluster.run(0, &["del", "B"]).await;
+    let (slot, key) =
+        (cluster.slot(PARTICIPANT), Key::new(Db::default(), cluster.keys[1].as_bytes()));
+    assert!(cluster.nodes[PARTICIPANT].shared.store.lock(slot).remove(
+        slot,
+        key.stored(),
+        Version::MAX
+    ));
+    cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
+    cluster.increment_and_crash(MOMENT).await;
+    cluster.fail_over(PARTICIPANT);
+    assert!(cluster.has_values(["1", "1"]).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_only_replaces_values_waits_for_an_intent_too() {
+    let cluster = Cluster::new();
+    start_slow_finish(&cluster).await;
+    let set = |key: &String| Queued::Command {
+        row: Id::Set.row(),
+        db: Db::default(),
+        args: vec!["set".into(), key.clone().into(), "7".into()],
+    };
+    for _with_and_without_the_intent in 0..2 {
+        let transaction = Transaction {
+            commands: cluster.keys.iter().map(set).collect(),
+            watched: Vec::new(),
+            proto: Proto::Resp2,
+            port: Port::Client,
+            room: usize::MAX,
+            turns: Arc::default(),
+        };
+        assert_eq!(cluster.nodes[0].transact(transaction).await, "*2\r\n+OK\r\n+OK\r\n");
+        assert!(cluster.has_values(["7", "7"]).await);
+        cluster.run(0, &["del", "A", "B"]).await;
+    }
+}

@@ -1,0 +1,314 @@
+//! Transactions over keys without a hash tag: transfers between accounts, and elements that move
+//! between queues.
+//!
+//! - Each transfer is applied exactly once if it was acknowledged, never if it was refused, and
+//!   whole or not at all otherwise.
+//! - Every element is in exactly one queue.
+//! - While all running nodes hear each other, every reader sees both of these at any moment.
+//!
+//! Commands on single keys, pipelines, blocked clients, expiring keys and flushes run beside them.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use chickadee::resp::Reply;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::client::{Client, request};
+
+const ACCOUNTS: usize = 4;
+const CLIENTS: usize = 4;
+const QUEUES: [&str; 3] = ["ready", "active", "delayed"];
+const ELEMENTS: usize = 5;
+/// Pads the entries of a journal, so that it soon has more blocks than travel with a lock.
+const PADDING: usize = 150;
+/// Longer than a transaction may take.
+const TIMEOUT: Duration = Duration::from_secs(14);
+
+/// A transfer with all keys declared, or with the target found by the script.
+const TRANSFER: &str = "local from, to = ARGV[1], ARGV[2]
+redis.call('DECRBY', KEYS[1], 1) redis.call('RPUSH', KEYS[2], '-' .. ARGV[3])
+redis.call('INCRBY', 'balance:' .. to, 1) redis.call('RPUSH', 'journal:' .. to, '+' .. ARGV[3])
+redis.call('INCR', 'rate:' .. from) redis.call('PEXPIRE', 'rate:' .. from, 40)
+return 1";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    Applied,
+    Refused,
+    Unknown,
+}
+
+/// What the clients were told.
+#[derive(Default)]
+struct Books {
+    /// By the text of an entry: its outcome, and in how many journals it belongs.
+    entries: BTreeMap<String, (Outcome, usize)>,
+    has_elements: bool,
+}
+
+struct Teller<'b> {
+    number: usize,
+    client: Client,
+    rng: StdRng,
+    books: &'b RefCell<Books>,
+    /// Whether no reader can reach a primary that was replaced.
+    is_whole: bool,
+    entries: usize,
+}
+
+fn outcome(reply: &io::Result<Reply>) -> Outcome {
+    match reply {
+        Ok(Reply::Error(text)) if text.starts_with(b"ERR outcome unknown") => Outcome::Unknown,
+        Ok(Reply::Error(text)) => {
+            let text = String::from_utf8_lossy(text);
+            let known = ["TRYAGAIN", "NOREPLICAS", "LOADING"];
+            assert!(known.iter().any(|start| text.starts_with(start)), "unexpected reply {text}");
+            Outcome::Refused
+        }
+        Ok(Reply::NullArray) => Outcome::Refused,
+        Ok(_) => Outcome::Applied,
+        Err(_) => Outcome::Unknown,
+    }
+}
+
+fn text(reply: &Reply) -> String {
+    match reply {
+        Reply::Bulk(text) => String::from_utf8_lossy(text).into_owned(),
+        other => panic!("a string is {other:?}"),
+    }
+}
+
+fn number(reply: &Reply) -> i64 {
+    if *reply == Reply::Null { 0 } else { text(reply).parse().expect("a balance is a number") }
+}
+
+fn elements(reply: &Reply) -> &[Reply] {
+    let Reply::Array(elements) = reply else { panic!("an array is {reply:?}") };
+    elements
+}
+
+fn balance(account: usize) -> String {
+    format!("balance:{account}")
+}
+
+fn journal(account: usize) -> String {
+    format!("journal:{account}")
+}
+
+fn check_queues(queues: &[Reply]) {
+    let mut found: Vec<String> = queues.iter().flat_map(elements).map(text).collect();
+    found.sort();
+    let expected: Vec<String> = (0..ELEMENTS).map(|element| element.to_string()).collect();
+    assert_eq!(found, expected, "an element is lost or doubled");
+}
+
+/// Runs transactions until it is `over`, then checks the books through a node of the settled world.
+pub(crate) async fn trade(
+    seed: u64,
+    nodes: Vec<SocketAddr>,
+    is_whole: bool,
+    over: impl Fn() -> bool,
+    settled: impl Future<Output = SocketAddr>,
+) {
+    let books = RefCell::new(Books::default());
+    let tellers = (0..CLIENTS).map(|number| {
+        let mut nodes = nodes.clone();
+        let count = nodes.len();
+        nodes.rotate_left(number % count);
+        let rng = StdRng::seed_from_u64(seed.wrapping_mul(43) + number as u64);
+        let (client, books) = (Client::new(nodes), &books);
+        Teller { number, client, rng, books, is_whole, entries: 0 }.work(&over)
+    });
+    futures_util::future::join_all(tellers).await;
+    books.into_inner().check(&mut Client::new(vec![settled.await])).await;
+}
+
+impl Teller<'_> {
+    async fn work(mut self, over: &impl Fn() -> bool) {
+        while !over() {
+            let from = self.rng.random_range(0..ACCOUNTS);
+            let to = (from + self.rng.random_range(1..ACCOUNTS)) % ACCOUNTS;
+            match self.rng.random_range(0..24) {
+                _ if !self.books.borrow().has_elements => self.fill_queue().await,
+                0..4 => self.transfer_by_script(from, to).await,
+                4..7 => self.transfer_by_multi(from, to).await,
+                7..9 => self.transfer_by_watch(from, to).await,
+                9..12 => self.note(from).await,
+                12..15 => self.move_element().await,
+                15..22 => self.read().await,
+                22 => self.pipeline().await,
+                _ => self.flush().await,
+            }
+            tokio::time::sleep(Duration::from_millis(self.rng.random_range(1..80))).await;
+        }
+    }
+
+    /// Sends commands in one write, and returns the last reply.
+    async fn send(&mut self, commands: &[Vec<&str>]) -> io::Result<Reply> {
+        let requests: String = commands.iter().map(|command| request(command)).collect();
+        let replies = self.client.pipeline(requests.as_bytes(), commands.len()).await;
+        replies.into_iter().nth(commands.len() - 1).ok_or_else(|| io::ErrorKind::TimedOut.into())
+    }
+
+    fn next_entry(&mut self) -> String {
+        self.entries += 1;
+        format!("{}.{:0PADDING$}", self.number, self.entries)
+    }
+
+    fn record(&self, entry: String, reply: &io::Result<Reply>, journals: usize) {
+        self.books.borrow_mut().entries.insert(entry, (outcome(reply), journals));
+    }
+
+    /// Puts the elements into a queue, once.
+    async fn fill_queue(&mut self) {
+        let script = format!(
+            "if redis.call('SETNX', KEYS[1], 1) == 1 then \
+             for i = 0, {ELEMENTS} - 1 do redis.call('RPUSH', KEYS[2], i) end end \
+             return redis.call('INCR', KEYS[1])"
+        );
+        let reply =
+            self.client.run_within(TIMEOUT, &["EVAL", &script, "2", "filled", QUEUES[0]]).await;
+        self.books.borrow_mut().has_elements |= outcome(&reply) == Outcome::Applied;
+    }
+
+    async fn transfer_by_script(&mut self, from: usize, to: usize) {
+        let keys = [balance(from), journal(from), balance(to), journal(to)];
+        let declared = if self.rng.random_bool(0.5) { 4 } else { 2 };
+        let (entry, count) = (self.next_entry(), declared.to_string());
+        let (from, to) = (from.to_string(), to.to_string());
+        let mut args = vec!["EVAL", TRANSFER, &count];
+        args.extend(keys[..declared].iter().chain([&from, &to, &entry]).map(String::as_str));
+        let reply = self.client.run_within(TIMEOUT, &args).await;
+        self.record(entry, &reply, 2);
+    }
+
+    async fn transfer_by_multi(&mut self, from: usize, to: usize) {
+        let (less, more) = (balance(from), balance(to));
+        self.transfer(from, to, [vec!["DECR", &less], vec!["INCR", &more]]).await;
+    }
+
+    async fn transfer_by_watch(&mut self, from: usize, to: usize) {
+        let (less, more) = (balance(from), balance(to));
+        if self.client.run(&["WATCH", &less, &more]).await.ok() != Some(Reply::ok()) {
+            return drop(self.client.run(&["UNWATCH"]).await);
+        }
+        let Ok(Reply::Array(found)) = self.client.run(&["MGET", &less, &more]).await else {
+            return drop(self.client.run(&["UNWATCH"]).await);
+        };
+        let (lower, higher) =
+            ((number(&found[0]) - 1).to_string(), (number(&found[1]) + 1).to_string());
+        self.transfer(from, to, [vec!["SET", &less, &lower], vec!["SET", &more, &higher]]).await;
+    }
+
+    async fn transfer(&mut self, from: usize, to: usize, [less, more]: [Vec<&str>; 2]) {
+        let entry = self.next_entry();
+        let (debit, credit) = (format!("-{entry}"), format!("+{entry}"));
+        let (from, to) = (journal(from), journal(to));
+        let entries = [vec!["RPUSH", &from, &debit], vec!["RPUSH", &to, &credit]];
+        let commands = [&[vec!["MULTI"], less, more], &entries[..], &[vec!["EXEC"]]].concat();
+        let reply = self.send(&commands).await;
+        self.record(entry, &reply, 2);
+    }
+
+    /// Writes to a journal outside any transaction.
+    async fn note(&mut self, account: usize) {
+        let entry = self.next_entry();
+        let args = ["RPUSH", &journal(account), &format!("={entry}")];
+        let reply = self.client.run_within(TIMEOUT, &args).await;
+        self.record(entry, &reply, 1);
+    }
+
+    async fn move_element(&mut self) {
+        let [from, to] = [(); 2].map(|()| QUEUES[self.rng.random_range(0..QUEUES.len())]);
+        let mut args = vec!["LMOVE", from, to, "LEFT", "RIGHT"];
+        if self.rng.random_bool(0.4) {
+            args[0] = "BLMOVE";
+            args.push("0.3");
+        }
+        outcome(&self.client.run_within(TIMEOUT, &args).await);
+    }
+
+    async fn read(&mut self) {
+        let balances: Vec<String> = (0..ACCOUNTS).map(balance).collect();
+        let names = balances.iter().map(String::as_str);
+        let kind = self.rng.random_range(0..5);
+        let reads: Vec<Vec<&str>> = match kind {
+            0 => QUEUES.iter().map(|queue| vec!["LRANGE", queue, "0", "-1"]).collect(),
+            _ => names.clone().map(|name| vec!["GET", name]).collect(),
+        };
+        let reply = match kind {
+            0 | 1 => self.send(&[&[vec!["MULTI"]], &reads[..], &[vec!["EXEC"]]].concat()).await,
+            _ => self.send(&[["MGET"].into_iter().chain(names).collect()]).await,
+        };
+        if outcome(&reply) != Outcome::Applied || !self.is_whole {
+            return;
+        }
+        let reply = reply.expect("it was applied");
+        if kind == 0 {
+            return check_queues(elements(&reply));
+        }
+        let sum: i64 = elements(&reply).iter().map(number).sum();
+        assert_eq!(sum, 0, "a reader sees half of a transfer: {reply:?}");
+    }
+
+    /// Checks that a command over two slots runs in its place among those of its connection.
+    async fn pipeline(&mut self) {
+        let entry = self.next_entry();
+        let (old, new) = (format!("old:{entry}"), format!("new:{entry}"));
+        let commands =
+            [&["SET", &old, "1"][..], &["RENAME", &old, &new], &["INCR", &new], &["INCR", &old]];
+        let requests: String = commands.iter().map(|command| request(command)).collect();
+        let replies = self.client.pipeline(requests.as_bytes(), commands.len()).await;
+        if replies.len() == commands.len() && replies.iter().all(|it| it.as_error().is_none()) {
+            assert_eq!(replies[2..], [Reply::Integer(2), Reply::Integer(1)], "out of order");
+        }
+    }
+
+    /// Flushes another database, which ends the locks of all transactions.
+    async fn flush(&mut self) {
+        if self.rng.random_ratio(1, 8) {
+            let commands = [vec!["SELECT", "9"], vec!["FLUSHDB"], vec!["SELECT", "0"]];
+            outcome(&self.send(&commands).await);
+        }
+    }
+}
+
+impl Books {
+    async fn check(self, client: &mut Client) {
+        let mut read = async |args: &[&str]| client.run(args).await.expect("the world has settled");
+        let mut found = BTreeMap::<String, usize>::new();
+        for account in 0..ACCOUNTS {
+            let entries = read(&["LRANGE", &journal(account), "0", "-1"]).await;
+            let mut sum = 0;
+            for entry in elements(&entries).iter().map(text) {
+                let (sign, entry) = entry.split_at(1);
+                sum += i64::from(sign == "+") - i64::from(sign == "-");
+                *found.entry(entry.to_owned()).or_default() += 1;
+            }
+            let balance = number(&read(&["GET", &balance(account)]).await);
+            assert_eq!(balance, sum, "the balance of account {account} is not that of its journal");
+        }
+        for (entry, (outcome, journals)) in &self.entries {
+            let count = found.remove(entry).unwrap_or(0);
+            let is_right = match outcome {
+                Outcome::Applied => count == *journals,
+                Outcome::Refused => count == 0,
+                Outcome::Unknown => count == 0 || count == *journals,
+            };
+            assert!(is_right, "{entry} was {outcome:?}, and is in {count} of {journals} journals");
+        }
+        assert!(found.is_empty(), "nobody wrote {found:?}");
+        let applied = self.entries.values().filter(|entry| **entry == (Outcome::Applied, 2));
+        assert!(applied.count() >= 5, "hardly any transfer succeeded");
+        let mut queues = Vec::new();
+        for queue in QUEUES {
+            queues.push(read(&["LRANGE", queue, "0", "-1"]).await);
+        }
+        check_queues(&queues);
+    }
+}
