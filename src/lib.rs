@@ -77,44 +77,44 @@
 
 pub mod admin;
 pub mod audit;
-pub mod channels;
 pub mod cli;
-pub mod clock;
 pub mod cluster;
+pub mod collections;
 pub mod command;
 pub mod config;
 #[cfg(test)]
 mod golden;
-pub mod gossip;
 pub mod hlc;
 pub mod limits;
-pub mod lua;
 pub mod manual;
-pub mod members;
 pub mod membership;
 pub mod metrics;
-pub mod net;
 pub mod node;
 pub mod overview;
-pub mod peers;
+pub mod peer;
+pub mod pending_connections;
 pub mod persist;
-pub mod places;
+pub mod pubsub;
 pub mod resp;
 pub mod ring;
-pub mod rng;
+pub mod runtime;
 pub mod script;
 pub mod server;
 pub mod store;
-pub mod tasks;
 pub mod tls;
-pub mod transport;
 pub mod types;
-pub mod value;
-pub mod wire;
 
 pub use admin::status::{Addresses, Member, Status};
-pub use channels::{KeyEvent, KeyEvents};
 pub use config::Config;
 pub use node::{Cache, Error, Node, Seams, Stats};
+pub use pubsub::{KeyEvent, KeyEvents};
 pub use resp::Reply;
 pub use types::{Db, Event, NodeName};
+
+// Released paths of modules that have moved.
+#[doc(hidden)]
+pub use {
+    peer::wire,
+    pubsub as channels,
+    runtime::{clock, net, rng},
+};

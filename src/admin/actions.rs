@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left};
-use crate::tasks::BoxFuture;
+use crate::runtime::tasks::BoxFuture;
 
 /// What an action came to; the error says in words for people why nothing was done.
 pub type Acted<'a, T> = BoxFuture<'a, Result<T, String>>;

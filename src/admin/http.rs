@@ -21,11 +21,11 @@ use tokio::sync::Notify;
 use tracing::{debug, warn};
 
 use crate::admin::{Hosts, Source, routes};
-use crate::clock::{Clock, SystemClock, within};
 use crate::config::AdminConfig;
 use crate::limits;
-use crate::places::{Place, Places};
-use crate::tasks::{self, Executor, Stop, TaskGroup, lock};
+use crate::pending_connections::{Place, Places};
+use crate::runtime::clock::{Clock, SystemClock, within};
+use crate::runtime::tasks::{self, Executor, Stop, TaskGroup, lock};
 
 /// Why admin cannot be served. Nothing is left bound.
 #[derive(Debug, Error)]

@@ -15,9 +15,9 @@ mod actions;
 mod exposition;
 mod hosts;
 mod http;
-mod large;
+mod overview_stream;
+mod response_cache;
 mod routes;
-mod seen;
 pub mod stats;
 pub mod status;
 
@@ -25,7 +25,7 @@ pub use actions::{Acted, Actions};
 pub use exposition::exposition;
 pub use hosts::Hosts;
 pub use http::{AdminError, Bound, Served};
-pub use seen::Seen;
+pub use overview_stream::Seen;
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ use tokio::sync::watch;
 use crate::admin::status::{
     Convergence, Explained, Facts, Located, Member, Peer, Ring, SlotFilter, SlotRow, Status,
 };
-use crate::tasks::BoxFuture;
+use crate::runtime::tasks::BoxFuture;
 use crate::types::Db;
 
 /// What admin asks of the node. Answers are of this moment.

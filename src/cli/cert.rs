@@ -10,7 +10,7 @@ use crate::admin::status::Stamp;
 use crate::cli::args::{CertVerb, IssueArgs};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Output, Page, span};
-use crate::clock::{Clock, SystemClock};
+use crate::runtime::clock::{Clock, SystemClock};
 use crate::tls::authority::{Authority, Pair, Validity};
 use crate::tls::pem::{self, Described};
 use crate::types::WallMillis;

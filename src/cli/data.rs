@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::cli::admin_client::Ask;
 use crate::cli::args::Data;
-use crate::cli::ask::Ask;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format, Output, Page, printable, span};
 use crate::cli::resp_client::{Reply, RespClient};

@@ -15,7 +15,7 @@ use crate::cli::dev_nodes::{DevNode, Folder, Plan};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Output, Page};
 use crate::cli::serve::one_signal;
-use crate::clock::within;
+use crate::runtime::clock::within;
 
 /// How long the cluster may take to be ready.
 const READY_WITHIN: Duration = Duration::from_mins(1);

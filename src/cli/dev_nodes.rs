@@ -14,17 +14,17 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 
-use crate::cli::ask::Ask;
+use crate::cli::admin_client::Ask;
 use crate::cli::failure::Failure;
 use crate::cli::serve::{THROWAWAY_MARK, remove_throwaway};
 use crate::cli::service;
 use crate::cli::sources::CREDENTIALS_VARIABLE;
-use crate::cli::{make, output};
-use crate::clock::within;
+use crate::cli::{generate, output};
 use crate::config::keys;
 use crate::config::load::VARIABLE_PREFIX;
-use crate::rng::Randomness;
-use crate::tasks::{self, lock};
+use crate::runtime::clock::within;
+use crate::runtime::rng::Randomness;
+use crate::runtime::tasks::{self, lock};
 
 /// The first client port where none is asked for.
 const USUAL_PORT: u16 = 6379;
@@ -47,7 +47,7 @@ impl Folder {
         DirBuilder::new().mode(0o700).create(&path).map_err(fault)?;
         let folder = Self(path.clone());
         fs::write(path.join(THROWAWAY_MARK), b"").map_err(fault)?;
-        make::write_secret(&folder.secret())?;
+        generate::write_secret(&folder.secret())?;
         // Without a file of its own a node would read the system's.
         fs::write(folder.settings(), b"").map_err(fault)?;
         Ok(folder)

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
+use crate::cli::admin_client::Ask;
 use crate::cli::answer::Field;
 use crate::cli::args::KeysVerb;
-use crate::cli::ask::Ask;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Output, Page};
 use crate::tls::Secret;

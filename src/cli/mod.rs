@@ -5,21 +5,21 @@
 //! data, `resp_client`; `doctor` looks at this machine too. A verb ends in [`Failure`] or well; the
 //! exit code is made from that. The node may run another release: see `answer`.
 
-mod act;
+mod actions;
+mod admin_client;
 mod answer;
 mod args;
-mod ask;
 mod cert;
 mod data;
 mod dev;
 mod dev_nodes;
 mod doctor;
 mod failure;
+mod generate;
+mod inspect;
 mod keys;
 mod lenient;
 mod logging;
-mod look;
-mod make;
 mod output;
 mod pages;
 mod reload;
@@ -38,8 +38,8 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches;
 
+use crate::cli::admin_client::Ask;
 use crate::cli::args::{Args, ClusterVerb, Verb};
-use crate::cli::ask::Ask;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 
@@ -70,12 +70,12 @@ fn dispatch(args: Args) -> Result<(), Failure> {
     let output = Output::new(common.format());
     match verb {
         Verb::Serve(serve) => return serve::serve(&serve),
-        Verb::Keygen { out } => return make::keygen(out.as_deref()),
+        Verb::Keygen { out } => return generate::keygen(out.as_deref()),
         Verb::Cert { verb } => return cert::cert(&verb, output),
-        Verb::Config { verb } => return make::config(&verb, output),
+        Verb::Config { verb } => return generate::config(&verb, output),
         Verb::Completions { shell } => return pages::completions(shell),
         Verb::Man { folder } => return pages::man(&folder),
-        Verb::Version => return make::version(output),
+        Verb::Version => return generate::version(output),
         _ => {}
     }
     let runtime = serve::runtime()?;
@@ -84,30 +84,30 @@ fn dispatch(args: Args) -> Result<(), Failure> {
             Verb::Dev(dev) => dev::dev(dev, output).await,
             Verb::Status { wait, timeout, watch } => match wait {
                 Some(goal) => wait::wait(&Ask::looking(&common)?, goal, timeout, output).await,
-                None => look::status(&Ask::looking(&common)?, watch, output).await,
+                None => inspect::status(&Ask::looking(&common)?, watch, output).await,
             },
             Verb::Top => top::top(&Ask::looking(&common)?, output).await,
-            Verb::Look(look) => look::look(&Ask::looking(&common)?, &look, output).await,
+            Verb::Look(look) => inspect::look(&Ask::looking(&common)?, &look, output).await,
             Verb::Data(data) => data::data(&Ask::looking(&common)?, &data, output).await,
             Verb::Leave { timeout, force } => {
-                act::leave(&Ask::for_action(&common).await?, timeout, force, output).await
+                actions::leave(&Ask::for_action(&common).await?, timeout, force, output).await
             }
             Verb::Doctor(args) => doctor::doctor(&args, &common, output).await,
-            Verb::Form => act::form(&Ask::for_action(&common).await?, output).await,
+            Verb::Form => actions::form(&Ask::for_action(&common).await?, output).await,
             Verb::Forget { member } => {
-                act::forget(&Ask::for_action(&common).await?, &member, output).await
+                actions::forget(&Ask::for_action(&common).await?, &member, output).await
             }
             Verb::Keys { verb } => {
                 keys::keys(&Ask::for_action(&common).await?, &verb, output).await
             }
             Verb::Cluster { verb: ClusterVerb::Show } => {
-                look::cluster(&Ask::looking(&common)?, output).await
+                inspect::cluster(&Ask::looking(&common)?, output).await
             }
             Verb::Cluster { verb: ClusterVerb::Set { key, value } } => {
-                act::set_fact(&Ask::for_action(&common).await?, (&key, &value), output).await
+                actions::set_fact(&Ask::for_action(&common).await?, (&key, &value), output).await
             }
             Verb::Cluster { verb: ClusterVerb::Upgrade } => {
-                act::upgrade(&Ask::for_action(&common).await?, output).await
+                actions::upgrade(&Ask::for_action(&common).await?, output).await
             }
             Verb::Serve(_)
             | Verb::Keygen { .. }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use crate::cli::failure::Failure;
-use crate::clock::within;
+use crate::runtime::clock::within;
 
 /// How long one command may take.
 const PATIENCE: Duration = Duration::from_secs(30);

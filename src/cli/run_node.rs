@@ -4,7 +4,7 @@ use crate::cli::reload::Reload;
 use crate::cli::service::Manager;
 use crate::config::Config;
 use crate::node::{Error, Node};
-use crate::tasks::{BoxFuture, Latch};
+use crate::runtime::tasks::{BoxFuture, Latch};
 
 /// Why a node did not run to its end.
 #[derive(Debug)]

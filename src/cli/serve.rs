@@ -17,7 +17,7 @@ use crate::cli::failure::Failure;
 use crate::cli::reload::Reload;
 use crate::cli::run_node::{NodeFailure, run_node};
 use crate::cli::{logging, sources};
-use crate::tasks::Latch;
+use crate::runtime::tasks::Latch;
 
 /// Signals within this time are one.
 const ONE_SIGNAL: Duration = Duration::from_secs(1);

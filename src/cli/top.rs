@@ -13,12 +13,12 @@ use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Row, Sparkline, Table};
 
-use crate::cli::ask::Ask;
+use crate::cli::admin_client::Ask;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, in_utc, printable, short, span};
-use crate::cli::{lenient, look};
-use crate::clock::{Clock, SystemClock};
+use crate::cli::{inspect, lenient};
 use crate::overview::{Level, Overview, Present, Row as NodeRow, RowFigures};
+use crate::runtime::clock::{Clock, SystemClock};
 use crate::types::{ByteSize, Instant};
 
 /// How often the node is asked.
@@ -63,8 +63,8 @@ async fn look_at(ask: &Ask, output: Output) -> Result<Screen, Failure> {
         let overview = lenient::read(&json, &mut screen.gaps);
         screen.overview = overview.map_err(|error| ask.unreadable(&error))?;
     } else {
-        let status = look::status_page(ask.get("/v1/status").await?, &ask.reasons().await?);
-        let members = look::members_page(ask.get("/v1/members").await?);
+        let status = inspect::status_page(ask.get("/v1/status").await?, &ask.reasons().await?);
+        let members = inspect::members_page(ask.get("/v1/members").await?);
         screen.tables = Some(format!("{}\n{}", output.table(&status), output.table(&members)));
     }
     Ok(screen)

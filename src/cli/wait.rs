@@ -5,13 +5,13 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 use serde_json::Value;
 
+use crate::cli::admin_client::Ask;
 use crate::cli::answer::Field;
 use crate::cli::args::{Goal, Watch};
-use crate::cli::ask::Ask;
 use crate::cli::failure::Failure;
-use crate::cli::look;
+use crate::cli::inspect;
 use crate::cli::output::Output;
-use crate::clock::within;
+use crate::runtime::clock::within;
 use crate::types::MemberState;
 use crate::types::units::format_span;
 
@@ -41,7 +41,7 @@ pub(super) async fn wait(
         let span = format_span(timeout);
         return Err(Failure::TimedOut(format!("not reached within {span}: {missing}")));
     }
-    look::status(ask, Watch { watch: false }, output).await
+    inspect::status(ask, Watch { watch: false }, output).await
 }
 
 /// Whether the goal is reached, else what is missing.

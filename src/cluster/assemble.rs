@@ -7,34 +7,34 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 
-use crate::channels::Channels;
-use crate::clock::{SharedClock, SteadyClock};
 use crate::limits::REPLICATION_QUEUE_MAX;
-use crate::members::MemberTable;
+use crate::membership::service::MemberTable;
 use crate::metrics::{Metrics, level};
-use crate::rng::Randomness;
+use crate::pubsub::Channels;
+use crate::runtime::clock::{SharedClock, SteadyClock};
+use crate::runtime::rng::Randomness;
+use crate::runtime::tasks::Executor;
 use crate::store::Store;
-use crate::tasks::Executor;
 
+use super::blocking::queues::Waits;
 use super::clocks::Clocks;
-use super::commands::script::Scripts;
-use super::commands::waits::Waits;
-use super::copies::kept::Kept;
-use super::copies::syncing::Syncs;
-use super::copies::unfinished::Unfinished;
-use super::ends::Ends;
-use super::events::Events;
-use super::ownership::asked::Asked;
+use super::field_expiry::index::Ends;
+use super::key_events::log::Events;
+use super::overview_input::Told;
 use super::ownership::attempt::HeardClaims;
 use super::ownership::custody::CustodyDeclined;
 use super::ownership::fence::Fence;
 use super::ownership::hints::Hints;
+use super::ownership::pending_handovers::Asked;
 use super::ownership::reports::SlotReports;
-use super::scene::Told;
-use super::shared::{ClusterOptions, Shared};
+use super::recovery::active_syncs::Syncs;
+use super::recovery::chunk_waiters::Unfinished;
+use super::recovery::warm_restart::Kept;
+use super::script::Scripts;
+use super::state::{ClusterOptions, Shared};
 use super::transaction::Transactions;
+use super::transient_memory::Workspace;
 use super::view::View;
-use super::workspace::Workspace;
 
 /// What the cluster layer works with.
 pub struct ClusterParts {

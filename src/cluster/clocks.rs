@@ -18,12 +18,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::clock::SteadyClock;
-use crate::tasks::{Latch, lock};
+use crate::runtime::clock::SteadyClock;
+use crate::runtime::tasks::{Latch, lock};
 use crate::types::{Instant, NodeId, Phase, WallMillis};
 
 use super::Shared;
-use super::breakage::Rule;
+use super::fault_injection::Rule;
 use super::view::View;
 
 /// From how many milliseconds on a difference is a step, and not a correction.
@@ -253,7 +253,7 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::{Clock, SimulatedClock};
+    use crate::runtime::clock::{Clock, SimulatedClock};
 
     const HOUR: i64 = 3_600_000;
 

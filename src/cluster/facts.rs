@@ -2,14 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::peers::CallError;
+use crate::peer::CallError;
+use crate::peer::wire::message::{CopyOfKey, Request, Response};
+use crate::peer::wire::raw::Raw;
 use crate::ring::slot_of;
-use crate::tasks::lock;
+use crate::runtime::tasks::lock;
 use crate::types::{Db, Key, NodeId, Phase, Slot, SlotSet, Term};
-use crate::wire::message::{CopyOfKey, Request, Response};
-use crate::wire::raw::Raw;
 
-use super::ends::is_there;
+use super::field_expiry::index::is_there;
 use super::ownership::progress::Progress;
 use super::view::Standing;
 use super::{Cache, Shared};

@@ -7,20 +7,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use super::commands::execute::Operation;
-use super::copies::link::ToDrive;
-use super::tests::{cache_beside, node, table_of};
-use super::{Cache, Shared};
-use crate::command::{Id, Seen, parse, transaction, waiting};
+use crate::command::table::parse;
+use crate::command::{Id, Seen, blocking, transaction};
 use crate::golden::Golden;
-use crate::peers::memory::MemoryNetwork;
-use crate::peers::{BulkStream, Caller, Serve, Served};
+use crate::peer::memory::MemoryNetwork;
+use crate::peer::wire::message::{Request, Response, Run};
+use crate::peer::wire::raw::{Args, Raw};
+use crate::peer::{BulkStream, Caller, Serve, Served};
 use crate::resp::Reply;
 use crate::ring::slot_of;
 use crate::store::SlotCopy;
 use crate::types::{Db, Event, Kind, NodeId, Phase, Slot, Term, Version, Zone};
-use crate::wire::message::{Request, Response, Run};
-use crate::wire::raw::{Args, Raw};
+
+use super::primary::execute::Operation;
+use super::replication::link::ToDrive;
+use super::tests::{cache_beside, node, table_of};
+use super::{Cache, Shared};
 
 const PRIMARY: NodeId = NodeId(0);
 const REPLICA: NodeId = NodeId(1);
@@ -234,7 +236,7 @@ async fn the_changes_of_every_type_keep_their_bytes() {
             let mut to_drive = ToDrive::new();
             run(&cache.shared, command, &mut to_drive);
             cache.drive(to_drive);
-            let batch = crate::clock::within(Duration::from_secs(1), batches.recv()).await;
+            let batch = crate::runtime::clock::within(Duration::from_secs(1), batches.recv()).await;
             sent.extend(batch.flatten().expect("each write is replicated"));
         }
         let replica = with_copy(member(REPLICA), SlotCopy::IN_SYNC);
@@ -267,8 +269,8 @@ async fn the_numbers_that_nodes_agree_on_stay() {
         assert_eq!(Event::numbered(pinned[0]), Some(event));
     }
     let args: [&[u8]; 7] = [b"xreadgroup", b"group", b"team", b"ada", b"streams", b"k", b">"];
-    let pinned = golden.check("mark.group", &waiting::mark(Id::XReadGroup.row(), &args, b">"));
-    assert_eq!(waiting::group_of(&pinned), b"team");
+    let pinned = golden.check("mark.group", &blocking::mark(Id::XReadGroup.row(), &args, b">"));
+    assert_eq!(blocking::group_of(&pinned), b"team");
     golden.finish();
 }
 

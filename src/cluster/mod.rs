@@ -16,42 +16,46 @@
 //! shard lock. A peer never passes an operation on. No lock is held across an await or a call to a
 //! peer.
 
-mod commands;
-mod copies;
+mod coordinator;
 mod ownership;
+mod replication;
 mod transaction;
 
 // What all of them work with.
 mod assemble;
-pub mod breakage;
-mod shared;
+pub mod fault_injection;
+mod state;
+mod transient_memory;
 mod view;
-mod workspace;
 
 // What peers ask, and what goes on by itself.
 mod clocks;
-mod ends;
-mod events;
-mod hearing;
-mod lateness;
+mod maintenance;
 mod serve;
-mod upkeep;
+mod timer_lag;
 
 // What is told of all this.
 mod aliases;
+mod blocking;
 mod facts;
+mod field_expiry;
 #[cfg(test)]
 mod golden;
-mod scene;
+mod key_events;
+mod level_one;
+mod overview_input;
+mod primary;
+mod recovery;
+mod script;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
-use crate::tasks::TaskGroup;
+use crate::runtime::tasks::TaskGroup;
 
-use copies::repair;
 use ownership::{fence, reconcile};
+use recovery::repair;
 
 /// What the commands will do that [`Cache::warm`] prepares for.
 pub use crate::store::Access;
@@ -60,21 +64,21 @@ pub use crate::store::KeyPlace;
 #[expect(deprecated, reason = "the aliases stay public")]
 pub use aliases::SlotReport;
 pub use assemble::ClusterParts;
-pub use commands::bundle::{Bundles, Came, InBundle, Sent};
-pub use commands::call::{CommandCall, Port, Started};
-pub use commands::exec::{Queued, Transaction};
-pub use commands::turns::{LockWait, Turns};
-pub use commands::watch::Watched;
-pub use copies::kept::{Loaded, UNKNOWN_CLOCK};
-pub use copies::outdated::{OutdatedSnapshot, SnapshotFate};
-pub use copies::quorum::{Awaited, acknowledgements};
+pub use coordinator::bundle::{Bundles, Came, InBundle, Sent};
+pub use coordinator::call::{CommandCall, Port, Started};
+pub use coordinator::ordering::{LockWait, Turns};
 pub use facts::{CopyFacts, GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts};
 pub use ownership::agreement::{Agreement, Lack};
 pub use ownership::fence::FenceReason;
 pub use ownership::progress::Progress;
+pub use recovery::outdated::{OutdatedSnapshot, SnapshotFate};
+pub use recovery::warm_restart::{Loaded, UNKNOWN_CLOCK};
+pub use replication::quorum::{Awaited, acknowledgements};
 pub use serve::PeerService;
-pub use shared::{Cache, ClusterOptions, MemberPort, Shared};
+pub use state::{Cache, ClusterOptions, MemberPort, Shared};
 pub use transaction::StalledIntent;
+pub use transaction::exec::{Queued, Transaction};
+pub use transaction::watch::Watched;
 pub use view::{Placed, Standing, View};
 
 impl Cache {
@@ -87,6 +91,6 @@ impl Cache {
         );
         tasks.spawn("repair", repair::run(self.clone(), tasks.stop_signal()));
         tasks.spawn("tick", fence::run(self.clone(), tasks.stop_signal()));
-        tasks.spawn("upkeep", upkeep::run(self.clone(), tasks.stop_signal()));
+        tasks.spawn("upkeep", maintenance::run(self.clone(), tasks.stop_signal()));
     }
 }

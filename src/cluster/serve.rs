@@ -6,14 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::command::{self, Row};
-use crate::peers::{BulkStream, Caller, Serve, Served};
+use crate::peer::wire::bundle;
+use crate::peer::wire::message::{Request, Response, Run};
+use crate::peer::wire::raw::Raw;
+use crate::peer::{BulkStream, Caller, Serve, Served};
 use crate::store::Access;
 use crate::types::{Instant, Slot};
-use crate::wire::bundle;
-use crate::wire::message::{Request, Response, Run};
-use crate::wire::raw::Raw;
 
-use super::commands::execute::Executed;
+use super::primary::execute::Executed;
 use super::{Cache, MemberPort};
 
 /// Serves peers on one thread.

@@ -3,27 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::clock::{SimulatedClock, SteadyClock};
+use crate::collections::ListMut;
 use crate::command::Id;
 use crate::config::{Acks, AcksShortfall};
-use crate::members::{MemberInfo, MemberTable};
+use crate::membership::service::{MemberInfo, MemberTable};
 use crate::metrics::Metrics;
-use crate::peers::memory::MemoryNetwork;
-use crate::peers::{BulkStream, Caller, Serve, Served};
+use crate::peer::memory::MemoryNetwork;
+use crate::peer::wire::message::{HandedOver, Request, Response, SlotReport};
+use crate::peer::wire::raw::Raw;
+use crate::peer::{BulkStream, Caller, Serve, Served};
 use crate::resp::Proto;
-use crate::rng::Randomness;
+use crate::runtime::clock::{SimulatedClock, SteadyClock};
+use crate::runtime::rng::Randomness;
+use crate::runtime::tasks::Executor;
 use crate::store::{Policy, SlotCopy, Store, StoreOptions};
-use crate::tasks::Executor;
 use crate::types::{
     BlocksRef, BodyRef, ByteSize, ClusterFacts, Db, Generation, Identity, Kind, MemberState,
     NodeId, Notices, OwnBlocks, Phase, RecordRef, Slot, SlotSet, Term, Version, WallMillis, Weight,
 };
-use crate::value::ListMut;
-use crate::wire::message::{HandedOver, Request, Response, SlotReport};
-use crate::wire::raw::Raw;
 
-use super::copies::link::{Link, ToDrive};
-use super::copies::{group, link, quorum};
+use super::replication::link::{Link, ToDrive};
+use super::replication::{group, link, quorum};
 use super::*;
 
 const ME: NodeId = NodeId(0);
@@ -187,8 +187,8 @@ fn a_question_about_a_queue_begins_anew_with_every_change_drop_and_mending() {
     link.missed().end_repair(&begun, &SlotSet::new());
     assert_eq!(arrives(1), [false, true], "and mended");
 
-    let happened = crate::wire::replication::Happened::Primary;
-    let item = crate::wire::replication::Item { slot, term: Term::default(), happened };
+    let happened = crate::peer::wire::replication::Happened::Primary;
+    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), happened };
     let group = group::Group::of(&item);
     assert!(link.push(0, link::Outgoing::untallied(slot, &group)), "it is to be driven");
     assert!(link.has_arrived(0, 1), "it was queued after the question");
@@ -211,8 +211,8 @@ fn a_former_replica_gets_the_writes_of_a_slot_until_it_says_that_it_has_none() {
     let slot = slot.expect("three nodes share some slot by two");
     let write = || {
         let term = Term { counter: 3, node: 9 };
-        let happened = crate::wire::replication::Happened::Primary;
-        let item = crate::wire::replication::Item { slot, term, happened };
+        let happened = crate::peer::wire::replication::Happened::Primary;
+        let item = crate::peer::wire::replication::Item { slot, term, happened };
         let group = group::Group::of(&item);
         let shard = shared.store.lock(slot);
         shared.queue(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
@@ -285,9 +285,12 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     let dismissed = node(table_of(former, &members).into());
     dismissed.publish(table_of(former, &members).into());
     dismissed.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
-    let happened = crate::wire::replication::Happened::Dismissed;
-    let group =
-        group::Group::of(&crate::wire::replication::Item { slot, term: Term::default(), happened });
+    let happened = crate::peer::wire::replication::Happened::Dismissed;
+    let group = group::Group::of(&crate::peer::wire::replication::Item {
+        slot,
+        term: Term::default(),
+        happened,
+    });
     assert_eq!(dismissed.apply_batch(ME, group.items()), Response::Replicated(Vec::new()));
     assert!(!dismissed.store.lock(slot).header(slot).copy.is_in_sync());
 }
@@ -325,7 +328,7 @@ fn a_fetch_of_large_values_is_answered_in_parts() {
     }
     let keys = |hashes: &[u64]| {
         let records = shared.fetch(slot, hashes);
-        let mut reader = crate::wire::snapshot::Reader::new(&records);
+        let mut reader = crate::peer::wire::snapshot::Reader::new(&records);
         let mut keys = Vec::new();
         while !reader.is_empty() {
             keys.push(reader.record().expect("it is whole").key.to_vec());
@@ -348,8 +351,8 @@ async fn a_follower_that_is_mended_during_a_handover_does_not_have_everything() 
     shared.publish(table(&members));
     let (slot, term) = (Slot::all().next().unwrap(), Term { counter: 3, node: 9 });
     let queues = [shared.store.shard_index(slot)];
-    let happened = crate::wire::replication::Happened::Primary;
-    let group = group::Group::of(&crate::wire::replication::Item { slot, term, happened });
+    let happened = crate::peer::wire::replication::Happened::Primary;
+    let group = group::Group::of(&crate::peer::wire::replication::Item { slot, term, happened });
     let link = |node| shared.link(node).expect("it is known");
     assert!(link(late).push(queues[0], link::Outgoing::untallied(slot, &group)));
 
@@ -450,8 +453,8 @@ fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
 /// The part of a damaged batch that could not be read passed for applied.
 #[test]
 fn nothing_of_a_damaged_batch_is_acknowledged() {
-    use crate::wire::message::Response;
-    use crate::wire::replication::{Happened, Item, put_item};
+    use crate::peer::wire::message::Response;
+    use crate::peer::wire::replication::{Happened, Item, put_item};
     let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
     let slot = Slot::all().next().expect("there are slots");
     shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
@@ -478,8 +481,8 @@ fn a_fenced_node_vouches_for_no_write_that_it_has_under_way() {
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
     }
-    let happened = crate::wire::replication::Happened::Primary;
-    let item = crate::wire::replication::Item { slot, term: Term::default(), happened };
+    let happened = crate::peer::wire::replication::Happened::Primary;
+    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), happened };
     let group = group::Group::of(&item);
     let tally = quorum::Tally::new(1, 1);
     let awaited = Awaited::new(Arc::clone(&tally), Duration::ZERO);
@@ -490,7 +493,7 @@ fn a_fenced_node_vouches_for_no_write_that_it_has_under_way() {
     shared.fence_off(FenceReason::Late);
     assert_eq!(awaited.verdict(), Some(quorum::Verdict::Deposed));
     assert!(shared.store.lock(slot).header(slot).copy.is_doubtful());
-    tally.answered(crate::wire::message::Applied::InSync);
+    tally.answered(crate::peer::wire::message::Applied::InSync);
     assert!(link.queued_bytes() > 0, "it is sent all the same");
 }
 
@@ -655,7 +658,7 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
 
     let cache = cache_beside(Arc::clone(&shared), &network);
     let beside = cache.clone();
-    crate::tasks::spawn("repair", async move { beside.finish_writes().await });
+    crate::runtime::tasks::spawn("repair", async move { beside.finish_writes().await });
     let args = ["rpush", "q", "last"].map(bytes::Bytes::from);
     let shape = (Proto::Resp2, Port::Client, 64);
     let at = (slot, Db::default());

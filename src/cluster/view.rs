@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::members::{MemberInfo, MemberTable};
+use crate::membership::service::{MemberInfo, MemberTable};
 use crate::ring::{Placement, RingMember};
 use crate::types::{MemberState, NodeId, Phase, Slot};
 
-use super::breakage::Rule;
-use super::copies::link::Link;
-pub use super::copies::regard::Standing;
+use super::fault_injection::Rule;
+use super::replication::link::Link;
+pub use super::replication::peer_health::Standing;
 
 /// A ring member with what replication needs to reach it.
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 
 use crate::command::error::CommandError;
 use crate::command::keyspace::Keyspace;
-use crate::command::row::Row;
+use crate::command::table::spec::Row;
 use crate::resp::Encoder;
 
 /// What a command came to. It has replied, or it failed before it changed anything.

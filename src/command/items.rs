@@ -5,13 +5,13 @@
 
 use std::borrow::Cow;
 
+use crate::collections::{HashRef, Scanned, SetRef, SortedRef};
 use crate::command::call::{Args, Done};
-use crate::command::choose::{Chances, Wanted, parts};
 use crate::command::error::CommandError;
 use crate::command::glob;
-use crate::command::scan::Scan;
+use crate::command::key::scan::Scan;
+use crate::command::sampling::{Chances, Wanted, parts};
 use crate::resp::{Encoder, Proto, double_text};
-use crate::value::{HashRef, Scanned, SetRef, SortedRef};
 
 /// A value whose items have names, and mostly something that belongs to each.
 pub(super) trait Items<'a>: Copy {

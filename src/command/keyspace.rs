@@ -1,12 +1,12 @@
 //! What commands run against: one slot of one database.
 
+use crate::collections::{
+    HashMut, HashRef, ListMut, ListRef, SetMut, SetRef, SortedMut, SortedRef, StreamMut, StreamRef,
+};
 use crate::command::error::CommandError;
 use crate::command::table::Id;
 use crate::command::transaction::Seen;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, WallMillis};
-use crate::value::{
-    HashMut, HashRef, ListMut, ListRef, SetMut, SetRef, SortedMut, SortedRef, StreamMut, StreamRef,
-};
 
 /// One slot of one database under its shard lock.
 ///

@@ -4,13 +4,13 @@
 
 use std::ops::Range;
 
+use crate::collections::{ListMut, ListRef, Popped};
+use crate::command::blocking::parse_timeout;
 use crate::command::call::{Args, Call, Done};
 use crate::command::error::CommandError;
 use crate::command::number::{counted_keys, parse_count, parse_integer};
 use crate::command::table::Id;
-use crate::command::waiting::parse_timeout;
 use crate::limits::REPLY_ROOM_MIN;
-use crate::value::{ListMut, ListRef, Popped};
 
 const NO_SUCH_KEY: CommandError = CommandError::Refused("ERR no such key");
 const OUT_OF_RANGE: CommandError = CommandError::Refused("ERR index out of range");

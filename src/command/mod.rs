@@ -6,61 +6,39 @@
 //!
 //! Replies and errors are those of Redis 7.0.15 to the byte; `tests/nodes/oracle` asks both.
 
-pub(crate) mod aged;
-mod bit_field;
-mod bits;
+pub mod blocking;
 mod call;
-pub mod channel;
-mod choose;
 pub mod error;
 mod expiry;
-pub mod float;
-mod geo;
-mod geo_search;
 pub mod glob;
 mod hash;
-mod hash_times;
-mod held;
-mod hyperloglog;
 mod items;
-mod key;
+pub mod key;
 pub mod keyspace;
-mod lcs;
-pub(crate) mod limited;
+pub(crate) mod ledger_age;
 mod list;
-mod lookup;
+mod memory_keyspace;
 pub mod number;
-mod object;
-pub mod parse;
+pub mod pubsub;
+pub(crate) mod restricted_script;
 pub(crate) mod rights;
-pub mod row;
-pub mod scan;
-mod score;
+mod sampling;
 mod set;
-mod sort;
-mod sorted;
-mod sorted_range;
-mod sorted_sets;
+mod sorted_set;
 mod stream;
-mod stream_group;
-mod stream_info;
-mod stream_read;
 mod string;
 pub mod table;
 pub mod transaction;
-mod type_rows;
-pub mod waiting;
-mod whole;
 
 pub use call::{Args, Call, Done, Function};
-pub use channel::ChannelCommand;
 pub use error::CommandError;
-pub use hash_times::DROP_ENDED;
-pub use held::{Held, HeldByKey, HeldKeyspace};
+pub use hash::field_expiry::DROP_ENDED;
+pub use key::scan::KeyspaceCommand;
 pub use keyspace::{EntryView, Kept, Keyspace, Value};
-pub use row::{Flags, Merge, Row, Runs};
-pub use scan::KeyspaceCommand;
+pub use memory_keyspace::{Held, HeldByKey, HeldKeyspace};
+pub use pubsub::ChannelCommand;
 pub use table::Id;
+pub use table::spec::{Flags, Merge, Row, Runs};
 pub use transaction::Seen;
 
 use crate::resp::Encoder;
@@ -77,7 +55,7 @@ pub const REDIS_VERSION: &str = "7.4.0";
 pub fn execute(row: &Row, args: &[&[u8]], keyspace: &mut dyn Keyspace, reply: &mut Encoder<'_>) {
     let done = match row.function {
         // The arguments of a transaction are its commands.
-        Some(function) if parse::takes(row, args.len()) || row.id == Id::Exec => {
+        Some(function) if table::parse::takes(row, args.len()) || row.id == Id::Exec => {
             keyspace.begins(row.id);
             function(&mut Call { row, args, keyspace, reply })
         }

@@ -1,11 +1,12 @@
 //! What a user may do: which commands, on which keys and channels.
 //!
 //! The front end checks a client's requests against these rights. They also travel with a script
-//! ([`limited`](super::limited)), so their encoding is part of the protocol between nodes.
+//! ([`limited`](super::restricted_script)), so their encoding is part of the protocol between nodes.
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Row, channel, glob, parse, table};
+use crate::command::table::{self, parse};
+use crate::command::{Row, glob, pubsub};
 
 /// A set of commands and subcommands: one bit for each number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,7 +112,7 @@ impl Rights {
             return Err(Denied::Command);
         }
         self.check_keys(row, args)?;
-        let (channels, are_patterns) = channel::channels(row, args);
+        let (channels, are_patterns) = pubsub::channels(row, args);
         let may = |name: &&[u8]| self.allows_channel(name, are_patterns);
         if channels.iter().all(may) { Ok(()) } else { Err(Denied::Channel) }
     }

@@ -2,14 +2,14 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use crate::collections::SetMut;
 use crate::command::call::{Args, Call, Done};
-use crate::command::choose::Chances;
 use crate::command::error::CommandError;
 use crate::command::items::{self, Draw};
 use crate::command::number::{counted_keys, parse_count, parse_cursor, refuse_repeats};
+use crate::command::sampling::Chances;
 use crate::command::table::Id;
 use crate::types::{BlocksMut, Kind, OwnBlocks};
-use crate::value::SetMut;
 
 pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
     let ([key], members) = call.first()?;
@@ -158,7 +158,8 @@ fn combined(
     for key in keys {
         lengths.push(call.keyspace.members(key)?.len());
     }
-    let owned = |set: crate::value::SetRef<'_>| set.iter().map(<[u8]>::to_vec).collect::<Vec<_>>();
+    let owned =
+        |set: crate::collections::SetRef<'_>| set.iter().map(<[u8]>::to_vec).collect::<Vec<_>>();
     if how == How::Union {
         let mut all = OwnBlocks::default();
         for key in keys {
@@ -168,7 +169,7 @@ fn combined(
                 set.add(&member);
             }
         }
-        return Ok(owned(crate::value::SetRef::new(all.view(), call.keyspace.seed())));
+        return Ok(owned(crate::collections::SetRef::new(all.view(), call.keyspace.seed())));
     }
     // The shortest first: no more members than it has are left.
     let shortest = (0..keys.len()).min_by_key(|at| lengths.get(*at).copied()).unwrap_or(0);

@@ -1,9 +1,10 @@
 //! Commands against a slot in memory, with a clock that the test sets.
 
-use super::*;
 use crate::limits::REPLY_ROOM_MIN;
 use crate::resp::Proto;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
+
+use super::*;
 
 /// A slot of one database in a map.
 #[derive(Default)]
@@ -126,7 +127,7 @@ impl Memory {
             text.split(' ').map(|word| if word == "''" { b"" } else { word.as_bytes() }).collect();
         let mut out = Vec::new();
         let mut reply = Encoder::new(&mut out, Proto::Resp2);
-        match parse::resolve(&args) {
+        match table::parse::resolve(&args) {
             Ok(row) => execute(row, &args, self, &mut reply),
             Err(error) => error.encode(&mut reply),
         }
@@ -389,7 +390,7 @@ fn what_is_too_long_to_be_answered_is_not_changed_either() {
         let args: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
         let mut out = b"+before\r\n".to_vec();
         let mut reply = Encoder::within(&mut out, Proto::Resp2, room);
-        execute(parse::resolve(&args).unwrap(), &args, &mut memory, &mut reply);
+        execute(table::parse::resolve(&args).unwrap(), &args, &mut memory, &mut reply);
         let is_unchanged = memory.entries.get(&key) == Some(&held);
         (String::from_utf8(out).unwrap(), is_unchanged)
     };

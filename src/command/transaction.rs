@@ -12,9 +12,10 @@ use bytes::Bytes;
 
 use crate::command::call::{Call, Done};
 use crate::command::error::CommandError;
-use crate::command::row::{Row, Runs};
+use crate::command::execute;
+use crate::command::table::parse;
+use crate::command::table::spec::{Row, Runs};
 use crate::command::table::{self, Id};
-use crate::command::{execute, parse};
 use crate::resp::{Reply, errors};
 use crate::types::{Db, Version};
 

@@ -5,6 +5,22 @@
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
+/// Released log targets of modules that have moved, each with its present target.
+const TARGET_ALIASES: &[(&str, &str)] = &[
+    ("channels", "pubsub"),
+    ("clock", "runtime::clock"),
+    ("cluster::commands", "cluster::coordinator"),
+    ("cluster::commands", "cluster::primary"),
+    ("cluster::copies", "cluster::recovery"),
+    ("cluster::copies", "cluster::replication"),
+    ("gossip", "membership::socket"),
+    ("members", "membership"),
+    ("net", "runtime::net"),
+    ("peers", "peer::memory"),
+    ("tasks", "runtime::tasks"),
+    ("transport", "peer::quic"),
+];
+
 /// Reads a filter. The error says what is wrong, without naming the setting.
 pub fn parse(text: &str) -> Result<Targets, String> {
     let wrong =
@@ -27,7 +43,19 @@ pub fn parse(text: &str) -> Result<Targets, String> {
             (None, None) => return Err(unknown(directive)),
         });
     }
+    let directives: Vec<String> = directives.into_iter().flat_map(with_aliases).collect();
     directives.join(",").parse().map_err(|error| wrong(&error))
+}
+
+/// Returns a directive, followed by the same directive for the present names of its target.
+fn with_aliases(directive: String) -> Vec<String> {
+    let translate = |(old, new): &(&str, &str)| {
+        let rest = directive.strip_prefix("chickadee::")?.strip_prefix(old)?;
+        rest.starts_with(['=', ':']).then(|| format!("chickadee::{new}{rest}"))
+    };
+    let mut directives: Vec<String> = TARGET_ALIASES.iter().filter_map(translate).collect();
+    directives.insert(0, directive);
+    directives
 }
 
 /// Returns the level that a word of `tracing` or of Redis's `loglevel` names.
@@ -68,6 +96,14 @@ mod tests {
         ] {
             assert_eq!(logged(filter, "chickadee::audit"), level, "{filter}");
         }
+    }
+
+    #[test]
+    fn a_released_target_selects_the_module_that_has_moved() {
+        let filter = "warn,chickadee::transport=debug,chickadee::cluster::copies::repair";
+        assert_eq!(logged(filter, "chickadee::peer::quic::lane"), Some(Level::DEBUG));
+        assert_eq!(logged(filter, "chickadee::cluster::recovery::repair"), Some(Level::TRACE));
+        assert_eq!(logged(filter, "chickadee::cluster::recovery::sync"), Some(Level::WARN));
     }
 
     #[test]

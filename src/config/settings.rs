@@ -561,7 +561,7 @@ const AFTER_CLIENT: &[Setting] = &[
         kind: Kind::Filter,
         default: "info",
         change: Change::Reload,
-        doc: "What is logged, such as `info` or `info,chickadee::transport=debug`.",
+        doc: "What is logged, such as `info` or `info,chickadee::peer=debug`.",
         more: "The levels of Redis are accepted too: `nothing` is `off`, `warning` is `warn`, \
                `notice` is `info`, and `verbose` is `debug`. Without a level of its own, a target \
                has the general level, or `info` if there is none.",

@@ -8,12 +8,12 @@ use tokio::sync::oneshot;
 
 use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left};
 use crate::admin::{Acted, Actions};
-use crate::members::{FactsChange, KeyChange, KeysError, MemberInfo};
-use crate::membership::GossipKey;
+use crate::membership::service::{FactsChange, KeyChange, KeysError, MemberInfo};
+use crate::membership::swim::GossipKey;
 use crate::tls::Secret;
 use crate::types::{MemberState, NodeId};
 
-use super::source::{NodeSource, count, shown_facts};
+use super::admin_source::{NodeSource, count, shown_facts};
 
 /// Bytes of a key that are shown.
 const KEY_SHOWN: usize = 100;

@@ -4,19 +4,19 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use crate::channels::Channels;
 use crate::cluster::{
     Bundles, Cache, CommandCall, Port, Sent, Shared, Started, Transaction, View, Watched,
 };
-use crate::command::parse::first_key;
+use crate::command::table::parse::first_key;
 use crate::persist::machine::{processor_time, resident_memory};
+use crate::pubsub::Channels;
 use crate::resp::{Encoder, Proto, errors};
 use crate::ring::slot_of;
+use crate::runtime::tasks::{BoxFuture, lock};
 use crate::server::{
     Awaited, Backend, DatabaseFacts, ServerFacts, SlotRange, Topology, TopologyNode,
 };
 use crate::store::{Access, KeyPlace, Store, Totals};
-use crate::tasks::{BoxFuture, lock};
 use crate::types::{ByteSize, Db, Instant, MemberState, Phase, Slot};
 
 use super::Inner;

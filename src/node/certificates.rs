@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::admin::status::Stamp;
-use crate::clock::SharedClock;
 use crate::config::Config;
 use crate::limits::CERTIFICATE_WARNING;
-use crate::tasks::Executor;
+use crate::runtime::clock::SharedClock;
+use crate::runtime::tasks::Executor;
 use crate::tls::{ClientTls, ClientTlsFiles, Credentials, PeerFiles};
 use crate::types::WallMillis;
 

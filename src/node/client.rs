@@ -8,11 +8,11 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::channels::KeyEvents;
 use crate::cluster::{self, CommandCall};
 use crate::command::{self, Runs};
+use crate::pubsub::KeyEvents;
 use crate::resp::{Proto, Reply};
-use crate::tasks::Executor;
+use crate::runtime::tasks::Executor;
 use crate::types::Db;
 
 use super::Error;
@@ -158,7 +158,7 @@ impl Cache {
 
 async fn run(cache: &cluster::Cache, db: Db, args: &[Bytes]) -> Result<Bytes, Error> {
     let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-    let row = command::parse::resolve(&args).map_err(|error| Error::Command(error.to_string()))?;
+    let row = command::table::parse::resolve(&args).map_err(|error| Error::Command(error.to_string()))?;
     if matches!(row.runs, Runs::Connection | Runs::Node | Runs::Transaction) {
         return Err(Error::Command(format!("{} does not run on keys", row.name)));
     }

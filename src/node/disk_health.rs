@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::limits::DISK_RESERVE;
 use crate::metrics::level;
 use crate::persist::{Storage, StorageError};
+use crate::runtime::tasks::Executor;
 use crate::store::Totals;
-use crate::tasks::Executor;
 
 use super::Inner;
 

@@ -3,10 +3,10 @@
 use thiserror::Error;
 
 use crate::admin::AdminError;
+use crate::peer::quic::TransportError;
 use crate::persist::{NodeFileError, StorageError};
 use crate::server::UsersError;
 use crate::tls::{PemError, SecretError};
-use crate::transport::TransportError;
 
 /// Why a node did not start, or a call on it failed.
 #[derive(Debug, Error)]

@@ -4,19 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::key_file::KeyFile;
-use super::start;
 use crate::config::Config;
 use crate::golden::Golden;
 use crate::metrics::Metrics;
+use crate::peer::wire::keys::{KeyBytes, KeyRingRecord};
 use crate::persist::{
     Files, MemoryStorage, NodeFile, Seed, SnapshotHead, SnapshotReader, SnapshotWriter, Storage,
 };
-use crate::rng::Randomness;
-use crate::tasks::Executor;
+use crate::runtime::rng::Randomness;
+use crate::runtime::tasks::Executor;
 use crate::tls::{FileSeal, Secret};
 use crate::types::{ClusterFacts, ClusterName, Generation, NodeId, WallMillis};
-use crate::wire::keys::{KeyBytes, KeyRingRecord};
+
+use super::key_file::KeyFile;
+use super::start;
 
 const NODE: NodeId = NodeId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
 

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use ring::aead::NONCE_LEN;
 use zeroize::Zeroizing;
 
-use crate::members::VersionedKeys;
-use crate::membership::{GossipKey, KeyRing};
+use crate::membership::service::VersionedKeys;
+use crate::membership::swim::{GossipKey, KeyRing};
+use crate::peer::wire::keys::KeyRingRecord;
 use crate::persist::{Files, Storage, StorageError, aside};
-use crate::rng::Randomness;
-use crate::tasks::BoxFuture;
+use crate::runtime::rng::Randomness;
+use crate::runtime::tasks::BoxFuture;
 use crate::tls::{FileSeal, Secret};
 use crate::types::ClusterName;
-use crate::wire::keys::KeyRingRecord;
 
 /// The file's name in the node's storage.
 const NAME: &str = "keys";
@@ -94,9 +94,9 @@ fn understand(seal: &FileSeal, cluster: &ClusterName, contents: &[u8]) -> Option
 mod tests {
     use super::*;
     use crate::metrics::Metrics;
+    use crate::peer::wire::keys::KeyBytes;
     use crate::persist::MemoryStorage;
-    use crate::tasks::Executor;
-    use crate::wire::keys::KeyBytes;
+    use crate::runtime::tasks::Executor;
 
     #[tokio::test]
     async fn a_ring_comes_back_under_its_secret_and_else_the_secrets_own() {

@@ -9,7 +9,9 @@
 //! In a simulation, and wherever a caller asks for it, all are the caller's one runtime.
 
 mod actions;
+mod admin_source;
 mod backend;
+mod bootstrap;
 mod certificates;
 mod client;
 mod descriptors;
@@ -18,15 +20,13 @@ mod disk_health;
 mod error;
 #[cfg(test)]
 mod golden;
-mod ground;
-mod keeper;
 mod key_file;
+mod liveness;
+mod node_file_writer;
 mod overview;
 mod ports;
-mod pulse;
 mod shards;
 mod snapshots;
-mod source;
 mod start;
 mod stats;
 mod stop;
@@ -43,34 +43,34 @@ use tokio::sync::watch;
 
 use crate::admin::status::{Addresses, Member, Status};
 use crate::admin::{Seen, Source};
-use crate::clock::SharedClock;
 use crate::cluster;
 use crate::config::Config;
-use crate::members::Members;
+use crate::membership::service::Members;
 use crate::metrics::Metrics;
 use crate::metrics::commands::{Durations, render};
-use crate::net::Net;
+use crate::peer::quic::Transport;
+use crate::peer::wire::hello::Protocols;
 use crate::persist::{DirectoryStorage, Storage};
-use crate::rng::Randomness;
+use crate::runtime::clock::SharedClock;
+use crate::runtime::net::Net;
+use crate::runtime::rng::Randomness;
+use crate::runtime::tasks::{Executor, Latch, TaskGroup};
 use crate::server::Server;
 use crate::server::stats::BUCKETS;
-use crate::tasks::{Executor, Latch, TaskGroup};
-use crate::transport::Transport;
 use crate::types::{ByteSize, Generation, Instant, NodeId, Phase};
-use crate::wire::hello::Protocols;
 
 pub use client::Cache;
 pub(crate) use descriptors::files_for;
 pub use error::Error;
-pub use pulse::Stuck;
+pub use liveness::Stuck;
 pub use stats::Stats;
 
+use admin_source::NodeSource;
 use client::ShardHandle;
 use descriptors::Descriptors;
 use disk::Disk;
-use keeper::FileKeeper;
+use node_file_writer::FileKeeper;
 use shards::Threads;
-use source::NodeSource;
 
 /// Where a node gets what is outside of it.
 pub struct Seams {
@@ -187,7 +187,7 @@ impl Node {
     ///
     /// A file that the settings name cannot be used; all stays as it was.
     pub fn reload(&self, config: &Config) -> Result<(), Error> {
-        let admission = ground::admission(config, &self.inner.clock)?;
+        let admission = bootstrap::admission(config, &self.inner.clock)?;
         self.inner.renew_peer_credentials()?;
         self.inner.server.reload(&self.inner.descriptors.fit(&config.client), admission);
         self.inner.shared.set_sync_rate(config.peer.sync_rate);

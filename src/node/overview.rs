@@ -7,8 +7,8 @@ use tokio::sync::watch;
 
 use crate::admin::Seen;
 use crate::overview::{Observer, Scene, SnapshotState};
+use crate::runtime::tasks::Executor;
 use crate::server::stats::{BUCKETS, p99_micros};
-use crate::tasks::Executor;
 use crate::types::{FigureId, Figures, Instant, Span, Trailer};
 
 use super::Inner;

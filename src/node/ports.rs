@@ -8,9 +8,9 @@ use crate::admin;
 use crate::admin::status::Addresses;
 use crate::config::keys;
 use crate::config::{Config, seed_address};
-use crate::gossip::GossipSocket;
 use crate::limits::UDP_BUFFER;
-use crate::net::{Net, TcpListener};
+use crate::membership::socket::GossipSocket;
+use crate::runtime::net::{Net, TcpListener};
 use crate::server::{Entrance, Port};
 
 use super::Error;

@@ -2,7 +2,7 @@
 //! and one for scripts that take long; or none, on the caller's runtime.
 
 use crate::config::NodeConfig;
-use crate::tasks::{Executor, RuntimeThread};
+use crate::runtime::tasks::{Executor, RuntimeThread};
 
 use super::Error;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::metrics::level;
 use crate::persist::{Files, SnapshotHead, SnapshotWriter, StorageError};
-use crate::tasks::{Executor, Stop};
+use crate::runtime::tasks::{Executor, Stop};
 use crate::types::{Slot, WallMillis};
 
 use super::Inner;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::tasks::lock;
+use crate::runtime::tasks::lock;
 use crate::types::{Instant, MemberState, Phase};
 
 use super::Inner;
@@ -63,7 +63,7 @@ impl Inner {
             self.update_node_file().await;
             self.save_snapshot().await;
         };
-        if crate::clock::within(left, saved).await.is_none() {
+        if crate::runtime::clock::within(left, saved).await.is_none() {
             if has_last_copies {
                 tracing::error!(
                     "snapshot was not written in time: slots that were not handed over are lost"

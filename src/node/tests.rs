@@ -4,14 +4,15 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Error, Node, Seams, start};
-use crate::clock::{Clock, SharedClock, SimulatedClock};
 use crate::config::Config;
-use crate::net::Net;
+use crate::peer::wire::hello::Protocols;
 use crate::persist::{MemoryStorage, NewFile, NodeFile, Storage, StorageError};
-use crate::rng::Randomness;
+use crate::runtime::clock::{Clock, SharedClock, SimulatedClock};
+use crate::runtime::net::Net;
+use crate::runtime::rng::Randomness;
 use crate::types::WallMillis;
-use crate::wire::hello::Protocols;
+
+use super::{Error, Node, Seams, start};
 
 /// A disk that takes a second and a half to sync.
 #[derive(Default)]

@@ -40,9 +40,9 @@ fn fault(member: &Member) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::scene;
-    use super::super::verdict::{Watched, verdict_on};
     use super::*;
+    use crate::overview::tests::scene;
+    use crate::overview::verdict::{Watched, verdict_on};
 
     #[test]
     fn a_fault_of_any_disk_warns_against_a_restart() {

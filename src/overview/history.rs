@@ -90,8 +90,8 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{MINUTE, NOW, scene};
     use super::*;
+    use crate::overview::tests::{MINUTE, NOW, scene};
 
     #[test]
     fn spans_of_all_nodes_are_added_once_each() {

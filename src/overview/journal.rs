@@ -210,8 +210,8 @@ fn news(scene: &Scene, before: Option<&Member>, now: &Member) -> Option<(Kind, L
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::scene;
     use super::*;
+    use crate::overview::tests::scene;
 
     fn texts(journal: &Journal) -> Vec<String> {
         let mut events = journal.events();

@@ -414,8 +414,8 @@ fn is_well(scene: &Scene, watched: Watched) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{NOW, scene};
     use super::*;
+    use crate::overview::tests::{NOW, scene};
 
     fn said(scene: &Scene) -> (Level, String) {
         let Verdict { level, said, cost, advice } = verdict_on(scene, Watched::default());

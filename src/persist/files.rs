@@ -7,7 +7,7 @@ use metrics::Gauge;
 use tokio::sync::Semaphore;
 
 use crate::metrics::UnderWay;
-use crate::tasks::Executor;
+use crate::runtime::tasks::Executor;
 
 use super::storage::{Storage, StorageError};
 
@@ -59,9 +59,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::clock::within;
     use crate::metrics::Metrics;
     use crate::persist::MemoryStorage;
+    use crate::runtime::clock::within;
 
     #[tokio::test(start_paused = true)]
     async fn calls_are_done_in_their_order_and_without_their_callers_too() {

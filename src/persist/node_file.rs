@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::peer::wire::hello::Protocols;
 use crate::persist::storage::{Storage, StorageError};
 use crate::types::level::FIRST_LEVEL;
 use crate::types::{ClusterFacts, Generation, NodeId, WallMillis};
-use crate::wire::hello::Protocols;
 
 /// The file's name in the node's storage.
 pub const NAME: &str = "node";

@@ -19,8 +19,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::tokens::{Token, tokens};
 use crate::types::{NodeId, SLOTS, Slot, Weight};
+
+use super::tokens::{Token, tokens};
 
 /// Raised with any change of the function; part of the placement id.
 const FORMAT: u32 = 1;

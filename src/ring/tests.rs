@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::placement::{Placement, PlacementId, RingMember};
 use crate::types::{NodeId, Slot, Weight};
+
+use super::placement::{Placement, PlacementId, RingMember};
 
 fn member(number: u64, weight: u8, zone: u32) -> RingMember {
     // Ids are random bits in life; a hash of the number stands for them here.

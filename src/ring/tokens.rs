@@ -10,8 +10,9 @@ use std::hash::{BuildHasher, Hash, Hasher};
 
 use hashring::{DefaultHashBuilder, HashRing};
 
-use super::placement::RingMember;
 use crate::limits::RING_TOKENS_MAX;
+
+use super::placement::RingMember;
 
 /// A point on the ring, and the index of the member that stands there.
 pub(super) type Token = (u64, u16);

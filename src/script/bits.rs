@@ -1,6 +1,6 @@
 //! `bit`: the bits of a number, as `LuaJIT` has them.
 
-use crate::lua::{Arguments, Error, Library, Outcome, Vm};
+use crate::script::lua::{Arguments, Error, Library, Outcome, Vm};
 
 /// From here on numbers have no fraction, and their lowest bits are those of the integer: 2^52 +
 /// 2^51.

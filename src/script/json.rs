@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::rc::Rc;
 
-use crate::lua::{Arguments, Error, Library, Outcome, Table, Value, Vm, write_with};
+use crate::script::lua::{Arguments, Error, Library, Outcome, Table, Value, Vm, write_with};
 
 /// How deep arrays and objects may lie inside each other.
 const DEPTH_MAX: usize = 1_000;

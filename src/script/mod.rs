@@ -13,6 +13,7 @@
 
 mod bits;
 mod json;
+pub mod lua;
 mod msgpack;
 mod redis;
 mod replies;
@@ -24,12 +25,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use crate::command::rights::{Denied, Rights};
-use crate::command::{Flags, Row, parse};
-use crate::lua::{Error, Host, Library, Value, Vm, load};
+use crate::command::table::parse;
+use crate::command::{Flags, Row};
 use crate::resp::{Encoder, Proto};
-use crate::rng::Randomness;
+use crate::runtime::rng::Randomness;
+use crate::script::lua::{Error, Host, Library, Value, Vm, load};
 
-pub use crate::lua::Stop;
+pub use crate::script::lua::Stop;
 pub use texts::{Sha, Texts};
 
 /// Bytes of the texts of which a thread keeps what it compiled: some twenty times as many.

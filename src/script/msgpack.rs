@@ -1,6 +1,6 @@
 //! `cmsgpack`: `MessagePack` as values of a script, and back.
 
-use crate::lua::{Arguments, Error, Library, Outcome, Table, Value, Vm};
+use crate::script::lua::{Arguments, Error, Library, Outcome, Table, Value, Vm};
 
 /// How deep tables are written; below that stands `nil`.
 const WRITTEN_DEPTH: usize = 16;

@@ -1,8 +1,10 @@
 //! The table `redis` of a script.
 
 use crate::command::REDIS_VERSION;
-use crate::lua::{Arguments, Error, Library, Native, Outcome, Table, Text, Value, Vm, write_with};
 use crate::resp::Reply;
+use crate::script::lua::{
+    Arguments, Error, Library, Native, Outcome, Table, Text, Value, Vm, write_with,
+};
 
 use super::replies::{error_of, field, value_of};
 use super::texts::Sha;

@@ -1,7 +1,7 @@
 //! Replies as values of a script, and what a script returns as a reply.
 
-use crate::lua::{Error, Stop, Table, Value, Vm};
 use crate::resp::{Encoder, Reply};
+use crate::script::lua::{Error, Stop, Table, Value, Vm};
 
 /// How deep the arrays of a reply may lie inside each other.
 const DEPTH_MAX: usize = 100;

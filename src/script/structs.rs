@@ -1,6 +1,6 @@
 //! `struct`: numbers and texts as the bytes of C structures (Roberto Ierusalimschy's library).
 
-use crate::lua::{Arguments, Error, Library, Outcome, Value, Vm};
+use crate::script::lua::{Arguments, Error, Library, Outcome, Value, Vm};
 
 /// The longest integer.
 const INTEGER_MAX: usize = 32;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::channels::Channels;
 use crate::config::MemoryPolicy;
+use crate::pubsub::Channels;
 use crate::resp::Proto;
-use crate::tasks::BoxFuture;
+use crate::runtime::tasks::BoxFuture;
 use crate::types::{ByteSize, Db, Instant, MemberState, NodeId, NodeName, Slot};
 
 pub use crate::cluster::{

@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
 use crate::metrics::level;
+use crate::runtime::tasks::lock;
 use crate::server::Server;
 use crate::server::clients::Client;
-use crate::tasks::lock;
 
 /// Changes below this are not told to the others.
 const STEP: usize = 16 * 1024;
@@ -148,10 +148,10 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::clock::SystemClock;
     use crate::config::Config;
     use crate::metrics::Metrics;
-    use crate::rng::Randomness;
+    use crate::runtime::clock::SystemClock;
+    use crate::runtime::rng::Randomness;
     use crate::server::{Admission, Entrance, Port};
     use crate::types::ByteSize;
 

@@ -13,16 +13,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot};
 
-use crate::channels::Mailbox;
 use crate::command::table;
 use crate::limits;
-use crate::places::{Place, Places, Source};
+use crate::pending_connections::{Place, Places, Source};
+use crate::pubsub::Mailbox;
 use crate::resp::{Encoder, Proto, errors};
-use crate::server::acl::{DEFAULT, Users};
-use crate::server::listening::Listening;
-use crate::server::moving::Moving;
+use crate::runtime::tasks::lock;
+use crate::server::auth::acl::{DEFAULT, Users};
+use crate::server::commands::maintenance::Moving;
+use crate::server::commands::subscribe::Listening;
 use crate::server::{Entrance, Port};
-use crate::tasks::lock;
 use crate::types::{Db, Instant};
 
 /// Every connected client.

@@ -10,14 +10,15 @@ use rustls::server::Acceptor;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::clock::within;
 use crate::limits;
-use crate::net::TcpStream;
-use crate::places::{Place, Places, Source};
+use crate::pending_connections::{Place, Places, Source};
+use crate::runtime::clock::within;
+use crate::runtime::net::TcpStream;
+use crate::runtime::tasks::lock;
 use crate::server::clients::{Client, Dismissal};
+use crate::server::connection::linger;
 use crate::server::connection::{Connection, Ended, Origin};
-use crate::server::{Backend, Server, parting};
-use crate::tasks::lock;
+use crate::server::{Backend, Server};
 use crate::tls::{ClientTls, lacks_certificate};
 use crate::types::{Instant, WallMillis};
 
@@ -62,8 +63,8 @@ impl Server {
         let mut stream = self.shake_hands(&client, stream).await?;
         let ended = Connection::new(self, backend, origin, &mut stream).run().await;
         // Without a goodbye a client library takes the end for an attack.
-        parting::say_goodbye(&mut stream, client.dismissal().map(Dismissal::text)).await;
-        parting::let_finish(stream.get_mut().0, &client, &ended).await;
+        linger::say_goodbye(&mut stream, client.dismissal().map(Dismissal::text)).await;
+        linger::let_finish(stream.get_mut().0, &client, &ended).await;
         Some(ended)
     }
 

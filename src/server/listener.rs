@@ -5,13 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::sleep_until;
-use crate::net::{DetachedTcp, TcpListener, TcpStream};
 use crate::resp::errors;
+use crate::runtime::clock::sleep_until;
+use crate::runtime::net::{DetachedTcp, TcpListener, TcpStream};
+use crate::runtime::tasks::{Stop, lock};
 use crate::server::clients::{Dismissal, Registered};
+use crate::server::connection::linger;
 use crate::server::connection::{Connection, Ended, Origin};
-use crate::server::{Backend, Port, Server, parting};
-use crate::tasks::{Stop, lock};
+use crate::server::{Backend, Port, Server};
 use crate::types::Instant;
 
 /// How long to wait when accepting fails: mostly for want of file descriptors.
@@ -199,8 +200,8 @@ impl Server {
             let ended = Connection::new(&self, &*backend, origin, &mut stream).run().await;
             if ended != Ended::ByClient {
                 let client = &registered.client;
-                parting::say_goodbye(&mut stream, client.dismissal().map(Dismissal::text)).await;
-                parting::let_finish(&mut stream, client, &ended).await;
+                linger::say_goodbye(&mut stream, client.dismissal().map(Dismissal::text)).await;
+                linger::let_finish(&mut stream, client, &ended).await;
             }
             Some(ended)
         };
@@ -217,7 +218,7 @@ impl Server {
 /// Tells a client why it is not served and closes its connection; over TLS it could not read it.
 async fn refuse(mut stream: TcpStream, entrance: Entrance, why: &str) {
     if !entrance.tls {
-        parting::say_goodbye(&mut stream, Some(why)).await;
-        parting::throw_away(&mut stream, Duration::ZERO).await;
+        linger::say_goodbye(&mut stream, Some(why)).await;
+        linger::throw_away(&mut stream, Duration::ZERO).await;
     }
 }

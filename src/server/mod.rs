@@ -14,72 +14,49 @@
 //! threads. A reply that is still under way does not hold up the requests behind it, but replies
 //! leave in the order of the requests.
 
-mod about;
-pub mod acl;
+mod auth;
 pub mod backend;
-mod barrier;
 mod buffers;
 pub mod clients;
+mod commands;
 mod connection;
-mod describe;
-mod diagnose;
-mod exchange;
-mod guesses;
 mod handshake;
-mod info;
 mod listener;
-mod listening;
-mod local;
 mod monitor;
-mod moving;
-mod outbox;
-mod parting;
-mod parts;
-mod password;
 mod pause;
-mod permission;
-mod redirects;
-mod refused;
-mod replies;
-mod requests;
-mod running;
 mod session;
-mod signals;
-mod slow;
+mod slow_log;
 pub mod stats;
-mod topology;
-mod tracking;
-mod transaction;
 
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
 use tokio::sync::Notify;
 
+pub use auth::password::{Passwords, PasswordsError};
 pub use backend::{
     Awaited, Backend, Bundles, Came, CommandCall, DatabaseFacts, InBundle, Port, Queued, Sent,
     ServerFacts, SlotRange, Started, Topology, TopologyNode, Transaction, Turns, Watched,
     acknowledgements,
 };
 pub use listener::{Accepted, Entrance};
-pub use password::{Passwords, PasswordsError};
 
-pub use acl::{Users, UsersError};
+pub use auth::acl::{Users, UsersError};
 
 use crate::audit::Seldom;
-use crate::clock::SharedClock;
 use crate::config::ClientConfig;
 use crate::metrics::{ServerMetrics, level};
-use crate::rng::Randomness;
+use crate::runtime::clock::SharedClock;
+use crate::runtime::rng::Randomness;
+use crate::server::auth::throttle::Guesses;
 use crate::server::buffers::Buffers;
 use crate::server::clients::Clients;
-use crate::server::guesses::Guesses;
+use crate::server::commands::topology::ReplyCache;
 use crate::server::handshake::Handshakes;
 use crate::server::monitor::Monitors;
 use crate::server::pause::Pause;
-use crate::server::slow::SlowLog;
+use crate::server::slow_log::SlowLog;
 use crate::server::stats::CommandStats;
-use crate::server::topology::ReplyCache;
 use crate::tls::ClientTls;
 use crate::types::ByteSize;
 

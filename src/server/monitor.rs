@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use crate::channels::Mailbox;
 use crate::command::{Flags, Id, Row};
-use crate::tasks::lock;
+use crate::pubsub::Mailbox;
+use crate::runtime::tasks::lock;
 use crate::types::{Db, WallMillis};
 
 /// Whoever looks on.
@@ -96,8 +96,8 @@ fn quote(bytes: &[u8], line: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::channels::Mail;
     use crate::command::table::lookup;
+    use crate::pubsub::Mail;
 
     #[test]
     fn commands_are_shown_as_redis_writes_them() {

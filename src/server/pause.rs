@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-use crate::clock::{Clock, sleep_until};
 use crate::command::{Id, Row};
+use crate::runtime::clock::{Clock, sleep_until};
 use crate::types::Instant;
 
 /// What waits, and until when.
@@ -73,8 +73,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::clock::SystemClock;
     use crate::command::table::lookup;
+    use crate::runtime::clock::SystemClock;
 
     #[tokio::test(start_paused = true)]
     async fn commands_wait_until_the_pause_is_over() {

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use crate::channels::Mailbox;
 use crate::command::{Id, Row};
+use crate::pubsub::Mailbox;
 use crate::resp::Proto;
 use crate::server::Live;
-use crate::server::acl::User;
+use crate::server::auth::acl::User;
+use crate::server::commands::tracking::Tracking;
+use crate::server::commands::transaction::{Queue, Watches};
 use crate::server::monitor::LooksOn;
-use crate::server::tracking::Tracking;
-use crate::server::transaction::{Queue, Watches};
 use crate::types::Db;
 
 /// The state of a connection, as its own commands change it.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::command::{Flags, Row, table};
 use crate::resp::errors;
-use crate::tasks::lock;
+use crate::runtime::tasks::lock;
 
 /// Upper bounds of the buckets of durations, in microseconds; a last one has no bound.
 pub const BUCKETS: [u64; 12] =

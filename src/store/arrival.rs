@@ -4,15 +4,16 @@
 //! blocks. A change of that version is made to the blocks that are there, and leads to the next
 //! version. With the last part the arrival becomes the entry.
 
-use super::blocks::Collection;
-use super::digest::db_of;
-use super::edit::apply;
-use super::outside::Kept;
-use super::shard::Shard;
 use crate::limits::PARTS_PATIENCE;
 use crate::types::{
     BlocksRef, BodyRef, ChangeRef, PartRef, Slot, Splice, Splices, Version, WallMillis,
 };
+
+use super::blocks::Collection;
+use super::digest::db_of;
+use super::edit::apply;
+use super::large_values::Kept;
+use super::shard::Shard;
 
 /// How far a collection has arrived.
 #[derive(Clone, Copy, Debug)]

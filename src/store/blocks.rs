@@ -1,9 +1,10 @@
 //! Large collections outside the pages: each of their blocks is an extent of its own, so that a
 //! change moves no more than one.
 
+use crate::types::{BLOCK, Blocks, BlocksMut, BlocksRef, Splice};
+
 use super::entry::charged_for;
 use super::slabs::{Extent, SlabPool, extent_len};
-use crate::types::{BLOCK, Blocks, BlocksMut, BlocksRef, Splice};
 
 /// A change may begin blocks that so many others are missing before.
 const GAP_MAX: usize = 8;

@@ -15,9 +15,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::limits::{STORE_PAGE_MAX, STORE_PAGE_MIN, STORE_SHARD_PAGES};
+
 use super::order::Order;
 use super::slabs::SlabPool;
-use crate::limits::{STORE_PAGE_MAX, STORE_PAGE_MIN, STORE_SHARD_PAGES};
 
 /// Quarters of a page that the reserve has for each shard: what is to stay of a page that is
 /// emptied needs another one before that is free.

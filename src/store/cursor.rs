@@ -4,12 +4,13 @@
 //! walk that was interrupted goes on where it was, also at another replica. Every entry that is
 //! there during the whole walk is visited exactly once; one that comes or goes meanwhile may be.
 
+use crate::types::{Db, Slot};
+
 use super::digest::hashes_of;
 use super::entry::EntryRef;
 use super::handle::Handle;
 use super::shard::Shard;
 use super::table::Keys;
-use crate::types::{Db, Slot};
 
 /// Bits of a key hash that a client's cursor holds, of the 60 below the database's.
 const HASH_BITS: u32 = 38;

@@ -7,8 +7,9 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::entry::EntryRef;
 use crate::types::{BodyRef, Db, Kind, LEDGER_PREFIX, RecordRef, Version, WallMillis};
+
+use super::entry::EntryRef;
 
 /// The kind of a string value in digests.
 const KIND_STRING: u8 = 0;

@@ -2,18 +2,19 @@
 //!
 //! What stands outside the pages is changed where it is.
 
-use super::digest::{Share, db_of};
-use super::entry::{EntryRef, Shape, head};
-use super::handle::Handle;
-use super::outside::{self, Kept, Outer};
-use super::place::KeyPlace;
-use super::queue::Target;
-use super::shard::{Merged, Shard};
-use super::slabs::Extent;
 use crate::types::{
     BLOCK, Blocks, BlocksMut, BlocksRef, BodyRef, ChangeRef, Kind, RecordRef, Slot, Splices,
     Version, WallMillis,
 };
+
+use super::digest::{Share, db_of};
+use super::entry::{EntryRef, Shape, head};
+use super::handle::Handle;
+use super::large_values::{self, Kept, Outer};
+use super::place::KeyPlace;
+use super::queue::Target;
+use super::shard::{Merged, Shard};
+use super::slabs::Extent;
 
 /// Bytes that are reserved for a large collection before a change: a few blocks.
 const CHANGE_ROOM: usize = 4 * BLOCK;
@@ -103,7 +104,7 @@ impl Shard {
         }
         let Some(value) = self.pick_up(place, old) else { return Edited::Absent };
         let version = self.stamp_at(place, base, stamp);
-        let value = outside::edit(&self.budget.pool(), value, length, (edit.at, edit.part));
+        let value = large_values::edit(&self.budget.pool(), value, length, (edit.at, edit.part));
         self.put_down(
             place,
             Kept::Whole(value),
@@ -234,7 +235,7 @@ impl Shard {
             let Some(Kept::Whole(value)) = self.take_value(slot, hash, old) else { return None };
             return Some(value);
         }
-        let copy = outside::of(&self.budget.pool(), &entry.record());
+        let copy = large_values::of(&self.budget.pool(), &entry.record());
         self.take_away(slot, hash, old);
         Some(copy)
     }
@@ -261,7 +262,7 @@ impl Shard {
             (Kept::Blocks(blocks), Some(kind)) => {
                 BodyRef::Collection(kind, BlocksRef::Kept(&**blocks))
             }
-            (Kept::Whole(extent), _) => BodyRef::String(outside::parts(extent).1),
+            (Kept::Whole(extent), _) => BodyRef::String(large_values::parts(extent).1),
             (Kept::Blocks(_), None) => BodyRef::Tombstone,
         };
         let record = RecordRef { key: place.stored(), version, expires_at, body };
@@ -291,7 +292,7 @@ impl Shard {
         let target = Target::End(self.queue_at(place, Some(old), head));
         // If it moves, its old place is freed under the same lock.
         let freed = self.log.entry(old).outside().map_or(0, Outer::charged);
-        let growth = outside::charged(record.key.len(), length).saturating_sub(freed);
+        let growth = large_values::charged(record.key.len(), length).saturating_sub(freed);
         (target, growth + self.page_for(target, head.len))
     }
 

@@ -11,12 +11,13 @@
 //! The stamp is what the version has beside its clock, by its number in [`super::stamps`]; whole
 //! where it has none. The type stands in the upper three bits of the length, 0 for a string. A page
 //! is walked from its start: each entry says how long it is, a dead one too. What is large, or has
-//! a key of more than 255 bytes, stands in an allocation of its own ([`super::outside`]), and its
+//! a key of more than 255 bytes, stands in an allocation of its own ([`super::large_values`]), and its
 //! entry keeps the place in the order. Numbers are little-endian and unaligned.
 
-use super::outside::{self, Outer, Outside};
-use super::stamps::{Stamp, Stamps};
 use crate::types::{BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis};
+
+use super::large_values::{self, Outer, Outside};
+use super::stamps::{Stamp, Stamps};
 
 const EXPIRES: u8 = 1;
 const USES: u8 = 0b110;
@@ -105,7 +106,7 @@ impl Shape {
         if whole.is_none() || len > inside_max || key > usize::from(u8::MAX) {
             flags |= OUTSIDE;
             len = head + NUMBER_LEN;
-            outside = outside::charged_for(record);
+            outside = large_values::charged_for(record);
         }
         let kind = record.body.kind().map_or(0, Kind::number);
         Self { flags, kind, key, value, len, outside }

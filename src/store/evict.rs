@@ -14,15 +14,16 @@
 use std::mem;
 use std::ops::AddAssign;
 
+use crate::limits::STORE_EVICT_STEP;
+use crate::types::{BodyRef, RecordRef, Slot};
+
 use super::exempt::{Candidate, Exemption, Pins};
-use super::gone::{Gone, OnGone, Remains};
 use super::handle::Handle;
 use super::order::{Holes, Scope, Summary, Tally, Task};
 use super::pages::Segment;
 use super::queue::{Queue, Target};
+use super::removal::{Gone, OnGone, Remains};
 use super::shard::Shard;
-use crate::limits::STORE_EVICT_STEP;
-use crate::types::{BodyRef, RecordRef, Slot};
 
 /// Pages are cleaned first while more than one part in this many of a shard's bytes is dead.
 const CLEAN_PART: usize = 16;

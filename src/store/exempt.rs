@@ -2,9 +2,10 @@
 
 use smallvec::SmallVec;
 
+use crate::types::Slot;
+
 use super::shard::Shard;
 use super::{LEDGER_HASH, Policy};
-use crate::types::Slot;
 
 /// Why an entry is not evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,11 +7,12 @@
 //!
 //! Where clients want to hear what expires, each expiry is worth a look (`sweep_promptly`).
 
-use super::gone::OnGone;
+use crate::types::WallMillis;
+
 use super::handle::Handle;
+use super::removal::OnGone;
 use super::shard::Shard;
 use super::table::NEVER;
-use crate::types::WallMillis;
 
 /// One part in this many of a page may have expired before the page is looked at.
 const EXPIRY_LAG_PART: usize = 32;

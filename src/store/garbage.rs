@@ -8,7 +8,7 @@ use std::mem;
 
 use super::entry::charged_for;
 use super::handle::Handle;
-use super::outside;
+use super::large_values;
 use super::pages::Log;
 use super::shard::Shard;
 use super::slabs::Extent;
@@ -85,7 +85,7 @@ impl Shard {
         let garbage = &mut self.garbage;
         garbage.allocated += pages.iter().map(|page| page.len()).sum::<usize>();
         garbage.allocated +=
-            values.iter().map(|value| outside::charged_extent(value.len())).sum::<usize>();
+            values.iter().map(|value| large_values::charged_extent(value.len())).sum::<usize>();
         garbage.pages.extend(pages);
         garbage.values.extend(values);
         garbage.husks.append(&mut garbage.tables);
@@ -120,7 +120,7 @@ impl Shard {
             let rest = garbage.values.len().saturating_sub(FREE_STEP);
             let pool = self.budget.pool();
             for value in garbage.values.split_off(rest) {
-                garbage.allocated -= outside::charged_extent(value.len());
+                garbage.allocated -= large_values::charged_extent(value.len());
                 pool.give_back(value);
             }
         } else {

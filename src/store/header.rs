@@ -7,10 +7,11 @@
 use smallvec::SmallVec;
 use thin_vec::ThinVec;
 
+use crate::types::{Db, NodeId, Version};
+
 use super::Totals;
 use super::copy::SlotCopy;
 use super::digest::Share;
-use crate::types::{Db, NodeId, Version};
 
 /// Facts about one slot at one node, and sums over its data.
 ///

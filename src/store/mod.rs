@@ -33,23 +33,23 @@ mod exempt;
 mod expire;
 mod garbage;
 mod ghost;
-mod gone;
 mod handle;
 mod header;
+mod large_values;
 mod order;
-mod outside;
 mod pages;
 mod place;
+mod prefetch;
 mod put;
 mod queue;
 mod reclaim;
+mod removal;
 mod shard;
 mod slabs;
 mod stamps;
 mod table;
 #[cfg(test)]
 mod tests;
-mod warm;
 
 use std::ops::{AddAssign, Deref, DerefMut};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -67,11 +67,11 @@ pub use edit::{Edit, Edited};
 pub use entry::EntryRef;
 pub use evict::EvictionCounts;
 pub use exempt::Pins;
-pub use gone::{EvictionSink, Gone, OnGone, Remains};
 pub use header::SlotHeader;
 pub use place::KeyPlace;
+pub use prefetch::Access;
+pub use removal::{EvictionSink, Gone, OnGone, Remains};
 pub use shard::{Merged, Reads, Shard};
-pub use warm::Access;
 
 /// Bytes that one shard moves under one lock to leave a slab, if they are not of one value.
 const LEAVE_STEP: usize = 512 * 1024;

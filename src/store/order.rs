@@ -11,8 +11,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use super::queue::Queue;
 use crate::limits::STORE_SHARDS_MAX;
+
+use super::queue::Queue;
 
 /// The small queue has one part in this many of the evictable bytes of primary slots.
 const SMALL_PART: u64 = 10;

@@ -1,7 +1,8 @@
 //! Where a key has its entry.
 
-use super::digest::{LEDGER_HASH, Seeds};
 use crate::types::{Db, Slot, ledger_key};
+
+use super::digest::{LEDGER_HASH, Seeds};
 
 /// A key with its place in the store. Made once for a command, and used wherever the key is looked
 /// for.

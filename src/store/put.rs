@@ -4,6 +4,8 @@
 //! Where it goes is worked out once, as a [`Plan`]. The plan tells how many bytes that takes, and
 //! holds until the shard's entries change.
 
+use crate::types::{RecordRef, Slot, Version};
+
 use super::digest::db_of;
 use super::entry::Shape;
 use super::exempt::{Candidate, Exemption};
@@ -11,7 +13,6 @@ use super::handle::Handle;
 use super::place::KeyPlace;
 use super::queue::{Queue, Target};
 use super::shard::Shard;
-use crate::types::{RecordRef, Slot, Version};
 
 /// Where a record goes.
 pub(super) struct Plan {

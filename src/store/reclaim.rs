@@ -6,13 +6,14 @@
 
 use std::sync::TryLockError;
 
+use crate::limits::STORE_EVICT_STEPS;
+
 use super::evict::Step;
 use super::exempt::Pins;
-use super::gone::EvictionSink;
 use super::order::{Scope, Task};
 use super::queue::Queue;
+use super::removal::EvictionSink;
 use super::{ShardGuard, Store};
-use crate::limits::STORE_EVICT_STEPS;
 
 /// Bytes of a write for which it takes one more step: about what a step frees at least.
 const BYTES_PER_STEP: usize = 256;

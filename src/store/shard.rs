@@ -8,6 +8,9 @@
 use std::mem;
 use std::sync::Arc;
 
+use crate::hlc::{self, Hlc};
+use crate::types::{BodyRef, Db, OwnBlocks, RecordRef, Slot, Version, WallMillis, ledger_slot};
+
 use super::budget::Budget;
 use super::digest::{Seeds, db_of, hashes_of};
 use super::entry::EntryRef;
@@ -17,14 +20,12 @@ use super::garbage::Garbage;
 use super::ghost::Ghost;
 use super::handle::Handle;
 use super::header::SlotHeader;
-use super::outside::Kept;
+use super::large_values::Kept;
 use super::pages::Log;
 use super::place::KeyPlace;
 use super::queue::{Queue, Target};
 use super::table::{Keys, SlotTable};
 use super::{MemoryKinds, Policy, ShardPlace};
-use crate::hlc::{self, Hlc};
-use crate::types::{BodyRef, Db, OwnBlocks, RecordRef, Slot, Version, WallMillis, ledger_slot};
 
 /// What [`Shard::merge`] did with a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,11 +16,12 @@
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 
+use crate::limits::STORE_PART_MAX;
+
 use super::digest::Seeds;
 use super::entry::charged_for;
 use super::handle::Handle;
 use super::pages::Log;
-use crate::limits::STORE_PART_MAX;
 
 /// A table whose entries are one part in this many fewer than it could hold is not made larger.
 const MARKS_PART: usize = 16;

@@ -15,8 +15,9 @@ use rcgen::{
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use super::identity::seed_server_name;
 use crate::types::{ClusterName, WallMillis};
+
+use super::identity::seed_server_name;
 
 /// How far the clock of another machine may be behind for a fresh certificate to be valid there.
 const SKEW_ALLOWED: Duration = Duration::from_hours(1);

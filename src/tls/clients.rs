@@ -16,11 +16,12 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 use rustls::{RootCertStore, ServerConfig};
 
+use crate::config::keys;
+use crate::runtime::clock::SharedClock;
+use crate::types::WallMillis;
+
 use super::configs::NodeTime;
 use super::pem::{PemError, PemFile, end_of};
-use crate::clock::SharedClock;
-use crate::config::keys;
-use crate::types::WallMillis;
 
 /// The files that the settings name.
 #[derive(Clone, Copy, Debug)]
@@ -121,8 +122,8 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::clock::SystemClock;
     use crate::limits::CERTIFICATE_FILE_MAX;
+    use crate::runtime::clock::SystemClock;
 
     /// A certificate and its key, written as an operator's tools would.
     fn write_identity(folder: &Path, name: &str) -> [PathBuf; 2] {

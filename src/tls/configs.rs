@@ -18,8 +18,9 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use thiserror::Error;
 
+use crate::runtime::clock::SharedClock;
+
 use super::credentials::Credentials;
-use crate::clock::SharedClock;
 
 /// What peers agree to speak before anything else: the wire's major version.
 pub const ALPN: &[u8] = b"chickadee/1";

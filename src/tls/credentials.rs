@@ -17,11 +17,12 @@ use rustls::sign::CertifiedKey;
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert, ring as algorithms};
 use zeroize::Zeroizing;
 
+use crate::config::keys;
+use crate::types::{ClusterName, NodeId, WallMillis};
+
 use super::identity::{ClusterTrust, IdentityError, node_of, node_server_name, seed_server_name};
 use super::pem::{PemError, PemFile, end_of};
 use super::secret::Secret;
-use crate::config::keys;
-use crate::types::{ClusterName, NodeId, WallMillis};
 
 /// What a verified certificate of a peer proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

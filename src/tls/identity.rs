@@ -21,8 +21,9 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use super::secret::{Secret, write_hex};
 use crate::types::{ClusterName, NodeId, WallMillis};
+
+use super::secret::{Secret, write_hex};
 
 /// How far the clock of a peer may be behind for a fresh leaf to be valid there.
 const SKEW_ALLOWED: Duration = Duration::from_hours(24);

@@ -16,11 +16,12 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{ASN1Time, X509Certificate};
 use zeroize::Zeroizing;
 
-use super::mode_of;
-use super::secret::FORBIDDEN_MODE;
 use crate::limits::{CERTIFICATE_FILE_MAX, CERTIFICATES_MAX};
 use crate::types::WallMillis;
 use crate::types::text_file::{self, BYTE_ORDER_MARK, EncodingError};
+
+use super::mode_of;
+use super::secret::FORBIDDEN_MODE;
 
 /// Why a file cannot be used. A node must not start with it; a running one stays as it was.
 #[derive(Debug, Error)]

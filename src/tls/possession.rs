@@ -11,8 +11,9 @@ use std::fmt;
 use quinn::Connection;
 use ring::hmac::{HMAC_SHA256, Key};
 
-use super::secret::Secret;
 use crate::types::ClusterName;
+
+use super::secret::Secret;
 
 /// What the session's material is drawn under (RFC 5705).
 const LABEL: &[u8] = b"EXPORTER-chickadee-secret";

@@ -6,8 +6,9 @@
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use zeroize::Zeroizing;
 
-use super::secret::Secret;
 use crate::types::ClusterName;
+
+use super::secret::Secret;
 
 /// What a kind of file is sealed with.
 pub struct FileSeal {

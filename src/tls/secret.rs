@@ -14,8 +14,9 @@ use ring::hkdf::{HKDF_SHA256, KeyType, Salt};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use super::mode_of;
 use crate::types::{ClusterName, NodeId, text_file};
+
+use super::mode_of;
 
 /// The fewest bytes that a secret may have.
 pub const SECRET_MIN: usize = 32;

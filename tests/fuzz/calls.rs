@@ -9,27 +9,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee::clock::{SharedClock, SimulatedClock, SteadyClock};
+use chickadee::runtime::clock::{SharedClock, SimulatedClock, SteadyClock};
 use chickadee::cluster::{Cache, ClusterOptions, ClusterParts, MemberPort, PeerService, Shared};
 use chickadee::command::table::lookup;
 use chickadee::config::{Acks, AcksShortfall};
 use chickadee::limits::REPLICATION_QUEUE_MAX;
-use chickadee::members::{MemberInfo, MemberTable};
+use chickadee::membership::service::{MemberInfo, MemberTable};
 use chickadee::metrics::Metrics;
-use chickadee::peers::memory::MemoryNetwork;
-use chickadee::peers::{BulkStream, Caller, Serve, Served};
+use chickadee::peer::memory::{MemoryNetwork};
+use chickadee::peer::{BulkStream, Caller, Serve, Served};
 use chickadee::resp::Reply;
 use chickadee::ring::slot_of;
-use chickadee::rng::Randomness;
+use chickadee::runtime::rng::{Randomness};
 use chickadee::store::{Moment, Policy, Store, StoreOptions};
-use chickadee::tasks::{BoxFuture, Executor};
+use chickadee::runtime::tasks::{BoxFuture, Executor};
 use chickadee::types::{
     BodyRef, ByteSize, ClusterFacts, Db, Generation, Identity, MemberState, NodeId, Notices, Phase,
     RecordRef, Slot, SlotSet, Term, Version, WallMillis, Weight,
 };
-use chickadee::wire::member::{MemberAnswer, MemberRequest};
-use chickadee::wire::message::{KeysAsked, NamesAsked, Request, Response, Run};
-use chickadee::wire::raw::{Args, Raw};
+use chickadee::peer::wire::member::{MemberAnswer, MemberRequest};
+use chickadee::peer::wire::message::{KeysAsked, NamesAsked, Request, Response, Run};
+use chickadee::peer::wire::raw::{Args, Raw};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::{LISTS, within};

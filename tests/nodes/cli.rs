@@ -20,7 +20,7 @@ use chickadee::admin::{Actions, Bound, Hosts, Seen, Served, Source};
 use chickadee::config::AdminConfig;
 use chickadee::metrics::Metrics;
 use chickadee::overview::Verdict;
-use chickadee::tasks::{BoxFuture, Executor, TaskGroup};
+use chickadee::runtime::tasks::{BoxFuture, Executor, TaskGroup};
 use chickadee::types::{Db, MemberState, Phase, WallMillis};
 use tokio::sync::watch;
 

@@ -7,7 +7,7 @@
 use std::process::{Command, Stdio};
 use std::thread;
 
-use chickadee::cluster::breakage::{Rule, break_rule};
+use chickadee::cluster::fault_injection::{Rule, break_rule};
 use serde::{Deserialize, Serialize};
 
 use super::faults::Script;

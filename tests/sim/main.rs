@@ -58,7 +58,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use apart::Order;
-use chickadee::cluster::breakage::Rule;
+use chickadee::cluster::fault_injection::Rule;
 use faults::Kind;
 use world::{Outcome, SETTLING_MAX};
 

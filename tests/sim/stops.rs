@@ -3,7 +3,7 @@
 //! No acknowledged write may be lost while one node stays or all come back in time. Writes are
 //! accepted with one copy, so a stopping node often has the only one.
 
-use chickadee::cluster::breakage::Rule;
+use chickadee::cluster::fault_injection::Rule;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};

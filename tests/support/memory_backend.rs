@@ -12,24 +12,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee::channels::Channels;
-use chickadee::clock::{SharedClock, SystemClock};
-use chickadee::command::scan::{Scan, keys_reply};
+use chickadee::command::key::scan::{Scan, keys_reply};
+use chickadee::command::table::parse;
 use chickadee::command::{
-    ChannelCommand, HeldByKey, HeldKeyspace, KeyspaceCommand, Runs, Seen, execute, glob, parse,
+    ChannelCommand, HeldByKey, HeldKeyspace, KeyspaceCommand, Runs, Seen, execute, glob,
 };
 use chickadee::config::{ClientConfig, MemoryPolicy};
 use chickadee::limits::LANE_PAYLOAD_MAX;
 use chickadee::metrics::Metrics;
-use chickadee::net::Net;
+use chickadee::pubsub::Channels;
 use chickadee::resp::{Encoder, Proto};
-use chickadee::rng::Randomness;
+use chickadee::runtime::clock::{SharedClock, SystemClock};
+use chickadee::runtime::net::Net;
+use chickadee::runtime::rng::Randomness;
+use chickadee::runtime::tasks::{BoxFuture, TaskGroup};
 use chickadee::server::{
     Admission, Backend, CommandCall, DatabaseFacts, Entrance, Passwords, Port, Queued, Server,
     ServerFacts, SlotRange, Started, Topology, TopologyNode, Transaction, Users, Watched,
 };
 use chickadee::store::{Access, KeyPlace};
-use chickadee::tasks::{BoxFuture, TaskGroup};
 use chickadee::types::{
     ByteSize, Db, Instant, MemberState, NodeId, NodeName, Notices, Slot, Version,
 };

@@ -29,15 +29,15 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use crate::admin::large::LargeAnswer;
-use crate::admin::seen::events;
+use crate::admin::overview_stream::events;
+use crate::admin::response_cache::LargeAnswer;
 use crate::admin::stats::Stats;
 use crate::admin::status::{Convergence, Refusal, Role, SlotFilter, Slots, sd_targets};
 use crate::admin::{Hosts, Source, exposition};
-use crate::clock::SystemClock;
 use crate::config::keys;
 use crate::limits;
 use crate::metrics::ProcessMetrics;
+use crate::runtime::clock::SystemClock;
 use crate::types::units::parse_span;
 use crate::types::{Db, SLOTS};
 

@@ -9,7 +9,6 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use tokio::sync::watch;
 
-use super::*;
 use crate::admin::status::{
     Addresses, ClusterLevel, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left, Located,
     Member, MemberCounts, NodeStatus, Peer, Ring, RingStatus, SlotRow, Stamp, Status, StoreStatus,
@@ -17,8 +16,10 @@ use crate::admin::status::{
 use crate::admin::{Actions, Seen};
 use crate::metrics::Metrics;
 use crate::overview::Verdict;
-use crate::tasks::BoxFuture;
+use crate::runtime::tasks::BoxFuture;
 use crate::types::{MemberState, Phase, WallMillis};
+
+use super::*;
 
 /// A node that answers the same whatever happens, but for being ready or not.
 #[derive(Default)]

@@ -48,9 +48,9 @@ fn finding_of(file: &CertificateFile, facts: &Facts) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Level::{Fail, Ok, Warn};
-    use super::super::facts::good;
     use super::*;
+    use crate::cli::doctor::Level::{Fail, Ok, Warn};
+    use crate::cli::doctor::facts::good;
     use crate::config::keys;
     use crate::types::WallMillis;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admin::status::Member;
 use crate::cli::answer::Field;
-use crate::cli::look;
+use crate::cli::inspect;
 use crate::cli::output::span;
 use crate::config::keys;
 use crate::config::load::Origin;
@@ -314,7 +314,7 @@ pub(super) fn versions(facts: &Facts) -> Vec<Finding> {
 pub(super) fn level(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "level";
     let Some(node) = &facts.node else { return Vec::new() };
-    let found = look::level(Field(&serde_json::json!(node.status.level)));
+    let found = inspect::level(Field(&serde_json::json!(node.status.level)));
     let mut waiting_for = node.status.level.iter().flat_map(|level| &level.waiting_for);
     let is_dead = |name: &&String| {
         node.members.iter().any(|it| it.name == **name && it.state == MemberState::Dead)
@@ -331,10 +331,10 @@ pub(super) fn level(facts: &Facts) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Level::{Fail, Ok, Warn};
-    use super::super::facts::{good, good_node, member};
     use super::*;
     use crate::admin::status::{ClusterLevel, StalledIntent};
+    use crate::cli::doctor::Level::{Fail, Ok, Warn};
+    use crate::cli::doctor::facts::{good, good_node, member};
 
     /// Good facts with a node that was changed.
     fn with(change: impl FnOnce(&mut NodeFacts)) -> Facts {

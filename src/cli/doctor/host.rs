@@ -190,9 +190,10 @@ pub(super) const fn whole(figure: f64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Level::{self, Fail, Ok, Warn};
-    use super::super::facts::{good, good_node};
     use super::*;
+    use crate::cli::doctor::Level;
+    use crate::cli::doctor::Level::{Fail, Ok, Warn};
+    use crate::cli::doctor::facts::{good, good_node};
 
     fn level(findings: &[Finding]) -> Level {
         findings[0].level

@@ -9,12 +9,12 @@
 //! function of the facts, and leaves out what is not known. If the node runs on another machine,
 //! the checks judge only what it says of itself and its cluster.
 
-mod asked;
 mod certificates;
 mod cluster;
 mod facts;
 mod host;
 mod probe;
+mod query;
 mod reach;
 mod trust;
 
@@ -107,7 +107,7 @@ pub(super) async fn doctor(
     output: Output,
 ) -> Result<(), Failure> {
     let loaded = sources::service_settings(args.config.as_deref(), &args.settings.0)?;
-    let node = asked::node(common, &loaded.config).await?;
+    let node = query::node(common, &loaded.config).await?;
     let facts = probe::facts(loaded, node).await;
     let findings: Vec<Finding> = CHECKS.iter().flat_map(|check| check(&facts)).collect();
     output.page(&page(&findings))?;

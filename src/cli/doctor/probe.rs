@@ -12,13 +12,13 @@ use rustix::fs::{Access, access};
 use rustix::process::{Resource, geteuid, getrlimit};
 
 use crate::cli::sources;
-use crate::clock::{Clock, SystemClock, within};
 use crate::config::keys;
 use crate::config::load::Loaded;
 use crate::config::{Config, seed_address};
 use crate::limits::UDP_BUFFER;
-use crate::net::Net;
 use crate::persist::{aside, available_in, snapshot_file};
+use crate::runtime::clock::{Clock, SystemClock, within};
+use crate::runtime::net::Net;
 use crate::tls::pem::{self, PemError};
 use crate::tls::{Secret, SecretError};
 use crate::types::{ByteSize, text_file};

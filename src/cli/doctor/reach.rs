@@ -85,9 +85,9 @@ pub(super) fn seeds(facts: &Facts) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Level::{Fail, Ok, Warn};
-    use super::super::facts::{Seed, good, good_node};
     use super::*;
+    use crate::cli::doctor::Level::{Fail, Ok, Warn};
+    use crate::cli::doctor::facts::{Seed, good, good_node};
 
     fn port(key: &'static str, number: u16, state: PortState) -> Port {
         Port { key, address: ([127, 0, 0, 1], number).into(), state }

@@ -64,9 +64,9 @@ fn finding_of(check: &'static str, state: &Readable, path: &str, make: &str) -> 
 
 #[cfg(test)]
 mod tests {
-    use super::super::Level::{Fail, Ok, Warn};
-    use super::super::facts::good;
     use super::*;
+    use crate::cli::doctor::Level::{Fail, Ok, Warn};
+    use crate::cli::doctor::facts::good;
 
     #[test]
     fn a_secret_or_password_is_good_hidden_exposed_or_bad() {

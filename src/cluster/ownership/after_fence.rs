@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use crate::cluster::Shared;
 use crate::cluster::view::View;
+use crate::peer::wire::message::{HeldCopy, Terms};
 use crate::types::{NodeId, Slot, SlotSet, Term};
-use crate::wire::message::{HeldCopy, Terms};
 
 use super::terms::overruling;
 

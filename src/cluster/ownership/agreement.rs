@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use crate::cluster::Cache;
 use crate::cluster::view::{Standing, View};
 use crate::limits::REPORT_TIMEOUT;
+use crate::peer::wire::message::{Request, Response, SlotReport};
 use crate::types::{NodeId, Phase, Slot, SlotSet};
-use crate::wire::message::{Request, Response, SlotReport};
 
 /// What is wrong with a member that is not gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::cluster::Shared;
-use crate::cluster::copies::link::ToDrive;
+use crate::cluster::replication::link::ToDrive;
 use crate::store::Moment;
 
 /// When an attempt began. Nothing comes of it where another node claimed the slot since, or if this

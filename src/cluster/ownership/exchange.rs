@@ -2,9 +2,9 @@
 
 use crate::cluster::Shared;
 use crate::cluster::view::View;
-use crate::peers::Answer;
+use crate::peer::Answer;
+use crate::peer::wire::message::{Aside, Response};
 use crate::types::{Generation, NodeId, SlotSet, WallMillis};
-use crate::wire::message::{Aside, Response};
 
 impl Shared {
     /// Takes in the slot report of a peer that was asked at that time. The last report of a member

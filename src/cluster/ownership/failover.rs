@@ -12,9 +12,9 @@
 
 use std::time::Duration;
 
-use crate::clock::within;
 use crate::cluster::{Cache, Shared};
 use crate::limits::FAILOVER_PATIENCE;
+use crate::runtime::clock::within;
 use crate::types::{NodeId, Slot};
 
 impl Cache {

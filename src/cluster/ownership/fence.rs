@@ -19,11 +19,11 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use crate::cluster::breakage::Rule;
-use crate::cluster::lateness::Lateness;
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::timer_lag::Lateness;
 use crate::cluster::{Cache, Shared};
 use crate::limits::TICK_LATE;
-use crate::tasks::lock;
+use crate::runtime::tasks::lock;
 use crate::types::{Instant, Slot};
 
 /// How often a node ticks.
@@ -197,7 +197,7 @@ impl Shared {
 }
 
 /// Ticks until the group stops.
-pub(in crate::cluster) async fn run(cache: Cache, mut stop: crate::tasks::Stop) {
+pub(in crate::cluster) async fn run(cache: Cache, mut stop: crate::runtime::tasks::Stop) {
     let mut lateness = Lateness::new(TICK, cache.shared.clock.now());
     loop {
         let now = cache.shared.clock.now();

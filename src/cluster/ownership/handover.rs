@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::within;
-use crate::cluster::copies::watermarks;
+use crate::cluster::recovery::watermarks;
 use crate::cluster::view::{Standing, View};
 use crate::cluster::{Cache, Shared};
-use crate::peers::Served;
+use crate::peer::Served;
+use crate::peer::wire::message::{HandedOver, Request, Response};
+use crate::runtime::clock::within;
 use crate::types::{NodeId, Phase, Slot, SlotSet};
-use crate::wire::message::{HandedOver, Request, Response};
 
 use super::attempt::Attempt;
 

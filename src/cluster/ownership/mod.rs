@@ -26,10 +26,10 @@ pub(super) mod hints;
 pub(super) mod reports;
 
 // How the role moves.
-pub(super) mod asked;
 pub(super) mod attempt;
 pub(super) mod failover;
 pub(super) mod handover;
+pub(super) mod pending_handovers;
 pub(super) mod plan;
 pub(super) mod progress;
 pub(super) mod reconcile;

@@ -4,7 +4,7 @@
 use crate::cluster::Shared;
 use crate::cluster::view::View;
 use crate::metrics::level;
-use crate::tasks::lock;
+use crate::runtime::tasks::lock;
 use crate::types::{Phase, Slot, SlotSet};
 
 /// What the last round found, for status.

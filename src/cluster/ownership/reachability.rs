@@ -13,13 +13,13 @@
 
 use std::sync::Arc;
 
-use crate::cluster::copies::link::Link;
+use crate::cluster::replication::link::Link;
 use crate::cluster::view::{Standing, View};
 use crate::cluster::{Cache, Shared};
 use crate::limits::{PING_TIMEOUT, PING_WITNESSES};
-use crate::peers::{Answer, CallError, Served};
+use crate::peer::wire::message::{Request, Response};
+use crate::peer::{Answer, CallError, Served};
 use crate::types::{NodeId, Phase};
-use crate::wire::message::{Request, Response};
 
 impl Shared {
     /// Notes whether a peer answered. A refusal, or a request that never left, says nothing.

@@ -12,8 +12,8 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::{Cache, MemberPort};
 use crate::limits::RECONCILE_INTERVAL;
-use crate::peers::{Answer, CallError};
-use crate::tasks::{BoxFuture, Stop, TaskGroup};
+use crate::peer::{Answer, CallError};
+use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup};
 use crate::types::{NodeId, Phase, SlotSet};
 
 use super::round::{About, Act, Round};

@@ -5,10 +5,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cluster::Shared;
+use crate::peer::wire::message::SlotReport;
+use crate::runtime::tasks::lock;
 use crate::store::Store;
-use crate::tasks::lock;
 use crate::types::{Generation, NodeId, Slot, SlotSet};
-use crate::wire::message::SlotReport;
 
 /// A peer's last report.
 #[derive(Clone, Debug)]

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 
 use crate::cluster::Shared;
 use crate::cluster::view::{Standing, View};
+use crate::peer::wire::message::PrimaryHint;
 use crate::store::Shard;
 use crate::types::{NodeId, Slot, Term};
-use crate::wire::message::PrimaryHint;
 
 impl Shared {
     /// The node that is believed to be the primary of a slot.

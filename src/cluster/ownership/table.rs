@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::copies::link::Link;
+use crate::cluster::replication::link::Link;
 use crate::cluster::view::{Standing, View};
 use crate::cluster::{Shared, view};
-use crate::members::MemberTable;
-use crate::tasks::lock;
+use crate::membership::service::MemberTable;
+use crate::runtime::tasks::lock;
 use crate::types::{NodeId, Slot};
 
 use super::fence::FenceReason;

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::cluster::Shared;
-use crate::cluster::copies::group::Group;
-use crate::cluster::copies::link::ToDrive;
+use crate::cluster::replication::group::Group;
+use crate::cluster::replication::link::ToDrive;
 use crate::cluster::view::View;
+use crate::peer::wire::replication::Happened;
+use crate::runtime::tasks::lock;
 use crate::store::Shard;
-use crate::tasks::lock;
 use crate::types::{MemberState, NodeId, Slot, SlotSet, Term};
-use crate::wire::replication::Happened;
 
 use super::attempt::Attempt;
 

@@ -4,8 +4,8 @@
 //! primary.
 
 use crate::cluster::Shared;
+use crate::peer::wire::message::{HeldCopy, Terms};
 use crate::types::{SlotSet, Term};
-use crate::wire::message::{HeldCopy, Terms};
 
 impl Shared {
     /// The copies of `slots` that this node has, and the terms that they follow.

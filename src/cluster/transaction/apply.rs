@@ -1,18 +1,18 @@
 //! Applies the writes of a draft at the primary of their slot.
 
-use crate::cluster::commands::execute::Executed;
-use crate::cluster::commands::keyspace::SlotKeyspace;
-use crate::cluster::copies::link::ToDrive;
-use crate::cluster::copies::quorum::Awaited;
-use crate::cluster::ends::is_there;
+use crate::cluster::field_expiry::index::is_there;
+use crate::cluster::primary::execute::Executed;
+use crate::cluster::primary::keyspace::SlotKeyspace;
+use crate::cluster::replication::link::ToDrive;
+use crate::cluster::replication::quorum::Awaited;
 use crate::cluster::{Cache, Shared};
 use crate::command::{CommandError, Keyspace, Row, Seen, table};
+use crate::peer::wire::message::Run;
+use crate::peer::wire::raw::Raw;
+use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
 use crate::resp::errors;
 use crate::store::{EntryRef, Shard};
 use crate::types::{BlocksMut, BlocksRef, Db, Key, Kind, Slot, Splices, Version, WallMillis};
-use crate::wire::message::Run;
-use crate::wire::raw::Raw;
-use crate::wire::transaction::{Change, Effect, Writes, WrittenKey};
 
 use super::locks::Access;
 

@@ -12,16 +12,16 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cluster::Cache;
-use crate::cluster::breakage::Rule;
-use crate::cluster::workspace::{CROWDED, Room};
-use crate::resp::errors;
-use crate::ring::slot_of;
-use crate::tasks::lock;
-use crate::types::{Blocks, Key, NodeId, Slot, WallMillis};
-use crate::wire::transaction::{
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::transient_memory::{CROWDED, Room};
+use crate::peer::wire::transaction::{
     FetchRequest, KeyRequest, LockMode, LockRequest, SlotRequest, SlotResponse, StoredValue,
     TransactionId,
 };
+use crate::resp::errors;
+use crate::ring::slot_of;
+use crate::runtime::tasks::lock;
+use crate::types::{Blocks, Key, NodeId, Slot, WallMillis};
 
 use super::LEASE;
 use super::base::BaseValue;
@@ -322,7 +322,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
         // A traced command may read the whole value.
         let most = bases.iter().map(|base| base.bytes()).sum();
         let round =
-            self.cache.send_round(self.id, envelopes, crate::cluster::shared::transfer_time(most));
+            self.cache.send_round(self.id, envelopes, crate::cluster::state::transfer_time(most));
         for (base, response) in bases.into_iter().zip(round.responses().await) {
             let SlotResponse::Blocks(blocks) = response else { return Err(response.into()) };
             for (number, block) in blocks {

@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 
-use crate::cluster::ends::is_there;
+use crate::cluster::field_expiry::index::is_there;
 use crate::command::Seen;
+use crate::peer::wire::transaction::{StoredValue, ValueHead};
+use crate::runtime::tasks::lock;
 use crate::store::{EntryRef, Shard, Store};
-use crate::tasks::lock;
 use crate::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMillis};
-use crate::wire::transaction::{StoredValue, ValueHead};
 
 /// Bytes of the largest value that is always copied whole.
 const SMALL_MAX: usize = 4 * 1024;

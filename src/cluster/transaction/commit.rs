@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cluster::breakage::Rule;
-use crate::cluster::shared::transfer_time;
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::state::transfer_time;
 use crate::limits::FAILOVER_PATIENCE;
+use crate::peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
 use crate::types::{NodeId, Slot, WallMillis};
-use crate::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
 
 use super::attempt::{Attempt, Interruption, NO_PRIMARY};
 use super::draft::SlotWrites;

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::clock::within;
-use crate::cluster::commands::call::{error_reply, run_of};
-use crate::cluster::commands::script::{Counted, ENDS, IS_WIDE, Limits, why};
-use crate::cluster::commands::turns::{Effect, End};
+use crate::cluster::coordinator::call::{error_reply, run_of};
+use crate::cluster::coordinator::ordering::{Effect, End};
+use crate::cluster::script::{Counted, ENDS, IS_WIDE, Limits, why};
 use crate::cluster::{Cache, CommandCall, Port, Started, Turns};
-use crate::command::parse::keys;
+use crate::command::table::parse::keys;
 use crate::command::transaction::has_script;
+use crate::peer::wire::transaction::LockMode;
 use crate::resp::{Encoder, Proto, errors};
 use crate::ring::slot_of;
+use crate::runtime::clock::within;
 use crate::script::Stop;
 use crate::types::{Blocks as _, Instant, Key, Slot, WallMillis};
-use crate::wire::transaction::LockMode;
 
 use super::attempt::{Attempt, Interruption, Leases, LockedValues, WantedKeys};
 use super::base::BaseValue;
@@ -361,7 +361,7 @@ impl<'c> Coordinator<'c> {
                 RunResult::Failed(error) => return refused(error),
             }
             // Local rounds never wait, and other clients of this thread need their turn.
-            crate::tasks::requeue().await;
+            crate::runtime::tasks::requeue().await;
         }
     }
 

@@ -13,18 +13,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::cluster::commands::keyspace::SpliceRecorder;
+use crate::cluster::primary::keyspace::SpliceRecorder;
+use crate::collections;
 use crate::command::{
     CommandError, EntryView, Held, Id, Kept, Keyspace, Row, Seen, Value, transaction,
 };
+use crate::peer::wire::raw::Raw;
+use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
 use crate::ring::slot_of;
 use crate::types::{
     Blocks, BlocksMut, BlocksRef, Db, Key, Kind, Layer, LayerMut, Slot, Version, WallMillis,
     put_block,
 };
-use crate::value;
-use crate::wire::raw::Raw;
-use crate::wire::transaction::{Change, Effect, Writes, WrittenKey};
 
 use super::base::BaseValue;
 
@@ -166,7 +166,7 @@ impl Entry {
         );
         is_hash
             && matches!(self.view(), Some(EntryView { value: Value::Collection(_, blocks), .. })
-                if value::has_ended(blocks, now))
+                if collections::has_ended(blocks, now))
     }
 
     /// Replaces [`Content::Unread`] by the base value, if that has not expired.
@@ -429,7 +429,7 @@ impl Keyspace for Draft<'_> {
         let mut splices = Vec::new();
         let mut change_recorded = |blocks: &mut dyn BlocksMut| {
             change(&mut SpliceRecorder::new(blocks, Some(&mut splices)));
-            value::is_empty(blocks.view())
+            collections::is_empty(blocks.view())
         };
         let is_empty = match (&mut *content, base.as_deref()) {
             (Content::Own(held), _) if held.kind == Some(kind) => change_recorded(&mut held.blocks),

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::command::scan::Scan;
+use crate::command::key::scan::Scan;
 use crate::command::{KeyspaceCommand, Row};
 use crate::limits::SCAN_COUNT_MAX;
 use crate::resp::{Encoder, Reply};

@@ -4,11 +4,11 @@
 //! repair and snapshots treat it like any other entry. Eviction and flushes spare it.
 
 use crate::cluster::Shared;
-use crate::cluster::copies::group::Group;
+use crate::cluster::replication::group::Group;
+use crate::peer::wire::replication::{Happened, Item};
+use crate::peer::wire::transaction::{LedgerRecord, Writes, decode_ledger};
 use crate::store::{EntryRef, Shard};
 use crate::types::{BodyRef, Db, RecordRef, Slot, Version, ledger_key};
-use crate::wire::replication::{Happened, Item};
-use crate::wire::transaction::{LedgerRecord, Writes, decode_ledger};
 
 /// Returns the encoded ledger of a slot; `None` if it has no records.
 pub(super) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {

@@ -11,11 +11,11 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cluster::Shared;
-use crate::cluster::breakage::Rule;
+use crate::cluster::fault_injection::Rule;
+use crate::peer::wire::transaction::{LockMode, TransactionId};
+use crate::runtime::tasks::lock;
 use crate::store::Shard;
-use crate::tasks::lock;
 use crate::types::{Instant, Slot, Term};
-use crate::wire::transaction::{LockMode, TransactionId};
 
 use super::queue::Waiter;
 use super::{LEASE, ledger};
@@ -277,7 +277,7 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::{Clock as _, SystemClock};
+    use crate::runtime::clock::{Clock as _, SystemClock};
 
     const fn id(number: u64) -> TransactionId {
         TransactionId { origin: 1, number }

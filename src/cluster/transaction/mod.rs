@@ -42,8 +42,10 @@ mod participant;
 mod queue;
 mod recovery;
 
+pub(super) mod exec;
 #[cfg(test)]
 mod tests;
+pub(super) mod watch;
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -51,7 +53,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use crate::limits::TRANSACTIONS_MAX;
-use crate::wire::transaction::TransactionId;
+use crate::peer::wire::transaction::TransactionId;
 
 pub(super) use base::BaseValue;
 pub(super) use coordinator::Failure;

@@ -9,19 +9,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::breakage::Rule;
-use crate::cluster::copies::link::ToDrive;
-use crate::cluster::copies::quorum::{Awaited, Verdict, acknowledgements};
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::replication::link::ToDrive;
+use crate::cluster::replication::quorum::{Awaited, Verdict, acknowledgements};
 use crate::cluster::{Cache, Shared};
-use crate::peers::Served;
-use crate::store::Shard;
-use crate::types::{Blocks, Db, Slot};
-use crate::wire::message::Response;
-use crate::wire::raw::Raw;
-use crate::wire::transaction::{
+use crate::peer::Served;
+use crate::peer::wire::message::Response;
+use crate::peer::wire::raw::Raw;
+use crate::peer::wire::transaction::{
     FetchRequest, LedgerRecord, LockRequest, Round, SlotRequest, SlotResponse, TransactionId,
     Writes, WrittenKey, encode_ledger,
 };
+use crate::store::Shard;
+use crate::types::{Blocks, Db, Slot};
 
 use super::apply::{LedgerUpdate, is_intact};
 use super::base::{self, BaseValue, Prefetch};

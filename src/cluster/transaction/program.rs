@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::cluster::commands::script::{Parts, is_by_hash, is_read_only};
+use crate::cluster::script::{Parts, is_by_hash, is_read_only};
+use crate::command::table::parse;
 use crate::command::transaction::{Step, steps};
-use crate::command::{Flags, Id, Row, Runs, Seen, limited, parse};
+use crate::command::{Flags, Id, Row, Runs, Seen, restricted_script};
+use crate::peer::wire::message::Run;
+use crate::peer::wire::transaction::LockMode;
 use crate::resp::{Encoder, Proto, errors};
 use crate::script::{self, Call, Commands, Sha, Stop};
 use crate::types::{Db, Key};
-use crate::wire::message::Run;
-use crate::wire::transaction::LockMode;
 
 use super::attempt::WantedKeys;
 use super::runner::Runner;
@@ -43,7 +44,7 @@ impl Program {
             row,
             db: run.db,
             args: run.args.iter().map(slice).collect(),
-            proto: crate::cluster::commands::call::proto_of(run),
+            proto: crate::cluster::coordinator::call::proto_of(run),
             room: usize::try_from(run.room).unwrap_or(usize::MAX),
         }
     }
@@ -155,7 +156,7 @@ fn run_script(
     match Parts::of(args) {
         Ok(Parts { keys, arguments }) => {
             let is_read_only = is_read_only(row);
-            let rights = limited::rights(row, args);
+            let rights = restricted_script::rights(row, args);
             let call = Call { text, keys, arguments, is_read_only, rights, memory, random_seed };
             script::run(&call, runner, reply)
         }

@@ -15,21 +15,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::clock::within;
 use crate::cluster::Cache;
-use crate::cluster::commands::call::{error_reply, proto_of};
-use crate::cluster::commands::execute::Executed;
-use crate::cluster::workspace::Room;
+use crate::cluster::coordinator::call::{error_reply, proto_of};
+use crate::cluster::primary::execute::Executed;
+use crate::cluster::transient_memory::Room;
 use crate::command::{Row, table};
 use crate::limits::TICKETS_MAX;
 use crate::metrics::UnderWay;
-use crate::peers::{Answer, CallError, Served};
+use crate::peer::wire::message::{Request, Response, Run};
+use crate::peer::wire::raw::Raw;
+use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
+use crate::peer::{Answer, CallError, Served};
 use crate::resp::errors;
-use crate::tasks::{self, BoxFuture, lock};
+use crate::runtime::clock::within;
+use crate::runtime::tasks::{self, BoxFuture, lock};
 use crate::types::{Instant, NodeId, Slot};
-use crate::wire::message::{Request, Response, Run};
-use crate::wire::raw::Raw;
-use crate::wire::transaction::{LockRequest, SlotResponse, TransactionId};
 
 use super::locks::SlotLocks;
 

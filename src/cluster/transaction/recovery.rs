@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::cluster::breakage::Rule;
+use crate::cluster::fault_injection::Rule;
 use crate::cluster::{Cache, Shared};
 use crate::hlc;
 use crate::metrics::level;
+use crate::peer::wire::transaction::{SlotRequest, SlotResponse, TransactionId};
+use crate::runtime::tasks::{self, lock};
 use crate::store::Shard;
-use crate::tasks::{self, lock};
 use crate::types::{Slot, SlotSet};
-use crate::wire::transaction::{SlotRequest, SlotResponse, TransactionId};
 
 use super::ledger;
 use super::rounds::Messenger;

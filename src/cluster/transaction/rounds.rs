@@ -9,12 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cluster::Cache;
-use crate::cluster::shared::transfer_time;
+use crate::cluster::state::transfer_time;
 use crate::limits::{BUNDLE_MAX, FAILOVER_PATIENCE};
-use crate::peers::{Answer, Call};
+use crate::peer::wire::message::{Request, Response};
+use crate::peer::wire::transaction::{
+    LockRequest, Round, SlotRequest, SlotResponse, TransactionId,
+};
+use crate::peer::{Answer, Call};
 use crate::types::{NodeId, Slot};
-use crate::wire::message::{Request, Response};
-use crate::wire::transaction::{LockRequest, Round, SlotRequest, SlotResponse, TransactionId};
 
 use super::participant::PendingRound;
 use super::queue::ticket_of;
@@ -162,10 +164,10 @@ impl Cache {
         id: TransactionId,
         slot: Slot,
         request: LockRequest,
-    ) -> crate::peers::Served {
+    ) -> crate::peer::Served {
         match self.shared.try_lock(id, slot, &request) {
             SlotResponse::Busy => self.serve_parked(|| self.park_lock(id, slot, request)),
-            response => crate::peers::Served::Now(Response::Round(vec![response]).encode()),
+            response => crate::peer::Served::Now(Response::Round(vec![response]).encode()),
         }
     }
 }

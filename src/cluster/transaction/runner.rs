@@ -8,16 +8,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cluster::Shared;
-use crate::cluster::commands::script::{Limits, why};
-use crate::cluster::copies::eviction::args_len;
-use crate::command::channel::check_name;
+use crate::cluster::primary::eviction::args_len;
+use crate::cluster::script::{Limits, why};
+use crate::command::pubsub::check_name;
+use crate::command::table::parse;
 use crate::command::transaction::{Step, steps};
-use crate::command::{self, Id, Keyspace, Row, Runs, Seen, parse};
+use crate::command::{self, Id, Keyspace, Row, Runs, Seen};
 use crate::limits::{
     ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, REPLY_ROOM_MIN, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
     SLOT_REPLY_MAX,
 };
-use crate::peers::Directory as _;
+use crate::peer::Directory as _;
 use crate::resp::{Encoder, Proto, errors};
 use crate::ring::slot_of;
 use crate::script::{self, Commands, Stop};

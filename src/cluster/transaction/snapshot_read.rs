@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::cluster::Shared;
-use crate::cluster::breakage::Rule;
+use crate::cluster::fault_injection::Rule;
 use crate::hlc;
 use crate::store::Shard;
 use crate::types::{Instant, Slot, WallMillis, ledger_key};

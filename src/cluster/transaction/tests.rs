@@ -8,23 +8,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::breakage::Rule;
-use crate::cluster::commands::call::run_of;
+use crate::cluster::coordinator::call::run_of;
+use crate::cluster::fault_injection::Rule;
 use crate::cluster::tests::{clock, node_by, table_of};
 use crate::cluster::{Cache, CommandCall, MemberPort, PeerService, Port, Queued, Transaction};
 use crate::command::Id;
-use crate::command::parse::resolve;
+use crate::command::table::parse::resolve;
 use crate::config::AcksShortfall;
-use crate::peers::memory::MemoryNetwork;
-use crate::peers::{BulkStream, Caller, Serve, Served};
+use crate::peer::memory::MemoryNetwork;
+use crate::peer::wire::member::{MemberAnswer, MemberRequest};
+use crate::peer::wire::message::{Request, SlotReport};
+use crate::peer::wire::transaction::SlotRequest;
+use crate::peer::{BulkStream, Caller, Serve, Served};
 use crate::resp::Proto;
 use crate::ring::slot_of;
+use crate::runtime::tasks::{self, BoxFuture, lock};
 use crate::store::SlotCopy;
-use crate::tasks::{self, BoxFuture, lock};
 use crate::types::{Db, Key, NodeId, Phase, Slot, SlotSet, Term, Version};
-use crate::wire::member::{MemberAnswer, MemberRequest};
-use crate::wire::message::{Request, SlotReport};
-use crate::wire::transaction::SlotRequest;
 
 /// Node 0 coordinates. Nodes 1 and 2 are the primaries of the two keys, 3 and 4 their replicas.
 const NODES: u128 = 5;
@@ -218,7 +218,7 @@ impl Cluster {
 
     /// Starts [`Self::increment`], and ends its coordinator after `lifetime`.
     async fn increment_and_crash(&self, lifetime: Duration) {
-        crate::clock::within(lifetime, self.increment()).await;
+        crate::runtime::clock::within(lifetime, self.increment()).await;
     }
 
     /// Heals the network, waits for recovery, and returns the two values.
@@ -354,7 +354,7 @@ macro_rules! scenarios {
             assert!($scenario(Cluster::new()).await);
             #[cfg(feature = "simulation")]
             {
-                crate::cluster::breakage::break_rule(Some(Rule::$rule));
+                crate::cluster::fault_injection::break_rule(Some(Rule::$rule));
                 assert!(!$scenario(Cluster::new()).await, "it holds without its rule");
             }
         }
@@ -392,7 +392,7 @@ async fn flush_beside_an_intent(db: u8, key_db: u8) -> Bytes {
     cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
     let select = format!("redis.call('select', {key_db})");
     let write = format!("{select} redis.call('set', KEYS[1], 1) redis.call('set', KEYS[2], 1)");
-    crate::clock::within(MOMENT, cluster.run(0, &["eval", &write, "2", "A", "B"])).await;
+    crate::runtime::clock::within(MOMENT, cluster.run(0, &["eval", &write, "2", "A", "B"])).await;
     let slots = [cluster.slot(PARTICIPANT)].into_iter().collect();
     let db = Db::new(db);
     assert_eq!(cluster.nodes[PARTICIPANT].flush_here(db, &slots, LONG).await, slots);
@@ -417,7 +417,7 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
     cluster.run(0, &["rpush", "B", "first"]).await;
     cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
     let write = "redis.call('set', KEYS[1], 1) redis.call('rpush', KEYS[2], 'second')";
-    crate::clock::within(MOMENT, cluster.run(0, &["eval", write, "2", "A", "B"])).await;
+    crate::runtime::clock::within(MOMENT, cluster.run(0, &["eval", write, "2", "A", "B"])).await;
     let (participant, slot) = (&cluster.nodes[PARTICIPANT], cluster.slot(PARTICIPANT));
     assert_eq!(participant.shared.store.lock(slot).header(slot).keys(), 1);
 

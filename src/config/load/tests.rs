@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::*;
 use crate::config::describe;
+
+use super::*;
 
 fn machine() -> Machine {
     Machine {

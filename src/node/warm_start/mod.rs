@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::cluster::{Loaded, OutdatedSnapshot, SnapshotFate, UNKNOWN_CLOCK};
 use crate::hlc;
 use crate::persist::{SnapshotError, SnapshotHead, SnapshotReader};
-use crate::tasks::Executor;
+use crate::runtime::tasks::Executor;
 use crate::types::Phase;
 
 use super::Inner;

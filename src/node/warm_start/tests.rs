@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::{Clock, SimulatedClock, within};
 use crate::config::Config;
-use crate::net::Net;
 use crate::node::{Error, Node, Seams};
 use crate::overview::Verdict;
+use crate::peer::wire::hello::Protocols;
 use crate::persist::{MemoryStorage, NodeFile, SnapshotReader, SnapshotWriter, Storage};
 use crate::resp::Reply;
-use crate::rng::Randomness;
+use crate::runtime::clock::{Clock, SimulatedClock, within};
+use crate::runtime::net::Net;
+use crate::runtime::rng::Randomness;
 use crate::types::{ByteSize, WallMillis};
-use crate::wire::hello::Protocols;
 
 const KEYS: usize = 200;
 const MINUTE: i64 = 60_000;

@@ -18,16 +18,17 @@ mod segments;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::types::{BlocksMut, Kind, RecordRef, Version, WallMillis};
+
 use super::budget::Budget;
 use super::entry::{self, EntryRef, Named, Numbers, Shape, head};
 use super::handle::{Handle, PAGES_MAX};
+use super::large_values::{Kept, Outside};
 use super::order::Order;
-use super::outside::{Kept, Outside};
 use super::queue::{Queue, Target};
 use super::slabs::{Extent, SlabPool};
 use super::stamps::{Stamp, Stamps};
 use super::table::NEVER;
-use crate::types::{BlocksMut, Kind, RecordRef, Version, WallMillis};
 use segments::{Position, Segments};
 
 pub(super) use segments::Segment;

@@ -11,9 +11,10 @@ use std::mem;
 
 use thin_vec::ThinVec;
 
-use super::Log;
 use crate::store::handle::Handle;
 use crate::store::queue::{Queue, Target};
+
+use super::Log;
 
 /// The start of a segment.
 #[derive(Clone, Copy, Debug)]

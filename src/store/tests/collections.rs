@@ -1,10 +1,11 @@
 //! Values that are no strings: small ones in pages, large ones in blocks of their own.
 
-use super::*;
+use crate::collections::HashMut;
 use crate::types::{
     BlocksMut, BlocksRef, ChangeRef, Kind, OwnBlocks, PartRef, Splice, Splices, WallMillis,
 };
-use crate::value::HashMut;
+
+use super::*;
 
 /// Notes how blocks are changed.
 struct Noted<'n> {

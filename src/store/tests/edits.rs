@@ -1,7 +1,8 @@
 //! Values that are changed in part.
 
-use super::*;
 use crate::types::ChangeRef;
+
+use super::*;
 
 /// Bytes of a value that changes; around what a page takes in, and beyond.
 fn a_length() -> impl Strategy<Value = usize> {

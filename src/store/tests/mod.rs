@@ -11,10 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
+use crate::types::{Body, BodyRef, Key, Record, RecordRef, Version, WallMillis};
+
 use super::queue::Queue;
 use super::table::Keys;
 use super::*;
-use crate::types::{Body, BodyRef, Key, Record, RecordRef, Version, WallMillis};
 
 impl Shard {
     /// Stores a record with the version that it has. The caller has made room.

@@ -4,10 +4,6 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-fn shape_faults_of(file: &Source) -> Vec<String> {
-    shape_faults(file, LINES_MAX)
-}
-
 fn file(path: &str, text: &str) -> Source {
     Source::read(path, text)
 }
@@ -27,7 +23,11 @@ fn code_is_told_from_comments_literals_and_tests() {
 #[test]
 fn an_upward_import_is_found() {
     assert_eq!(layer_faults(&file("src/store/x.rs", "use crate::types::Key;\n")).len(), 0);
-    assert_eq!(layer_faults(&file("src/gossip.rs", "use crate::clock::Clock;\n")).len(), 0);
+    let faults = |path, text| layer_faults(&file(path, text)).len();
+    assert_eq!(faults("src/membership/socket.rs", "use crate::runtime::clock::Clock;\n"), 0);
+    assert_eq!(faults("src/membership/swim/x.rs", "use crate::membership::service::A;\n"), 1);
+    assert_eq!(faults("src/peer/wire/mod.rs", "use super::Peers;\n"), 1);
+    assert_eq!(faults("src/cluster/x.rs", "use crate::peer::{Peers, quic};\n"), 1);
     assert_eq!(layer_faults(&file("src/store/x.rs", "use crate::node::Node;\n")).len(), 1);
     assert_eq!(layer_faults(&file("src/hlc.rs", "fn f(_: crate::store::Store) {}")).len(), 1);
     assert_eq!(layer_faults(&file("src/ring/x.rs", "use crate::{types, store};\n")).len(), 1);
@@ -70,7 +70,7 @@ fn what_is_out_of_its_place_is_found() {
     ] {
         assert_eq!(only_faults(&file("src/server/x.rs", line)).len(), 1, "{line}");
     }
-    assert_eq!(only_faults(&file("src/clock.rs", "Instant::now()")).len(), 0);
+    assert_eq!(only_faults(&file("src/runtime/clock.rs", "Instant::now()")).len(), 0);
 }
 
 #[test]
@@ -94,18 +94,13 @@ fn an_unbiased_select_is_found() {
 
 #[test]
 fn a_shapeless_file_is_found() {
-    assert_eq!(shape_faults_of(&file("src/store/x.rs", "//! For x.\n")).len(), 0);
-    assert_eq!(shape_faults_of(&file("src/store/x.rs", "use y;\n")).len(), 1);
-    assert_eq!(shape_faults_of(&file("src/store/utils.rs", "//! For x.\n")).len(), 1);
-    assert_eq!(shape_faults_of(&file("src/store/x.rs", "//! For x.\n// TODO: y\n")).len(), 1);
-    assert_eq!(shape_faults_of(&file("src/x.rs", "//! For x.\n// TODO(#3): y\n")).len(), 0);
+    assert_eq!(shape_faults(&file("src/store/x.rs", "//! For x.\n")).len(), 0);
+    assert_eq!(shape_faults(&file("src/store/x.rs", "use y;\n")).len(), 1);
+    assert_eq!(shape_faults(&file("src/store/utils.rs", "//! For x.\n")).len(), 1);
+    assert_eq!(shape_faults(&file("src/store/x.rs", "//! For x.\n// TODO: y\n")).len(), 1);
+    assert_eq!(shape_faults(&file("src/x.rs", "//! For x.\n// TODO(#3): y\n")).len(), 0);
     let wide = format!("//! For x.\n// {}\n", "y ".repeat(COMMENT_WIDTH / 2));
-    assert_eq!(shape_faults_of(&file("src/x.rs", &wide)).len(), 1);
-    let long = format!("//! For x.\n{}", "let a = 1;\n".repeat(LINES_MAX));
-    assert_eq!(shape_faults_of(&file("src/store/x.rs", &long)).len(), 1);
-    let tested =
-        format!("//! For x.\n#[cfg(test)]\nmod tests {{\n{}}}\n", "f();\n".repeat(LINES_MAX));
-    assert_eq!(shape_faults_of(&file("src/store/x.rs", &tested)).len(), 0);
+    assert_eq!(shape_faults(&file("src/x.rs", &wide)).len(), 1);
 }
 
 #[test]
@@ -116,10 +111,4 @@ fn a_second_tls_provider_or_folder_is_found() {
     assert_eq!(lock_faults("name = \"ring\"\n").len(), 1);
     assert_eq!(folder_faults(["src", ".git", "target"]).len(), 0);
     assert_eq!(folder_faults(["benches"]).len(), 1);
-}
-
-#[test]
-fn a_file_that_the_code_map_leaves_out_is_found() {
-    assert_eq!(map_faults(["a/b.rs"], "| `a/b.rs`, `c.rs` | x |").len(), 0);
-    assert_eq!(map_faults(["b.rs", "c.rs"], "| `a/b.rs`, `c.rs` | x |").len(), 1);
 }

@@ -14,8 +14,6 @@ pub(crate) struct Source {
     pub(crate) strings: Vec<(usize, String)>,
     /// Child modules that exist for tests only.
     pub(crate) test_children: Vec<String>,
-    /// How many lines belong to test modules.
-    pub(crate) test_lines: usize,
 }
 
 impl Source {
@@ -23,14 +21,7 @@ impl Source {
         let (code, strings) = lex(text);
         let (code, test_lines, test_children) = without_tests(&code);
         let strings = strings.into_iter().filter(|(line, _)| !test_lines.contains(line)).collect();
-        Self {
-            path: path.to_owned(),
-            text: text.to_owned(),
-            code,
-            strings,
-            test_children,
-            test_lines: test_lines.len(),
-        }
+        Self { path: path.to_owned(), text: text.to_owned(), code, strings, test_children }
     }
 
     /// Path below `src/`.
@@ -38,10 +29,14 @@ impl Source {
         self.path.strip_prefix("src/").unwrap_or(&self.path)
     }
 
-    /// The top-level module that the file belongs to.
+    /// Returns the path of the file's module, with `/` between its parts.
+    pub(crate) fn module_path(&self) -> &str {
+        self.below_src().trim_end_matches(".rs").trim_end_matches("/mod")
+    }
+
+    /// Returns the layer that the file belongs to.
     pub(crate) fn module(&self) -> &str {
-        let first = self.below_src().split('/').next().unwrap_or_default();
-        first.strip_suffix(".rs").unwrap_or(first)
+        super::layer_of(self.module_path())
     }
 
     pub(crate) fn is_root(&self) -> bool {

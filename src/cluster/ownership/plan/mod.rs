@@ -3,15 +3,15 @@
 //! Each plan is made anew from the present view and the nodes' slot reports. So a lost message
 //! costs a round, never a slot.
 
-mod known;
+mod input;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::breakage::Rule;
-use crate::cluster::copies::kept::LOADING;
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::recovery::warm_restart::LOADING;
 use crate::cluster::view::{Placed, Standing, View};
+use crate::peer::wire::message::SlotReport;
 use crate::types::{NodeId, Phase, SLOTS, Slot, SlotSet};
-use crate::wire::message::SlotReport;
 
 use super::progress::Progress;
 use super::reports::{PeerReport, hear_others};

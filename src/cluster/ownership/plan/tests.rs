@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::cluster::tests::table_of;
-use crate::members::MemberTable;
+use crate::membership::service::MemberTable;
 use crate::types::{Generation, MemberState, NodeId};
 
 use super::*;

@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::Shared;
-use crate::cluster::copies::link::ToDrive;
 use crate::cluster::ownership::attempt::Attempt;
+use crate::cluster::replication::link::ToDrive;
 use crate::cluster::view::View;
 use crate::limits::PULLS_AT_ONCE;
+use crate::peer::wire::message::Terms;
 use crate::types::{NodeId, Slot, SlotSet};
-use crate::wire::message::Terms;
 
 use super::Act;
 

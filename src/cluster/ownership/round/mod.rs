@@ -14,7 +14,7 @@
 //! a round, never a slot.
 
 mod claim;
-mod pinged;
+mod ping;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,18 +23,18 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cluster::Shared;
-use crate::cluster::breakage::Rule;
-use crate::cluster::copies::link::ToDrive;
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::replication::link::ToDrive;
 use crate::cluster::view::View;
 use crate::limits::{PROBE_TIMEOUT, REPORT_TIMEOUT};
-use crate::peers::{Answer, CallError};
+use crate::peer::wire::message::{Request, Response, Terms};
+use crate::peer::{Answer, CallError};
 use crate::types::{NodeId, Phase, Slot, SlotSet, WallMillis};
-use crate::wire::message::{Request, Response, Terms};
 
 use super::plan::Plan;
 use super::reports::hear_others;
 use claim::Claim;
-use pinged::Pinged;
+use ping::Pinged;
 
 /// What the driver of a round is to do.
 #[derive(Debug)]

@@ -1,13 +1,13 @@
 //! Three nodes play their rounds against each other, without a network: what one asks is answered
 //! by the code of the others. A seed draws in which order messages arrive.
 
+use crate::cluster::ownership::attempt::Attempt;
 use crate::cluster::tests::{clock, node_by, table_of};
-use crate::rng::Randomness;
+use crate::peer::wire::message::{HandedOver, HeldCopy};
+use crate::runtime::rng::Randomness;
 use crate::store::SlotCopy;
 use crate::types::{MemberState, Term};
-use crate::wire::message::{HandedOver, HeldCopy};
 
-use super::super::attempt::Attempt;
 use super::*;
 
 const NODES: u128 = 3;

@@ -1,0 +1,115 @@
+//! Verbs that change something at a node, through its socket.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::admin::status::Left;
+use crate::cli::admin_client::{Ask, query_escaped};
+use crate::cli::answer::Field;
+use crate::cli::failure::Failure;
+use crate::cli::inspect::facts_page;
+use crate::cli::output::{self, Output, Page};
+use crate::config::keys;
+use crate::config::settings::find;
+use crate::types::Phase;
+use crate::types::units::{format_span, parse_span};
+
+/// What an action may take beyond the time that the node gives itself.
+const SLACK: Duration = Duration::from_secs(10);
+
+/// How often a node that was told to leave is asked whether it does.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// `leave`: exit 1 if the node stays, or if it was forced to leave with the only copy of slots.
+pub(super) async fn leave(
+    ask: &Ask,
+    timeout: Option<Duration>,
+    force: bool,
+    output: Output,
+) -> Result<(), Failure> {
+    let default = find(keys::LEAVE_TIMEOUT).and_then(|row| parse_span(row.default).ok());
+    // The node may have been given a longer time than the default: it is the one that knows.
+    let patience = timeout.or_else(|| default.map(|span| span * 4)).unwrap_or(SLACK) + SLACK;
+    let path = match timeout {
+        Some(span) => format!("/v1/leave?force={force}&timeout={}", format_span(span)),
+        None => format!("/v1/leave?force={force}"),
+    };
+    let mut asked = pin!(ask.post::<Left>(&path, patience));
+    let left = tokio::select! {
+        biased;
+        // Gone, refused, or left at once: there is no progress to tell of.
+        done = &mut asked => done?,
+        () = leaving(ask) => {
+            output::note("leaving: slots are handed over");
+            asked.await?
+        }
+    };
+    let json = serde_json::json!({ "slots_remaining": left.slots_remaining });
+    let rows = vec![vec!["left".to_owned()]];
+    output.page(&Page { json, head: &[], rows })?;
+    match left.slots_remaining {
+        0 => Ok(()),
+        slots => Err(Failure::Failed(format!("{slots} slots had no other copy in sync"))),
+    }
+}
+
+/// Waits until the node says that it is leaving; for ever, if it does not.
+async fn leaving(ask: &Ask) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let status = ask.get::<Value>("/v1/status").await;
+        if status.is_ok_and(|status| status["phase"] == Phase::Leaving.as_str()) {
+            return;
+        }
+    }
+}
+
+/// `form`.
+pub(super) async fn form(ask: &Ask, output: Output) -> Result<(), Failure> {
+    let _nothing_to_say: Value = ask.post("/v1/form", SLACK).await?;
+    let json = serde_json::json!({ "formed": true });
+    output.page(&Page { json, head: &[], rows: vec![vec!["formed".to_owned()]] })
+}
+
+/// `forget`.
+pub(super) async fn forget(ask: &Ask, member: &str, output: Output) -> Result<(), Failure> {
+    let path = format!("/v1/forget?member={}", query_escaped(member));
+    let _nothing_to_say: Value = ask.post(&path, SLACK).await?;
+    let json = serde_json::json!({ "forgotten": member });
+    output.page(&Page { json, head: &[], rows: vec![vec![format!("forgot {member}")]] })
+}
+
+/// `cluster upgrade`: prints the level afterwards.
+pub(super) async fn upgrade(ask: &Ask, output: Output) -> Result<(), Failure> {
+    let status: Value = ask.get("/v1/status").await?;
+    let status = Field(&status);
+    let Some(before) = status.at("level.current").0.as_u64() else {
+        return Err(Failure::Failed(format!(
+            "{} runs version {}, which supports only level 1: upgrade every node first",
+            status.at("node").at("name"),
+            status.at("node").at("version")
+        )));
+    };
+    let answer: Value = ask.post("/v1/cluster/upgrade", SLACK).await?;
+    let after = Field(&answer).at("current");
+    let said = if after.0.as_u64() == Some(before) {
+        format!("the cluster is at level {after} already")
+    } else {
+        format!("raised the cluster from level {before} to {after}")
+    };
+    let json = serde_json::json!({ "level": after.0, "previous_level": before });
+    output.page(&Page { json, head: &[], rows: vec![vec![said]] })
+}
+
+/// `cluster set`: prints the facts as they are then.
+pub(super) async fn set_fact(
+    ask: &Ask,
+    (key, value): (&str, &str),
+    output: Output,
+) -> Result<(), Failure> {
+    let (name, value) = (query_escaped(key), query_escaped(value));
+    let facts = ask.post(&format!("/v1/cluster?name={name}&value={value}"), SLACK).await?;
+    output.page(&facts_page(facts))
+}

@@ -1,0 +1,304 @@
+//! Verbs that show what a node sees.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::admin::stats::Stats;
+use crate::cli::admin_client::{Ask, query_escaped};
+use crate::cli::answer::{ABSENT, Field};
+use crate::cli::args::{Look, RingVerb, Watch};
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, Output, Page, in_utc, printable, span};
+use crate::cli::report::{slots_rows, stats_rows};
+use crate::overview::Level;
+use crate::runtime::clock::{Clock, SystemClock};
+use crate::types::units::format_span;
+use crate::types::{Instant, MemberState};
+
+/// How often `--watch` looks.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
+
+/// How long members that left are shown.
+const DEPARTED_SHOWN: Duration = Duration::from_mins(10);
+
+/// `status`: exit 1 if the node is not ready.
+pub(super) async fn status(ask: &Ask, watch: Watch, output: Output) -> Result<(), Failure> {
+    loop {
+        let status: Value = ask.get("/v1/status").await?;
+        let ready = Field(&status).at("ready").is_true();
+        let why = if ready { Vec::new() } else { ask.reasons().await? };
+        let lead = verdict(Field(&status).at("verdict"), output);
+        let page = status_page(status, &why);
+        if !watch.watch {
+            output.page_under(&lead, &page)?;
+            return if ready { Ok(()) } else { Err(Failure::Unhealthy) };
+        }
+        output.redraw(&lead, &page)?;
+        tokio::time::sleep(WATCH_EVERY).await;
+    }
+}
+
+/// The cluster's verdict in three lines.
+fn verdict(verdict: Field<'_>, output: Output) -> String {
+    let line = |name| printable(in_utc(verdict.at(name).text().unwrap_or_default()).as_bytes());
+    if line("said").is_empty() {
+        return String::new();
+    }
+    let level = Level::deserialize(verdict.at("level").0).unwrap_or(Level::Soft);
+    let said = output.painted(level, &line("said"));
+    format!("{said}\n{}\n{}\n\n", line("cost"), line("advice"))
+}
+
+/// The other verbs that look.
+pub(super) async fn look(ask: &Ask, look: &Look, output: Output) -> Result<(), Failure> {
+    let watch = match look {
+        Look::Members { watch }
+        | Look::Ring { watch, verb: _ }
+        | Look::Slots { watch, all: _ }
+        | Look::Peers { watch }
+        | Look::Stats { watch, all: _ } => *watch,
+        Look::Explain { key: _, db: _ } => Watch { watch: false },
+    };
+    let mut last = None;
+    if !watch.watch {
+        return output.page(&page(ask, look, output, &mut last).await?);
+    }
+    loop {
+        output.redraw("", &page(ask, look, output, &mut last).await?)?;
+        tokio::time::sleep(WATCH_EVERY).await;
+    }
+}
+
+/// `cluster show`.
+pub(super) async fn cluster(ask: &Ask, output: Output) -> Result<(), Failure> {
+    output.page(&facts_page(ask.get("/v1/cluster").await?))
+}
+
+/// What the cluster agrees on; spans stand as they are set.
+pub(super) fn facts_page(json: Value) -> Page {
+    let facts = Field(&json);
+    let span = |name| facts.at(name).duration().map_or_else(|| ABSENT.to_owned(), format_span);
+    let rows = [
+        ("name", facts.cell("name")),
+        ("replicas", facts.cell("replicas")),
+        ("virtual_nodes", facts.cell("virtual_nodes")),
+        ("ring_grace", span("ring_grace_seconds")),
+        ("tombstone_grace", span("tombstone_grace_seconds")),
+        ("level", facts.cell("level")),
+    ];
+    let rows = rows.map(|(name, value)| vec![name.to_owned(), value]).to_vec();
+    Page { json, head: &[], rows }
+}
+
+/// What a verb shows. `last` keeps the counters of the look before, for rates.
+async fn page(
+    ask: &Ask,
+    look: &Look,
+    output: Output,
+    last: &mut Option<(Stats, Instant)>,
+) -> Result<Page, Failure> {
+    let in_short = output.format == Format::Table;
+    Ok(match look {
+        Look::Members { .. } => members_page(ask.get("/v1/members").await?),
+        Look::Ring { verb: None, .. } => ring_page(ask.get("/v1/ring").await?),
+        Look::Ring { verb: Some(RingVerb::Locate { key }), .. } => {
+            let path = format!("/v1/ring/locate?key={}", query_escaped(key));
+            located_page(ask.get(&path).await?)
+        }
+        Look::Slots { all, .. } => {
+            let json = ask.get("/v1/slots").await?;
+            if *all || !in_short {
+                slots_page(json)
+            } else {
+                let rows = slots_rows(Field(&json).at("slots"));
+                Page { json, head: &["ROLE", "IN SYNC", "SLOTS", "KEYS"], rows }
+            }
+        }
+        Look::Peers { .. } => peers_page(ask.get("/v1/peers").await?),
+        Look::Stats { all, .. } if *all || !in_short => stats_page(&stats(ask).await?),
+        Look::Stats { .. } => stats_report(ask, last).await?,
+        Look::Explain { key, db } => {
+            let path = format!("/v1/explain?db={}&key={}", db.get(), query_escaped(key));
+            explained_page(ask.get(&path).await?)
+        }
+    })
+}
+
+fn json(of: &impl Serialize) -> Value {
+    serde_json::to_value(of).expect("plain structs can be written as JSON")
+}
+
+/// Returns the fields of a row with these names, as cells.
+fn cells(row: Field<'_>, names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| row.cell(name)).collect()
+}
+
+/// Describes the cluster level of a status, and a pending upgrade.
+pub(super) fn level(level: Field<'_>) -> String {
+    let current = level.cell("current");
+    if !level.at("pending").is_true() {
+        return current;
+    }
+    let pending = format!("{current}, upgrade to {} pending", level.at("supported"));
+    let waiting_for: Vec<String> =
+        level.at("waiting_for").items().map(|it| it.to_string()).collect();
+    if !waiting_for.is_empty() {
+        return format!("{pending}: waits for {}", waiting_for.join(", "));
+    }
+    match level.at("raise_at").text() {
+        Some(_) => {
+            format!("{pending}: at {}, or by `chickadee cluster upgrade`", level.at("raise_at"))
+        }
+        None => pending,
+    }
+}
+
+/// Returns the page of `status`; `why` has the reasons of a node that is not ready.
+pub(super) fn status_page(json: Value, why: &[String]) -> Page {
+    let status = Field(&json);
+    let [node, members, ring, store, addresses] =
+        ["node", "members", "ring", "store", "addresses"].map(|name| status.at(name));
+    let state = match (status.at("fenced").text(), status.at("ready").is_true()) {
+        (Some(_), _) => format!("fenced ({})", status.at("fenced")),
+        (None, true) => "ready".to_owned(),
+        (None, false) if why.is_empty() => "not ready".to_owned(),
+        (None, false) => format!("not ready: {}", why.join("; ")),
+    };
+    let uptime = status.at("uptime_seconds").span();
+    let counts = MemberState::ALL.map(|state| format!("{} {state}", members.at(state.as_str())));
+    let slots = format!(
+        "preferred primary of {}, replica of {}; primary of {} now, {} out of sync, {} short of copies",
+        ring.at("slots_preferred"),
+        ring.at("slots_replica"),
+        ring.at("slots_primary"),
+        ring.at("slots_out_of_sync"),
+        ring.at("slots_under_replicated")
+    );
+    let (used, limit) = (store.at("used_bytes").size(), store.at("limit_bytes").size());
+    let row = |name: &str, value: String| vec![name.to_owned(), value];
+    let rows = vec![
+        row(
+            "node",
+            format!("{} ({}), version {}", node.at("name"), node.at("id"), node.at("version")),
+        ),
+        row("cluster", status.cell("cluster")),
+        row("level", level(status.at("level"))),
+        row("state", format!("{state}, {}, up {uptime}", status.at("phase"))),
+        row("members", counts.join(", ")),
+        row("placement", format!("{} of {} nodes", ring.at("placement_id"), ring.at("nodes"))),
+        row("slots", slots),
+        row("keys", format!("{} and {} tombstones", store.at("keys"), store.at("tombstones"))),
+        row("memory", format!("{used} of {limit}")),
+        row("clients", addresses.cell("client")),
+        row("cluster clients", addresses.cell("cluster")),
+        row("over TLS", cells(addresses, &["client_tls", "cluster_tls"]).join(", ")),
+        row("gossip, peers", cells(addresses, &["gossip", "peer"]).join(", ")),
+        row("admin", addresses.cell("admin")),
+    ];
+    Page { json, head: &[], rows }
+}
+
+/// Returns the page of `members`.
+pub(super) fn members_page(json: Value) -> Page {
+    let now = SystemClock::new().wall();
+    let is_shown = |member: &Field<'_>| {
+        let has_left = member.at("state").text() == Some(MemberState::Left.as_str());
+        !has_left || member.at("since").age(now).is_none_or(|age| age < DEPARTED_SHOWN)
+    };
+    let row = |member: Field<'_>| {
+        let own = if member.at("self").is_true() { " (this node)" } else { "" };
+        let age = member.at("since").age(now);
+        vec![
+            format!("{}{own}", member.at("name")),
+            member.cell("gossip"),
+            member.cell("state"),
+            member.cell("phase"),
+            age.map_or_else(|| ABSENT.to_owned(), |age| span(age.as_secs_f64())),
+            member.at("rtt_seconds").span(),
+            member.cell("zone"),
+            member.cell("client"),
+            member.cell("version"),
+        ]
+    };
+    let rows = Field(&json).items().filter(is_shown).map(row).collect();
+    let head = &["NODE", "GOSSIP", "STATE", "PHASE", "SINCE", "RTT", "ZONE", "CLIENTS", "VERSION"];
+    Page { json, head, rows }
+}
+
+fn ring_page(json: Value) -> Page {
+    let row = |node| cells(node, &["name", "zone", "weight", "slots_preferred", "slots_replica"]);
+    let rows = Field(&json).at("nodes").items().map(row).collect();
+    Page { json, head: &["NODE", "ZONE", "WEIGHT", "PREFERRED OF", "REPLICA OF"], rows }
+}
+
+fn located_page(json: Value) -> Page {
+    let located = Field(&json);
+    let row = |replica| {
+        let rest = cells(replica, &["name", "role", "state", "preferred", "in_sync"]);
+        [vec![located.cell("slot")], rest].concat()
+    };
+    let rows = located.at("replicas").items().map(row).collect();
+    Page { json, head: &["SLOT", "NODE", "ROLE", "STATE", "PREFERRED", "IN SYNC"], rows }
+}
+
+fn slots_page(json: Value) -> Page {
+    let row = |slot| cells(slot, &["slot", "role", "preferred", "in_sync", "keys", "digest"]);
+    let rows = Field(&json).at("slots").items().map(row).collect();
+    Page { json, head: &["SLOT", "ROLE", "PREFERRED", "IN SYNC", "KEYS", "DIGEST"], rows }
+}
+
+fn peers_page(json: Value) -> Page {
+    let row = |peer: Field<'_>| {
+        vec![
+            peer.cell("name"),
+            peer.cell("address"),
+            peer.cell("state"),
+            peer.cell("connected"),
+            peer.at("rtt_seconds").span(),
+            peer.at("queue_bytes").size(),
+            peer.cell("last_error"),
+        ]
+    };
+    let rows = Field(&json).items().map(row).collect();
+    let head = &["PEER", "ADDRESS", "STATE", "CONNECTED", "RTT", "QUEUE", "LAST ERROR"];
+    Page { json, head, rows }
+}
+
+async fn stats(ask: &Ask) -> Result<Stats, Failure> {
+    ask.get("/v1/stats").await.map(Stats::with_aliases)
+}
+
+/// Rates need two looks: the first of a watch takes a second longer.
+async fn stats_report(ask: &Ask, last: &mut Option<(Stats, Instant)>) -> Result<Page, Failure> {
+    let clock = SystemClock::new();
+    let (before, since) = if let Some(known) = last.take() {
+        known
+    } else {
+        let first = (stats(ask).await?, clock.now());
+        tokio::time::sleep(WATCH_EVERY).await;
+        first
+    };
+    let (stats, now) = (stats(ask).await?, clock.now());
+    let rows = stats_rows(&before, &stats, now.saturating_since(since));
+    let page = Page { json: json(&stats), head: &["", "TOTAL", "A SECOND"], rows };
+    *last = Some((stats, now));
+    Ok(page)
+}
+
+fn stats_page(stats: &Stats) -> Page {
+    let rows = stats.0.iter().map(|(name, value)| vec![name.clone(), value.to_string()]).collect();
+    Page { json: json(stats), head: &[], rows }
+}
+
+fn explained_page(json: Value) -> Page {
+    let explained = Field(&json);
+    let row = |copy: Field<'_>| {
+        let present = if copy.at("error").text().is_some() { "error" } else { "present" };
+        let rest = cells(copy, &["name", present, "version", "expires_at", "bytes"]);
+        [vec![explained.cell("slot")], rest].concat()
+    };
+    let rows = explained.at("copies").items().map(row).collect();
+    Page { json, head: &["SLOT", "NODE", "PRESENT", "VERSION", "EXPIRES", "BYTES"], rows }
+}

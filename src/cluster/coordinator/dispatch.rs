@@ -1,0 +1,68 @@
+//! Starts a client's command in the way that its row of the command table names.
+
+use crate::cluster::primary::eviction::args_len;
+use crate::cluster::transient_memory::CROWDED;
+use crate::cluster::{Cache, CommandCall, Started};
+use crate::command::table::spec::Group;
+use crate::command::{Runs, blocking};
+use crate::limits::READ_AHEAD_MAX;
+use crate::peer::Directory;
+use crate::resp::errors;
+use crate::store::{Access, KeyPlace};
+use crate::types::{Db, Slot};
+
+impl Cache {
+    /// Starts a command on keys. Its reply is appended to `out`, or given by the future.
+    pub fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> Started {
+        if let Err(error) = call.row.check_level(|| self.shared.level()) {
+            return call.refuse(&error, out);
+        }
+        if !self.shared.workspace.has_room(args_len(call.args)) {
+            return call.refuse(&errors::try_again(CROWDED), out);
+        }
+        if let Some(bundles) = call.bundles.filter(|_| call.row.runs != Runs::Slot) {
+            // Its parts must not arrive before the commands that came before it.
+            self.send_open(bundles);
+        }
+        if let Some(kind) = blocking::awaited(call.row) {
+            return self.start_waiting(call, kind, out);
+        }
+        match call.row.runs {
+            Runs::Slot => self.start_on_slot(call, out),
+            Runs::FanOut(merge) => self.start_fan_out(call, merge, out),
+            Runs::Keyspace => self.start_wide(call, out),
+            Runs::Nodes if call.row.group == Group::Scripting => {
+                self.start_about_scripts(call, out)
+            }
+            Runs::Nodes => self.start_at_all(call, out),
+            Runs::Script => self.start_script(call, Self::start, out),
+            Runs::Connection | Runs::Node | Runs::Transaction => {
+                call.refuse("ERR BUG: command does not run on keys", out)
+            }
+        }
+    }
+
+    /// Prepares for commands that are about to start, and tells where their first keys have their
+    /// entries; see [`Store::warm`].
+    ///
+    /// [`Store::warm`]: crate::store::Store::warm
+    pub fn warm<'k>(
+        &self,
+        (db, access): (Db, Access),
+        names: impl Iterator<Item = Option<&'k [u8]>>,
+        places: &mut Vec<Option<KeyPlace>>,
+    ) {
+        let store = &self.shared.store;
+        places.extend(names.map(|name| name.map(|name| store.place(db, name))));
+        // What others will be asked for is not read here.
+        let (mut own, mut count) = ([(Slot::from_hash(0), 0); READ_AHEAD_MAX], 0);
+        for place in places.iter().flatten().take(READ_AHEAD_MAX) {
+            // Without a branch: the processor cannot guess whose a slot is.
+            own[count] = place.spot();
+            count += usize::from(self.shared.hints.is_own(place.slot()));
+        }
+        if count > 0 {
+            store.warm(own[..count].iter().copied(), access);
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Commands over many slots, split by slot and merged again.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::{Join, Ready, join, ready};
+use futures_util::stream::FuturesUnordered;
+
+use crate::cluster::primary::eviction::args_len;
+use crate::cluster::replication::quorum::{Awaited, acknowledgements};
+use crate::cluster::transaction::Program;
+use crate::cluster::{Cache, CommandCall, Started};
+use crate::command::table::parse::keys;
+use crate::command::{Merge, Row, ledger_age};
+use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
+use crate::runtime::tasks::BoxFuture;
+use crate::types::Instant;
+
+use super::call::run_of;
+use super::merge::Merged;
+use super::ordering::Turn;
+use super::outcome::not_sent;
+use super::split::{Copied, Parts};
+
+/// A command whose first parts were started.
+struct FanOut {
+    /// The other parts, and their places among the commands of the connection.
+    parts: Parts,
+    turns: Vec<Turn>,
+    merged: Merged,
+    /// Parts that run elsewhere: where their values belong, and their replies.
+    under_way: FuturesUnordered<Join<Ready<Vec<usize>>, BoxFuture<'static, Bytes>>>,
+    /// Parts that were written here.
+    written: Vec<Awaited>,
+    /// The row of the parts.
+    row: &'static Row,
+    /// When a read began that must not see half of a transaction.
+    began: Option<Instant>,
+}
+
+impl Cache {
+    /// Splits a command by slot. At most [`FAN_OUT_MAX`] parts are under way at a time, and after
+    /// [`FAN_OUT_STEP`] keys others have their turn on this thread. Each part has its place among
+    /// the commands of the connection before this returns.
+    pub(in crate::cluster) fn start_fan_out(
+        &self,
+        call: &CommandCall<'_>,
+        merge: Merge,
+        out: &mut Vec<u8>,
+    ) -> Started {
+        let mut parts = Parts::of(call.row, call.args);
+        let total = keys(call.row, call.args).count();
+        let mut merged = Merged::new(merge, total, call.proto, call.room);
+        let (under_way, mut written) = (FuturesUnordered::new(), Vec::new());
+        let aged =
+            ledger_age::row_for(call.row).filter(|_| total > 1 && self.shared.has_transactions());
+        let (row, began) = (aged.unwrap_or(call.row), aged.map(|_| self.shared.clock.now()));
+        if aged.is_some() {
+            merged.expect_ages();
+        }
+        let arg = |at| call.args.get(at).copied().unwrap_or_default();
+        while under_way.len() < FAN_OUT_MAX
+            && parts.given() < FAN_OUT_STEP
+            && !is_in_vain(call.row, &merged)
+            && let Some(part) = parts.next(arg)
+        {
+            if part.places.len() == total {
+                return self.start_run(call, run_of(call, part.slot), out);
+            }
+            let call =
+                CommandCall { row, args: &part.args, room: merged.room(), bundles: None, ..*call };
+            let mut reply = Vec::new();
+            match self.start_run(&call, run_of(&call, part.slot), &mut reply) {
+                Started::Done => merged.add(&part.places, reply.into()),
+                Started::Written(awaited) => {
+                    merged.add(&part.places, reply.into());
+                    written.push(awaited);
+                }
+                Started::Waiting(reply) => under_way.push(join(ready(part.places), reply)),
+                Started::Gathered(_) => merged.add(&part.places, not_sent(call.proto)),
+            }
+        }
+        let slots = parts.slots().filter(|_| !is_in_vain(call.row, &merged));
+        let turns: Vec<Turn> = slots.map(|slot| call.turns.join(slot, None)).collect();
+        if under_way.is_empty()
+            && written.is_empty()
+            && turns.is_empty()
+            && !self.is_torn(began, &merged)
+        {
+            merged.encode(out);
+            return Started::Done;
+        }
+        self.end_fan_out(call, FanOut { parts, turns, merged, under_way, written, row, began })
+    }
+
+    /// Returns whether the parts of a read may have seen half of a transaction.
+    fn is_torn(&self, began: Option<Instant>, merged: &Merged) -> bool {
+        began
+            .zip(merged.ledger_age())
+            .is_some_and(|(began, age)| self.shared.may_be_torn(began, age))
+    }
+
+    /// Starts the other parts as the first ones end, and waits for all.
+    fn end_fan_out(&self, call: &CommandCall<'_>, fan_out: FanOut) -> Started {
+        let FanOut { mut parts, turns, mut merged, mut under_way, written, row, began } = fan_out;
+        let (cache, CommandCall { row: whole, db, proto, port, room, .. }) = (self.clone(), *call);
+        let later = (!turns.is_empty() || began.is_some()).then(|| Copied::of(call.args));
+        let connection = Arc::clone(call.turns);
+        // Until the parts are started that the arguments belong to.
+        let mut held =
+            later.as_ref().and_then(|_| self.shared.workspace.charge(args_len(call.args)));
+        Started::Waiting(Box::pin(async move {
+            let (mut turns, mut looked_at) = (turns.into_iter(), 0);
+            while !is_in_vain(row, &merged) {
+                if under_way.len() < FAN_OUT_MAX
+                    && let Some((turn, args)) = turns.next().zip(later.as_ref())
+                    && let Some(part) = parts.next(|at| args.get(at))
+                {
+                    if let Some(held) = &mut held {
+                        held.give_back(part.args.iter().map(|arg| arg.len()).sum());
+                    }
+                    let (args, room, now) = (&*part.args, merged.room(), cache.shared.clock.wall());
+                    let turns = &Arc::default();
+                    let alone = CommandCall::alone(row, args, turns, now);
+                    let call = CommandCall { db, proto, port, room, ..alone };
+                    let reply = cache.run_in_turn(&call, part.slot, turn);
+                    under_way.push(join(ready(part.places), reply));
+                } else if let Some((places, reply)) = under_way.next().await {
+                    merged.add(&places, reply);
+                    looked_at += places.len();
+                    if looked_at >= FAN_OUT_STEP {
+                        looked_at = 0;
+                        tokio::task::yield_now().await;
+                    }
+                } else {
+                    break;
+                }
+            }
+            if let Some(args) = later.filter(|_| cache.is_torn(began, &merged)) {
+                drop((merged, held));
+                let program = Program { row: whole, db, args: args.into_args(), proto, room };
+                return cache.run_transaction(program, &connection).await;
+            }
+            acknowledgements(&written).await;
+            let unknown = written.iter().filter_map(|write| cache.unknown_outcome(write, proto));
+            unknown.for_each(|text| merged.add(&[], text));
+            let mut out = Vec::new();
+            merged.encode(&mut out);
+            out.into()
+        }))
+    }
+}
+
+/// Whether the other parts need not run: they change nothing, and their replies are not wanted.
+const fn is_in_vain(row: &Row, merged: &Merged) -> bool {
+    merged.has_failed() && !row.is_write()
+}

@@ -1,0 +1,169 @@
+//! The replies to the parts of a command, put together.
+//!
+//! Values are never decoded: each stays the piece of its part's reply that it came in, and is
+//! copied once, into the reply for the client.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::command::{Merge, ledger_age};
+use crate::limits::REPLY_ROOM_MIN;
+use crate::resp::{Encoder, Proto, Reply, elements, errors};
+
+use super::call::error_reply;
+
+/// The error for a part's reply that has not the shape of its command's.
+const NOT_UNDERSTOOD: &str = "ERR BUG: a part's reply was not understood";
+
+/// What the parts have answered so far.
+pub(in crate::cluster) struct Merged {
+    proto: Proto,
+    answer: Answer,
+    /// Bytes that the parts may still answer.
+    room: usize,
+    /// Whether the replies begin with the age of their slot's ledger.
+    has_ages: bool,
+    /// The lowest of those ages, in milliseconds.
+    ledger_age: Option<u64>,
+}
+
+enum Answer {
+    Sum(i64),
+    Values(Vec<Bytes>),
+    Ok,
+    Failed(Bytes),
+}
+
+impl Merged {
+    /// For a command about `total` keys, whose reply may have `room` bytes.
+    pub(in crate::cluster) fn new(merge: Merge, total: usize, proto: Proto, room: usize) -> Self {
+        let answer = match merge {
+            Merge::Sum => Answer::Sum(0),
+            Merge::Array => Answer::Values(vec![Bytes::new(); total]),
+            Merge::Ok => Answer::Ok,
+        };
+        Self { proto, answer, room: room.max(REPLY_ROOM_MIN), has_ages: false, ledger_age: None }
+    }
+
+    /// Expects replies of the rows in `command::aged`.
+    pub(in crate::cluster) const fn expect_ages(&mut self) {
+        self.has_ages = true;
+    }
+
+    /// Returns the age of the youngest ledger among the slots of the parts.
+    pub(in crate::cluster) fn ledger_age(&self) -> Option<Duration> {
+        self.ledger_age.filter(|_| !self.has_failed()).map(Duration::from_millis)
+    }
+
+    /// Bytes that the parts may still answer.
+    pub(in crate::cluster) const fn room(&self) -> usize {
+        self.room
+    }
+
+    /// Whether the reply is an error, whatever else is answered.
+    pub(in crate::cluster) const fn has_failed(&self) -> bool {
+        matches!(self.answer, Answer::Failed(_))
+    }
+
+    /// Adds the reply of a part whose values have these places.
+    pub(in crate::cluster) fn add(&mut self, places: &[usize], reply: Bytes) {
+        if self.has_failed() {
+            return;
+        }
+        let (age, reply) =
+            if self.has_ages { ledger_age::split_reply(reply) } else { (None, reply) };
+        self.ledger_age = self.ledger_age.into_iter().chain(age).min();
+        if reply.starts_with(b"-") {
+            self.answer = Answer::Failed(reply);
+        } else if let Err(text) = self.merge(places, &reply) {
+            self.answer = Answer::Failed(error_reply(self.proto, text));
+        }
+    }
+
+    /// Adds a reply that is no error; or gives the error that the client gets instead.
+    fn merge(&mut self, places: &[usize], reply: &Bytes) -> Result<(), &'static str> {
+        match &mut self.answer {
+            Answer::Sum(sum) => match Reply::decode(reply) {
+                Ok(Some((Reply::Integer(count), _))) => *sum = sum.saturating_add(count),
+                _ => return Err(NOT_UNDERSTOOD),
+            },
+            Answer::Values(values) => {
+                let left = self.room.checked_sub(reply.len()).ok_or(errors::REPLY_TOO_LONG)?;
+                let found = elements(reply).filter(|found| found.len() == places.len());
+                for (place, value) in places.iter().zip(found.ok_or(NOT_UNDERSTOOD)?) {
+                    values[*place] = value;
+                }
+                self.room = left;
+            }
+            Answer::Ok | Answer::Failed(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Appends the reply for the client.
+    pub(in crate::cluster) fn encode(self, out: &mut Vec<u8>) {
+        let mut reply = Encoder::new(out, self.proto);
+        match self.answer {
+            Answer::Failed(error) => reply.encoded(&error),
+            Answer::Sum(sum) => reply.integer(sum),
+            Answer::Ok => reply.ok(),
+            Answer::Values(values) => {
+                reply.reserve(values.iter().map(Bytes::len).sum());
+                reply.array(values.len());
+                // By value: a part's reply is freed with the last of its values.
+                for value in values {
+                    reply.encoded(&value);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn merged(merge: Merge, total: usize) -> Merged {
+        Merged::new(merge, total, Proto::Resp2, 10_000)
+    }
+
+    fn encoded(merged: Merged) -> String {
+        let mut out = Vec::new();
+        merged.encode(&mut out);
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn values_come_in_the_places_of_their_keys() {
+        let mut values = merged(Merge::Array, 4);
+        values.add(&[3, 0], Bytes::from_static(b"*2\r\n$1\r\na\r\n$-1\r\n"));
+        assert_eq!(values.room(), 10_000 - 16);
+        values.add(&[1, 2], Bytes::from_static(b"*2\r\n$2\r\n\r\n\r\n$1\r\nb\r\n"));
+        let reply = "*4\r\n$-1\r\n$2\r\n\r\n\r\n$1\r\nb\r\n$1\r\na\r\n";
+        assert_eq!(encoded(values), reply);
+    }
+
+    #[test]
+    fn parts_that_are_too_much_together_are_an_error() {
+        let mut values = merged(Merge::Array, 3);
+        for place in 0..3 {
+            let reply = format!("*1\r\n$4000\r\n{}\r\n", "v".repeat(4_000));
+            values.add(&[place], reply.into());
+        }
+        assert_eq!(encoded(values), format!("-{}\r\n", errors::REPLY_TOO_LONG));
+    }
+
+    #[test]
+    fn one_failure_is_the_answer() {
+        let mut sum = merged(Merge::Sum, 2);
+        sum.add(&[0], Bytes::from_static(b":2\r\n"));
+        sum.add(&[1], Bytes::from_static(b"-TRYAGAIN later\r\n"));
+        sum.add(&[1], Bytes::from_static(b":2\r\n"));
+        assert!(sum.has_failed());
+        assert_eq!(encoded(sum), "-TRYAGAIN later\r\n");
+        let mut values = merged(Merge::Array, 2);
+        values.add(&[0, 1], Bytes::from_static(b"*1\r\n$1\r\na\r\n"));
+        assert!(encoded(values).starts_with("-ERR BUG"), "a value is missing");
+    }
+}

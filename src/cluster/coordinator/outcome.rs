@@ -1,0 +1,61 @@
+//! What a client is told of a write once it was waited for.
+
+use bytes::Bytes;
+
+use crate::cluster::replication::quorum::{Awaited, Verdict, acknowledgements};
+use crate::cluster::{Cache, Started};
+use crate::config::AcksShortfall;
+use crate::resp::{Proto, errors};
+
+use super::call::error_reply;
+
+impl Cache {
+    /// Waits for a write's acknowledgements; or says why its outcome is not known.
+    pub(in crate::cluster) async fn verdict(&self, awaited: Awaited) -> Result<(), &'static str> {
+        acknowledgements(std::slice::from_ref(&awaited)).await;
+        self.outcome_of(&awaited)
+    }
+
+    /// Whether a write has its acknowledgements, after it was waited for; or why its outcome is not
+    /// known.
+    pub(in crate::cluster) fn outcome_of(&self, awaited: &Awaited) -> Result<(), &'static str> {
+        match awaited.verdict() {
+            Some(Verdict::Enough) => Ok(()),
+            Some(Verdict::Short) => {
+                self.shared.metrics.cluster.shortfalls.increment(1);
+                match self.shared.options.acks_shortfall {
+                    AcksShortfall::Accept => Ok(()),
+                    AcksShortfall::Error => Err("too few copies acknowledged the write"),
+                }
+            }
+            Some(Verdict::Deposed) => Err("another node took over while the write was under way"),
+            None => Err("the copies did not acknowledge the write in time"),
+        }
+    }
+
+    /// What takes the place of a write's reply if its outcome is not known. To be asked once
+    /// [`acknowledgements`] were waited for.
+    pub fn unknown_outcome(&self, awaited: &Awaited, proto: Proto) -> Option<Bytes> {
+        let why = self.outcome_of(awaited).err()?;
+        self.shared.metrics.cluster.outcome_unknown.increment(1);
+        Some(error_reply(proto, &errors::outcome_unknown(why)))
+    }
+
+    /// The reply of a command that was started with `out`, once it counts.
+    pub async fn finish(&self, started: Started, out: Vec<u8>, proto: Proto) -> Bytes {
+        match started {
+            Started::Done => out.into(),
+            Started::Written(awaited) => {
+                acknowledgements(std::slice::from_ref(&awaited)).await;
+                self.unknown_outcome(&awaited, proto).unwrap_or_else(|| out.into())
+            }
+            Started::Waiting(reply) => reply.await,
+            Started::Gathered(_) => not_sent(proto),
+        }
+    }
+}
+
+/// The reply to a command that was gathered for somebody who does not send what is gathered.
+pub(in crate::cluster) fn not_sent(proto: Proto) -> Bytes {
+    error_reply(proto, "ERR BUG: the command was not sent")
+}

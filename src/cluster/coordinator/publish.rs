@@ -1,0 +1,164 @@
+//! Commands about channels: every node is told a message, or asked who listens.
+//!
+//! Messages of one connection arrive in their order: each is started when the one before it was
+//! answered. A message is sent once. A node that does not get it has lost it for its clients, as in
+//! Redis when a replica is cut off.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::primary::eviction::args_len;
+use crate::cluster::state::transfer_time;
+use crate::cluster::{Cache, CommandCall, Port, Shared, Started};
+use crate::command::ChannelCommand;
+use crate::limits::CHANNEL_NAMES_BYTES;
+use crate::peer::Call;
+use crate::peer::wire::message::{Request, Response};
+use crate::peer::wire::raw::{Args, Raw};
+use crate::pubsub::{Answers, Channels};
+use crate::resp::{Encoder, errors};
+use crate::types::NodeId;
+use crate::types::channel::ChannelKind;
+
+use super::call::error_reply;
+
+impl Cache {
+    /// Starts a command that runs at all nodes.
+    pub(in crate::cluster) fn start_at_all(
+        &self,
+        call: &CommandCall<'_>,
+        out: &mut Vec<u8>,
+    ) -> Started {
+        let (shared, proto) = (&self.shared, call.proto);
+        let mut reply = Encoder::within(out, proto, call.room);
+        let command = match ChannelCommand::parse(call.row, call.args) {
+            Ok(command) => command,
+            Err(error) => {
+                error.encode(&mut reply);
+                return Started::Done;
+            }
+        };
+        let own = shared.answer_here(&command);
+        // Redis tells of one node's clients; so does the cluster port, whose clients ask all nodes.
+        let is_told = matches!(command, ChannelCommand::Publish { .. });
+        let calls =
+            if is_told || call.port == Port::Client { self.ask_all(&command) } else { Vec::new() };
+        if calls.is_empty() {
+            own.write(&command, &mut reply);
+            return Started::Done;
+        }
+        let (cache, row, room) = (self.clone(), call.row, call.room);
+        // The request takes it until it was answered.
+        let on_its_way = shared.workspace.charge(args_len(call.args));
+        let args: Vec<Bytes> = match command {
+            // Only who heard it is still to be told.
+            ChannelCommand::Publish { .. } => vec![Bytes::new(); 3],
+            _ => call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
+        };
+        Started::Waiting(Box::pin(async move {
+            let all = cache.gather(own, calls).await;
+            drop(on_its_way);
+            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+            let mut out = Vec::new();
+            let mut reply = Encoder::within(&mut out, proto, room);
+            match ChannelCommand::parse(row, &args) {
+                Ok(command) => all.write(&command, &mut reply),
+                Err(error) => error.encode(&mut reply),
+            }
+            if reply.take_back() { error_reply(proto, errors::REPLY_TOO_LONG) } else { out.into() }
+        }))
+    }
+
+    /// Sends a command to all other nodes. Gives the calls whose answers are worth waiting for.
+    fn ask_all(&self, command: &ChannelCommand<'_, '_>) -> Vec<(NodeId, Call)> {
+        let (shared, view) = (&self.shared, self.view());
+        if view.is_alone() {
+            return Vec::new();
+        }
+        let request = request(command).encode();
+        let patience = shared.options.call_timeout + transfer_time(request.len());
+        let calls = self.call_each(view.peers(), &request, patience);
+        calls.into_iter().filter(|(node, _)| shared.is_answering(&view, *node)).collect()
+    }
+
+    async fn gather(&self, mut all: Answers, calls: Vec<(NodeId, Call)>) -> Answers {
+        let shared = &self.shared;
+        for (node, call) in calls {
+            let answer = call.await;
+            shared.note_answer(node, &answer);
+            match answer.as_deref().map(Response::decode) {
+                Ok(Some(Response::Listeners(counts))) => {
+                    for (sum, count) in all.counts.iter_mut().zip(counts) {
+                        *sum = sum.saturating_add(count);
+                    }
+                }
+                Ok(Some(Response::Names(names))) => {
+                    all.names.extend(names.iter().copied().map(Bytes::copy_from_slice));
+                }
+                _ => shared.metrics.cluster.channels_unanswered.increment(1),
+            }
+        }
+        all
+    }
+}
+
+impl Shared {
+    /// Who listens at this node.
+    pub fn channels(&self) -> &Arc<Channels> {
+        &self.channels
+    }
+
+    /// Does at this node what a command asks of every node.
+    fn answer_here(&self, command: &ChannelCommand<'_, '_>) -> Answers {
+        let answers = self.channels.answer(command);
+        if let (ChannelCommand::Publish { .. }, [heard]) = (command, &*answers.counts) {
+            self.metrics.cluster.messages_delivered.increment(*heard);
+        }
+        answers
+    }
+
+    /// Answers another node's request about channels.
+    pub(in crate::cluster) fn serve_channels(&self, request: &Request<'_>) -> Bytes {
+        let command = &match request {
+            Request::Publish { kind, channel, message } => {
+                let (channel, message) = (channel.0, message.0);
+                ChannelCommand::Publish { kind: *kind, channel, message }
+            }
+            Request::ChannelNames { kind, pattern } => {
+                ChannelCommand::Names { kind: *kind, pattern: pattern.map(|it| it.0) }
+            }
+            Request::Listeners { kind, names } => ChannelCommand::Listeners { kind: *kind, names },
+            _ => return Response::Unsupported.encode(),
+        };
+        if !command.is_bounded() {
+            return Response::Unsupported.encode();
+        }
+        let Answers { counts, names } = self.answer_here(command);
+        if matches!(command, ChannelCommand::Publish { .. } | ChannelCommand::Listeners { .. }) {
+            return Response::Listeners(counts).encode();
+        }
+        if names.iter().map(Bytes::len).sum::<usize>() > CHANNEL_NAMES_BYTES {
+            return Response::Crowded.encode();
+        }
+        Response::Names(Args::Own(names.iter().map(|name| &**name).collect())).encode()
+    }
+}
+
+/// What other nodes are asked.
+fn request<'a>(command: &ChannelCommand<'_, 'a>) -> Request<'a> {
+    match *command {
+        ChannelCommand::Publish { kind, channel, message } => {
+            Request::Publish { kind, channel: Raw(channel), message: Raw(message) }
+        }
+        ChannelCommand::Names { kind, pattern } => {
+            Request::ChannelNames { kind, pattern: pattern.map(Raw) }
+        }
+        ChannelCommand::Listeners { kind, names } => {
+            Request::Listeners { kind, names: Args::Own(names.iter().copied().collect()) }
+        }
+        ChannelCommand::PatternCount => {
+            Request::ChannelNames { kind: ChannelKind::Pattern, pattern: None }
+        }
+    }
+}

@@ -1,0 +1,517 @@
+//! A command on its way: sent to the node that is believed to be the slot's primary, and again to
+//! others until one has answered it, or its time is over.
+
+use std::mem;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::primary::eviction::args_len;
+use crate::cluster::primary::execute::{Executed, Operation};
+use crate::cluster::state::transfer_time;
+use crate::cluster::transient_memory::{CROWDED, PATIENT, Room};
+use crate::cluster::view::Standing;
+use crate::cluster::{Cache, Started};
+use crate::command::Row;
+use crate::command::table::parse::is_repeatable;
+use crate::config::Acks;
+use crate::limits::FAILOVER_PATIENCE;
+use crate::peer::wire::message::{PrimaryHint, Request, Response, Run};
+use crate::peer::wire::raw::Raw;
+use crate::peer::{Answer, Call, CallError};
+use crate::resp::{Proto, errors};
+use crate::types::{Instant, NodeId, Slot};
+
+use super::call::{error_reply, proto_of};
+use super::ordering::{Effect, End, May, Turn};
+use super::route::Target;
+
+/// The first pause before a command is tried again, and the longest.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
+
+/// Why a command ends that must not run behind a later command of its connection.
+const OVERTAKEN: &str =
+    "the connection to the node was lost, and a later command may have run there";
+
+/// A command on its way to another node, or waiting until its slot has a primary.
+pub(in crate::cluster) struct Pursuit {
+    cache: Cache,
+    row: &'static Row,
+    /// Of writes that were sent and not answered, only one that overwrites may be sent again.
+    effect: Effect,
+    /// Whether a write was sent and not answered. Then it may have been executed, whatever later
+    /// tries come to.
+    perhaps_executed: bool,
+    /// Whether a node, or the way to it, had no room for the command.
+    is_crowded: bool,
+    /// Whether it is a script that takes longer than a call does.
+    is_long: bool,
+    slot: Slot,
+    proto: Proto,
+    pub(in crate::cluster) request: Bytes,
+    /// Memory for the request, or for the value that it builds elsewhere: others wait for it.
+    room: Option<Room>,
+    /// Its place among the commands of its connection.
+    turn: Turn,
+    /// How long the data that is sent for it takes to arrive, and how long all of it may take.
+    pub(in crate::cluster) transfer: Duration,
+    patience: Duration,
+    deadline: Instant,
+    pause: Duration,
+}
+
+/// What one try came to.
+pub(in crate::cluster) enum Tried {
+    Reply(Bytes),
+    /// Not executed there; perhaps with the node that is the primary instead.
+    Elsewhere(Option<PrimaryHint>),
+    /// Not executed there: other commands have the memory that it takes.
+    Crowded,
+    /// Not executed there yet: a script that takes longer than a call does.
+    Long,
+    /// It waits there for a lock. Its response is to be collected with this ticket.
+    Parked(u64),
+    Failed(CallError),
+}
+
+impl Tried {
+    /// What a try came to that brought no reply: another response, none that is known, or an error.
+    pub(in crate::cluster) fn without_reply(
+        answer: Result<Option<Response<'_>>, CallError>,
+    ) -> Self {
+        match answer {
+            Ok(Some(Response::NotPrimary(hint))) => Self::Elsewhere(hint),
+            Ok(Some(Response::Crowded)) | Err(CallError::Busy) => Self::Crowded,
+            Ok(Some(Response::Long)) => Self::Long,
+            Ok(Some(Response::Parked(ticket))) => Self::Parked(ticket),
+            Ok(_) => Self::Failed(CallError::not_understood()),
+            Err(error) => Self::Failed(error),
+        }
+    }
+}
+
+impl Cache {
+    /// The pursuit that sees an operation through. `take_turn` is told the size of its request.
+    pub(in crate::cluster) fn pursuit(
+        &self,
+        row: &'static Row,
+        run: Run<'_>,
+        take_turn: impl FnOnce(usize) -> Turn,
+    ) -> Pursuit {
+        let (slot, proto) = (run.slot, proto_of(&run));
+        let repeatable = is_repeatable(row, &run.args) || Rule::RepeatOnlyHarmless.is_broken();
+        let effect = match (row.is_write(), repeatable) {
+            (false, _) => Effect::Reads,
+            (true, true) => Effect::Overwrites,
+            (true, false) => Effect::Changes,
+        };
+        let stored = if repeatable { 0 } else { self.shared.edited_len(row, &run) };
+        let room = self.shared.workspace.charge(args_len(&run.args));
+        let request = Request::Run(run).encode();
+        let bytes = request.len() + stored;
+        let patience = self.shared.patience(bytes);
+        Pursuit {
+            cache: self.clone(),
+            row,
+            effect,
+            perhaps_executed: false,
+            is_crowded: false,
+            is_long: false,
+            slot,
+            proto,
+            turn: take_turn(request.len()),
+            request,
+            room,
+            transfer: transfer_time(bytes),
+            patience,
+            deadline: self.shared.clock.now() + patience,
+            pause: PAUSES.0,
+        }
+    }
+
+    /// Whether a node answers a ping. A write that asks for a failover may take a second, and
+    /// cannot be called back. So it is sent only to a node that is there: the primary may be well,
+    /// and silent because it waits for this very node.
+    pub(in crate::cluster) async fn answers_ping(&self, node: NodeId) -> bool {
+        let answers = self.answers_of(node);
+        let answer = self.call(node, &Request::Present.encode(), false, Duration::ZERO).await;
+        self.note_call(node, answers, &answer);
+        answer.is_ok()
+    }
+
+    /// Notes whether a node answered. `answers` is how many it had given when it was asked.
+    pub(in crate::cluster) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
+        // A node that answers others waits for copies of this write: another node is gone.
+        if answer.is_ok() || self.answers_of(node) == answers {
+            self.shared.note_answer(node, answer);
+        }
+    }
+}
+
+impl Pursuit {
+    /// Waits for the first answer, with which most commands end. What else may follow takes much
+    /// more memory.
+    pub(in crate::cluster) async fn run(
+        mut self,
+        target: Target,
+        answers: u64,
+        call: Call,
+    ) -> Bytes {
+        let answer = call.await;
+        match self.read_answer(target, answers, answer) {
+            Tried::Reply(reply) => self.served(reply),
+            tried => Box::pin(self.go_on(Some((target, tried)))).await,
+        }
+    }
+
+    /// Tries until the command ends. `last` is where it was tried before, and what that came to.
+    pub(in crate::cluster) async fn go_on(mut self, mut last: Option<(Target, Tried)>) -> Bytes {
+        let (mut has_turn, mut needs_primary) = (false, false);
+        loop {
+            if let Some((asked, Tried::Parked(ticket))) = last {
+                last = Some((asked, self.collect(asked, ticket).await));
+            }
+            let was_sent = last.is_some();
+            let failed_at = match &last {
+                Some((asked, Tried::Failed(_))) => asked.node,
+                _ => None,
+            };
+            let next = match last.map(|(asked, tried)| self.handle_tried(asked, tried)) {
+                Some(ControlFlow::Break(reply)) => return reply,
+                Some(ControlFlow::Continue(elsewhere)) => elsewhere,
+                None => None,
+            };
+            if !has_turn {
+                match self.turn.come(self.effect, self.perhaps_executed).await {
+                    May::Go { served_before: true } if !was_sent => {
+                        self.deadline = self.cache.shared.clock.now() + self.patience;
+                    }
+                    May::Go { .. } => {}
+                    May::Overtaken => return self.fail(OVERTAKEN),
+                }
+                (has_turn, needs_primary) = (true, self.needs_primary());
+            }
+            if let Some(node) = failed_at
+                && !self.row.is_write()
+                && !needs_primary
+                && let Some(reply) = self.try_replicas(node).await
+            {
+                return self.served(reply);
+            }
+            if was_sent {
+                self.cache.shared.metrics.cluster.proxied_retried.increment(1);
+                if next.is_none() {
+                    self.wait().await;
+                }
+            }
+            if self.is_over() {
+                return self.give_up();
+            }
+            let mut asked = next.unwrap_or_else(|| self.cache.route(self.slot));
+            asked.failover &= !needs_primary;
+            if asked.node == Some(self.cache.shared.options.me) {
+                // The command must not be in its own way.
+                self.room = None;
+            }
+            last = Some((asked, self.try_at(asked).await));
+        }
+    }
+
+    /// Waits for the response of a command that waits for a lock at another node.
+    async fn collect(&mut self, asked: Target, ticket: u64) -> Tried {
+        let Some(node) = asked.node else { return Tried::Elsewhere(None) };
+        let (since, answers) = (self.cache.shared.clock.now(), self.cache.answers_of(node));
+        let answer = self.cache.collect(node, ticket).await;
+        self.note_lock_wait(since);
+        self.read_answer(asked, answers, answer)
+    }
+
+    /// Notes a wait for a lock, which does not count against the command's timeout.
+    fn note_lock_wait(&mut self, since: Instant) {
+        let waited = self.cache.shared.clock.now().saturating_since(since);
+        self.deadline += waited;
+        if let Some(Request::Run(run)) = Request::decode(&self.request) {
+            self.turn.turns().note_lock_wait(waited, self.row, &run.args);
+        }
+    }
+
+    /// What to do after a try: to answer the client, or to go on, at a certain node if one is
+    /// given.
+    fn handle_tried(&mut self, asked: Target, tried: Tried) -> ControlFlow<Bytes, Option<Target>> {
+        match tried {
+            Tried::Reply(reply) => return ControlFlow::Break(self.served(reply)),
+            Tried::Elsewhere(hint) => return ControlFlow::Continue(self.follow(asked, hint)),
+            Tried::Long => {
+                self.is_long = true;
+                return ControlFlow::Continue(Some(asked));
+            }
+            Tried::Crowded => {
+                if !mem::replace(&mut self.is_crowded, true) {
+                    self.deadline = self.cache.shared.clock.now() + self.patience * PATIENT;
+                }
+            }
+            Tried::Failed(error) if self.row.is_write() => {
+                self.perhaps_executed |= !error.is_certain();
+                let is_harmless = error.is_certain() || self.effect == Effect::Overwrites;
+                if !is_harmless || error == CallError::TooLarge {
+                    return ControlFlow::Break(self.fail(&error.to_string()));
+                }
+            }
+            Tried::Failed(_) | Tried::Parked(_) => {}
+        }
+        ControlFlow::Continue(None)
+    }
+
+    /// Whether only the primary may answer. Another copy may lack the version that the connection
+    /// watches. With `acks = quorum` it may lack the write that the connection was just told of.
+    fn needs_primary(&self) -> bool {
+        let is_quorum = self.cache.shared.options.acks == Acks::Quorum;
+        !self.row.is_write() && (self.turn.is_watching() || is_quorum && self.turn.follows_write())
+    }
+
+    /// Where to go at once from a node that did not execute the command: to the primary of which
+    /// that node told, unless it is the same one under the same term.
+    fn follow(&self, asked: Target, hint: Option<PrimaryHint>) -> Option<Target> {
+        let hints = &self.cache.shared.hints;
+        if let Some(PrimaryHint { node, term, .. }) = hint
+            && (Some(node), term) != (asked.node, asked.term)
+        {
+            hints.set(self.slot, node, term);
+            return Some(Target { node: Some(node), term, failover: false });
+        }
+        if let Some(node) = asked.node {
+            hints.clear_if(self.slot, node);
+        }
+        None
+    }
+
+    fn served(&mut self, reply: Bytes) -> Bytes {
+        if self.perhaps_executed && reply.starts_with(b"-") {
+            return self.fail("it was repeated, and then refused");
+        }
+        self.turn.ends(if self.row.is_write() { End::Served } else { End::Read });
+        self.cache.shared.metrics.cluster.proxied_ok.increment(1);
+        reply
+    }
+
+    /// Ends the command without its reply. The error says whether it may have been executed.
+    fn fail(&mut self, why: &str) -> Bytes {
+        let metrics = &self.cache.shared.metrics.cluster;
+        if !self.perhaps_executed {
+            metrics.proxied_failed.increment(1);
+            return error_reply(self.proto, &errors::try_again(why));
+        }
+        self.turn.ends(End::Unknown);
+        if Rule::UnknownIsTold.is_broken() {
+            return error_reply(self.proto, &errors::try_again(why));
+        }
+        metrics.proxied_failed.increment(1);
+        metrics.outcome_unknown.increment(1);
+        error_reply(self.proto, &errors::outcome_unknown(why))
+    }
+
+    /// Asks the other members of the replica set for a read.
+    async fn try_replicas(&mut self, asked: NodeId) -> Option<Bytes> {
+        let view = self.cache.view();
+        let others = view.replica_set(self.slot).filter(|it| it.standing != Standing::Gone);
+        let others: Vec<NodeId> = others.map(|it| it.node).filter(|it| *it != asked).collect();
+        for node in others {
+            let target = Target { node: Some(node), term: 0, failover: true };
+            if let Tried::Reply(reply) = self.try_at(target).await {
+                return Some(reply);
+            }
+        }
+        None
+    }
+
+    async fn try_at(&mut self, target: Target) -> Tried {
+        let Some(node) = target.node else { return Tried::Elsewhere(None) };
+        let fails_over = target.failover && self.row.is_write();
+        if node == self.cache.shared.options.me {
+            if fails_over {
+                self.cache.failover(self.slot, FAILOVER_PATIENCE).await;
+                if self.is_over() {
+                    return Tried::Elsewhere(None);
+                }
+            }
+            return self.try_here(target.failover).await;
+        }
+        if fails_over && (!self.cache.answers_ping(node).await || self.is_over()) {
+            return Tried::Elsewhere(None);
+        }
+        let request = self.addressed(target);
+        let answers = self.cache.answers_of(node);
+        let longer =
+            if self.is_long { self.cache.shared.transaction_timeout() } else { Duration::ZERO };
+        let answer = self.cache.call(node, &request, fails_over, self.transfer + longer).await;
+        self.read_answer(target, answers, answer)
+    }
+
+    /// The request as it is to be sent to `target`.
+    fn addressed(&self, Target { term, failover, .. }: Target) -> Bytes {
+        match Request::decode(&self.request) {
+            Some(Request::Run(run)) if self.is_long => {
+                Request::RunLong(Run { failover, term, ..run }).encode()
+            }
+            Some(Request::Run(run)) if (run.failover, run.term) != (failover, term) => {
+                Request::Run(Run { failover, term, ..run }).encode()
+            }
+            _ => self.request.clone(),
+        }
+    }
+
+    /// Reads a node's answer. `answers` is how many the node had given when it was asked.
+    fn read_answer(&self, target: Target, answers: u64, answer: Answer) -> Tried {
+        let Some(node) = target.node else { return Tried::Elsewhere(None) };
+        self.cache.note_call(node, answers, &answer);
+        let bytes = match answer {
+            Ok(bytes) => bytes,
+            Err(error) => return Tried::without_reply(Err(error)),
+        };
+        match Response::decode(&bytes) {
+            Some(Response::Reply(Raw(reply))) => Tried::Reply(bytes.slice_ref(reply)),
+            Some(Response::ReplyUnder(term, Raw(reply))) => {
+                self.cache.shared.hints.set(self.slot, node, term);
+                Tried::Reply(bytes.slice_ref(reply))
+            }
+            response => Tried::without_reply(Ok(response)),
+        }
+    }
+
+    async fn try_here(&mut self, failover: bool) -> Tried {
+        let (cache, request, mut out) = (self.cache.clone(), self.request.clone(), Vec::new());
+        let Some(Request::Run(run)) = Request::decode(&request) else {
+            return Tried::Elsewhere(None);
+        };
+        let (row, run, now) = (self.row, &Run { failover, term: 0, ..run }, cache.shared.wall());
+        let mut executed = Executed::Long;
+        if !self.is_long {
+            executed = cache.run_here(Operation { row, run, now, place: None }, (&mut out).into());
+        }
+        if matches!(executed, Executed::Long) {
+            (executed, out) = Box::pin(cache.run_long_script(run)).await;
+        }
+        let tried = match executed {
+            Executed::Done => Tried::Reply(out.into()),
+            Executed::Waiting(awaited) => {
+                Tried::Reply(cache.finish(Started::Written(awaited), out, self.proto).await)
+            }
+            Executed::NotPrimary(hint) => Tried::Elsewhere(hint),
+            Executed::Crowded => Tried::Crowded,
+            Executed::Long => Tried::Long,
+            Executed::Locked => {
+                let since = cache.shared.clock.now();
+                let response = cache.park_command(run).await;
+                self.note_lock_wait(since);
+                match Response::decode(&response) {
+                    Some(Response::Reply(Raw(reply)) | Response::ReplyUnder(_, Raw(reply))) => {
+                        Tried::Reply(response.slice_ref(reply))
+                    }
+                    other => Tried::without_reply(Ok(other)),
+                }
+            }
+        };
+        match tried {
+            Tried::Elsewhere(Some(hint)) if hint.node == cache.shared.options.me => {
+                Tried::Elsewhere(None)
+            }
+            other => other,
+        }
+    }
+
+    /// Pauses before the next try, if there may be one.
+    async fn wait(&mut self) {
+        if !self.is_over() {
+            tokio::time::sleep(self.pause).await;
+            self.pause = (self.pause * 2).min(PAUSES.1);
+        }
+    }
+
+    /// Whether the deadline has passed. Asked before each try: the node may have stood still.
+    fn is_over(&self) -> bool {
+        self.cache.shared.clock.now() >= self.deadline
+    }
+
+    fn give_up(&mut self) -> Bytes {
+        if self.is_crowded {
+            return self.fail(CROWDED);
+        }
+        self.fail(&format!("slot {} has no primary at the moment", self.slot))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::cluster::CommandCall;
+    use crate::cluster::tests::{cache_beside, node, table};
+    use crate::command::table::parse::resolve;
+    use crate::peer::memory::MemoryNetwork;
+    use crate::peer::{BulkStream, Caller, Serve, Served};
+    use crate::ring::slot_of;
+    use crate::store::SlotCopy;
+    use crate::types::Phase;
+
+    /// A peer that gives this reply to everything, or never answers.
+    struct Says(Option<&'static [u8]>);
+
+    impl Serve for Says {
+        fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> Served {
+            match self.0 {
+                Some(reply) => Served::Now(Response::Reply(Raw(reply)).encode()),
+                None => Served::Later(Box::pin(std::future::pending())),
+            }
+        }
+
+        fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+    }
+
+    /// `EXEC` would find the watched version, though the client had read the value before it.
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_watches_keys_reads_nothing_from_a_replica() {
+        let (network, primary, slot) = (MemoryNetwork::new(), NodeId(1), slot_of(b"k"));
+        let members = table(&[0, 1].map(|node| (node, Phase::Active)));
+        let cache = cache_beside(node(Arc::clone(&members)), &network);
+        cache.shared.publish(members);
+        cache.shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+        network.join(primary, Arc::new(Says(None)));
+        // From the second time on the primary is known to be unresponsive.
+        for (watches, expected) in [(true, "-TRYAGAIN"), (true, "-TRYAGAIN"), (false, "$-1")] {
+            cache.shared.hints.set(slot, primary, 1);
+            let (args, turns, mut out) = ([&b"get"[..], b"k"], Arc::default(), Vec::new());
+            let call =
+                CommandCall::alone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
+            turns.set_watching(watches);
+            let started = cache.start(&call, &mut out);
+            let reply = cache.finish(started, out, Proto::Resp2).await;
+            assert!(reply.starts_with(expected.as_bytes()), "{reply:?}");
+        }
+    }
+
+    /// A primary waited for its dead replica, and seemed dead itself. The next write asked that
+    /// replica for a failover, waited for a second, and its outcome was not known.
+    #[tokio::test(start_paused = true)]
+    async fn a_failover_is_asked_only_of_a_node_that_answers() {
+        let (network, [primary, dead]) = (MemoryNetwork::new(), [1, 2].map(NodeId));
+        let members = table(&[0, 1, 2].map(|node| (node, Phase::Active)));
+        let cache = cache_beside(node(Arc::clone(&members)), &network);
+        cache.shared.publish(members);
+        network.join(primary, Arc::new(Says(Some(b":1\r\n"))));
+        network.join(dead, Arc::new(Says(None)));
+        cache.shared.link(primary).unwrap().regard.set_unresponsive();
+        let view = cache.view();
+        let is_theirs =
+            |key: &[u8; 1]| view.placement.replica_set(slot_of(key)).eq([primary, dead]);
+        let key = (0..u8::MAX).map(|byte| [byte]).find(is_theirs).unwrap();
+
+        let (args, turns, began) = ([&b"incr"[..], &key], Arc::default(), cache.shared.clock.now());
+        let call = CommandCall::alone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
+        let started = cache.start(&call, &mut Vec::new());
+        assert_eq!(cache.finish(started, Vec::new(), Proto::Resp2).await, ":1\r\n");
+        assert!(cache.shared.clock.now() < began + FAILOVER_PATIENCE / 2);
+    }
+}

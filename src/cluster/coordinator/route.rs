@@ -1,0 +1,127 @@
+//! Where a command goes: to the node that is believed to be the primary of its slot. While that
+//! node does not answer it goes to the next member of the replica set.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::view::View;
+use crate::cluster::{Cache, CommandCall};
+use crate::command::table::parse::keys;
+use crate::limits::FAILOVER_PATIENCE;
+use crate::peer::Call;
+use crate::ring::slot_of;
+use crate::types::{NodeId, Phase, Slot};
+
+use super::ordering::Route;
+
+/// Where to try a command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::cluster) struct Target {
+    /// `None` where no node is known that could run it.
+    pub(in crate::cluster) node: Option<NodeId>,
+    /// The counter of the term under which that node is the primary; 0 if it is not known.
+    pub(in crate::cluster) term: u16,
+    /// Whether that node is to answer by failover, for a primary that does not answer.
+    pub(in crate::cluster) failover: bool,
+}
+
+impl Cache {
+    pub(in crate::cluster) fn answers_of(&self, node: NodeId) -> u64 {
+        self.shared.links.load().get(&node).map_or(0, |link| link.regard.answers())
+    }
+
+    pub(in crate::cluster) fn call(
+        &self,
+        node: NodeId,
+        request: &Bytes,
+        failover: bool,
+        transfer: Duration,
+    ) -> Call {
+        let patience = if failover { FAILOVER_PATIENCE } else { self.shared.options.call_timeout };
+        self.peers.call(node, request.clone(), patience + transfer)
+    }
+
+    /// The slot of a command, and the node that is believed to run it, if that is another one.
+    pub fn elsewhere(&self, call: &CommandCall<'_>) -> Option<(Slot, NodeId)> {
+        let mut slots = keys(call.row, call.args).map(slot_of);
+        let slot = slots.next().filter(|slot| slots.all(|other| other == *slot))?;
+        let target = self.route(slot);
+        let node = target.node.filter(|_| !target.failover)?;
+        (node != self.shared.options.me).then_some((slot, node))
+    }
+
+    /// Where to try: at the node last heard to be the primary. While that node does not answer it
+    /// is the next member of the replica set that does, by failover.
+    pub(in crate::cluster) fn route(&self, slot: Slot) -> Target {
+        let view = self.shared.view.load();
+        let primary = self.route_to_primary(&view, slot);
+        let heir = primary
+            .node
+            .filter(|_| !primary.failover)
+            .and_then(|node| self.heir_of(&view, node, slot));
+        heir.map_or(primary, |node| Target { node: Some(node), ..Target::default() })
+    }
+
+    /// The same, also if the primary is stopping.
+    pub(in crate::cluster) fn route_to_primary(&self, view: &View, slot: Slot) -> Target {
+        let me = self.shared.options.me;
+        let (hint, term) = self.shared.hints.get(slot).unzip();
+        let node = hint.or_else(|| self.shared.believed_primary(view, slot));
+        let primary = Target { node, term: term.unwrap_or(0), failover: false };
+        let answers = |node: NodeId| node == me || self.shared.is_answering(view, node);
+        if primary.node.is_none_or(answers) {
+            return primary;
+        }
+        let next = view.replica_set(slot).map(|placed| placed.node).find(|node| answers(*node));
+        next.map_or(primary, |node| Target { node: Some(node), term: 0, failover: true })
+    }
+
+    /// The peer that takes a slot over from a node that is stopping. It is asked first: a write
+    /// that reaches the stopping node in its last moment would have an unknown outcome. Until the
+    /// handover the peer answers that the other node is still the primary.
+    fn heir_of(&self, view: &View, node: NodeId, slot: Slot) -> Option<NodeId> {
+        if node == view.me || !matches!(view.phase_of(node)?, Phase::Paused | Phase::Leaving) {
+            return None;
+        }
+        let next = view.placement.replica_set(slot).find(|it| self.shared.is_serving(view, *it));
+        next.filter(|next| self.shared.reports.is_in_sync(*next, slot))
+    }
+}
+
+impl Target {
+    /// The route on which others may follow at once: to a primary whose term is known.
+    pub(in crate::cluster) fn route(self) -> Option<Route> {
+        let node = self.node.filter(|_| self.term != 0 && !self.failover)?;
+        Some(Route { node, term: self.term })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::{cache_beside, node, table};
+    use crate::peer::memory::MemoryNetwork;
+    use crate::peer::wire::message::SlotReport;
+    use crate::types::SlotSet;
+
+    /// A node without a copy of the slot sent its writes to the old primary until that had ended.
+    #[tokio::test]
+    async fn a_stopping_primary_is_passed_over_for_a_replica_in_sync() {
+        let (primary, replica) = (NodeId(1), NodeId(2));
+        for (phase, in_sync, asked) in [
+            (Phase::Active, SlotSet::full(), primary),
+            (Phase::Paused, SlotSet::new(), primary),
+            (Phase::Paused, SlotSet::full(), replica),
+        ] {
+            let shared = node(table(&[(0, Phase::Active), (1, phase), (2, Phase::Active)]));
+            let is_theirs = |slot: &Slot| !shared.view().placement.holds(NodeId(0), *slot);
+            let slot = Slot::all().find(is_theirs).unwrap();
+            shared.hints.set(slot, primary, 1);
+            let report = SlotReport { in_sync, ..SlotReport::default() };
+            shared.reports.heard(replica, Some(report), false);
+            let target = cache_beside(shared, &MemoryNetwork::default()).route(slot);
+            assert_eq!((target.node, target.failover), (Some(asked), false));
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! A page of a walk: the keys of slots that this node serves, in the order of their hashes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::Shared;
+use crate::cluster::field_expiry::index::is_there;
+use crate::command::glob::Search;
+use crate::limits::KEYS_PAGE_BYTES;
+use crate::peer::Served;
+use crate::peer::wire::message::{KeysAsked, KeysPage, NamesAsked, Request, Response};
+use crate::peer::wire::raw::{Args, Raw};
+use crate::store::{Cursor, SlotHeader, Store};
+use crate::types::{Kind, Slot, SlotSet, WallMillis};
+
+/// Entries that are looked at under one hold of a shard lock.
+const ENTRIES_AT_ONCE: usize = 1024;
+/// Looks into slots and entries after which other work of the thread has its turn: some tenths of a
+/// millisecond.
+const STEP: usize = 1024;
+/// Steps of comparing one name under the lock. The coordinator compares names that take more.
+const MATCH_STEPS: usize = 256;
+/// How long a page may take: the coordinator must not take this node for unresponsive.
+const PAGE_TIME: Duration = Duration::from_millis(20);
+
+/// A page of a walk.
+#[derive(Debug, Default)]
+pub(super) struct Page {
+    /// Names that match, or may match: those that take long to compare are left to the coordinator.
+    pub(super) names: Vec<Vec<u8>>,
+    /// Keys that were looked at or counted.
+    pub(super) count: u64,
+    /// Where to go on, if the end was not reached.
+    pub(super) next: Option<(Slot, u64)>,
+    /// Slots that this node does not serve.
+    pub(super) refused: SlotSet,
+    /// Bytes of the names.
+    bytes: usize,
+}
+
+impl Page {
+    /// Whether it holds what a page may: the names of keys can be as large as values.
+    const fn is_full(&self) -> bool {
+        self.bytes >= KEYS_PAGE_BYTES
+    }
+
+    fn put(&mut self, name: &[u8]) {
+        self.bytes += name.len() + size_of::<Vec<u8>>();
+        self.names.push(name.to_vec());
+    }
+}
+
+impl From<KeysPage<'_>> for Page {
+    fn from(page: KeysPage<'_>) -> Self {
+        let names = page.names.iter().map(|name| name.to_vec()).collect();
+        let KeysPage { count, next, refused, .. } = page;
+        Self { names, count, next, refused, bytes: 0 }
+    }
+}
+
+impl Shared {
+    /// Answers a peer that asks for keys.
+    pub(in crate::cluster) fn serve_keys(self: &Arc<Self>, request: &[u8]) -> Served {
+        let (shared, request) = (Arc::clone(self), Bytes::copy_from_slice(request));
+        Served::Later(Box::pin(async move {
+            let Some(Request::Keys(asked)) = Request::decode(&request) else {
+                return Response::Unsupported.encode();
+            };
+            let Page { names, count, next, refused, .. } = shared.keys_page(&asked).await;
+            let names = Args::Own(names.iter().map(Vec::as_slice).collect());
+            Response::Keys(KeysPage { names, count, next, refused }).encode()
+        }))
+    }
+
+    /// The next page of the keys that are asked for.
+    pub(super) async fn keys_page(&self, asked: &KeysAsked<'_>) -> Page {
+        let (now, end) = (self.clock.wall(), self.clock.now() + PAGE_TIME);
+        let (mut page, with_keys) = self.count(asked);
+        let Some(names) = asked.names else { return page };
+        page.count = 0;
+        let lowest = Store::hashes_of(asked.db).0;
+        let mut cost = 0;
+        for slot in with_keys.iter() {
+            let mut next = Some(asked.begun.get(&slot).copied().unwrap_or(lowest));
+            while let Some(from) = next {
+                let has_enough = page.count >= u64::from(names.look_at.max(1));
+                let mut is_over = has_enough || page.is_full();
+                if cost >= STEP {
+                    tokio::task::yield_now().await;
+                    cost = 0;
+                    is_over |= self.clock.now() >= end;
+                }
+                if is_over {
+                    page.next = Some((slot, from));
+                    return page;
+                }
+                next = self.look(asked, (slot, from), now, &mut page, &mut cost);
+            }
+        }
+        page
+    }
+
+    /// How many keys there are in the slots that are asked for, and in which: one step, because it
+    /// does not grow with the keys.
+    fn count(&self, asked: &KeysAsked<'_>) -> (Page, SlotSet) {
+        let (mut page, mut with_keys) = (Page::default(), SlotSet::new());
+        for slots in self.store.by_shard(&asked.slots) {
+            let Some(first) = slots.first() else { continue };
+            let shard = self.store.lock(*first);
+            for slot in slots {
+                let header = shard.header(slot);
+                let keys = header.keys_in(asked.db);
+                if !serves(header, asked) {
+                    page.refused.insert(slot);
+                } else if keys > 0 {
+                    page.count += u64::from(keys);
+                    with_keys.insert(slot);
+                }
+            }
+        }
+        (page, with_keys)
+    }
+
+    /// Looks at keys of one slot under its lock. Gives where to go on in it.
+    fn look(
+        &self,
+        asked: &KeysAsked<'_>,
+        (slot, from): (Slot, u64),
+        now: WallMillis,
+        page: &mut Page,
+        cost: &mut usize,
+    ) -> Option<u64> {
+        *cost += 1;
+        let NamesAsked { look_at, pattern: Raw(pattern), kind } = asked.names?;
+        let shard = self.store.lock(slot);
+        if !serves(shard.header(slot), asked) {
+            page.refused.insert(slot);
+            return None;
+        }
+        let left = u64::from(look_at).saturating_sub(page.count);
+        let limit = usize::try_from(left).unwrap_or(usize::MAX).min(ENTRIES_AT_ONCE);
+        let (mut last, mut full_at) = (from, None);
+        let next = shard.scan(slot, from, limit, &mut |hash, entry| {
+            if full_at.is_none() && page.is_full() && Cursor::tells_apart(last, hash) {
+                full_at = Some(hash);
+            }
+            if full_at.is_some() {
+                return;
+            }
+            (last, *cost) = (hash, *cost + 1);
+            if let [db, name @ ..] = entry.key()
+                && *db == asked.db.get()
+                && is_there(entry, now)
+            {
+                page.count += 1;
+                if kind.is_some_and(|kind| kind != entry.kind().map_or(0, Kind::number)) {
+                    return;
+                }
+                let mut steps = MATCH_STEPS;
+                if Search::new(pattern, name).go_on(&mut steps) != Some(false) {
+                    page.put(name);
+                }
+            }
+        });
+        full_at.or(next).filter(|hash| *hash <= Store::hashes_of(asked.db).1)
+    }
+}
+
+/// Whether this node answers for a slot.
+const fn serves(header: &SlotHeader, asked: &KeysAsked<'_>) -> bool {
+    header.copy.is_primary() || asked.failover && header.copy.is_in_sync()
+}

@@ -1,0 +1,221 @@
+//! Walks over three nodes in memory, of which two have a copy of each slot.
+
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+
+use crate::cluster::tests::{node, put, table_of};
+use crate::command::key::scan::Scan;
+use crate::peer::memory::MemoryNetwork;
+use crate::peer::{BulkStream, Caller, Serve, Served};
+use crate::resp::{Proto, Reply};
+use crate::ring::slot_of;
+use crate::runtime::clock::within;
+use crate::store::SlotCopy;
+use crate::types::{Key, Phase, Version};
+
+use super::*;
+
+/// Answers questions about keys.
+struct Keys(Arc<Shared>);
+
+impl Serve for Keys {
+    fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> Served {
+        self.0.serve_keys(request)
+    }
+
+    fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+}
+
+/// Three nodes and the names that they have.
+struct World {
+    network: MemoryNetwork,
+    caches: Vec<Cache>,
+    names: BTreeSet<Vec<u8>>,
+}
+
+impl World {
+    fn new(names: impl Iterator<Item = String>) -> Self {
+        let members = [0, 1, 2].map(|node| (node, Phase::Active));
+        let network = MemoryNetwork::new();
+        let cache = |(id, _): (u128, Phase)| {
+            let table = Arc::new(table_of(NodeId(id), &members));
+            let shared = node(Arc::clone(&table));
+            shared.publish(table);
+            let peers = network.join(NodeId(id), Arc::new(Keys(Arc::clone(&shared))));
+            Cache::new(shared, peers)
+        };
+        let caches: Vec<Cache> = members.into_iter().map(cache).collect();
+        let world = Self { network, caches, names: names.map(String::into_bytes).collect() };
+        world.make_primary(|_| 0);
+        for name in &world.names {
+            let (slot, key) = (slot_of(name), Key::new(Db::default(), name));
+            for member in world.members_of(slot) {
+                put(member, slot, key.stored(), Version { term: 1, clock: 5, origin: 1 });
+            }
+        }
+        world
+    }
+
+    fn members_of(&self, slot: Slot) -> Vec<&Shared> {
+        let view = self.caches[0].view();
+        let ids = view.replica_set(slot).map(|placed| usize::try_from(placed.node.0).unwrap());
+        ids.map(|id| &**self.caches[id].shared()).collect()
+    }
+
+    /// Makes the member of each replica set that `nth` tells the primary.
+    fn make_primary(&self, nth: impl Fn(Slot) -> usize) {
+        for slot in Slot::all() {
+            for (place, member) in self.members_of(slot).into_iter().enumerate() {
+                let mut shard = member.store.lock(slot);
+                let header = shard.header_mut(slot);
+                let copy = if place == nth(slot) { SlotCopy::PRIMARY } else { SlotCopy::IN_SYNC };
+                header.copy = copy;
+            }
+        }
+    }
+
+    /// What every way of looking finds at a node, but for SCAN.
+    async fn assert_found_at(&self, cache: &Cache) {
+        let (db, port) = (Db::default(), Port::Client);
+        assert_eq!(cache.size(db, port).await, Ok(self.names.len() as u64));
+        let mut found = cache.all_keys(db, b"*", port, usize::MAX).await.unwrap();
+        found.sort_unstable();
+        assert!(found.iter().eq(&self.names), "{} of {}", found.len(), self.names.len());
+        let random = cache.random_key(db, port).await.unwrap().expect("there are keys");
+        assert!(self.names.contains(&random));
+    }
+}
+
+/// One step of SCAN: the next cursor, and the names.
+async fn step(cache: &Cache, cursor: u64, count: u64) -> (u64, Vec<Vec<u8>>) {
+    let mut out = Vec::new();
+    let options = Scan { cursor, count, pattern: None, kind: None };
+    let mut reply = Encoder::new(&mut out, Proto::Resp2);
+    cache.scan(Db::default(), &options, Port::Client, &mut reply).await.unwrap();
+    let Ok(Some((Reply::Array(parts), _))) = Reply::decode(&out) else { panic!("{out:?}") };
+    let [Reply::Bulk(cursor), Reply::Array(names)] = &parts[..] else { panic!("{parts:?}") };
+    let names = names.iter().map(|name| match name {
+        Reply::Bulk(name) => name.clone(),
+        other => panic!("{other:?}"),
+    });
+    (str::from_utf8(cursor).unwrap().parse().unwrap(), names.collect())
+}
+
+fn some_names() -> impl Iterator<Item = String> {
+    (0..600).map(|number| format!("key:{number}"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_key_is_found_once_at_every_node() {
+    let world = World::new(some_names());
+    for cache in &world.caches {
+        world.assert_found_at(cache).await;
+        let (mut cursor, mut found) = (0, Vec::new());
+        loop {
+            let (next, names) = step(cache, cursor, 7).await;
+            found.extend(names);
+            // Clients in JavaScript keep cursors as doubles.
+            assert!(next < 1 << 53);
+            cursor = next;
+            if cursor == 0 {
+                break;
+            }
+        }
+        found.sort_unstable();
+        assert!(found.iter().eq(&world.names), "{} of {}", found.len(), world.names.len());
+    }
+}
+
+/// KEYS of an empty cluster of three took a hundred calls, one after the other.
+#[tokio::test(start_paused = true)]
+async fn an_empty_cluster_is_walked_in_one_step() {
+    let world = World::new(std::iter::empty());
+    let (cache, db, port) = (&world.caches[0], Db::default(), Port::Client);
+    assert_eq!(step(cache, 0, 10).await, (0, Vec::new()));
+    assert_eq!(cache.all_keys(db, b"*", port, usize::MAX).await, Ok(Vec::new()));
+    assert_eq!(cache.random_key(db, port).await, Ok(None));
+    let mut walk = Walk::new(cache, db, port, SlotSet::full());
+    assert_eq!(walk.round(None).await.unwrap().len(), 3);
+    assert!(walk.left.is_empty());
+}
+
+/// A node was asked for slots that it had just handed over. It counted nothing, and no other node
+/// was asked.
+#[tokio::test(start_paused = true)]
+async fn a_slot_that_another_node_serves_now_is_found_there() {
+    let world = World::new(some_names());
+    let cache = &world.caches[0];
+    world.assert_found_at(cache).await;
+    world.make_primary(|slot| usize::from(slot.get() % 3 == 0));
+    world.assert_found_at(cache).await;
+    Slot::all().for_each(|slot| cache.shared.hints.set(slot, NodeId(2), 0));
+    world.assert_found_at(cache).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_answers_while_a_slot_has_no_primary_or_a_dead_one() {
+    let world = World::new(some_names());
+    world.make_primary(|slot| if slot.get() % 3 == 0 { usize::MAX } else { 0 });
+    let cache = &world.caches[0];
+    world.assert_found_at(cache).await;
+    world.network.cut(NodeId(0), NodeId(1));
+    world.assert_found_at(cache).await;
+    // The dead node is not asked any more.
+    let found = within(Duration::from_millis(20), cache.size(Db::default(), Port::Client));
+    assert_eq!(found.await, Some(Ok(600)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scan_misses_nothing_while_slots_change_hands() {
+    let world = World::new(some_names());
+    let (mut cursor, mut found, mut steps) = (0, BTreeSet::new(), 0);
+    loop {
+        let (next, names) = step(&world.caches[steps % 3], cursor, 20).await;
+        found.extend(names);
+        (cursor, steps) = (next, steps + 1);
+        if cursor == 0 {
+            break;
+        }
+        world.make_primary(|slot| (usize::from(slot.get()) + steps) % 3);
+    }
+    assert_eq!(found, world.names);
+}
+
+/// What a future gives, and how often it was polled.
+async fn polled<T>(work: impl Future<Output = T>) -> (T, usize) {
+    let (mut work, mut polls) = (pin!(work), 0);
+    let done = poll_fn(|context| {
+        polls += 1;
+        work.as_mut().poll(context)
+    });
+    (done.await, polls)
+}
+
+/// KEYS at a node with all slots held its thread for half a second, and one long name for a minute.
+#[tokio::test(start_paused = true)]
+async fn other_work_has_its_turn_while_keys_are_walked_and_compared() {
+    let world = World::new((0..4_000).map(|number| format!("{{tag}}:{number}")));
+    let member = world.members_of(slot_of(b"tag"))[0];
+    let names = Some(NamesAsked { look_at: u32::MAX, pattern: Raw(b"none*"), kind: None });
+    let (db, slots, begun) = (Db::default(), SlotSet::full(), BTreeMap::new());
+    let asked = KeysAsked { db, slots, begun, failover: false, names };
+    let (page, polls) = polled(member.keys_page(&asked)).await;
+    assert!(page.count == 4_000 && page.names.is_empty() && page.next.is_none());
+    assert!((4..=10).contains(&polls), "{polls}");
+
+    let pattern = [b"*", &[b'a'; 500][..], b"b"].concat();
+    let (found, polls) = polled(matches(&pattern, &b"a".repeat(20_000), &mut { 1 })).await;
+    assert!(!found && (100..=200).contains(&polls), "{polls}");
+}
+
+/// Names can be as large as values.
+#[tokio::test(start_paused = true)]
+async fn a_page_of_large_names_is_short() {
+    let names = (0..40).map(|number| format!("{{tag}}:{number}:{}", "x".repeat(20_000)));
+    let world = World::new(names);
+    let (_, found) = step(&world.caches[0], 0, 1_000).await;
+    assert!((4..=8).contains(&found.len()), "{}", found.len());
+    world.assert_found_at(&world.caches[0]).await;
+}

@@ -1,0 +1,172 @@
+//! Starts an operation on one slot: here, at once at the slot's primary, or once earlier commands
+//! of the connection have made way.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::primary::eviction::args_len;
+use crate::cluster::primary::execute::{Executed, Operation};
+use crate::cluster::transient_memory::CROWDED;
+use crate::cluster::{Cache, CommandCall, Port, Started};
+use crate::command::table::parse::{keys, only_key, reads_other_keys};
+use crate::command::{Id, Row};
+use crate::limits::LANE_PAYLOAD_MAX;
+use crate::peer::wire::message::Run;
+use crate::resp::{Proto, errors};
+use crate::ring::slot_of;
+use crate::runtime::tasks::BoxFuture;
+use crate::store::KeyPlace;
+use crate::types::{Db, Slot};
+
+use super::call::run_of;
+use super::ordering::{Before, Route, Turn};
+use super::route::Target;
+
+impl Cache {
+    /// Starts a command that runs as one piece. It is one operation if its keys share a slot, and
+    /// otherwise a transaction.
+    pub(in crate::cluster) fn start_on_slot(
+        &self,
+        call: &CommandCall<'_>,
+        out: &mut Vec<u8>,
+    ) -> Started {
+        if let Some(name) = only_key(call.row, call.args).filter(|_| call.row.id != Id::SortRo) {
+            let place = call.place.filter(|place| place.is_of(call.db, name));
+            let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
+            return self.start_run(call, run_of(call, slot), out);
+        }
+        let mut slots = keys(call.row, call.args).map(slot_of);
+        // Without any key, the command's function knows what is wrong with the arguments.
+        let slot = slots.next().unwrap_or_else(|| slot_of(b""));
+        let is_spread = slots.any(|other| other != slot);
+        let needs_locks = is_spread || reads_other_keys(call.row, call.args);
+        if needs_locks && call.port == Port::Client && self.shared.has_transactions() {
+            return self.start_transaction(call);
+        }
+        if is_spread {
+            return self
+                .start_gathered(call)
+                .unwrap_or_else(|| call.refuse(errors::CROSSSLOT, out));
+        }
+        self.start_run(call, run_of(call, slot), out)
+    }
+
+    /// Starts an operation in one of three ways. It runs here, if nothing of the connection is
+    /// under way on the slot that it could overtake. Or it is sent behind that. Or it waits.
+    #[inline]
+    pub(in crate::cluster) fn start_run(
+        &self,
+        call: &CommandCall<'_>,
+        mut run: Run<'_>,
+        out: &mut Vec<u8>,
+    ) -> Started {
+        let (me, slot, row) = (self.shared.options.me, run.slot, call.row);
+        let before =
+            if Rule::Turns.is_broken() { Before::Nothing } else { call.turns.before(slot) };
+        let mut target = match before {
+            Before::Nothing if self.shared.hints.is_own(slot) => {
+                Target { node: Some(me), ..Target::default() }
+            }
+            Before::Nothing => self.route(slot),
+            Before::Sent(Route { node, term }) => {
+                Target { node: Some(node), term, failover: false }
+            }
+            Before::Held => Target::default(),
+        };
+        if target.failover && !row.is_write() && call.turns.is_watching() {
+            target.failover = false;
+        }
+        if target.node == Some(me) {
+            run.failover = target.failover;
+            let (run, now, place) = (&run, call.now, call.place);
+            match self.run_here(Operation { row, run, now, place }, out.into()) {
+                Executed::Done => return Started::Done,
+                Executed::Waiting(awaited) => return Started::Written(awaited),
+                Executed::NotPrimary(_) | Executed::Crowded | Executed::Long | Executed::Locked => {
+                    target = Target::default();
+                }
+            }
+        }
+        self.send_run(call, run, target, before)
+    }
+
+    /// Sends an operation to `target`, or has it wait for what is under way `before` it.
+    #[inline(never)]
+    fn send_run(
+        &self,
+        call: &CommandCall<'_>,
+        mut run: Run<'_>,
+        target: Target,
+        before: Before,
+    ) -> Started {
+        let (slot, row) = (run.slot, call.row);
+        (run.failover, run.term) = (target.failover, target.term);
+        if let Some(place) = self.add_to_bundle(call, &run, target.route()) {
+            return Started::Gathered(place);
+        }
+        if let Some(bundles) = call.bundles {
+            self.send_open(bundles);
+        }
+        let mut goes_now = before == Before::Nothing;
+        let pursuit = self.pursuit(row, run, |largest| {
+            // A large request travels beside the lane, or may find no room. So it follows no other
+            // command, and none follows it.
+            let route = target.route().filter(|_| largest <= LANE_PAYLOAD_MAX);
+            goes_now |= route.is_some();
+            call.turns.join(slot, route)
+        });
+        // The pursuit pings a node before it asks for a failover.
+        let fails_over = target.failover && row.is_write();
+        let Some(node) = target.node.filter(|_| goes_now && !fails_over) else {
+            return Started::Waiting(Box::pin(pursuit.go_on(None)));
+        };
+        let answers = self.answers_of(node);
+        let sent = self.call(node, &pursuit.request, false, pursuit.transfer);
+        Started::Waiting(Box::pin(pursuit.run(target, answers, sent)))
+    }
+
+    /// Runs a command whose place was taken before it could be started.
+    pub(in crate::cluster) fn run_in_turn(
+        &self,
+        call: &CommandCall<'_>,
+        slot: Slot,
+        turn: Turn,
+    ) -> BoxFuture<'static, Bytes> {
+        Box::pin(self.pursuit(call.row, run_of(call, slot), |_| turn).go_on(None))
+    }
+
+    /// Runs an operation at a slot, wherever its primary is. The steps of an `EXEC` name their own
+    /// databases.
+    pub(in crate::cluster) async fn run_at(
+        &self,
+        id: Id,
+        (slot, db): (Slot, Db),
+        args: &[Bytes],
+        shape: (Proto, Port, usize),
+    ) -> Bytes {
+        let start = |cache: &Self, call: &CommandCall<'_>, out: &mut Vec<u8>| {
+            if !cache.shared.workspace.has_room(args_len(call.args)) {
+                return call.refuse(&errors::try_again(CROWDED), out);
+            }
+            cache.start_run(call, run_of(call, slot), out)
+        };
+        self.run_alone((id.row(), db), args, shape, start).await
+    }
+
+    /// Runs a command that follows no other of its connection, from its `start` to its reply.
+    pub(in crate::cluster) async fn run_alone(
+        &self,
+        (row, db): (&'static Row, Db),
+        args: &[Bytes],
+        (proto, port, room): (Proto, Port, usize),
+        start: impl FnOnce(&Self, &CommandCall<'_>, &mut Vec<u8>) -> Started,
+    ) -> Bytes {
+        let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+        let (turns, mut out) = (Arc::default(), Vec::new());
+        let alone = CommandCall::alone(row, &args, &turns, self.shared.clock.wall());
+        let started = start(self, &CommandCall { db, proto, port, room, ..alone }, &mut out);
+        self.finish(started, out, proto).await
+    }
+}

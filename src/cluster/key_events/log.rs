@@ -1,0 +1,319 @@
+//! What happens to keys of which this node is the primary, for clients of any node that want to
+//! hear it.
+//!
+//! As long as somebody asks, events enter a log, under the lock of their shard. Every node that has
+//! such clients reads the logs of all (`hearing`), each from where it stopped. The log has a bound:
+//! who reads too slowly, or for the first time, is told that something is missing.
+//!
+//! Expiry produces events faster than any reader takes them, so the sweep waits while a reader is
+//! far behind ([`Events::has_capacity`]). An expiry is reported at most once: only by the node that
+//! was the primary when the key expired.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use crate::limits::{EVENTS_MAX, EVENTS_READ_MAX};
+use crate::peer::wire::bundle::put;
+use crate::peer::wire::message::EventsFrom;
+use crate::runtime::tasks::lock;
+use crate::types::{Event, Generation, Instant, NodeId, Slot, WallMillis};
+
+/// For how long events are kept for a reader who does not ask any more.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// How long after its last request a reader still holds up expiry. One that is well asks at least
+/// twice a second.
+const READER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Unread bytes at which expiry waits. The rest of the log is for the events of writes.
+const BACKLOG_MAX: u64 = EVENTS_MAX as u64 / 2;
+
+/// What an event takes beside its key.
+const BESIDE: usize = 32;
+
+/// The log of events.
+#[derive(Debug)]
+pub(in crate::cluster) struct Events {
+    is_wanted: AtomicBool,
+    log: Mutex<Log>,
+    filled: Notify,
+    /// For each slot, the wall time at which this node last became its primary.
+    taken_at: Box<[AtomicU64]>,
+    /// Expiries that were left to a former primary, since [`Events::take_withheld`].
+    withheld: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Log {
+    /// The number of the log: a place in another one says nothing.
+    number: u64,
+    /// How many events have left it.
+    left: u64,
+    events: VecDeque<Entry>,
+    bytes: usize,
+    /// Bytes of all events that ever entered it.
+    added: u64,
+    /// When somebody last asked.
+    asked: Instant,
+    readers: BTreeMap<NodeId, Reader>,
+}
+
+/// An event in the log.
+#[derive(Debug)]
+struct Entry {
+    /// What happened; `None` stands for anything.
+    event: Option<Event>,
+    /// The stored key.
+    key: Box<[u8]>,
+    /// [`Log::added`] before this event.
+    offset: u64,
+}
+
+/// The progress of a node that reads the log.
+#[derive(Debug)]
+struct Reader {
+    /// The offset of the first event that it has not been sent.
+    offset: u64,
+    asked: Instant,
+}
+
+impl Log {
+    /// The place behind its last event.
+    fn end(&self) -> EventsFrom {
+        EventsFrom { log: self.number, place: self.left + self.events.len() as u64 }
+    }
+}
+
+/// What a reader is told.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::cluster) struct Told {
+    /// Where to go on.
+    pub(in crate::cluster) next: EventsFrom,
+    /// Whether nothing is missing.
+    pub(in crate::cluster) is_whole: bool,
+    /// A `wire::bundle` of events.
+    pub(in crate::cluster) events: Vec<u8>,
+}
+
+impl Events {
+    /// An empty log, which nobody reads yet.
+    pub(in crate::cluster) fn new(generation: Generation, now: Instant) -> Self {
+        let log = Log {
+            number: generation.0,
+            left: 0,
+            events: VecDeque::new(),
+            bytes: 0,
+            added: 0,
+            asked: now,
+            readers: BTreeMap::new(),
+        };
+        Self {
+            is_wanted: AtomicBool::new(false),
+            log: Mutex::new(log),
+            filled: Notify::new(),
+            taken_at: Slot::all().map(|_| AtomicU64::new(0)).collect(),
+            withheld: AtomicU64::new(0),
+        }
+    }
+
+    /// Whether anybody wants to hear events.
+    pub(in crate::cluster) fn are_wanted(&self) -> bool {
+        self.is_wanted.load(Ordering::SeqCst)
+    }
+
+    /// Notes what happened to a stored key. Called under the lock of its shard.
+    pub(in crate::cluster) fn note(&self, event: Event, key: &[u8]) {
+        if self.are_wanted() {
+            self.add(Some(event), key);
+        }
+    }
+
+    /// Notes that a stored key expired `at` that time, unless the slot had another primary then.
+    /// That node may have reported it. Called under the lock of its shard.
+    pub(in crate::cluster) fn note_expired(&self, slot: Slot, key: &[u8], at: WallMillis) {
+        if !self.are_wanted() {
+            return;
+        }
+        if at.0 > self.taken_at[slot.index()].load(Ordering::Relaxed) {
+            self.add(Some(Event::Expired), key);
+        } else {
+            self.withheld.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns how many expiries [`Self::note_expired`] left out since the last call.
+    pub(in crate::cluster) fn take_withheld(&self) -> u64 {
+        self.withheld.swap(0, Ordering::Relaxed)
+    }
+
+    /// Notes that this node became the primary of a slot. Called under the lock of its shard.
+    pub(in crate::cluster) fn note_taken(&self, slot: Slot, now: WallMillis) {
+        self.taken_at[slot.index()].store(now.0, Ordering::Relaxed);
+        self.note_all();
+    }
+
+    /// Returns whether events that can wait may be added: no active reader is far behind.
+    pub(in crate::cluster) fn has_capacity(&self, now: Instant) -> bool {
+        let log = lock(&self.log);
+        let is_active = |reader: &&Reader| now.saturating_since(reader.asked) < READER_TIMEOUT;
+        log.readers.values().filter(is_active).all(|it| log.added - it.offset < BACKLOG_MAX)
+    }
+
+    /// Notes that anything may have happened.
+    pub(in crate::cluster) fn note_all(&self) {
+        if self.are_wanted() {
+            self.add(None, &[]);
+        }
+    }
+
+    fn add(&self, event: Option<Event>, key: &[u8]) {
+        let mut log = lock(&self.log);
+        log.bytes += key.len() + BESIDE;
+        let offset = log.added;
+        log.added += (key.len() + BESIDE) as u64;
+        log.events.push_back(Entry { event, key: key.into(), offset });
+        while log.bytes > EVENTS_MAX
+            && let Some(Entry { key, .. }) = log.events.pop_front()
+        {
+            log.bytes -= key.len() + BESIDE;
+            log.left += 1;
+        }
+        drop(log);
+        self.filled.notify_waiters();
+    }
+
+    /// What happened since a place in the log.
+    pub(in crate::cluster) fn read(&self, reader: NodeId, from: EventsFrom, now: Instant) -> Told {
+        // Before the log is read: what is not noted because of this is older than the answer.
+        self.is_wanted.store(true, Ordering::SeqCst);
+        let mut log = lock(&self.log);
+        log.asked = now;
+        let end = log.end();
+        let is_whole = from.log == end.log && (log.left..=end.place).contains(&from.place);
+        let next = if is_whole { from } else { end };
+        let mut told = Told { next, is_whole, events: Vec::new() };
+        let skipped = usize::try_from(next.place - log.left).unwrap_or(usize::MAX);
+        let mut unread = log.added;
+        for Entry { event, key, offset } in log.events.iter().skip(skipped) {
+            if told.events.len() >= EVENTS_READ_MAX {
+                unread = *offset;
+                break;
+            }
+            put(&mut told.events, |out| {
+                out.push(event.map_or(0, Event::number));
+                out.extend_from_slice(key);
+            });
+            told.next.place += 1;
+        }
+        log.readers.insert(reader, Reader { offset: unread, asked: now });
+        told
+    }
+
+    /// Waits until there is something new behind a place.
+    pub(in crate::cluster) async fn grown(&self, from: EventsFrom) {
+        loop {
+            // Before the log is looked at: it hears `notify_waiters` from now on.
+            let notified = self.filled.notified();
+            if lock(&self.log).end() != from {
+                return;
+            }
+            notified.await;
+        }
+    }
+
+    /// Ends the log if nobody has read it for a while.
+    pub(in crate::cluster) fn rest(&self, now: Instant) {
+        if !self.are_wanted() {
+            return;
+        }
+        let mut log = lock(&self.log);
+        log.readers.retain(|_, reader| now.saturating_since(reader.asked) < PATIENCE);
+        if now.saturating_since(log.asked) >= PATIENCE {
+            self.is_wanted.store(false, Ordering::SeqCst);
+            log.number += 1;
+            log.events = VecDeque::new();
+            (log.bytes, log.left) = (0, 0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::wire::bundle::parts;
+
+    const READER: NodeId = NodeId(1);
+
+    fn log() -> (Events, Instant) {
+        let now = Instant::default();
+        (Events::new(Generation(7), now), now)
+    }
+
+    #[test]
+    fn a_reader_goes_on_where_it_stopped() {
+        let (events, now) = log();
+        events.note(Event::Set, b"\0early");
+        let first = events.read(READER, EventsFrom::default(), now);
+        assert!(!first.is_whole && first.events.is_empty(), "it did not hear the beginning");
+        events.note(Event::Set, b"\0a");
+        events.note(Event::Del, b"\0b");
+        let told = events.read(READER, first.next, now);
+        let heard: Vec<&[u8]> = parts(&told.events).collect();
+        assert!(told.is_whole);
+        assert_eq!(heard, [&[Event::Set.number(), 0, b'a'][..], &[Event::Del.number(), 0, b'b']]);
+        let rest = events.read(READER, told.next, now);
+        assert_eq!((rest.next, rest.is_whole, rest.events.len()), (told.next, true, 0));
+    }
+
+    #[test]
+    fn who_is_too_slow_is_told_that_something_is_missing() {
+        let (events, now) = log();
+        let first = events.read(READER, EventsFrom::default(), now);
+        for _ in 0..EVENTS_MAX / 1024 {
+            events.note(Event::Set, &[0; 1024]);
+        }
+        assert!(!events.read(READER, first.next, now).is_whole);
+        let place = events.read(READER, EventsFrom::default(), now).next;
+        events.rest(now + PATIENCE);
+        events.note(Event::Set, b"\0unheard");
+        assert!(
+            !events.read(READER, place, now + PATIENCE).is_whole,
+            "nobody was there to hear it"
+        );
+    }
+
+    #[test]
+    fn expiry_waits_for_the_slowest_reader_that_still_asks() {
+        let (events, now) = log();
+        let mut place = events.read(READER, EventsFrom::default(), now).next;
+        events.read(NodeId(2), EventsFrom::default(), now);
+        while events.has_capacity(now) {
+            events.note(Event::Expired, &[0; 1024]);
+        }
+        let later = now + READER_TIMEOUT / 2;
+        for _ in 0..2 {
+            let told = events.read(READER, place, later);
+            assert!(told.is_whole, "nothing was dropped");
+            place = told.next;
+        }
+        assert!(!events.has_capacity(later), "the other reader has read nothing");
+        assert!(events.has_capacity(now + READER_TIMEOUT), "it has stopped asking");
+    }
+
+    #[test]
+    fn an_expiry_from_before_a_handover_is_counted_and_not_reported_again() {
+        let (events, now) = log();
+        let slot = Slot::from_hash(7);
+        events.note_taken(slot, WallMillis(100));
+        let place = events.read(READER, EventsFrom::default(), now).next;
+        events.note_expired(slot, b"\0before", WallMillis(99));
+        events.note_expired(slot, b"\0after", WallMillis(101));
+        let told = events.read(READER, place, now);
+        let keys: Vec<&[u8]> = parts(&told.events).map(|event| &event[2..]).collect();
+        assert_eq!((keys, events.take_withheld()), (vec![&b"after"[..]], 1));
+    }
+}

@@ -1,0 +1,164 @@
+//! Hears from all nodes what happens to keys, as long as clients of this node want to know: those
+//! that keep values themselves, and those that listen for events.
+//!
+//! Each node is asked again and again for what is new in its log (`events`). Where something is
+//! missing, or a node does not answer, clients are told to forget all that they keep. The
+//! log warns of such a gap, because those that listen for events cannot be told.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use crate::audit::Seldom;
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::view::Standing;
+use crate::cluster::{Cache, Shared};
+use crate::peer::Served;
+use crate::peer::wire::bundle::parts;
+use crate::peer::wire::message::{EventsFrom, Request, Response};
+use crate::peer::wire::raw::Raw;
+use crate::runtime::clock::within;
+use crate::runtime::tasks::Stop;
+use crate::types::{Event, NodeId};
+
+use super::log::Told;
+
+/// How long a node waits for something to tell before it answers that there is nothing.
+const LISTENING: Duration = Duration::from_millis(500);
+/// Events after which others have their turn on the thread: many clients may hear each.
+const TOLD_AT_ONCE: usize = 16;
+/// The pause before a node is asked that did not answer.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The progress in a node's log after an answer.
+#[derive(Clone, Copy)]
+struct Heard {
+    /// Where to go on.
+    next: EventsFrom,
+    /// Whether the answer began where the last one ended.
+    is_whole: bool,
+}
+
+impl Cache {
+    /// Tells the clients of this node what happens to keys, until the node stops. To run on a
+    /// thread that serves clients.
+    pub async fn hear_events(self, mut stop: Stop) {
+        let channels = self.shared.channels();
+        let hearing = async {
+            loop {
+                channels.events_wanted().await;
+                self.hear().await;
+            }
+        };
+        stop.until(hearing).await;
+    }
+
+    /// Hears what happens at all nodes as long as anybody here wants to know.
+    async fn hear(&self) {
+        let channels = self.shared.channels();
+        let (mut asked, mut answers) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut warnings = Seldom::default();
+        while channels.want_events() {
+            let view = self.view();
+            let is_there = |node| view.standing(node) != Standing::Gone;
+            for node in view.peers().chain([view.me]).filter(|node| is_there(*node)) {
+                if asked.insert(node) {
+                    answers.push(self.ask_events(node, EventsFrom::default(), Duration::ZERO));
+                }
+            }
+            let Some((node, from, answer)) = answers.next().await else { return };
+            let heard = self.shared.hear(&answer).await;
+            if let Some(Heard { next, is_whole: false }) = heard {
+                self.shared.count_gap(node, from, next, &mut warnings);
+            }
+            if self.view().standing(node) == Standing::Gone {
+                asked.remove(&node);
+            } else {
+                // A request that failed is repeated: the log still has its events.
+                let (next, pause) = heard.map_or((from, PAUSE), |it| (it.next, Duration::ZERO));
+                answers.push(self.ask_events(node, next, pause));
+            }
+        }
+    }
+
+    /// What a node answers when it is asked for events; nothing if it does not answer.
+    async fn ask_events(
+        &self,
+        node: NodeId,
+        from: EventsFrom,
+        pause: Duration,
+    ) -> (NodeId, EventsFrom, Bytes) {
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+        let shared = &self.shared;
+        if node == shared.options.me {
+            return (node, from, shared.new_events(node, from).await);
+        }
+        let request = Request::Events(from).encode();
+        let answer = self.peers.call(node, request, LISTENING + shared.options.call_timeout).await;
+        (node, from, answer.unwrap_or_default())
+    }
+
+    /// Answers a node that asks for events.
+    pub(in crate::cluster) fn tell_events(&self, reader: NodeId, from: EventsFrom) -> Served {
+        let cache = self.clone();
+        Served::Later(Box::pin(async move { cache.shared.new_events(reader, from).await }))
+    }
+}
+
+impl Shared {
+    /// What is new behind a place of this node's log, once there is anything or a while is over.
+    async fn new_events(&self, reader: NodeId, from: EventsFrom) -> Bytes {
+        let _nothing_may_happen = within(LISTENING, self.events.grown(from)).await;
+        let Told { next, is_whole, events } = self.events.read(reader, from, self.clock.now());
+        Response::Events { next, is_whole, events: Raw(&events) }.encode()
+    }
+
+    /// Counts and logs the events between two places of a node's log, which this node never got.
+    fn count_gap(&self, node: NodeId, from: EventsFrom, next: EventsFrom, warnings: &mut Seldom) {
+        if from == EventsFrom::default() {
+            // The first request only finds the end of the log.
+            return;
+        }
+        // The length of a log that has ended is not known.
+        let events = (from.log == next.log).then(|| next.place.saturating_sub(from.place));
+        self.metrics.cluster.events_dropped.increment(events.unwrap_or(0));
+        if self.channels.notices().are_on()
+            && let Some(earlier_gaps) = warnings.may(self.clock.now())
+        {
+            tracing::warn!(%node, events, earlier_gaps, "keyspace events of a node were missed");
+        }
+    }
+
+    /// Tells the clients of this node what another one answered. `None` if that is no answer.
+    async fn hear(&self, answer: &[u8]) -> Option<Heard> {
+        let (heard, told) = match Response::decode(answer) {
+            Some(Response::Events { next, is_whole, events }) => {
+                (Some(Heard { next, is_whole }), events.0)
+            }
+            _ => (None, &[][..]),
+        };
+        let mut is_missing = heard.is_none_or(|heard| !heard.is_whole);
+        for (number, event) in parts(told).enumerate() {
+            if number % TOLD_AT_ONCE == TOLD_AT_ONCE - 1 {
+                tokio::task::yield_now().await;
+            }
+            if let [kind, db, name @ ..] = event
+                && let Some(event) = Event::numbered(*kind)
+            {
+                self.channels.tell_event(event, *db, name);
+            } else {
+                is_missing = true;
+            }
+        }
+        if is_missing && !Rule::Forgetting.is_broken() {
+            self.metrics.cluster.events_missed.increment(1);
+            self.channels.miss_events();
+        }
+        heard
+    }
+}

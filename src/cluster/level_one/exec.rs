@@ -1,0 +1,468 @@
+//! `EXEC`, slot by slot.
+//!
+//! The commands of a transaction are put together by slot. The part of a slot is one operation: its
+//! primary runs it under one lock, and no other command sees half of it. The parts of several slots
+//! run one after the other, in the order of their first commands, each in its slot's own way: a
+//! part that a node refuses because the slot is on its way to another one is sent there.
+//!
+//! Watched keys are compared by version. The part of their slot compares them again under its lock.
+//! A transaction that only reads watches its own keys, and tries again if one has changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use crate::cluster::coordinator::call::{error_reply, null_reply};
+use crate::cluster::coordinator::merge::Merged;
+use crate::cluster::coordinator::split::Parts;
+use crate::cluster::script::is_wide;
+use crate::cluster::transaction::exec::{Queued, Transaction, is_message, splits};
+use crate::cluster::transaction::watch::{Watched, are_equal, watches};
+use crate::cluster::{Cache, Port};
+use crate::command::table::parse::keys;
+use crate::command::{Id, Row, Runs, Seen, transaction};
+use crate::limits::{MOMENT_KEYS_MAX, MOMENT_TRIES_MAX, READ_AHEAD_MAX};
+use crate::resp::{Encoder, Proto, elements, errors, is_null};
+use crate::ring::slot_of;
+use crate::runtime::tasks::BoxFuture;
+use crate::types::{Db, Slot};
+
+/// What is known of a command's reply.
+enum Answer {
+    Missing,
+    There(Bytes),
+    /// It runs at several slots.
+    Merging(Merged),
+}
+
+/// What runs at one slot.
+struct Part {
+    slot: Slot,
+    /// The arguments of its operation.
+    args: Vec<Bytes>,
+    /// For each of its commands the place in the transaction, and of its values in that command's
+    /// reply.
+    places: Vec<(usize, Vec<usize>)>,
+}
+
+/// How an operation at one slot ended.
+enum Ran {
+    Replies(Vec<Bytes>),
+    /// A watched key has changed: nothing ran.
+    Changed,
+    Failed(Bytes),
+}
+
+/// Keys with their databases.
+type KeysBySlot = BTreeMap<Slot, Vec<(Db, Bytes)>>;
+
+/// A transaction on its way.
+struct Execution {
+    cache: Cache,
+    proto: Proto,
+    port: Port,
+    room: usize,
+    watched: BTreeMap<Slot, Vec<Watched>>,
+    /// The keys of its commands, if it is to see them at one moment.
+    read: Option<KeysBySlot>,
+    answers: Vec<Answer>,
+    /// Parts that have not run, in the order of their first commands.
+    parts: Vec<Part>,
+    /// Where each slot's part is among them.
+    part_of: BTreeMap<Slot, usize>,
+    /// What is published behind those parts, with its places in the transaction.
+    messages: Vec<(usize, &'static Row, Vec<Bytes>)>,
+    /// Whether any part has run, or may have.
+    has_begun: bool,
+}
+
+impl Cache {
+    /// Runs a transaction slot by slot, and returns the whole reply.
+    pub(in crate::cluster) fn transact_by_slot(
+        &self,
+        transaction: Transaction,
+    ) -> BoxFuture<'static, Bytes> {
+        let Transaction { commands, watched, proto, port, room, .. } = transaction;
+        let mut of_slots: BTreeMap<Slot, Vec<Watched>> = BTreeMap::new();
+        for key in watched {
+            of_slots.entry(slot_of(&key.key)).or_default().push(key);
+        }
+        let execution = Execution {
+            cache: self.clone(),
+            proto,
+            port,
+            room,
+            watched: of_slots,
+            read: keys_read(&commands),
+            answers: Vec::with_capacity(commands.len()),
+            parts: Vec::new(),
+            part_of: BTreeMap::new(),
+            messages: Vec::new(),
+            has_begun: false,
+        };
+        Box::pin(execution.run(commands))
+    }
+}
+
+impl Execution {
+    async fn run(mut self, commands: Vec<Queued>) -> Bytes {
+        if self.port == Port::Cluster && !are_equal(self.slots(&commands)) {
+            return error_reply(self.proto, errors::CROSSSLOT);
+        }
+        if commands.iter().filter_map(Queued::row).any(|row| row.runs == Runs::Script) {
+            if let Some(reply) = Box::pin(self.run_with_scripts(&commands)).await {
+                return reply;
+            }
+            if !self.watched.is_empty() {
+                return error_reply(self.proto, errors::SCRIPT_WITH_WATCH);
+            }
+        }
+        let mut commands = commands.into_iter().peekable();
+        loop {
+            // As far as the next command over the whole keyspace.
+            while let Some(command) = commands.next_if(|it| !it.row().is_some_and(splits)) {
+                self.place(command);
+                self.share_thread().await;
+            }
+            let wide = commands.next();
+            // One operation compares the watched keys and runs everything, or everything before
+            // what is about all nodes. If it fails nothing has run.
+            let is_alone = !self.has_begun
+                && self.parts.len() <= 1
+                && self.watched.keys().all(|slot| self.part_of.contains_key(slot));
+            if !is_alone && !self.has_begun && self.has_changed().await {
+                return null_reply(self.proto);
+            }
+            if let Some(whole) = self.run_parts(is_alone).await {
+                return whole;
+            }
+            self.publish().await;
+            let Some(Queued::Command { row, db, args }) = wide else { break };
+            self.has_begun = true;
+            if row.is_write() {
+                // Its own flush is no change by others.
+                self.watched.clear();
+            }
+            let reply = self.run_wide(row, db, &args).await;
+            self.answers.push(Answer::There(reply));
+        }
+        self.reply()
+    }
+
+    /// Runs a transaction with scripts as one operation, if all of it keeps to one slot. Otherwise
+    /// nothing has run.
+    async fn run_with_scripts(&mut self, commands: &[Queued]) -> Option<Bytes> {
+        let slot = self.slots(commands).next().filter(|_| are_equal(self.slots(commands)))?;
+        let mut rows = commands.iter().filter_map(Queued::row);
+        if rows.any(|row| splits(row) && row.runs != Runs::Script) {
+            return None;
+        }
+        self.part(slot);
+        let mut spelled = BTreeSet::new();
+        for (place, command) in commands.iter().cloned().enumerate() {
+            match command {
+                Queued::Command { row, db, mut args } if row.runs == Runs::Script => {
+                    self.answers.push(Answer::Missing);
+                    match self.cache.spell_out((row, &mut args), &mut spelled).await {
+                        Ok(row) => self.part(slot).put((row, db), (place, Vec::new()), args),
+                        Err(error) => self.answer(place, &[], error_reply(self.proto, error)),
+                    }
+                }
+                other => self.place(other),
+            }
+            self.share_thread().await;
+        }
+        match self.run_parts(true).await {
+            Some(whole) if is_wide(&whole) => {
+                self.answers.clear();
+                self.messages.clear();
+                None
+            }
+            Some(whole) => Some(whole),
+            None => {
+                self.publish().await;
+                Some(self.reply())
+            }
+        }
+    }
+
+    /// Gives others of this thread their turn, once in many commands.
+    async fn share_thread(&self) {
+        if self.answers.len().is_multiple_of(READ_AHEAD_MAX) {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Publishes the messages that have waited for the parts around them.
+    async fn publish(&mut self) {
+        for (place, row, args) in std::mem::take(&mut self.messages) {
+            let reply = self.run_wide(row, Db::default(), &args).await;
+            self.answer(place, &[], reply);
+        }
+    }
+
+    /// The slots of the watched keys, and of the keys of all commands.
+    fn slots(&self, commands: &[Queued]) -> impl Iterator<Item = Slot> {
+        let of_commands = commands.iter().flat_map(|command| match command {
+            Queued::Done(_) => Vec::new(),
+            Queued::Command { row, args, .. } => {
+                let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+                keys(row, &args).map(slot_of).collect()
+            }
+        });
+        self.watched.keys().copied().chain(of_commands)
+    }
+
+    /// Puts a command into the parts of its slots.
+    fn place(&mut self, command: Queued) {
+        let place = self.answers.len();
+        let (row, db, args) = match command {
+            Queued::Done(reply) => return self.answers.push(Answer::There(reply)),
+            Queued::Command { row, args, .. } if is_message(row) => {
+                self.messages.push((place, row, args));
+                return self.answers.push(Answer::Missing);
+            }
+            Queued::Command { row, db, args } => (row, db, args),
+        };
+        let slots: Vec<Slot> = {
+            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+            keys(row, &args).map(slot_of).collect()
+        };
+        let Some(slot) = slots.first().copied() else {
+            return self.answers.push(Answer::There(error_reply(self.proto, errors::SYNTAX)));
+        };
+        if are_equal(slots.iter().copied()) {
+            self.answers.push(Answer::Missing);
+            return self.part(slot).put((row, db), (place, Vec::new()), args);
+        }
+        let Runs::FanOut(merge) = row.runs else {
+            return self.answers.push(Answer::There(error_reply(self.proto, errors::CROSSSLOT)));
+        };
+        self.answers.push(Answer::Merging(Merged::new(merge, slots.len(), self.proto, self.room)));
+        let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+        let mut parts = Parts::of(row, &args);
+        while let Some(part) = parts.next(|at| args.get(at).copied().unwrap_or_default()) {
+            let own = part.args.into_iter().map(Bytes::copy_from_slice).collect();
+            self.part(part.slot).put((row, db), (place, part.places), own);
+        }
+    }
+
+    /// The part of a slot; a new one begins with the slot's watched keys.
+    fn part(&mut self, slot: Slot) -> &mut Part {
+        let place = *self.part_of.entry(slot).or_insert(self.parts.len());
+        if place == self.parts.len() {
+            let watched = self.watched.get(&slot).map(Vec::as_slice).unwrap_or_default();
+            self.parts.push(Part { slot, args: watches(watched), places: Vec::new() });
+        }
+        &mut self.parts[place]
+    }
+
+    /// Whether a watched key has changed; or it cannot be told, which is an error in its place.
+    async fn has_changed(&mut self) -> bool {
+        for (slot, watched) in &self.watched {
+            let ran = self.run_part(*slot, &watches(watched), self.room).await;
+            if !matches!(ran, Ran::Replies(_)) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Runs the parts in their order. Gives the reply of the transaction if it is known from the
+    /// only one.
+    async fn run_parts(&mut self, is_alone: bool) -> Option<Bytes> {
+        self.part_of.clear();
+        let mut read = self.read_at_one_moment().await.into_iter();
+        for part in std::mem::take(&mut self.parts) {
+            let ran = match read.next() {
+                Some(ran) => ran,
+                None => self.run_part(part.slot, &part.args, self.room).await,
+            };
+            let error = match ran {
+                Ran::Replies(replies) => {
+                    self.has_begun = true;
+                    for ((place, values), reply) in part.places.iter().zip(replies) {
+                        self.answer(*place, values, reply);
+                    }
+                    // What this transaction wrote is no change by others.
+                    self.watched.remove(&part.slot);
+                    continue;
+                }
+                // What only reads has left nothing, however far it came.
+                Ran::Changed if !self.has_begun || self.read.is_some() => {
+                    return Some(null_reply(self.proto));
+                }
+                Ran::Changed => error_reply(self.proto, errors::WATCHED_CHANGED),
+                Ran::Failed(error) if is_alone => return Some(error),
+                Ran::Failed(error) => error,
+            };
+            self.has_begun |= errors::is_outcome_unknown(&error);
+            for (place, values) in &part.places {
+                self.answer(*place, values, error.clone());
+            }
+        }
+        None
+    }
+
+    /// Runs parts that only read, until the keys of all others are unchanged after the last. Then
+    /// the replies show the moment in which the last part ran. Gives them as far as the first part
+    /// that fails; none if the transaction is not of this kind.
+    async fn read_at_one_moment(&self) -> Vec<Ran> {
+        let mut all = Vec::new();
+        let Some(read) = self.read.as_ref().filter(|_| self.parts.len() > 1) else { return all };
+        for tries_left in (0..MOMENT_TRIES_MAX).rev() {
+            all.clear();
+            let (mut comparisons, mut room) = (Vec::new(), self.room);
+            for (place, Part { slot, args, places }) in self.parts.iter().enumerate() {
+                let is_compared = tries_left > 0 && place + 1 < self.parts.len();
+                let keys = read.get(slot).filter(|_| is_compared).map_or(&[][..], Vec::as_slice);
+                let mut args = args.clone();
+                for (db, key) in keys {
+                    transaction::put_watch(&mut args, *db, key.clone(), None);
+                }
+                let ran = self.run_part(*slot, &args, room).await;
+                let Ran::Replies(replies) = &ran else {
+                    all.push(ran);
+                    return all;
+                };
+                room = room.saturating_sub(replies.iter().map(Bytes::len).sum());
+                let mut comparison = transaction::begin();
+                for ((db, key), seen) in keys.iter().zip(replies.iter().skip(places.len())) {
+                    let seen = Seen::from_reply(seen).unwrap_or_default();
+                    transaction::put_watch(&mut comparison, *db, key.clone(), Some(seen));
+                }
+                comparisons.extend(is_compared.then_some((*slot, comparison)));
+                all.push(ran);
+            }
+            let compared = comparisons.iter().map(|(slot, args)| self.run_part(*slot, args, room));
+            if !join_all(compared).await.iter().any(|ran| matches!(ran, Ran::Changed)) {
+                break;
+            }
+        }
+        all
+    }
+
+    async fn run_part(&self, slot: Slot, args: &[Bytes], room: usize) -> Ran {
+        let shape = (self.proto, self.port, room);
+        let reply = self.cache.run_at(Id::Exec, (slot, Db::default()), args, shape).await;
+        if is_null(&reply) {
+            return Ran::Changed;
+        }
+        elements(&reply).map_or(Ran::Failed(reply), Ran::Replies)
+    }
+
+    /// Runs a command over the whole keyspace.
+    async fn run_wide(&self, row: &'static Row, db: Db, args: &[Bytes]) -> Bytes {
+        self.cache
+            .run_alone((row, db), args, (self.proto, self.port, self.room), Cache::start)
+            .await
+    }
+
+    /// Notes a reply, or the values of one that comes from several slots.
+    fn answer(&mut self, place: usize, values: &[usize], reply: Bytes) {
+        self.room = self.room.saturating_sub(reply.len());
+        match &mut self.answers[place] {
+            Answer::Merging(merged) => merged.add(values, reply),
+            answer => *answer = Answer::There(reply),
+        }
+    }
+
+    fn reply(&mut self) -> Bytes {
+        let mut out = Vec::new();
+        Encoder::new(&mut out, self.proto).array(self.answers.len());
+        for answer in self.answers.drain(..) {
+            match answer {
+                Answer::There(reply) => out.extend_from_slice(&reply),
+                Answer::Merging(merged) => merged.encode(&mut out),
+                Answer::Missing => {
+                    let text = "ERR BUG: a command of the transaction was not answered";
+                    Encoder::new(&mut out, self.proto).error(text);
+                }
+            }
+        }
+        out.into()
+    }
+}
+
+/// The keys of a transaction, if it does nothing but read a few.
+fn keys_read(commands: &[Queued]) -> Option<KeysBySlot> {
+    if commands.iter().filter_map(Queued::row).any(|row| row.is_write() || row.is_wide()) {
+        return None;
+    }
+    let (mut read, mut left) = (KeysBySlot::new(), MOMENT_KEYS_MAX);
+    for command in commands {
+        let Queued::Command { row, db, args } = command else { continue };
+        let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+        for key in keys(row, &args) {
+            left = left.checked_sub(1)?;
+            read.entry(slot_of(key)).or_default().push((*db, Bytes::copy_from_slice(key)));
+        }
+    }
+    Some(read)
+}
+
+impl Part {
+    fn put(&mut self, (row, db): (&Row, Db), place: (usize, Vec<usize>), args: Vec<Bytes>) {
+        transaction::put(&mut self.args, row, db, args.into_iter());
+        self.places.push(place);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+    use std::time::Duration;
+
+    use super::*;
+    use crate::cluster::tests::{cache_beside, node, table};
+    use crate::peer::memory::MemoryNetwork;
+    use crate::peer::wire::message::Response;
+    use crate::peer::wire::raw::Raw;
+    use crate::peer::{BulkStream, Caller, Serve, Served};
+    use crate::types::{NodeId, Phase, Version};
+
+    /// A primary that gives these replies, one after the other.
+    struct Primary(Mutex<Vec<&'static str>>);
+
+    impl Serve for Primary {
+        fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> Served {
+            let reply = self.0.lock().unwrap().remove(0);
+            Served::Now(Response::Reply(Raw(reply.as_bytes())).encode())
+        }
+
+        fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+    }
+
+    /// The reply of a transaction on two slots. Its first part fails with `error`, and meanwhile
+    /// the watched key of its second part changes.
+    async fn reply_after(error: &'static str) -> Bytes {
+        let (network, other) = (MemoryNetwork::default(), NodeId(1));
+        let cache = cache_beside(node(table(&[(0, Phase::Active), (1, Phase::Active)])), &network);
+        let primary = Primary(Mutex::new(vec!["*0\r\n", error, "*-1\r\n"]));
+        let _its_peers = network.join(other, Arc::new(primary));
+        let (row, db) = (crate::command::table::lookup(b"incr").unwrap(), Db::default());
+        let increment = |key: &'static str| {
+            cache.shared.hints.set(slot_of(key.as_bytes()), other, 1);
+            Queued::Command { row, db, args: vec!["incr".into(), key.into()] }
+        };
+        let seen = Seen { version: Version::ZERO, is_live: false };
+        let transaction = Transaction {
+            commands: vec![increment("a"), increment("b")],
+            watched: vec![Watched { db, key: "b".into(), seen }],
+            proto: Proto::Resp2,
+            port: Port::Client,
+            room: usize::MAX,
+            turns: Arc::default(),
+        };
+        cache.transact_by_slot(transaction).await
+    }
+
+    /// Clients repeat a transaction that answers null: the first counter could rise twice.
+    #[tokio::test]
+    async fn null_says_that_certainly_nothing_ran() {
+        assert!(is_null(&reply_after("-NOREPLICAS too few\r\n").await));
+        let reply = reply_after("-ERR outcome unknown: late\r\n").await;
+        assert!(reply.starts_with(b"*2\r\n-ERR outcome unknown"), "{reply:?}");
+    }
+}

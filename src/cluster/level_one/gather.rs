@@ -1,0 +1,110 @@
+//! Commands that only read, over keys of several slots: their values are gathered here, and the
+//! command runs on the copies.
+//!
+//! So `SINTER` or `ZUNION` works on any keys at the client port. Each value is of one moment, all
+//! of them together are not.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::cluster::coordinator::call::{error_reply, run_of};
+use crate::cluster::coordinator::owned_call::Owned;
+use crate::cluster::transient_memory::CROWDED;
+use crate::cluster::{Cache, CommandCall, Port, Started};
+use crate::command::table::parse::keys;
+use crate::command::{self, HeldByKey, HeldKeyspace, Id, transaction};
+use crate::limits::FAN_OUT_STEP;
+use crate::resp::{Encoder, Proto, Reply, elements, errors};
+use crate::ring::slot_of;
+
+/// Bytes of values that any thread takes; more belongs to the scripts' own.
+const BRIEF: usize = 256 * 1024;
+
+/// A value that is being asked for.
+struct Asked {
+    key: Bytes,
+    started: Started,
+    out: Vec<u8>,
+}
+
+impl Cache {
+    /// Starts a command whose keys lie in several slots, if it only reads. `None` if it may not
+    /// run.
+    pub(in crate::cluster) fn start_gathered(&self, call: &CommandCall<'_>) -> Option<Started> {
+        let names: BTreeSet<&[u8]> = keys(call.row, call.args).collect();
+        if call.port != Port::Client || call.row.is_write() || names.len() > FAN_OUT_STEP {
+            return None;
+        }
+        if let Some(bundles) = call.bundles {
+            // The reads must not arrive before the commands that came before them.
+            self.send_open(bundles);
+        }
+        // All of them may be here before the first is read.
+        let room = self.shared.workspace.limit() / names.len().max(1);
+        let ask = |name: &[u8]| {
+            let (key, mut args) = (Bytes::copy_from_slice(name), transaction::begin());
+            let words = [Bytes::from_static(b"dump"), key.clone()];
+            transaction::put(&mut args, Id::Dump.row(), call.db, words.into_iter());
+            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+            // Behind what the client has sent before.
+            let one = CommandCall::alone(Id::Exec.row(), &args, call.turns, call.now);
+            let (one, mut out) = (CommandCall { room, ..one }, Vec::new());
+            let started = self.start_run(&one, run_of(&one, slot_of(name)), &mut out);
+            Asked { key, started, out }
+        };
+        let asked: Vec<Asked> = names.into_iter().map(ask).collect();
+        let (cache, owned) = (self.clone(), Owned::of(call));
+        Some(Started::Waiting(Box::pin(async move { cache.run_gathered(owned, asked).await })))
+    }
+
+    /// Waits for the values, and runs the command on them.
+    async fn run_gathered(&self, owned: Owned, asked: Vec<Asked>) -> Bytes {
+        let (shared, proto) = (&self.shared, owned.proto);
+        let (mut dumps, mut bytes, mut room) = (Vec::new(), 0, shared.workspace.empty_room());
+        for Asked { key, started, out } in asked {
+            let reply = self.finish(started, out, Proto::Resp2).await;
+            let Some(dump) = elements(&reply).and_then(|replies| replies.into_iter().next()) else {
+                return reply;
+            };
+            if dump.starts_with(b"-") {
+                return dump;
+            }
+            bytes += dump.len();
+            // Twice: as it came, and as a value.
+            if !room.grow(dump.len() * 2) && bytes > BRIEF {
+                return error_reply(proto, &errors::try_again(CROWDED));
+            }
+            dumps.push((key, dump));
+        }
+        let (now, max_value_size) = (shared.clock.wall(), shared.options.max_value());
+        let seed = shared.store.hash_seed();
+        let run = async move {
+            let _is_held = room;
+            let (db, mut entries) = (owned.db, HeldByKey::new());
+            let mut keyspace =
+                HeldKeyspace { entries: &mut entries, db, now, max_value_size, seed };
+            for (key, dump) in &dumps {
+                if let Ok(Some((Reply::Bulk(dump), _))) = Reply::decode(dump) {
+                    let args: [&[u8]; 4] = [b"restore", key, b"0", &dump];
+                    let mut out = Vec::new();
+                    let mut reply = Encoder::new(&mut out, Proto::Resp2);
+                    command::execute(Id::Restore.row(), &args, &mut keyspace, &mut reply);
+                    if out.starts_with(b"-") {
+                        return out.into();
+                    }
+                }
+            }
+            let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
+            let mut out = Vec::new();
+            let mut reply = Encoder::within(&mut out, proto, owned.room);
+            command::execute(owned.row, &args, &mut keyspace, &mut reply);
+            Bytes::from(out)
+        };
+        if bytes <= BRIEF {
+            return run.await;
+        }
+        let done = shared.scripts.run_aside(run).await;
+        done.unwrap_or_else(|| error_reply(proto, &errors::try_again("this node ends")))
+    }
+}

@@ -1,0 +1,357 @@
+//! Scripts that look at keys of several slots, or at the whole keyspace, with `KEYS`, `SCAN` or the
+//! like.
+//!
+//! What they look at lies at several nodes. So they cannot run in one piece at one slot, as other
+//! scripts do: each of their commands runs as if the client had sent it, and others may write
+//! between them. But what a script has read before its first write must be there still when it
+//! writes: else it begins anew. Comparison and write are one step only where both are in one
+//! slot. What a script wrote before it was stopped stays.
+//!
+//! A script does not keep its thread while a command is under way. For each command it runs once
+//! more, with the replies that it has had so far. After many commands that takes longer than to
+//! wait. Then it waits for replies that come soon, for a bounded turn.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::coordinator::call::{Start, error_reply};
+use crate::cluster::coordinator::owned_call::Owned;
+use crate::cluster::primary::eviction::args_len;
+use crate::cluster::script::{
+    self as scripts, Counted, ENDS, Limits, OTHERS_RUN, Parts, is_read_only,
+};
+use crate::cluster::transaction::watch::{Watched, watches};
+use crate::cluster::transaction::{answer_plainly, selected};
+use crate::cluster::{Cache, CommandCall, Shared};
+use crate::command::table::parse::keys;
+use crate::command::{Id, Row, Runs, Seen, restricted_script, table, transaction};
+use crate::resp::{Encoder, Proto, elements, errors, is_null};
+use crate::ring::slot_of;
+use crate::runtime::clock::within;
+use crate::script::{self, Call, Commands, Stop};
+use crate::types::{Db, Instant, Slot};
+
+/// Why a script did not run.
+const OTHERS_WRITE: &str = "others kept changing what the script had read";
+/// How often a script starts again because others changed what it had read.
+const TRIES_MAX: usize = 16;
+/// Commands after which a script waits for replies.
+const MANY: usize = 32;
+/// How long it waits for one. A later reply is there when the script runs once more.
+const PATIENCE: Duration = Duration::from_millis(20);
+/// For how long it goes on so. Then other scripts have their turn on the thread.
+const TURN: Duration = Duration::from_millis(100);
+
+/// Why one was stopped; what its commands wrote before is stored.
+const fn why(stop: Stop) -> &'static str {
+    match stop {
+        Stop::Time => {
+            "ERR the script took longer than `script.time_limit` and was stopped; what it wrote before \
+             is stored"
+        }
+        Stop::Memory => {
+            "ERR the script took too much memory and was stopped; what it wrote before is stored"
+        }
+        Stop::Killed | Stop::Again => scripts::why(stop),
+    }
+}
+
+/// A command that the script has come to, and its reply.
+struct Step {
+    row: &'static Row,
+    db: Db,
+    proto: Proto,
+    args: Vec<Bytes>,
+    reply: Bytes,
+}
+
+/// A script that runs once more.
+struct Again<'s> {
+    shared: &'s Shared,
+    steps: &'s [Step],
+    next: usize,
+    db: Db,
+    line: Line,
+    /// When it came to the first command that had no reply yet.
+    since: Option<Instant>,
+    /// Whether it has asked for a reply that it has not got. Then nothing more of this run counts.
+    is_owed: bool,
+    limits: Limits,
+    work: usize,
+    /// Bytes that the arguments of the next command may have.
+    left: usize,
+}
+
+/// By which a script asks for commands and gets their replies, one at a time.
+struct Line {
+    steps: tokio::sync::mpsc::Sender<Step>,
+    replies: mpsc::Receiver<Bytes>,
+}
+
+/// Whether a text names a command over the whole keyspace.
+fn may_be_wide(text: &[u8]) -> bool {
+    let is_quote = |byte: &u8| matches!(byte, b'\'' | b'"');
+    let names = || table::ROWS.iter().filter(|row| row.runs == Runs::Keyspace).map(|row| row.name);
+    let mut quoted = text.split(is_quote);
+    quoted.any(|word| names().any(|name| word.eq_ignore_ascii_case(name.as_bytes())))
+}
+
+impl Cache {
+    /// Runs a script command by command.
+    pub(in crate::cluster) async fn run_by_command(&self, owned: Owned, start: Start) -> Bytes {
+        let shared = &self.shared;
+        let (owned, mut steps) = (Arc::new(owned), Vec::new());
+        // A few over all keys come to their end; many together would not.
+        let [of_all, of_slots] = &shared.scripts.wide;
+        let is_of_all = owned.args.get(1).is_some_and(|text| may_be_wide(text));
+        let turns = if is_of_all { of_all } else { of_slots };
+        let turn = within(shared.scripts.time_limit, turns.acquire()).await;
+        let Some(Ok(_turn)) = turn else {
+            return error_reply(owned.proto, OTHERS_RUN);
+        };
+        let _runs = Counted::on(&shared.scripts.running);
+        let (limits, seed) = (shared.script_limits(), shared.scripts.next_seed());
+        let mut left = shared.workspace.limit();
+        let (mut looked, mut tries) = (Looked::default(), 0);
+        loop {
+            let (asks, mut asked) = tokio::sync::mpsc::channel(1);
+            let (answers, replies) = mpsc::sync_channel(1);
+            let (there, script) = (Arc::clone(shared), Arc::clone(&owned));
+            let run = shared.scripts.thread.run("script", async move {
+                let line = Line { steps: asks, replies };
+                (there.run_again(&script, (&steps, line), limits, left, seed), steps)
+            });
+            let serve = async {
+                let (answers, mut new) = (answers, Vec::new());
+                while let Some(mut step) = asked.recv().await {
+                    step.reply = self.run_step((&owned, start), &step, &mut looked, left).await?;
+                    let _it_may_have_stopped_waiting = answers.try_send(step.reply.clone());
+                    left = left.saturating_sub(step.bytes());
+                    new.push(step);
+                }
+                Some(new)
+            };
+            steps = match tokio::join!(biased; run, serve) {
+                (None, _) => return error_reply(owned.proto, &errors::try_again(ENDS)),
+                (Some((Some(reply), _)), _) => return reply,
+                (Some((None, mut known)), Some(new)) => {
+                    known.extend(new);
+                    known
+                }
+                (Some(_), None) if tries >= TRIES_MAX => {
+                    return error_reply(owned.proto, &errors::try_again(OTHERS_WRITE));
+                }
+                (Some(_), None) => {
+                    (tries, looked, left) =
+                        (tries + 1, Looked::default(), shared.workspace.limit());
+                    Vec::new()
+                }
+            };
+        }
+    }
+}
+
+impl Step {
+    /// Bytes of its arguments and its reply.
+    fn bytes(&self) -> usize {
+        self.args.iter().chain([&self.reply]).map(Bytes::len).sum()
+    }
+}
+
+/// What a script that runs command by command has looked at, by slot, before it wrote anything.
+#[derive(Default)]
+struct Looked {
+    of_slots: BTreeMap<Slot, Vec<Watched>>,
+    has_written: bool,
+}
+
+impl Cache {
+    /// Runs a command of a script. `None` if something has changed that the script had looked at
+    /// before it wrote: nothing was written.
+    async fn run_step(
+        &self,
+        (script, start): (&Owned, Start),
+        step: &Step,
+        looked: &mut Looked,
+        room: usize,
+    ) -> Option<Bytes> {
+        let names: Vec<Bytes> = {
+            let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
+            keys(step.row, &args).map(Bytes::copy_from_slice).collect()
+        };
+        let mut slots = names.iter().map(|name| slot_of(name));
+        let slot = slots.next().filter(|slot| slots.all(|other| other == *slot));
+        let is_at_slots = matches!(step.row.runs, Runs::Slot | Runs::FanOut(_));
+        let slot = slot.filter(|_| is_at_slots && !looked.has_written);
+        let shape = (step.proto, script.port, room);
+        let mut args = transaction::begin();
+        if step.row.is_write() && !looked.has_written {
+            for (other, watched) in &looked.of_slots {
+                if Some(*other) == slot {
+                    args = watches(watched);
+                } else {
+                    // A comparison that fails counts as a change.
+                    let at = (*other, Db::default());
+                    elements(&self.run_at(Id::Exec, at, &watches(watched), shape).await)?;
+                }
+            }
+        }
+        let Some(slot) = slot else {
+            looked.has_written |= step.row.is_write();
+            if is_at_slots && !looked.has_written {
+                // Before they are read: a change in between makes the script begin anew.
+                let seen = self.watch(script.port, (step.db, step.proto), names);
+                for key in within(self.shared.scripts.time_limit, seen).await?.ok()? {
+                    looked.of_slots.entry(slot_of(&key.key)).or_default().push(key);
+                }
+            }
+            return Some(self.run_anywhere((script, start), step, room).await);
+        };
+        transaction::put(&mut args, step.row, step.db, step.args.iter().cloned());
+        for name in names.iter().filter(|_| !step.row.is_write()) {
+            transaction::put_watch(&mut args, step.db, name.clone(), None);
+        }
+        let reply = self.run_at(Id::Exec, (slot, Db::default()), &args, shape).await;
+        if is_null(&reply) {
+            return None;
+        }
+        looked.has_written = errors::is_outcome_unknown(&reply);
+        let Some(replies) = elements(&reply) else { return Some(reply) };
+        let (reply, seen) = replies.split_first()?;
+        looked.has_written = step.row.is_write() && !reply.starts_with(b"-");
+        let watched = looked.of_slots.entry(slot).or_default();
+        for (key, seen) in names.into_iter().zip(seen) {
+            let (db, Some(seen)) = (step.db, Seen::from_reply(seen)) else { continue };
+            match watched.iter().find(|known| known.db == db && known.key == key) {
+                Some(known) if known.seen != seen => return None,
+                Some(_) => {}
+                None => watched.push(Watched { db, key, seen }),
+            }
+        }
+        Some(reply.clone())
+    }
+
+    /// Runs a command of a script that is about several slots, all keys or none.
+    async fn run_anywhere(
+        &self,
+        (script, start): (&Owned, Start),
+        step: &Step,
+        room: usize,
+    ) -> Bytes {
+        let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
+        let mut out = Vec::new();
+        if !matches!(step.row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes) {
+            let mut reply = Encoder::new(&mut out, step.proto);
+            answer_plainly(&self.shared, step.row, &args, &mut reply);
+            return out.into();
+        }
+        let now = self.shared.clock.wall();
+        // What it reads is watched.
+        script.turns.set_watching(true);
+        let alone = CommandCall::alone(step.row, &args, &script.turns, now);
+        let call = CommandCall { db: step.db, proto: step.proto, port: script.port, room, ..alone };
+        let started = start(self, &call, &mut out);
+        self.finish(started, out, step.proto).await
+    }
+}
+
+impl Shared {
+    /// Runs a script to its reply; `None` if it came to a command whose reply it does not wait for.
+    fn run_again(
+        &self,
+        script: &Owned,
+        (steps, line): (&[Step], Line),
+        limits: Limits,
+        left: usize,
+        random_seed: u64,
+    ) -> Option<Bytes> {
+        let args: Vec<&[u8]> = script.args.iter().map(|arg| &**arg).collect();
+        let (Ok(Parts { keys, arguments }), Some(text)) = (Parts::of(&args), args.get(1)) else {
+            return Some(error_reply(script.proto, errors::SYNTAX));
+        };
+        let is_read_only = is_read_only(script.row);
+        let memory = self.workspace.limit();
+        let rights = restricted_script::rights(script.row, &args);
+        let call = Call { text, keys, arguments, is_read_only, rights, memory, random_seed };
+        let mut again = Again {
+            shared: self,
+            steps,
+            next: 0,
+            db: script.db,
+            line,
+            since: None,
+            is_owed: false,
+            limits,
+            work: 0,
+            left,
+        };
+        let mut out = Vec::new();
+        let mut reply = Encoder::within(&mut out, script.proto, script.room);
+        let ended = script::run(&call, &mut again, &mut reply);
+        let is_too_long = reply.take_back();
+        match ended {
+            _ if again.is_owed => None,
+            Ok(()) if is_too_long => Some(error_reply(script.proto, errors::REPLY_TOO_LONG)),
+            Ok(()) => Some(out.into()),
+            Err(stop) => Some(error_reply(script.proto, why(stop))),
+        }
+    }
+}
+
+impl Again<'_> {
+    /// Whether it waits for the reply to its next command. A thread that is not the scripts' own
+    /// would keep that reply from coming.
+    fn waits(&mut self) -> bool {
+        let now = self.shared.clock.now();
+        self.next > MANY
+            && self.shared.scripts.has_own_thread()
+            && now.saturating_since(*self.since.get_or_insert(now)) < TURN
+    }
+}
+
+impl Commands for Again<'_> {
+    fn look(&mut self, work: usize) -> Result<(), Stop> {
+        self.work = self.work.saturating_add(work);
+        self.shared.may_go_on(self.work, self.limits)
+    }
+
+    fn run(
+        &mut self,
+        row: &'static Row,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), Stop> {
+        self.next += 1;
+        if let Some(step) = self.steps.get(self.next - 1) {
+            let is_same = step.args.iter().map(|arg| &**arg).eq(args.iter().copied());
+            if is_same {
+                self.db = selected(row, args).unwrap_or(self.db);
+                reply.encoded(&step.reply);
+            } else {
+                reply.error("ERR the script does not do the same when it runs once more");
+            }
+            return Ok(());
+        }
+        if args_len(args) > self.left {
+            return Err(Stop::Memory);
+        }
+        self.look(0)?;
+        if std::mem::replace(&mut self.is_owed, true) {
+            return Err(Stop::Again);
+        }
+        let own = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        let step = Step { row, db: self.db, proto: reply.proto(), args: own, reply: Bytes::new() };
+        // Nobody takes it if the client has gone.
+        self.line.steps.try_send(step).map_err(|_| Stop::Again)?;
+        let came = self.waits().then(|| self.line.replies.recv_timeout(PATIENCE).ok());
+        let came = came.flatten().ok_or(Stop::Again)?;
+        self.is_owed = false;
+        self.left = self.left.saturating_sub(args_len(args) + came.len());
+        self.db = selected(row, args).unwrap_or(self.db);
+        reply.encoded(&came);
+        Ok(())
+    }
+}

@@ -1,0 +1,278 @@
+//! Housekeeping of the store: expiry, tombstones, followers that are done, and the gauges that
+//! follow from slot headers.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::hlc;
+use crate::limits::TOMBSTONES_PART;
+use crate::metrics::level;
+use crate::runtime::clock::within;
+use crate::runtime::tasks::Stop;
+use crate::store::Remains;
+use crate::types::WallMillis;
+
+use super::view::View;
+use super::{Cache, Shared};
+
+/// How often expired entries are looked for.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a sweep waits for the writes before it to arrive at the replicas.
+const SWEEP_PATIENCE: Duration = Duration::from_millis(250);
+/// Entries that one sweep of one shard looks at, at most.
+const SWEEP_STEP: usize = 512;
+/// Entries that a sweep looks at before it checks again that their events have room in the log.
+const SWEEP_STEP_WITH_EVENTS: usize = 32;
+/// Every so many sweeps the slower chores run.
+const CHORES_EVERY: u32 = 10;
+/// How old a tombstone is at least when it goes, in milliseconds.
+const TOMBSTONE_MILLIS: u64 = crate::limits::TOMBSTONE_AGE_MIN.as_secs() * 1_000;
+
+/// Keeps house until the group stops.
+pub(super) async fn run(cache: Cache, mut stop: Stop) {
+    let shared = &cache.shared;
+    let mut sweeps = 0u32;
+    let (mut shown, mut walk) = (None, (0, 0));
+    while stop.sleep(SWEEP_INTERVAL).await {
+        if shared.clocks.is_set() {
+            shared.sweep().await;
+        }
+        shared.events.rest(shared.clock.now());
+        cache.tidy().await;
+        cache.relieve().await;
+        shared.store.release_memory();
+        shared.show_slots(&mut shown);
+        sweeps = sweeps.wrapping_add(1);
+        cache.maintain_transactions(sweeps.is_multiple_of(CHORES_EVERY));
+        if sweeps.is_multiple_of(CHORES_EVERY) {
+            shared.reap_tombstones().await;
+            cache.drop_ended_fields(&mut walk).await;
+            shared.count_withheld_events();
+            shared.forget_done_followers();
+            shared.forget_told(&shared.view());
+            shared.show_store();
+        }
+    }
+}
+
+impl Cache {
+    /// Gathers what a mass expiry left in hollow pages, a little under each lock.
+    async fn tidy(&self) {
+        for index in 0..self.shared.store.shards() {
+            while self.shared.store.lock_shard(index).tidy() {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+}
+
+impl Shared {
+    /// Removes what has expired. Where a replica may have an older value of the key a tombstone
+    /// remains: else a repair would bring that value back. A value may expire before it has
+    /// arrived, so the sweep waits for the writes that are on their way.
+    async fn sweep(&self) {
+        let now = self.clock.wall();
+        let is_seen = !self.incomplete.load(Ordering::Relaxed)
+            && within(SWEEP_PATIENCE, self.has_all_arrived()).await == Some(true);
+        let remains = if is_seen { Remains::Nothing } else { Remains::Tombstone };
+        // A sweep that waits for readers of events must not always stop at the same shards.
+        let shards = self.store.shards();
+        let turn = u128::from(now.0) / SWEEP_INTERVAL.as_millis();
+        let first = usize::try_from(turn % shards as u128).unwrap_or(0);
+        for index in (first..shards).chain(0..first) {
+            // What was flushed is freed a little under each lock.
+            while self.store.lock_shard(index).free_garbage() {
+                tokio::task::yield_now().await;
+            }
+            let expired = self.sweep_shard(index, now, remains);
+            if expired > 0 {
+                self.expired.fetch_add(expired, Ordering::Relaxed);
+                self.metrics.store.expired.increment(expired);
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Removes a little of what has expired in a shard; gives how many entries went.
+    fn sweep_shard(&self, index: usize, now: WallMillis, remains: Remains) -> u64 {
+        let (mut shard, mut expired) = (self.store.lock_shard(index), 0);
+        let has_readers = self.events.are_wanted();
+        shard.sweep_promptly(has_readers);
+        // Waiting must not cause the eviction of live entries.
+        let waits = has_readers && (!self.store.evicts() || self.store.pressure() == 0);
+        let step = if waits { SWEEP_STEP_WITH_EVENTS } else { SWEEP_STEP };
+        let moment = self.clock.now();
+        for _ in (0..SWEEP_STEP / step).take_while(|_| !waits || self.events.has_capacity(moment)) {
+            shard.sweep(now, step, &mut |gone| {
+                expired += 1;
+                if gone.header.copy.is_primary() {
+                    self.events.note_expired(gone.slot, gone.key, gone.expires_at.unwrap_or(now));
+                    self.waits.gone(gone.key);
+                }
+                remains
+            });
+        }
+        expired
+    }
+
+    /// Counts and logs the expiries that this node left to a former primary.
+    fn count_withheld_events(&self) {
+        let events = self.events.take_withheld();
+        if events > 0 {
+            self.metrics.cluster.events_withheld.increment(events);
+            tracing::warn!(events, "keyspace events of expiries before a handover were withheld");
+        }
+    }
+
+    /// Removes old tombstones.
+    ///
+    /// - Where every replica is there, in sync and clean they go a minute after the delete.
+    /// - Else they go after `tombstone_grace`, or after a minute while they take more than their
+    ///   part of the budget. A replica that was away may then still have the deleted entry. It is
+    ///   dropped there, because this copy lacks it.
+    async fn reap_tombstones(&self) {
+        let wall = self.clock.wall();
+        let unseen = !self.is_whole();
+        self.incomplete.store(unseen, Ordering::Relaxed);
+        let grace = if unseen {
+            let grace = self.view.load().table.facts.tombstone_grace.as_millis();
+            let grace = u64::try_from(grace).unwrap_or(u64::MAX);
+            waiting_grace(grace, self.store.tombstone_bytes(), self.store.limit())
+        } else {
+            TOMBSTONE_MILLIS
+        };
+        let older_than = hlc::reading_at(WallMillis(wall.0.saturating_sub(grace)));
+        for index in 0..self.store.shards() {
+            let reaped =
+                self.store.lock_shard(index).reap_tombstones(older_than, SWEEP_STEP, unseen);
+            if reaped > 0 {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Brings the metrics about this node's slots up to date. Does nothing if neither the slot
+    /// report nor the view changed since `shown`, because every slot is looked at.
+    fn show_slots(&self, shown: &mut Option<(u64, Arc<View>)>) {
+        let (revision, view) = (self.reports.revision(), self.view());
+        if let Some((last, of)) = shown
+            && *last == revision
+            && Arc::ptr_eq(of, &view)
+        {
+            return;
+        }
+        self.show_sync_progress(&view);
+        let counts = self.slot_counts();
+        let gauges = &self.metrics.view;
+        gauges.primary.set(level(counts.primary));
+        gauges.preferred.set(level(counts.preferred));
+        gauges.replica.set(level(counts.replica));
+        gauges.out_of_sync.set(level(counts.out_of_sync));
+        gauges.sharing_zone.set(level(view.placement.sharing_zone()));
+        gauges.ring_nodes.set(level(view.placement.members().len()));
+        *shown = Some((revision, view));
+    }
+
+    /// Brings the metrics that follow from the store and its headers up to date.
+    pub fn show_gauges(&self) {
+        self.show_store();
+        self.show_slots(&mut None);
+    }
+
+    fn show_store(&self) {
+        let wall = self.clock.wall();
+        let totals = self.store.totals(wall);
+        self.metrics.cluster.tracked_keys.set(level(self.channels.tracked().1));
+        let store = &self.metrics.store;
+        store.hits.absolute(totals.reads.hits);
+        store.misses.absolute(totals.reads.misses);
+        let set = |gauge: &metrics::Gauge, count| {
+            gauge.set(level(usize::try_from(count).unwrap_or(usize::MAX)));
+        };
+        set(&store.keys, totals.keys);
+        set(&store.keys_with_ttl, totals.dbs.iter().map(|db| db.expiring).sum());
+        set(&store.tombstones, totals.tombstones);
+        set(&store.used_bytes, totals.used_bytes);
+        set(&store.limit_bytes, totals.limit_bytes);
+        set(&store.largest_value, totals.largest);
+        set(&store.memory_entries, totals.memory.entries);
+        set(&store.memory_tombstones, totals.memory.tombstones);
+        set(&store.memory_holes, totals.memory.holes);
+        set(&store.memory_tables, totals.memory.tables);
+        set(&store.memory_ghost, totals.memory.ghost);
+        set(&store.memory_garbage, totals.memory.garbage);
+        store.evicted_bytes.absolute(totals.eviction.evicted_bytes);
+        store.moved_bytes.absolute(totals.eviction.moved_bytes);
+        store.evicted_persistent.absolute(totals.eviction.persistent);
+        store.forced.absolute(totals.eviction.forced);
+        store.cleaned.absolute(totals.eviction.cleaned);
+        store.ghost_hits.absolute(totals.eviction.ghost_hits);
+        store.reaped.absolute(totals.reaped);
+        let lag = Duration::from_millis(totals.expiry_lag);
+        store.expiry_lag.set(lag.as_secs_f64());
+        let ahead = |index| self.store.lock_shard(index).clock_mut().ahead_millis(wall);
+        let ahead = (0..self.store.shards()).map(ahead).max().unwrap_or(0);
+        store.clock_drift.set(Duration::from_millis(ahead).as_secs_f64());
+    }
+}
+
+/// How old a tombstone becomes while a replica may not have seen it, in milliseconds.
+fn waiting_grace(configured: u64, bytes: u64, limit: u64) -> u64 {
+    let too_many = bytes > limit / TOMBSTONES_PART;
+    if too_many { configured.min(TOMBSTONE_MILLIS) } else { configured }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::replication::group::Group;
+    use crate::cluster::replication::link::{Link, Outgoing};
+    use crate::cluster::tests::{node, table};
+    use crate::peer::wire::replication::{Happened, Item};
+    use crate::store::SlotCopy;
+    use crate::types::{BodyRef, NodeId, Phase, RecordRef, Term, Version};
+
+    /// Lets a value expire whose record waits for the replica; `fate` is what becomes of the
+    /// record. Gives how many values and tombstones are left.
+    async fn left_after(fate: impl Fn(&Link, usize)) -> (u32, u32) {
+        let members = || table(&[(0, Phase::Active), (1, Phase::Active)]);
+        let (shared, slot) = (node(members()), crate::ring::slot_of(b"k"));
+        shared.publish(members());
+        shared.incomplete.store(false, Ordering::Relaxed);
+        let (version, body) = (Version { clock: 1, ..Version::ZERO }, BodyRef::String(b"v"));
+        let record = RecordRef { key: b"\0k", version, expires_at: Some(shared.wall()), body };
+        shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+        shared.store.lock(slot).merge(slot, record);
+        shared.reports.changed();
+        let item = Item { slot, term: Term::default(), happened: Happened::Record(record) };
+        let (link, queue) = (shared.link(NodeId(1)).unwrap(), shared.store.shard_index(slot));
+        link.push(queue, Outgoing::untallied(slot, &Group::of(&item)));
+        fate(&link, queue);
+        shared.sweep().await;
+        let shard = shared.store.lock(slot);
+        (shard.header(slot).keys(), shard.header(slot).tombstones())
+    }
+
+    /// A replica stood still and missed a short-lived value. It expired without a trace before
+    /// the replica was suspected. Then a repair brought back the value from before that write.
+    #[tokio::test(start_paused = true)]
+    async fn an_expired_value_leaves_a_tombstone_unless_it_has_arrived() {
+        let ends = |outcomes| {
+            move |link: &Link, queue| {
+                link.end(&link.take(&mut vec![queue], &mut Vec::new()).unwrap(), outcomes);
+            }
+        };
+        assert_eq!(left_after(ends(Some(&[]))).await, (0, 0), "it has arrived");
+        assert_eq!(left_after(|_, _| {}).await, (0, 1), "it is on its way");
+        assert_eq!(left_after(ends(None)).await, (0, 1), "it was given up");
+    }
+
+    #[test]
+    fn tombstones_beyond_their_part_go_after_a_minute() {
+        let (hour, limit) = (3_600_000, 1 << 30);
+        assert_eq!(waiting_grace(hour, limit / TOMBSTONES_PART, limit), hour);
+        assert_eq!(waiting_grace(hour, limit / TOMBSTONES_PART + 1, limit), TOMBSTONE_MILLIS);
+        assert_eq!(waiting_grace(1_000, limit, limit), 1_000);
+    }
+}

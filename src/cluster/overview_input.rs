@@ -1,0 +1,181 @@
+//! What this node sees of the cluster, for the overview: its members, what they told of themselves,
+//! and where the copies are by their slot reports.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::membership::service::MemberInfo;
+use crate::overview::{Member, Scene, Share, SlotsShort, SnapshotState};
+use crate::peer::wire::message::SlotReport;
+use crate::runtime::tasks::lock;
+use crate::types::{Db, FigureId, Figures, NodeId, SLOTS, Slot, SlotSet};
+
+use super::Shared;
+use super::view::{Standing, View};
+
+/// What the members told of their work, this node included.
+#[derive(Debug, Default)]
+pub(super) struct Told(Mutex<BTreeMap<NodeId, Figures>>);
+
+impl Told {
+    /// Notes what a peer told.
+    pub(super) fn hear(&self, node: NodeId, figures: Figures) {
+        lock(&self.0).insert(node, figures);
+    }
+
+    /// Returns an added figure of a peer.
+    pub(super) fn figure(&self, node: NodeId, id: FigureId) -> Option<u64> {
+        lock(&self.0).get(&node)?.get(id)
+    }
+}
+
+/// The copies in sync of each slot, on nodes that answer.
+struct Copies(Box<[u8]>);
+
+impl Copies {
+    fn count<'r>(reports: impl Iterator<Item = &'r SlotReport>) -> Self {
+        let mut copies = vec![0u8; usize::from(SLOTS)].into_boxed_slice();
+        for slot in reports.flat_map(|report| report.in_sync.iter()) {
+            copies[slot.index()] = copies[slot.index()].saturating_add(1);
+        }
+        Self(copies)
+    }
+
+    const fn of(&self, slot: Slot) -> usize {
+        self.0[slot.index()] as usize
+    }
+
+    /// How many slots have fewer than their replica sets have members. `served` have a primary.
+    fn short(&self, view: &View, served: &SlotSet) -> SlotsShort {
+        let all = if view.table.formed { u32::from(SLOTS) } else { 0 };
+        let unserved = all.saturating_sub(narrow(served.len()));
+        let mut slots = SlotsShort { unserved, ..SlotsShort::default() };
+        for slot in Slot::all() {
+            let (copies, wanted) = (self.of(slot), view.replica_set(slot).count());
+            slots.gone += u32::from(copies == 0 && wanted > 0);
+            slots.single += u32::from(copies == 1 && wanted > 1);
+            slots.short += u32::from(copies < wanted);
+        }
+        slots
+    }
+}
+
+fn narrow(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}
+
+impl Shared {
+    /// Notes how this node is. The others hear of it with its next slot report.
+    pub fn tell(&self, own: Figures) {
+        self.told.hear(self.options.me, own);
+    }
+
+    /// What this node tells the others of itself.
+    pub(super) fn own_figures(&self) -> Figures {
+        let own = lock(&self.told.0).get(&self.options.me).cloned().unwrap_or_default();
+        let count = |slots: &AtomicUsize| slots.load(Ordering::Relaxed) as u64;
+        let mut figures =
+            Figures { taken_over: count(&self.taken_over), lost: count(&self.lost), ..own };
+        if let placement @ 1.. = self.custody_declined.placement() {
+            figures.set(FigureId::CUSTODY_DECLINED, placement);
+        }
+        figures
+    }
+
+    /// What this node sees of the cluster now.
+    pub fn scene(&self) -> Scene {
+        let (view, own) = (self.view(), self.own_report());
+        let peers = self.reports.peers();
+        let mut reports: BTreeMap<NodeId, &SlotReport> = BTreeMap::from([(view.me, &own)]);
+        let answering = peers.iter().filter(|(node, _)| self.is_answering(&view, **node));
+        reports.extend(answering.map(|(node, word)| (*node, &word.report)));
+        let copies = Copies::count(reports.values().copied());
+        let served: SlotSet = reports.values().flat_map(|report| report.primary.iter()).collect();
+        let mut told = lock(&self.told.0).clone();
+        told.insert(view.me, self.own_figures());
+        let mut members = Vec::new();
+        for member in &view.table.members {
+            let report = reports.get(&member.identity.node).copied();
+            let figures = told.remove(&member.identity.node);
+            members.push(Member { figures, ..seen(&view, member, report, &copies) });
+        }
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        let facts = &view.table.facts;
+        Scene {
+            now: self.clock.wall(),
+            cluster: facts.name.to_string(),
+            replicas: facts.replicas,
+            ring_grace: facts.ring_grace,
+            waiting_for: (!view.table.formed).then(|| view.table.waiting_for.clone()),
+            level: view.table.level.clone(),
+            members,
+            slots: copies.short(&view, &served),
+            snapshots: SnapshotState::default(),
+        }
+    }
+
+    /// Keys of each database in the whole cluster, and how many of them expire: those of other
+    /// nodes as of a second or two ago. `own` are those that this node serves.
+    pub fn databases(&self, own: &[(Db, u64, u64)]) -> BTreeMap<Db, (u64, u64)> {
+        let view = self.view.load();
+        let told = lock(&self.told.0);
+        let others = told
+            .iter()
+            .filter(|(node, _)| **node != view.me && view.standing(**node) != Standing::Gone);
+        let mut all: BTreeMap<Db, (u64, u64)> = BTreeMap::new();
+        let theirs = others.flat_map(|(_, figures)| &figures.databases);
+        for (db, keys, expire) in theirs.chain(own) {
+            let known = all.entry(*db).or_default();
+            *known = (known.0.saturating_add(*keys), known.1.saturating_add(*expire));
+        }
+        all
+    }
+
+    /// Forgets what members told that are not known any more.
+    pub(super) fn forget_told(&self, view: &View) {
+        lock(&self.told.0).retain(|node, _| view.table.get(*node).is_some());
+    }
+}
+
+/// A member as it is seen; `report` is its slot report if it answers.
+fn seen(view: &View, member: &MemberInfo, report: Option<&SlotReport>, copies: &Copies) -> Member {
+    let (identity, meta) = (&member.identity, member.meta.as_ref());
+    let placement = if identity.node == view.me { &view.target } else { &view.placement };
+    let its_slots = Slot::all().filter(|slot| placement.holds(identity.node, *slot));
+    let share = match report {
+        Some(report) => {
+            let alone = |slot: &Slot| copies.of(*slot) <= 1 && view.replica_set(*slot).count() > 1;
+            let replicas = report.in_sync.iter().filter(|slot| !report.primary.contains(*slot));
+            let awaited = its_slots.filter(|slot| !report.in_sync.contains(*slot));
+            Share {
+                serves: narrow(report.primary.len()),
+                only: narrow(report.primary.iter().filter(alone).count()),
+                copies: narrow(replicas.count()),
+                awaits: narrow(awaited.count()),
+                missing: 0,
+            }
+        }
+        None => Share { missing: narrow(its_slots.count()), ..Share::default() },
+    };
+    Member {
+        node: identity.node,
+        name: member.name(),
+        zone: meta.and_then(|meta| meta.zone.as_ref()).map(ToString::to_string),
+        version: meta.map(|meta| meta.version.clone()),
+        state: member.state,
+        since: member.since,
+        silent_since: None,
+        is_mended: false,
+        phase: identity.phase,
+        is_placed: member.is_placed(),
+        is_fenced: report.is_some_and(|report| report.fenced),
+        answers: identity.node == view.me
+            || report.is_some() && view.standing(identity.node) == Standing::Alive,
+        placement: report.map(|report| report.placement).filter(|placement| *placement != 0),
+        page: meta.and_then(|meta| meta.admin).map(|admin| admin.to_string()),
+        is_self: identity.node == view.me,
+        share,
+        figures: None,
+    }
+}

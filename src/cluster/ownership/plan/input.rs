@@ -1,0 +1,52 @@
+//! Gathers what a plan is made from.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::cluster::Shared;
+use crate::cluster::ownership::reports::PeerReport;
+use crate::cluster::view::View;
+use crate::peer::wire::message::SlotReport;
+use crate::store::SlotHeader;
+use crate::types::{NodeId, SlotSet};
+
+use super::{Known, Plan, plan};
+
+impl Shared {
+    /// What this node should do now, by these slot reports. While it loads or judges the copies
+    /// that it kept over a restart it neither syncs nor promotes any. Nor does it promote one while
+    /// a member of the time before may come back with a newer one.
+    pub(in crate::cluster) fn plan(
+        &self,
+        view: &View,
+        own: &SlotReport,
+        peers: &BTreeMap<NodeId, PeerReport>,
+        unreachable: &BTreeSet<NodeId>,
+    ) -> Plan {
+        let mut synced = self.store.slots_where(SlotHeader::has_entries);
+        synced.union_with(&own.kept_slots);
+        let mut plan = plan(&Known {
+            view,
+            own,
+            peers,
+            unreachable,
+            asking: &self.asked.slots(),
+            syncing: &self.syncs.under_way(),
+            synced: &synced,
+            lagging: &self.lagging(view),
+        });
+        let is_undecided = self.kept.is_loading() || self.kept.is_pending();
+        if is_undecided {
+            plan.syncs.clear();
+        }
+        if self.declines_custody(view, view.me) {
+            for slots in plan.syncs.values_mut() {
+                *slots = slots.iter().filter(|slot| !view.has_custody(*slot)).collect();
+            }
+            plan.syncs.retain(|_, slots| !slots.is_empty());
+        }
+        if is_undecided || self.kept.awaits_others(view, self.clock.now()) {
+            plan.promotes = SlotSet::new();
+        }
+        plan
+    }
+}

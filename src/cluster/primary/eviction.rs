@@ -1,0 +1,458 @@
+//! Room in the store: the primary evicts, and the replicas follow.
+//!
+//! A write makes room before it takes its lock, among the entries whose primary is this node.
+//! Its own keys are pinned. The replicas hear of each victim in the ordered queues. A node that is
+//! sent more than it has room for evicts in the same way. It drops entries of which it is only a
+//! replica in two cases: it is well over its budget, or it would have to refuse a write otherwise.
+
+use std::sync::atomic::Ordering;
+
+use crate::cluster::replication::group::Group;
+use crate::cluster::replication::link::ToDrive;
+use crate::cluster::{Cache, Shared};
+use crate::command::table::parse;
+use crate::command::transaction::{self, Step};
+use crate::command::{Id, Row};
+use crate::peer::wire::message::Run;
+use crate::peer::wire::replication::{Happened, Item};
+use crate::store::{EntryRef, EvictionSink, Gone, Pins, Remains, Shard};
+use crate::types::{Event, Slot};
+
+/// What an entry takes beside its key and value, at most, tables included.
+const ENTRY_OVERHEAD: usize = 160;
+/// Bytes of a write from which the value that it replaces counts as free.
+const REPLACES_MIN: usize = 16 * 1024;
+/// Steps of eviction that housekeeping takes before it yields.
+const UPKEEP_STEPS: usize = 128;
+/// Times that it does so in one round, so that its other work is not held up.
+const UPKEEP_TURNS: usize = 256;
+
+/// Tells clients and replicas of evicted entries.
+struct Notifier<'a> {
+    shared: &'a Shared,
+    to_drive: &'a mut ToDrive,
+    /// The notices of the present step.
+    notices: Vec<(Slot, Group)>,
+    /// The entries that the present step has evicted.
+    count: u64,
+}
+
+impl EvictionSink for Notifier<'_> {
+    fn evicted(&mut self, gone: &Gone<'_>) -> Remains {
+        self.count += 1;
+        if !gone.header.copy.is_primary() {
+            return Remains::Nothing;
+        }
+        let Shared { events, waits, .. } = self.shared;
+        match gone.expires_at.filter(|at| events.are_wanted() && *at <= self.shared.wall()) {
+            Some(at) => events.note_expired(gone.slot, gone.key, at),
+            None => events.note(Event::Evicted, gone.key),
+        }
+        waits.gone(gone.key);
+        let has_replicas = || self.shared.view.load().links(gone.slot).next().is_some();
+        if !gone.header.followers.is_empty() || has_replicas() {
+            let happened = Happened::Evicted { key: gone.key, version: gone.version };
+            let item = Item { slot: gone.slot, term: gone.header.copy.term(), happened };
+            self.notices.push((gone.slot, Group::of(&item)));
+        }
+        Remains::Nothing
+    }
+
+    fn flush(&mut self, shard: &Shard) {
+        let count = std::mem::take(&mut self.count);
+        if count == 0 {
+            return;
+        }
+        self.shared.evicted.fetch_add(count, Ordering::Relaxed);
+        self.shared.metrics.store.evicted_memory.increment(count);
+        let view = self.shared.view.load();
+        for (slot, group) in self.notices.drain(..) {
+            self.shared.queue(&view, shard, slot, &group, self.to_drive);
+        }
+    }
+}
+
+/// Bytes of a command's arguments.
+pub(in crate::cluster) fn args_len(args: &[&[u8]]) -> usize {
+    args.iter().map(|arg| arg.len()).sum()
+}
+
+/// The room that an operation may need: all of its arguments, as entries.
+pub(in crate::cluster) fn room_for(run: &Run<'_>) -> usize {
+    args_len(&run.args) + ENTRY_OVERHEAD * run.args.len().div_ceil(2)
+}
+
+/// The commands of an operation.
+fn steps<'s, 'a>(row: &'s Row, run: &'s Run<'a>) -> impl Iterator<Item = Step<'s, 'a>> {
+    transaction::steps(row, run.db, &run.args)
+}
+
+/// Whether an operation must be refused when there is no memory for it.
+pub(in crate::cluster) fn needs_memory(row: &Row, run: &Run<'_>) -> bool {
+    row.needs_memory() || row.id == Id::Exec && steps(row, run).any(|step| step.row.needs_memory())
+}
+
+/// Returns the bytes of the value that an operation replaces whole. That value is pinned, so
+/// without this a value of half the budget could never be written again.
+fn replaced_len(shard: &Shard, row: &Row, run: &Run<'_>) -> usize {
+    let replaces = matches!(row.id, Id::Set | Id::SetEx | Id::PSetEx | Id::GetSet);
+    let name = run.args.get(1).filter(|_| replaces);
+    let stored = name.and_then(|name| shard.look(&shard.place(run.slot, run.db, name)));
+    stored.map_or(0, EntryRef::charged)
+}
+
+impl Shared {
+    /// Reserves room in a shard for an operation's arguments and `more` bytes. If the budget does
+    /// not have it, returns the bytes to pass to [`Shared::make_room`].
+    pub(in crate::cluster) fn prepare(
+        &self,
+        shard: &mut Shard,
+        row: &Row,
+        run: &Run<'_>,
+        more: usize,
+    ) -> Result<(), usize> {
+        let bytes = room_for(run);
+        let replaced = if bytes < REPLACES_MIN { 0 } else { replaced_len(shard, row, run) };
+        let need = shard.room_for_bytes(bytes.saturating_sub(replaced) + more)
+            + self.table_growth(shard, row, run);
+        if shard.reserve(need) { Ok(()) } else { Err(need) }
+    }
+
+    /// Takes an operation's share of the eviction, if the store is full. No lock may be held.
+    #[inline]
+    pub(in crate::cluster) fn evict_ahead(&self, row: &Row, run: &Run<'_>, to_drive: &mut ToDrive) {
+        if self.store.pressure() > 0 {
+            let pins = self.pins(row, run);
+            self.store.evict_ahead(args_len(&run.args), &pins, &mut self.notifier(to_drive));
+        }
+    }
+
+    /// Evicts until `need` bytes of an operation fit; `false` if they cannot. No lock may be held.
+    pub(in crate::cluster) fn make_room(
+        &self,
+        row: &Row,
+        run: &Run<'_>,
+        need: usize,
+        to_drive: &mut ToDrive,
+    ) -> bool {
+        self.store.make_room(need, &self.pins(row, run), &mut self.notifier(to_drive))
+    }
+
+    /// Evicts until `need` bytes fit, sparing these stored keys of a slot; `false` if they cannot.
+    /// No lock may be held.
+    pub(in crate::cluster) fn make_room_for_keys<'k>(
+        &self,
+        slot: Slot,
+        keys: impl Iterator<Item = &'k [u8]>,
+        need: usize,
+        to_drive: &mut ToDrive,
+    ) -> bool {
+        if self.store.pressure() == 0 && self.store.has_free(need as u64) {
+            return true;
+        }
+        let pins = Pins::new(slot, keys.map(|key| self.store.key_hash(key)));
+        if self.store.pressure() > 0 {
+            self.store.evict_ahead(need, &pins, &mut self.notifier(to_drive));
+        }
+        let mut shard = self.store.lock(slot);
+        let need = shard.room_for_bytes(need);
+        let is_free = shard.reserve(need);
+        drop(shard);
+        is_free || self.store.make_room(need, &pins, &mut self.notifier(to_drive))
+    }
+
+    /// Returns the keys of all commands of an operation, watched ones included.
+    fn pins(&self, row: &Row, run: &Run<'_>) -> Pins {
+        let hashes = steps(row, run).flat_map(|Step { row, db, args }| {
+            parse::keys(row, args).map(move |name| self.store.place_in(run.slot, db, name).hash())
+        });
+        Pins::new(run.slot, hashes)
+    }
+
+    const fn notifier<'a>(&'a self, to_drive: &'a mut ToDrive) -> Notifier<'a> {
+        Notifier { shared: self, to_drive, notices: Vec::new(), count: 0 }
+    }
+
+    /// Bytes of the values that an operation edits, as far as this node has them or the arguments
+    /// tell: a replica may be sent all of them.
+    pub(in crate::cluster) fn edited_len(&self, row: &Row, run: &Run<'_>) -> usize {
+        let length = |step: Step<'_, '_>| {
+            let place = self.store.place_in(run.slot, step.db, step.args.get(1)?);
+            let stored = self.store.lock(run.slot).look(&place).map_or(0, EntryRef::charged);
+            Some(stored.max(parse::offset(step.row, step.args).min(self.options.max_value())))
+        };
+        steps(row, run).filter(|step| step.row.edits()).filter_map(length).sum()
+    }
+
+    /// By how much the table may grow for the operation's first key, where nothing makes room for
+    /// it later.
+    fn table_growth(&self, shard: &Shard, row: &Row, run: &Run<'_>) -> usize {
+        if self.store.evicts() {
+            return 0;
+        }
+        let grown = |step: Step<'_, '_>| {
+            let place = step.args.get(1).map(|name| shard.place(run.slot, step.db, name));
+            place.map_or(0, |place| shard.table_growth(&place))
+        };
+        steps(row, run).map(grown).max().unwrap_or(0)
+    }
+
+    /// Drops replicas while the node is far over its budget, except those that `items` change.
+    /// No lock may be held.
+    pub(in crate::cluster) fn shed_replicas(&self, items: &[Item<'_>]) {
+        if !self.store.evicts() || !self.store.is_far_over() {
+            return;
+        }
+        let bases = items.iter().filter_map(|item| match item.happened {
+            Happened::Changed(change) => Some(self.store.key_hash(change.key)),
+            _ => None,
+        });
+        let pins = items.first().map_or_else(Pins::default, |item| Pins::new(item.slot, bases));
+        self.store.shed_replicas(&pins, &mut ShedCounter(self));
+    }
+}
+
+/// Counts dropped replicas, of which nobody is told.
+struct ShedCounter<'a>(&'a Shared);
+
+impl EvictionSink for ShedCounter<'_> {
+    fn evicted(&mut self, _: &Gone<'_>) -> Remains {
+        self.0.evicted.fetch_add(1, Ordering::Relaxed);
+        self.0.metrics.store.evicted_memory.increment(1);
+        Remains::Nothing
+    }
+}
+
+impl Cache {
+    /// Evicts entries of this node's own slots if records from other nodes took it over its limit.
+    pub(in crate::cluster) fn make_room_for_copies(&self) {
+        let shared = &self.shared;
+        if shared.store.is_over_limit() {
+            let mut to_drive = ToDrive::new();
+            shared.store.return_to_limit(&mut shared.notifier(&mut to_drive));
+            self.drive(to_drive);
+        }
+    }
+
+    /// Brings the store back under its soft limit, a few steps at a time.
+    pub(in crate::cluster) async fn relieve(&self) {
+        let shared = &self.shared;
+        shared.store.balance();
+        for _ in 0..UPKEEP_TURNS {
+            let (pins, mut to_drive) = (Pins::default(), ToDrive::new());
+            let has_more =
+                shared.store.relieve(UPKEEP_STEPS, &pins, &mut shared.notifier(&mut to_drive));
+            self.drive(to_drive);
+            if !has_more {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        shared.shed_replicas(&[]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::primary::execute::{Executed, Operation};
+    use crate::cluster::replication::link::ToDrive;
+    use crate::cluster::tests::{node, table};
+    use crate::command;
+    use crate::peer::wire::message::Response;
+    use crate::peer::wire::raw::Args;
+    use crate::store::SlotCopy;
+    use crate::types::{BodyRef, ChangeRef, Db, NodeId, Phase, RecordRef, Term, Version};
+
+    fn operation<'a>(args: &[&'a [u8]]) -> (&'static Row, Run<'a>) {
+        let row = parse::resolve(args).expect("it is a command");
+        let run = Run {
+            command: row.id.wire(),
+            db: Db::default(),
+            resp3: false,
+            failover: false,
+            term: 0,
+            slot: crate::ring::slot_of(args[1]),
+            room: u64::MAX,
+            args: Args::Own(args.iter().copied().collect()),
+        };
+        (row, run)
+    }
+
+    /// Runs a command of this node's slot and gives the start of its reply.
+    fn run(shared: &Shared, args: &[&[u8]]) -> String {
+        let (row, run) = operation(args);
+        let (mut out, now) = (Vec::new(), shared.clock.wall());
+        let operation = Operation { row, run: &run, now, place: None };
+        let executed = shared.execute(operation, (&mut out).into(), &mut ToDrive::new());
+        assert!(!matches!(executed, Executed::NotPrimary(_)), "it is this node's");
+        String::from_utf8_lossy(&out).chars().take_while(|it| *it != '\r').collect()
+    }
+
+    fn one_of_two() -> std::sync::Arc<Shared> {
+        let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
+        shared.publish(table(&[(0, Phase::Active), (1, Phase::Active)]));
+        shared
+    }
+
+    fn make_primary(shared: &Shared, name: &[u8]) {
+        let slot = crate::ring::slot_of(name);
+        let mut shard = shared.store.lock(slot);
+        let header = shard.header_mut(slot);
+        header.copy = SlotCopy::PRIMARY;
+    }
+
+    /// A node of less memory than others of its weight refused every second write.
+    #[test]
+    fn a_node_full_of_replicas_drops_some_before_it_refuses_a_write() {
+        let shared = one_of_two();
+        make_primary(&shared, b"own");
+        let mut clock = 0;
+        while shared.store.excess() <= shared.store.limit() / 50 {
+            clock += 1;
+            let key = [&[0][..], format!("theirs:{clock}").as_bytes()].concat();
+            let (slot, version) =
+                (crate::ring::slot_of(&key[1..]), Version { clock, ..Version::ZERO });
+            let body = BodyRef::String(&[7; 300]);
+            let record = RecordRef { key: &key, version, expires_at: None, body };
+            shared.store.lock(slot).merge(slot, record);
+        }
+        assert!(!shared.store.is_far_over());
+        let held = shared.store.totals(shared.clock.wall()).keys;
+        let value = [b'v'; 4_000];
+        for number in 0..20 {
+            let key = format!("{{own}}{number}");
+            assert_eq!(run(&shared, &[b"SET", key.as_bytes(), &value]), "+OK", "{number}");
+            assert_eq!(run(&shared, &[b"GET", key.as_bytes()]), "$4000");
+        }
+        let totals = shared.store.totals(shared.clock.wall());
+        assert!(totals.keys < held && totals.keys > held / 2, "{} of {held}", totals.keys);
+        assert!(totals.used_bytes <= totals.limit_bytes);
+        // Should this node become the primary, an older version of what went must not come back.
+        let forgetful = Slot::all().filter(|it| shared.store.lock(*it).header(*it).forgotten > 0);
+        assert!(forgetful.count() > 1);
+    }
+
+    /// A replica dropped the first item of a group to make room for the second, which changes it.
+    /// Then it had half of the group, and was sent the long value whole.
+    #[test]
+    fn a_replica_makes_no_room_within_a_group() {
+        let (shared, key, slot) = (one_of_two(), &b"\0k"[..], crate::ring::slot_of(b"k"));
+        shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+        let [base, version] = [1, 2].map(|clock| Version { clock, ..Version::ZERO });
+        let (value, expires_at) = (vec![7; 2 << 20], None);
+        let record = RecordRef { key, version: base, expires_at, body: BodyRef::String(&value) };
+        let change = ChangeRef { key, base, version, expires_at, at: 0, part: b"x" };
+        let mut group = Group::default();
+        for happened in [Happened::Record(record), Happened::Changed(change)] {
+            group.put(&Item { slot, term: Term::default(), happened });
+        }
+        let answer = shared.apply_batch(NodeId(1), group.items());
+        assert!(matches!(&answer, Response::Replicated(odd) if odd.is_empty()), "{answer:?}");
+        assert_eq!(shared.store.lock(slot).find(slot, key).map(EntryRef::version), Some(version));
+    }
+
+    /// The coordinator gave up after a call's time, while the primary sent a replica the zeros.
+    #[test]
+    fn a_value_that_is_not_there_yet_is_as_long_as_its_offset() {
+        let shared = one_of_two();
+        let length = |offset: &str| {
+            let (row, run) = operation(&[b"SETRANGE", b"k", offset.as_bytes(), b"x"]);
+            shared.edited_len(row, &run)
+        };
+        assert_eq!(length("600000"), 600_000);
+        assert_eq!(length("9000000000"), shared.options.max_value());
+        assert_eq!((length("-1"), length("far")), (0, 0));
+    }
+
+    /// Runs a transaction on the slot of `{k}`.
+    fn exec(shared: &Shared, commands: &[&[&[u8]]]) -> String {
+        let mut args = vec![bytes::Bytes::from_static(b"exec")];
+        for command in commands {
+            let row = parse::resolve(command).expect("it is a command");
+            let step = command.iter().map(|arg| bytes::Bytes::copy_from_slice(arg));
+            transaction::put(&mut args, row, Db::default(), step);
+        }
+        let args = Args::Own(args.iter().map(|arg| &**arg).collect());
+        let (command, slot) = (Id::Exec.wire(), crate::ring::slot_of(b"k"));
+        let (db, room) = (Db::default(), u64::MAX);
+        let run = Run { command, db, resp3: false, failover: false, term: 0, slot, room, args };
+        let row = command::table::by_wire(command).expect("it is a command");
+        let (mut out, now) = (Vec::new(), shared.clock.wall());
+        let operation = Operation { row, run: &run, now, place: None };
+        let executed = shared.execute(operation, (&mut out).into(), &mut ToDrive::new());
+        assert!(matches!(executed, Executed::Done | Executed::Waiting(_)));
+        String::from_utf8(out).expect("it is text")
+    }
+
+    /// The value itself was the first to go to make room for its end, and the reply counted it.
+    #[test]
+    fn a_longer_value_is_there_or_the_client_is_told() {
+        let shared = one_of_two();
+        make_primary(&shared, b"k");
+        let (value, tail) = ([b'v'; 9_000], [b'v'; 9_000]);
+        let mut longest = 0;
+        for round in 0..300 {
+            let key = format!("{{k}}{}", round % 7);
+            let reply = run(&shared, &[b"APPEND", key.as_bytes(), &tail]);
+            assert_eq!(run(&shared, &[b"STRLEN", key.as_bytes()]), reply, "{round}");
+            longest = longest.max(reply[1..].parse::<usize>().expect("it is a number"));
+            assert_eq!(run(&shared, &[b"SET", b"{k}other", &value]), "+OK");
+        }
+        assert!(longest > 50_000, "{longest}");
+        assert!(shared.evicted.load(Ordering::Relaxed) > 0);
+    }
+
+    /// Where one node has the only copy nothing tells of a removal, and the command ran once more.
+    #[test]
+    fn an_operation_that_removed_something_runs_once() {
+        let alone = || {
+            let mut table = (*table(&[(0, Phase::Active)])).clone();
+            table.facts.replicas = 1;
+            std::sync::Arc::new(table)
+        };
+        let shared = node(alone());
+        shared.publish(alone());
+        make_primary(&shared, b"k");
+        // Both the old and the new value do not fit.
+        assert_eq!(run(&shared, &[b"SET", b"{k}log", &vec![b'v'; 600_000]]), "+OK");
+        assert_eq!(run(&shared, &[b"SET", b"{k}job", b"done"]), "+OK");
+        // What is used is not the first to go.
+        (0..3).for_each(|_| assert_eq!(run(&shared, &[b"GET", b"{k}job"]), "$4"));
+        let tail = vec![b'x'; 100_000];
+        let reply = exec(&shared, &[&[b"GETDEL", b"{k}job"], &[b"APPEND", b"{k}log", &tail]]);
+        assert_eq!(reply, "*2\r\n$4\r\ndone\r\n:700000\r\n");
+    }
+
+    /// A few kilobytes of `APPEND` to one large value made a record of it for each.
+    #[test]
+    fn the_writes_of_a_transaction_have_a_bound_together() {
+        let shared = one_of_two();
+        make_primary(&shared, b"k");
+        let value = vec![b'v'; 1 << 16];
+        assert_eq!(run(&shared, &[b"SET", b"k", &value]), "+OK");
+        let count = shared.workspace.limit() / value.len() + 10;
+        let append: &[&[u8]] = &[b"append", b"k", b"x"];
+        let replies = exec(&shared, &vec![append; count]);
+        assert!(replies.starts_with(&format!("*{count}\r\n:65537\r\n")), "{replies:.80}");
+        assert!(replies.ends_with("too large: this one did not run\r\n"), "{replies:.80}");
+    }
+
+    #[test]
+    fn deletes_of_what_is_not_there_have_a_part_of_the_budget() {
+        let shared = one_of_two();
+        make_primary(&shared, b"own");
+        assert_eq!(run(&shared, &[b"SET", b"{own}kept", b"v"]), "+OK");
+        let delete = |number: u32| run(&shared, &[b"DEL", format!("{{own}}{number}").as_bytes()]);
+        let refused = (0..100_000).find(|number| delete(*number) != ":0").expect("it has an end");
+        assert!(delete(refused).starts_with("-OOM too many deletes"));
+        assert_eq!(delete(0), ":0", "it is remembered already");
+        assert_eq!(run(&shared, &[b"DEL", b"{own}new", b"{own}kept"]), delete(refused));
+        assert_eq!(run(&shared, &[b"EXISTS", b"{own}kept"]), ":1", "nothing was done");
+        assert_eq!(run(&shared, &[b"DEL", b"{own}kept"]), ":1");
+        assert_eq!(run(&shared, &[b"SET", b"{own}new", b"v"]), "+OK");
+        let totals = shared.store.totals(shared.clock.wall());
+        assert!(totals.memory.tombstones <= totals.limit_bytes / 4 + 1_000);
+        assert!(totals.used_bytes <= totals.limit_bytes / 2);
+    }
+}

@@ -1,0 +1,240 @@
+//! Executes an operation at this node, under the lock of the slot's store shard. In one piece the
+//! primary role is checked, and writes are stamped, applied and queued for the replicas.
+
+use crate::cluster::coordinator::call::proto_of;
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::primary::eviction::{needs_memory, room_for};
+use crate::cluster::replication::group::Group;
+use crate::cluster::replication::link::ToDrive;
+use crate::cluster::replication::quorum::Awaited;
+use crate::cluster::transaction::Access;
+use crate::cluster::view::View;
+use crate::cluster::{Cache, Shared};
+use crate::command::table::parse;
+use crate::command::{Row, transaction};
+use crate::limits::{LANE_PAYLOAD_MAX, ROOM_TRIES_MAX};
+use crate::peer::wire::message::{PrimaryHint, Run};
+use crate::resp::{Encoder, Grows, errors};
+use crate::store::{KeyPlace, Shard, SlotHeader};
+use crate::types::{Slot, WallMillis};
+
+use super::keyspace::{Short, SlotKeyspace};
+
+/// What became of an operation at this node.
+pub(in crate::cluster) enum Executed {
+    /// Done; the reply was appended.
+    Done,
+    /// Applied, and the reply appended; it may be sent once the replicas have answered.
+    Waiting(Awaited),
+    /// Not executed: this node is not the slot's primary.
+    NotPrimary(Option<PrimaryHint>),
+    /// Not executed: other commands have the memory that it takes.
+    Crowded,
+    /// Not executed: a script that takes longer than a moment, or keeps meeting other writes.
+    Long,
+    /// Not executed: it has to wait in the slot's queue for a transaction.
+    Locked,
+}
+
+/// An operation that this node is to execute.
+#[derive(Clone, Copy)]
+pub(in crate::cluster) struct Operation<'o, 'a> {
+    pub(in crate::cluster) row: &'o Row,
+    pub(in crate::cluster) run: &'o Run<'a>,
+    /// When it runs.
+    pub(in crate::cluster) now: WallMillis,
+    /// Where its first key has its entry, if somebody has looked.
+    pub(in crate::cluster) place: Option<&'o KeyPlace>,
+}
+
+/// Where a reply is appended.
+pub(in crate::cluster) struct ReplyTo<'a> {
+    pub(in crate::cluster) out: &'a mut Vec<u8>,
+    /// Asked before a long reply becomes longer.
+    pub(in crate::cluster) grows: Option<Grows<'a>>,
+}
+
+impl ReplyTo<'_> {
+    /// The same place once more.
+    fn again(&mut self) -> ReplyTo<'_> {
+        let grows = self.grows.as_deref_mut().map(|grows| grows as Grows<'_>);
+        ReplyTo { out: self.out, grows }
+    }
+}
+
+impl<'a> From<&'a mut Vec<u8>> for ReplyTo<'a> {
+    fn from(out: &'a mut Vec<u8>) -> Self {
+        Self { out, grows: None }
+    }
+}
+
+impl Cache {
+    /// Executes an operation, and starts sending what it queued.
+    pub(in crate::cluster) fn execute_here(
+        &self,
+        operation: Operation<'_, '_>,
+        reply: ReplyTo<'_>,
+    ) -> Executed {
+        let mut to_drive = ToDrive::new();
+        let executed = self.shared.execute(operation, reply, &mut to_drive);
+        if !to_drive.is_empty() {
+            self.drive(to_drive);
+        }
+        executed
+    }
+}
+
+impl Shared {
+    /// Executes an operation, if this node may, and appends the reply.
+    pub(in crate::cluster) fn execute(
+        &self,
+        operation: Operation<'_, '_>,
+        reply: ReplyTo<'_>,
+        to_drive: &mut ToDrive,
+    ) -> Executed {
+        if transaction::writes(operation.row, &operation.run.args) {
+            self.write(operation, reply, to_drive)
+        } else {
+            self.read(operation, reply)
+        }
+    }
+
+    /// Executes an operation that changes nothing: it needs neither room nor the other nodes.
+    fn read(&self, operation: Operation<'_, '_>, reply: ReplyTo<'_>) -> Executed {
+        let Operation { row, run, .. } = operation;
+        let mut shard = self.store.lock(run.slot);
+        if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
+            return obstacle;
+        }
+        SlotKeyspace::new(self, &mut shard, operation).run(row, run, reply);
+        Executed::Done
+    }
+
+    /// Executes an operation that may write. What it needs beside its arguments is known when it
+    /// runs: it may have to run once more, with more room.
+    #[inline(never)]
+    fn write(
+        &self,
+        operation: Operation<'_, '_>,
+        mut reply: ReplyTo<'_>,
+        to_drive: &mut ToDrive,
+    ) -> Executed {
+        let Operation { row, run, .. } = operation;
+        let start = reply.out.len();
+        let refuse = |out: &mut Vec<u8>, text| {
+            out.truncate(start);
+            Encoder::new(out, proto_of(run)).error(text);
+            Executed::Done
+        };
+        if let Some(refusal) = self.refusal(run.slot) {
+            return refuse(reply.out, refusal);
+        }
+        let bytes = room_for(run);
+        let sent = if bytes > LANE_PAYLOAD_MAX && self.view.load().is_alone() { 0 } else { bytes };
+        let Ok(mut room) = self.workspace.take_if_large(sent) else { return Executed::Crowded };
+        self.evict_ahead(row, run, to_drive);
+        let mut more = 0;
+        for _ in 0..ROOM_TRIES_MAX {
+            let mut shard = self.store.lock(run.slot);
+            let needs = more > 0 || needs_memory(row, run);
+            let prepared = if needs { self.prepare(&mut shard, row, run, more) } else { Ok(()) };
+            if let Err(need) = prepared {
+                drop(shard);
+                if !self.make_room(row, run, need, to_drive) {
+                    break;
+                }
+            } else {
+                // The replicas by the view of this moment. If a view was published before this lock
+                // was taken, its repair has compared only what was written before.
+                let view = self.view.load();
+                if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
+                    return obstacle;
+                }
+                let mut keyspace = SlotKeyspace::new(self, &mut shard, operation);
+                keyspace.room = room;
+                keyspace.may_repeat = more == 0;
+                keyspace.is_replicated_in(&view, bytes);
+                keyspace.run(row, run, reply.again());
+                let Some(short) = keyspace.short else {
+                    let written = keyspace.end();
+                    return self.queue_written(&view, &shard, run.slot, written, to_drive);
+                };
+                room = keyspace.room;
+                reply.out.truncate(start);
+                match short {
+                    Short::Store(bytes) => more = bytes,
+                    Short::Beside => return Executed::Crowded,
+                }
+            }
+        }
+        self.metrics.store.refused.increment(1);
+        refuse(reply.out, errors::OOM)
+    }
+
+    /// Queues what an operation wrote.
+    fn queue_written(
+        &self,
+        view: &View,
+        shard: &Shard,
+        slot: Slot,
+        items: Option<Group>,
+        to_drive: &mut ToDrive,
+    ) -> Executed {
+        items.map_or(Executed::Done, |items| {
+            self.metrics.store.writes_client.increment(1);
+            let awaited = self.queue_write(view, shard, slot, &items, to_drive);
+            awaited.map_or(Executed::Done, Executed::Waiting)
+        })
+    }
+
+    /// Returns why this node cannot execute an operation now, if it cannot.
+    #[inline]
+    fn obstacle(&self, shard: &mut Shard, row: &Row, run: &Run<'_>) -> Option<Executed> {
+        self.obstacle_for(shard, row, run, || {
+            transaction::steps(row, run.db, &run.args).flat_map(|step| {
+                let access = if step.row.is_write() { Access::Write } else { Access::Read };
+                parse::keys(step.row, step.args).map(move |name| (name, access))
+            })
+        })
+    }
+
+    /// The same for an operation that accesses these keys.
+    #[inline]
+    pub(in crate::cluster) fn obstacle_for<'k, K: Iterator<Item = (&'k [u8], Access)>>(
+        &self,
+        shard: &mut Shard,
+        row: &Row,
+        run: &Run<'_>,
+        keys: impl FnOnce() -> K,
+    ) -> Option<Executed> {
+        let header = shard.header(run.slot);
+        let elsewhere = self.elsewhere(header, row, run);
+        if elsewhere.is_some() || !header.is_guarded() {
+            return elsewhere;
+        }
+        // A replica has no queue. It refuses a read, which then waits for the next primary.
+        let is_primary = header.copy.is_primary();
+        self.is_blocked(shard, run.slot, keys()).then(|| {
+            if is_primary { Executed::Locked } else { Executed::NotPrimary(self.hint(run.slot)) }
+        })
+    }
+
+    /// The answer if this node may not execute the operation. Either it is not the primary, or its
+    /// term is not the one that the coordinator knows. Under that term it may have refused an
+    /// earlier command.
+    #[inline]
+    fn elsewhere(&self, header: &SlotHeader, row: &Row, run: &Run<'_>) -> Option<Executed> {
+        let may_read = run.failover
+            && !row.is_write()
+            && header.copy.is_in_sync()
+            && (!header.copy.is_doubtful() || Rule::Fence.is_broken());
+        let is_primary =
+            header.copy.is_primary() || Rule::PrimaryRole.is_broken() && header.copy.is_in_sync();
+        if !is_primary && !may_read {
+            return Some(Executed::NotPrimary(self.hint(run.slot)));
+        }
+        let is_other = run.term != 0 && run.term != header.copy.term().counter;
+        (header.copy.is_primary() && is_other && !Rule::Turns.is_broken())
+            .then(|| Executed::NotPrimary(Some(self.own_hint(header.copy.term()))))
+    }
+}

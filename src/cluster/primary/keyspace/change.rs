@@ -1,0 +1,111 @@
+//! Changes a value that is no string where it is, and notes how, for the replicas.
+
+use crate::cluster::field_expiry::index::is_there;
+use crate::collections;
+use crate::command::CommandError;
+use crate::peer::wire::replication::Happened;
+use crate::store::{Edited, EntryRef, KeyPlace, Shard};
+use crate::types::{BLOCK, BlocksMut, BlocksRef, ChangeRef, Kind, Splice, Splices};
+
+use super::{CHANGED_MIN, LARGE, SlotKeyspace};
+
+/// Notes how a collection is changed.
+pub(in crate::cluster) struct SpliceRecorder<'n> {
+    blocks: &'n mut dyn BlocksMut,
+    /// The changes, if anybody is to be told them.
+    splices: Option<&'n mut Vec<u8>>,
+    is_changed: bool,
+}
+
+impl<'n> SpliceRecorder<'n> {
+    pub(in crate::cluster) fn new(
+        blocks: &'n mut dyn BlocksMut,
+        splices: Option<&'n mut Vec<u8>>,
+    ) -> Self {
+        Self { blocks, splices, is_changed: false }
+    }
+}
+
+impl BlocksMut for SpliceRecorder<'_> {
+    fn view(&self) -> BlocksRef<'_> {
+        self.blocks.view()
+    }
+
+    fn splice(&mut self, splice: Splice<'_>) {
+        if let Some(splices) = &mut self.splices {
+            Splices::put(splices, &splice);
+        }
+        self.is_changed = true;
+        self.blocks.splice(splice);
+    }
+}
+
+impl SlotKeyspace<'_> {
+    /// Changes the live collection of a key.
+    pub(super) fn change_there(
+        &mut self,
+        place: &KeyPlace,
+        kind: Kind,
+        change: &mut dyn FnMut(&mut dyn BlocksMut),
+    ) -> Result<Changed, CommandError> {
+        let live = self.shard.look(place).filter(|entry| is_there(*entry, self.now));
+        let Some(entry) = live else { return Ok(Changed::Gone) };
+        if entry.kind() != Some(kind) {
+            return Err(CommandError::WrongType);
+        }
+        let (length, expires_at) = (entry.value_len(), entry.expires_at());
+        let sends_whole = self.heard && length < LARGE && !self.is_change(length, 0);
+        if sends_whole {
+            self.reserve_beside(length)?;
+        }
+        let (mut splices, mut is_empty) = (Vec::new(), false);
+        let notes = self.heard && !sends_whole;
+        let mut noting = |blocks: &mut dyn BlocksMut| {
+            let splices = notes.then_some(&mut splices);
+            let mut noting = SpliceRecorder::new(blocks, splices);
+            change(&mut noting);
+            is_empty = noting.is_changed && collections::is_empty(noting.blocks.view());
+            noting.is_changed
+        };
+        // What takes away, or has begun, is not refused: it makes room in the end.
+        let (command, may_pass) = (self.command, self.wrote || self.may_pass(false, 0));
+        let takes = || !command.row().needs_memory();
+        let stamp = self.stamp();
+        let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass || takes();
+        match self.shard.change(place, expires_at, &mut noting, make_room, stamp) {
+            Edited::Absent => return Ok(Changed::Gone),
+            Edited::Short(bytes) => return Err(self.refused(bytes)),
+            Edited::Done(base, version) if base == version => return Ok(Changed::Nothing),
+            Edited::Done(..) if is_empty => return Ok(Changed::Emptied),
+            Edited::Done(..) if !self.heard => {
+                self.wrote = true;
+                self.written += length.min(BLOCK);
+            }
+            Edited::Done(base, version) => {
+                let length = self.shard.look(place).map_or(0, EntryRef::value_len);
+                let is_small = splices.len() <= length / 2;
+                if notes && is_small && length >= CHANGED_MIN {
+                    let (key, part) = (place.stored(), &splices[..]);
+                    let change = ChangeRef { key, base, version, expires_at, at: 0, part };
+                    self.note(Happened::Changed(change), part.len());
+                    self.items.changes(length);
+                } else {
+                    self.note_whole(place);
+                }
+            }
+        }
+        Ok(Changed::Done)
+    }
+}
+
+/// What became of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Changed {
+    Done,
+    /// It did nothing.
+    Nothing,
+    /// No items are left.
+    Emptied,
+    /// There is no value.
+    Gone,
+}

@@ -1,0 +1,6 @@
+//! The primary of a slot: executes operations under the shard lock, and evicts to make space.
+
+pub(super) mod eviction;
+pub(super) mod execute;
+pub(super) mod keyspace;
+pub(super) mod local;

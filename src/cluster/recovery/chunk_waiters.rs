@@ -1,0 +1,74 @@
+//! Writes that wait until a replica has all parts of the large values that they changed.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::Notify;
+
+use crate::cluster::Shared;
+use crate::cluster::replication::link::Link;
+use crate::cluster::replication::quorum::Tally;
+use crate::limits::UNFINISHED_MAX;
+use crate::peer::wire::replication::{Happened, Item};
+use crate::runtime::tasks::lock;
+use crate::types::{Slot, Term};
+
+/// Such writes, in their order.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct Unfinished {
+    writes: Mutex<VecDeque<Write>>,
+    came: Notify,
+}
+
+/// One of them.
+#[derive(Debug)]
+pub(in crate::cluster) struct Write {
+    pub(in crate::cluster) link: Arc<Link>,
+    pub(in crate::cluster) slot: Slot,
+    pub(in crate::cluster) term: Term,
+    /// The stored keys of the values that it changed.
+    pub(in crate::cluster) keys: Vec<Vec<u8>>,
+    pub(in crate::cluster) tally: Arc<Tally>,
+}
+
+impl Unfinished {
+    /// Waits for the next one.
+    pub(in crate::cluster) async fn next_write(&self) -> Write {
+        loop {
+            let first = lock(&self.writes).pop_front();
+            if let Some(write) = first {
+                return write;
+            }
+            self.came.notified().await;
+        }
+    }
+}
+
+impl Shared {
+    /// A replica has only parts of what a write changed. If it is in sync it may be the next
+    /// primary, so the write waits. One that finds no room here ends with an unknown outcome.
+    pub(in crate::cluster) fn await_parts(
+        &self,
+        link: &Arc<Link>,
+        items: &[Item<'_>],
+        tally: Arc<Tally>,
+    ) {
+        let counts =
+            |it: &&Item<'_>| !tally.is_of_any() && self.reports.is_in_sync(link.node, it.slot);
+        let Some(&Item { slot, term, .. }) = items.first().filter(counts) else {
+            return tally.given_up();
+        };
+        let keys = items.iter().filter_map(|item| match item.happened {
+            Happened::Part(part) => Some(part.record.key.to_vec()),
+            Happened::Changed(change) => Some(change.key.to_vec()),
+            _ => None,
+        });
+        self.metrics.cluster.replicated_lacking.increment(1);
+        let mut writes = lock(&self.unfinished.writes);
+        if writes.len() < UNFINISHED_MAX {
+            let (link, keys) = (Arc::clone(link), keys.collect());
+            writes.push_back(Write { link, slot, term, keys, tally });
+            self.unfinished.came.notify_one();
+        }
+    }
+}

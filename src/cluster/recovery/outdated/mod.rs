@@ -1,0 +1,146 @@
+//! Decides whether an *outdated* snapshot may be used: one that is older than `tombstone_grace`, or
+//! from the future.
+//!
+//! No node need remember what was deleted since such a snapshot. So it is safe only if the cluster
+//! has not served since. The evidence is in the slot reports: a restarted node reports the clock of
+//! its last run (`kept`) until every slot has a primary again.
+//!
+//! While the decision is pending, the node neither syncs nor promotes a copy. The other nodes wait
+//! for the slots of which it reports the newest copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::cluster::Shared;
+use crate::cluster::ownership::reports::PeerReport;
+use crate::hlc;
+use crate::limits::{FORMER_MEMBERS_WAIT_MAX, TOMBSTONE_AGE_MIN};
+use crate::peer::wire::message::SlotReport;
+use crate::types::{NodeId, Slot, WallMillis};
+
+use super::warm_restart::{LOADING, UNKNOWN_CLOCK};
+
+/// When an outdated snapshot was taken.
+#[derive(Clone, Copy, Debug)]
+pub struct OutdatedSnapshot {
+    /// The hybrid clock up to which it goes.
+    pub clock: u64,
+    /// `snapshot.interval`: after a crash the nodes' snapshots can be this far apart.
+    pub interval: Duration,
+}
+
+/// The decision on an outdated snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotFate {
+    /// All former members are back, and none of them ran on after the snapshot.
+    Usable,
+    /// The cluster went on without this node, and other nodes have its later state.
+    Superseded,
+    /// The cluster may have gone on, and no node has its later state: a former member is missing,
+    /// or has no snapshot.
+    Unproved,
+}
+
+/// What the decision is made from.
+struct Evidence<'a> {
+    /// The time of the snapshot.
+    taken_at: WallMillis,
+    now: WallMillis,
+    /// How much longer another node may have run. Within this time its snapshot has the tombstones
+    /// of all deletions, and no slot of this node was placed anew.
+    tolerance: Duration,
+    /// The members when this node stopped.
+    former: &'a BTreeSet<NodeId>,
+    /// The members now.
+    present: &'a BTreeSet<NodeId>,
+    peers: &'a BTreeMap<NodeId, PeerReport>,
+    /// Whether the wait for missing members is over.
+    is_overdue: bool,
+}
+
+impl Evidence<'_> {
+    /// Returns the decision; `None` while a member may still bring evidence.
+    fn fate(&self) -> Option<SnapshotFate> {
+        let reports = || self.peers.values().filter(|it| it.fresh).map(|it| &it.report);
+        let has_served = |report: &SlotReport| report.kept == 0 || self.ran_later(report);
+        if reports().any(|report| !report.in_sync.is_empty() && has_served(report)) {
+            return Some(SnapshotFate::Superseded);
+        }
+        let is_loading = reports().any(|report| report.kept == LOADING);
+        let is_missing = self.former.union(self.present).any(|node| self.report(*node).is_none());
+        if is_loading || is_missing && !self.is_overdue {
+            return None;
+        }
+        if reports().any(|report| self.ran_later(report) && !report.kept_slots.is_empty()) {
+            return Some(SnapshotFate::Superseded);
+        }
+        let is_dated = |node: &NodeId| self.report(*node).is_some_and(|it| it.kept > UNKNOWN_CLOCK);
+        let is_proved = self.former.iter().all(is_dated) && !reports().any(|it| self.ran_later(it));
+        Some(if is_proved { SnapshotFate::Usable } else { SnapshotFate::Unproved })
+    }
+
+    fn report(&self, node: NodeId) -> Option<&SlotReport> {
+        self.peers.get(&node).filter(|peer| peer.fresh).map(|peer| &peer.report)
+    }
+
+    /// Tells whether a node's last run ended well after the snapshot. If the clock was set back
+    /// since the snapshot, a run by the present clock is later, though its time is lower.
+    fn ran_later(&self, report: &SlotReport) -> bool {
+        if report.kept <= UNKNOWN_CLOCK || report.kept == LOADING {
+            return false;
+        }
+        let ended_at = hlc::wall_of(report.kept);
+        let is_later = ended_at > self.taken_at || self.taken_at > self.now && ended_at <= self.now;
+        is_later && Duration::from_millis(ended_at.0.abs_diff(self.taken_at.0)) > self.tolerance
+    }
+}
+
+impl Shared {
+    /// Judges an outdated snapshot by the last round; `None` if that cannot be done yet.
+    pub fn judge_outdated(&self, snapshot: OutdatedSnapshot) -> Option<SnapshotFate> {
+        let view = self.view();
+        let facts = &view.table.facts;
+        let wait = facts.tombstone_grace.min(FORMER_MEMBERS_WAIT_MAX).max(facts.ring_grace);
+        let evidence = Evidence {
+            taken_at: hlc::wall_of(snapshot.clock),
+            now: self.clock.wall(),
+            tolerance: facts.ring_grace.max(TOMBSTONE_AGE_MIN) + snapshot.interval,
+            former: self.kept.former_members(),
+            present: &view.peers().collect(),
+            peers: &self.reports.peers(),
+            is_overdue: self.kept.has_run_for(wait, self.clock.now()),
+        };
+        evidence.fate()
+    }
+
+    /// Waits until an outdated snapshot can be judged.
+    pub async fn await_fate(&self, snapshot: OutdatedSnapshot) -> SnapshotFate {
+        let mut rounds = self.rounds.subscribe();
+        loop {
+            rounds.changed().await.expect("the sender is a field of self");
+            if let Some(fate) = self.judge_outdated(snapshot) {
+                return fate;
+            }
+        }
+    }
+
+    /// Carries out the decision on the outdated snapshot that was loaded.
+    pub fn settle_outdated(&self, fate: SnapshotFate) {
+        if fate == SnapshotFate::Usable {
+            self.kept.accept_outdated();
+        } else {
+            for slot in Slot::all() {
+                let mut shard = self.store.lock(slot);
+                if !shard.header(slot).copy.is_in_sync() {
+                    self.drop_copy(&mut shard, slot);
+                }
+            }
+            self.kept.reject_outdated();
+        }
+        self.reports.changed();
+        self.kick();
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,538 @@
+//! Repair: the primary of a slot finds out where a replica differs, and mends it.
+//!
+//! 1. The primary compares digests. Where they are equal the slot is done, and the watermark moves
+//!    to the clock read before.
+//! 2. The replica lists (key hash, version). Entries of the last second are left alone, because
+//!    they may still be in a replication queue. In a *dirty* slot they are compared too, because
+//!    they may be in no queue.
+//! 3. What the replica lacks or has older goes out through the replication queue. What the primary
+//!    has older is fetched. An entry that the primary lacks is fetched if it is newer than the
+//!    replica's watermark. At or below the watermark the primary had it once, and the replica drops
+//!    it.
+//!
+//! A slot is *dirty* when a replica missed something of it. Dirty slots are repaired at once. All
+//! slots are repaired every `cluster.repair_interval`, and when a member is gone or has restarted.
+//! Such a member may have taken slots over and told only one of their replicas. The former primary
+//! then goes on under a term that another replica does not follow any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::Semaphore;
+
+use crate::cluster::replication::group::{Group, is_large};
+use crate::cluster::replication::link::{Link, Outgoing};
+use crate::cluster::view::{Standing, View};
+use crate::cluster::{Cache, Shared};
+use crate::hlc;
+use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
+use crate::metrics::level;
+use crate::peer::CallError;
+use crate::peer::wire::message::{Listed, Request, Response};
+use crate::peer::wire::raw::Raw;
+use crate::peer::wire::replication::{Happened, Item};
+use crate::peer::wire::snapshot::{Reader, put_record};
+use crate::runtime::tasks::Stop;
+use crate::store::{LEDGER_HASH, Merged, Shard};
+use crate::types::{Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version, ledger_slot};
+
+use super::chunked::SentFor;
+use super::watermarks;
+
+/// How often dirty slots are looked for.
+const DIRTY_INTERVAL: Duration = Duration::from_secs(1);
+/// How old an entry must be to be compared, in milliseconds.
+const ARRIVED_MILLIS: u64 = 1_000;
+/// Slots of one `Digests` call.
+pub(in crate::cluster) const DIGESTS_AT_ONCE: usize = 1_024;
+/// Slots that are mended at the same time: each takes several calls, one after the other.
+const MENDS_AT_ONCE: usize = 16;
+/// Records of one `Fetch` call.
+const FETCH_AT_ONCE: usize = 64;
+
+/// Where a replica differs from the primary.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(in crate::cluster) struct Difference {
+    /// Hashes that the replica lacks or has older.
+    send: Vec<u64>,
+    /// Hashes that the primary has older, or lacks and may never have had.
+    pub(in crate::cluster) fetch: Vec<u64>,
+    /// Entries that the primary had once and has no more: the replica drops them.
+    pub(in crate::cluster) absent: Vec<(u64, Version)>,
+}
+
+/// Repairs until the group stops.
+pub(in crate::cluster) async fn run(cache: Cache, stop: Stop) {
+    tokio::select! {
+        biased;
+        () = run_rounds(&cache, stop) => {}
+        () = cache.finish_writes() => {}
+    }
+}
+
+async fn run_rounds(cache: &Cache, mut stop: Stop) {
+    let interval = cache.shared.options.repair_interval;
+    let mut last_full = cache.shared.clock.now();
+    let mut lives = lives_in(&cache.view());
+    while stop.sleep(DIRTY_INTERVAL).await {
+        let last_lives = std::mem::replace(&mut lives, lives_in(&cache.view()));
+        let has_ended = |(node, life): (&NodeId, &Generation)| lives.get(node) != Some(life);
+        let is_due = cache.shared.clock.now().saturating_since(last_full) >= interval;
+        if is_due || last_lives.iter().any(has_ended) {
+            last_full = cache.shared.clock.now();
+            cache.shared.note_round(cache.repair_round(true).await);
+        } else {
+            cache.repair_round(false).await;
+        }
+    }
+}
+
+/// The members that are not gone, and their generations.
+fn lives_in(view: &View) -> BTreeMap<NodeId, Generation> {
+    view.others().map(|member| (member.identity.node, member.identity.generation)).collect()
+}
+
+impl Cache {
+    /// Repairs with every peer that is alive: all slots, or those that are dirty for the peer.
+    /// Gives how many were not equal; `None` if a peer did not answer to the end.
+    async fn repair_round(&self, full: bool) -> Option<usize> {
+        let view = self.view();
+        let mut divergent = Some(0);
+        for node in view.peers() {
+            let Some(link) = self.shared.link(node) else { continue };
+            if view.standing(node) != Standing::Alive || (!full && link.missed().is_empty()) {
+                continue;
+            }
+            let slots = if full { SlotSet::full() } else { link.missed().dirty() };
+            match self.repair_with(node, &slots).await {
+                Ok(more) => divergent = divergent.map(|so_far| so_far + more),
+                Err(error) => {
+                    divergent = None;
+                    tracing::debug!(%node, %error, "repair was cut off");
+                }
+            }
+        }
+        divergent
+    }
+
+    /// Repairs those of `slots` of which this node is the primary and for which `node` is in sync.
+    /// Gives how many were not equal.
+    pub(in crate::cluster) async fn repair_with(
+        &self,
+        node: NodeId,
+        slots: &SlotSet,
+    ) -> Result<usize, CallError> {
+        let shared = &self.shared;
+        let Some(link) = shared.link(node) else { return Ok(0) };
+        let own = shared.own_report();
+        let due: Vec<Slot> = slots
+            .iter()
+            .filter(|slot| own.primary.contains(*slot) && shared.reports.is_in_sync(node, *slot))
+            .collect();
+        let mut divergent = 0;
+        for chunk in due.chunks(DIGESTS_AT_ONCE) {
+            // Before the slots are read: a write missed from here on makes them dirty again.
+            let dirty = link.missed().begin_repair(chunk);
+            let mut left = dirty.clone();
+            let outcome = self.repair_chunk(&link, chunk, &mut left).await;
+            link.missed().end_repair(&dirty, &left);
+            divergent += outcome?;
+        }
+        Ok(divergent)
+    }
+
+    /// Repairs some slots, which ascend, and takes those that are done out of `dirty`. Gives how
+    /// many differed.
+    async fn repair_chunk(
+        &self,
+        link: &Arc<Link>,
+        chunk: &[Slot],
+        dirty: &mut SlotSet,
+    ) -> Result<usize, CallError> {
+        let shared = &self.shared;
+        let fetching = &Semaphore::new(1);
+        let (mut divergent, mut mends, mut failed) = (0, FuturesUnordered::new(), None);
+        let (as_of, was_dirty) = (shared.arrived_clock(), dirty.clone());
+        let request = Request::Digests { slots: chunk.iter().copied().collect() };
+        let answer = self.ask(link.node, &request).await?;
+        let Some(Response::Digests(theirs)) = Response::decode(&answer) else {
+            return Err(CallError::not_understood());
+        };
+        let mut equal = |slot| {
+            let mut shard = shared.store.lock(slot);
+            let header = shard.header_mut(slot);
+            watermarks::raise(header, link.node, as_of);
+            if dirty.remove(slot) && header.copy.is_primary() {
+                let group = Group::of_primary(slot, header, Happened::Equal);
+                self.tell_one(link, Outgoing::untallied(slot, &group));
+            }
+        };
+        let mut theirs = theirs.into_iter().filter(|(slot, ..)| chunk.binary_search(slot).is_ok());
+        loop {
+            while failed.is_none()
+                && mends.len() < MENDS_AT_ONCE
+                && let Some((slot, digest, term)) = theirs.next()
+            {
+                // Otherwise the higher term would show only with the next write.
+                shared.deposed(slot, term, None);
+                let Some(own) = self.assert_term(link, slot, term) else { continue };
+                if own == digest {
+                    equal(slot);
+                    continue;
+                }
+                divergent += 1;
+                let up_to =
+                    if was_dirty.contains(slot) { u64::MAX } else { shared.arrived_clock() };
+                mends.push(async move { (slot, self.mend(link, slot, up_to, fetching).await) });
+            }
+            // After an error those that have begun come to their end.
+            match mends.next().await {
+                Some((slot, Ok(true))) => equal(slot),
+                Some((_, Ok(false))) => {}
+                Some((_, Err(error))) => failed = Some(error),
+                None => return failed.map_or(Ok(divergent), Err),
+            }
+        }
+    }
+
+    /// Tells the present term to a replica that follows a lower one. Gives the digest of the slot
+    /// if this node is its primary.
+    ///
+    /// Where both terms have the same counter this node takes the next term, and tells all
+    /// replicas. Of two such terms no replica follows the other before something is written.
+    fn assert_term(&self, link: &Arc<Link>, slot: Slot, theirs: Term) -> Option<u64> {
+        let acts_too = self.shared.reports.last_primary(link.node).contains(slot);
+        let mut shard = self.shared.store.lock(slot);
+        let header = shard.header_mut(slot);
+        let own = header.copy.is_primary().then(|| header.copy.term())?;
+        let is_tie = theirs.counter == own.counter && !theirs.is_hollow();
+        if theirs < own && is_tie && !acts_too {
+            header.copy.go_above(own, self.shared.options.me);
+            let group = Group::of_primary(slot, header, Happened::Primary);
+            self.tell_all(&shard, slot, &group);
+        } else if theirs < own {
+            let group = Group::of_primary(slot, header, Happened::Primary);
+            self.tell_one(link, Outgoing::untallied(slot, &group));
+        }
+        Some(shard.header(slot).digest())
+    }
+
+    async fn ask(&self, node: NodeId, request: &Request<'_>) -> Result<bytes::Bytes, CallError> {
+        self.peers.call(node, request.encode(), self.shared.options.op_timeout).await
+    }
+
+    /// Makes the two copies equal, up to a clock reading. Gives `false` if this node is not the
+    /// primary any more. Until it is done the peer does not count as having everything, so the slot
+    /// is not handed to it as such. Records are fetched for one slot at a time: they may be large.
+    async fn mend(
+        &self,
+        link: &Arc<Link>,
+        slot: Slot,
+        up_to: u64,
+        fetching: &Semaphore,
+    ) -> Result<bool, CallError> {
+        let begun = link.missed().begin_mend(slot);
+        let mended = async {
+            let (theirs, _) = self.list_at(link.node, slot).await?;
+            let (ours, watermark) = self.shared.list_whole(slot, link.node);
+            let mut difference = differ(&ours, &theirs, watermark, up_to);
+            if !difference.fetch.is_empty() {
+                let _one_at_a_time = fetching.acquire().await;
+                self.fetch_from(link.node, slot, &difference.fetch).await?;
+            }
+            let has_floors = self.shared.store.lock(slot).header(slot).floors().next().is_some();
+            let has_sent =
+                has_floors || !(difference.send.is_empty() && difference.absent.is_empty());
+            // A replica that gets a ledger without an intent must already have the intent's writes.
+            let ledger = difference.send.extract_if(.., |hash| *hash == LEDGER_HASH).collect();
+            let (ledger, mut large) =
+                (Difference { send: ledger, ..Difference::default() }, vec![]);
+            let is_whole = self.send_to(link, slot, &difference, &mut large)
+                && self.send_large(link, slot, large, SentFor::Repair).await
+                && (ledger.send.is_empty() || self.send_to(link, slot, &ledger, &mut Vec::new()));
+            Ok((has_sent, is_whole))
+        };
+        let mended = mended.await;
+        let mut missed = link.missed();
+        if !matches!(mended, Ok((_, true))) {
+            missed.set(slot);
+        }
+        missed.end_mend(slot, begun, matches!(mended, Ok((true, _))));
+        mended.map(|(_, whole)| whole)
+    }
+
+    /// The entries that a member has of a slot, and its eviction watermark.
+    pub(in crate::cluster) async fn list_at(
+        &self,
+        node: NodeId,
+        slot: Slot,
+    ) -> Result<(Vec<Listed>, u64), CallError> {
+        let (mut theirs, mut from) = (Vec::new(), 0);
+        loop {
+            let answer = self.ask(node, &Request::List { slot, from }).await?;
+            let Some(Response::Listed(listed, next, floors, forgotten)) = Response::decode(&answer)
+            else {
+                return Err(CallError::not_understood());
+            };
+            self.merge_floors(slot, &floors);
+            theirs.extend(listed);
+            let Some(next) = next.filter(|next| *next > from) else {
+                return Ok((theirs, forgotten));
+            };
+            from = next;
+        }
+    }
+
+    /// Takes in the flushes that a replica heard of. A primary tells the other replicas.
+    fn merge_floors(&self, slot: Slot, floors: &[(Option<Db>, Version)]) {
+        for (db, version) in floors.iter().copied() {
+            let mut shard = self.shared.store.lock(slot);
+            shard.clock_mut().observe(self.shared.clock.wall(), version.clock);
+            if shard.set_floor(slot, db, version) && shard.header(slot).copy.is_primary() {
+                self.shared.events.note_all();
+                self.pass_on(&shard, slot, Happened::Floor { db, version });
+            }
+        }
+    }
+
+    /// Tells all replicas what this primary has learned from one of them.
+    fn pass_on(&self, shard: &Shard, slot: Slot, happened: Happened<'_>) {
+        let term = shard.header(slot).copy.term();
+        self.tell_all(shard, slot, &Group::of(&Item { slot, term, happened }));
+    }
+
+    /// Fetches records and merges them here. If this node is the primary it sends the other
+    /// replicas what was new.
+    pub(in crate::cluster) async fn fetch_from(
+        &self,
+        node: NodeId,
+        slot: Slot,
+        hashes: &[u64],
+    ) -> Result<(), CallError> {
+        let mut left = hashes;
+        while !left.is_empty() {
+            let chunk = &left[..left.len().min(FETCH_AT_ONCE)];
+            let answer = self.ask(node, &Request::Fetch { slot, hashes: chunk.to_vec() }).await?;
+            let Some(Response::Fetched(Raw(records))) = Response::decode(&answer) else {
+                return Err(CallError::not_understood());
+            };
+            let last = self.merge_fetched(slot, records)?;
+            // An answer ends early where its values are large. If it brought nothing, none of the
+            // hashes may exist any more.
+            let came = last.and_then(|last| chunk.iter().position(|hash| *hash == last));
+            left = &left[came.map_or(chunk.len(), |last| last + 1)..];
+        }
+        Ok(())
+    }
+
+    /// Merges fetched records; gives the hash of the last one.
+    fn merge_fetched(&self, slot: Slot, records: &[u8]) -> Result<Option<u64>, CallError> {
+        let (shared, mut reader) = (&self.shared, Reader::new(records));
+        let (wall, mut last) = (shared.clock.wall(), None);
+        while !reader.is_empty() {
+            let record = reader.record().map_err(|_| CallError::not_understood())?;
+            last = Some(shared.store.key_hash(record.key));
+            let mut shard = shared.store.lock(slot);
+            shard.clock_mut().observe(wall, record.version.clock);
+            if shard.merge(slot, record) == Merged::Applied {
+                if shard.header(slot).copy.is_primary() {
+                    if ledger_slot(record.key).is_none() {
+                        shared.events.note(Event::Set, record.key);
+                    }
+                    self.pass_on(&shard, slot, Happened::Record(record));
+                }
+                shared.metrics.cluster.repaired_pulled.increment(1);
+                shared.metrics.store.writes_repair.increment(1);
+            }
+        }
+        Ok(last)
+    }
+
+    /// Sends a replica what it lacks, through the queue that its writes take. The floors go first:
+    /// the replica may have missed a flush. Of `large` values it only notes the keys.
+    ///
+    /// Gives `false` if that is to be done again, for one of two reasons:
+    ///
+    /// - this node handed the slot over meanwhile, and the replica would refuse the old term;
+    /// - other commands have the memory that a large value takes.
+    fn send_to(
+        &self,
+        link: &Arc<Link>,
+        slot: Slot,
+        difference: &Difference,
+        large: &mut Vec<Vec<u8>>,
+    ) -> bool {
+        let shared = &self.shared;
+        let send = |what: &mut dyn FnMut(&Shard, Term) -> Group| {
+            let shard = shared.store.lock(slot);
+            let copy = &shard.header(slot).copy;
+            if !copy.is_primary() {
+                return false;
+            }
+            let mut group = what(&shard, copy.term());
+            // The slot stays dirty: the next round, in a second, goes on.
+            let Ok(room) = shared.workspace.take_if_large(group.bytes()) else { return false };
+            group.travel_alone(room);
+            if !group.is_empty() {
+                self.tell_one(link, Outgoing::untallied(slot, &group));
+            }
+            true
+        };
+        let send_item = |happened| send(&mut |_, term| Group::of(&Item { slot, term, happened }));
+        let send_records = |hash: &u64| {
+            shared.metrics.cluster.repaired_pushed.increment(1);
+            send(&mut |shard, term| {
+                let mut group = Group::default();
+                shard.each_of_hash(slot, *hash, |entry| {
+                    if is_large(entry.body()) {
+                        large.push(entry.record().key.to_vec());
+                    } else {
+                        let happened = Happened::Record(entry.record());
+                        group.put(&Item { slot, term, happened });
+                    }
+                });
+                group
+            })
+        };
+        let (floors, absent) = (shared.floors(slot), &difference.absent);
+        floors.into_iter().all(|(db, version)| send_item(Happened::Floor { db, version }))
+            && difference.send.iter().all(send_records)
+            && absent.iter().all(|&(hash, version)| send_item(Happened::Absent { hash, version }))
+    }
+}
+
+/// Where the replica's list differs from the primary's. Entries stamped after `up_to` are left
+/// alone on both sides.
+pub(in crate::cluster) fn differ(
+    ours: &[Listed],
+    theirs: &[Listed],
+    watermark: u64,
+    up_to: u64,
+) -> Difference {
+    let mut difference = Difference::default();
+    let mine: BTreeMap<_, _> = ours.iter().map(|(hash, version, _)| (*hash, *version)).collect();
+    let known: BTreeSet<u64> = theirs.iter().map(|(hash, ..)| *hash).collect();
+    for (hash, version, tombstone) in theirs.iter().filter(|(_, v, _)| v.clock <= up_to) {
+        match mine.get(hash) {
+            Some(own) if own > version => difference.send.push(*hash),
+            Some(own) if own < version => difference.fetch.push(*hash),
+            Some(_) => {}
+            None if *tombstone => {}
+            None if version.clock <= watermark => difference.absent.push((*hash, *version)),
+            None => difference.fetch.push(*hash),
+        }
+    }
+    for (hash, version, tombstone) in ours {
+        if !tombstone && version.clock <= up_to && !known.contains(hash) {
+            difference.send.push(*hash);
+        }
+    }
+    difference
+}
+
+impl Shared {
+    /// Shows how a round over all slots ended.
+    fn note_round(&self, divergent: Option<usize>) {
+        let metrics = &self.metrics.cluster;
+        let Some(divergent) = divergent else { return metrics.rounds_failed.increment(1) };
+        metrics.rounds.increment(1);
+        metrics.divergent.set(level(divergent));
+        metrics.full_pass.set(Duration::from_millis(self.clock.wall().0).as_secs_f64());
+    }
+
+    /// The highest clock reading whose writes have left the replication queues by now.
+    fn arrived_clock(&self) -> u64 {
+        let wall = self.clock.wall();
+        hlc::reading_at(crate::types::WallMillis(wall.0.saturating_sub(ARRIVED_MILLIS)))
+    }
+
+    /// The digests of those of `slots` that are in sync here, and the terms they follow.
+    pub(in crate::cluster) fn digests(&self, slots: &SlotSet) -> Vec<(Slot, u64, Term)> {
+        let digest = |slot| {
+            let shard = self.store.lock(slot);
+            let header = shard.header(slot);
+            header.copy.is_in_sync().then(|| (slot, header.digest(), header.copy.term()))
+        };
+        slots.iter().filter_map(digest).collect()
+    }
+
+    /// The answer to `List`.
+    pub(in crate::cluster) fn answer_list(&self, slot: Slot, from: u64) -> Response<'static> {
+        let (listed, next) = self.list(slot, from);
+        let forgotten = self.store.lock(slot).header(slot).forgotten;
+        Response::Listed(listed, next, self.floors(slot), forgotten)
+    }
+
+    /// Hashes and versions of a slot from a hash on.
+    fn list(&self, slot: Slot, from: u64) -> (Vec<Listed>, Option<u64>) {
+        let mut listed = Vec::new();
+        let next = self.store.lock(slot).scan(slot, from, LIST_MAX, &mut |hash, entry| {
+            let record = entry.record();
+            listed.push((hash, record.version, record.body.is_tombstone()));
+        });
+        (listed, next)
+    }
+
+    /// The versions at or below which nothing exists in a slot.
+    pub(in crate::cluster) fn floors(&self, slot: Slot) -> Vec<(Option<Db>, Version)> {
+        self.store.lock(slot).header(slot).floors().collect()
+    }
+
+    /// This node's entries of a slot, and the clock up to which it dropped what else `replica` has.
+    pub(in crate::cluster) fn list_whole(&self, slot: Slot, replica: NodeId) -> (Vec<Listed>, u64) {
+        let mut ours = Vec::new();
+        let mut from = Some(0);
+        while let Some(hash) = from {
+            let (listed, next) = self.list(slot, hash);
+            ours.extend(listed);
+            from = next;
+        }
+        (ours, watermarks::dropped_up_to(self.store.lock(slot).header(slot), replica))
+    }
+
+    /// The records of some hashes, encoded: as many as fit a message of a sync.
+    pub(in crate::cluster) fn fetch(&self, slot: Slot, hashes: &[u64]) -> Vec<u8> {
+        let mut out = Vec::new();
+        for hash in hashes.iter().take(WALK_STEP) {
+            if out.len() >= SYNC_MESSAGE_BYTES {
+                break;
+            }
+            let shard = self.store.lock(slot);
+            shard.each_of_hash(slot, *hash, |entry| put_record(&mut out, entry.record()));
+        }
+        out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn at(clock: u64) -> Version {
+        Version { term: 1, clock, origin: 1 }
+    }
+
+    #[test]
+    fn above_the_watermark_both_sides_merge() {
+        let ours = [(1, at(10), false), (2, at(20), false), (3, at(30), false)];
+        let theirs = [(1, at(10), false), (2, at(25), false), (4, at(40), false)];
+        let found = differ(&ours, &theirs, 5, 100);
+        assert_eq!(found, Difference { send: vec![3], fetch: vec![2, 4], absent: vec![] });
+    }
+
+    #[test]
+    fn below_the_watermark_what_the_primary_lacks_is_dropped() {
+        let theirs = [(4, at(40), false), (5, at(60), false), (6, at(30), true)];
+        let found = differ(&[], &theirs, 50, 100);
+        assert_eq!(found, Difference { send: vec![], fetch: vec![5], absent: vec![(4, at(40))] });
+    }
+
+    #[test]
+    fn what_may_still_be_on_its_way_is_left_alone() {
+        let found = differ(&[(1, at(200), false)], &[(2, at(200), false)], 0, 100);
+        assert_eq!(found, Difference::default());
+    }
+}

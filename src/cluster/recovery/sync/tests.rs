@@ -1,0 +1,128 @@
+//! One sync between two nodes, and its parts.
+
+use crate::cluster::recovery::active_syncs::TRIES_MAX;
+use crate::cluster::replication::link::Outgoing;
+use crate::cluster::tests::{cache_beside, clock, node, node_by, put, table, table_of};
+use crate::peer::memory::MemoryNetwork;
+use crate::peer::{Serve, Served};
+use crate::runtime::clock::within;
+use crate::store::SlotCopy;
+use crate::types::{Phase, Version};
+
+use super::*;
+
+const SOURCE: NodeId = NodeId(0);
+const TARGET: NodeId = NodeId(1);
+const SLOT: Slot = Slot::from_hash(0);
+const TERM: Term = Term { counter: 3, node: 0 };
+
+struct Source(Cache);
+
+impl Serve for Source {
+    fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> Served {
+        unreachable!("a sync makes no calls")
+    }
+
+    fn serve_bulk(&self, from: Caller, stream: BulkStream) {
+        self.0.serve_sync(from, stream);
+    }
+}
+
+/// The primary of a slot with one entry, and a node that is out of sync.
+fn source_and_target() -> (Arc<Shared>, Cache) {
+    let [source, target] = [SOURCE, TARGET].map(|me| {
+        let members = Arc::new(table_of(me, &[(0, Phase::Active), (1, Phase::Active)]));
+        let shared = node(Arc::clone(&members));
+        shared.publish(members);
+        shared
+    });
+    source.store.lock(SLOT).header_mut(SLOT).copy = SlotCopy::PRIMARY.under(TERM);
+    put(&source, SLOT, b"\0key", Version { term: 3, clock: 9, origin: 0 });
+    let network = MemoryNetwork::new();
+    let serve = Arc::new(Source(cache_beside(Arc::clone(&source), &network)));
+    network.join(SOURCE, serve.clone());
+    (source, Cache::new(target, network.join(TARGET, serve)))
+}
+
+fn copy(at: &Shared) -> SlotCopy {
+    at.store.lock(SLOT).header(SLOT).copy.clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
+    for (has_arrived, is_fenced) in [(true, false), (false, false), (true, true)] {
+        let (source, target) = source_and_target();
+        let link = source.link(TARGET).unwrap();
+        let group = Group::of(&Item { slot: SLOT, term: TERM, happened: Happened::Primary });
+        let queue = source.store.shard_index(SLOT);
+        link.push(queue, Outgoing::untallied(SLOT, &group));
+        let mut sync = Box::pin(target.sync_from(SOURCE, [SLOT].into_iter().collect()));
+        assert!(within(Duration::from_mins(1), &mut sync).await.is_none());
+        assert!(target.shared.store.lock(SLOT).find(SLOT, b"\0key").is_some());
+        assert!(!copy(&target.shared).is_in_sync());
+
+        let message = link.take(&mut vec![queue], &mut Vec::new()).unwrap();
+        if is_fenced {
+            source.store.lock(SLOT).header_mut(SLOT).copy.fence();
+        }
+        link.end(&message, has_arrived.then_some(&[]));
+        sync.await;
+        assert_eq!(copy(&target.shared).is_in_sync(), has_arrived && !is_fenced);
+        assert!(target.shared.syncs.under_way().is_empty());
+    }
+}
+
+/// Else a slot that nobody writes would be asked for and refused for ever.
+#[tokio::test(start_paused = true)]
+async fn a_target_that_knows_a_higher_term_deposes_the_source() {
+    let (source, target) = source_and_target();
+    let higher = Term { counter: 4, node: 2 };
+    target.shared.store.lock(SLOT).header_mut(SLOT).copy.catch_up_with(higher);
+    let _woken_by_the_members = source.kicked.notified().now_or_never();
+    target.sync_from(SOURCE, [SLOT].into_iter().collect()).await;
+    assert!(within(Duration::from_secs(1), source.kicked.notified()).await.is_some());
+    assert!(!copy(&target.shared).is_in_sync());
+    assert!(copy(&source).is_stale() && copy(&source).term() == higher);
+}
+
+/// A value had expired everywhere. The one before it came back with a node that was started
+/// again from an older snapshot.
+#[test]
+fn a_copy_from_before_a_restart_brings_no_news() {
+    let shared = node(table(&[(0, Phase::Active)]));
+    let slots: Vec<Slot> = Slot::all().take(2).collect();
+    for slot in &slots {
+        put(&shared, *slot, b"\0key", Version { term: 1, clock: 9, origin: 1 });
+    }
+    let (kept, stale) = (slots[0], slots[1]);
+    shared.store.lock(kept).header_mut(kept).copy.keep_from_before(5);
+    let mut copy = SlotCopy::PRIMARY;
+    copy.synced(5);
+    copy.follow(Term { counter: 2, node: 2 }, None, None);
+    shared.store.lock(stale).header_mut(stale).copy = copy;
+    let slots = slots.into_iter().collect();
+    let tries: Vec<_> = (0..=TRIES_MAX).map(|_| shared.had(&slots)).collect();
+    let had = tries.last().expect("there are some");
+    assert!(matches!(had[&kept], Had::Something { as_of: u64::MAX }));
+    assert!(matches!(had[&stale], Had::Something { as_of: 5 }), "what it had up to then");
+}
+
+/// Where a source was slow a message filled up for seconds, and the target gave the sync up.
+#[tokio::test(start_paused = true)]
+async fn a_message_leaves_before_its_target_takes_it_for_old() {
+    let clock = clock();
+    let shared = node_by(Arc::clone(&clock), table(&[(0, Phase::Active)]));
+    let cache = cache_beside(shared, &MemoryNetwork::new());
+    let (outgoing, mut sent) = mpsc::channel(1);
+    let mut sender = Sender::new(&cache, outgoing);
+    clock.skip(MESSAGE_AGE_MAX);
+    sender.end_step().await.unwrap();
+    assert!(sent.try_recv().is_err(), "there is nothing to send");
+    sender.is_about_to_read();
+    sender.buffer.push(0);
+    sender.end_step().await.unwrap();
+    assert!(sent.try_recv().is_err(), "it is young");
+    clock.skip(MESSAGE_AGE_MAX);
+    sender.end_step().await.unwrap();
+    assert_eq!(sent.try_recv().unwrap().bytes.len(), 1);
+}

@@ -1,0 +1,272 @@
+//! Applies what the primary of a slot replicated, at a replica.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use smallvec::SmallVec;
+
+use crate::cluster::Shared;
+use crate::cluster::fault_injection::Rule;
+use crate::limits::READ_AHEAD_MAX;
+use crate::peer::wire::message::{Applied, Response};
+use crate::peer::wire::replication::{self, Group, Happened, Item};
+use crate::store::{Access, Merged, Shard};
+use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis};
+
+use super::group::is_large;
+
+impl Shared {
+    /// Fetches the memory that these items will need, for all of them together.
+    fn warm<'i, 'b: 'i>(&self, items: impl Iterator<Item = &'i Item<'b>>) {
+        let keys = items.filter_map(|item| match item.happened {
+            Happened::Record(record) => Some((item.slot, record.key)),
+            Happened::Changed(change) => Some((item.slot, change.key)),
+            _ => None,
+        });
+        self.store.warm(keys.map(|(slot, key)| (slot, self.store.key_hash(key))), Access::Write);
+    }
+
+    /// Applies a batch of `from`, group by group. An empty answer says that all were applied, by a
+    /// replica in sync. Nothing of a damaged batch is acknowledged.
+    pub(in crate::cluster) fn apply_batch(&self, from: NodeId, batch: &[u8]) -> Response<'static> {
+        let (mut outcomes, mut count, mut records) = (Vec::new(), 0, 0);
+        let (mut groups, wall) = (replication::groups(batch), self.clock.wall());
+        let mut next: SmallVec<[_; READ_AHEAD_MAX]> = SmallVec::new();
+        loop {
+            next.clear();
+            next.extend(groups.by_ref().take(READ_AHEAD_MAX));
+            if next.is_empty() {
+                break;
+            }
+            self.warm(next.iter().flatten().flat_map(|group| &group.items));
+            for group in &next {
+                let group = match group {
+                    Ok(group) => group,
+                    Err(error) => {
+                        tracing::warn!(node = %from, %error, "replication batch is damaged");
+                        return Response::Unsupported;
+                    }
+                };
+                let mut items = group.items.iter();
+                self.apply((from, wall), group, &mut |outcome| {
+                    let merged =
+                        matches!(outcome, Applied::InSync | Applied::Gap | Applied::OutOfSync);
+                    let is_record = items.next().is_some_and(|item| {
+                        matches!(item.happened, Happened::Record(_) | Happened::Changed(_))
+                    });
+                    records += u64::from(merged && is_record);
+                    if outcome != Applied::InSync || !outcomes.is_empty() {
+                        outcomes.resize(count, Applied::InSync);
+                        outcomes.push(outcome);
+                    }
+                    count += 1;
+                });
+            }
+        }
+        self.metrics.store.writes_replica.increment(records);
+        Response::Replicated(outcomes)
+    }
+
+    /// Applies a group of the primary `from` under one lock, unless a higher term is known: nobody
+    /// sees half of an operation here. Tells the outcome of each item.
+    pub(in crate::cluster) fn apply(
+        &self,
+        (from, wall): (NodeId, WallMillis),
+        group: &Group<'_>,
+        outcomes: &mut dyn FnMut(Applied),
+    ) {
+        let Group { items, number } = group;
+        let Some(item) = items.first() else { return };
+        let mut all = |outcome: Applied| items.iter().for_each(|_| outcomes(outcome));
+        let slot = item.slot;
+        self.shed_replicas(items);
+        let mut shard = self.store.lock(slot);
+        let header = shard.header_mut(slot);
+        if item.term < header.copy.lowest_accepted() {
+            let (term, primary) = (header.copy.lowest_accepted(), header.copy.is_primary());
+            drop(shard);
+            let others = || self.hint(slot).filter(|hint| hint.node != from);
+            let primary = if primary { Some(self.own_hint(term)) } else { others() };
+            return all(Applied::Deposed { term, primary });
+        }
+        if !header.copy.is_in_sync() && !self.is_wanted(slot) {
+            return all(Applied::Unwanted);
+        }
+        // Two nodes took the role under the same counter. The node's tag decides, but only once
+        // something was written: the slot report of one of them may be from before its fence.
+        let is_tie =
+            item.term.counter == header.copy.term().counter && item.term > header.copy.term();
+        let is_write =
+            !matches!(item.happened, Happened::Primary | Happened::Equal | Happened::Dismissed);
+        if is_tie && !is_write {
+            let is_in_sync = header.copy.is_in_sync();
+            return all(if is_in_sync { Applied::InSync } else { Applied::OutOfSync });
+        }
+        // After a sync or a repair it has what was missing.
+        let is_mended = !is_write || matches!(item.happened, Happened::Synced { .. });
+        // A write is numbered itself; other things tell how many there were.
+        let before = number.map(|number| number.wrapping_sub(u32::from(!is_mended)));
+        let lost = header.copy.follow(item.term, Some(from), before);
+        let has_gap = number.is_some_and(|number| header.copy.note_write(number)) && !is_mended;
+        let applied = match (header.copy.is_in_sync(), has_gap) {
+            (true, false) => Applied::InSync,
+            (true, true) => Applied::Gap,
+            (false, _) => Applied::OutOfSync,
+        };
+        if !Rule::Bases.is_broken() && lacks(&shard, slot, items) {
+            // The primary sends all of it whole, but for large values.
+            self.change_large(&mut shard, wall, items);
+            all(Applied::Lacks);
+        } else {
+            for item in items {
+                let refused = self.apply_happened(&mut shard, wall, slot, item.happened);
+                outcomes(refused.unwrap_or(applied));
+            }
+        }
+        drop(shard);
+        self.hints.set(slot, from, item.term.counter);
+        if lost {
+            self.lost_role(slot);
+        }
+    }
+
+    /// Makes those changes of a group that are of large values. Else two values that always change
+    /// together would never both arrive.
+    fn change_large(&self, shard: &mut Shard, wall: WallMillis, items: &[Item<'_>]) {
+        for Item { slot, happened, .. } in items {
+            let is_of_large = match happened {
+                Happened::Record(record) => is_large(record.body),
+                Happened::Changed(change) => {
+                    shard.is_arriving(change)
+                        || shard.find(*slot, change.key).is_some_and(|it| is_large(it.body()))
+                }
+                _ => false,
+            };
+            if is_of_large {
+                self.apply_happened(shard, wall, *slot, *happened);
+            }
+        }
+    }
+
+    /// Whether a slot that is out of sync here is to be synced, or is being synced.
+    fn is_wanted(&self, slot: Slot) -> bool {
+        let view = self.view.load();
+        let is_declined = view.has_custody(slot) && self.declines_custody(&view, view.me);
+        view.target.holds(view.me, slot) && !is_declined || self.syncs.is_under_way(slot)
+    }
+
+    fn superseded(&self, shard: &Shard, slot: Slot, key: &[u8], origin: u32) -> Applied {
+        self.metrics.store.superseded.increment(1);
+        let newer = shard.find(slot, key).map(|entry| entry.version().origin);
+        Applied::Superseded { same_origin: newer == Some(origin) }
+    }
+
+    fn apply_change(
+        &self,
+        shard: &mut Shard,
+        wall: WallMillis,
+        slot: Slot,
+        mut change: ChangeRef<'_>,
+    ) -> Option<Applied> {
+        if let Some(there) = shard.find(slot, change.key).filter(|_| Rule::Bases.is_broken()) {
+            change.base = there.version();
+        }
+        shard.clock_mut().observe(wall, change.version.clock);
+        match shard.merge_change(slot, &change) {
+            Merged::Applied | Merged::Equal => None,
+            Merged::Older => Some(self.superseded(shard, slot, change.key, change.version.origin)),
+            Merged::Lacks => {
+                if Rule::PartsFollowChanges.is_broken() {
+                    change.part = &[];
+                }
+                Some(if shard.change_arrival(&change) { Applied::Partial } else { Applied::Lacks })
+            }
+        }
+    }
+
+    /// `Some` where a newer version is there already.
+    fn apply_happened(
+        &self,
+        shard: &mut Shard,
+        wall: WallMillis,
+        slot: Slot,
+        happened: Happened<'_>,
+    ) -> Option<Applied> {
+        match happened {
+            Happened::Record(record @ RecordRef { key, version, .. }) => {
+                shard.clock_mut().observe(wall, version.clock);
+                let is_ignored = Rule::HigherVersion.is_broken() && shard.find(slot, key).is_some();
+                if !is_ignored && shard.merge(slot, record) == Merged::Older {
+                    return Some(self.superseded(shard, slot, key, version.origin));
+                }
+            }
+            Happened::Changed(change) => return self.apply_change(shard, wall, slot, change),
+            Happened::Part(part) => {
+                shard.clock_mut().observe(wall, part.record.version.clock);
+                return (!shard.merge_part(slot, &part, wall)).then_some(Applied::Partial);
+            }
+            Happened::Evicted { key, version } => {
+                shard.header_mut(slot).forget(version.clock);
+                if shard.remove(slot, key, version) {
+                    self.metrics.store.evicted_notice.increment(1);
+                }
+            }
+            Happened::Absent { hash, version } => drop_hash(shard, slot, hash, version),
+            Happened::Floor { db, version } => {
+                shard.clock_mut().observe(wall, version.clock);
+                shard.set_floor(slot, db, version);
+            }
+            Happened::Synced { as_of, forgotten, .. } if self.syncs.is_under_way(slot) => {
+                let header = shard.header_mut(slot);
+                header.forget(forgotten);
+                header.copy.synced(as_of);
+                self.synced.fetch_add(1, Ordering::Relaxed);
+                self.reports.changed();
+            }
+            // The term was taken from the item already.
+            Happened::Synced { .. } | Happened::Declined | Happened::Primary => {}
+            Happened::Equal => {
+                if shard.header_mut(slot).copy.confirm() {
+                    self.reports.changed();
+                }
+            }
+            Happened::Dismissed if self.is_wanted(slot) => {}
+            Happened::Dismissed => self.drop_copy(shard, slot),
+        }
+        None
+    }
+}
+
+/// Whether a group changes a version of a value that is neither here nor comes before it in the
+/// group.
+fn lacks(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
+    let mut changes = group.iter().filter(|item| matches!(item.happened, Happened::Changed(_)));
+    let Some(last) = changes.next_back() else { return false };
+    let mut left: BTreeMap<&[u8], Version> = BTreeMap::new();
+    group.iter().any(|item| {
+        let (key, version) = match item.happened {
+            Happened::Record(record) => (record.key, record.version),
+            Happened::Changed(change) => {
+                let is_here = left.get(change.key).is_some_and(|left| *left == change.base);
+                if !is_here && !shard.has_base(slot, &change) {
+                    return true;
+                }
+                (change.key, change.version)
+            }
+            _ => return false,
+        };
+        if !std::ptr::eq(item, last) {
+            left.insert(key, version);
+        }
+        false
+    })
+}
+
+/// Drops the entry of a hash, up to a version.
+pub(in crate::cluster) fn drop_hash(shard: &mut Shard, slot: Slot, hash: u64, version: Version) {
+    let mut found = None;
+    shard.each_of_hash(slot, hash, |entry| found = Some(entry.record().key.to_vec()));
+    if let Some(key) = found {
+        shard.remove(slot, &key, version);
+    }
+}

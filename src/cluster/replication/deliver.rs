@@ -1,0 +1,375 @@
+//! Sends replicas what is queued for them.
+//!
+//! The writes that a thread runs in one go are sent together, whatever their slots: one message to
+//! each replica, and one answer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::cluster::{Cache, Shared};
+use crate::limits::REPLICATION_PATIENCE;
+use crate::peer::CallError;
+use crate::peer::wire::message::{Applied, Response};
+use crate::peer::wire::replication::{self, Happened, Item};
+use crate::runtime::tasks::{self, BoxFuture, lock};
+use crate::store::{EntryRef, Shard};
+use crate::types::{ChangeRef, PartRef, Phase, RecordRef, Slot};
+
+use super::group::{Group, is_large};
+use super::link::{Link, Message, Outgoing, ToDrive};
+use super::quorum::Lacking;
+
+/// The longest pause before a message is sent again.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+impl Cache {
+    /// Sends one replica what happened to a slot. Called under the slot's shard lock.
+    pub(in crate::cluster) fn tell_one(&self, link: &Arc<Link>, outgoing: Outgoing<'_>) {
+        let mut to_drive = ToDrive::new();
+        self.shared.queue_for(link, outgoing, &mut to_drive);
+        self.drive(to_drive);
+    }
+
+    /// The same for all its replicas and followers.
+    pub(in crate::cluster) fn tell_all(&self, shard: &Shard, slot: Slot, group: &Group) {
+        let mut to_drive = ToDrive::new();
+        self.shared.queue(&self.view(), shard, slot, group, &mut to_drive);
+        self.drive(to_drive);
+    }
+
+    /// Starts sending these queues, together with those of all commands that this thread runs until
+    /// the sending task begins.
+    pub(in crate::cluster) fn drive(&self, queues: ToDrive) {
+        if queues.is_empty() {
+            return;
+        }
+        let is_first = {
+            let mut gathered = lock(&self.gathered);
+            let is_first = gathered.is_empty();
+            gathered.extend(queues);
+            is_first
+        };
+        if is_first {
+            let cache = self.clone();
+            tasks::spawn("replicate", async move { cache.send_gathered().await });
+        }
+    }
+
+    async fn send_gathered(&self) {
+        let mut gathered = std::mem::take(&mut *lock(&self.gathered));
+        while let Some((link, index)) = gathered.pop() {
+            let same = gathered.iter().filter(|(other, _)| Arc::ptr_eq(other, &link));
+            let queues = std::iter::once(index).chain(same.map(|(_, index)| *index)).collect();
+            gathered.retain(|(other, _)| !Arc::ptr_eq(other, &link));
+            if gathered.is_empty() {
+                self.send(link, queues).await;
+            } else {
+                self.send_beside(link, queues);
+            }
+        }
+    }
+
+    fn send_beside(&self, link: Arc<Link>, queues: Vec<usize>) {
+        tasks::spawn("replicate", self.send(link, queues));
+    }
+
+    /// Sends what is in these queues of a link until they are empty.
+    fn send(&self, link: Arc<Link>, mut queues: Vec<usize>) -> BoxFuture<'static, ()> {
+        let cache = self.clone();
+        Box::pin(async move {
+            let mut rest = Vec::new();
+            while let Some(message) = link.take(&mut queues, &mut rest) {
+                if !rest.is_empty() {
+                    cache.send_beside(Arc::clone(&link), std::mem::take(&mut rest));
+                }
+                cache.deliver(&link, &message).await;
+            }
+        })
+    }
+
+    async fn deliver(&self, link: &Arc<Link>, message: &Message) {
+        let (shared, timeout) = (&self.shared, self.shared.options.call_timeout);
+        // A paused peer without a connection has ended. That must be found out while the
+        // coordinators of these writes still wait.
+        let is_paused = || shared.view.load().phase_of(link.node) == Some(Phase::Paused);
+        let mut budget = if is_paused() { timeout / 4 } else { timeout };
+        let started = shared.clock.now();
+        let mut pause = Duration::from_millis(5);
+        let missed = link.missed().changes();
+        loop {
+            let answer = self.peers.call(link.node, message.request.clone(), budget).await;
+            shared.note_answer(link.node, &answer);
+            match answer.as_deref().map(Response::decode) {
+                Ok(Some(Response::Replicated(outcomes))) => {
+                    shared.note_outcomes(link, missed, (&message.items, &outcomes));
+                    let (items, lacking) = link.end(message, Some(&outcomes));
+                    self.send_whole(link, &message.items, lacking);
+                    if outcomes.is_empty() {
+                        shared.metrics.cluster.replicated_applied.increment(items as u64);
+                    }
+                    return;
+                }
+                Ok(_) => {
+                    tracing::warn!(node = %link.node, "peer did not understand a replication batch");
+                    break;
+                }
+                Err(CallError::Lost | CallError::Unreachable(_)) if is_paused() => {
+                    link.set_unreachable();
+                }
+                Err(_) => {}
+            }
+            let left = (started + REPLICATION_PATIENCE).saturating_since(shared.clock.now());
+            if link.regard.is_gone() || left.is_zero() {
+                break;
+            }
+            // On a slow way each try waits behind the ones before it. With the same budget none
+            // would ever come in time.
+            budget = (budget * 2).min(left).max(timeout);
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+        let (items, _) = link.end(message, None);
+        shared.metrics.cluster.replicated_missed.increment(items as u64);
+        shared.kick();
+    }
+
+    /// Sends a replica whole what it lacked for changes. Whoever waits for a change waits for this.
+    fn send_whole(&self, link: &Arc<Link>, items: &[u8], lacking: Vec<Lacking>) {
+        if lacking.is_empty() {
+            return;
+        }
+        let items: Vec<Item<'_>> = replication::items(items).flatten().collect();
+        let (shared, mut sent) = (&self.shared, BTreeSet::new());
+        for Lacking { items: range, is_partial, tally } in lacking {
+            let changed = items.get(range).unwrap_or_default();
+            if is_partial {
+                if let Some(tally) = tally {
+                    shared.await_parts(link, changed, tally);
+                }
+                continue;
+            }
+            let Some(&Item { slot, .. }) = changed.first() else { continue };
+            let tally = tally.as_ref();
+            let shard = shared.store.lock(slot);
+            if !shard.header(slot).copy.is_primary() {
+                tally.inspect(|tally| tally.disowned());
+                continue;
+            }
+            let mut group = whole(&shard, slot, changed, &mut sent);
+            let Ok(room) = shared.workspace.take_if_large(group.bytes()) else {
+                // A repair brings it.
+                link.set_dirty(slot);
+                tally.inspect(|tally| tally.given_up());
+                continue;
+            };
+            group.travel_alone(room);
+            self.tell_one(link, Outgoing { slot, group: &group, tally });
+        }
+    }
+}
+
+/// What the keys of these items have now, as one group. Of a value that was `sent` already only the
+/// version is named: whoever did not get the value lacks it again.
+fn whole<'i>(
+    shard: &Shard,
+    slot: Slot,
+    items: &[Item<'i>],
+    sent: &mut BTreeSet<(Slot, &'i [u8])>,
+) -> Group {
+    let mut group = Group::default();
+    for item in items {
+        let (key, version) = match item.happened {
+            Happened::Record(record) | Happened::Part(PartRef { record, .. }) => {
+                (record.key, record.version)
+            }
+            Happened::Changed(change) => (change.key, change.version),
+            _ => continue,
+        };
+        let is_new = sent.insert((slot, key));
+        let happened = match shard.find(slot, key).map(EntryRef::record) {
+            // It was evicted since.
+            None => Happened::Evicted { key, version },
+            // It follows in parts, if it is this one that the replica lacks.
+            Some(record) if is_large(record.body) => Happened::Part(PartRef::naming(record)),
+            Some(RecordRef { version, expires_at, body, .. })
+                if !is_new && !body.is_tombstone() =>
+            {
+                let (base, at, part) = (version, 0, &[][..]);
+                Happened::Changed(ChangeRef { key, base, version, expires_at, at, part })
+            }
+            Some(record) => Happened::Record(record),
+        };
+        group.put(&Item { slot, term: shard.header(slot).copy.term(), happened });
+    }
+    group
+}
+
+impl Shared {
+    /// Notes what a replica said of each item; it says nothing where all is well. `missed` is how
+    /// often it had missed something, or was repaired, when it was first asked.
+    fn note_outcomes(&self, link: &Link, missed: u64, (items, outcomes): (&[u8], &[Applied])) {
+        let (metrics, node) = (&self.metrics.cluster, link.node);
+        // What a repair ends with: it may come in the same message, behind a write that was missing
+        // one.
+        let is_mended = |slot: Slot, behind: usize| {
+            let mut rest = replication::items(items).flatten().skip(behind);
+            rest.any(|item| item.slot == slot && item.happened == Happened::Equal)
+        };
+        for (at, (item, outcome)) in replication::items(items).flatten().zip(outcomes).enumerate() {
+            match outcome {
+                Applied::Deposed { term, primary } => {
+                    metrics.replicated_deposed.increment(1);
+                    self.deposed(item.slot, *term, *primary);
+                }
+                Applied::Partial => link.set_dirty(item.slot),
+                Applied::Unwanted => self.forget_follower(node, item.slot),
+                Applied::Lacks => metrics.replicated_lacking.increment(1),
+                Applied::Gap if !link.missed().contains(item.slot) => {
+                    // A repair that was under way has sent it since, or will.
+                    if link.missed().changes() == missed && !is_mended(item.slot, at) {
+                        tracing::warn!(%node, slot = %item.slot, "a replica has not got a write");
+                        metrics.replicated_gaps.increment(1);
+                        self.gaps.fetch_add(1, Ordering::Relaxed);
+                    }
+                    link.set_dirty(item.slot);
+                }
+                Applied::InSync
+                | Applied::Gap
+                | Applied::OutOfSync
+                | Applied::Superseded { .. } => {
+                    metrics.replicated_applied.increment(1);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::{node, table};
+    use crate::peer::wire::replication::{join, put_item, put_number};
+    use crate::store::SlotCopy;
+    use crate::types::{BodyRef, NodeId, Phase, Term, Version};
+
+    const TERM: Term = Term { counter: 1, node: 1 };
+
+    fn version(clock: u64) -> Version {
+        Version { term: 1, clock, origin: 1 }
+    }
+
+    fn record(key: &'static [u8], clock: u64, value: &'static [u8]) -> Happened<'static> {
+        let body = BodyRef::String(value);
+        Happened::Record(RecordRef { key, version: version(clock), expires_at: None, body })
+    }
+
+    fn append(key: &'static [u8], clock: u64, at: usize) -> Happened<'static> {
+        let (base, version) = (version(clock - 1), version(clock));
+        Happened::Changed(ChangeRef { key, base, version, expires_at: None, at, part: b"+" })
+    }
+
+    fn group(slot: Slot, happened: &[Happened<'_>]) -> Vec<u8> {
+        let (mut batch, mut last) = (Vec::new(), None);
+        for happened in happened {
+            if let Some(last) = last {
+                join(&mut batch, last);
+            }
+            last = Some(batch.len());
+            put_item(&mut batch, &Item { slot, term: TERM, happened: *happened });
+        }
+        batch
+    }
+
+    #[test]
+    fn who_lacks_what_was_changed_is_sent_the_whole_group() {
+        let [replica, primary] = [0, 1].map(|_| {
+            let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
+            let slot = Slot::from_hash(0);
+            let mut shard = shared.store.lock(slot);
+            shard.header_mut(slot).copy = SlotCopy::IN_SYNC;
+            drop(shard);
+            shared
+        });
+        let slot = Slot::from_hash(0);
+        let hear = |happened: &[Happened<'_>]| {
+            let response = replica.apply_batch(NodeId(1), &group(slot, happened));
+            let Response::Replicated(outcomes) = response else { panic!("{response:?}") };
+            outcomes
+        };
+        let value = |shared: &Shared, key: &[u8]| {
+            shared.store.lock(slot).find(slot, key).and_then(EntryRef::value).map(<[u8]>::to_vec)
+        };
+        assert_eq!(hear(&[record(b"\0a", 5, b"a")]), []);
+        // The second change is one of what the first leaves.
+        assert_eq!(hear(&[append(b"\0a", 6, 1), append(b"\0a", 7, 2)]), []);
+        assert_eq!(value(&replica, b"\0a").as_deref(), Some(&b"a++"[..]));
+
+        let half = [record(b"\0c", 8, b"c"), append(b"\0b", 9, 1), append(b"\0b", 10, 2)];
+        assert_eq!(hear(&half), [Applied::Lacks; 3]);
+        assert_eq!(value(&replica, b"\0c"), None, "nobody sees half of a group");
+
+        let items: Vec<Item<'_>> =
+            half.iter().map(|it| Item { slot, term: TERM, happened: *it }).collect();
+        let mut shard = primary.store.lock(slot);
+        let header = shard.header_mut(slot);
+        header.copy = SlotCopy::PRIMARY.under(TERM);
+        let Happened::Record(now) = record(b"\0b", 10, b"b++") else { unreachable!() };
+        shard.merge(slot, now);
+        let mut done = BTreeSet::new();
+        let sent = whole(&shard, slot, &items[..2], &mut done);
+        let again = whole(&shard, slot, &items[1..], &mut done);
+        let evicted = Happened::Evicted { key: b"\0c", version: version(8) };
+        assert_eq!(sent.items(), group(slot, &[evicted, record(b"\0b", 10, b"b++")]));
+        drop(shard);
+        // The value was dropped on its way: what comes behind it acknowledges nothing.
+        let ask = || replica.apply_batch(NodeId(1), again.items());
+        assert_eq!(ask(), Response::Replicated(vec![Applied::Lacks; 2]));
+        let response = replica.apply_batch(NodeId(1), sent.items());
+        assert_eq!(response, Response::Replicated(Vec::new()));
+        assert_eq!(value(&replica, b"\0b").as_deref(), Some(&b"b++"[..]));
+        assert_eq!(ask(), Response::Replicated(Vec::new()));
+    }
+
+    #[test]
+    fn a_replica_notices_that_it_has_not_got_a_write() {
+        let members = table(&[(0, Phase::Active), (1, Phase::Active)]);
+        let [replica, primary] = [0, 1].map(|_| node(Arc::clone(&members)));
+        let slot = Slot::from_hash(0);
+        replica.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+        let hear = |happened, number| {
+            let mut batch = group(slot, &[happened]);
+            put_number(&mut batch, 0, number);
+            match replica.apply_batch(NodeId(1), &batch) {
+                Response::Replicated(outcomes) => outcomes,
+                other => panic!("{other:?}"),
+            }
+        };
+        let write = |clock| record(b"\0a", clock, b"a");
+        assert_eq!(hear(write(5), 7), [], "the first of a term");
+        assert_eq!(hear(write(6), 8), []);
+        assert_eq!(hear(write(8), 10), [Applied::Gap]);
+        assert_eq!(hear(write(8), 10), [], "the same message once more");
+        assert!(!hear(write(6), 8).contains(&Applied::Gap), "a message that comes late");
+        assert_eq!(hear(Happened::Equal, u32::MAX), [], "it was repaired");
+        assert_eq!(hear(write(9), 0), []);
+
+        primary.publish(members);
+        let link = primary.link(NodeId(1)).expect("a member has a link");
+        let items = group(slot, &[write(8)]);
+        let note = |missed| primary.note_outcomes(&link, missed, (&items, &[Applied::Gap]));
+        let changes = || link.missed().changes();
+        note(changes());
+        assert!(link.missed().contains(slot), "it is to be repaired");
+        note(changes());
+        link.missed().clear(slot);
+        note(0);
+        assert_eq!(primary.gaps(), 1, "that something was missing is known");
+        let repaired = [items, group(slot, &[Happened::Equal])].concat();
+        let outcomes = [Applied::Gap, Applied::InSync];
+        link.missed().clear(slot);
+        primary.note_outcomes(&link, changes(), (&repaired, &outcomes));
+        assert_eq!(primary.gaps(), 1, "a repair has come behind it");
+    }
+}

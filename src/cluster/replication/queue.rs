@@ -1,0 +1,171 @@
+//! Queues what happened to a slot for its replicas, under the slot's lock.
+
+use std::sync::Arc;
+
+use crate::cluster::Shared;
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::view::View;
+use crate::config::AcksShortfall;
+use crate::peer::wire::replication;
+use crate::resp::errors;
+use crate::store::Shard;
+use crate::types::Slot;
+
+use super::group::Group;
+use super::link::{Link, Outgoing, ToDrive};
+use super::quorum::{Awaited, Tally};
+
+impl Shared {
+    /// Why a write is refused before it is executed: too few copies where that is an error.
+    pub(in crate::cluster) fn refusal(&self, slot: Slot) -> Option<&'static str> {
+        if self.options.acks_shortfall == AcksShortfall::Accept {
+            return None;
+        }
+        let view = self.view.load();
+        let needed = usize::from(self.options.acks.needed(view.table.facts.replicas));
+        let replicas = view
+            .links(slot)
+            .filter(|link| link.regard.is_waited_for() && self.reports.is_in_sync(link.node, slot))
+            .count();
+        (replicas + 1 < needed).then_some(errors::NOREPLICAS)
+    }
+
+    /// Queues what a write did for every replica of the slot. Gives the tally of their answers, if
+    /// the client has to wait for them.
+    pub(in crate::cluster) fn queue_write(
+        &self,
+        view: &View,
+        shard: &Shard,
+        slot: Slot,
+        items: &Group,
+        to_drive: &mut ToDrive,
+    ) -> Option<Awaited> {
+        if Rule::Groups.is_broken() {
+            for item in
+                replication::items(items.items()).take(items.count.saturating_sub(1)).flatten()
+            {
+                self.queue(view, shard, slot, &Group::of(&item), to_drive);
+            }
+        }
+        let needed = self.options.acks.needed(view.table.facts.replicas) - 1;
+        // A node without others has nothing to send, and nothing to wait for.
+        let is_lone = view.table.members.len() == 1 && items.is_empty();
+        if is_lone && self.options.acks_shortfall == AcksShortfall::Accept {
+            self.metrics.cluster.shortfalls.increment(u64::from(needed > 0));
+            return None;
+        }
+        if needed == 0 || Rule::Acks.is_broken() {
+            self.queue(view, shard, slot, items, to_drive);
+            return None;
+        }
+        let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
+        let followers: Vec<Arc<Link>> = self.followers(view, shard, slot).collect();
+        let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
+        let tally = Tally::new(needed, count(waiting));
+        let outgoing = Outgoing { slot, group: items, tally: Some(&tally) };
+        view.links(slot).for_each(|link| self.queue_for(link, outgoing, to_drive));
+        if !followers.is_empty() {
+            let tally = Some(&tally.for_followers(count(followers.len())));
+            for link in &followers {
+                self.queue_for(link, Outgoing { tally, ..outgoing }, to_drive);
+            }
+        }
+        Some(Awaited::new(tally, self.patience(items.most_bytes())))
+    }
+
+    /// Queues what happened to a slot for its replicas and other followers. Nobody waits for
+    /// their answers. Called under the slot's shard lock.
+    pub(in crate::cluster) fn queue(
+        &self,
+        view: &View,
+        shard: &Shard,
+        slot: Slot,
+        group: &Group,
+        to_drive: &mut ToDrive,
+    ) {
+        let outgoing = Outgoing::untallied(slot, group);
+        for link in view.links(slot) {
+            self.queue_for(link, outgoing, to_drive);
+        }
+        for link in self.followers(view, shard, slot) {
+            self.queue_for(&link, outgoing, to_drive);
+        }
+    }
+
+    /// The links to the followers of a slot that are outside its replica set.
+    fn followers(&self, view: &View, shard: &Shard, slot: Slot) -> impl Iterator<Item = Arc<Link>> {
+        let all = shard.header(slot).followers.iter().copied();
+        all.filter(move |node| !view.placement.holds(*node, slot)).filter_map(|it| self.link(it))
+    }
+
+    /// The same for one of them.
+    pub(in crate::cluster) fn queue_for(
+        &self,
+        link: &Arc<Link>,
+        what: Outgoing<'_>,
+        to_drive: &mut ToDrive,
+    ) {
+        let index = self.store.shard_index(what.slot);
+        if link.push(index, what) {
+            to_drive.push((Arc::clone(link), index));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::replication::quorum::{Verdict, acknowledgements};
+    use crate::cluster::tests::{cache_beside, node, table};
+    use crate::peer::memory::MemoryNetwork;
+    use crate::peer::wire::message::Applied;
+    use crate::store::SlotCopy;
+    use crate::types::Phase::{Active, Leaving, Paused};
+    use crate::types::{NodeId, Phase};
+
+    /// Node 0 writes to a slot whose replica, node 1, has just come into `phase`.
+    fn write_beside(phase: Phase) -> (Arc<Shared>, Awaited) {
+        let members = |phase| table(&[(0, Active), (1, phase), (2, Active)]);
+        let shared = node(members(Active));
+        shared.publish(members(Active));
+        let slot = Slot::all().find(|it| !shared.view().placement.holds(NodeId(2), *it)).unwrap();
+        shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+        shared.publish(members(phase));
+        let shard = shared.store.lock(slot);
+        let group = Group::of_primary(slot, shard.header(slot), replication::Happened::Equal);
+        let awaited = shared.queue_write(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
+        drop(shard);
+        (shared, awaited.unwrap())
+    }
+
+    fn answer(shared: &Shared, node: u128, applied: Applied) {
+        let link = shared.link(NodeId(node)).unwrap();
+        let message = link.take(&mut vec![0], &mut Vec::new()).expect("it was sent the write");
+        link.end(&message, Some(&[applied]));
+    }
+
+    #[tokio::test]
+    async fn a_write_waits_for_a_former_replica_until_the_new_one_is_in_sync() {
+        let (shared, awaited) = write_beside(Leaving);
+        answer(&shared, 2, Applied::OutOfSync);
+        assert_eq!(awaited.verdict(), None);
+        answer(&shared, 1, Applied::InSync);
+        assert_eq!(awaited.verdict(), Some(Verdict::Short));
+
+        let (shared, awaited) = write_beside(Leaving);
+        answer(&shared, 2, Applied::InSync);
+        assert_eq!(awaited.verdict(), Some(Verdict::Enough));
+    }
+
+    /// When the replica had ended, the primary waited longer than a coordinator does.
+    #[tokio::test(start_paused = true)]
+    async fn a_paused_replica_is_waited_for_until_it_has_ended() {
+        let (shared, awaited) = write_beside(Paused);
+        assert_eq!(awaited.verdict(), None, "its snapshot may become the newest copy");
+        let queue = (shared.link(NodeId(1)).unwrap(), 0);
+        let awaited = [awaited.within(shared.options.call_timeout / 2)];
+        cache_beside(shared, &MemoryNetwork::new()).drive([queue].into_iter().collect());
+        acknowledgements(&awaited).await;
+        assert_eq!(awaited[0].verdict(), Some(Verdict::Short));
+    }
+}

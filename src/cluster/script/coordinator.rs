@@ -1,0 +1,207 @@
+//! A script at the node that the client asked: its text is found, and the script goes to the
+//! primary of its keys.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::cluster::coordinator::call::{Start, error_reply, run_of};
+use crate::cluster::coordinator::owned_call::Owned;
+use crate::cluster::transaction::{Pace, Program, RunResult, Scope};
+use crate::cluster::{Cache, CommandCall, Port, Started};
+use crate::command::{Id, Row};
+use crate::resp::{Proto, errors};
+use crate::ring::slot_of;
+use crate::script::Sha;
+use crate::types::Slot;
+
+use super::{IS_WIDE, Parts, is_by_hash, is_wide};
+
+impl Cache {
+    /// Starts `EVAL`, `EVALSHA`, or one of those that only read.
+    ///
+    /// `start` is how any command is started: those of a script over many slots are.
+    pub(in crate::cluster) fn start_script(
+        &self,
+        call: &CommandCall<'_>,
+        start: Start,
+        out: &mut Vec<u8>,
+    ) -> Started {
+        let text = call.args.get(1).copied().unwrap_or_default();
+        if let Err(error) = Parts::of(call.args) {
+            return call.refuse(error, out);
+        }
+        if !is_by_hash(call.row) {
+            self.shared.scripts.keep_text(text);
+            return self.start_text(call, (text, start), out);
+        }
+        let Some(sha) = Sha::parse(text) else {
+            return call.refuse(errors::NOSCRIPT, out);
+        };
+        if let Some(text) = self.shared.scripts.known_text(sha) {
+            return self.start_text(call, (&text, start), out);
+        }
+        // Another node may have heard of it before this one was there.
+        let (cache, owned) = (self.clone(), Owned::of(call));
+        Started::Waiting(Box::pin(async move {
+            let Some(text) = cache.find_text(sha).await else {
+                return error_reply(owned.proto, errors::NOSCRIPT);
+            };
+            let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
+            let mut out = Vec::new();
+            let started =
+                cache.start_text(&owned.call(&args, &cache.shared), (&text, start), &mut out);
+            cache.finish(started, out, owned.proto).await
+        }))
+    }
+
+    /// Puts the text of a script in the place of its hash, unless the text is among those that were
+    /// `spelled` before. Gives the row that runs it then.
+    pub(in crate::cluster) async fn spell_out(
+        &self,
+        (row, args): (&'static Row, &mut [Bytes]),
+        spelled: &mut BTreeSet<Sha>,
+    ) -> Result<&'static Row, &'static str> {
+        Parts::of(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;
+        let text = args.get_mut(1).ok_or(errors::SYNTAX)?;
+        if is_by_hash(row) {
+            let sha = Sha::parse(text).ok_or(errors::NOSCRIPT)?;
+            if spelled.contains(&sha) {
+                return Ok(row);
+            }
+            *text = self.find_text(sha).await.ok_or(errors::NOSCRIPT)?;
+            spelled.insert(sha);
+        } else {
+            self.shared.scripts.keep_text(text);
+        }
+        Ok(row_with_text(row))
+    }
+
+    /// Starts a script whose text is known, at the primary of its keys.
+    fn start_text(
+        &self,
+        call: &CommandCall<'_>,
+        (text, start): (&[u8], Start),
+        out: &mut Vec<u8>,
+    ) -> Started {
+        let from = out.len();
+        let started = self.start_narrow(call, text, out);
+        let is_settled = match &started {
+            Started::Done => out.get(from..).is_none_or(|reply| !is_wide(reply)),
+            Started::Waiting(_) => false,
+            Started::Written(_) | Started::Gathered(_) => true,
+        };
+        if call.port != Port::Client || is_settled {
+            return started;
+        }
+        let (cache, mut owned) = (self.clone(), Owned::of(call));
+        if let Some(place) = owned.args.get_mut(1) {
+            *place = Bytes::copy_from_slice(text);
+        }
+        let first = if let Started::Waiting(reply) = started {
+            Some(reply)
+        } else {
+            out.truncate(from);
+            None
+        };
+        Started::Waiting(Box::pin(async move {
+            if let Some(reply) = first {
+                let reply = reply.await;
+                if !is_wide(&reply) {
+                    return reply;
+                }
+            }
+            if !cache.shared.has_transactions() {
+                return Box::pin(cache.run_by_command(owned, start)).await;
+            }
+            let Owned { row, db, args, proto, room, turns, .. } = owned;
+            let program = Program { row: row_with_text(row), db, args, proto, room };
+            cache.run_transaction(program, &turns).await
+        }))
+    }
+
+    /// Starts a script at one slot, as all are at first.
+    fn start_narrow(&self, call: &CommandCall<'_>, text: &[u8], out: &mut Vec<u8>) -> Started {
+        let Ok(parts) = Parts::of(call.args) else {
+            return call.refuse(errors::SYNTAX, out);
+        };
+        let mut args: SmallVec<[&[u8]; 8]> = call.args.iter().copied().collect();
+        if let Some(place) = args.get_mut(1) {
+            *place = text;
+        }
+        let call = CommandCall { row: row_with_text(call.row), args: &args, place: None, ..*call };
+        let mut slots = parts.keys.iter().map(|key| slot_of(key));
+        let slot = match slots.next() {
+            Some(slot) if slots.all(|other| other == slot) => slot,
+            Some(_) => {
+                let error = if call.port == Port::Client { IS_WIDE } else { errors::CROSSSLOT };
+                return call.refuse(error, out);
+            }
+            None => {
+                let run = run_of(&call, slot_of(b""));
+                let result = self.shared.run_unlocked(call.row, &run, Scope::NoKeys, Pace::Brief);
+                match result.map(|result| self.end_without_keys(result, call.proto)) {
+                    Ok(Some(Ok(slot))) => slot,
+                    Ok(Some(Err(reply))) => {
+                        out.extend_from_slice(&reply);
+                        return Started::Done;
+                    }
+                    Ok(None) | Err(_) => {
+                        let (cache, owned) = (self.clone(), Owned::of(&call));
+                        return Started::Waiting(Box::pin(async move {
+                            cache.run_without_keys(owned).await
+                        }));
+                    }
+                }
+            }
+        };
+        self.start_run(&call, run_of(&call, slot), out)
+    }
+
+    /// Runs a script that names no key and takes long, until it touches one.
+    async fn run_without_keys(&self, owned: Owned) -> Bytes {
+        let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
+        let call = owned.call(&args, &self.shared);
+        let run = run_of(&call, slot_of(b""));
+        let result = self.run_on_thread(call.row, &run, Scope::NoKeys).await;
+        match result.ok().and_then(|result| self.end_without_keys(result, call.proto)) {
+            Some(Ok(slot)) => {
+                let (call, mut out) = (owned.call(&args, &self.shared), Vec::new());
+                let started = self.start_run(&call, run_of(&call, slot), &mut out);
+                self.finish(started, out, call.proto).await
+            }
+            Some(Err(reply)) => reply,
+            None => error_reply(call.proto, super::OTHERS_RUN),
+        }
+    }
+
+    /// Returns the slot of the first key that a script without declared keys has touched, or else
+    /// its reply. Returns `None` if it needs more time.
+    fn end_without_keys(&self, result: RunResult, proto: Proto) -> Option<Result<Slot, Bytes>> {
+        Some(match result {
+            RunResult::Complete(completion) => {
+                self.publish(completion.messages);
+                Err(completion.reply.into())
+            }
+            RunResult::OutOfScope(Some(slot)) => Ok(slot),
+            RunResult::OutOfScope(None) | RunResult::NeedsHistory => {
+                Err(error_reply(proto, IS_WIDE))
+            }
+            RunResult::Failed(error) => Err(error_reply(proto, error)),
+            RunResult::Long | RunResult::Incomplete(_) => return None,
+        })
+    }
+}
+
+/// The row under which a script travels with its text.
+fn row_with_text(row: &Row) -> &'static Row {
+    let id = match row.id {
+        Id::EvalSha => Id::Eval,
+        Id::EvalShaRo => Id::EvalRo,
+        Id::EvalShaLimited => Id::EvalLimited,
+        Id::EvalShaRoLimited => Id::EvalRoLimited,
+        with_text => with_text,
+    };
+    id.row()
+}

@@ -1,0 +1,192 @@
+//! A script at the primary of its keys: without locks at first, and under locks after a conflict.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::cluster::coordinator::call::{error_reply, proto_of};
+use crate::cluster::primary::execute::{Executed, Operation, ReplyTo};
+use crate::cluster::transaction::{
+    Access, BaseValue, Completion, Failure, History, Message, Pace, Program, RunOptions, RunResult,
+    Scope, Source,
+};
+use crate::cluster::{Cache, CommandCall, Shared, Started};
+use crate::command::transaction::Step;
+use crate::command::{Row, table};
+use crate::limits::SCRIPTS_WAITING_MAX;
+use crate::peer::wire::message::Run;
+use crate::peer::wire::raw::Args;
+use crate::runtime::clock::within;
+use crate::runtime::tasks;
+use crate::types::{Key, WallMillis};
+
+use super::{Counted, IS_WIDE, OTHERS_RUN};
+
+/// Conflicts after which a brief script runs under locks.
+const CONFLICTS_MAX: usize = 4;
+
+/// The store of a slot's primary, as the source of a draft without locks.
+struct StoreSource<'s, 'a> {
+    shared: &'s Shared,
+    row: &'s Row,
+    run: &'s Run<'a>,
+    now: WallMillis,
+    /// Why the operation cannot go on here.
+    obstacle: Option<Executed>,
+}
+
+impl Source for StoreSource<'_, '_> {
+    fn load(&mut self, key: &Key, wants_value: bool) -> Option<Arc<BaseValue>> {
+        let Self { shared, row, run, now, .. } = *self;
+        let mut shard = shared.store.lock(run.slot);
+        let read = || std::iter::once((key.name(), Access::Read));
+        if let Some(obstacle) = shared.obstacle_for(&mut shard, row, run, read) {
+            self.obstacle = Some(obstacle);
+            return None;
+        }
+        let base = BaseValue::local(&shared.store, &mut shard, run.slot, key, wants_value, now);
+        Some(Arc::new(base))
+    }
+}
+
+impl Shared {
+    /// Runs a script on a draft of this node's store, without locks. The error says why it cannot
+    /// run here now.
+    pub(super) fn run_unlocked(
+        &self,
+        row: &Row,
+        run: &Run<'_>,
+        scope: Scope,
+        pace: Pace,
+    ) -> Result<RunResult, Executed> {
+        let now = self.clock.wall();
+        let mut source = StoreSource { shared: self, row, run, now, obstacle: None };
+        let options = RunOptions {
+            now,
+            random_seed: self.scripts.next_seed(),
+            pace,
+            scope,
+            speculates: false,
+            history: &History::default(),
+            proto: proto_of(run),
+            room: usize::try_from(run.room).unwrap_or(usize::MAX),
+        };
+        let result =
+            self.run_program(Step { row, db: run.db, args: &run.args }, &mut source, options);
+        source.obstacle.map_or(Ok(result), Err)
+    }
+}
+
+impl Cache {
+    /// Runs a script for whose slot this node is the primary, if that takes a moment.
+    pub(in crate::cluster) fn run_script(
+        &self,
+        Operation { row, run, .. }: Operation<'_, '_>,
+        ReplyTo { out, .. }: ReplyTo<'_>,
+    ) -> Executed {
+        for _ in 0..CONFLICTS_MAX {
+            let result = self.shared.run_unlocked(row, run, Scope::Slot(run.slot), Pace::Brief);
+            if let Some(executed) = self.conclude(row, run, result, out) {
+                return executed;
+            }
+        }
+        Executed::Long
+    }
+
+    /// Runs a script that takes longer than a moment, or keeps meeting other writes. It ends within
+    /// [`Shared::transaction_timeout`].
+    pub(in crate::cluster) async fn run_long_script(&self, run: &Run<'_>) -> (Executed, Vec<u8>) {
+        let (shared, mut out) = (&self.shared, Vec::new());
+        let Some(row) = table::by_wire(run.command) else {
+            return (Executed::NotPrimary(None), out);
+        };
+        let _running = Counted::on(shared.transactions.running());
+        let deadline = shared.clock.now() + 2 * shared.scripts.time_limit;
+        let result = self.run_on_thread(row, run, Scope::Slot(run.slot)).await;
+        match self.conclude(row, run, result, &mut out) {
+            None | Some(Executed::Locked) => {}
+            Some(executed) => return (executed, out),
+        }
+        match self.run_locked(Program::of(row, run), run.slot, deadline).await {
+            Ok(reply) => (Executed::Done, reply.into()),
+            Err(Failure::NotPrimary) => (Executed::NotPrimary(shared.hint(run.slot)), out),
+            Err(failure) => (Executed::Done, failure.reply(proto_of(run)).into()),
+        }
+    }
+
+    /// Does [`Shared::run_unlocked`] on the thread of scripts.
+    pub(super) async fn run_on_thread(
+        &self,
+        row: &'static Row,
+        run: &Run<'_>,
+        scope: Scope,
+    ) -> Result<RunResult, Executed> {
+        let (shared, scripts) = (&self.shared, &self.shared.scripts);
+        if scripts.waiting.load(Ordering::Relaxed) >= SCRIPTS_WAITING_MAX {
+            return Err(Executed::Crowded);
+        }
+        let _waits = Counted::on(&scripts.waiting);
+        let Some(thread) = within(scripts.time_limit, scripts.wait_for_thread()).await else {
+            return Ok(RunResult::Failed(OTHERS_RUN));
+        };
+        let program = Program::of(row, run);
+        let head = Run { args: Args::Borrowed(&[]), ..*run };
+        let result = thread.run(shared, move |shared| {
+            program.with_step(|step| {
+                let run = Run { args: Args::Borrowed(step.args), ..head };
+                shared.run_unlocked(row, &run, scope, Pace::Long(shared.script_limits()))
+            })
+        });
+        result.await.unwrap_or(Err(Executed::NotPrimary(None)))
+    }
+
+    /// Commits a run without locks, and appends the reply. Returns `None` after a conflict.
+    fn conclude(
+        &self,
+        row: &Row,
+        run: &Run<'_>,
+        result: Result<RunResult, Executed>,
+        out: &mut Vec<u8>,
+    ) -> Option<Executed> {
+        let mut fail = |error: &str| {
+            out.extend_from_slice(&error_reply(proto_of(run), error));
+            Some(Executed::Done)
+        };
+        let Completion { now, reply, reads, writes, messages, .. } = match result {
+            Ok(RunResult::Complete(completion)) => completion,
+            // A large value has changed while the script was reading it.
+            Ok(RunResult::Incomplete(_)) => return None,
+            Ok(RunResult::Long) => return Some(Executed::Long),
+            Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => return fail(IS_WIDE),
+            Ok(RunResult::Failed(error)) => return fail(error),
+            Err(obstacle) => return Some(obstacle),
+        };
+        let writes = writes.get(&run.slot).map(|writes| writes.view(now));
+        // A single read is consistent by itself.
+        let executed = if writes.is_none() && reads.len() <= 1 {
+            Executed::Done
+        } else {
+            match self.commit_unlocked(row, run, &reads, writes.as_ref(), now)? {
+                Ok(executed) => executed,
+                Err(error) => return fail(error),
+            }
+        };
+        if matches!(executed, Executed::Done | Executed::Waiting(_)) {
+            out.extend_from_slice(&reply);
+            self.publish(messages);
+        }
+        Some(executed)
+    }
+
+    /// Sends the messages of a script, in their order. The answers do not matter.
+    pub(in crate::cluster) fn publish(&self, messages: Vec<Message>) {
+        for Message { row, args } in messages {
+            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+            let (turns, now) = (&Arc::default(), self.shared.clock.wall());
+            let alone = CommandCall::alone(row, &args, turns, now);
+            let call = CommandCall { room: 64, ..alone };
+            if let Started::Waiting(answers) = self.start_at_all(&call, &mut Vec::new()) {
+                tasks::spawn("publish", async move { drop(answers.await) });
+            }
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! The texts of scripts, which all nodes know: `SCRIPT` and its subcommands.
+//!
+//! Whoever loads a script tells all members. A node that was not there then asks the others when a
+//! client calls the script by its hash.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use crate::cluster::coordinator::call::error_reply;
+use crate::cluster::{Cache, CommandCall, Shared, Started};
+use crate::command::Id;
+use crate::limits::REPORT_TIMEOUT;
+use crate::peer::wire::message::{Request, Response};
+use crate::peer::wire::raw::Raw;
+use crate::resp::{Encoder, Proto, errors};
+use crate::runtime::tasks::lock;
+use crate::script::{self, Sha};
+
+use super::{ENDS, Scripts};
+
+impl Cache {
+    /// Starts a subcommand of `SCRIPT`.
+    pub(in crate::cluster) fn start_about_scripts(
+        &self,
+        call: &CommandCall<'_>,
+        out: &mut Vec<u8>,
+    ) -> Started {
+        let (cache, proto) = (self.clone(), call.proto);
+        match (call.row.id, call.args) {
+            (Id::ScriptLoad, [_, _, text]) => {
+                let text = Bytes::copy_from_slice(text);
+                Started::Waiting(Box::pin(async move { cache.load_text(text, proto).await }))
+            }
+            (Id::ScriptExists, [_, _, hashes @ ..]) => {
+                let hashes: Vec<Option<Sha>> = hashes.iter().map(|hash| Sha::parse(hash)).collect();
+                Started::Waiting(Box::pin(async move {
+                    let found = join_all(hashes.into_iter().map(async |sha| match sha {
+                        Some(sha) => cache.find_text(sha).await.is_some(),
+                        None => false,
+                    }));
+                    let found = found.await;
+                    let mut out = Vec::new();
+                    let mut reply = Encoder::new(&mut out, proto);
+                    reply.array(found.len());
+                    for is_there in found {
+                        reply.integer(i64::from(is_there));
+                    }
+                    out.into()
+                }))
+            }
+            (Id::ScriptFlush, [_, _, mode @ ..]) => {
+                let is_mode = |mode: &&[u8]| {
+                    mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async")
+                };
+                if mode.len() > 1 || !mode.iter().all(is_mode) {
+                    return call.refuse("ERR SCRIPT FLUSH only support SYNC|ASYNC option", out);
+                }
+                lock(&self.shared.scripts.texts).clear();
+                let told = self.ask_members(&Request::FlushScripts);
+                Started::Waiting(Box::pin(async move {
+                    told.await;
+                    Bytes::from_static(b"+OK\r\n")
+                }))
+            }
+            _ => {
+                let stopped = self.shared.scripts.kill();
+                let told = self.ask_members(&Request::KillScripts);
+                Started::Waiting(Box::pin(async move {
+                    let others = told.await;
+                    let stopped = stopped || others.contains(&Response::Present(true).encode());
+                    if stopped {
+                        Bytes::from_static(b"+OK\r\n")
+                    } else {
+                        error_reply(proto, errors::NOTBUSY)
+                    }
+                }))
+            }
+        }
+    }
+
+    /// Keeps a text at all nodes, if it is a script.
+    async fn load_text(&self, text: Bytes, proto: Proto) -> Bytes {
+        let checked = if text.len() > script::SHORT_MAX {
+            let text = text.clone();
+            let check = async move { script::check(&text) };
+            self.shared.scripts.thread.run("script check", check).await
+        } else {
+            Some(script::check(&text))
+        };
+        match checked {
+            Some(Ok(())) => {}
+            Some(Err(error)) => return error_reply(proto, &error),
+            None => return error_reply(proto, &errors::try_again(ENDS)),
+        }
+        let sha = self.shared.scripts.keep_text(&text);
+        self.ask_members(&Request::KeepScript { text: Raw(&text) }).await;
+        let mut out = Vec::new();
+        Encoder::new(&mut out, proto).bulk(sha.to_string());
+        out.into()
+    }
+
+    /// A text that any node has. Then this one has it too.
+    pub(super) async fn find_text(&self, sha: Sha) -> Option<Bytes> {
+        if let Some(text) = self.shared.scripts.known_text(sha) {
+            return Some(text);
+        }
+        let asked = Request::FindScript { sha: sha.bytes() };
+        let answers = self.ask_members(&asked).await;
+        let texts = answers.iter().filter_map(|answer| match Response::decode(answer) {
+            // Others are believed no hash.
+            Some(Response::Script(Some(Raw(text)))) if Sha::of(text) == sha => Some(text),
+            _ => None,
+        });
+        let text = texts.map(Bytes::copy_from_slice).next()?;
+        self.shared.scripts.keep_text(&text);
+        Some(text)
+    }
+
+    /// Sends a request to all other members. The future gives the answers that came in time.
+    fn ask_members(
+        &self,
+        request: &Request<'_>,
+    ) -> impl Future<Output = Vec<Bytes>> + Send + use<> {
+        let calls = self.call_each(self.view().peers(), &request.encode(), REPORT_TIMEOUT);
+        // Who does not answer hears of it when somebody asks.
+        let answers = join_all(calls.into_iter().map(|(_, call)| call));
+        async move { answers.await.into_iter().flatten().collect() }
+    }
+}
+
+impl Shared {
+    /// Answers what another node asks about scripts.
+    pub(in crate::cluster) fn serve_scripts(&self, request: &Request<'_>) -> Bytes {
+        let answer = match request {
+            Request::KeepScript { text } => {
+                self.scripts.keep_text(text.0);
+                Response::Present(true)
+            }
+            Request::FindScript { sha } => {
+                let text = self.scripts.known_text(Sha::from_bytes(*sha));
+                return Response::Script(text.as_deref().map(Raw)).encode();
+            }
+            Request::FlushScripts => {
+                lock(&self.scripts.texts).clear();
+                Response::Present(true)
+            }
+            Request::KillScripts => Response::Present(self.scripts.kill()),
+            _ => Response::Unsupported,
+        };
+        answer.encode()
+    }
+
+    /// How many texts of scripts this node keeps, and the bytes that they take.
+    pub fn kept_texts(&self) -> (usize, usize) {
+        lock(&self.scripts.texts).size()
+    }
+}
+
+impl Scripts {
+    /// Keeps a text at this node.
+    pub(super) fn keep_text(&self, text: &[u8]) -> Sha {
+        let sha = Sha::of(text);
+        lock(&self.texts).keep(sha, text);
+        sha
+    }
+
+    /// A text that this node has.
+    pub(super) fn known_text(&self, sha: Sha) -> Option<Bytes> {
+        lock(&self.texts).find(sha)
+    }
+
+    /// Stops what runs on the thread of scripts. Tells whether anything did.
+    fn kill(&self) -> bool {
+        let runs = self.running.load(Ordering::Relaxed) > 0;
+        if runs {
+            self.kills.fetch_add(1, Ordering::Relaxed);
+        }
+        runs
+    }
+}

@@ -1,0 +1,294 @@
+//! What all threads of a node share, and the cache as one thread uses it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use tokio::sync::Notify;
+
+use crate::config::{Acks, AcksShortfall};
+use crate::limits::{LANE_PAYLOAD_MAX, TRANSFER_RATE_MIN};
+use crate::membership::service::{MemberInfo, Members};
+use crate::metrics::Metrics;
+use crate::peer::wire::member::{MemberAnswer, MemberRequest};
+use crate::peer::wire::message::PrimaryHint;
+use crate::peer::{Call, Caller, Directory, Peers};
+use crate::pubsub::Channels;
+use crate::ring::Placement;
+use crate::runtime::clock::SharedClock;
+use crate::runtime::rng::Randomness;
+use crate::runtime::tasks::BoxFuture;
+use crate::store::Store;
+use crate::types::{ByteSize, Generation, NodeId, Notices, Phase, Slot, Term, WallMillis};
+
+use super::blocking::queues::Waits;
+use super::clocks::Clocks;
+use super::field_expiry::index::Ends;
+use super::key_events::log::Events;
+use super::overview_input::Told;
+use super::ownership::attempt::HeardClaims;
+use super::ownership::custody::CustodyDeclined;
+use super::ownership::fence::Fence;
+use super::ownership::hints::Hints;
+use super::ownership::pending_handovers::Asked;
+use super::ownership::progress::Progress;
+use super::ownership::reports::SlotReports;
+use super::recovery::active_syncs::Syncs;
+use super::recovery::chunk_waiters::Unfinished;
+use super::recovery::warm_restart::Kept;
+use super::replication::link::{Link, ToDrive};
+use super::script::Scripts;
+use super::transaction::Transactions;
+use super::transient_memory::Workspace;
+use super::view::{Standing, View};
+
+/// What the cluster layer is told once.
+#[derive(Clone, Debug)]
+pub struct ClusterOptions {
+    /// This node.
+    pub me: NodeId,
+    /// The number of its present start.
+    pub generation: Generation,
+    /// The other members when it stopped, if it was one before.
+    pub former: BTreeSet<NodeId>,
+    /// How many copies must have applied a write.
+    pub acks: Acks,
+    /// What happens when too few are there.
+    pub acks_shortfall: AcksShortfall,
+    /// How long one call to a peer may take.
+    pub call_timeout: Duration,
+    /// How long one command may take.
+    pub op_timeout: Duration,
+    /// Bytes per second that a sync may send; 0 for unlimited.
+    pub sync_rate: ByteSize,
+    /// The time between two repair rounds over all slots.
+    pub repair_interval: Duration,
+    /// The largest value that a command may build, in bytes.
+    pub max_value: ByteSize,
+    /// How long a script may take.
+    pub script_time: Duration,
+    /// Which events of keys are published to clients.
+    pub notices: Notices,
+}
+
+impl ClusterOptions {
+    /// The bytes of the largest value that a command may build.
+    pub(super) fn max_value(&self) -> usize {
+        usize::try_from(self.max_value.0).unwrap_or(usize::MAX)
+    }
+}
+
+/// What the cluster layer asks of the membership service.
+pub trait MemberPort: Send + Sync + 'static {
+    /// Announces the node's phase.
+    fn announce(&self, phase: Phase) -> BoxFuture<'_, ()>;
+
+    /// Answers a peer's message about membership.
+    fn serve(&self, from: Caller, request: MemberRequest) -> BoxFuture<'static, MemberAnswer>;
+}
+
+impl MemberPort for Members {
+    fn announce(&self, phase: Phase) -> BoxFuture<'_, ()> {
+        Box::pin(self.set_phase(phase))
+    }
+
+    fn serve(&self, from: Caller, request: MemberRequest) -> BoxFuture<'static, MemberAnswer> {
+        Self::serve(self, from, request)
+    }
+}
+
+/// What all threads of a node share.
+pub struct Shared {
+    pub(super) options: ClusterOptions,
+    /// Bytes per second that syncs may send; 0 = unlimited.
+    pub(super) sync_rate: AtomicU64,
+    pub(super) store: Arc<Store>,
+    /// Who listens to which channels at this node.
+    pub(super) channels: Arc<Channels>,
+    /// What happens to keys of which this node is the primary.
+    pub(super) events: Events,
+    /// Who waits for something under a key of which this node is the primary.
+    pub(super) waits: Arc<Waits>,
+    /// Hashes of which fields end.
+    pub(super) ends: Ends,
+    /// Commands of this node's clients that ever had to wait.
+    pub(super) waits_begun: AtomicU64,
+    pub(super) clock: SharedClock,
+    pub(super) rng: Randomness,
+    pub(super) metrics: Metrics,
+    pub(super) view: ArcSwap<View>,
+    pub(super) links: ArcSwap<BTreeMap<NodeId, Arc<Link>>>,
+    pub(super) hints: Hints,
+    pub(super) reports: SlotReports,
+    pub(super) unfinished: Unfinished,
+    pub(super) syncs: Syncs,
+    pub(super) expired: AtomicU64,
+    /// Whether a replica may have missed something, as of a second ago at most.
+    pub(super) incomplete: AtomicBool,
+    pub(super) taken_over: AtomicUsize,
+    /// Whether this node has memory for the slots of stopping nodes.
+    pub(super) custody_declined: CustodyDeclined,
+    /// Slots that began empty here because no copy was left.
+    pub(super) lost: AtomicUsize,
+    /// What the members told of their work.
+    pub(super) told: Told,
+    /// Primary roles lost to higher terms, until the next round tells of them.
+    pub(super) roles_lost: AtomicUsize,
+    /// Writes that a replica had not got though nothing was known to be missing.
+    pub(super) gaps: AtomicUsize,
+    pub(super) synced: AtomicUsize,
+    pub(super) evicted: AtomicU64,
+    /// What the last round of the reconciler found.
+    pub(super) progress: Mutex<Progress>,
+    /// Asks the reconciler for a round.
+    pub(super) kicked: Notify,
+    /// Counts the rounds that ended.
+    pub(super) rounds: tokio::sync::watch::Sender<u64>,
+    /// Slots whose handover was asked for and not answered yet.
+    pub(super) asked: Asked,
+    pub(super) claims: HeardClaims,
+    /// The placement under which the terms of this node's roles began, or an older one.
+    pub(super) placed: Mutex<Arc<Placement>>,
+    pub(super) fence: Fence,
+    pub(super) kept: Kept,
+    pub(super) clocks: Clocks,
+    pub(super) workspace: Arc<Workspace>,
+    pub(super) scripts: Scripts,
+    pub(super) transactions: Transactions,
+    /// Told whenever a new view is published.
+    pub(super) viewed: tokio::sync::watch::Sender<u64>,
+    pub(super) publishing: Mutex<()>,
+}
+
+/// The cache as one thread uses it: the shared state, and that thread's way to the peers.
+#[derive(Clone)]
+pub struct Cache {
+    pub(super) shared: Arc<Shared>,
+    pub(super) peers: Arc<dyn Peers>,
+    /// Replication queues that this thread is to drive.
+    pub(super) gathered: Arc<Mutex<ToDrive>>,
+}
+
+impl Shared {
+    /// Syncs send so many bytes per second from now on; 0 = as they can.
+    pub fn set_sync_rate(&self, rate: ByteSize) {
+        self.sync_rate.store(rate.0, Ordering::Relaxed);
+    }
+
+    /// The present view.
+    pub fn view(&self) -> Arc<View> {
+        self.view.load_full()
+    }
+
+    /// Told whenever a new view is published.
+    pub fn view_changes(&self) -> tokio::sync::watch::Receiver<u64> {
+        self.viewed.subscribe()
+    }
+
+    /// A member's name, for logs.
+    pub(super) fn name(&self, node: NodeId) -> String {
+        self.view.load().table.get(node).map_or_else(|| node.to_string(), MemberInfo::name)
+    }
+
+    /// The time of day.
+    pub fn wall(&self) -> WallMillis {
+        self.clock.wall()
+    }
+
+    /// The last stamp that a write of this node had, or one that it heard of.
+    pub fn newest_stamp(&self) -> u64 {
+        let newest = |index| self.store.lock_shard(index).clock_mut().newest();
+        (0..self.store.shards()).map(newest).max().unwrap_or(0)
+    }
+
+    /// The local store.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    pub(super) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
+        self.links.load().get(&node).cloned()
+    }
+
+    /// Asks the reconciler for a round soon.
+    pub(super) fn kick(&self) {
+        self.kicked.notify_one();
+    }
+
+    /// This node as the primary of a slot, under `term`.
+    pub(super) fn own_hint(&self, term: Term) -> PrimaryHint {
+        let node = self.options.me;
+        PrimaryHint { node, term: term.counter, peer: self.view.load().peer_address(node) }
+    }
+
+    /// The counter of the term under which this node is the primary of a slot; 0 if it is not.
+    pub(super) fn own_term(&self, slot: Slot) -> u16 {
+        let shard = self.store.lock(slot);
+        let header = shard.header(slot);
+        if header.copy.is_primary() { header.copy.term().counter } else { 0 }
+    }
+
+    pub(super) fn hint(&self, slot: Slot) -> Option<PrimaryHint> {
+        let (node, term) = self.hints.get(slot)?;
+        Some(PrimaryHint { node, term, peer: self.view.load().peer_address(node) })
+    }
+
+    /// How long an operation may take that sends so many bytes.
+    pub(super) fn patience(&self, bytes: usize) -> Duration {
+        self.options.op_timeout + transfer_time(bytes)
+    }
+}
+
+/// What is added to a timeout for a payload of so many bytes: nothing for one that fits a lane.
+pub(super) fn transfer_time(bytes: usize) -> Duration {
+    if bytes <= LANE_PAYLOAD_MAX {
+        return Duration::ZERO;
+    }
+    let micros = (bytes as u64).saturating_mul(1_000_000) / TRANSFER_RATE_MIN;
+    Duration::from_micros(micros)
+}
+
+impl Directory for Shared {
+    fn locate(&self, node: NodeId) -> Option<SocketAddr> {
+        let view = self.view.load();
+        if view.standing(node) == Standing::Gone {
+            return None;
+        }
+        view.peer_address(node)
+    }
+
+    fn level(&self) -> u16 {
+        self.view.load().table.level.current
+    }
+}
+
+impl Cache {
+    /// The cache for a thread whose way to the peers is `peers`.
+    pub fn new(shared: Arc<Shared>, peers: Arc<dyn Peers>) -> Self {
+        Self { shared, peers, gathered: Arc::default() }
+    }
+
+    /// The shared state.
+    pub fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    /// The present view.
+    pub fn view(&self) -> Arc<View> {
+        self.shared.view()
+    }
+
+    /// Starts the same call to each of `nodes`.
+    pub(super) fn call_each(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+        request: &Bytes,
+        budget: Duration,
+    ) -> Vec<(NodeId, Call)> {
+        nodes.map(|node| (node, self.peers.call(node, request.clone(), budget))).collect()
+    }
+}

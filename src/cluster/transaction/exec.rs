@@ -1,0 +1,299 @@
+//! `EXEC`: the commands that a client has queued since `MULTI`.
+//!
+//! They run as one *piece*, which is atomic. A piece within one slot is one operation at that
+//! slot's primary, and any other is a transaction under key locks.
+//!
+//! A new piece begins behind a command that no lock can cover, such as `KEYS` or `FLUSHDB`. A
+//! `MULTI` without `WATCH` is also split when it grows too large, so that bulk loads work.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::coordinator::call::{error_reply, run_of};
+use crate::cluster::primary::eviction::args_len;
+use crate::cluster::script::is_wide;
+use crate::cluster::transaction::Program;
+use crate::cluster::transient_memory::CROWDED;
+use crate::cluster::{Cache, CommandCall, Port, Turns};
+use crate::command::table::parse::{keys, reads_other_keys};
+use crate::command::{Id, Row, Runs, transaction};
+use crate::limits::{ATOMIC_KEYS_MAX, READ_AHEAD_MAX};
+use crate::resp::{Encoder, Proto, elements, errors, is_null};
+use crate::ring::slot_of;
+use crate::runtime::tasks::BoxFuture;
+use crate::script::Sha;
+use crate::types::{Db, Slot};
+
+use super::watch::{Watched, are_equal, watches};
+
+/// The arguments of one piece may take this part of the workspace.
+const WORKSPACE_PART: usize = 4;
+
+/// A command of a transaction, as `EXEC` finds it.
+#[derive(Clone, Debug)]
+pub enum Queued {
+    /// One that runs at the connection or the node: its reply.
+    Done(Bytes),
+    /// One on keys.
+    Command {
+        /// Its row of the command table.
+        row: &'static Row,
+        /// The database that was chosen before it.
+        db: Db,
+        /// Its name and arguments.
+        args: Vec<Bytes>,
+    },
+}
+
+/// Everything that `EXEC` runs.
+#[derive(Debug)]
+pub struct Transaction {
+    /// The commands, in their order.
+    pub commands: Vec<Queued>,
+    /// The keys that must not have changed.
+    pub watched: Vec<Watched>,
+    /// The protocol of the connection.
+    pub proto: Proto,
+    /// The port of the connection.
+    pub port: Port,
+    /// Bytes that the reply may have.
+    pub room: usize,
+    /// The commands of the connection that are in flight.
+    pub turns: Arc<Turns>,
+}
+
+/// Commands that run as one.
+struct Piece {
+    /// The arguments of an `EXEC` operation.
+    args: Vec<Bytes>,
+    /// The positions of its commands in the transaction.
+    positions: Vec<usize>,
+    /// The slot of the first key.
+    slot: Option<Slot>,
+    /// Whether it has keys of other slots.
+    is_spread: bool,
+    keys: usize,
+    bytes: usize,
+    /// The scripts whose texts are among the arguments.
+    spelled: BTreeSet<Sha>,
+    /// The commands that publish, with their positions. They run when the piece has.
+    messages: Vec<(usize, &'static Row, Vec<Bytes>)>,
+}
+
+/// One `EXEC` on its way.
+struct Execution {
+    cache: Cache,
+    proto: Proto,
+    port: Port,
+    room: usize,
+    turns: Arc<Turns>,
+    replies: Vec<Bytes>,
+    /// Whether an earlier piece has run. A failure then concerns only the commands of its own piece.
+    has_begun: bool,
+}
+
+impl Cache {
+    /// Runs a transaction, and returns the whole reply.
+    pub fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
+        if !self.shared.has_transactions() {
+            return self.transact_by_slot(transaction);
+        }
+        let Transaction { commands, watched, proto, port, room, turns } = transaction;
+        let replies = vec![Bytes::new(); commands.len()];
+        let mut execution =
+            Execution { cache: self.clone(), proto, port, room, turns, replies, has_begun: false };
+        Box::pin(async move {
+            match execution.run(commands, &watched).await {
+                Ok(()) => execution.reply(),
+                Err(whole) => whole,
+            }
+        })
+    }
+}
+
+impl Piece {
+    fn new(watched: &[Watched]) -> Self {
+        let mut piece = Self {
+            args: watches(watched),
+            positions: Vec::new(),
+            slot: None,
+            is_spread: false,
+            keys: 0,
+            bytes: 0,
+            spelled: BTreeSet::new(),
+            messages: Vec::new(),
+        };
+        for watched in watched {
+            piece.add_key(&watched.key);
+        }
+        piece
+    }
+
+    fn add_key(&mut self, name: &[u8]) {
+        let slot = slot_of(name);
+        self.is_spread |= *self.slot.get_or_insert(slot) != slot;
+        self.keys += 1;
+    }
+
+    fn push(&mut self, position: usize, row: &Row, db: Db, args: Vec<Bytes>, port: Port) {
+        let borrowed: smallvec::SmallVec<[&[u8]; 8]> = args.iter().map(|arg| &**arg).collect();
+        keys(row, &borrowed).for_each(|name| self.add_key(name));
+        self.is_spread |= port == Port::Client && reads_other_keys(row, &borrowed);
+        self.bytes += args_len(&borrowed);
+        drop(borrowed);
+        self.positions.push(position);
+        transaction::put(&mut self.args, row, db, args.into_iter());
+    }
+}
+
+impl Execution {
+    /// Runs all commands. The error is the whole reply: nothing has run.
+    async fn run(&mut self, commands: Vec<Queued>, watched: &[Watched]) -> Result<(), Bytes> {
+        if self.port == Port::Cluster && !are_equal(slots(&commands, watched)) {
+            return Err(error_reply(self.proto, errors::CROSSSLOT));
+        }
+        // A script without keys finds its slot by itself. On the cluster port it cannot use locks.
+        let scripts_split =
+            self.port == Port::Cluster && slots(&commands, watched).next().is_none();
+        let bytes_max = self.cache.shared.workspace.limit() / WORKSPACE_PART;
+        let mut piece = Piece::new(watched);
+        for (position, command) in commands.into_iter().enumerate() {
+            let is_full = piece.keys >= ATOMIC_KEYS_MAX || piece.bytes >= bytes_max;
+            if is_full && piece.is_spread && watched.is_empty() && command.row().is_some() {
+                self.cache.shared.metrics.transactions.splits.increment(1);
+                self.run_piece(std::mem::replace(&mut piece, Piece::new(&[]))).await?;
+            }
+            match command {
+                Queued::Done(reply) => self.replies[position] = reply,
+                Queued::Command { row, args, .. } if is_message(row) => {
+                    piece.messages.push((position, row, args));
+                }
+                Queued::Command { row, db, mut args }
+                    if row.runs == Runs::Script && !scripts_split =>
+                {
+                    match self.cache.spell_out((row, &mut args), &mut piece.spelled).await {
+                        Ok(row) => piece.push(position, row, db, args, self.port),
+                        Err(error) => self.replies[position] = error_reply(self.proto, error),
+                    }
+                }
+                Queued::Command { row, db, args } if splits(row) => {
+                    self.run_piece(std::mem::replace(&mut piece, Piece::new(&[]))).await?;
+                    self.run_alone(position, row, db, &args).await;
+                    self.has_begun = true;
+                }
+                Queued::Command { row, db, args } => piece.push(position, row, db, args, self.port),
+            }
+            if (position + 1).is_multiple_of(READ_AHEAD_MAX * READ_AHEAD_MAX) {
+                tokio::task::yield_now().await;
+            }
+        }
+        self.run_piece(piece).await
+    }
+
+    async fn run_piece(&mut self, mut piece: Piece) -> Result<(), Bytes> {
+        if piece.slot.is_some() || !piece.positions.is_empty() {
+            let reply = self.reply_of(&mut piece).await;
+            match elements(&reply).filter(|_| !is_null(&reply)) {
+                Some(replies) => {
+                    self.room = self.room.saturating_sub(reply.len());
+                    for (position, reply) in piece.positions.iter().zip(replies) {
+                        self.replies[*position] = reply;
+                    }
+                }
+                None if !self.has_begun => return Err(reply),
+                None => {
+                    let error = self.error_of_part(reply);
+                    let messages = piece.messages.iter().map(|(position, ..)| position);
+                    for position in piece.positions.iter().chain(messages) {
+                        self.replies[*position] = error.clone();
+                    }
+                    return Ok(());
+                }
+            }
+            self.has_begun = true;
+        }
+        for (position, row, args) in piece.messages {
+            self.run_alone(position, row, Db::default(), &args).await;
+        }
+        Ok(())
+    }
+
+    /// Runs the commands of a piece, and returns their replies as an array.
+    async fn reply_of(&self, piece: &mut Piece) -> Bytes {
+        let Self { cache, proto, port, room, turns, .. } = self;
+        let (row, proto, port, room) = (Id::Exec.row(), *proto, *port, *room);
+        if !cache.shared.workspace.has_room(piece.bytes) {
+            return error_reply(proto, &errors::try_again(CROWDED));
+        }
+        if let Some(slot) = piece.slot.filter(|_| !piece.is_spread) {
+            let args: Vec<&[u8]> = piece.args.iter().map(|arg| &**arg).collect();
+            let alone = CommandCall::alone(row, &args, turns, cache.shared.wall());
+            let (call, mut out) = (CommandCall { proto, port, room, ..alone }, Vec::new());
+            let started = cache.start_run(&call, run_of(&call, slot), &mut out);
+            let reply = cache.finish(started, out, proto).await;
+            // A script may turn out to need other slots.
+            if !is_wide(&reply) || port == Port::Cluster {
+                return reply;
+            }
+        }
+        let (db, args) = (Db::default(), std::mem::take(&mut piece.args));
+        cache.run_transaction(Program { row, db, args, proto, room }, turns).await
+    }
+
+    /// Runs a command that is part of no piece.
+    async fn run_alone(&mut self, position: usize, row: &'static Row, db: Db, args: &[Bytes]) {
+        let shape = (self.proto, self.port, self.room);
+        let reply = self.cache.run_alone((row, db), args, shape, Cache::start).await;
+        self.room = self.room.saturating_sub(reply.len());
+        self.replies[position] = self.error_of_part(reply);
+    }
+
+    /// Replaces a `TRYAGAIN`, which would make a client repeat what has run before it.
+    fn error_of_part(&self, reply: Bytes) -> Bytes {
+        if !reply.starts_with(b"-TRYAGAIN") {
+            return reply;
+        }
+        let error = String::from_utf8_lossy(&reply[1..]);
+        error_reply(self.proto, &errors::after_writes(error.trim_end()))
+    }
+
+    fn reply(&self) -> Bytes {
+        let mut out = Vec::with_capacity(self.replies.iter().map(Bytes::len).sum::<usize>() + 16);
+        Encoder::new(&mut out, self.proto).array(self.replies.len());
+        self.replies.iter().for_each(|reply| out.extend_from_slice(reply));
+        out.into()
+    }
+}
+
+/// Returns the slots of the watched keys, and of the keys of all commands.
+fn slots(commands: &[Queued], watched: &[Watched]) -> impl Iterator<Item = Slot> {
+    let of_commands = commands.iter().flat_map(|command| match command {
+        Queued::Done(_) => Vec::new(),
+        Queued::Command { row, args, .. } => {
+            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+            keys(row, &args).map(slot_of).collect()
+        }
+    });
+    watched.iter().map(|watched| slot_of(&watched.key)).chain(of_commands)
+}
+
+/// Returns whether a command publishes. It waits until the commands around it have run.
+pub(in crate::cluster) const fn is_message(row: &Row) -> bool {
+    matches!(row.id, Id::Publish | Id::SPublish)
+}
+
+/// Returns whether everything before a command must have run before it does.
+pub(in crate::cluster) const fn splits(row: &Row) -> bool {
+    matches!(row.runs, Runs::Keyspace | Runs::Nodes | Runs::Script) && !is_message(row)
+}
+
+impl Queued {
+    pub(in crate::cluster) const fn row(&self) -> Option<&'static Row> {
+        match self {
+            Self::Done(_) => None,
+            Self::Command { row, .. } => Some(row),
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! `WATCH`: keys that must not have changed when a transaction runs.
+
+use bytes::Bytes;
+
+use crate::cluster::coordinator::call::error_reply;
+use crate::cluster::{Cache, Port};
+use crate::command::{Id, Seen, transaction};
+use crate::limits::READ_AHEAD_MAX;
+use crate::resp::{Proto, errors};
+use crate::ring::slot_of;
+use crate::runtime::tasks::BoxFuture;
+use crate::types::{Db, Slot};
+
+/// A key that a client watches.
+#[derive(Clone, Debug)]
+pub struct Watched {
+    /// Its database.
+    pub db: Db,
+    /// Its name.
+    pub key: Bytes,
+    /// What was there.
+    pub seen: Seen,
+}
+
+impl Cache {
+    /// Notes what is there under keys. The error is the whole reply.
+    pub fn watch(
+        &self,
+        port: Port,
+        (db, proto): (Db, Proto),
+        names: Vec<Bytes>,
+    ) -> BoxFuture<'static, Result<Vec<Watched>, Bytes>> {
+        let cache = self.clone();
+        Box::pin(async move {
+            let slots = names.iter().map(|name| slot_of(name));
+            if port == Port::Cluster && !are_equal(slots) {
+                return Err(error_reply(proto, errors::CROSSSLOT));
+            }
+            let mut watched = Vec::with_capacity(names.len());
+            for key in names {
+                let args = [Bytes::from_static(b"watch"), key.clone()];
+                let reply =
+                    cache.run_at(Id::Watch, (slot_of(&key), db), &args, (proto, port, 0)).await;
+                watched.push(Watched { db, seen: Seen::from_reply(&reply).ok_or(reply)?, key });
+                if watched.len().is_multiple_of(READ_AHEAD_MAX) {
+                    // Own keys are answered at once: others of this thread have their turn.
+                    tokio::task::yield_now().await;
+                }
+            }
+            Ok(watched)
+        })
+    }
+}
+
+/// The start of a slot's operation: the comparison of its watched keys.
+pub(in crate::cluster) fn watches(watched: &[Watched]) -> Vec<Bytes> {
+    let mut args = transaction::begin();
+    for Watched { db, key, seen } in watched {
+        transaction::put_watch(&mut args, *db, key.clone(), Some(*seen));
+    }
+    args
+}
+
+/// Whether all are the same.
+pub(in crate::cluster) fn are_equal(mut slots: impl Iterator<Item = Slot>) -> bool {
+    let first = slots.next();
+    slots.all(|slot| Some(slot) == first)
+}

@@ -1,0 +1,184 @@
+//! Hashes: fields and their values.
+//!
+//! A field may end at a time, which stands before its value. Then the first byte of the hash says
+//! that there are such fields. What has ended is not there for anyone; its bytes go with the next
+//! change near them.
+
+use crate::types::{BlocksMut, BlocksRef, WallMillis};
+
+use super::item::{Item, Layout};
+use super::leaves::Leaves;
+use super::members::Scanned;
+use super::sequence::{MAIN, Order, Sequence, Shape, TIMED};
+
+const fn shape(seed: u64) -> Shape {
+    Shape { layout: Layout::Pair, tables: MAIN, order: Order::Hashed(seed) }
+}
+
+/// A hash at a moment.
+#[derive(Clone, Copy, Debug)]
+pub struct HashRef<'a> {
+    items: Sequence<'a>,
+    now: WallMillis,
+}
+
+/// A hash that can be changed.
+pub struct HashMut<'b> {
+    items: Leaves<'b>,
+    now: WallMillis,
+}
+
+/// When a field ends; `None` for never.
+fn ends_at(item: &Item<'_>) -> Option<WallMillis> {
+    Some(WallMillis(item.ends_at)).filter(|at| at.0 > 0)
+}
+
+/// Whether a hash has fields, and all of them have ended.
+pub fn has_ended(blocks: BlocksRef<'_>, now: WallMillis) -> bool {
+    // Nothing is looked up by its name.
+    let hash = HashRef::new(blocks, 0, now);
+    hash.is_timed() && hash.is_empty()
+}
+
+impl<'a> HashRef<'a> {
+    /// The hash that these blocks are. `seed` is that of the cluster's hashes.
+    pub fn new(blocks: BlocksRef<'a>, seed: u64, now: WallMillis) -> Self {
+        Self { items: Sequence::new(blocks, shape(seed)), now }
+    }
+
+    /// Whether fields may end at a time.
+    pub fn is_timed(self) -> bool {
+        self.items.flags() & TIMED != 0
+    }
+
+    fn is_live(self, item: &Item<'_>) -> bool {
+        item.ends_at == 0 || item.ends_at > self.now.0
+    }
+
+    fn pair(self, item: Item<'a>) -> Option<(&'a [u8], &'a [u8])> {
+        self.is_live(&item).then_some((item.name, item.other))
+    }
+
+    /// How many fields it has.
+    pub fn len(self) -> usize {
+        if self.is_timed() { self.iter().count() } else { self.items.len() }
+    }
+
+    /// Whether it has none.
+    pub fn is_empty(self) -> bool {
+        self.iter().next().is_none()
+    }
+
+    /// The value of a field.
+    pub fn get(self, field: &[u8]) -> Option<&'a [u8]> {
+        self.find(field).map(|item| item.other)
+    }
+
+    /// When a field ends; `None` if it is not there, `Some(None)` if it stays.
+    #[expect(clippy::option_option, reason = "both are different answers")]
+    pub fn ends_at(self, field: &[u8]) -> Option<Option<WallMillis>> {
+        self.find(field).map(|item| ends_at(&item))
+    }
+
+    fn find(self, field: &[u8]) -> Option<Item<'a>> {
+        self.items.find(field).1.filter(|item| self.is_live(item))
+    }
+
+    /// All fields and their values.
+    pub fn iter(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        self.items.iter().filter_map(move |item| self.pair(item))
+    }
+
+    /// The fields at some positions, in their order, with their values.
+    pub fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<(&'a [u8], &'a [u8])> {
+        if self.is_timed() {
+            let all: Vec<_> = self.iter().collect();
+            return positions.filter_map(|position| all.get(position).copied()).collect();
+        }
+        let items = self.items.all_at(positions).into_iter();
+        items.filter_map(|item| self.pair(item)).collect()
+    }
+
+    /// A step through the fields, from a cursor on.
+    pub fn scan(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], &'a [u8])> {
+        let Scanned { cursor, items } = self.items.scan(cursor, count);
+        Scanned { cursor, items: items.into_iter().filter_map(|item| self.pair(item)).collect() }
+    }
+
+    /// A step through all fields, those that have ended as well, with the times at which they end.
+    pub fn scan_times(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], Option<WallMillis>)> {
+        let Scanned { cursor, items } = self.items.scan(cursor, count);
+        let times = items.into_iter().map(|item| (item.name, ends_at(&item)));
+        Scanned { cursor, items: times.collect() }
+    }
+}
+
+impl<'b> HashMut<'b> {
+    /// The hash that these blocks are; an empty one where there are none.
+    pub fn new(blocks: &'b mut dyn BlocksMut, seed: u64, now: WallMillis) -> Self {
+        Self { items: Leaves { blocks, shape: shape(seed) }, now }
+    }
+
+    /// What it is now.
+    pub fn view(&self) -> HashRef<'_> {
+        HashRef { items: self.items.view(), now: self.now }
+    }
+
+    /// Gives a field a value; it stays from now on. Tells whether the field is new.
+    pub fn put(&mut self, field: &[u8], value: &[u8]) -> bool {
+        self.write(field, value, None)
+    }
+
+    /// Gives a field another value, and leaves it its time. Tells whether the field is new.
+    pub fn edit(&mut self, field: &[u8], value: &[u8]) -> bool {
+        let ends_at = self.view().ends_at(field).flatten();
+        self.write(field, value, ends_at)
+    }
+
+    /// Says when a field ends, if it is there.
+    pub fn set_end(&mut self, field: &[u8], ends_at: Option<WallMillis>) {
+        if let Some(value) = self.view().get(field).map(<[u8]>::to_vec) {
+            self.write(field, &value, ends_at);
+        }
+    }
+
+    fn write(&mut self, field: &[u8], value: &[u8], ends_at: Option<WallMillis>) -> bool {
+        let flags = self.items.view().flags();
+        if flags & TIMED == 0 && ends_at.is_none() {
+            let is_new = self.items.put(field, value);
+            self.items.grow();
+            return is_new;
+        }
+        if flags & TIMED == 0 {
+            self.items.splice(0, 0, 1, &[flags | TIMED]);
+        }
+        self.drop_ended(field);
+        let item = Layout::Pair.field(field, value, ends_at.map_or(0, |at| at.0));
+        let is_new = self.items.put_whole(field, &item);
+        self.items.grow();
+        is_new
+    }
+
+    /// Removes a field; `false` if there is none.
+    pub fn remove(&mut self, field: &[u8]) -> bool {
+        self.drop_ended(field);
+        let was_there = self.items.take(field);
+        self.items.shrink();
+        was_there
+    }
+
+    /// Gives back the bytes of fields that have ended and lie where this one does.
+    pub fn drop_ended(&mut self, field: &[u8]) {
+        let view = self.view();
+        if !view.is_timed() {
+            return;
+        }
+        let items = view.items.leaf(view.items.find(field).0.leaf);
+        let ended = view.items.shape.layout.items(items).filter(|item| !view.is_live(item));
+        let ended: Vec<Vec<u8>> = ended.map(|item| item.name.to_vec()).collect();
+        for field in ended {
+            self.items.take(&field);
+        }
+        self.items.shrink();
+    }
+}

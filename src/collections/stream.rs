@@ -1,0 +1,563 @@
+//! Streams: entries in the order of their ids, and groups of consumers that share them.
+//!
+//! A stream is a list of records. Each is a key and what is known under it. The records lie in the
+//! order of their bytes, so that one search finds any of them:
+//!
+//! ```text
+//!   0                                │ last id 16 │ entries ever 8 │ highest id removed 16
+//!                                    │ groups ever 4
+//!   1 │ name of a group              │ its number 4 │ last id read 16 │ entries read 8
+//!                                    │ consumers ever 4
+//!   2 │ group 4 │ name of a consumer │ its number 4 │ when it was seen 8
+//!   3 │ group 4 │ id of an entry 16  │ consumer 4 │ when it was delivered 8 │ how often 4
+//!   4 │ id of an entry 16            │ fields and values
+//! ```
+
+use std::cmp::Ordering;
+
+use crate::types::{BlocksMut, BlocksRef};
+
+use super::item::{Item, Layout};
+use super::leaves::Leaves;
+use super::list::ELEMENTS;
+use super::sequence::{Place, Sequence};
+
+/// What the records are about: their first bytes.
+const HEAD: u8 = 0;
+const GROUP: u8 = 1;
+const CONSUMER: u8 = 2;
+const PENDING: u8 = 3;
+const ENTRY: u8 = 4;
+
+/// Bytes of an id.
+const ID: usize = 16;
+
+/// Stands for a number of entries that is not known.
+const UNKNOWN: u64 = u64::MAX;
+
+/// The id of an entry: a time in milliseconds since 1970, and a number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EntryId {
+    /// The time.
+    pub millis: u64,
+    /// The number among those of the same time.
+    pub number: u64,
+}
+
+/// What a stream knows beside its entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StreamHead {
+    /// The last id that was given; 0-0 if none was.
+    pub last: EntryId,
+    /// How many entries there ever were.
+    pub added: u64,
+    /// The highest id that was removed by itself; 0-0 if none was.
+    pub removed: EntryId,
+    /// How many groups there ever were.
+    pub groups: u32,
+}
+
+/// Consumers who share the entries of a stream: each is delivered to one of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Group {
+    /// Its number in the stream.
+    pub number: u32,
+    /// The last entry that was delivered.
+    pub last: EntryId,
+    /// How many entries of the stream lie before the next one, if that is known.
+    pub read: Option<u64>,
+    /// How many consumers it ever had.
+    pub consumers: u32,
+}
+
+/// One of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Consumer {
+    /// Its number in the group.
+    pub number: u32,
+    /// When it was last given something, in milliseconds since 1970.
+    pub seen: u64,
+}
+
+/// An entry that was delivered, and of which nobody has said that it is done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pending {
+    /// The number of the consumer that has it.
+    pub consumer: u32,
+    /// When it was delivered, in milliseconds since 1970.
+    pub since: u64,
+    /// How often it was delivered.
+    pub count: u32,
+}
+
+/// A stream.
+#[derive(Clone, Copy, Debug)]
+pub struct StreamRef<'a>(Sequence<'a>);
+
+/// A stream that can be changed.
+pub struct StreamMut<'b>(Leaves<'b>);
+
+/// An entry: its id, and its texts.
+type Entry<'a> = (EntryId, &'a [u8]);
+
+impl EntryId {
+    /// The lowest id that an entry may have.
+    pub const FIRST: Self = Self { millis: 0, number: 1 };
+    /// The highest.
+    pub const LAST: Self = Self { millis: u64::MAX, number: u64::MAX };
+
+    /// The id behind it; `None` behind the highest.
+    pub fn next(self) -> Option<Self> {
+        match self.number.checked_add(1) {
+            Some(number) => Some(Self { number, ..self }),
+            None => Some(Self { millis: self.millis.checked_add(1)?, number: 0 }),
+        }
+    }
+
+    /// The id before it; `None` before the lowest.
+    pub fn previous(self) -> Option<Self> {
+        match self.number.checked_sub(1) {
+            Some(number) => Some(Self { number, ..self }),
+            None => Some(Self { millis: self.millis.checked_sub(1)?, number: u64::MAX }),
+        }
+    }
+
+    fn to_bytes(self) -> [u8; ID] {
+        (u128::from(self.millis) << u64::BITS | u128::from(self.number)).to_be_bytes()
+    }
+
+    fn of_bytes(bytes: [u8; ID]) -> Self {
+        let (millis, number) = bytes.split_at(8);
+        let read = |half: &[u8]| half.try_into().map_or(0, u64::from_be_bytes);
+        Self { millis: read(millis), number: read(number) }
+    }
+}
+
+/// Reads numbers from the start of some bytes; zeros where they are damaged.
+struct Numbers<'a>(&'a [u8]);
+
+impl Numbers<'_> {
+    fn next<const N: usize>(&mut self) -> [u8; N] {
+        let Some((number, rest)) = self.0.split_first_chunk() else { return [0; N] };
+        self.0 = rest;
+        *number
+    }
+
+    fn id(&mut self) -> EntryId {
+        EntryId::of_bytes(self.next())
+    }
+
+    fn long(&mut self) -> u64 {
+        u64::from_be_bytes(self.next())
+    }
+
+    fn short(&mut self) -> u32 {
+        u32::from_be_bytes(self.next())
+    }
+}
+
+impl StreamHead {
+    fn read(value: &[u8]) -> Self {
+        let mut numbers = Numbers(value);
+        let (last, added, removed) = (numbers.id(), numbers.long(), numbers.id());
+        Self { last, added, removed, groups: numbers.short() }
+    }
+
+    fn to_bytes(self) -> Vec<u8> {
+        let (last, added, removed) =
+            (self.last.to_bytes(), self.added.to_be_bytes(), self.removed.to_bytes());
+        [&last[..], &added, &removed, &self.groups.to_be_bytes()].concat()
+    }
+}
+
+impl Group {
+    fn read(value: &[u8]) -> Self {
+        let mut numbers = Numbers(value);
+        let (number, last, read) = (numbers.short(), numbers.id(), numbers.long());
+        let read = Some(read).filter(|read| *read != UNKNOWN);
+        Self { number, last, read, consumers: numbers.short() }
+    }
+
+    fn to_bytes(self) -> Vec<u8> {
+        let read = self.read.unwrap_or(UNKNOWN).to_be_bytes();
+        let (number, consumers) = (self.number.to_be_bytes(), self.consumers.to_be_bytes());
+        [&number[..], &self.last.to_bytes(), &read, &consumers].concat()
+    }
+}
+
+impl Consumer {
+    fn read(value: &[u8]) -> Self {
+        let mut numbers = Numbers(value);
+        Self { number: numbers.short(), seen: numbers.long() }
+    }
+
+    fn to_bytes(self) -> Vec<u8> {
+        [&self.number.to_be_bytes()[..], &self.seen.to_be_bytes()].concat()
+    }
+}
+
+impl Pending {
+    fn read(value: &[u8]) -> Self {
+        let mut numbers = Numbers(value);
+        Self { consumer: numbers.short(), since: numbers.long(), count: numbers.short() }
+    }
+
+    fn to_bytes(self) -> Vec<u8> {
+        let (consumer, since) = (self.consumer.to_be_bytes(), self.since.to_be_bytes());
+        [&consumer[..], &since, &self.count.to_be_bytes()].concat()
+    }
+}
+
+/// Where entries lie among all that a stream ever had, as far as that is known.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    head: StreamHead,
+    len: u64,
+    first: EntryId,
+}
+
+impl Progress {
+    /// How many entries there were up to this id.
+    pub fn until(&self, id: EntryId) -> Option<u64> {
+        let Self { head, len, first } = *self;
+        let before = head.added.saturating_sub(len);
+        if head.added == 0 || len == 0 && id <= head.last || id == head.last {
+            return Some(head.added);
+        }
+        let is_whole = head.removed == EntryId::default() || head.removed < first;
+        match id.cmp(&first) {
+            _ if id > head.last || !is_whole => None,
+            Ordering::Less => Some(before),
+            Ordering::Equal => Some(before.saturating_add(1)),
+            Ordering::Greater => None,
+        }
+    }
+
+    /// How many entries there were up to this id, for a group that has just read `read` of them and
+    /// goes on to this one.
+    pub fn advance(&self, read: Option<u64>, id: EntryId) -> Option<u64> {
+        match read {
+            Some(read) if !self.has_gap_from(id) => Some(read.saturating_add(1)),
+            _ => self.until(id),
+        }
+    }
+
+    /// How many entries a group has before it.
+    pub fn lag(&self, group: &Group) -> Option<i64> {
+        let read = group.read.filter(|_| !self.has_gap_from(group.last));
+        let read =
+            if self.head.added == 0 { Some(0) } else { read.or_else(|| self.until(group.last)) };
+        read.map(|read| self.head.added.wrapping_sub(read).cast_signed())
+    }
+
+    /// Whether an entry was removed behind this id.
+    fn has_gap_from(&self, id: EntryId) -> bool {
+        self.len > 0 && self.head.removed != EntryId::default() && id <= self.head.removed
+    }
+}
+
+fn entry_key(id: EntryId) -> Vec<u8> {
+    [&[ENTRY][..], &id.to_bytes()].concat()
+}
+
+/// The start of the keys of a group's consumers, or of what is pending.
+fn group_key(what: u8, group: u32) -> Vec<u8> {
+    [&[what][..], &group.to_be_bytes()].concat()
+}
+
+fn named_key(start: &[u8], name: &[u8]) -> Vec<u8> {
+    [start, &Layout::Text.item(name, &[])].concat()
+}
+
+fn pending_key(group: u32, id: EntryId) -> Vec<u8> {
+    [&group_key(PENDING, group)[..], &id.to_bytes()].concat()
+}
+
+/// The id and the texts of an entry; `None` of any other record.
+fn entry(item: Item<'_>) -> Option<Entry<'_>> {
+    let (id, texts) = item.name.strip_prefix(&[ENTRY])?.split_first_chunk()?;
+    Some((EntryId::of_bytes(*id), texts))
+}
+
+/// The fields and values of an entry, one after the other.
+pub fn texts(entry: &[u8]) -> impl Iterator<Item = &[u8]> {
+    Layout::Text.items(entry).map(|item| item.name)
+}
+
+impl<'a> StreamRef<'a> {
+    /// The stream that these blocks are.
+    pub fn new(blocks: BlocksRef<'a>) -> Self {
+        Self(Sequence::new(blocks, ELEMENTS))
+    }
+
+    /// Where the records begin whose keys are not below this one.
+    fn place(self, key: &[u8]) -> Place {
+        self.0.partition(|item| item.name < key)
+    }
+
+    fn position(self, key: &[u8]) -> usize {
+        self.0.position(self.place(key))
+    }
+
+    /// What is known under a key.
+    fn find(self, key: &[u8]) -> Option<&'a [u8]> {
+        self.0.from(self.place(key)).next()?.name.strip_prefix(key)
+    }
+
+    /// The records whose keys begin with `start`, without that, from a key on.
+    fn records(self, start: Vec<u8>, key: &[u8]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let items = self.0.from(self.place(key));
+        items.map_while(move |item| item.name.strip_prefix(&start[..]))
+    }
+
+    /// The records whose keys begin with `start` and a name: the names, and what is known.
+    fn named(self, start: Vec<u8>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+        let key = start.clone();
+        self.records(start, &key).filter_map(|record| {
+            let name = Layout::Text.first(record)?;
+            Some((name.name, record.get(name.len..)?))
+        })
+    }
+
+    /// How many blocks its entries lie in.
+    pub fn leaves(self) -> usize {
+        let first = self.0.at_item(self.place(&[ENTRY])).leaf;
+        if self.is_empty() { 0 } else { self.0.leaves().saturating_sub(first) }
+    }
+
+    /// How many entries it has.
+    pub fn len(self) -> usize {
+        self.0.len().saturating_sub(self.position(&[ENTRY]))
+    }
+
+    /// Whether it has none.
+    pub fn is_empty(self) -> bool {
+        self.from(EntryId::default()).next().is_none()
+    }
+
+    /// What it knows beside its entries.
+    pub fn head(self) -> StreamHead {
+        self.find(&[HEAD]).map_or_else(StreamHead::default, StreamHead::read)
+    }
+
+    /// Where its entries lie among all that there ever were.
+    pub fn progress(self) -> Progress {
+        let first = self.from(EntryId::default()).next().map(|(id, _)| id);
+        Progress { head: self.head(), len: self.len() as u64, first: first.unwrap_or_default() }
+    }
+
+    /// The entries from an id on.
+    pub fn from(self, id: EntryId) -> impl Iterator<Item = Entry<'a>> {
+        self.0.from(self.place(&entry_key(id))).filter_map(entry)
+    }
+
+    /// The entries up to an id, the last one first.
+    pub fn up_to(self, id: EntryId) -> impl Iterator<Item = Entry<'a>> {
+        let place = id.next().map_or_else(|| self.0.end(), |next| self.place(&entry_key(next)));
+        self.0.before(place).map_while(entry)
+    }
+
+    /// The texts of an entry; `None` if there is none of this id.
+    pub fn entry(self, id: EntryId) -> Option<&'a [u8]> {
+        self.find(&entry_key(id))
+    }
+
+    /// All groups with their names.
+    pub fn groups(self) -> impl Iterator<Item = (&'a [u8], Group)> {
+        self.named(vec![GROUP]).map(|(name, group)| (name, Group::read(group)))
+    }
+
+    /// A group.
+    pub fn group(self, name: &[u8]) -> Option<Group> {
+        self.find(&named_key(&[GROUP], name)).map(Group::read)
+    }
+
+    /// The consumers of a group with their names.
+    pub fn consumers(self, group: u32) -> impl Iterator<Item = (&'a [u8], Consumer)> {
+        let consumers = self.named(group_key(CONSUMER, group));
+        consumers.map(|(name, consumer)| (name, Consumer::read(consumer)))
+    }
+
+    /// A consumer of a group.
+    pub fn consumer(self, group: u32, name: &[u8]) -> Option<Consumer> {
+        self.find(&named_key(&group_key(CONSUMER, group), name)).map(Consumer::read)
+    }
+
+    /// What is pending in a group, from an id on.
+    pub fn pending(
+        self,
+        group: u32,
+        id: EntryId,
+    ) -> impl Iterator<Item = (EntryId, Pending)> + use<'a> {
+        let records = self.records(group_key(PENDING, group), &pending_key(group, id));
+        records.filter_map(|record| {
+            let (id, pending) = record.split_first_chunk()?;
+            Some((EntryId::of_bytes(*id), Pending::read(pending)))
+        })
+    }
+
+    /// How many entries are pending in a group.
+    pub fn pending_len(self, group: u32) -> usize {
+        let begin = self.position(&group_key(PENDING, group));
+        let end = match group.checked_add(1) {
+            Some(next) => self.position(&group_key(PENDING, next)),
+            None => self.position(&[ENTRY]),
+        };
+        end.saturating_sub(begin)
+    }
+
+    /// Who has an entry that is pending in a group; `None` if it is not.
+    pub fn pending_at(self, group: u32, id: EntryId) -> Option<Pending> {
+        self.find(&pending_key(group, id)).map(Pending::read)
+    }
+}
+
+impl<'b> StreamMut<'b> {
+    /// The stream that these blocks are; an empty one where there are none.
+    pub fn new(blocks: &'b mut dyn BlocksMut) -> Self {
+        Self(Leaves { blocks, shape: ELEMENTS })
+    }
+
+    /// What it is now.
+    pub fn view(&self) -> StreamRef<'_> {
+        StreamRef(self.0.view())
+    }
+
+    /// Notes something under a key. Of a record that is there only what is known changes.
+    fn put(&mut self, key: &[u8], value: &[u8]) {
+        let view = self.view();
+        let (place, before) = (view.place(key), view.find(key));
+        let (length, is_same) = (before.map(<[u8]>::len), before == Some(value));
+        match length {
+            _ if is_same => {}
+            Some(length) if length == value.len() => {
+                let place = view.0.at_item(place);
+                let item = view.0.from(place).next().map_or(0, |item| item.len);
+                let at = place.at + item.saturating_sub(length);
+                self.0.replace(Place { at, ..place }, length, value);
+            }
+            Some(_) => {
+                self.take(key);
+                self.put(key, value);
+            }
+            None => {
+                self.0.insert(place, &Layout::Text.item(&[key, value].concat(), &[]));
+                self.0.grow();
+            }
+        }
+    }
+
+    /// Removes the record of a key; `false` if there is none.
+    fn take(&mut self, key: &[u8]) -> bool {
+        let is_there = self.view().find(key).is_some();
+        if is_there {
+            self.0.remove_range(self.view().position(key), 1);
+            self.0.shrink();
+        }
+        is_there
+    }
+
+    /// Removes all records whose keys begin with `start`.
+    fn take_all(&mut self, start: &[u8]) {
+        let (position, count) =
+            (self.view().position(start), self.view().records(start.to_vec(), start).count());
+        self.0.remove_range(position, count);
+        self.0.shrink();
+    }
+
+    /// Notes what the stream knows beside its entries.
+    pub fn set_head(&mut self, head: StreamHead) {
+        self.put(&[HEAD], &head.to_bytes());
+    }
+
+    /// Adds an entry behind all others. Its id is above the last one.
+    pub fn push(&mut self, id: EntryId, entry: &[&[u8]]) {
+        let head = self.view().head();
+        self.set_head(StreamHead { last: id, added: head.added.saturating_add(1), ..head });
+        let mut record = entry_key(id);
+        for text in entry {
+            record.extend(Layout::Text.item(text, &[]));
+        }
+        let end = self.0.view().end();
+        self.0.insert(end, &Layout::Text.item(&record, &[]));
+        self.0.grow();
+    }
+
+    /// Removes an entry; `false` if there is none of this id.
+    pub fn remove(&mut self, id: EntryId) -> bool {
+        let was_there = self.take(&entry_key(id));
+        let head = self.view().head();
+        if was_there && id > head.removed {
+            self.set_head(StreamHead { removed: id, ..head });
+        }
+        was_there
+    }
+
+    /// Removes so many entries from the beginning.
+    pub fn remove_first(&mut self, count: usize) {
+        let (position, length) = (self.view().position(&[ENTRY]), self.view().len());
+        self.0.remove_range(position, count.min(length));
+        self.0.shrink();
+    }
+
+    /// Makes a group; it has no consumers. `None` if there is one of this name.
+    pub fn add_group(&mut self, name: &[u8], last: EntryId, read: Option<u64>) -> Option<Group> {
+        if self.view().group(name).is_some() {
+            return None;
+        }
+        let head = self.view().head();
+        let group = Group { number: head.groups, last, read, consumers: 0 };
+        self.set_head(StreamHead { groups: head.groups.saturating_add(1), ..head });
+        self.set_group(name, group);
+        Some(group)
+    }
+
+    /// Notes how far a group is.
+    pub fn set_group(&mut self, name: &[u8], group: Group) {
+        self.put(&named_key(&[GROUP], name), &group.to_bytes());
+    }
+
+    /// Removes a group with all that belongs to it; `false` if there is none.
+    pub fn remove_group(&mut self, name: &[u8]) -> bool {
+        let Some(group) = self.view().group(name) else { return false };
+        self.take_all(&group_key(PENDING, group.number));
+        self.take_all(&group_key(CONSUMER, group.number));
+        self.take(&named_key(&[GROUP], name))
+    }
+
+    /// Notes that a consumer of a group was there; it is made if it is new. Gives its number.
+    pub fn see(&mut self, (name, group): (&[u8], &mut Group), consumer: &[u8], now: u64) -> u32 {
+        let known = self.view().consumer(group.number, consumer).map(|known| known.number);
+        let number = known.unwrap_or(group.consumers);
+        if known.is_none() {
+            group.consumers = group.consumers.saturating_add(1);
+            self.set_group(name, *group);
+        }
+        let key = named_key(&group_key(CONSUMER, group.number), consumer);
+        self.put(&key, &Consumer { number, seen: now }.to_bytes());
+        number
+    }
+
+    /// Removes a consumer, and what is pending at it. Gives how much that was.
+    pub fn remove_consumer(&mut self, group: u32, name: &[u8]) -> usize {
+        let Some(consumer) = self.view().consumer(group, name) else { return 0 };
+        let pending = self.view().pending(group, EntryId::default());
+        let own = pending.filter(|(_, pending)| pending.consumer == consumer.number);
+        let own: Vec<EntryId> = own.map(|(id, _)| id).collect();
+        for id in &own {
+            self.done(group, *id);
+        }
+        self.take(&named_key(&group_key(CONSUMER, group), name));
+        own.len()
+    }
+
+    /// Notes who has an entry.
+    pub fn set_pending(&mut self, group: u32, id: EntryId, pending: Pending) {
+        self.put(&pending_key(group, id), &pending.to_bytes());
+    }
+
+    /// An entry is not pending any more; `false` if it was not.
+    pub fn done(&mut self, group: u32, id: EntryId) -> bool {
+        self.take(&pending_key(group, id))
+    }
+}

@@ -1,0 +1,181 @@
+//! Commands that wait until there is something for them to take: `BLPOP` and its like.
+//!
+//! At the slot of their keys they take what is there, or answer null; the cluster has them wait and
+//! try again.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use std::time::Duration;
+
+use crate::collections::StreamRef;
+use crate::command::call::Args;
+use crate::command::error::CommandError;
+use crate::command::sorted_set::score::parse_score;
+use crate::command::stream::parse_id;
+use crate::command::stream::read::{Reads, behind};
+use crate::command::table::Id;
+use crate::command::table::parse::{keys, streams};
+use crate::command::table::spec::{Flags, Group, Row};
+use crate::types::{BlocksRef, Kind};
+
+/// How a mark begins that names a group of consumers. The others are ids.
+const GROUP: u8 = b'g';
+
+/// The type of what a command waits for; `None` if it does not wait.
+pub fn awaited(row: &Row) -> Option<Kind> {
+    let kind = match row.group {
+        Group::SortedSet => Kind::Sorted,
+        Group::Stream => Kind::Stream,
+        _ => Kind::List,
+    };
+    row.flags.has(Flags::BLOCKING).then_some(kind)
+}
+
+/// What is awaited under a key, if that is more than a value: entries behind an id, or those that a
+/// group of consumers was not given.
+pub fn mark<'a>(row: &Row, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {
+    let member = Reads::parse(row, args).ok().and_then(|reads| reads.member);
+    match (member, id) {
+        (Some(member), _) => [&[GROUP], member.group].concat(),
+        // There was no last one.
+        (None, b"+") => b"0-0".to_vec(),
+        (None, id) => id.to_vec(),
+    }
+}
+
+/// The group of consumers that a mark names; nothing if it names none.
+pub fn group_of(mark: &[u8]) -> &[u8] {
+    mark.strip_prefix(&[GROUP]).unwrap_or_default()
+}
+
+/// Whether there is what is awaited under a key with this value, or a client is to hear that it
+/// will not come: its group is gone.
+pub fn is_there(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &[u8]) -> bool {
+    let blocks = match found {
+        Some((of, blocks)) if of == kind => blocks,
+        _ => return mark.first() == Some(&GROUP),
+    };
+    if kind != Kind::Stream {
+        return true;
+    }
+    let stream = StreamRef::new(blocks);
+    let last = match mark.strip_prefix(&[GROUP]) {
+        Some(group) => stream.group(group).map(|group| group.last),
+        None => parse_id(mark, 0).ok(),
+    };
+    last.is_none_or(|last| behind(stream, last).next().is_some())
+}
+
+/// The ids of a command that stand for the last one of their stream: the places of the arguments,
+/// and the keys.
+pub fn last_ids<'a>(row: &Row, args: Args<'a>) -> Vec<(usize, &'a [u8])> {
+    let Some((keys, ids)) = streams(row, args).filter(|_| row.id == Id::XRead) else {
+        return Vec::new();
+    };
+    let first = args.len().saturating_sub(ids.len());
+    let named = (first..).zip(ids.iter().zip(keys));
+    named.filter(|(_, (id, _))| **id == b"$").map(|(at, (_, key))| (at, *key)).collect()
+}
+
+/// How long a command that waits is to do so; `None` for as long as it takes.
+///
+/// # Errors
+/// It is not a number of seconds.
+pub fn patience(row: &Row, args: Args<'_>) -> Result<Option<Duration>, CommandError> {
+    if row.group == Group::Stream {
+        // What else is wrong with it is told where it runs.
+        let patience = Reads::parse(row, args).map(|reads| reads.patience);
+        return Ok(patience.unwrap_or(Some(Duration::ZERO)));
+    }
+    let timeout = if has_timeout_first(row) { args.get(1) } else { args.last() };
+    parse_timeout(timeout.copied().unwrap_or_default())
+}
+
+/// Whether it may run for one of its keys after the other. The others move an element from one key
+/// to another.
+pub fn may_split(row: &Row) -> bool {
+    !matches!(row.id, Id::BLMove | Id::BRPopLPush)
+}
+
+/// The same command for each of its keys alone.
+pub fn of_keys<'a>(row: &Row, args: Args<'a>) -> Vec<Vec<&'a [u8]>> {
+    let Some((names, ids)) = streams(row, args) else {
+        return keys(row, args).map(|key| of_key(row, args, key)).collect();
+    };
+    let options =
+        args.get(..args.len().saturating_sub(names.len().saturating_mul(2))).unwrap_or_default();
+    names.iter().zip(ids).map(|(key, id)| [options, &[*key, *id]].concat()).collect()
+}
+
+fn of_key<'a>(row: &Row, args: Args<'a>, key: &'a [u8]) -> Vec<&'a [u8]> {
+    let keys = args.get(2).filter(|_| has_timeout_first(row)).and_then(|count| {
+        let count: usize = str::from_utf8(count).ok()?.parse().ok()?;
+        count.checked_add(3)
+    });
+    match (keys, args) {
+        (Some(end), [name, timeout, ..]) => {
+            let options = args.get(end..).unwrap_or_default();
+            [&[*name, *timeout, b"1", key], options].concat()
+        }
+        (None, [name, .., timeout]) => vec![*name, key, *timeout],
+        _ => args.to_vec(),
+    }
+}
+
+fn has_timeout_first(row: &Row) -> bool {
+    matches!(row.id, Id::BLMPop | Id::BZMPop)
+}
+
+/// Reads a timeout: seconds, 0 for none.
+pub(super) fn parse_timeout(text: &[u8]) -> Result<Option<Duration>, CommandError> {
+    let refused = CommandError::Refused;
+    let seconds =
+        parse_score(text).map_err(|_| refused("ERR timeout is not a float or out of range"))?;
+    if seconds < 0.0 {
+        return Err(refused("ERR timeout is negative"));
+    }
+    // What is too long for a clock is refused: milliseconds are counted in 63 bits.
+    let longest = Duration::from_millis(i64::MAX.unsigned_abs());
+    let timeout = Duration::try_from_secs_f64(seconds).ok().filter(|timeout| *timeout < longest);
+    match timeout {
+        Some(Duration::ZERO) if seconds == 0.0 => Ok(None),
+        Some(timeout) => Ok(Some(timeout.max(Duration::from_millis(1)))),
+        None => Err(refused("ERR timeout is out of range")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::table::parse::resolve;
+
+    fn words(line: &str) -> Vec<&[u8]> {
+        line.split(' ').map(str::as_bytes).collect()
+    }
+
+    #[test]
+    fn timeouts_are_seconds() {
+        assert_eq!(parse_timeout(b"0"), Ok(None));
+        assert_eq!(parse_timeout(b"0.5"), Ok(Some(Duration::from_millis(500))));
+        assert_eq!(parse_timeout(b"1e-9"), Ok(Some(Duration::from_millis(1))));
+        for text in ["", "x", "-1", "inf", "nan", "1e300"] {
+            assert!(parse_timeout(text.as_bytes()).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_command_is_told_for_one_of_its_keys() {
+        for (line, one) in [
+            ("blpop a b c 5", "blpop b 5"),
+            ("bzpopmin a b 0", "bzpopmin b 0"),
+            ("blmpop 5 3 a b c left count 9", "blmpop 5 1 b left count 9"),
+            ("bzmpop 0 2 a b max", "bzmpop 0 1 b max"),
+            ("xread block 5 streams a b 1 2", "xread block 5 streams b 2"),
+        ] {
+            let args = words(line);
+            let row = resolve(&args).expect("a command");
+            assert_eq!(of_keys(row, &args).get(1), Some(&words(one)));
+            assert!(patience(row, &args).is_ok() && awaited(row).is_some());
+        }
+    }
+}

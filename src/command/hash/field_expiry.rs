@@ -1,0 +1,233 @@
+//! Fields of hashes that end at a time: `HEXPIRE` and its kin.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use std::collections::BTreeMap;
+
+use crate::collections::HashRef;
+use crate::command::call::{Args, Call, Done};
+use crate::command::error::CommandError;
+use crate::command::expiry::Expiry;
+use crate::command::number::parse_integer;
+use crate::command::table::Id;
+use crate::command::table::spec::{Flags, Group, Keys, Row, Runs};
+use crate::types::WallMillis;
+use crate::types::level::FIRST_LEVEL;
+
+/// There is no such field.
+const NO_FIELD: i64 = -2;
+/// The field has no time.
+const STAYS: i64 = -1;
+/// The time of a field was not changed.
+const NOT_MET: i64 = 0;
+/// The field has its time.
+const SET: i64 = 1;
+/// The time was over: the field is gone.
+const GONE: i64 = 2;
+
+/// Times above this are refused, in milliseconds, as by Redis.
+const LATEST: i64 = (1 << 46) - 1;
+
+const fn refused<T>(text: &'static str) -> Result<T, CommandError> {
+    Err(CommandError::Refused(text))
+}
+
+/// Reads `FIELDS`, how many there are, and their names.
+fn fields<'a>(args: Args<'a>, too_few: &'static str) -> Result<Args<'a>, CommandError> {
+    let fields = match args {
+        [word, count, fields @ ..] if word.eq_ignore_ascii_case(b"FIELDS") => Some((count, fields)),
+        _ => None,
+    };
+    let Some((count, fields)) = fields else {
+        return refused("ERR Mandatory argument FIELDS is missing or not at the right position");
+    };
+    match parse_integer(count).ok().and_then(|count| usize::try_from(count).ok()) {
+        Some(0) | None => refused(too_few),
+        Some(count) if count == fields.len() => Ok(fields),
+        Some(_) => refused("ERR The `numfields` parameter must match the number of arguments"),
+    }
+}
+
+/// When a field is given another time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Condition {
+    Always,
+    /// If it has none.
+    Nx,
+    /// If it has one.
+    Xx,
+    /// If the new one is later. Who has none stays longer than any.
+    Gt,
+    /// If the new one is earlier.
+    Lt,
+}
+
+impl Condition {
+    fn parse(option: &[u8]) -> Option<Self> {
+        [("NX", Self::Nx), ("XX", Self::Xx), ("GT", Self::Gt), ("LT", Self::Lt)]
+            .into_iter()
+            .find_map(|(name, it)| option.eq_ignore_ascii_case(name.as_bytes()).then_some(it))
+    }
+
+    fn is_met(self, now: Option<WallMillis>, new: WallMillis) -> bool {
+        match self {
+            Self::Always => true,
+            Self::Nx => now.is_none(),
+            Self::Xx => now.is_some(),
+            Self::Gt => now.is_some_and(|now| new > now),
+            Self::Lt => now.is_none_or(|now| new < now),
+        }
+    }
+}
+
+const fn unit_of(id: Id) -> Expiry {
+    match id {
+        Id::HExpire => Expiry::Seconds,
+        Id::HPExpire => Expiry::Millis,
+        Id::HExpireAt => Expiry::SecondsAt,
+        _ => Expiry::MillisAt,
+    }
+}
+
+/// HEXPIRE, HPEXPIRE, HEXPIREAT and HPEXPIREAT.
+pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> Done {
+    let ([key, time], rest) = call.first()?;
+    call.keyspace.hash(key)?;
+    let (time, now) = (parse_integer(time)?, call.keyspace.now());
+    if time < 0 {
+        return refused("ERR invalid expire time, must be >= 0");
+    }
+    let at = unit_of(call.row.id).instant(time, now).filter(|at| *at <= LATEST);
+    let at = at.and_then(|at| u64::try_from(at).ok()).map(WallMillis);
+    let at = at.ok_or(CommandError::InvalidExpire(call.row.name))?;
+    let condition = rest.first().and_then(|option| Condition::parse(option));
+    let rest = rest.get(usize::from(condition.is_some())..).unwrap_or_default();
+    let fields = fields(rest, "ERR Parameter `numFields` should be greater than 0")?;
+    let condition = condition.unwrap_or(Condition::Always);
+
+    let hash = call.keyspace.hash(key)?;
+    let outcomes = outcomes_of(hash, fields, |ends_at| match ends_at {
+        ends_at if !condition.is_met(ends_at, at) => (NOT_MET, Some(ends_at)),
+        _ if at <= now => (GONE, None),
+        _ => (SET, Some(Some(at))),
+    });
+    let sets_some = outcomes.contains(&SET);
+    if !sets_some {
+        // Fields go at most: clients hear no more than that.
+        call.keyspace.begins(Id::HDel);
+    }
+    call.keyspace.change_hash(key, |hash| {
+        for (field, outcome) in fields.iter().zip(&outcomes) {
+            match *outcome {
+                SET => hash.set_end(field, Some(at)),
+                GONE => drop(hash.remove(field)),
+                _ => hash.drop_ended(field),
+            }
+        }
+    })?;
+    if sets_some {
+        call.keyspace.ends_in_part(key, at);
+    }
+    answer(call, &outcomes);
+    Ok(())
+}
+
+/// What becomes of each field that is there. It may be named several times: `decide` is told when
+/// it ends, and gives with the outcome when it ends then, or that it is gone.
+fn outcomes_of(
+    hash: HashRef<'_>,
+    fields: Args<'_>,
+    decide: impl Fn(Option<WallMillis>) -> (i64, Option<Option<WallMillis>>),
+) -> Vec<i64> {
+    let mut changed = BTreeMap::new();
+    let outcomes = fields.iter().map(|field| {
+        let Some(ends_at) = *changed.entry(*field).or_insert_with(|| hash.ends_at(field)) else {
+            return NO_FIELD;
+        };
+        let (outcome, then) = decide(ends_at);
+        changed.insert(field, then);
+        outcome
+    });
+    outcomes.collect()
+}
+
+fn answer(call: &mut Call<'_, '_>, numbers: &[i64]) {
+    call.reply.array(numbers.len());
+    for number in numbers {
+        call.reply.integer(*number);
+    }
+}
+
+/// A node removes from a hash what has ended and lies where these fields do. No client sends this.
+pub static DROP_ENDED: Row = Row {
+    id: Id::HDel,
+    name: "hdel",
+    arity: -3,
+    flags: Flags::WRITE,
+    keys: Keys::one(&["RW", "delete"]),
+    runs: Runs::Slot,
+    function: Some(drop_ended),
+    level: FIRST_LEVEL,
+    since: "",
+    group: Group::Hash,
+    summary: "",
+    tips: &[],
+    subcommands: &[],
+};
+
+fn drop_ended(call: &mut Call<'_, '_>) -> Done {
+    let ([key], fields) = call.first()?;
+    if call.keyspace.peek(key).is_none() {
+        // All of them have ended.
+        return call.keyspace.remove(key).map(drop);
+    }
+    call.keyspace.change_hash(key, |hash| {
+        for field in fields {
+            hash.drop_ended(field);
+        }
+    })
+}
+
+/// HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME.
+pub(in crate::command) fn time(call: &mut Call<'_, '_>) -> Done {
+    let ([key], rest) = call.first()?;
+    let (id, now) = (call.row.id, call.keyspace.now());
+    let hash = call.keyspace.hash(key)?;
+    let fields = fields(rest, "ERR Number of fields must be a positive integer")?;
+    let time_of = |field: &&[u8]| match hash.ends_at(field) {
+        None => NO_FIELD,
+        Some(None) => STAYS,
+        Some(Some(at)) => {
+            let left = at.0.saturating_sub(now.0);
+            let time = match id {
+                Id::HTtl => left.saturating_add(999) / 1000,
+                Id::HPTtl => left,
+                Id::HExpireTime => at.0.saturating_add(999) / 1000,
+                _ => at.0,
+            };
+            i64::try_from(time).unwrap_or(i64::MAX)
+        }
+    };
+    let times: Vec<i64> = fields.iter().map(time_of).collect();
+    answer(call, &times);
+    Ok(())
+}
+
+pub(in crate::command) fn persist(call: &mut Call<'_, '_>) -> Done {
+    let ([key], rest) = call.first()?;
+    let hash = call.keyspace.hash(key)?;
+    let fields = fields(rest, "ERR Number of fields must be a positive integer")?;
+    let outcomes = outcomes_of(hash, fields, |ends_at| match ends_at {
+        None => (STAYS, Some(None)),
+        Some(_) => (SET, Some(None)),
+    });
+    if outcomes.contains(&SET) {
+        call.keyspace.change_hash(key, |hash| {
+            for (field, _) in fields.iter().zip(&outcomes).filter(|(_, it)| **it == SET) {
+                hash.set_end(field, None);
+            }
+        })?;
+    }
+    answer(call, &outcomes);
+    Ok(())
+}

@@ -1,0 +1,110 @@
+//! Commands on how a key's entry is kept: `OBJECT` and `MEMORY USAGE`.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use crate::collections::{HashRef, SetRef, SortedRef};
+use crate::command::call::{Call, Done};
+use crate::command::error::CommandError;
+use crate::command::keyspace::{Kept, Value};
+use crate::command::number::parse_integer;
+use crate::types::{BlocksRef, Kind, WallMillis};
+
+/// Strings up to this length are `embstr` in Redis, longer ones `raw`.
+const EMBEDDED_MAX: usize = 44;
+
+/// Redis keeps a small collection in one piece while it has no more items, and none is longer.
+const HASH_MAX: usize = 512;
+const ITEMS_MAX: usize = 128;
+const ITEM_MAX: usize = 64;
+/// Bytes of a list in one piece.
+const LIST_MAX: usize = 8 * 1024;
+
+/// The encoding that Redis would give a value like this.
+fn encoding_of(kind: Kind, blocks: BlocksRef<'_>, seed: u64, now: WallMillis) -> &'static [u8] {
+    let is_short = |text: &[u8]| text.len() <= ITEM_MAX;
+    match kind {
+        Kind::Hash => {
+            let hash = HashRef::new(blocks, seed, now);
+            let is_small = hash.len() <= HASH_MAX
+                && hash.iter().all(|(field, value)| is_short(field) && is_short(value));
+            match is_small {
+                true if hash.is_timed() => b"listpackex",
+                true => b"listpack",
+                false => b"hashtable",
+            }
+        }
+        Kind::Set => {
+            let set = SetRef::new(blocks, seed);
+            if set.len() <= HASH_MAX && set.iter().all(|member| parse_integer(member).is_ok()) {
+                b"intset"
+            } else if set.len() <= ITEMS_MAX && set.iter().all(is_short) {
+                b"listpack"
+            } else {
+                b"hashtable"
+            }
+        }
+        Kind::Sorted => {
+            let sorted = SortedRef::new(blocks, seed);
+            let is_small =
+                sorted.len() <= ITEMS_MAX && sorted.from(0).all(|(member, _)| is_short(member));
+            if is_small { b"listpack" } else { b"skiplist" }
+        }
+        Kind::List if blocks.bytes() <= LIST_MAX => b"listpack",
+        Kind::List => b"quicklist",
+        Kind::Stream => b"stream",
+    }
+}
+
+/// The encoding is the one that Redis gives a value like this when it is made anew.
+pub(in crate::command) fn encoding(call: &mut Call<'_, '_>) -> Done {
+    let [_subcommand, key] = call.all()?;
+    let (seed, now) = (call.keyspace.seed(), call.keyspace.now());
+    let value = call.keyspace.peek(key).map(|entry| entry.value);
+    call.reply.optional(value.map(|value| match value {
+        Value::String(value) if parse_integer(value).is_ok() => &b"int"[..],
+        Value::String(value) if value.len() <= EMBEDDED_MAX => b"embstr",
+        Value::String(_) => b"raw",
+        Value::Collection(kind, blocks) => encoding_of(kind, blocks, seed, now),
+    }));
+    Ok(())
+}
+
+pub(in crate::command) fn freq(call: &mut Call<'_, '_>) -> Done {
+    answer_kept(call, |kept| Ok(i64::from(kept.uses)))
+}
+
+pub(in crate::command) fn ref_count(call: &mut Call<'_, '_>) -> Done {
+    answer_kept(call, |_| Ok(1))
+}
+
+pub(in crate::command) fn idle_time(call: &mut Call<'_, '_>) -> Done {
+    answer_kept(call, |_| Err(CommandError::NoIdleTimes))
+}
+
+fn answer_kept(call: &mut Call<'_, '_>, tell: fn(Kept) -> Result<i64, CommandError>) -> Done {
+    let [_subcommand, key] = call.all()?;
+    match call.keyspace.kept(key) {
+        Some(kept) => call.reply.integer(tell(kept)?),
+        None => call.reply.null(),
+    }
+    Ok(())
+}
+
+/// `MEMORY USAGE key [SAMPLES count]`; strings have nothing to sample.
+pub(in crate::command) fn memory_usage(call: &mut Call<'_, '_>) -> Done {
+    let ([_subcommand, key], options) = call.first()?;
+    match options {
+        [] => {}
+        [name, count] if name.eq_ignore_ascii_case(b"SAMPLES") => {
+            if parse_integer(count)? < 0 {
+                return Err(CommandError::Syntax);
+            }
+        }
+        _ => return Err(CommandError::Syntax),
+    }
+    match call.keyspace.kept(key) {
+        Some(kept) => call.reply.count(kept.bytes),
+        None => call.reply.null(),
+    }
+    Ok(())
+}

@@ -1,0 +1,46 @@
+//! The parts of `MGET` and `EXISTS` over several slots.
+//!
+//! A part has the usual reply behind one more integer: the age of its slot's ledger in milliseconds,
+//! or -1. The coordinator needs it to tell whether the parts have seen half of a transaction. No name
+//! leads to these rows.
+
+use bytes::Bytes;
+
+use crate::command::call::{Call, Done};
+use crate::command::restricted_script::like;
+use crate::command::table::Id;
+use crate::command::table::spec::Row;
+use crate::command::{key, string};
+
+static ROWS: [Row; 2] = [
+    Row { function: Some(run), ..like(Id::MGet, Id::MGetAged) },
+    Row { function: Some(run), ..like(Id::Exists, Id::ExistsAged) },
+];
+
+fn run(call: &mut Call<'_, '_>) -> Done {
+    let age = call.keyspace.ledger_age().and_then(|age| i64::try_from(age).ok());
+    call.reply.integer(age.unwrap_or(-1));
+    if call.row.id == Id::MGetAged { string::mget(call) } else { key::exists(call) }
+}
+
+/// Returns the row for the parts of a command; `None` if they have its own row.
+pub(crate) fn row_for(whole: &Row) -> Option<&'static Row> {
+    match whole.id {
+        Id::MGet => Some(&ROWS[0]),
+        Id::Exists => Some(&ROWS[1]),
+        _ => None,
+    }
+}
+
+/// Returns the row with this number.
+pub(crate) fn by_number(number: u16) -> Option<&'static Row> {
+    ROWS.iter().find(|row| row.id.wire() == number)
+}
+
+/// Splits the reply of a part into the age and the usual reply. An error has no age.
+pub(crate) fn split_reply(reply: Bytes) -> (Option<u64>, Bytes) {
+    let end = reply.iter().position(|byte| *byte == b'\n').filter(|_| reply.starts_with(b":"));
+    let Some(end) = end else { return (None, reply) };
+    let age = str::from_utf8(&reply[1..end]).ok().and_then(|age| age.trim_end().parse().ok());
+    (age, reply.slice(end + 1..))
+}

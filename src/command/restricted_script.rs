@@ -1,0 +1,62 @@
+//! The scripts of users with limited rights.
+//!
+//! A script runs at the primary of its keys, which does not know the client. So the front end sends
+//! it under another command number, with the user's encoded rights in place of the command's name.
+//! A release that would ignore the rights does not know the number, and refuses the request. No
+//! name leads to these rows, so a client cannot supply rights of its own.
+
+use crate::command::table::spec::{Row, level_of};
+use crate::command::table::{Id, TABLE};
+
+/// The rows: `EVAL`, `EVALSHA`, `EVAL_RO` and `EVALSHA_RO`.
+static ROWS: [Row; 4] = [
+    like(Id::Eval, Id::EvalLimited),
+    like(Id::EvalSha, Id::EvalShaLimited),
+    like(Id::EvalRo, Id::EvalRoLimited),
+    like(Id::EvalShaRo, Id::EvalShaRoLimited),
+];
+
+/// Returns the row of `plain` under another number.
+pub(super) const fn like(plain: Id, id: Id) -> Row {
+    let mut place = 0;
+    while TABLE[place].id.wire() != plain.wire() {
+        place += 1;
+    }
+    let row = &TABLE[place];
+    Row { id, level: level_of(id.wire(), row.runs), ..*row }
+}
+
+/// Returns the row that runs a command with limited rights; `None` if the command runs no script.
+pub(crate) fn row_for(plain: &Row) -> Option<&'static Row> {
+    ROWS.iter().find(|row| row.name == plain.name)
+}
+
+/// Returns the row with this number.
+pub(crate) fn by_number(number: u16) -> Option<&'static Row> {
+    ROWS.iter().find(|row| row.id.wire() == number)
+}
+
+/// Returns the encoded rights of a script; `None` if it may do everything.
+pub(crate) fn rights<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    by_number(row.id.wire()).map(|_| args.first().copied().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{Runs, table};
+
+    #[test]
+    fn every_script_command_has_a_number_of_level_two_that_no_name_leads_to() {
+        let scripts = table::ROWS.iter().filter(|row| row.runs == Runs::Script);
+        let limited: Vec<_> = scripts.map(|plain| row_for(plain).unwrap()).collect();
+        let numbers: Vec<_> = limited.iter().map(|row| (row.name, row.id.wire())).collect();
+        let expected = [("eval", 1000), ("evalsha", 1001), ("eval_ro", 1002), ("evalsha_ro", 1003)];
+        assert_eq!(numbers, expected);
+        for row in limited {
+            assert_eq!((row.level, table::by_wire(row.id.wire())), (2, Some(row)));
+            assert_ne!(table::lookup(row.name.as_bytes()), Some(row));
+            assert_eq!(rights(row, &[]), Some(&b""[..]), "missing rights are not whole ones");
+        }
+    }
+}

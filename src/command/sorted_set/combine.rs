@@ -1,0 +1,205 @@
+//! Commands that make one sorted set of several.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use std::collections::BTreeMap;
+
+use crate::collections::{SetRef, SortedRef};
+use crate::command::call::{Args, Call, Done};
+use crate::command::error::CommandError;
+use crate::command::keyspace::Value;
+use crate::command::number::{counted_keys, parse_integer, refuse_repeats};
+use crate::command::set::limit_of;
+use crate::command::sorted_set::answer_pairs;
+use crate::command::sorted_set::range::store;
+use crate::command::sorted_set::score::parse_score;
+use crate::command::table::Id;
+use crate::resp::Proto;
+use crate::types::Kind;
+
+/// How several sorted sets become one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum How {
+    Inter,
+    Union,
+    Diff,
+}
+
+/// What becomes of several scores of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+/// What is asked for.
+struct Asked<'a> {
+    keys: Args<'a>,
+    weights: Vec<f64>,
+    aggregate: Aggregate,
+    with_scores: bool,
+}
+
+impl How {
+    const fn of(id: Id) -> Self {
+        match id {
+            Id::ZUnion | Id::ZUnionStore => Self::Union,
+            Id::ZDiff | Id::ZDiffStore => Self::Diff,
+            _ => Self::Inter,
+        }
+    }
+}
+
+impl Aggregate {
+    fn join(self, one: f64, other: f64) -> f64 {
+        let joined = match self {
+            Self::Sum => one + other,
+            Self::Min => one.min(other),
+            Self::Max => one.max(other),
+        };
+        // Both infinities together.
+        if joined.is_nan() { 0.0 } else { joined }
+    }
+}
+
+impl<'a> Asked<'a> {
+    fn parse(id: Id, args: Args<'a>) -> Result<Self, CommandError> {
+        let count = args.first().map(|count| parse_integer(count)).transpose()?;
+        if count.is_some_and(|count| count < 1) {
+            return Err(CommandError::Refused(match id {
+                Id::ZUnion => "ERR at least 1 input key is needed for 'zunion' command",
+                Id::ZInter => "ERR at least 1 input key is needed for 'zinter' command",
+                Id::ZDiff => "ERR at least 1 input key is needed for 'zdiff' command",
+                Id::ZUnionStore => "ERR at least 1 input key is needed for 'zunionstore' command",
+                Id::ZInterStore => "ERR at least 1 input key is needed for 'zinterstore' command",
+                _ => "ERR at least 1 input key is needed for 'zdiffstore' command",
+            }));
+        }
+        let (keys, mut rest) = counted_keys(args)?;
+        refuse_repeats(keys)?;
+        let (weights, aggregate) = (vec![1.0; keys.len()], Aggregate::Sum);
+        let mut asked = Self { keys, weights, aggregate, with_scores: false };
+        let stores = matches!(id, Id::ZUnionStore | Id::ZInterStore | Id::ZDiffStore);
+        let joins = How::of(id) != How::Diff;
+        while let Some((option, behind)) = rest.split_first() {
+            rest = behind;
+            match (option.to_ascii_lowercase().as_slice(), rest) {
+                (b"weights", _) if joins && rest.len() >= keys.len() => {
+                    let (given, behind) = rest.split_at(keys.len());
+                    let weights = given.iter().map(|weight| parse_score(weight));
+                    asked.weights = weights
+                        .collect::<Result<_, _>>()
+                        .map_err(|_| CommandError::Refused("ERR weight value is not a float"))?;
+                    rest = behind;
+                }
+                (b"aggregate", [name, behind @ ..]) if joins => {
+                    asked.aggregate = match name.to_ascii_lowercase().as_slice() {
+                        b"sum" => Aggregate::Sum,
+                        b"min" => Aggregate::Min,
+                        b"max" => Aggregate::Max,
+                        _ => return Err(CommandError::Syntax),
+                    };
+                    rest = behind;
+                }
+                (b"withscores", _) if !stores => asked.with_scores = true,
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        Ok(asked)
+    }
+}
+
+/// The members of a sorted set, or of a set, whose members have the score 1.
+fn scored(call: &mut Call<'_, '_>, key: &[u8]) -> Result<BTreeMap<Vec<u8>, f64>, CommandError> {
+    let seed = call.keyspace.seed();
+    match call.keyspace.get(key).map(|entry| entry.value) {
+        None => Ok(BTreeMap::new()),
+        Some(Value::Collection(Kind::Sorted, blocks)) => {
+            let members = SortedRef::new(blocks, seed).from(0);
+            Ok(members.map(|(member, score)| (member.to_vec(), score)).collect())
+        }
+        Some(Value::Collection(Kind::Set, blocks)) => {
+            let members = SetRef::new(blocks, seed);
+            Ok(members.iter().map(|member| (member.to_vec(), 1.0)).collect())
+        }
+        Some(_) => Err(CommandError::WrongType),
+    }
+}
+
+/// What several sorted sets have together, in the order of the scores.
+fn combined(
+    call: &mut Call<'_, '_>,
+    asked: &Asked<'_>,
+    how: How,
+) -> Result<Vec<(Vec<u8>, f64)>, CommandError> {
+    let (mut all, aggregate) = (BTreeMap::<Vec<u8>, f64>::new(), asked.aggregate);
+    for (at, (key, weight)) in asked.keys.iter().zip(&asked.weights).enumerate() {
+        let mut members = scored(call, key)?;
+        let weighted =
+            |score: f64| if score == 0.0 || *weight == 0.0 { 0.0 } else { score * weight };
+        if how != How::Diff {
+            for score in members.values_mut() {
+                *score = weighted(*score);
+            }
+        }
+        match how {
+            _ if at == 0 => all = members,
+            How::Diff => all.retain(|member, _| !members.contains_key(member)),
+            How::Inter => all.retain(|member, score| {
+                let other = members.get(member);
+                other.inspect(|other| *score = aggregate.join(*score, **other)).is_some()
+            }),
+            How::Union => {
+                for (member, score) in members {
+                    let joined = all.get(&member).map_or(score, |old| aggregate.join(*old, score));
+                    all.insert(member, joined);
+                }
+            }
+        }
+    }
+    let mut all: Vec<(Vec<u8>, f64)> = all.into_iter().collect();
+    all.sort_by(|(_, one), (_, other)| one.total_cmp(other));
+    Ok(all)
+}
+
+/// ZUNION, ZINTER and ZDIFF.
+pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
+    let ([], args) = call.first()?;
+    let asked = Asked::parse(call.row.id, args)?;
+    let members = combined(call, &asked, How::of(call.row.id))?;
+    let nested = asked.with_scores && call.reply.proto() == Proto::Resp3;
+    let parts = if asked.with_scores && !nested { 2 } else { 1 };
+    call.reply.array(members.len().saturating_mul(parts));
+    if asked.with_scores {
+        let members = members.iter().map(|(member, score)| (&**member, *score));
+        answer_pairs(members, nested, call.reply);
+    } else {
+        for (member, _) in &members {
+            call.reply.bulk(member);
+        }
+    }
+    Ok(())
+}
+
+/// The same, which store what comes of it.
+pub(in crate::command) fn combine_store(call: &mut Call<'_, '_>) -> Done {
+    let ([target], args) = call.first()?;
+    let asked = Asked::parse(call.row.id, args)?;
+    let members = combined(call, &asked, How::of(call.row.id))?;
+    let members = members.iter().map(|(member, score)| (&**member, *score));
+    let count = store(call, target, members)?;
+    call.reply.count(count);
+    Ok(())
+}
+
+pub(in crate::command) fn inter_card(call: &mut Call<'_, '_>) -> Done {
+    let ([], args) = call.first()?;
+    let (keys, options) = counted_keys(args)?;
+    let limit = limit_of(options)?;
+    let weights = vec![1.0; keys.len()];
+    let asked = Asked { keys, weights, aggregate: Aggregate::Sum, with_scores: false };
+    let count = combined(call, &asked, How::Inter)?.len();
+    call.reply.count(if limit == 0 { count } else { count.min(limit) });
+    Ok(())
+}

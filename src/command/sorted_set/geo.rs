@@ -1,0 +1,212 @@
+//! Places on earth in sorted sets: the score of a member is the geohash of its place.
+//!
+//! A geohash of 52 bits halves longitude and latitude in turns, 26 times each. It is exact as a
+//! double, and neighbouring scores are neighbouring places.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use crate::command::call::{Call, Done};
+use crate::command::error::CommandError;
+use crate::command::sorted_set;
+use crate::command::sorted_set::score::parse_score;
+use crate::command::table::Id;
+use crate::resp::Encoder;
+
+/// How often each axis is halved.
+pub(in crate::command) const STEPS: u32 = 26;
+const LONGITUDES: (f64, f64) = (-180.0, 180.0);
+/// Where the Mercator projection ends that web maps use.
+const LATITUDES: (f64, f64) = (-85.051_128_78, 85.051_128_78);
+/// In metres.
+const EARTH_RADIUS: f64 = 6_372_797.560_856;
+
+const NO_UNIT: CommandError =
+    CommandError::Refused("ERR unsupported unit provided. please use M, KM, FT, MI");
+
+/// A place in degrees.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(in crate::command) struct Point {
+    pub(in crate::command) longitude: f64,
+    pub(in crate::command) latitude: f64,
+}
+
+/// The cell of an axis that a value is in, where it is halved so often.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is in range")]
+fn cell(value: f64, (lowest, highest): (f64, f64), steps: u32) -> u64 {
+    let cells = 2_f64.powi(i32::try_from(steps).unwrap_or(0));
+    // The highest value has a cell of its own, as in Redis.
+    ((value - lowest) / (highest - lowest) * cells) as u64
+}
+
+/// The middle of a cell.
+#[expect(clippy::cast_precision_loss, reason = "cells have 26 bits")]
+fn middle(cell: u64, (lowest, highest): (f64, f64)) -> f64 {
+    let cells = 2_f64.powi(i32::try_from(STEPS).unwrap_or(0));
+    let edge = |cell: u64| lowest + cell as f64 / cells * (highest - lowest);
+    f64::midpoint(edge(cell), edge(cell.saturating_add(1))).clamp(lowest, highest)
+}
+
+/// Puts the bits of one number between those of the other, the lower ones first.
+pub(in crate::command) fn interleave(even: u64, odd: u64) -> u64 {
+    (0..=STEPS).fold(0, |all, bit| {
+        let pair = even >> bit & 1 | (odd >> bit & 1) << 1;
+        all | pair << bit.saturating_mul(2)
+    })
+}
+
+fn every_other(bits: u64) -> u64 {
+    (0..=STEPS).fold(0, |all, bit| all | (bits >> bit.saturating_mul(2) & 1) << bit)
+}
+
+impl Point {
+    /// Reads longitude and latitude.
+    pub(in crate::command) fn parse(
+        longitude: &[u8],
+        latitude: &[u8],
+    ) -> Result<Self, CommandError> {
+        let (longitude, latitude) = (parse_score(longitude)?, parse_score(latitude)?);
+        let is_in = |value: f64, (lowest, highest)| (lowest..=highest).contains(&value);
+        if !is_in(longitude, LONGITUDES) || !is_in(latitude, LATITUDES) {
+            let text = format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}");
+            return Err(CommandError::Quoting(text.into_bytes()));
+        }
+        Ok(Self { longitude, latitude })
+    }
+
+    /// The cells of latitude and longitude, where each is halved so often.
+    pub(in crate::command) fn cells(self, steps: u32) -> (u64, u64) {
+        (cell(self.latitude, LATITUDES, steps), cell(self.longitude, LONGITUDES, steps))
+    }
+
+    /// Its score.
+    #[expect(clippy::cast_precision_loss, reason = "it has 52 bits")]
+    fn score(self) -> f64 {
+        let (latitude, longitude) = self.cells(STEPS);
+        interleave(latitude, longitude) as f64
+    }
+
+    /// The place of a score: the middle of its cell.
+    pub(in crate::command) fn of_score(score: f64) -> Self {
+        let bits = hash_of(score);
+        Self {
+            longitude: middle(every_other(bits >> 1), LONGITUDES),
+            latitude: middle(every_other(bits), LATITUDES),
+        }
+    }
+
+    /// Metres to another place on a sphere.
+    pub(in crate::command) fn distance(self, other: Self) -> f64 {
+        let v = ((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();
+        let (own, others) = (self.latitude.to_radians(), other.latitude.to_radians());
+        if v == 0.0 {
+            return EARTH_RADIUS * (others - own).abs();
+        }
+        let u = ((others - own) / 2.0).sin();
+        let a = (u * u) + own.cos() * others.cos() * v * v;
+        2.0 * EARTH_RADIUS * a.sqrt().asin()
+    }
+
+    /// Appends longitude and latitude.
+    pub(in crate::command) fn encode(self, reply: &mut Encoder<'_>) {
+        reply.array(2);
+        for degrees in [self.longitude, self.latitude] {
+            let text = format!("{degrees:.17}");
+            let text = text.trim_end_matches('0').trim_end_matches('.');
+            reply.decimal(text);
+        }
+    }
+}
+
+/// The geohash that a score is.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "others are no places")]
+pub(in crate::command) fn hash_of(score: f64) -> u64 {
+    score as u64
+}
+
+/// Metres in a unit.
+pub(in crate::command) fn unit(name: &[u8]) -> Result<f64, CommandError> {
+    match name.to_ascii_lowercase().as_slice() {
+        b"m" => Ok(1.0),
+        b"km" => Ok(1000.0),
+        b"ft" => Ok(0.3048),
+        b"mi" => Ok(1609.34),
+        _ => Err(NO_UNIT),
+    }
+}
+
+/// GEOADD: ZADD with places for scores.
+pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> Done {
+    let ([key], args) = call.first()?;
+    let is_option = |arg: &&&[u8]| {
+        [&b"nx"[..], b"xx", b"ch"].iter().any(|option| arg.eq_ignore_ascii_case(option))
+    };
+    let options = args.iter().take_while(is_option).count();
+    let (options, places) = args.split_at_checked(options).unwrap_or((args, &[]));
+    let has = |name: &[u8]| options.iter().any(|option| option.eq_ignore_ascii_case(name));
+    let (places, []) = places.as_chunks::<3>() else { return Err(CommandError::Syntax) };
+    if places.is_empty() || has(b"nx") && has(b"xx") {
+        return Err(CommandError::Syntax);
+    }
+    let scores = places.iter().map(|[longitude, latitude, _]| {
+        Point::parse(longitude, latitude).map(|point| hash_of(point.score()).to_string())
+    });
+    let scores = scores.collect::<Result<Vec<String>, _>>()?;
+    let pairs = scores.iter().zip(places).flat_map(|(score, [.., name])| [score.as_bytes(), name]);
+    let args: Vec<&[u8]> =
+        [&b"zadd"[..], key].into_iter().chain(options.iter().copied()).chain(pairs).collect();
+    let row = Id::ZAdd.row();
+    sorted_set::add(&mut Call { row, args: &args, keyspace: call.keyspace, reply: call.reply })
+}
+
+pub(in crate::command) fn distance(call: &mut Call<'_, '_>) -> Done {
+    let ([key, from, to], options) = call.first()?;
+    let metres = match options {
+        [] => 1.0,
+        [name] => unit(name)?,
+        _ => return Err(CommandError::Syntax),
+    };
+    let sorted = call.keyspace.sorted(key)?;
+    match (sorted.score(from), sorted.score(to)) {
+        (Some(from), Some(to)) => {
+            let distance = Point::of_score(from).distance(Point::of_score(to));
+            call.reply.bulk(format!("{:.4}", distance / metres));
+        }
+        _ => call.reply.null(),
+    }
+    Ok(())
+}
+
+pub(in crate::command) fn positions(call: &mut Call<'_, '_>) -> Done {
+    let ([key], members) = call.first()?;
+    let sorted = call.keyspace.sorted(key)?;
+    call.reply.array(members.len());
+    for member in members {
+        match sorted.score(member) {
+            Some(score) => Point::of_score(score).encode(call.reply),
+            None => call.reply.null_array(),
+        }
+    }
+    Ok(())
+}
+
+/// GEOHASH: the text by which other services know a place. There latitudes go to the poles.
+pub(in crate::command) fn hashes(call: &mut Call<'_, '_>) -> Done {
+    const LETTERS: &[u8] = b"0123456789bcdefghjkmnpqrstuvwxyz";
+    let ([key], members) = call.first()?;
+    let sorted = call.keyspace.sorted(key)?;
+    call.reply.array(members.len());
+    for member in members {
+        let text = sorted.score(member).map(|score| {
+            let Point { longitude, latitude } = Point::of_score(score);
+            let latitude = cell(latitude, (-90.0, 90.0), STEPS);
+            let bits = interleave(latitude, cell(longitude, LONGITUDES, STEPS));
+            // The last letter would have two bits: it says nothing.
+            let letter =
+                |shift: u32| LETTERS.get(usize::try_from(bits >> shift & 31).ok()?).copied();
+            let letters = (2..48).rev().step_by(5).filter_map(letter);
+            letters.chain([b'0']).collect::<Vec<u8>>()
+        });
+        call.reply.optional(text.as_deref());
+    }
+    Ok(())
+}

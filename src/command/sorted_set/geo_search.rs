@@ -1,0 +1,340 @@
+//! Which places are near: GEOSEARCH, and the older GEORADIUS.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use crate::collections::{Bound, SortedRef};
+use crate::command::call::{Args, Call, Done};
+use crate::command::error::CommandError;
+use crate::command::number::parse_integer;
+use crate::command::sorted_set::geo::{Point, STEPS, hash_of, interleave, unit};
+use crate::command::sorted_set::range::store;
+use crate::command::sorted_set::score::parse_score;
+use crate::command::table::Id;
+
+/// Metres of one degree of latitude.
+const DEGREE: f64 = 111_226.3;
+
+#[derive(Clone, Copy, Debug)]
+enum Center<'a> {
+    Member(&'a [u8]),
+    At(Point),
+}
+
+/// What places may lie in, in metres.
+#[derive(Clone, Copy, Debug)]
+enum Area {
+    Circle(f64),
+    /// Width and height.
+    Box(f64, f64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Order {
+    Any,
+    Nearest,
+    Farthest,
+}
+
+/// What is asked for.
+#[derive(Clone, Copy, Debug)]
+struct Asked<'a> {
+    center: Option<Center<'a>>,
+    area: Option<Area>,
+    /// Metres in its unit.
+    unit: f64,
+    order: Order,
+    most: Option<usize>,
+    any: bool,
+    with_distance: bool,
+    with_hash: bool,
+    with_place: bool,
+    /// Where to store what was found.
+    target: Option<&'a [u8]>,
+    stores_distance: bool,
+}
+
+/// A member that was found.
+#[derive(Clone, Debug)]
+struct Found {
+    member: Vec<u8>,
+    score: f64,
+    distance: f64,
+}
+
+fn length(text: &[u8], error: &'static str) -> Result<f64, CommandError> {
+    let length = parse_score(text).map_err(|_| CommandError::Refused(error))?;
+    if length < 0.0 {
+        return Err(CommandError::Refused(match error {
+            "ERR need numeric radius" => "ERR radius cannot be negative",
+            _ => "ERR height or width cannot be negative",
+        }));
+    }
+    Ok(length)
+}
+
+impl<'a> Asked<'a> {
+    /// Reads what stands before the options, and gives the key and the rest.
+    fn begin(&mut self, id: Id, args: Args<'a>) -> Result<(&'a [u8], Args<'a>), CommandError> {
+        match (id, args) {
+            (Id::GeoRadius | Id::GeoRadiusRo, [key, x, y, text, name, rest @ ..]) => {
+                self.center = Some(Center::At(Point::parse(x, y)?));
+                self.radius(text, name)?;
+                Ok((key, rest))
+            }
+            (
+                Id::GeoRadiusByMember | Id::GeoRadiusByMemberRo,
+                [key, member, text, name, rest @ ..],
+            ) => {
+                self.center = Some(Center::Member(member));
+                self.radius(text, name)?;
+                Ok((key, rest))
+            }
+            (Id::GeoSearchStore, [target, key, rest @ ..]) => {
+                self.target = Some(target);
+                Ok((key, rest))
+            }
+            (Id::GeoSearch, [key, rest @ ..]) => Ok((key, rest)),
+            _ => Err(CommandError::Syntax),
+        }
+    }
+
+    fn radius(&mut self, text: &[u8], name: &[u8]) -> Done {
+        self.unit = unit(name)?;
+        self.area = Some(Area::Circle(length(text, "ERR need numeric radius")? * self.unit));
+        Ok(())
+    }
+
+    fn parse(id: Id, args: Args<'a>) -> Result<(&'a [u8], Self), CommandError> {
+        let mut asked = Self::nothing();
+        let (key, mut rest) = asked.begin(id, args)?;
+        let (is_new, stores) = (
+            matches!(id, Id::GeoSearch | Id::GeoSearchStore),
+            matches!(id, Id::GeoRadius | Id::GeoRadiusByMember),
+        );
+        while let Some((option, behind)) = rest.split_first() {
+            rest = behind;
+            match (option.to_ascii_lowercase().as_slice(), rest) {
+                (b"withdist", _) => asked.with_distance = true,
+                (b"withhash", _) => asked.with_hash = true,
+                (b"withcoord", _) => asked.with_place = true,
+                (b"any", _) => asked.any = true,
+                (b"asc", _) => asked.order = Order::Nearest,
+                (b"desc", _) => asked.order = Order::Farthest,
+                (b"count", [count, behind @ ..]) => {
+                    let count = usize::try_from(parse_integer(count)?).ok();
+                    let count = count.filter(|count| *count > 0);
+                    asked.most = Some(count.ok_or(CommandError::Refused("ERR COUNT must be > 0"))?);
+                    rest = behind;
+                }
+                (b"frommember", [member, behind @ ..]) if is_new && asked.center.is_none() => {
+                    asked.center = Some(Center::Member(member));
+                    rest = behind;
+                }
+                (b"fromlonlat", [x, y, behind @ ..]) if is_new && asked.center.is_none() => {
+                    asked.center = Some(Center::At(Point::parse(x, y)?));
+                    rest = behind;
+                }
+                (b"byradius", [text, name, behind @ ..]) if is_new && asked.area.is_none() => {
+                    asked.radius(text, name)?;
+                    rest = behind;
+                }
+                (b"bybox", [width, height, name, behind @ ..])
+                    if is_new && asked.area.is_none() =>
+                {
+                    asked.unit = unit(name)?;
+                    let side = |text, error| Ok(length(text, error)? * asked.unit);
+                    let width: Result<f64, CommandError> = side(width, "ERR need numeric width");
+                    let area = Area::Box(width?, side(height, "ERR need numeric height")?);
+                    asked.area = Some(area);
+                    rest = behind;
+                }
+                (b"storedist", _) if id == Id::GeoSearchStore => asked.stores_distance = true,
+                (name @ (b"store" | b"storedist"), [target, behind @ ..]) if stores => {
+                    asked.target = Some(target);
+                    asked.stores_distance = name == b"storedist";
+                    rest = behind;
+                }
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        asked.check(id).map(|()| (key, asked))
+    }
+
+    const fn nothing() -> Self {
+        Self {
+            center: None,
+            area: None,
+            unit: 1.0,
+            order: Order::Any,
+            most: None,
+            any: false,
+            with_distance: false,
+            with_hash: false,
+            with_place: false,
+            target: None,
+            stores_distance: false,
+        }
+    }
+
+    fn check(&mut self, id: Id) -> Done {
+        let refused = |text: String| Err(CommandError::Quoting(text.into_bytes()));
+        let name = if id == Id::GeoSearchStore { "geosearchstore" } else { "geosearch" };
+        if self.center.is_none() {
+            return refused(format!(
+                "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}"
+            ));
+        }
+        if self.area.is_none() {
+            return refused(format!(
+                "ERR exactly one of BYRADIUS and BYBOX can be specified for {name}"
+            ));
+        }
+        if self.any && self.most.is_none() {
+            return refused("ERR the ANY argument requires COUNT argument".to_owned());
+        }
+        if self.target.is_some() && (self.with_distance || self.with_hash || self.with_place) {
+            let name = if id == Id::GeoSearchStore { name } else { "STORE option in GEORADIUS" };
+            return refused(format!(
+                "ERR {name} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+            ));
+        }
+        if self.most.is_some() && self.order == Order::Any && !self.any {
+            self.order = Order::Nearest;
+        }
+        Ok(())
+    }
+}
+
+impl Area {
+    /// Metres from the center, if a place lies in it.
+    fn distance(self, center: Point, place: Point) -> Option<f64> {
+        match self {
+            Self::Circle(radius) => {
+                Some(center.distance(place)).filter(|distance| *distance <= radius)
+            }
+            Self::Box(width, height) => {
+                let beside = Point { longitude: center.longitude, ..place };
+                let north = Point { latitude: center.latitude, ..beside };
+                let is_in =
+                    north.distance(beside) <= height / 2.0 && beside.distance(place) <= width / 2.0;
+                is_in.then(|| center.distance(place))
+            }
+        }
+    }
+
+    /// Ranges of geohashes that have all of it: those of the cells in which its corners lie.
+    fn ranges(self, center: Point) -> Vec<(u64, u64)> {
+        let (width, height) = match self {
+            Self::Circle(radius) => (radius, radius),
+            Self::Box(width, height) => (width / 2.0, height / 2.0),
+        };
+        let latitude = height / DEGREE;
+        // Meridians are nearest to each other where it is farthest from the equator.
+        let farthest = (center.latitude.abs() + latitude).min(89.0).to_radians();
+        let longitude = width / DEGREE / farthest.cos();
+        let all = (0, 1_u64 << STEPS.saturating_mul(2));
+        let edges = |at: f64, span: f64, highest: f64| {
+            ((at - span).max(-highest), (at + span).min(highest))
+        };
+        if longitude >= 90.0 || latitude >= 40.0 {
+            return vec![all];
+        }
+        let (south, north) = edges(center.latitude, latitude, 85.05);
+        // It may go on at the other side of the 180th meridian.
+        let wrap = |at: f64| if at.abs() > 180.0 { at - 360.0 * at.signum() } else { at };
+        let (west, east) = (wrap(center.longitude - longitude), wrap(center.longitude + longitude));
+        let corner = |longitude, latitude, steps: u32| {
+            let last = (1_u64 << steps).saturating_sub(1);
+            let (latitude, longitude) = Point { longitude, latitude }.cells(steps);
+            (latitude.min(last), longitude.min(last))
+        };
+        for steps in (1..=STEPS).rev() {
+            let ((low, left), (high, right)) =
+                (corner(west, south, steps), corner(east, north, steps));
+            let last = (1_u64 << steps).saturating_sub(1);
+            let is_near = |from: u64, to: u64| from == to || from.wrapping_add(1) & last == to;
+            if !is_near(left, right) || !is_near(low, high) || low > high {
+                continue;
+            }
+            let shift = STEPS.saturating_sub(steps).saturating_mul(2);
+            let mut cells: Vec<u64> = [(low, left), (low, right), (high, left), (high, right)]
+                .map(|(latitude, longitude)| interleave(latitude, longitude))
+                .to_vec();
+            cells.sort_unstable();
+            cells.dedup();
+            let range = |cell: u64| (cell << shift, cell.saturating_add(1) << shift);
+            return cells.into_iter().map(range).collect();
+        }
+        vec![all]
+    }
+
+    fn find(self, sorted: SortedRef<'_>, center: Point, most: usize) -> Vec<Found> {
+        let mut found = Vec::new();
+        for (start, end) in self.ranges(center) {
+            #[expect(clippy::cast_precision_loss, reason = "geohashes have 52 bits")]
+            let (start, end) = (start as f64, end as f64);
+            for (member, score) in sorted.from(sorted.position(Bound::Score(start))) {
+                if score >= end || found.len() >= most {
+                    break;
+                }
+                if let Some(distance) = self.distance(center, Point::of_score(score)) {
+                    found.push(Found { member: member.to_vec(), score, distance });
+                }
+            }
+        }
+        found
+    }
+}
+
+/// GEOSEARCH, GEOSEARCHSTORE, GEORADIUS, GEORADIUSBYMEMBER and those of them that only read.
+pub(in crate::command) fn search(call: &mut Call<'_, '_>) -> Done {
+    let ([], args) = call.first()?;
+    let (key, asked) = Asked::parse(call.row.id, args)?;
+    let sorted = call.keyspace.sorted(key)?;
+    let center = match asked.center {
+        _ if sorted.is_empty() => None,
+        Some(Center::At(point)) => Some(point),
+        Some(Center::Member(member)) => {
+            let unknown = CommandError::Refused("ERR could not decode requested zset member");
+            Some(Point::of_score(sorted.score(member).ok_or(unknown)?))
+        }
+        None => None,
+    };
+    let most = asked.most.filter(|_| asked.any).unwrap_or(usize::MAX);
+    let found = center.zip(asked.area).map(|(center, area)| area.find(sorted, center, most));
+    let mut found = found.unwrap_or_default();
+    match asked.order {
+        Order::Any => {}
+        Order::Nearest => found.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
+        Order::Farthest => found.sort_by(|a, b| b.distance.total_cmp(&a.distance)),
+    }
+    found.truncate(asked.most.unwrap_or(usize::MAX));
+    if let Some(target) = asked.target {
+        let score = |found: &Found| {
+            if asked.stores_distance { found.distance / asked.unit } else { found.score }
+        };
+        let members = found.iter().map(|found| (&*found.member, score(found)));
+        let count = store(call, target, members)?;
+        call.reply.count(count);
+        return Ok(());
+    }
+    let parts = [asked.with_distance, asked.with_hash, asked.with_place];
+    let parts = parts.into_iter().filter(|wanted| *wanted).count();
+    call.reply.array(found.len());
+    for Found { member, score, distance } in found {
+        if parts > 0 {
+            call.reply.array(parts.saturating_add(1));
+        }
+        call.reply.bulk(member);
+        if asked.with_distance {
+            call.reply.bulk(format!("{:.4}", distance / asked.unit));
+        }
+        if asked.with_hash {
+            call.reply.integer(i64::try_from(hash_of(score)).unwrap_or(i64::MAX));
+        }
+        if asked.with_place {
+            Point::of_score(score).encode(call.reply);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,327 @@
+//! Commands on sorted sets: members, scores and ranks.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+pub(super) mod combine;
+pub(super) mod geo;
+pub(super) mod geo_search;
+pub(super) mod range;
+pub(super) mod score;
+
+use crate::collections::SortedRef;
+use crate::command::blocking::parse_timeout;
+use crate::command::call::{Args, Call, Done};
+use crate::command::error::CommandError;
+use crate::command::items::{self, Draw};
+use crate::command::number::{counted_keys, parse_count, parse_cursor, parse_integer};
+use crate::command::sorted_set::score::parse_score;
+use crate::command::table::Id;
+use crate::resp::{Encoder, Proto};
+
+const NAN: CommandError = CommandError::Refused("ERR resulting score is not a number (NaN)");
+
+/// The options of ZADD.
+#[derive(Clone, Copy, Debug, Default)]
+struct Options {
+    absent: bool,
+    present: bool,
+    greater: bool,
+    less: bool,
+    changed: bool,
+    increments: bool,
+}
+
+impl Options {
+    fn parse(args: Args<'_>) -> Result<(Self, Args<'_>), CommandError> {
+        let mut options = Self::default();
+        let mut rest = args;
+        while let Some((option, behind)) = rest.split_first()
+            && option.first().is_some_and(u8::is_ascii_alphabetic)
+        {
+            match option.to_ascii_lowercase().as_slice() {
+                b"nx" => options.absent = true,
+                b"xx" => options.present = true,
+                b"gt" => options.greater = true,
+                b"lt" => options.less = true,
+                b"ch" => options.changed = true,
+                b"incr" => options.increments = true,
+                _ => break,
+            }
+            rest = behind;
+        }
+        if rest.is_empty() || !rest.len().is_multiple_of(2) {
+            return Err(CommandError::Syntax);
+        }
+        let refused = |text| Err(CommandError::Refused(text));
+        if options.absent && options.present {
+            return refused("ERR XX and NX options at the same time are not compatible");
+        }
+        if options.greater && options.less || options.absent && (options.greater || options.less) {
+            return refused("ERR GT, LT, and/or NX options at the same time are not compatible");
+        }
+        if options.increments && rest.len() > 2 {
+            return refused("ERR INCR option supports a single increment-element pair");
+        }
+        Ok((options, rest))
+    }
+
+    /// Whether a member that has a score may get another one.
+    fn allow(self, old: Option<f64>, new: f64) -> bool {
+        match old {
+            None => !self.present,
+            Some(old) => !(self.absent || self.greater && new <= old || self.less && new >= old),
+        }
+    }
+}
+
+/// ZADD and ZINCRBY.
+pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
+    let ([key], args) = call.first()?;
+    let (options, pairs) = match (call.row.id, args) {
+        (Id::ZIncrBy, [_, _]) => (Options { increments: true, ..Options::default() }, args),
+        _ => Options::parse(args)?,
+    };
+    let pairs = pairs.as_chunks::<2>().0.iter();
+    let pairs = pairs.map(|[score, member]| Ok((parse_score(score)?, *member)));
+    let pairs = pairs.collect::<Result<Vec<(f64, &[u8])>, CommandError>>()?;
+    if options.increments {
+        return increment(call, key, options, pairs.first().copied().unwrap_or_default());
+    }
+    if options.present && call.keyspace.sorted(key)?.is_empty() {
+        call.reply.integer(0);
+        return Ok(());
+    }
+    let (mut added, mut changed) = (0_usize, 0_usize);
+    call.keyspace.change_sorted(key, |sorted| {
+        for (score, member) in pairs {
+            let old = sorted.put_if(member, score, |old| options.allow(old, score));
+            if options.allow(old, score) {
+                added = added.saturating_add(usize::from(old.is_none()));
+                let is_other = old.is_some_and(|old| old.total_cmp(&score).is_ne());
+                changed = changed.saturating_add(usize::from(is_other));
+            }
+        }
+    })?;
+    call.reply.count(if options.changed { added.saturating_add(changed) } else { added });
+    Ok(())
+}
+
+fn increment(
+    call: &mut Call<'_, '_>,
+    key: &[u8],
+    options: Options,
+    (by, member): (f64, &[u8]),
+) -> Done {
+    let old = call.keyspace.sorted(key)?.score(member);
+    let score = old.unwrap_or(0.0) + by;
+    if score.is_nan() {
+        return Err(NAN);
+    }
+    if !options.allow(old, score) {
+        call.reply.null();
+        return Ok(());
+    }
+    call.keyspace.change_sorted(key, |sorted| sorted.put(member, score))?;
+    call.reply.double(score);
+    Ok(())
+}
+
+pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
+    let ([key], members) = call.first()?;
+    let gone = call.keyspace.change_sorted(key, |sorted| {
+        members.iter().filter(|member| sorted.remove(member).is_some()).count()
+    })?;
+    call.reply.count(gone);
+    Ok(())
+}
+
+pub(super) fn card(call: &mut Call<'_, '_>) -> Done {
+    let [key] = call.all()?;
+    call.reply.count(call.keyspace.sorted(key)?.len());
+    Ok(())
+}
+
+fn answer_score(score: Option<f64>, reply: &mut Encoder<'_>) {
+    match score {
+        Some(score) => reply.double(score),
+        None => reply.null(),
+    }
+}
+
+pub(super) fn score(call: &mut Call<'_, '_>) -> Done {
+    let [key, member] = call.all()?;
+    answer_score(call.keyspace.sorted(key)?.score(member), call.reply);
+    Ok(())
+}
+
+pub(super) fn scores(call: &mut Call<'_, '_>) -> Done {
+    let ([key], members) = call.first()?;
+    let sorted = call.keyspace.sorted(key)?;
+    call.reply.array(members.len());
+    for member in members {
+        answer_score(sorted.score(member), call.reply);
+    }
+    Ok(())
+}
+
+/// ZRANK and ZREVRANK.
+pub(super) fn rank(call: &mut Call<'_, '_>) -> Done {
+    let ([key, member], options) = call.first()?;
+    let with_score = match options {
+        [] => false,
+        [option] if option.eq_ignore_ascii_case(b"WITHSCORE") => true,
+        _ => return Err(CommandError::Syntax),
+    };
+    let sorted = call.keyspace.sorted(key)?;
+    let Some(rank) = sorted.rank(member) else {
+        if with_score {
+            call.reply.null_array();
+        } else {
+            call.reply.null();
+        }
+        return Ok(());
+    };
+    let behind = sorted.len().saturating_sub(rank).saturating_sub(1);
+    if with_score {
+        call.reply.array(2);
+    }
+    call.reply.count(if call.row.id == Id::ZRevRank { behind } else { rank });
+    if with_score {
+        answer_score(sorted.score(member), call.reply);
+    }
+    Ok(())
+}
+
+/// Writes members with their scores: in RESP3 each pair by itself, if they are `nested`.
+pub(super) fn answer_pairs<'m>(
+    pairs: impl Iterator<Item = (&'m [u8], f64)>,
+    nested: bool,
+    reply: &mut Encoder<'_>,
+) {
+    for (member, score) in pairs {
+        if nested {
+            reply.array(2);
+        }
+        reply.bulk(member);
+        reply.double(score);
+    }
+}
+
+/// Takes members from an end of a sorted set.
+fn ends(sorted: SortedRef<'_>, count: usize, highest: bool) -> Vec<(Vec<u8>, f64)> {
+    let owned = |(member, score): (&[u8], f64)| (member.to_vec(), score);
+    if highest {
+        sorted.before(sorted.len()).take(count).map(owned).collect()
+    } else {
+        sorted.from(0).take(count).map(owned).collect()
+    }
+}
+
+fn take(call: &mut Call<'_, '_>, key: &[u8], gone: &[(Vec<u8>, f64)]) -> Done {
+    call.answered()?;
+    if !gone.is_empty() {
+        call.keyspace.change_sorted(key, |sorted| {
+            for (member, _) in gone {
+                sorted.remove(member);
+            }
+        })?;
+    }
+    Ok(())
+}
+
+fn borrowed(pairs: &[(Vec<u8>, f64)]) -> impl Iterator<Item = (&[u8], f64)> {
+    pairs.iter().map(|(member, score)| (&**member, *score))
+}
+
+/// ZPOPMIN and ZPOPMAX.
+pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
+    let ([key], options) = call.first()?;
+    let count = match options {
+        [] => None,
+        [count] => Some(parse_count(count)?),
+        _ => return Err(CommandError::Syntax),
+    };
+    let highest = call.row.id == Id::ZPopMax;
+    let gone = ends(call.keyspace.sorted(key)?, count.unwrap_or(1), highest);
+    let nested = count.is_some() && call.reply.proto() == Proto::Resp3;
+    call.reply.array(gone.len().saturating_mul(if nested { 1 } else { 2 }));
+    answer_pairs(borrowed(&gone), nested, call.reply);
+    take(call, key, &gone)
+}
+
+/// ZMPOP and BZMPOP.
+fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> Done {
+    let (keys, options) = counted_keys(args)?;
+    let Some((end, options)) = options.split_first() else { return Err(CommandError::Syntax) };
+    let highest = match end.to_ascii_lowercase().as_slice() {
+        b"min" => false,
+        b"max" => true,
+        _ => return Err(CommandError::Syntax),
+    };
+    let count = match options {
+        [] => 1,
+        [name, count] if name.eq_ignore_ascii_case(b"COUNT") => {
+            let count = parse_integer(count).ok().and_then(|count| usize::try_from(count).ok());
+            let refused = CommandError::Refused("ERR count should be greater than 0");
+            count.filter(|count| *count > 0).ok_or(refused)?
+        }
+        _ => return Err(CommandError::Syntax),
+    };
+    for key in keys {
+        let gone = ends(call.keyspace.sorted(key)?, count, highest);
+        if !gone.is_empty() {
+            call.reply.array(2);
+            call.reply.bulk(key);
+            call.reply.array(gone.len());
+            answer_pairs(borrowed(&gone), true, call.reply);
+            return take(call, key, &gone);
+        }
+    }
+    call.reply.null_array();
+    Ok(())
+}
+
+pub(super) fn mpop(call: &mut Call<'_, '_>) -> Done {
+    let ([], args) = call.first()?;
+    pop_first(call, args)
+}
+
+pub(super) fn waiting_mpop(call: &mut Call<'_, '_>) -> Done {
+    let ([timeout], args) = call.first()?;
+    parse_timeout(timeout)?;
+    pop_first(call, args)
+}
+
+/// BZPOPMIN and BZPOPMAX: the first sorted set that has a member gives it. Without one the reply is
+/// null, and who asked waits.
+pub(super) fn waiting_pop(call: &mut Call<'_, '_>) -> Done {
+    let ([], args) = call.first()?;
+    let Some((timeout, keys)) = args.split_last() else {
+        return Err(CommandError::WrongArity(call.row.name));
+    };
+    parse_timeout(timeout)?;
+    for key in keys {
+        let gone = ends(call.keyspace.sorted(key)?, 1, call.row.id == Id::BZPopMax);
+        if !gone.is_empty() {
+            call.reply.array(3);
+            call.reply.bulk(key);
+            answer_pairs(borrowed(&gone), false, call.reply);
+            return take(call, key, &gone);
+        }
+    }
+    call.reply.null_array();
+    Ok(())
+}
+
+pub(super) fn rand_member(call: &mut Call<'_, '_>) -> Done {
+    let ([key], options) = call.first()?;
+    let (draw, random) = (Draw::parse(options, Some("WITHSCORES"))?, call.keyspace.random());
+    draw.answer(call.keyspace.sorted(key)?, random, call.reply);
+    Ok(())
+}
+
+pub(super) fn scan(call: &mut Call<'_, '_>) -> Done {
+    let ([key, cursor], options) = call.first()?;
+    let cursor = parse_cursor(cursor)?;
+    items::scan(call.keyspace.sorted(key)?, cursor, (options, false), call.reply)
+}

@@ -1,0 +1,213 @@
+//! Commands on ranges of sorted sets: by rank, by score and by member.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use std::ops::Range;
+
+use crate::collections::{Bound, SortedMut, SortedRef};
+use crate::command::call::{Call, Done};
+use crate::command::error::CommandError;
+use crate::command::list;
+use crate::command::number::parse_integer;
+use crate::command::sorted_set::answer_pairs;
+use crate::command::sorted_set::score::{score_bound, text_bound};
+use crate::command::table::Id;
+use crate::resp::Proto;
+use crate::types::{BlocksMut, Kind, OwnBlocks};
+
+/// Members for which room is taken before they are found: a damaged value may claim billions.
+const RESERVED_MAX: usize = 1024;
+
+/// By what members are chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum By {
+    Rank,
+    Score,
+    Member,
+}
+
+/// Which members are wanted.
+#[derive(Clone, Copy, Debug)]
+enum Ends<'a> {
+    Ranks(i64, i64),
+    Bounds(Bound<'a>, Bound<'a>),
+}
+
+/// A range with its options.
+#[derive(Clone, Copy, Debug)]
+struct Asked<'a> {
+    ends: Ends<'a>,
+    reversed: bool,
+    with_scores: bool,
+    skipped: i64,
+    most: i64,
+}
+
+impl<'a> Ends<'a> {
+    fn parse(by: By, lower: &'a [u8], upper: &'a [u8]) -> Result<Self, CommandError> {
+        Ok(match by {
+            By::Rank => Self::Ranks(parse_integer(lower)?, parse_integer(upper)?),
+            By::Score => Self::Bounds(score_bound(lower, true)?, score_bound(upper, false)?),
+            By::Member => Self::Bounds(text_bound(lower, true)?, text_bound(upper, false)?),
+        })
+    }
+
+    /// The positions of the members; ranks count from the other end if they are `reversed`.
+    fn positions(self, sorted: SortedRef<'_>, reversed: bool) -> Range<usize> {
+        let length = sorted.len();
+        match self {
+            Self::Ranks(start, end) => {
+                let range = list::range(start, end, length);
+                if !reversed {
+                    return range;
+                }
+                length.saturating_sub(range.end)..length.saturating_sub(range.start)
+            }
+            Self::Bounds(lower, upper) => {
+                let start = sorted.position(lower);
+                start..sorted.position(upper).max(start)
+            }
+        }
+    }
+}
+
+impl<'a> Asked<'a> {
+    /// Reads the arguments behind the key. The older commands say by their names what ZRANGE says
+    /// by options.
+    fn parse(id: Id, arguments: &[&'a [u8]]) -> Result<Self, CommandError> {
+        let [first, second, options @ ..] = arguments else { return Err(CommandError::Syntax) };
+        let (mut by, mut reversed, is_new) = match id {
+            Id::ZRange | Id::ZRangeStore => (By::Rank, false, true),
+            Id::ZRevRange => (By::Rank, true, false),
+            Id::ZRangeByScore => (By::Score, false, false),
+            Id::ZRevRangeByScore => (By::Score, true, false),
+            Id::ZRangeByLex => (By::Member, false, false),
+            _ => (By::Member, true, false),
+        };
+        let (mut with_scores, mut limit) = (false, None);
+        let mut rest = options;
+        while let Some((option, behind)) = rest.split_first() {
+            rest = behind;
+            match (option.to_ascii_lowercase().as_slice(), rest) {
+                (b"withscores", _) if id != Id::ZRangeStore => with_scores = true,
+                (b"limit", [skipped, most, behind @ ..]) => {
+                    limit = Some((parse_integer(skipped)?, parse_integer(most)?));
+                    rest = behind;
+                }
+                (b"rev", _) if is_new => reversed = true,
+                (b"bylex", _) if is_new => by = By::Member,
+                (b"byscore", _) if is_new => by = By::Score,
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        if limit.is_some() && by == By::Rank {
+            return Err(CommandError::Refused(
+                "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
+            ));
+        }
+        if with_scores && by == By::Member {
+            return Err(CommandError::Refused(
+                "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
+            ));
+        }
+        // Backwards the higher end is named first.
+        let swapped = reversed && by != By::Rank;
+        let (lower, upper) = if swapped { (second, first) } else { (first, second) };
+        let (skipped, most) = limit.unwrap_or((0, -1));
+        Ok(Self { ends: Ends::parse(by, lower, upper)?, reversed, with_scores, skipped, most })
+    }
+
+    /// The members that are wanted, in their order.
+    fn choose<'s>(&self, sorted: SortedRef<'s>) -> Vec<(&'s [u8], f64)> {
+        let range = self.ends.positions(sorted, self.reversed);
+        let Ok(skipped) = usize::try_from(self.skipped) else { return Vec::new() };
+        let count = range.len().saturating_sub(skipped);
+        let count = usize::try_from(self.most).map_or(count, |most| most.min(count));
+        let mut chosen = Vec::with_capacity(count.min(RESERVED_MAX));
+        if count > 0 && self.reversed {
+            chosen.extend(sorted.before(range.end.saturating_sub(skipped)).take(count));
+        } else if count > 0 {
+            chosen.extend(sorted.from(range.start.saturating_add(skipped)).take(count));
+        }
+        chosen
+    }
+}
+
+/// ZRANGE and the older commands for ranges.
+pub(in crate::command) fn get(call: &mut Call<'_, '_>) -> Done {
+    let ([key], arguments) = call.first()?;
+    let asked = Asked::parse(call.row.id, arguments)?;
+    let members = asked.choose(call.keyspace.sorted(key)?);
+    let nested = asked.with_scores && call.reply.proto() == Proto::Resp3;
+    let parts = if asked.with_scores && !nested { 2 } else { 1 };
+    call.reply.array(members.len().saturating_mul(parts));
+    if asked.with_scores {
+        answer_pairs(members.into_iter(), nested, call.reply);
+    } else {
+        for (member, _) in members {
+            call.reply.bulk(member);
+        }
+    }
+    Ok(())
+}
+
+/// Stores members with their scores in the place of whatever the key has, or removes it.
+pub(in crate::command) fn store<'m>(
+    call: &mut Call<'_, '_>,
+    target: &[u8],
+    members: impl Iterator<Item = (&'m [u8], f64)>,
+) -> Result<usize, CommandError> {
+    let mut blocks = OwnBlocks::default();
+    let mut sorted = SortedMut::new(&mut blocks, call.keyspace.seed());
+    for (member, score) in members {
+        sorted.put(member, score);
+    }
+    let count = sorted.view().len();
+    if count > 0 {
+        call.keyspace.put(target, (Kind::Sorted, blocks.view()), None)?;
+    } else if call.keyspace.peek(target).is_some() {
+        call.keyspace.remove(target)?;
+    }
+    Ok(count)
+}
+
+pub(in crate::command) fn get_store(call: &mut Call<'_, '_>) -> Done {
+    let ([target, source], arguments) = call.first()?;
+    let asked = Asked::parse(call.row.id, arguments)?;
+    let members = asked.choose(call.keyspace.sorted(source)?);
+    let members: Vec<(Vec<u8>, f64)> =
+        members.into_iter().map(|(member, score)| (member.to_vec(), score)).collect();
+    let members = members.iter().map(|(member, score)| (&**member, *score));
+    let count = store(call, target, members)?;
+    call.reply.count(count);
+    Ok(())
+}
+
+/// ZCOUNT and ZLEXCOUNT.
+pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> Done {
+    let [key, lower, upper] = call.all()?;
+    let by = if call.row.id == Id::ZCount { By::Score } else { By::Member };
+    let ends = Ends::parse(by, lower, upper)?;
+    call.reply.count(ends.positions(call.keyspace.sorted(key)?, false).len());
+    Ok(())
+}
+
+/// ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
+pub(in crate::command) fn rem(call: &mut Call<'_, '_>) -> Done {
+    let [key, lower, upper] = call.all()?;
+    let by = match call.row.id {
+        Id::ZRemRangeByRank => By::Rank,
+        Id::ZRemRangeByScore => By::Score,
+        _ => By::Member,
+    };
+    let ends = Ends::parse(by, lower, upper)?;
+    let sorted = call.keyspace.sorted(key)?;
+    let range = ends.positions(sorted, false);
+    if range.len() == sorted.len() && !range.is_empty() {
+        call.keyspace.remove(key)?;
+    } else if !range.is_empty() {
+        call.keyspace.change_sorted(key, |sorted| sorted.remove_range(range.start, range.len()))?;
+    }
+    call.reply.count(range.len());
+    Ok(())
+}

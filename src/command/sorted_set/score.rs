@@ -1,0 +1,93 @@
+//! Scores and ranges of scores as clients write them.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use crate::collections::Bound;
+use crate::command::error::CommandError;
+
+const NOT_A_SCORE: CommandError = CommandError::Refused("ERR min or max is not a float");
+const NOT_A_TEXT: CommandError =
+    CommandError::Refused("ERR min or max not valid string range item");
+
+/// Reads a number as C's `strtod` does, but no space, no `nan`, and nothing out of range.
+pub(in crate::command) fn parse_score(text: &[u8]) -> Result<f64, CommandError> {
+    score(text).ok_or(CommandError::NotAFloat)
+}
+
+fn score(text: &[u8]) -> Option<f64> {
+    let text = str::from_utf8(text).ok()?;
+    let (sign, digits) = match text.strip_prefix(['-', '+']) {
+        Some(rest) if text.starts_with('-') => (-1.0, rest),
+        Some(rest) => (1.0, rest),
+        None => (1.0, text),
+    };
+    if let Some(hex) = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
+        let number = u32::from_str_radix(hex, 16).ok().filter(|_| !hex.starts_with('+'))?;
+        return Some(sign * f64::from(number));
+    }
+    let is_infinite = ["inf", "infinity"].iter().any(|name| digits.eq_ignore_ascii_case(name));
+    if digits.starts_with(['-', '+']) {
+        return None;
+    }
+    let number: f64 = digits.parse().ok()?;
+    let mantissa = || digits.split(['e', 'E']).next().unwrap_or_default();
+    let is_lost = number == 0.0 && mantissa().contains(|digit: char| ('1'..='9').contains(&digit));
+    let is_sound = !number.is_nan() && !is_lost && (number.is_finite() || is_infinite);
+    is_sound.then_some(sign * number)
+}
+
+/// An end of a range of scores: `(` before it leaves out the score itself.
+pub(in crate::command) fn score_bound(
+    text: &[u8],
+    is_lower: bool,
+) -> Result<Bound<'static>, CommandError> {
+    let (text, is_open) = match text.strip_prefix(b"(") {
+        Some(rest) => (rest, true),
+        None => (text, false),
+    };
+    let score = score(text).ok_or(NOT_A_SCORE)?;
+    Ok(if is_open == is_lower { Bound::BehindScore(score) } else { Bound::Score(score) })
+}
+
+/// An end of a range of members that have the same score.
+pub(in crate::command) fn text_bound(
+    text: &[u8],
+    is_lower: bool,
+) -> Result<Bound<'_>, CommandError> {
+    match text {
+        b"-" => Ok(Bound::Start),
+        b"+" => Ok(Bound::End),
+        [b'(', rest @ ..] if is_lower => Ok(Bound::BehindMember(rest)),
+        [b'(', rest @ ..] => Ok(Bound::Member(rest)),
+        [b'[', rest @ ..] if is_lower => Ok(Bound::Member(rest)),
+        [b'[', rest @ ..] => Ok(Bound::BehindMember(rest)),
+        _ => Err(NOT_A_TEXT),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scores_are_read_as_c_does() {
+        let read = |text: &str| score(text.as_bytes());
+        for (text, number) in
+            [("1", 1.0), ("-2.5", -2.5), (".5", 0.5), ("1e3", 1e3), ("0x10", 16.0)]
+        {
+            assert_eq!(read(text), Some(number), "{text}");
+        }
+        assert_eq!(
+            (read("-inf"), read("+Infinity")),
+            (Some(f64::NEG_INFINITY), Some(f64::INFINITY))
+        );
+        for text in ["", " 1", "1 ", "nan", "1e400", "1e-400", "--1", "abc", "0x"] {
+            assert_eq!(read(text), None, "{text}");
+        }
+        assert_eq!(score_bound(b"(5", true), Ok(Bound::BehindScore(5.0)));
+        assert_eq!(score_bound(b"(5", false), Ok(Bound::Score(5.0)));
+        assert_eq!(score_bound(b"5", false), Ok(Bound::BehindScore(5.0)));
+        assert_eq!(text_bound(b"[a", true), Ok(Bound::Member(b"a")));
+        assert!(text_bound(b"a", true).is_err());
+    }
+}

@@ -1,0 +1,433 @@
+//! Groups of consumers: making them, and what is pending there.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use crate::collections::{EntryId, Group, Pending, StreamRef};
+use crate::command::call::{Args, Call, Done};
+use crate::command::error::CommandError;
+use crate::command::number::parse_integer;
+use crate::command::stream::read::DELIVERED_MAX;
+use crate::command::stream::{answer_one, parse_end, parse_id, text_of};
+use crate::command::table::Id;
+use crate::resp::errors;
+
+/// Entries that XAUTOCLAIM looks at for each that it may claim.
+const LOOKED_AT: usize = 10;
+
+/// There is no such key or group.
+fn nothing_there(key: &[u8], group: &[u8]) -> CommandError {
+    let text = [&b"NOGROUP No such key '"[..], key, b"' or consumer group '", group, b"'"];
+    CommandError::Quoting(text.concat())
+}
+
+/// There is no such group under the key.
+pub(in crate::command) fn no_group(key: &[u8], group: &[u8]) -> CommandError {
+    let text = [&b"NOGROUP No such consumer group '"[..], group, b"' for key name '", key, b"'"];
+    CommandError::Quoting(text.concat())
+}
+
+/// The subcommand does not take such arguments.
+pub(in crate::command) fn wrong_arguments(call: &Call<'_, '_>) -> CommandError {
+    let container = call.row.name.split('|').next().unwrap_or_default();
+    let subcommand = call.args.get(1).copied().unwrap_or_default();
+    CommandError::Quoting(errors::wrong_subcommand_arguments(container, subcommand))
+}
+
+/// How many entries a group has read, as `ENTRIESREAD` says.
+fn parse_read(text: &[u8]) -> Result<Option<u64>, CommandError> {
+    match parse_integer(text)? {
+        -1 => Ok(None),
+        read => {
+            let text = "ERR value for ENTRIESREAD must be positive or -1";
+            u64::try_from(read).map(Some).map_err(|_| CommandError::Refused(text))
+        }
+    }
+}
+
+/// XGROUP CREATE and XGROUP SETID.
+pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> Done {
+    let ([_, key, name, id], mut options) = call.first()?;
+    let creates = call.row.id == Id::XGroupCreate;
+    let (mut makes_stream, mut read) = (false, None);
+    while let Some((option, rest)) = options.split_first() {
+        options = match (option.to_ascii_lowercase().as_slice(), rest) {
+            (b"mkstream", _) if creates => {
+                makes_stream = true;
+                rest
+            }
+            (b"entriesread", [count, rest @ ..]) => {
+                read = parse_read(count)?;
+                rest
+            }
+            _ => return Err(wrong_arguments(call)),
+        };
+    }
+    let stream = call.keyspace.stream(key)?;
+    let (last, found) = (stream.head().last, stream.group(name));
+    if !makes_stream {
+        is_there(call, key)?;
+    }
+    if !creates && found.is_none() {
+        return Err(no_group(key, name));
+    }
+    let id = match id {
+        b"$" => last,
+        b"-" | b"+" if !creates => parse_end(id, true)?,
+        id => parse_id(id, 0)?,
+    };
+    if creates && found.is_some() {
+        return Err(CommandError::Refused("BUSYGROUP Consumer Group name already exists"));
+    }
+    call.keyspace.change_stream(key, |stream| {
+        // One that is made now has nothing but this.
+        stream.set_head(stream.view().head());
+        match found {
+            Some(group) => stream.set_group(name, Group { last: id, read, ..group }),
+            None => drop(stream.add_group(name, id, read)),
+        }
+    })?;
+    call.reply.ok();
+    Ok(())
+}
+
+/// Refuses a command for which the key must be there.
+fn is_there(call: &mut Call<'_, '_>, key: &[u8]) -> Done {
+    if call.keyspace.peek(key).is_some() {
+        return Ok(());
+    }
+    let text = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may \
+                want to use the MKSTREAM option to create an empty stream automatically.";
+    Err(CommandError::Refused(text))
+}
+
+pub(in crate::command) fn destroy(call: &mut Call<'_, '_>) -> Done {
+    let [_, key, name] = call.all()?;
+    let is_group = call.keyspace.stream(key)?.group(name).is_some();
+    is_there(call, key)?;
+    if is_group {
+        call.keyspace.change_stream(key, |stream| stream.remove_group(name))?;
+    }
+    call.reply.integer(i64::from(is_group));
+    Ok(())
+}
+
+/// XGROUP CREATECONSUMER and XGROUP DELCONSUMER.
+pub(in crate::command) fn consumer(call: &mut Call<'_, '_>) -> Done {
+    let [_, key, name, consumer] = call.all()?;
+    let group = call.keyspace.stream(key)?.group(name);
+    is_there(call, key)?;
+    let mut group = group.ok_or_else(|| no_group(key, name))?;
+    let is_known = call.keyspace.stream(key)?.consumer(group.number, consumer).is_some();
+    let (creates, now) = (call.row.id == Id::XGroupCreateConsumer, call.keyspace.now().0);
+    let count = match (creates, is_known) {
+        (true, false) => {
+            call.keyspace.change_stream(key, |stream| {
+                stream.see((name, &mut group), consumer, now);
+            })?;
+            1
+        }
+        (false, true) => call
+            .keyspace
+            .change_stream(key, |stream| stream.remove_consumer(group.number, consumer))?,
+        _ => 0,
+    };
+    call.reply.count(count);
+    Ok(())
+}
+
+pub(in crate::command) fn ack(call: &mut Call<'_, '_>) -> Done {
+    let ([key, name], ids) = call.first()?;
+    let Some(group) = call.keyspace.stream(key)?.group(name) else {
+        call.reply.integer(0);
+        return Ok(());
+    };
+    let ids = ids.iter().map(|id| parse_id(id, 0)).collect::<Result<Vec<_>, _>>()?;
+    let done = call.keyspace.change_stream(key, |stream| {
+        ids.iter().filter(|id| stream.done(group.number, **id)).count()
+    })?;
+    call.reply.count(done);
+    Ok(())
+}
+
+/// What XPENDING is asked for beside its summary.
+struct Filter<'a> {
+    idle: u64,
+    start: EntryId,
+    end: EntryId,
+    count: usize,
+    consumer: Option<&'a [u8]>,
+}
+
+impl<'a> Filter<'a> {
+    fn parse(options: Args<'a>) -> Result<Option<Self>, CommandError> {
+        let (idle, range) = match options {
+            [] => return Ok(None),
+            [option, idle, range @ ..] if option.eq_ignore_ascii_case(b"IDLE") => {
+                (u64::try_from(parse_integer(idle)?).unwrap_or(0), range)
+            }
+            _ => (0, options),
+        };
+        let ([start, end, count], consumer) = match range {
+            [start, end, count] => ([start, end, count], None),
+            [start, end, count, consumer] => ([start, end, count], Some(*consumer)),
+            _ => return Err(CommandError::Syntax),
+        };
+        let count = usize::try_from(parse_integer(count)?).unwrap_or(0);
+        let (start, end) = (parse_end(start, true)?, parse_end(end, false)?);
+        Ok(Some(Self { idle, start, end, count, consumer }))
+    }
+}
+
+/// The names of a group's consumers by their numbers.
+fn names(stream: StreamRef<'_>, group: u32) -> std::collections::BTreeMap<u32, &[u8]> {
+    stream.consumers(group).map(|(name, consumer)| (consumer.number, name)).collect()
+}
+
+pub(in crate::command) fn pending(call: &mut Call<'_, '_>) -> Done {
+    let ([key, name], options) = call.first()?;
+    let (filter, now) = (Filter::parse(options)?, call.keyspace.now().0);
+    let stream = call.keyspace.stream(key)?;
+    let group = stream.group(name).ok_or_else(|| nothing_there(key, name))?.number;
+    let names = names(stream, group);
+    let name_of = |number: u32| names.get(&number).copied().unwrap_or_default();
+    let reply = &mut *call.reply;
+    let Some(Filter { idle, start, end, count, consumer }) = filter else {
+        let mut counts = std::collections::BTreeMap::new();
+        let (mut first, mut last, mut all) = (None, None, 0_usize);
+        for (id, pending) in stream.pending(group, EntryId::default()) {
+            (first, last, all) = (first.or(Some(id)), Some(id), all.saturating_add(1));
+            let of_one = counts.entry(name_of(pending.consumer)).or_insert(0_usize);
+            *of_one = of_one.saturating_add(1);
+        }
+        reply.array(4);
+        reply.count(all);
+        reply.optional(first.map(text_of).as_deref().map(str::as_bytes));
+        reply.optional(last.map(text_of).as_deref().map(str::as_bytes));
+        if counts.is_empty() {
+            reply.null_array();
+            return Ok(());
+        }
+        reply.array(counts.len());
+        for (name, count) in counts {
+            reply.array(2);
+            reply.bulk(name);
+            reply.bulk(itoa::Buffer::new().format(count));
+        }
+        return Ok(());
+    };
+    let is_wanted = |(_, pending): &(EntryId, Pending)| {
+        consumer.is_none_or(|consumer| name_of(pending.consumer) == consumer)
+            && now.saturating_sub(pending.since) >= idle
+    };
+    let found = stream.pending(group, start).take_while(|(id, _)| *id <= end).filter(is_wanted);
+    let found: Vec<_> = found.take(count).collect();
+    reply.array(found.len());
+    for (id, pending) in found {
+        reply.array(4);
+        reply.bulk(text_of(id));
+        reply.bulk(name_of(pending.consumer));
+        reply.integer(now.saturating_sub(pending.since).cast_signed());
+        reply.integer(i64::from(pending.count));
+    }
+    Ok(())
+}
+
+/// How XCLAIM and XAUTOCLAIM give entries to a consumer.
+#[derive(Clone, Copy, Debug, Default)]
+struct Claim {
+    /// Milliseconds since an entry was delivered, at least.
+    idle: u64,
+    /// When it counts as delivered; `None` for now.
+    since: Option<u64>,
+    /// How often it counts as delivered; `None` for once more.
+    count: Option<u32>,
+    /// Whether entries are claimed that nobody has.
+    forces: bool,
+    /// Whether only ids are answered; then the entries are not delivered once more.
+    only_ids: bool,
+    /// The last entry that the group has read, at least.
+    last: EntryId,
+}
+
+/// What became of the entries that a consumer claims.
+#[derive(Debug, Default)]
+struct Claimed {
+    ids: Vec<(EntryId, u32)>,
+    /// Pending, and not in the stream any more.
+    gone: Vec<EntryId>,
+}
+
+impl Claim {
+    /// Reads how long an entry must have been pending.
+    fn parse_idle(text: &[u8], error: &'static str) -> Result<u64, CommandError> {
+        let idle = parse_integer(text).map_err(|_| CommandError::Refused(error))?;
+        Ok(u64::try_from(idle).unwrap_or(0))
+    }
+
+    /// Reads the options of XCLAIM.
+    fn options(mut self, mut options: Args<'_>, now: u64) -> Result<Self, CommandError> {
+        let number =
+            |text: &[u8], error| parse_integer(text).map_err(|_| CommandError::Refused(error));
+        while let Some((option, rest)) = options.split_first() {
+            options = rest;
+            match (option.to_ascii_lowercase().as_slice(), rest) {
+                (b"force", _) => self.forces = true,
+                (b"justid", _) => self.only_ids = true,
+                (b"idle", [idle, rest @ ..]) => {
+                    let idle = number(idle, "ERR Invalid IDLE option argument for XCLAIM")?;
+                    self.since = Some(now.checked_add_signed(idle.saturating_neg()).unwrap_or(now));
+                    options = rest;
+                }
+                (b"time", [time, rest @ ..]) => {
+                    let time = number(time, "ERR Invalid TIME option argument for XCLAIM")?;
+                    self.since = Some(u64::try_from(time).unwrap_or(now));
+                    options = rest;
+                }
+                (b"retrycount", [count, rest @ ..]) => {
+                    let count = number(count, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?;
+                    let is_given = count >= 0;
+                    self.count = is_given.then(|| u32::try_from(count).unwrap_or(u32::MAX));
+                    options = rest;
+                }
+                (b"lastid", [id, rest @ ..]) => {
+                    self.last = parse_id(id, 0)?;
+                    options = rest;
+                }
+                _ => {
+                    let text = [b"ERR Unrecognized XCLAIM option '", *option, b"'"].concat();
+                    return Err(CommandError::Quoting(text));
+                }
+            }
+        }
+        self.since = self.since.map(|since| since.min(now));
+        Ok(self)
+    }
+
+    /// Looks whether an entry is to be claimed; `false` if nothing becomes of it.
+    fn look(
+        &self,
+        stream: StreamRef<'_>,
+        (id, pending): (EntryId, Option<Pending>),
+        now: u64,
+        claimed: &mut Claimed,
+    ) -> bool {
+        let is_early =
+            |pending: &Pending| self.idle > 0 && now.saturating_sub(pending.since) < self.idle;
+        match (pending, stream.entry(id)) {
+            (Some(_), None) => claimed.gone.push(id),
+            (Some(pending), Some(_)) if is_early(&pending) => return false,
+            (None, Some(_)) if !self.forces => return false,
+            (None, None) => return false,
+            (pending, Some(_)) => {
+                let before = pending.map_or(1, |pending| pending.count);
+                let more = u32::from(!self.only_ids);
+                claimed.ids.push((id, self.count.unwrap_or_else(|| before.saturating_add(more))));
+            }
+        }
+        true
+    }
+
+    /// Answers what was claimed.
+    fn answer(&self, call: &mut Call<'_, '_>, key: &[u8], claimed: &Claimed) -> Done {
+        let stream = call.keyspace.stream(key)?;
+        call.reply.array(claimed.ids.len());
+        for (id, _) in &claimed.ids {
+            if self.only_ids {
+                call.reply.bulk(text_of(*id));
+            } else {
+                answer_one(*id, stream.entry(*id), call.reply);
+            }
+        }
+        call.answered()
+    }
+
+    /// Notes who has the entries.
+    fn note(
+        &self,
+        call: &mut Call<'_, '_>,
+        [key, name, consumer]: [&[u8]; 3],
+        (mut group, claimed): (Group, &Claimed),
+    ) -> Done {
+        let now = call.keyspace.now().0;
+        call.keyspace.change_stream(key, |stream| {
+            if !claimed.ids.is_empty() {
+                let consumer = stream.see((name, &mut group), consumer, now);
+                let since = self.since.unwrap_or(now);
+                for (id, count) in &claimed.ids {
+                    let pending = Pending { consumer, since, count: *count };
+                    stream.set_pending(group.number, *id, pending);
+                }
+            }
+            for id in &claimed.gone {
+                stream.done(group.number, *id);
+            }
+            if self.last > group.last {
+                group.last = self.last;
+                stream.set_group(name, group);
+            }
+        })
+    }
+}
+
+pub(in crate::command) fn claim(call: &mut Call<'_, '_>) -> Done {
+    let ([key, name, consumer, idle], rest) = call.first()?;
+    let now = call.keyspace.now().0;
+    let group = call.keyspace.stream(key)?.group(name).ok_or_else(|| nothing_there(key, name))?;
+    let idle = Claim::parse_idle(idle, "ERR Invalid min-idle-time argument for XCLAIM")?;
+    let ids: Vec<EntryId> = rest.iter().map_while(|id| parse_id(id, 0).ok()).collect();
+    let options = rest.get(ids.len()..).unwrap_or_default();
+    let claim = Claim { idle, ..Claim::default() }.options(options, now)?;
+    let (stream, mut claimed) = (call.keyspace.stream(key)?, Claimed::default());
+    for id in ids {
+        let pending = stream.pending_at(group.number, id);
+        claim.look(stream, (id, pending), now, &mut claimed);
+    }
+    claim.answer(call, key, &claimed)?;
+    claim.note(call, [key, name, consumer], (group, &claimed))
+}
+
+pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> Done {
+    let ([key, name, consumer, idle, start], mut options) = call.first()?;
+    let idle = Claim::parse_idle(idle, "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
+    let (start, now) = (parse_end(start, true)?, call.keyspace.now().0);
+    let (mut claim, mut count) = (Claim { idle, ..Claim::default() }, 100);
+    while let Some((option, rest)) = options.split_first() {
+        options = match (option.to_ascii_lowercase().as_slice(), rest) {
+            (b"justid", _) => {
+                claim.only_ids = true;
+                rest
+            }
+            (b"count", [text, rest @ ..]) => {
+                let few = CommandError::Refused("ERR COUNT must be > 0");
+                let wanted = parse_integer(text).ok().and_then(|count| usize::try_from(count).ok());
+                count = wanted.filter(|count| *count > 0).ok_or(few)?.min(DELIVERED_MAX);
+                rest
+            }
+            _ => return Err(CommandError::Syntax),
+        };
+    }
+    let stream = call.keyspace.stream(key)?;
+    let group = stream.group(name).ok_or_else(|| nothing_there(key, name))?;
+    let mut claimed = Claimed::default();
+    let next = {
+        let mut pending = stream.pending(group.number, start);
+        for (id, had) in pending.by_ref().take(count.saturating_mul(LOOKED_AT)) {
+            if claim.look(stream, (id, Some(had)), now, &mut claimed) {
+                count = count.saturating_sub(1);
+            }
+            if count == 0 {
+                break;
+            }
+        }
+        pending.next().map_or_else(EntryId::default, |(id, _)| id)
+    };
+    call.reply.array(3);
+    call.reply.bulk(text_of(next));
+    claim.answer(call, key, &claimed)?;
+    call.reply.array(claimed.gone.len());
+    for id in &claimed.gone {
+        call.reply.bulk(text_of(*id));
+    }
+    call.answered()?;
+    claim.note(call, [key, name, consumer], (group, &claimed))
+}

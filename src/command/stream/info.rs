@@ -1,0 +1,265 @@
+//! What is known of a stream: `XINFO`, and `XSETID`.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use std::collections::BTreeMap;
+
+use crate::collections::{EntryId, Group, Pending, Progress, StreamRef};
+use crate::command::call::{Call, Done};
+use crate::command::error::CommandError;
+use crate::command::number::parse_integer;
+use crate::command::stream::group::{no_group, wrong_arguments};
+use crate::command::stream::{answer, answer_one, parse_id, text_of};
+use crate::resp::Encoder;
+
+/// Entries, and pending ones of each group, that are shown without a `COUNT`.
+const SHOWN: usize = 10;
+
+const NO_KEY: CommandError = CommandError::Refused("ERR no such key");
+
+fn refused<T>(text: &'static str) -> Result<T, CommandError> {
+    Err(CommandError::Refused(text))
+}
+
+/// The entries with their ids as clients see them.
+fn optional_entry(entry: Option<(EntryId, &[u8])>, reply: &mut Encoder<'_>) {
+    match entry {
+        Some((id, entry)) => answer_one(id, Some(entry), reply),
+        None => reply.null(),
+    }
+}
+
+fn optional_number(number: Option<i64>, reply: &mut Encoder<'_>) {
+    match number {
+        Some(number) => reply.integer(number),
+        None => reply.null(),
+    }
+}
+
+/// The groups of a stream in the order of their names.
+fn groups(stream: StreamRef<'_>) -> BTreeMap<&[u8], Group> {
+    stream.groups().collect()
+}
+
+/// How far a group is.
+fn progress_of(group: &Group, progress: &Progress, reply: &mut Encoder<'_>) {
+    reply.bulk("last-delivered-id");
+    reply.bulk(text_of(group.last));
+    reply.bulk("entries-read");
+    optional_number(group.read.map(u64::cast_signed), reply);
+    reply.bulk("lag");
+    optional_number(progress.lag(group), reply);
+}
+
+pub(in crate::command) fn stream(call: &mut Call<'_, '_>) -> Done {
+    let ([_, key], options) = call.first()?;
+    let shown = match options {
+        [] => None,
+        [full] if full.eq_ignore_ascii_case(b"FULL") => Some(SHOWN),
+        [full, count, number]
+            if full.eq_ignore_ascii_case(b"FULL") && count.eq_ignore_ascii_case(b"COUNT") =>
+        {
+            let count = usize::try_from(parse_integer(number)?).unwrap_or(SHOWN);
+            Some(if count == 0 { usize::MAX } else { count })
+        }
+        _ => return Err(wrong_arguments(call)),
+    };
+    if call.keyspace.peek(key).is_none() {
+        return Err(NO_KEY);
+    }
+    let (stream, reply) = (call.keyspace.stream(key)?, &mut *call.reply);
+    let (head, length, leaves) = (stream.head(), stream.len(), stream.leaves());
+    let first = stream.from(EntryId::default()).next();
+    reply.map(if shown.is_some() { 9 } else { 10 });
+    for (name, number) in [
+        ("length", length),
+        // What Redis keeps in trees lies in blocks here.
+        ("radix-tree-keys", leaves),
+        ("radix-tree-nodes", leaves.saturating_add(1)),
+    ] {
+        reply.bulk(name);
+        reply.count(number);
+    }
+    for (name, id) in [("last-generated-id", head.last), ("max-deleted-entry-id", head.removed)] {
+        reply.bulk(name);
+        reply.bulk(text_of(id));
+    }
+    reply.bulk("entries-added");
+    reply.integer(head.added.cast_signed());
+    reply.bulk("recorded-first-entry-id");
+    reply.bulk(text_of(first.map(|(id, _)| id).unwrap_or_default()));
+    if let Some(shown) = shown {
+        reply.bulk("entries");
+        answer(stream.from(EntryId::default()).take(shown), reply);
+        reply.bulk("groups");
+        show_groups(stream, shown, reply);
+    } else {
+        reply.bulk("groups");
+        reply.count(stream.groups().count());
+        reply.bulk("first-entry");
+        optional_entry(first, reply);
+        reply.bulk("last-entry");
+        optional_entry(stream.up_to(EntryId::LAST).next(), reply);
+    }
+    Ok(())
+}
+
+/// All groups, with some of what is pending there.
+fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
+    let (groups, progress) = (groups(stream), stream.progress());
+    reply.array(groups.len());
+    for (name, group) in groups {
+        let consumers: BTreeMap<&[u8], _> = stream.consumers(group.number).collect();
+        let mut of_consumers: BTreeMap<u32, Vec<(EntryId, Pending)>> = BTreeMap::new();
+        for (id, pending) in stream.pending(group.number, EntryId::default()) {
+            of_consumers.entry(pending.consumer).or_default().push((id, pending));
+        }
+        reply.map(7);
+        reply.bulk("name");
+        reply.bulk(name);
+        progress_of(&group, &progress, reply);
+        reply.bulk("pel-count");
+        reply.count(stream.pending_len(group.number));
+        reply.bulk("pending");
+        let pending: Vec<_> =
+            stream.pending(group.number, EntryId::default()).take(shown).collect();
+        reply.array(pending.len());
+        for (id, pending) in pending {
+            let mut names = consumers.iter().filter(|(_, it)| it.number == pending.consumer);
+            reply.array(4);
+            reply.bulk(text_of(id));
+            reply.bulk(names.next().map_or(&[][..], |(name, _)| name));
+            reply.integer(pending.since.cast_signed());
+            reply.integer(i64::from(pending.count));
+        }
+        reply.bulk("consumers");
+        reply.array(consumers.len());
+        for (name, consumer) in consumers {
+            let own = of_consumers.get(&consumer.number).map_or(&[][..], Vec::as_slice);
+            reply.map(5);
+            reply.bulk("name");
+            reply.bulk(name);
+            // A consumer is seen when it is given something.
+            for name in ["seen-time", "active-time"] {
+                reply.bulk(name);
+                reply.integer(consumer.seen.cast_signed());
+            }
+            reply.bulk("pel-count");
+            reply.count(own.len());
+            reply.bulk("pending");
+            reply.array(own.len().min(shown));
+            for (id, pending) in own.iter().take(shown) {
+                reply.array(3);
+                reply.bulk(text_of(*id));
+                reply.integer(pending.since.cast_signed());
+                reply.integer(i64::from(pending.count));
+            }
+        }
+    }
+}
+
+pub(in crate::command) fn all_groups(call: &mut Call<'_, '_>) -> Done {
+    let [_, key] = call.all()?;
+    if call.keyspace.peek(key).is_none() {
+        return Err(NO_KEY);
+    }
+    let stream = call.keyspace.stream(key)?;
+    let (groups, progress) = (groups(stream), stream.progress());
+    call.reply.array(groups.len());
+    for (name, group) in groups {
+        call.reply.map(6);
+        call.reply.bulk("name");
+        call.reply.bulk(name);
+        call.reply.bulk("consumers");
+        call.reply.count(stream.consumers(group.number).count());
+        call.reply.bulk("pending");
+        call.reply.count(stream.pending_len(group.number));
+        progress_of(&group, &progress, call.reply);
+    }
+    Ok(())
+}
+
+pub(in crate::command) fn consumers(call: &mut Call<'_, '_>) -> Done {
+    let [_, key, name] = call.all()?;
+    if call.keyspace.peek(key).is_none() {
+        return Err(NO_KEY);
+    }
+    let now = call.keyspace.now().0;
+    let stream = call.keyspace.stream(key)?;
+    let group = stream.group(name).ok_or_else(|| no_group(key, name))?.number;
+    let mut counts = BTreeMap::new();
+    for (_, pending) in stream.pending(group, EntryId::default()) {
+        let count = counts.entry(pending.consumer).or_insert(0_usize);
+        *count = count.saturating_add(1);
+    }
+    let consumers: BTreeMap<&[u8], _> = stream.consumers(group).collect();
+    call.reply.array(consumers.len());
+    for (name, consumer) in consumers {
+        let idle = now.saturating_sub(consumer.seen).cast_signed();
+        call.reply.map(4);
+        call.reply.bulk("name");
+        call.reply.bulk(name);
+        call.reply.bulk("pending");
+        call.reply.count(counts.get(&consumer.number).copied().unwrap_or(0));
+        // A consumer is seen when it is given something.
+        for name in ["idle", "inactive"] {
+            call.reply.bulk(name);
+            call.reply.integer(idle);
+        }
+    }
+    Ok(())
+}
+
+pub(in crate::command) fn set_id(call: &mut Call<'_, '_>) -> Done {
+    let ([key, id], mut options) = call.first()?;
+    let (id, mut added, mut removed) = (parse_id(id, 0)?, None, None);
+    while let Some((option, rest)) = options.split_first() {
+        options = match (option.to_ascii_lowercase().as_slice(), rest) {
+            (b"entriesadded", [count, rest @ ..]) => {
+                let Ok(count) = u64::try_from(parse_integer(count)?) else {
+                    return refused("ERR entries_added must be positive");
+                };
+                added = Some(count);
+                rest
+            }
+            (b"maxdeletedid", [text, rest @ ..]) => {
+                let highest = parse_id(text, 0)?;
+                if id < highest {
+                    return refused(
+                        "ERR The ID specified in XSETID is smaller than the provided \
+                         max_deleted_entry_id",
+                    );
+                }
+                removed = Some(highest).filter(|highest| *highest != EntryId::default());
+                rest
+            }
+            _ => return Err(CommandError::Syntax),
+        };
+    }
+    if call.keyspace.peek(key).is_none() {
+        return Err(NO_KEY);
+    }
+    let stream = call.keyspace.stream(key)?;
+    let (mut head, length) = (stream.head(), stream.len() as u64);
+    if stream.up_to(EntryId::LAST).next().is_some_and(|(last, _)| id < last) {
+        return refused(
+            "ERR The ID specified in XSETID is smaller than the target stream top item",
+        );
+    }
+    if length > 0 && added.is_some_and(|added| length > added) {
+        return refused(
+            "ERR The entries_added specified in XSETID is smaller than the target stream length",
+        );
+    }
+    if id < head.removed {
+        return refused(
+            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
+        );
+    }
+    head.last = id;
+    head.added = added.unwrap_or(head.added);
+    head.removed = removed.unwrap_or(head.removed);
+    call.keyspace.change_stream(key, |stream| stream.set_head(head))?;
+    call.reply.ok();
+    Ok(())
+}

@@ -1,0 +1,313 @@
+//! `XREAD` and `XREADGROUP`: what came to streams behind an id, or what a group of consumers has
+//! not been given yet.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use std::time::Duration;
+
+use crate::collections::{EntryId, Group, Pending, StreamRef};
+use crate::command::call::{Args, Call, Done};
+use crate::command::error::CommandError;
+use crate::command::number::parse_integer;
+use crate::command::stream::{answer, answer_one, parse_id};
+use crate::command::table::Id;
+use crate::command::table::parse::streams;
+use crate::command::table::spec::Row;
+use crate::resp::Proto;
+
+/// Entries that one command delivers to a consumer: others wait meanwhile.
+pub(in crate::command) const DELIVERED_MAX: usize = 10_000;
+
+/// Milliseconds that a client may wait: some ten thousand years.
+const LONGEST: u64 = 1 << 48;
+
+const fn refused<T>(text: &'static str) -> Result<T, CommandError> {
+    Err(CommandError::Refused(text))
+}
+
+/// The arguments of XREAD and XREADGROUP.
+pub(in crate::command) struct Reads<'a> {
+    /// How long it waits if there is nothing; `None` for as long as it takes.
+    pub(in crate::command) patience: Option<Duration>,
+    /// How many entries of each stream it wants.
+    count: usize,
+    /// The group and its consumer.
+    pub(in crate::command) member: Option<Member<'a>>,
+    /// Whether what is delivered is done at once.
+    is_done: bool,
+    pub(in crate::command) keys: Args<'a>,
+    pub(in crate::command) ids: Args<'a>,
+}
+
+/// Which entries of a stream are wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wanted {
+    /// Those behind an id: with a group, of those that its consumer has.
+    Behind(EntryId),
+    /// Those that nobody of the group has.
+    New,
+}
+
+impl<'a> Reads<'a> {
+    pub(in crate::command) fn parse(row: &Row, args: Args<'a>) -> Result<Self, CommandError> {
+        let is_group = row.id == Id::XReadGroup;
+        let mut reads = Self {
+            patience: Some(Duration::ZERO),
+            count: usize::MAX,
+            member: None,
+            is_done: false,
+            keys: &[],
+            ids: &[],
+        };
+        let mut rest = args.get(1..).unwrap_or_default();
+        loop {
+            let (option, behind) = rest.split_first().ok_or(CommandError::Syntax)?;
+            rest = match (option.to_ascii_lowercase().as_slice(), behind) {
+                (b"block", [time, behind @ ..]) => {
+                    reads.patience = parse_millis(time)?;
+                    behind
+                }
+                (b"count", [count, behind @ ..]) => {
+                    let count = usize::try_from(parse_integer(count)?).unwrap_or(0);
+                    reads.count = if count == 0 { usize::MAX } else { count };
+                    behind
+                }
+                (b"streams", [_, ..]) => {
+                    // The same ones by which the node knows where it runs, and who may.
+                    let Some((keys, ids)) = streams(row, args) else {
+                        return refused(
+                            "ERR Unbalanced XREAD list of streams: for each stream key an ID or \
+                             '$' must be specified.",
+                        );
+                    };
+                    (reads.keys, reads.ids) = (keys, ids);
+                    break;
+                }
+                (b"group", [_, _, ..]) if !is_group => {
+                    return refused(
+                        "ERR The GROUP option is only supported by XREADGROUP. You called XREAD \
+                         instead.",
+                    );
+                }
+                (b"group", [group, consumer, behind @ ..]) => {
+                    reads.member = Some(Member { group, name: consumer });
+                    behind
+                }
+                (b"noack", _) if !is_group => {
+                    return refused(
+                        "ERR The NOACK option is only supported by XREADGROUP. You called XREAD \
+                         instead.",
+                    );
+                }
+                (b"noack", _) => {
+                    reads.is_done = true;
+                    behind
+                }
+                _ => return Err(CommandError::Syntax),
+            };
+        }
+        if is_group && reads.member.is_none() {
+            return refused("ERR Missing GROUP option for XREADGROUP");
+        }
+        Ok(reads)
+    }
+
+    /// Reads which entries of a stream are wanted.
+    fn wanted(&self, id: &[u8], stream: StreamRef<'_>) -> Result<Wanted, CommandError> {
+        match (id, self.member) {
+            (b"$", None) => Ok(Wanted::Behind(stream.head().last)),
+            (b"+", None) => {
+                // The last one, of those that are there.
+                let last = stream.up_to(EntryId::LAST).next().and_then(|(id, _)| id.previous());
+                Ok(Wanted::Behind(last.unwrap_or_default()))
+            }
+            (b"$", Some(_)) => refused(
+                "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the \
+                 history of this consumer by specifying a proper ID, or use the > ID to get new \
+                 messages. The $ ID would just return an empty result set.",
+            ),
+            (b">", Some(_)) => Ok(Wanted::New),
+            (b">", None) => refused(
+                "ERR The > ID can be specified only when calling XREADGROUP using the GROUP \
+                 <group> <consumer> option.",
+            ),
+            (id, _) => parse_id(id, 0).map(Wanted::Behind),
+        }
+    }
+}
+
+/// Reads a time in milliseconds; 0 is as long as it takes.
+fn parse_millis(text: &[u8]) -> Result<Option<Duration>, CommandError> {
+    let Ok(millis) = parse_integer(text) else {
+        return refused("ERR timeout is not an integer or out of range");
+    };
+    match u64::try_from(millis) {
+        Ok(0) => Ok(None),
+        // No clock shows a time so late.
+        Ok(millis) if millis > LONGEST => refused("ERR timeout is out of range"),
+        Ok(millis) => Ok(Some(Duration::from_millis(millis))),
+        Err(_) => refused("ERR timeout is negative"),
+    }
+}
+
+/// The entries behind an id.
+pub(in crate::command) fn behind(
+    stream: StreamRef<'_>,
+    id: EntryId,
+) -> impl Iterator<Item = (EntryId, &[u8])> {
+    id.next().into_iter().flat_map(move |next| stream.from(next))
+}
+
+/// A consumer of a group.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::command) struct Member<'a> {
+    pub(in crate::command) group: &'a [u8],
+    pub(in crate::command) name: &'a [u8],
+}
+
+/// A stream, and what is wanted of it.
+struct Asked<'a> {
+    key: &'a [u8],
+    wanted: Wanted,
+    /// The group and its consumer.
+    group: Option<(Group, Member<'a>)>,
+}
+
+impl<'a> Asked<'a> {
+    /// The stream of a key, if it has anything that is wanted.
+    fn of(
+        call: &mut Call<'_, '_>,
+        reads: &Reads<'a>,
+        key: &'a [u8],
+        id: &[u8],
+    ) -> Result<Option<Self>, CommandError> {
+        let stream = call.keyspace.stream(key)?;
+        let group = match reads.member {
+            Some(member) => {
+                let group =
+                    stream.group(member.group).ok_or_else(|| no_group(key, member.group))?;
+                Some((group, member))
+            }
+            None => None,
+        };
+        let wanted = reads.wanted(id, stream)?;
+        let last = match (wanted, &group) {
+            // What a consumer has is always told.
+            (Wanted::Behind(_), Some(_)) => None,
+            (Wanted::Behind(id), None) => Some(id),
+            (Wanted::New, group) => group.as_ref().map(|(group, _)| group.last),
+        };
+        let has_some = last.is_none_or(|last| behind(stream, last).next().is_some());
+        Ok(has_some.then_some(Self { key, wanted, group }))
+    }
+
+    /// Answers what is wanted. Gives what a consumer gets by it.
+    fn answer(
+        &self,
+        call: &mut Call<'_, '_>,
+        most: usize,
+    ) -> Result<Option<Given<'a>>, CommandError> {
+        let stream = call.keyspace.stream(self.key)?;
+        let Some((group, member)) = self.group else {
+            if let Wanted::Behind(id) = self.wanted {
+                answer(behind(stream, id).take(most), call.reply);
+            }
+            return Ok(None);
+        };
+        let (key, most) = (self.key, most.min(DELIVERED_MAX));
+        let Wanted::Behind(id) = self.wanted else {
+            let entries: Vec<_> = behind(stream, group.last).take(most).collect();
+            let new = entries.iter().map(|(id, _)| *id).collect();
+            answer(entries.into_iter(), call.reply);
+            return Ok(Some(Given { key, group, member, new, had: Vec::new() }));
+        };
+        let consumer = stream.consumer(group.number, member.name).map(|it| it.number);
+        let pending = id.next().into_iter().flat_map(|id| stream.pending(group.number, id));
+        let own = pending.filter(|(_, pending)| Some(pending.consumer) == consumer);
+        let mut had: Vec<_> = own.take(most).collect();
+        call.reply.array(had.len());
+        for (id, _) in &had {
+            answer_one(*id, stream.entry(*id), call.reply);
+        }
+        had.retain(|(id, _)| stream.entry(*id).is_some());
+        Ok(Some(Given { key, group, member, new: Vec::new(), had }))
+    }
+}
+
+/// There is no such key or group.
+fn no_group(key: &[u8], group: &[u8]) -> CommandError {
+    let text = [&b"NOGROUP No such key '"[..], key, b"' or consumer group '", group];
+    let text = [&text.concat()[..], b"' in XREADGROUP with GROUP option"];
+    CommandError::Quoting(text.concat())
+}
+
+/// XREAD and XREADGROUP.
+pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> Done {
+    let reads = Reads::parse(call.row, call.args)?;
+    let mut asked = Vec::new();
+    for (key, id) in reads.keys.iter().zip(reads.ids) {
+        let found = Asked::of(call, &reads, key, id)?;
+        // What is new is given once.
+        let is_given = |found: &Asked<'_>| {
+            let is_same = |one: &Asked<'_>| one.key == found.key && one.wanted == found.wanted;
+            found.wanted == Wanted::New && asked.iter().any(is_same)
+        };
+        asked.extend(found.filter(|found| !is_given(found)));
+    }
+    if asked.is_empty() {
+        call.reply.null_array();
+        return Ok(());
+    }
+    let is_map = call.reply.proto() == Proto::Resp3;
+    if is_map {
+        call.reply.map(asked.len());
+    } else {
+        call.reply.array(asked.len());
+    }
+    let mut given = Vec::new();
+    for asked in asked {
+        if !is_map {
+            call.reply.array(2);
+        }
+        call.reply.bulk(asked.key);
+        given.extend(asked.answer(call, reads.count)?);
+    }
+    call.answered()?;
+    given.iter().try_for_each(|given| given.note(call, reads.is_done))
+}
+
+/// What a consumer is given of a stream.
+struct Given<'a> {
+    key: &'a [u8],
+    group: Group,
+    member: Member<'a>,
+    /// Entries that nobody of the group had.
+    new: Vec<EntryId>,
+    /// Entries that it had, and is given again.
+    had: Vec<(EntryId, Pending)>,
+}
+
+impl Given<'_> {
+    /// Notes in the stream who has what.
+    fn note(&self, call: &mut Call<'_, '_>, is_done: bool) -> Done {
+        let (now, Self { key, member, new, had, .. }) = (call.keyspace.now().0, self);
+        let mut group = self.group;
+        call.keyspace.change_stream(key, |stream| {
+            let progress = stream.view().progress();
+            let consumer = stream.see((member.group, &mut group), member.name, now);
+            for (id, pending) in had {
+                let count = pending.count.saturating_add(1);
+                stream.set_pending(group.number, *id, Pending { since: now, count, ..*pending });
+            }
+            for id in new {
+                group.read = progress.advance(group.read, *id);
+                group.last = *id;
+                if !is_done {
+                    let pending = Pending { consumer, since: now, count: 1 };
+                    stream.set_pending(group.number, *id, pending);
+                }
+            }
+            stream.set_group(member.group, group);
+        })
+    }
+}

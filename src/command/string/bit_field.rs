@@ -1,0 +1,260 @@
+//! BITFIELD: integers of any width in the bits of a string.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use crate::command::call::{Args, Call, Done};
+use crate::command::error::CommandError;
+use crate::command::number::parse_integer;
+use crate::command::string::bits::bit_offset;
+use crate::command::table::Id;
+
+const NO_TYPE: CommandError = CommandError::Refused(
+    "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
+);
+const NO_OVERFLOW: CommandError = CommandError::Refused("ERR Invalid OVERFLOW type specified");
+const ONLY_GET: CommandError =
+    CommandError::Refused("ERR BITFIELD_RO only supports the GET subcommand");
+
+/// Bytes within which all fields of a command are written at once.
+const WINDOW: usize = 64 * 1024;
+/// Fields that may lie farther apart: each is a write.
+const APART_MAX: usize = 64;
+
+/// What happens to a number that does not fit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Overflow {
+    /// Its lowest bits stay.
+    Wrap,
+    /// The nearest that fits takes its place.
+    Saturate,
+    /// Nothing is stored.
+    Fail,
+}
+
+/// An integer in a string.
+#[derive(Clone, Copy, Debug)]
+struct Field {
+    is_signed: bool,
+    /// 1 to 64 bits.
+    width: u32,
+    /// The position of its highest bit.
+    at: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Operation {
+    Get,
+    Set(i128, Overflow),
+    Add(i128, Overflow),
+}
+
+impl Field {
+    fn parse(kind: &[u8], offset: &[u8], most: usize) -> Result<Self, CommandError> {
+        let (is_signed, width) = match kind.split_first() {
+            Some((b'i' | b'I', width)) => (true, width),
+            Some((b'u' | b'U', width)) => (false, width),
+            _ => return Err(NO_TYPE),
+        };
+        let width = parse_integer(width).ok().and_then(|width| u32::try_from(width).ok());
+        let widest = if is_signed { 64 } else { 63 };
+        let width = width.filter(|width| (1..=widest).contains(width)).ok_or(NO_TYPE)?;
+        let at = match offset.strip_prefix(b"#") {
+            Some(nth) => bit_offset(nth, most)?.saturating_mul(width as usize),
+            None => bit_offset(offset, most)?,
+        };
+        if at.saturating_add(width as usize).div_ceil(8) > most {
+            return Err(CommandError::Refused("ERR bit offset is not an integer or out of range"));
+        }
+        Ok(Self { is_signed, width, at })
+    }
+
+    /// The bytes that it touches.
+    fn bytes(self) -> (usize, usize) {
+        (self.at / 8, self.at.saturating_add(self.width as usize).div_ceil(8))
+    }
+
+    /// The bits of the last byte behind it.
+    fn behind(self) -> u32 {
+        let end = self.at.saturating_add(self.width as usize) % 8;
+        8_u32.saturating_sub(u32::try_from(end).unwrap_or(0)) % 8
+    }
+
+    /// All bytes that it touches as one number: nine at most.
+    fn window(self, value: &[u8]) -> u128 {
+        let (start, end) = self.bytes();
+        (start..end)
+            .fold(0, |window, at| window << 8 | u128::from(value.get(at).copied().unwrap_or(0)))
+    }
+
+    fn mask(self) -> u128 {
+        (1_u128 << self.width).saturating_sub(1)
+    }
+
+    fn number(self, bits: u128) -> i128 {
+        let bits = (bits & self.mask()).cast_signed();
+        let is_negative = self.is_signed && bits >> self.width.saturating_sub(1) == 1;
+        if is_negative { bits.saturating_sub(1_i128 << self.width) } else { bits }
+    }
+
+    fn get(self, value: &[u8]) -> i128 {
+        self.number(self.window(value) >> self.behind())
+    }
+
+    /// The bytes that it touches, with another number in them.
+    fn put(self, value: &[u8], number: i128) -> Vec<u8> {
+        let (start, end) = self.bytes();
+        let mask = self.mask() << self.behind();
+        let number = (number.cast_unsigned() & self.mask()) << self.behind();
+        let window = self.window(value) & !mask | number;
+        let bytes = window.to_be_bytes();
+        let length = end.saturating_sub(start);
+        bytes.get(bytes.len().saturating_sub(length)..).unwrap_or_default().to_vec()
+    }
+
+    /// The number as it can be stored; `None` if it is not to be.
+    fn fit(self, number: i128, overflow: Overflow) -> Option<i128> {
+        let (lowest, highest) = if self.is_signed {
+            let half = 1_i128 << self.width.saturating_sub(1);
+            (half.saturating_neg(), half.saturating_sub(1))
+        } else {
+            (0, self.mask().cast_signed())
+        };
+        if (lowest..=highest).contains(&number) {
+            return Some(number);
+        }
+        match overflow {
+            Overflow::Wrap => Some(self.number(number.cast_unsigned())),
+            Overflow::Saturate => Some(number.clamp(lowest, highest)),
+            Overflow::Fail => None,
+        }
+    }
+}
+
+impl Operation {
+    /// The number to store, if any, and the answer.
+    fn apply(self, field: Field, value: &[u8]) -> (Option<i128>, Option<i128>) {
+        let old = field.get(value);
+        match self {
+            Self::Get => (None, Some(old)),
+            Self::Set(number, overflow) => {
+                // A negative one is a large one without a sign.
+                let is_large = !field.is_signed && number < 0;
+                let number = if is_large { number.saturating_add(1 << 64) } else { number };
+                let new = field.fit(number, overflow);
+                (new, new.map(|_| old))
+            }
+            Self::Add(by, overflow) => {
+                let new = field.fit(old.saturating_add(by), overflow);
+                (new, new)
+            }
+        }
+    }
+}
+
+fn parse(args: Args<'_>, most: usize) -> Result<Vec<(Field, Operation)>, CommandError> {
+    let (mut operations, mut overflow, mut rest) = (Vec::new(), Overflow::Wrap, args);
+    while let Some((name, behind)) = rest.split_first() {
+        let (operation, behind) = match (name.to_ascii_lowercase().as_slice(), behind) {
+            (b"get", [kind, offset, behind @ ..]) => {
+                ((Field::parse(kind, offset, most)?, Operation::Get), behind)
+            }
+            (name @ (b"set" | b"incrby"), [kind, offset, value, behind @ ..]) => {
+                let field = Field::parse(kind, offset, most)?;
+                let value = i128::from(parse_integer(value)?);
+                let operation = if name == b"set" {
+                    Operation::Set(value, overflow)
+                } else {
+                    Operation::Add(value, overflow)
+                };
+                ((field, operation), behind)
+            }
+            (b"overflow", [how, behind @ ..]) => {
+                overflow = match how.to_ascii_lowercase().as_slice() {
+                    b"wrap" => Overflow::Wrap,
+                    b"sat" => Overflow::Saturate,
+                    b"fail" => Overflow::Fail,
+                    _ => return Err(NO_OVERFLOW),
+                };
+                rest = behind;
+                continue;
+            }
+            _ => return Err(CommandError::Syntax),
+        };
+        operations.push(operation);
+        rest = behind;
+    }
+    Ok(operations)
+}
+
+/// Returns whether a whole BITFIELD request is valid and changes nothing.
+pub(in crate::command) fn only_reads(args: &[&[u8]]) -> bool {
+    let is_get = |(_, operation): &(Field, Operation)| matches!(operation, Operation::Get);
+    // The bound on offsets is checked when the command runs.
+    parse(args.get(2..).unwrap_or_default(), usize::MAX).is_ok_and(|all| all.iter().all(is_get))
+}
+
+/// BITFIELD, and the one that only reads.
+pub(in crate::command) fn run(call: &mut Call<'_, '_>) -> Done {
+    let ([key], args) = call.first()?;
+    let operations = parse(args, call.keyspace.max_value_size())?;
+    let is_get = |(_, operation): &(Field, Operation)| matches!(operation, Operation::Get);
+    if call.row.id == Id::BitFieldRo && !operations.iter().all(is_get) {
+        return Err(ONLY_GET);
+    }
+    let (start, end) = operations.iter().fold((usize::MAX, 0), |(start, end), (field, _)| {
+        let (first, behind) = field.bytes();
+        (start.min(first), end.max(behind))
+    });
+    let string = call.keyspace.string(key)?;
+    call.reply.array(operations.len());
+    if end.saturating_sub(start) > WINDOW {
+        return run_apart(call, key, operations);
+    }
+    let (value, expires_at) =
+        string.map_or((&[][..], None), |string| (string.value, string.expires_at));
+    let mut window = value.get(start..end.min(value.len())).unwrap_or_default().to_vec();
+    window.resize(end.saturating_sub(start), 0);
+    let (mut first, mut behind) = (usize::MAX, 0);
+    for (field, operation) in operations {
+        let field = Field { at: field.at.saturating_sub(start.saturating_mul(8)), ..field };
+        let (new, answer) = operation.apply(field, &window);
+        if let Some(new) = new {
+            let (at, end) = field.bytes();
+            let part = field.put(&window, new);
+            window.splice(at..end, part);
+            (first, behind) = (first.min(at), behind.max(end));
+        }
+        reply(call, answer);
+    }
+    // One write for all of them.
+    if let Some(part) = window.get(first..behind) {
+        call.keyspace.overwrite(key, (start.saturating_add(first), part), expires_at)?;
+    }
+    Ok(())
+}
+
+fn reply(call: &mut Call<'_, '_>, answer: Option<i128>) {
+    match answer.and_then(|answer| i64::try_from(answer).ok()) {
+        Some(answer) => call.reply.integer(answer),
+        None => call.reply.null(),
+    }
+}
+
+/// Runs operations that lie far apart, one after the other.
+fn run_apart(call: &mut Call<'_, '_>, key: &[u8], operations: Vec<(Field, Operation)>) -> Done {
+    if operations.len() > APART_MAX {
+        return Err(CommandError::Refused("ERR too many fields that lie far apart"));
+    }
+    for (field, operation) in operations {
+        let string = call.keyspace.peek_string(key)?;
+        let (value, expires_at) =
+            string.map_or((&[][..], None), |string| (string.value, string.expires_at));
+        let (new, answer) = operation.apply(field, value);
+        if let Some(new) = new {
+            let part = field.put(value, new);
+            call.keyspace.overwrite(key, (field.bytes().0, &part), expires_at)?;
+        }
+        reply(call, answer);
+    }
+    Ok(())
+}

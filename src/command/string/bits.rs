@@ -1,0 +1,214 @@
+//! Commands on the bits of strings. Bit 0 is the highest of the first byte.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use std::ops::Range;
+
+use crate::command::call::{Call, Done};
+use crate::command::error::CommandError;
+use crate::command::number::{parse_integer, refuse_repeats};
+
+const NOT_AN_OFFSET: CommandError =
+    CommandError::Refused("ERR bit offset is not an integer or out of range");
+const NOT_A_BIT: CommandError = CommandError::Refused("ERR bit is not an integer or out of range");
+
+/// Reads the position of a bit in a string of at most so many bytes.
+pub(in crate::command) fn bit_offset(text: &[u8], most: usize) -> Result<usize, CommandError> {
+    let offset = parse_integer(text).ok().and_then(|offset| usize::try_from(offset).ok());
+    offset.filter(|offset| offset / 8 < most).ok_or(NOT_AN_OFFSET)
+}
+
+pub(in crate::command) fn set_bit(call: &mut Call<'_, '_>) -> Done {
+    let [key, offset, bit] = call.all()?;
+    let offset = bit_offset(offset, call.keyspace.max_value_size())?;
+    let bit = match bit {
+        b"0" => 0,
+        b"1" => u8::MAX,
+        _ => return Err(NOT_A_BIT),
+    };
+    let (at, mask) = (offset / 8, 0x80_u8 >> (offset % 8));
+    let (old, expires_at) = match call.keyspace.peek_string(key)? {
+        Some(string) => (string.value.get(at).copied().unwrap_or(0), string.expires_at),
+        None => (0, None),
+    };
+    call.keyspace.overwrite(key, (at, &[old & !mask | bit & mask]), expires_at)?;
+    call.reply.integer(i64::from(old & mask != 0));
+    Ok(())
+}
+
+pub(in crate::command) fn get_bit(call: &mut Call<'_, '_>) -> Done {
+    let [key, offset] = call.all()?;
+    let offset = bit_offset(offset, call.keyspace.max_value_size())?;
+    let value = call.keyspace.string(key)?.map_or(&[][..], |string| string.value);
+    let byte = value.get(offset / 8).copied().unwrap_or(0);
+    call.reply.integer(i64::from(byte & 0x80 >> (offset % 8) != 0));
+    Ok(())
+}
+
+/// Whether positions are those of bits.
+fn counts_bits(unit: &[u8]) -> Result<bool, CommandError> {
+    match unit.to_ascii_lowercase().as_slice() {
+        b"bit" => Ok(true),
+        b"byte" => Ok(false),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
+/// The bits from one position to another, both included; negative ones count from the end.
+fn span(start: i64, end: i64, is_bits: bool, bytes: usize) -> Range<usize> {
+    let (unit, of_byte) = if is_bits { (1, 8) } else { (8, 1) };
+    let total = i64::try_from(bytes.saturating_mul(of_byte)).unwrap_or(i64::MAX);
+    let place = |at: i64| if at < 0 { total.saturating_add(at).max(0) } else { at };
+    let last = place(end).min(total.saturating_sub(1));
+    let (start, end) = (place(start), last.saturating_add(1));
+    if start >= end {
+        return 0..0;
+    }
+    let bits = |at: i64| usize::try_from(at).unwrap_or(usize::MAX).saturating_mul(unit);
+    bits(start)..bits(end)
+}
+
+/// The bits of a range that are in the byte at `at`.
+fn mask(bits: &Range<usize>, at: usize) -> u8 {
+    let first = at.saturating_mul(8);
+    let before = bits.start.saturating_sub(first).min(8);
+    let behind = first.saturating_add(8).saturating_sub(bits.end).min(8);
+    let cut = |bits: usize| u32::try_from(bits).unwrap_or(u32::MAX);
+    let after_start = u8::MAX.checked_shr(cut(before)).unwrap_or(0);
+    after_start & u8::MAX.checked_shl(cut(behind)).unwrap_or(0)
+}
+
+fn count(value: &[u8], bits: &Range<usize>) -> usize {
+    if bits.is_empty() {
+        return 0;
+    }
+    let (first, last) = (bits.start / 8, bits.end.saturating_sub(1) / 8);
+    let ones = |at: usize| (value.get(at).copied().unwrap_or(0) & mask(bits, at)).count_ones();
+    let edges = if first == last { ones(first) } else { ones(first).saturating_add(ones(last)) };
+    let between = value.get(first.saturating_add(1)..last).unwrap_or_default();
+    let (words, rest) = between.as_chunks::<8>();
+    let of_words = words.iter().map(|word| u64::from_le_bytes(*word).count_ones());
+    let ones = of_words.chain(rest.iter().map(|byte| byte.count_ones()));
+    ones.chain([edges]).map(|ones| ones as usize).sum()
+}
+
+/// The first bit of a range that is set, or is not.
+fn find(value: &[u8], bits: &Range<usize>, is_set: bool) -> Option<usize> {
+    let start = bits.start / 8;
+    let bytes = value.get(start..bits.end.div_ceil(8)).unwrap_or_default();
+    let flip = if is_set { 0 } else { u8::MAX };
+    let mut places = (start..).zip(bytes.iter().map(|byte| byte ^ flip));
+    places.find_map(|(at, byte)| {
+        let found = if byte == 0 { 0 } else { byte & mask(bits, at) };
+        let bit = found.leading_zeros() as usize;
+        (found != 0).then_some(at.saturating_mul(8).saturating_add(bit))
+    })
+}
+
+pub(in crate::command) fn bit_count(call: &mut Call<'_, '_>) -> Done {
+    let ([key], range) = call.first()?;
+    let value = call.keyspace.string(key)?.map(|string| string.value);
+    let Some(value) = value else {
+        call.reply.integer(0);
+        return Ok(());
+    };
+    let bits = match range {
+        [] => 0..value.len().saturating_mul(8),
+        [start, end, unit @ ..] if unit.len() <= 1 => {
+            let (start, end) = (parse_integer(start)?, parse_integer(end)?);
+            if start < 0 && end < 0 && start > end {
+                0..0
+            } else {
+                let is_bits = match unit {
+                    [unit] => counts_bits(unit)?,
+                    _ => false,
+                };
+                span(start, end, is_bits, value.len())
+            }
+        }
+        _ => return Err(CommandError::Syntax),
+    };
+    call.reply.count(count(value, &bits));
+    Ok(())
+}
+
+pub(in crate::command) fn bit_pos(call: &mut Call<'_, '_>) -> Done {
+    let ([key, bit], range) = call.first()?;
+    let is_set = match parse_integer(bit)? {
+        0 => false,
+        1 => true,
+        _ => return Err(CommandError::Refused("ERR The bit argument must be 1 or 0.")),
+    };
+    // What is not there is zeros without end.
+    let Some(value) = call.keyspace.string(key)?.map(|string| string.value) else {
+        call.reply.integer(if is_set { -1 } else { 0 });
+        return Ok(());
+    };
+    let (bits, has_end) = match range {
+        [] => (0..value.len().saturating_mul(8), false),
+        [start] => (span(parse_integer(start)?, -1, false, value.len()), false),
+        [start, end, unit @ ..] if unit.len() <= 1 => {
+            let start = parse_integer(start)?;
+            let is_bits = match unit {
+                [unit] => counts_bits(unit)?,
+                _ => false,
+            };
+            (span(start, parse_integer(end)?, is_bits, value.len()), true)
+        }
+        _ => return Err(CommandError::Syntax),
+    };
+    let found = find(value, &bits, is_set);
+    let behind = (!is_set && !has_end && !bits.is_empty()).then_some(bits.end);
+    match found.or(behind) {
+        Some(at) => call.reply.count(at),
+        None => call.reply.integer(-1),
+    }
+    Ok(())
+}
+
+/// BITOP: a string is made of others, bit by bit. Short ones end in zeros.
+pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
+    let ([operation, target], sources) = call.first()?;
+    refuse_repeats(sources)?;
+    let operation = operation.to_ascii_lowercase();
+    let combine: fn(u8, u8) -> u8 = match operation.as_slice() {
+        b"and" => |a, b| a & b,
+        b"or" => |a, b| a | b,
+        b"xor" => |a, b| a ^ b,
+        b"not" if sources.len() == 1 => |a, _| a,
+        b"not" => {
+            let text = "ERR BITOP NOT must be called with a single source key.";
+            return Err(CommandError::Refused(text));
+        }
+        _ => return Err(CommandError::Syntax),
+    };
+    let mut made: Option<Vec<u8>> = None;
+    for source in sources {
+        let value = call.keyspace.string(source)?.map_or(&[][..], |string| string.value);
+        made = Some(match made {
+            None if operation == b"not" => value.iter().map(|byte| !byte).collect(),
+            None => value.to_vec(),
+            Some(made) => {
+                let length = made.len().max(value.len());
+                let byte = |bytes: &[u8], at| bytes.get(at).copied().unwrap_or(0);
+                (0..length).map(|at| combine(byte(&made, at), byte(value, at))).collect()
+            }
+        });
+    }
+    let made = made.unwrap_or_default();
+    replace(call, target, &made)?;
+    call.reply.count(made.len());
+    Ok(())
+}
+
+/// Stores a string in the place of whatever is there, or nothing if it is empty.
+fn replace(call: &mut Call<'_, '_>, key: &[u8], value: &[u8]) -> Done {
+    if value.is_empty() {
+        if call.keyspace.peek(key).is_some() {
+            call.keyspace.remove(key)?;
+        }
+    } else {
+        call.keyspace.set(key, value, None);
+    }
+    Ok(())
+}

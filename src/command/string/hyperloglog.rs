@@ -1,0 +1,307 @@
+//! PFADD, PFCOUNT and PFMERGE: how many different elements there were, about.
+//!
+//! The value is the string that Redis keeps: `HYLL`, the encoding (0 dense, 1 sparse), 11 bytes
+//! that are not used here, and 16,384 registers. Dense ones have 6 bits each; sparse ones are runs.
+//! The count is that of Otmar Ertl, "New cardinality estimation algorithms for `HyperLogLog`
+//! sketches", <https://arxiv.org/abs/1702.01284>.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use crate::command::call::{Call, Done};
+use crate::command::error::CommandError;
+use crate::command::number::refuse_repeats;
+
+const INVALID: CommandError =
+    CommandError::Refused("WRONGTYPE Key is not a valid HyperLogLog string value.");
+const CORRUPTED: CommandError = CommandError::Refused("INVALIDOBJ Corrupted HLL object detected");
+
+const MAGIC: &[u8] = b"HYLL";
+/// Bytes before the registers.
+const HEAD: usize = 16;
+/// The bits of a hash that choose the register.
+const INDEX_BITS: u32 = 14;
+const REGISTERS: usize = 1 << INDEX_BITS;
+/// The other bits.
+const RANK_BITS: u32 = 64 - INDEX_BITS;
+const DENSE: usize = HEAD + REGISTERS * 6 / 8;
+/// Bytes up to which registers are kept as runs, and the highest value in one.
+const SPARSE_MAX: usize = 3_000;
+const RUN_VALUE_MAX: u8 = 32;
+/// The factor of the estimate: 1 / (2 ln 2).
+const ALPHA: f64 = 0.721_347_520_444_481_7;
+
+/// The highest rank that each register has seen.
+struct Registers(Vec<u8>);
+
+/// `MurmurHash2`, 64 bits, by Austin Appleby, with the seed of Redis.
+fn hash(element: &[u8]) -> u64 {
+    const MULTIPLIER: u64 = 0xc6a4_a793_5bd1_e995;
+    let mix = |word: u64| {
+        let word = word.wrapping_mul(MULTIPLIER);
+        (word ^ word >> 47).wrapping_mul(MULTIPLIER)
+    };
+    let (words, rest) = element.as_chunks::<8>();
+    let mut hash = 0xadc8_3b19 ^ (element.len() as u64).wrapping_mul(MULTIPLIER);
+    for word in words {
+        hash = (hash ^ mix(u64::from_le_bytes(*word))).wrapping_mul(MULTIPLIER);
+    }
+    if !rest.is_empty() {
+        let tail = rest.iter().rev().fold(0, |tail, byte| tail << 8 | u64::from(*byte));
+        hash = (hash ^ tail).wrapping_mul(MULTIPLIER);
+    }
+    hash = (hash ^ hash >> 47).wrapping_mul(MULTIPLIER);
+    hash ^ hash >> 47
+}
+
+/// The register of an element, and its rank there: 1 to 51.
+fn place(element: &[u8]) -> (usize, u8) {
+    let hash = hash(element);
+    let index = usize::try_from(hash & (REGISTERS as u64).saturating_sub(1)).unwrap_or(0);
+    let rest = hash >> INDEX_BITS | 1 << RANK_BITS;
+    (index, u8::try_from(rest.trailing_zeros()).unwrap_or(0).saturating_add(1))
+}
+
+impl Registers {
+    fn new() -> Self {
+        Self(vec![0; REGISTERS])
+    }
+
+    fn read(value: &[u8]) -> Result<Self, CommandError> {
+        let body = value.get(HEAD..).filter(|_| value.starts_with(MAGIC)).ok_or(INVALID)?;
+        match value.get(MAGIC.len()) {
+            Some(0) if value.len() == DENSE => Ok(Self::dense(body)),
+            Some(1) => Self::sparse(body).ok_or(CORRUPTED),
+            _ => Err(INVALID),
+        }
+    }
+
+    fn dense(body: &[u8]) -> Self {
+        // Four registers in three bytes, the first in the lowest bits.
+        let groups = body.as_chunks::<3>().0.iter();
+        let registers = groups.flat_map(|[a, b, c]| {
+            let bits = u32::from_le_bytes([*a, *b, *c, 0]);
+            [0, 6, 12, 18].map(|shift| u8::try_from(bits >> shift & 63).unwrap_or(0))
+        });
+        Self(registers.collect())
+    }
+
+    fn sparse(mut body: &[u8]) -> Option<Self> {
+        let mut registers = Vec::with_capacity(REGISTERS);
+        while let Some((run, rest)) = body.split_first() {
+            body = rest;
+            let (value, length) = match run >> 6 {
+                0 => (0, usize::from(*run)),
+                1 => {
+                    let (low, rest) = body.split_first()?;
+                    body = rest;
+                    (0, usize::from(run & 63) << 8 | usize::from(*low))
+                }
+                _ => ((run >> 2 & 31).saturating_add(1), usize::from(run & 3)),
+            };
+            let end = registers.len().saturating_add(length).saturating_add(1);
+            if end > REGISTERS {
+                return None;
+            }
+            registers.resize(end, value);
+        }
+        (registers.len() == REGISTERS).then_some(Self(registers))
+    }
+
+    /// Notes an element; `false` if that changes nothing.
+    fn add(&mut self, element: &[u8]) -> bool {
+        let (index, rank) = place(element);
+        let Some(register) = self.0.get_mut(index).filter(|register| **register < rank) else {
+            return false;
+        };
+        *register = rank;
+        true
+    }
+
+    fn merge(&mut self, other: &Self) {
+        for (own, other) in self.0.iter_mut().zip(&other.0) {
+            *own = (*own).max(*other);
+        }
+    }
+
+    /// As runs, if those are short.
+    fn runs(&self) -> Option<Vec<u8>> {
+        let mut out = Vec::new();
+        for run in self.0.chunk_by(|a, b| a == b) {
+            let value = *run.first()?;
+            if value > RUN_VALUE_MAX || out.len() > SPARSE_MAX {
+                return None;
+            }
+            if value > 0 {
+                for part in run.chunks(4) {
+                    let length = u8::try_from(part.len()).ok()?.saturating_sub(1);
+                    out.push(0x80 | value.saturating_sub(1) << 2 | length);
+                }
+            } else if let Ok(length @ 1..=64) = u8::try_from(run.len()) {
+                out.push(length.saturating_sub(1));
+            } else {
+                let length = u16::try_from(run.len()).ok()?.saturating_sub(1);
+                out.extend_from_slice(&(0x4000 | length).to_be_bytes());
+            }
+        }
+        (out.len() <= SPARSE_MAX).then_some(out)
+    }
+
+    fn value(&self) -> Vec<u8> {
+        let (runs, mut out) = (self.runs(), MAGIC.to_vec());
+        out.resize(HEAD, 0);
+        // The count that Redis keeps here is out of date.
+        if let Some(byte) = out.last_mut() {
+            *byte = 0x80;
+        }
+        if let Some(runs) = runs {
+            if let Some(encoding) = out.get_mut(MAGIC.len()) {
+                *encoding = 1;
+            }
+            out.extend(runs);
+            return out;
+        }
+        for group in self.0.as_chunks::<4>().0 {
+            let bits = group.iter().rev().fold(0, |bits, value| bits << 6 | u32::from(*value));
+            out.extend(bits.to_le_bytes().iter().take(3));
+        }
+        out
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "there are 16,384 registers")]
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a count")]
+    fn count(&self) -> u64 {
+        let mut of_ranks = [0_u32; 64];
+        for rank in &self.0 {
+            if let Some(count) = of_ranks.get_mut(usize::from(*rank)) {
+                *count = count.saturating_add(1);
+            }
+        }
+        let (all, most) = (REGISTERS as f64, RANK_BITS as usize);
+        let of = |rank: usize| f64::from(of_ranks.get(rank).copied().unwrap_or(0));
+        let mut sum = all * tau((all - of(most.saturating_add(1))) / all);
+        for rank in (1..=most).rev() {
+            sum = (sum + of(rank)) * 0.5;
+        }
+        sum += all * sigma(of(0) / all);
+        (ALPHA * all * all / sum).round() as u64
+    }
+}
+
+fn tau(mut x: f64) -> f64 {
+    if x == 0.0 || (x - 1.0).abs() < f64::EPSILON {
+        return 0.0;
+    }
+    let (mut weight, mut sum) = (1.0, 1.0 - x);
+    loop {
+        let before = sum;
+        x = x.sqrt();
+        weight *= 0.5;
+        sum -= (1.0 - x).powi(2) * weight;
+        if before.total_cmp(&sum).is_eq() {
+            return sum / 3.0;
+        }
+    }
+}
+
+fn sigma(mut x: f64) -> f64 {
+    if (x - 1.0).abs() < f64::EPSILON {
+        return f64::INFINITY;
+    }
+    let (mut weight, mut sum) = (1.0, x);
+    loop {
+        let before = sum;
+        x *= x;
+        sum += x * weight;
+        weight += weight;
+        if before.total_cmp(&sum).is_eq() {
+            return sum;
+        }
+    }
+}
+
+/// The registers under a key, and whether there are any.
+fn registers(call: &mut Call<'_, '_>, key: &[u8]) -> Result<Option<Registers>, CommandError> {
+    let string = call.keyspace.string(key)?;
+    string.map(|string| Registers::read(string.value)).transpose()
+}
+
+/// The byte of a dense register, and its lowest bit there.
+fn dense_place(index: usize) -> (usize, u32) {
+    let bit = index.saturating_mul(6);
+    (HEAD.saturating_add(bit / 8), u32::try_from(bit % 8).unwrap_or(0))
+}
+
+pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> Done {
+    let ([key], elements) = call.first()?;
+    let Some(string) = call.keyspace.string(key)? else {
+        let mut registers = Registers::new();
+        for element in elements {
+            registers.add(element);
+        }
+        call.keyspace.set(key, &registers.value(), None);
+        call.reply.integer(1);
+        return Ok(());
+    };
+    let expires_at = string.expires_at;
+    let is_dense = string.value.len() == DENSE && string.value.get(MAGIC.len()) == Some(&0);
+    if !is_dense || !string.value.starts_with(MAGIC) {
+        let mut registers = Registers::read(string.value)?;
+        let changed = elements.iter().filter(|element| registers.add(element)).count();
+        if changed > 0 {
+            call.keyspace.set(key, &registers.value(), expires_at);
+        }
+        call.reply.integer(i64::from(changed > 0));
+        return Ok(());
+    }
+    let mut value = string.value.to_vec();
+    let (mut first, mut end) = (usize::MAX, 0);
+    for element in elements {
+        let (index, rank) = place(element);
+        let (at, shift) = dense_place(index);
+        let next = at.saturating_add(1);
+        let byte = |at| value.get(at).copied().unwrap_or(0);
+        let both = u16::from_le_bytes([byte(at), byte(next)]);
+        if (both >> shift & 63) >= u16::from(rank) {
+            continue;
+        }
+        let bytes = (both & !(63 << shift) | u16::from(rank) << shift).to_le_bytes();
+        for (byte, new) in value.iter_mut().skip(at).zip(bytes) {
+            *byte = new;
+        }
+        (first, end) = (first.min(at), end.max(next.saturating_add(1)));
+    }
+    // One write for all of them.
+    if let Some(part) = value.get(first..end.min(value.len())) {
+        call.keyspace.overwrite(key, (first, part), expires_at)?;
+    }
+    call.reply.integer(i64::from(end > 0));
+    Ok(())
+}
+
+pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> Done {
+    let ([], keys) = call.first()?;
+    refuse_repeats(keys)?;
+    let mut all = Registers::new();
+    for key in keys {
+        if let Some(registers) = registers(call, key)? {
+            all.merge(&registers);
+        }
+    }
+    call.reply.integer(i64::try_from(all.count()).unwrap_or(i64::MAX));
+    Ok(())
+}
+
+pub(in crate::command) fn merge(call: &mut Call<'_, '_>) -> Done {
+    let ([target], sources) = call.first()?;
+    refuse_repeats(sources)?;
+    let expires_at = call.keyspace.peek(target).and_then(|entry| entry.expires_at);
+    let mut all = registers(call, target)?.unwrap_or_else(Registers::new);
+    for source in sources {
+        if let Some(registers) = registers(call, source)? {
+            all.merge(&registers);
+        }
+    }
+    call.keyspace.set(target, &all.value(), expires_at);
+    call.reply.ok();
+    Ok(())
+}

@@ -1,0 +1,355 @@
+//! Commands on strings.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+pub(super) mod bit_field;
+pub(super) mod bits;
+pub mod float;
+pub(super) mod hyperloglog;
+pub(super) mod lcs;
+
+use crate::command::call::{Call, Done};
+use crate::command::error::CommandError;
+use crate::command::expiry::{Expiry, ExpiryArgument};
+use crate::command::number::parse_integer;
+use crate::command::string::float::Number;
+use crate::types::WallMillis;
+
+/// The options of SET, in a consistent set; times are not yet judged.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SetOptions<'a> {
+    condition: Option<Condition>,
+    answer_old: bool,
+    keep_ttl: bool,
+    expiry: Option<ExpiryArgument<'a>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Condition {
+    Absent,
+    Present,
+}
+
+impl<'a> SetOptions<'a> {
+    /// Reads the options of a whole SET request.
+    pub(super) fn parse(args: &[&'a [u8]]) -> Result<Self, CommandError> {
+        let mut options = Self::default();
+        let mut rest = args.get(3..).unwrap_or_default().iter();
+        while let Some(option) = rest.next() {
+            let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
+            if is("NX") && options.condition != Some(Condition::Present) {
+                options.condition = Some(Condition::Absent);
+            } else if is("XX") && options.condition != Some(Condition::Absent) {
+                options.condition = Some(Condition::Present);
+            } else if is("GET") {
+                options.answer_old = true;
+            } else if is("KEEPTTL") && options.expiry.is_none() {
+                options.keep_ttl = true;
+            } else if let Some(unit) = Expiry::named(option)
+                && !options.keep_ttl
+                && options.expiry.is_none_or(|given| given.unit == unit)
+            {
+                let text = rest.next().ok_or(CommandError::Syntax)?;
+                options.expiry = Some(ExpiryArgument { unit, text });
+            } else {
+                return Err(CommandError::Syntax);
+            }
+        }
+        Ok(options)
+    }
+
+    /// Whether the reply is the value before.
+    pub(super) const fn answers_old(&self) -> bool {
+        self.answer_old
+    }
+
+    /// Whether it sets the key whatever was there, and leaves nothing of that.
+    pub(super) fn sets_anew(&self) -> bool {
+        self.is_plain() && !self.keep_ttl && self.expiry.is_none_or(ExpiryArgument::is_valid)
+    }
+
+    /// Whether neither outcome nor reply depend on what is stored.
+    pub(super) const fn is_plain(&self) -> bool {
+        self.condition.is_none() && !self.answer_old
+    }
+}
+
+impl Call<'_, '_> {
+    /// Answers the string of a key, which counts as a use.
+    fn answer(&mut self, key: &[u8]) -> Done {
+        self.reply.optional(self.keyspace.string(key)?.map(|string| string.value));
+        Ok(())
+    }
+
+    /// Stores a value; one that is expired already leaves nothing behind.
+    fn store(&mut self, key: &[u8], value: &[u8], expires_at: Option<WallMillis>) -> Done {
+        if expires_at.is_some_and(|at| at <= self.keyspace.now()) {
+            self.keyspace.remove(key)?;
+        } else {
+            self.keyspace.set(key, value, expires_at);
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn get(call: &mut Call<'_, '_>) -> Done {
+    let [key] = call.all()?;
+    call.answer(key)
+}
+
+pub(super) fn set(call: &mut Call<'_, '_>) -> Done {
+    let ([key, value], _) = call.first()?;
+    let options = SetOptions::parse(call.args)?;
+    let now = call.keyspace.now();
+    let expires_at = match options.expiry {
+        Some(expiry) => Some(expiry.instant(call.row.name, now)?),
+        None => None,
+    };
+    let old = if options.answer_old {
+        let old = call.keyspace.string(key)?;
+        call.reply.optional(old.map(|string| string.value));
+        let old = old.map(|string| string.expires_at);
+        call.answered()?;
+        old
+    } else if options.condition.is_some() || options.keep_ttl {
+        call.keyspace.peek(key).map(|entry| entry.expires_at)
+    } else {
+        None
+    };
+    let refused = match options.condition {
+        Some(Condition::Absent) => old.is_some(),
+        Some(Condition::Present) => old.is_none(),
+        None => false,
+    };
+    if !refused {
+        let kept = if options.keep_ttl { old.flatten() } else { None };
+        call.store(key, value, expires_at.or(kept))?;
+    }
+    match (options.answer_old, refused) {
+        (true, _) => {}
+        (false, true) => call.reply.null(),
+        (false, false) => call.reply.ok(),
+    }
+    Ok(())
+}
+
+pub(super) fn set_ex(call: &mut Call<'_, '_>) -> Done {
+    set_with_expiry(call, Expiry::Seconds)
+}
+
+pub(super) fn pset_ex(call: &mut Call<'_, '_>) -> Done {
+    set_with_expiry(call, Expiry::Millis)
+}
+
+fn set_with_expiry(call: &mut Call<'_, '_>, unit: Expiry) -> Done {
+    let [key, text, value] = call.all()?;
+    let expires_at = ExpiryArgument { unit, text }.instant(call.row.name, call.keyspace.now())?;
+    call.store(key, value, Some(expires_at))?;
+    call.reply.ok();
+    Ok(())
+}
+
+pub(super) fn set_nx(call: &mut Call<'_, '_>) -> Done {
+    let [key, value] = call.all()?;
+    let absent = call.keyspace.peek(key).is_none();
+    if absent {
+        call.keyspace.set(key, value, None);
+    }
+    call.reply.integer(i64::from(absent));
+    Ok(())
+}
+
+pub(super) fn get_set(call: &mut Call<'_, '_>) -> Done {
+    let [key, value] = call.all()?;
+    call.answer(key)?;
+    call.answered()?;
+    call.keyspace.set(key, value, None);
+    Ok(())
+}
+
+pub(super) fn get_del(call: &mut Call<'_, '_>) -> Done {
+    let [key] = call.all()?;
+    call.answer(key)?;
+    call.answered()?;
+    call.keyspace.remove(key)?;
+    Ok(())
+}
+
+pub(super) fn get_ex(call: &mut Call<'_, '_>) -> Done {
+    let ([key], options) = call.first()?;
+    let (mut persist, mut expiry) = (false, None::<ExpiryArgument<'_>>);
+    let mut rest = options.iter();
+    while let Some(option) = rest.next() {
+        if option.eq_ignore_ascii_case(b"PERSIST") && expiry.is_none() {
+            persist = true;
+        } else if let Some(unit) = Expiry::named(option)
+            && !persist
+            && expiry.is_none_or(|given| given.unit == unit)
+        {
+            let text = rest.next().ok_or(CommandError::Syntax)?;
+            expiry = Some(ExpiryArgument { unit, text });
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    let now = call.keyspace.now();
+    let Some(string) = call.keyspace.string(key)? else {
+        call.reply.null();
+        return Ok(());
+    };
+    let expires_at = match expiry {
+        Some(expiry) => Some(expiry.instant(call.row.name, now)?),
+        None => None,
+    };
+    let expires = string.expires_at.is_some();
+    call.reply.bulk(string.value);
+    call.answered()?;
+    match expires_at {
+        Some(at) if at <= now => call.keyspace.remove(key)?,
+        Some(_) => call.keyspace.expire(key, expires_at)?,
+        None => persist && expires && call.keyspace.expire(key, None)?,
+    };
+    Ok(())
+}
+
+pub(super) fn mget(call: &mut Call<'_, '_>) -> Done {
+    let ([], keys) = call.first()?;
+    call.reply.array(keys.len());
+    for key in keys {
+        // A value of another type is none here.
+        let string = call.keyspace.get(key).and_then(|entry| entry.string().ok());
+        call.reply.optional(string.map(|string| string.value));
+    }
+    Ok(())
+}
+
+pub(super) fn mset(call: &mut Call<'_, '_>) -> Done {
+    set_pairs(call)?;
+    call.reply.ok();
+    Ok(())
+}
+
+/// All or nothing: the keys share a slot, and with it the lock under which this runs.
+pub(super) fn mset_nx(call: &mut Call<'_, '_>) -> Done {
+    let ([], pairs) = call.first()?;
+    let absent = pairs.iter().step_by(2).all(|key| call.keyspace.peek(key).is_none());
+    if absent {
+        set_pairs(call)?;
+    }
+    call.reply.integer(i64::from(absent));
+    Ok(())
+}
+
+fn set_pairs(call: &mut Call<'_, '_>) -> Done {
+    let ([], pairs) = call.first()?;
+    for [key, value] in pairs.as_chunks().0 {
+        call.keyspace.set(key, value, None);
+    }
+    Ok(())
+}
+
+pub(super) fn append(call: &mut Call<'_, '_>) -> Done {
+    let [key, tail] = call.all()?;
+    let max = call.keyspace.max_value_size();
+    let (before, expires_at) = match call.keyspace.peek_string(key)? {
+        Some(string) => (string.value.len(), string.expires_at),
+        None => (0, None),
+    };
+    let length = before.saturating_add(tail.len());
+    if length > max {
+        return Err(CommandError::TooLong);
+    }
+    call.keyspace.overwrite(key, (before, tail), expires_at)?;
+    call.reply.count(length);
+    Ok(())
+}
+
+pub(super) fn strlen(call: &mut Call<'_, '_>) -> Done {
+    let [key] = call.all()?;
+    call.reply.count(call.keyspace.string(key)?.map_or(0, |string| string.value.len()));
+    Ok(())
+}
+
+/// GETRANGE and SUBSTR.
+pub(super) fn get_range(call: &mut Call<'_, '_>) -> Done {
+    let [key, start, end] = call.all()?;
+    let (start, end) = (parse_integer(start)?, parse_integer(end)?);
+    let value = call.keyspace.string(key)?.map_or(&[][..], |string| string.value);
+    call.reply.bulk(part(value, start, end).unwrap_or_default());
+    Ok(())
+}
+
+/// The bytes from `start` to `end`, both included; negative positions count from the end.
+fn part(value: &[u8], start: i64, end: i64) -> Option<&[u8]> {
+    if start < 0 && end < 0 && start > end {
+        return None;
+    }
+    let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
+    let place = |at: i64| if at < 0 { length.saturating_add(at).max(0) } else { at };
+    let first = usize::try_from(place(start)).ok()?;
+    let last = usize::try_from(place(end).min(length.saturating_sub(1))).ok()?;
+    value.get(first..=last)
+}
+
+pub(super) fn set_range(call: &mut Call<'_, '_>) -> Done {
+    let [key, offset, part] = call.all()?;
+    let offset = usize::try_from(parse_integer(offset)?).map_err(|_| CommandError::Offset)?;
+    let max = call.keyspace.max_value_size();
+    let (length, expires_at) = match call.keyspace.peek_string(key)? {
+        Some(string) => (string.value.len(), string.expires_at),
+        None => (0, None),
+    };
+    let end = if part.is_empty() { 0 } else { offset.saturating_add(part.len()) };
+    if end > max {
+        return Err(CommandError::TooLong);
+    }
+    if end > 0 {
+        call.keyspace.overwrite(key, (offset, part), expires_at)?;
+    }
+    call.reply.count(length.max(end));
+    Ok(())
+}
+
+pub(super) fn incr(call: &mut Call<'_, '_>) -> Done {
+    let [key] = call.all()?;
+    increment(call, key, 1)
+}
+
+pub(super) fn decr(call: &mut Call<'_, '_>) -> Done {
+    let [key] = call.all()?;
+    increment(call, key, -1)
+}
+
+pub(super) fn incr_by(call: &mut Call<'_, '_>) -> Done {
+    let [key, by] = call.all()?;
+    increment(call, key, parse_integer(by)?)
+}
+
+pub(super) fn decr_by(call: &mut Call<'_, '_>) -> Done {
+    let [key, by] = call.all()?;
+    let by = parse_integer(by)?.checked_neg().ok_or(CommandError::DecrementOverflow)?;
+    increment(call, key, by)
+}
+
+fn increment(call: &mut Call<'_, '_>, key: &[u8], by: i64) -> Done {
+    let (value, expires_at) = match call.keyspace.peek_string(key)? {
+        Some(string) => (parse_integer(string.value)?, string.expires_at),
+        None => (0, None),
+    };
+    let value = value.checked_add(by).ok_or(CommandError::Overflow)?;
+    call.keyspace.set(key, itoa::Buffer::new().format(value).as_bytes(), expires_at);
+    call.reply.integer(value);
+    Ok(())
+}
+
+pub(super) fn incr_by_float(call: &mut Call<'_, '_>) -> Done {
+    let [key, by] = call.all()?;
+    let (old, expires_at) = match call.keyspace.peek_string(key)? {
+        Some(string) => (Number::parse(string.value)?, string.expires_at),
+        None => (Number::parse(b"0")?, None),
+    };
+    let text = old.plus(Number::parse(by)?)?.to_text();
+    call.keyspace.set(key, text.as_bytes(), expires_at);
+    call.reply.bulk(text);
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! Finds rows of the table: by the names that clients send, and by their numbers.
+
+use crate::command::table::spec::{Row, Runs};
+use crate::command::table::{Id, ROWS, TABLE};
+use crate::command::{ledger_age, restricted_script};
+use crate::types::Event;
+
+/// Where a name's place in [`INDEX`] begins; 4 times as many places as rows keep runs short.
+const PLACES: usize = 1024;
+
+/// Bytes of a name that fit into its [`ending`].
+const ENDING_LEN: usize = 8;
+
+/// The last bytes of a name in lower case, as one number. Most names have no more.
+const fn ending(mut name: &[u8]) -> u64 {
+    let mut ending = 0;
+    while let [byte, rest @ ..] = name {
+        (ending, name) = (ending << u8::BITS | byte.to_ascii_lowercase() as u64, rest);
+    }
+    ending
+}
+
+/// The best ten bits of a Fibonacci hash (Knuth, The Art of Computer Programming, volume 3, 6.4).
+const fn hash(ending: u64) -> usize {
+    (ending.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54) as usize % PLACES
+}
+
+/// The endings of the names, by row.
+static ENDINGS: [u64; COUNT] = {
+    let mut endings = [0; COUNT];
+    let mut row = 0;
+    while row < COUNT {
+        endings[row] = ending(TABLE[row].name.as_bytes());
+        row += 1;
+    }
+    endings
+};
+
+/// Row number + 1 by hash of the name, with the next place taken on a collision; 0 is empty.
+static INDEX: [u8; PLACES] = {
+    let mut index = [0; PLACES];
+    let mut row = 0;
+    while row < TABLE.len() {
+        let mut place = hash(ENDINGS[row]);
+        while index[place] != 0 {
+            place = (place + 1) % PLACES;
+        }
+        #[expect(clippy::cast_possible_truncation, reason = "asserted below: fewer than 256 rows")]
+        let number = row as u8 + 1;
+        index[place] = number;
+        row += 1;
+    }
+    index
+};
+
+const _: () = assert!(TABLE.len() < PLACES / 4 && TABLE.len() < 255);
+
+/// The longest name; a longer one needs no look.
+const NAME_MAX: usize = 20;
+
+/// The row of the command of this name, in any case of letters.
+pub fn lookup(name: &[u8]) -> Option<&'static Row> {
+    if name.len() > NAME_MAX {
+        return None;
+    }
+    let ending = ending(name);
+    let mut place = hash(ending);
+    loop {
+        let number = usize::from(*INDEX.get(place)?).checked_sub(1)?;
+        let row = ROWS.get(number)?;
+        if ENDINGS.get(number) == Some(&ending)
+            && row.name.len() == name.len()
+            && (name.len() <= ENDING_LEN || row.name.as_bytes().eq_ignore_ascii_case(name))
+        {
+            return Some(row);
+        }
+        place = (place + 1) % PLACES;
+    }
+}
+
+/// How many commands there are; subcommands are not counted apart.
+pub const COUNT: usize = TABLE.len();
+
+/// Above every number of a row of the table.
+pub const NUMBERS: usize = 1005;
+
+/// Row number + 1 by wire number; a subcommand's is its container's, 0 is none.
+static PLACE: [u8; NUMBERS] = {
+    let mut places = [0; NUMBERS];
+    let mut row = 0;
+    while row < TABLE.len() {
+        #[expect(clippy::cast_possible_truncation, reason = "asserted above: fewer than 256 rows")]
+        let place = row as u8 + 1;
+        places[TABLE[row].id as usize] = place;
+        let mut sub = 0;
+        while sub < TABLE[row].subcommands.len() {
+            places[TABLE[row].subcommands[sub].id as usize] = place;
+            sub += 1;
+        }
+        row += 1;
+    }
+    places
+};
+
+/// The position of a row in [`ROWS`]; a subcommand's is its container's.
+pub fn place(row: &Row) -> Option<usize> {
+    usize::from(*PLACE.get(usize::from(row.id.wire()))?).checked_sub(1)
+}
+
+/// The row of the command with this number; subcommands that never travel have none.
+pub fn by_wire(wire: u16) -> Option<&'static Row> {
+    by_number(wire).filter(|row| row.runs == Runs::Slot || !row.name.contains('|'))
+}
+
+/// The row of the command or subcommand with this number.
+pub fn by_number(number: u16) -> Option<&'static Row> {
+    let place = PLACE.get(usize::from(number)).and_then(|place| usize::from(*place).checked_sub(1));
+    let Some(place) = place else {
+        return restricted_script::by_number(number).or_else(|| ledger_age::by_number(number));
+    };
+    let row = ROWS.get(place)?;
+    let is_it = |row: &&Row| row.id.wire() == number;
+    Some(row).filter(is_it).or_else(|| row.subcommands.iter().find(is_it))
+}
+
+impl Id {
+    /// Its row. The table makes both from one line.
+    pub(crate) fn row(self) -> &'static Row {
+        by_number(self.wire()).expect("BUG: a command without a row")
+    }
+
+    /// What clients are told of a key whose value the command writes: most events have the name of
+    /// their command.
+    pub fn event(self) -> Event {
+        Event::named(self.row().name).unwrap_or(Event::Set)
+    }
+}
+
+/// The row of a subcommand by the name that a client sends, in any case of letters.
+pub fn lookup_subcommand(container: &'static Row, name: &[u8]) -> Option<&'static Row> {
+    container.subcommands.iter().find(|row| row.last_name().as_bytes().eq_ignore_ascii_case(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_that_only_ends_like_a_command_is_none() {
+        for name in ["\0get", "xget", "sort\x7fro", "xremrangebyscore", "byscore", ""] {
+            assert!(lookup(name.as_bytes()).is_none(), "{name:?}");
+        }
+        for row in ROWS {
+            let found = lookup(row.name.to_uppercase().as_bytes());
+            assert_eq!(found.map(|found| found.id), Some(row.id));
+        }
+    }
+}

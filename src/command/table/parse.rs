@@ -1,0 +1,281 @@
+//! From arguments to a row, and from a row to the keys among the arguments.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+use crate::command::error::CommandError;
+use crate::command::expiry::{Expiry, ExpiryArgument};
+use crate::command::key::sort;
+use crate::command::number::parse_integer;
+use crate::command::string::SetOptions;
+use crate::command::string::bit_field;
+use crate::command::table::spec::{Flags, Keys, Row};
+use crate::command::table::{self, Id, OW_UPDATE, RO_ACCESS};
+use crate::command::transaction;
+use crate::resp::errors;
+
+/// The row of a request, whose number of arguments it accepts. `args` begins with the name.
+pub fn resolve(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
+    let row = find(args)?;
+    if takes(row, args.len()) { Ok(row) } else { Err(CommandError::WrongArity(row.name)) }
+}
+
+/// The row of a request by its first two arguments and their number; `None` if there is none, or
+/// not for so many.
+pub fn look_up(name: &[u8], second: Option<&[u8]>, args: usize) -> Option<&'static Row> {
+    let row = table::lookup(name)?;
+    let row = match second.filter(|_| !row.subcommands.is_empty()) {
+        Some(sub) => table::lookup_subcommand(row, sub)?,
+        None => row,
+    };
+    takes(row, args).then_some(row)
+}
+
+/// The row that the first argument, or the first two, name.
+pub fn find(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
+    let name = args.first().copied().unwrap_or_default();
+    let row =
+        table::lookup(name).ok_or_else(|| CommandError::Unknown(errors::unknown_command(args)))?;
+    match args.get(1) {
+        Some(sub) if !row.subcommands.is_empty() => table::lookup_subcommand(row, sub)
+            .ok_or_else(|| CommandError::Unknown(errors::unknown_subcommand(row.name, sub))),
+        _ => Ok(row),
+    }
+}
+
+/// Whether `row` takes this many arguments, its name included, keys and values in pairs.
+pub fn takes(row: &Row, args: usize) -> bool {
+    let step = usize::from(row.keys.step).max(1);
+    let first = usize::from(row.keys.first);
+    let paired = row.keys.last != -1 || args.saturating_sub(first).is_multiple_of(step);
+    row.accepts(args) && paired
+}
+
+/// The keys of a request with what belongs to each (for MSET its value), in their order.
+///
+/// A fan-out is split by giving each part the name and the groups of its slot.
+pub fn key_groups<'s, 'a>(
+    row: &Row,
+    args: &'s [&'a [u8]],
+) -> impl Iterator<Item = &'s [&'a [u8]]> + use<'s, 'a> {
+    if row.keys.streams_from > 0 {
+        return streams(row, args).map_or(&[][..], |(keys, _)| keys).chunks(1);
+    }
+    if row.keys.counted_at > 0 && row.keys.first == 0 {
+        return counted(row, args).chunks(1);
+    }
+    let first = usize::from(row.keys.first);
+    let behind = usize::from(row.keys.last.unsigned_abs()).saturating_sub(1);
+    let end = usize::try_from(row.keys.last)
+        .map_or_else(|_| args.len().saturating_sub(behind), |last| last.saturating_add(1));
+    let span = if first == 0 { None } else { args.get(first..end.min(args.len())) };
+    span.unwrap_or_default().chunks(usize::from(row.keys.step).max(1))
+}
+
+/// The keys of a request that says how many there are.
+fn counted<'s, 'a>(row: &Row, args: &'s [&'a [u8]]) -> &'s [&'a [u8]] {
+    let behind = args.get(usize::from(row.keys.counted_at)..).unwrap_or_default();
+    let Some((count, rest)) = behind.split_first() else { return &[] };
+    let count = parse_integer(count).ok().and_then(|count| usize::try_from(count).ok());
+    count.and_then(|count| rest.get(..count)).unwrap_or_default()
+}
+
+/// Some arguments of a request.
+type Part<'s, 'a> = &'s [&'a [u8]];
+
+/// The streams that a request names behind the word `STREAMS`, and an id for each.
+pub fn streams<'s, 'a>(row: &Row, args: Part<'s, 'a>) -> Option<(Part<'s, 'a>, Part<'s, 'a>)> {
+    let mut options = args.get(1..).filter(|_| row.keys.streams_from > 0)?;
+    // A group or a consumer may have the name of any option.
+    let named = loop {
+        let (option, behind) = options.split_first()?;
+        let arguments = match option.to_ascii_lowercase().as_slice() {
+            b"streams" => break behind,
+            b"block" | b"count" => 1,
+            b"group" => 2,
+            b"noack" => 0,
+            _ => return None,
+        };
+        options = behind.get(arguments..)?;
+    };
+    let (keys, ids) = named.split_at(named.len() / 2);
+    (keys.len() == ids.len()).then_some((keys, ids))
+}
+
+/// Where the options begin, if one of them may name a key under which the result is stored.
+const fn store_options_at(row: &Row) -> Option<usize> {
+    match row.id {
+        Id::Sort => Some(2),
+        Id::GeoRadius => Some(6),
+        Id::GeoRadiusByMember => Some(5),
+        _ => None,
+    }
+}
+
+/// Where SORT or GEORADIUS stores what comes of it, if it does.
+fn stored_at<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    let mut options = args.get(store_options_at(row)?..)?;
+    let mut target = None;
+    // The value of an option may be the name of another one.
+    while let [option, rest @ ..] = options {
+        let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
+        let stores = is("STORE") || row.id != Id::Sort && is("STOREDIST");
+        if stores {
+            target = rest.first().copied().or(target);
+        }
+        let has_value = stores || is("BY") || is("GET");
+        options = rest.get(usize::from(has_value)..).unwrap_or_default();
+    }
+    target
+}
+
+/// Returns whether a request reads keys that it does not name: `SORT` with a pattern.
+pub fn reads_other_keys(row: &Row, args: &[&[u8]]) -> bool {
+    matches!(row.id, Id::Sort | Id::SortRo) && sort::has_patterns(row.id, args)
+}
+
+/// The keys of a request in their order; none for commands without keys.
+pub fn keys<'s, 'a>(
+    row: &Row,
+    args: &'s [&'a [u8]],
+) -> impl Iterator<Item = &'a [u8]> + use<'s, 'a> {
+    let named = key_groups(row, args).filter_map(|group| group.first().copied());
+    // Some have a key before those that are counted, or where they store what comes of it.
+    let has_target = row.keys.counted_at > 0 && row.keys.first > 0;
+    let counted = if has_target { counted(row, args) } else { &[] };
+    named.chain(counted.iter().copied()).chain(stored_at(row, args))
+}
+
+/// The key of a request whose command never has another one.
+pub fn only_key<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    let Keys { first: 1, last: 1, counted_at: 0, .. } = row.keys else { return None };
+    args.get(1).copied().filter(|_| store_options_at(row).is_none())
+}
+
+/// The first key of a request.
+pub fn first_key<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    let first = usize::from(row.keys.first);
+    if first == 0 { None } else { args.get(first).copied() }
+}
+
+/// The row and the keys of a request that another command quotes: `COMMAND GETKEYS`.
+pub fn quoted_keys<'a>(args: &[&'a [u8]]) -> Result<(&'static Row, Vec<&'a [u8]>), CommandError> {
+    let row = find(args).map_err(|_| CommandError::InvalidCommand)?;
+    if row.keys.are_none() {
+        return Err(CommandError::NoKeys);
+    }
+    if !row.accepts(args.len()) {
+        return Err(CommandError::InvalidArity);
+    }
+    Ok((row, keys(row, args).collect()))
+}
+
+/// Returns what happens to each of the [`keys`] of a request, in the words of `COMMAND`. The
+/// iterator has no end.
+pub fn accesses(
+    row: &Row,
+    args: &[&[u8]],
+) -> impl Iterator<Item = &'static [&'static str]> + use<> {
+    let first = match row.id {
+        // A SET reads only if it is asked for the value before it.
+        Id::Set if SetOptions::parse(args).is_ok_and(|options| !options.answers_old()) => OW_UPDATE,
+        Id::BitField if bit_field::only_reads(args) => RO_ACCESS,
+        _ => row.keys.access,
+    };
+    let others = if store_options_at(row).is_some() { Some(OW_UPDATE) } else { row.keys.others };
+    std::iter::once(first).chain(std::iter::repeat(others.unwrap_or(first)))
+}
+
+/// Whether a request may be sent once more, to another node, when it was sent and not answered:
+/// reads, and writes whose outcome and reply are the same when they run twice.
+///
+/// A SET with a condition, or one that answers the value before it, is not: the second run would
+/// see what the first one did.
+pub fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
+    match row.id {
+        Id::Set => return SetOptions::parse(args).is_ok_and(|options| options.is_plain()),
+        Id::Exec => return transaction::is_repeatable(row, args),
+        _ => {}
+    }
+    row.flags.has(Flags::READONLY) || row.flags.has(Flags::REPEATABLE)
+}
+
+/// The byte from which SETRANGE writes: its value is at least so long afterwards. 0 for other
+/// commands, and for an offset that will be refused.
+pub fn offset(row: &Row, args: &[&[u8]]) -> usize {
+    let offset = args.get(2).filter(|_| row.id == Id::SetRange);
+    offset.and_then(|offset| usize::try_from(parse_integer(offset).ok()?).ok()).unwrap_or(0)
+}
+
+/// Whether a command certainly gives its keys other values, whatever they had, unless it is refused
+/// for want of memory.
+pub(in crate::command) fn sets_anew(row: &Row, args: &[&[u8]]) -> bool {
+    match (row.id, args) {
+        (Id::MSet, _) => true,
+        (Id::Set, _) => SetOptions::parse(args).is_ok_and(|options| options.sets_anew()),
+        (Id::SetEx, [_, _, text, _]) => ExpiryArgument { unit: Expiry::Seconds, text }.is_valid(),
+        (Id::PSetEx, [_, _, text, _]) => ExpiryArgument { unit: Expiry::Millis, text }.is_valid(),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn split(text: &str) -> Vec<&[u8]> {
+        text.split(' ').map(str::as_bytes).collect()
+    }
+
+    #[test]
+    fn a_request_finds_its_row_or_the_error_of_redis() {
+        let name = |text: &str| resolve(&split(text)).map(|row| row.name);
+        let error = |text: &str| resolve(&split(text)).unwrap_err().to_string();
+        assert_eq!(name("GeT k"), Ok("get"));
+        assert_eq!(name("client ID"), Ok("client|id"));
+        assert_eq!(name("command"), Ok("command"));
+        assert_eq!(error("get"), "ERR wrong number of arguments for 'get' command");
+        assert_eq!(error("mset a b c"), "ERR wrong number of arguments for 'mset' command");
+        assert_eq!(error("client"), "ERR wrong number of arguments for 'client' command");
+        assert_eq!(
+            error("client setname"),
+            "ERR wrong number of arguments for 'client|setname' command"
+        );
+        assert_eq!(error("client foo"), "ERR unknown subcommand 'foo'. Try CLIENT HELP.");
+        assert_eq!(
+            error("foo bar baz"),
+            "ERR unknown command 'foo', with args beginning with: 'bar' 'baz' "
+        );
+    }
+
+    #[test]
+    fn keys_are_found_among_the_arguments() {
+        let found = |text: &str| {
+            let args = split(text);
+            let row = resolve(&args).unwrap();
+            keys(row, &args).map(|key| str::from_utf8(key).unwrap().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(found("get a"), ["a"]);
+        assert_eq!(found("mset a 1 b 2"), ["a", "b"]);
+        assert_eq!(found("del a b c"), ["a", "b", "c"]);
+        assert_eq!(found("xread count 2 streams a b 0 $"), ["a", "b"]);
+        assert_eq!(found("xreadgroup group streams c streams a >"), ["a"]);
+        assert_eq!(found("xreadgroup count 9 group g streams streams a >"), ["a"]);
+        assert!(found("xread foo 1 streams a 0").is_empty());
+        assert!(found("xread streams a b 0").is_empty(), "an id is missing");
+        assert!(found("ping a").is_empty());
+    }
+
+    #[test]
+    fn only_what_may_run_twice_is_repeatable() {
+        let repeatable = |text: &str| {
+            let args = split(text);
+            is_repeatable(resolve(&args).unwrap(), &args)
+        };
+        for text in ["get a", "set a b", "set a b ex 5", "mset a b", "setex a 1 b"] {
+            assert!(repeatable(text), "{text}");
+        }
+        for text in ["set a b nx", "set a b get", "del a", "incr a", "setnx a b", "expire a 1"] {
+            assert!(!repeatable(text), "{text}");
+        }
+    }
+}

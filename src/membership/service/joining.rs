@@ -1,0 +1,368 @@
+//! Finding the cluster: asking seeds, answering other nodes that ask, joining and forming.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::audit;
+use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
+use crate::membership::service::FormError;
+use crate::membership::service::admission::{admit, same_cluster};
+use crate::membership::service::facts::founding;
+use crate::membership::service::forming::{Decision, Forming, SeedState, Sign};
+use crate::membership::service::peer_calls::{Asked, Outcome};
+use crate::membership::service::task::Task;
+use crate::membership::service::upgrade::levels_of_join;
+use crate::peer::Caller;
+use crate::peer::wire::member::{ClusterState, Join, MemberAnswer, MemberRequest, Refusal};
+use crate::types::{Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
+
+/// How often a node that looks for a cluster asks its seeds.
+const LOOKING: Duration = Duration::from_millis(500);
+
+/// How long a node looks before it says so: seeds that are there have answered by then.
+const QUIET: Duration = Duration::from_secs(2);
+
+impl Task {
+    pub(super) fn look(&mut self, now: Instant) {
+        if self.rounds.look <= now {
+            self.rounds.look = now + LOOKING;
+            self.ask_seeds();
+        }
+        match self.forming.as_mut().map(|forming| forming.decide(now)) {
+            Some(Decision::Form) => self.form(now),
+            Some(Decision::Wait(why)) => {
+                if why != self.waiting_for {
+                    self.waiting_for = why;
+                    self.changed = true;
+                }
+                self.say_waiting(now);
+            }
+            None => {}
+        }
+    }
+
+    /// Logs which nodes this node waits for, once its seeds had time to answer.
+    fn say_waiting(&mut self, now: Instant) {
+        let settled = self.forming.as_ref().is_some_and(|forming| forming.waited(now) >= QUIET);
+        if settled
+            && self.lines.waiting_said != self.waiting_for
+            && self.lines.waiting.may(now).is_some()
+        {
+            self.lines.waiting_said.clone_from(&self.waiting_for);
+            tracing::warn!(waiting_for = %self.waiting_for, "no cluster yet");
+        }
+    }
+
+    pub(super) fn ask(&mut self, seed: Option<usize>, address: String) {
+        if self.in_flight >= MEMBER_CALLS_MAX {
+            return;
+        }
+        if let Some(seed) = seed.and_then(|seed| self.seeds.get_mut(seed)) {
+            seed.asking = true;
+        }
+        let join = Join {
+            protocol: self.level.spoken(),
+            cluster: self.facts.name.clone(),
+            identity: self.core.identity().clone(),
+            incarnation: 0,
+            meta: self.own.clone(),
+            formed: self.is_formed(),
+            first: self.forming.as_ref().is_some_and(Forming::is_first),
+            levels: Trailer(Some(self.levels())),
+        };
+        let request = (self.line.codec.encode)(MemberRequest::Join(Box::new(join)));
+        // A member asks only where nobody is known; a node that looks asks everywhere.
+        let alive = if self.is_formed() { self.alive_addresses() } else { Arc::default() };
+        let asking = self.line.clone().ask_seed(address, request, alive);
+        self.spawn(async move { Outcome::Asked { seed, asked: asking.await } });
+    }
+
+    pub(super) fn alive_addresses(&self) -> Arc<[SocketAddr]> {
+        let alive = self.core.members().filter(|member| !member.is_gone());
+        alive.filter_map(|m| self.metas.get(m.identity.node).map(|meta| meta.peer)).collect()
+    }
+
+    pub(super) fn handle_asked(&mut self, now: Instant, index: Option<usize>, asked: Asked) {
+        let Asked { myself, answers, strangers, incompatible, failure } = asked;
+        let mut state = SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
+        for (at, why) in strangers {
+            self.note_closed(now, at, None, (Sign::Stranger, why));
+        }
+        for (at, why) in incompatible {
+            // It may be a member, and cannot say so.
+            self.note_mismatch(now, at, &why);
+            self.note_closed(now, at, None, (Sign::Member, why));
+        }
+        for (at, node, answer) in answers {
+            state = self.handle_answer(now, (at, node), answer);
+        }
+        if myself {
+            state = SeedState::Myself;
+        }
+        let Some(index) = index else { return };
+        if let Some(seed) = self.seeds.get_mut(index) {
+            seed.asking = false;
+        }
+        if let Some(forming) = &mut self.forming {
+            forming.note_seed(index, state);
+        }
+    }
+
+    /// Takes in what one node answered to the question whether this one may join.
+    fn handle_answer(
+        &mut self,
+        now: Instant,
+        (at, node): (SocketAddr, NodeId),
+        answer: MemberAnswer,
+    ) -> SeedState {
+        let (sign, why) = match answer {
+            MemberAnswer::Joined(cluster) => match self.handle_joined(now, node, *cluster) {
+                Ok(()) => return SeedState::Starter,
+                Err(why) => (Sign::Member, why.to_owned()),
+            },
+            MemberAnswer::Starter { node, first } => {
+                if let Some(forming) = &mut self.forming {
+                    forming.note_starter(now, at, node, first);
+                }
+                return SeedState::Starter;
+            }
+            MemberAnswer::Refused(refusal) => {
+                self.parts.metrics.joins_failed.increment(1);
+                if self.lines.refused.may(now).is_some() {
+                    tracing::warn!(seed = %node, %refusal, "seed refused this node");
+                }
+                if refusal.is_version_mismatch() {
+                    self.note_mismatch(now, at, &refusal.to_string());
+                }
+                let leaving = refusal == Refusal::Leaving;
+                (if leaving { Sign::Unclear } else { Sign::Member }, refusal.to_string())
+            }
+            MemberAnswer::Same
+            | MemberAnswer::State(_)
+            | MemberAnswer::Pong { .. }
+            | MemberAnswer::Done
+            | MemberAnswer::Keys(_)
+            | MemberAnswer::Busy => (Sign::Unclear, "busy".to_owned()),
+        };
+        self.note_closed(now, at, Some(node), (sign, why.clone()));
+        SeedState::Failed(why)
+    }
+
+    fn note_closed(
+        &mut self,
+        now: Instant,
+        at: SocketAddr,
+        node: Option<NodeId>,
+        sign: (Sign, String),
+    ) {
+        if let Some(forming) = &mut self.forming {
+            forming.note_closed(now, at, node, sign);
+        }
+    }
+
+    /// Takes in the cluster that a seed is a member of, or says why it cannot.
+    fn handle_joined(
+        &mut self,
+        now: Instant,
+        seed: NodeId,
+        cluster: ClusterState,
+    ) -> Result<(), &'static str> {
+        if cluster.facts.name != self.facts.name || cluster.records.len() > MEMBERS_MAX {
+            tracing::warn!(%seed, "answer of a seed is not usable");
+            return Err("its answer is not usable");
+        }
+        if self.is_formed() {
+            self.merge(now, cluster);
+            let state = self.state();
+            self.tell(seed, MemberRequest::Push(Box::new(state)));
+            return Ok(());
+        }
+        self.enter_cluster(now);
+        self.parts.metrics.joins.increment(1);
+        let me = self.own.node;
+        let before = cluster.records.iter().find(|record| record.identity.node == me);
+        let keeps_place = before.is_some_and(|record| {
+            record.identity.phase.on_ring() && record.state != MemberState::Left && !record.removed
+        });
+        let phase = if keeps_place { Phase::Returning } else { Phase::Joining };
+        let members = cluster.records.len();
+        self.facts = cluster.facts.clone();
+        self.core.set_ring_grace(now, self.facts.ring_grace);
+        let announced = cluster.records.first().map(|record| record.identity.clone());
+        self.merge(now, cluster);
+        if matches!(self.core.identity().phase, Phase::Joining | Phase::Returning) {
+            self.core.set_phase(now, phase);
+        }
+        tracing::info!(cluster = %self.facts.name, %seed, members, %phase, "joined the cluster");
+        if let Some(identity) = announced {
+            self.core.announce(now, identity);
+        }
+        // Gossip may be sealed with a key that this node does not have.
+        self.exchange_keys(seed);
+        self.push_pull_with_some();
+        Ok(())
+    }
+
+    /// Ends the search for a cluster.
+    fn enter_cluster(&mut self, now: Instant) {
+        self.forming = None;
+        self.changed = true;
+        self.mismatch = None;
+        // A cluster that was stopped as a whole starts node by node.
+        self.former.until = now + self.facts.ring_grace;
+    }
+
+    /// Forms a cluster by an operator's word, but never beside one whose members answer.
+    pub(super) fn form_as_told(&mut self, now: Instant) -> Result<(), FormError> {
+        let forming = self.forming.as_ref().ok_or(FormError::Formed)?;
+        if let Some(by) = forming.refused_by(now) {
+            return Err(FormError::Refused(by));
+        }
+        self.form(now);
+        Ok(())
+    }
+
+    pub(super) fn form(&mut self, now: Instant) {
+        self.facts = founding(&self.facts, self.own.node);
+        self.level.form(now);
+        self.enter_cluster(now);
+        self.core.set_ring_grace(now, self.facts.ring_grace);
+        // There is no node to sync from.
+        self.core.set_phase(now, Phase::Active);
+        tracing::info!(cluster = %self.facts.name, level = self.level.current(), "formed the cluster");
+    }
+
+    /// Asks every seed that is not being asked. A member resolves all names again, because a name
+    /// may have gained the address of another cluster, or of a node that was parted from this one.
+    pub(super) fn ask_seeds(&mut self) {
+        for index in 0..self.seeds.len() {
+            if let Some(seed) = self.seeds.get(index).filter(|seed| !seed.asking) {
+                let address = seed.address.clone();
+                self.ask(Some(index), address);
+            }
+        }
+    }
+
+    pub(super) fn serve_join(&mut self, now: Instant, from: Caller, join: Join) -> MemberAnswer {
+        let node = join.identity.node;
+        if from.node != node || join.meta.node != node {
+            if let Some(others) = self.lines.refusing.may(now) {
+                let (caller, text) = (from.node, "join under another node id refused");
+                tracing::warn!(target: audit::TARGET, %caller, %node, others, text);
+            }
+            return MemberAnswer::Busy;
+        }
+        self.yield_to_older_cluster(now, &join);
+        if let Err(refusal) = same_cluster(&join, &self.facts, &self.levels()) {
+            return self.refuse(now, &join, refusal);
+        }
+        if node == self.own.node {
+            return self.serve_namesake(now, from, &join);
+        }
+        if !self.leaving.is_empty() || self.has_left {
+            return MemberAnswer::Refused(Refusal::Leaving);
+        }
+        if let Some(forming) = &mut self.forming {
+            let (me, first) = (self.own.node, forming.is_first());
+            if join.formed {
+                // A member looks for its absent seed, which is this node: it is asked at once.
+                let sign = (Sign::Member, "a member that looks for this node".to_owned());
+                forming.note_closed(now, join.meta.peer, Some(node), sign);
+                self.ask(None, join.meta.peer.to_string());
+            } else {
+                forming.note_starter(now, join.meta.peer, node, join.first);
+                self.level.note_starter(&levels_of_join(&join));
+            }
+            return MemberAnswer::Starter { node: me, first };
+        }
+        self.look_for_predecessor(&join);
+        match admit(&join, &self.core, &self.own, &self.metas) {
+            Err(refusal) => self.refuse(now, &join, refusal),
+            Ok(replaced) => {
+                if let Some(dead) = replaced {
+                    self.core.forget(now, dead);
+                }
+                let before = self.state();
+                self.merge_levels(&levels_of_join(&join));
+                self.mismatch.take_if(|mismatch| mismatch.peer == join.meta.peer);
+                self.metas.merge(join.meta);
+                self.core.apply_records(
+                    now,
+                    &[MemberRecord {
+                        identity: join.identity,
+                        incarnation: join.incarnation,
+                        state: MemberState::Alive,
+                        removed: false,
+                        meta: None,
+                    }],
+                );
+                self.changed = true;
+                MemberAnswer::Joined(Box::new(before))
+            }
+        }
+    }
+
+    /// Answers a question under this node's own id: it is its own, or that of a copy of its data
+    /// folder.
+    fn serve_namesake(&mut self, now: Instant, from: Caller, join: &Join) -> MemberAnswer {
+        let (holder, yours) = (self.core.identity().gossip, join.identity.gossip);
+        if from.generation == self.first_generation && holder == yours {
+            return MemberAnswer::Done;
+        }
+        if self.core.identity().phase == Phase::Paused {
+            // It is this node after its restart, elsewhere.
+            return MemberAnswer::Busy;
+        }
+        self.refuse(now, join, Refusal::IdInUse { node: self.own.node, holder, yours })
+    }
+
+    /// A node may ask from the address of a living member. That member may be dead without the
+    /// others knowing: the node that answers at the address now is asked. It is settled when the
+    /// node asks again.
+    fn look_for_predecessor(&mut self, join: &Join) {
+        let (node, at) = (join.identity.node, join.meta.peer);
+        if self.in_flight < MEMBER_CALLS_MAX && self.others_at(at, node).next().is_some() {
+            let asking = self.line.clone().who_answers(at);
+            self.spawn(async move {
+                let is_there = asking.await == Some(node);
+                if is_there { Outcome::Successor { at, node } } else { Outcome::Told }
+            });
+        }
+    }
+
+    /// The living members but `node` whose peer address is `at`.
+    fn others_at(&self, at: SocketAddr, node: NodeId) -> impl Iterator<Item = NodeId> {
+        let alive = self.core.members().filter(|member| !member.is_gone());
+        let others = alive.map(|member| member.identity.node).filter(move |other| *other != node);
+        others.filter(move |other| self.metas.get(*other).is_some_and(|meta| meta.peer == at))
+    }
+
+    /// Another node answers at the address of a member: that member is dead, whatever gossip says
+    /// yet.
+    pub(super) fn handle_successor(&mut self, now: Instant, at: SocketAddr, node: NodeId) {
+        for dead in self.others_at(at, node).collect::<Vec<_>>() {
+            tracing::info!(node = %dead, successor = %node, %at, "another node answers at its address");
+            self.core.declare_dead(now, dead);
+        }
+    }
+
+    fn refuse(&mut self, now: Instant, join: &Join, refusal: Refusal) -> MemberAnswer {
+        if let Some(others) = self.lines.refusing.may(now) {
+            let (node, peer) = (join.identity.node, join.meta.peer);
+            tracing::warn!(target: audit::TARGET, %node, %peer, %refusal, others, "join refused");
+        }
+        if refusal.is_version_mismatch() {
+            let reason = format!(
+                "{} runs version {} and asked to join at level {}; this node runs version {} at level {}",
+                join.meta.name,
+                join.meta.version,
+                join.protocol,
+                self.own.version,
+                self.level.spoken()
+            );
+            self.note_mismatch(now, join.meta.peer, &reason);
+        }
+        MemberAnswer::Refused(refusal)
+    }
+}

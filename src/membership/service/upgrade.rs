@@ -1,0 +1,213 @@
+//! The cluster level in the membership task: learning what members support, raising the level, and
+//! reporting its progress. The rules are in [`level`](super::level).
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use thiserror::Error;
+
+use crate::limits::PUSH_PULL_FANOUT;
+use crate::membership::service::level::levels_of_first_release;
+use crate::membership::service::task::Task;
+use crate::membership::swim::Membership;
+use crate::peer::wire::member::{ClusterState, Join, Levels};
+use crate::types::level::FIRST_LEVEL;
+use crate::types::{Identity, Instant, LevelReport, MemberState, NodeId};
+
+/// How often a pending upgrade is checked.
+pub(super) const LEVEL_TICK: Duration = Duration::from_secs(1);
+
+/// How long a version mismatch is reported. A node that is refused asks again well within this.
+const MISMATCH_SHOWN: Duration = Duration::from_secs(45);
+
+/// Why the level was not raised. Nothing changed.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum UpgradeError {
+    /// Upgrade the named members, or forget those that are dead.
+    #[error(
+        "the cluster stays at level {level}: not known to support a higher one: {}. Upgrade and \
+         start these members, or remove dead ones with `chickadee forget`",
+        .members.join(", ")
+    )]
+    Unsupported {
+        /// The cluster's level.
+        level: u16,
+        /// The members, by name.
+        members: Vec<String>,
+    },
+    /// There is no cluster yet.
+    #[error("this node is in no cluster yet")]
+    NotFormed,
+    /// The member service is stopping.
+    #[error("the node is stopping")]
+    Stopping,
+}
+
+/// Members from before a restart that this node has not seen again.
+#[derive(Debug)]
+pub(super) struct FormerMembers {
+    pub(super) nodes: BTreeSet<NodeId>,
+    /// When they stop counting as members.
+    pub(super) until: Instant,
+}
+
+/// A refusal between this node and one of an incompatible release.
+#[derive(Debug)]
+pub(super) struct Mismatch {
+    /// The other node's peer address.
+    pub(super) peer: SocketAddr,
+    text: String,
+    /// When it stops being reported, unless it happens again.
+    until: Instant,
+}
+
+/// Returns the levels that a join names, or implies if it comes from the first release.
+pub(super) fn levels_of_join(join: &Join) -> Levels {
+    let implied = || levels_of_first_release(&join.identity, join.protocol);
+    join.levels.0.clone().unwrap_or_else(implied)
+}
+
+/// Returns the levels that a state names, or implies if it comes from the first release.
+pub(super) fn levels_of_state(state: &ClusterState) -> Option<Levels> {
+    let implied = || Some(levels_of_first_release(&state.records.first()?.identity, FIRST_LEVEL));
+    state.levels.0.clone().or_else(implied)
+}
+
+impl Task {
+    /// Returns the level, and the ranges of this node and of all members that have not left.
+    pub(super) fn levels(&self) -> Levels {
+        self.level.to_levels(|node| {
+            let stays = self.core.member(node).is_some_and(|it| it.state != MemberState::Left);
+            node == self.own.node || stays
+        })
+    }
+
+    /// Takes in what a peer knows of the level.
+    pub(super) fn merge_levels(&mut self, theirs: &Levels) {
+        for support in theirs.supports.iter().filter(|support| support.node != self.own.node) {
+            self.changed |= self.level.note(*support);
+        }
+        let had_level = self.level.current() != 0;
+        if self.level.adopt(theirs.level) {
+            self.changed = true;
+            if had_level {
+                tracing::info!(level = theirs.level, "cluster level raised by another member");
+                self.push_pull_with_some();
+            }
+        }
+    }
+
+    /// Steps down to the level of the cluster that a join comes from, where that is allowed.
+    pub(super) fn yield_to_older_cluster(&mut self, now: Instant, join: &Join) {
+        let is_alone = self.core.members().next().is_none();
+        let is_member = join.formed && join.cluster == self.facts.name;
+        if is_alone && is_member && self.level.step_down(now, levels_of_join(join).level) {
+            tracing::info!(level = self.level.current(), "adopted the level of an older cluster");
+            self.changed = true;
+            self.rounds.level = Some(now);
+        }
+    }
+
+    /// Records a refusal between this node and one of an incompatible release.
+    pub(super) fn note_mismatch(&mut self, now: Instant, peer: SocketAddr, reason: &str) {
+        if let Some(others) = self.lines.mismatch.may(now) {
+            tracing::warn!(%peer, reason, others, "version mismatch with another node");
+        }
+        // Several nodes that ask in turn must not change the published table each time.
+        if self.mismatch.as_ref().is_none_or(|known| known.peer == peer || known.until <= now) {
+            let text = format!("{peer}: {reason}");
+            self.changed |= self.mismatch.as_ref().is_none_or(|known| known.text != text);
+            self.mismatch = Some(Mismatch { peer, text, until: now + MISMATCH_SHOWN });
+        }
+        self.rounds.level = self.rounds.level.or(Some(now + LEVEL_TICK));
+    }
+
+    /// Asks members for their ranges, and raises the level after the grace period. Schedules itself
+    /// again only while there is something to wait for.
+    pub(super) fn level_round(&mut self, now: Instant) {
+        self.changed |= self.mismatch.take_if(|known| known.until <= now).is_some();
+        let is_pending = self.level.is_pending();
+        self.rounds.level = (is_pending || self.mismatch.is_some()).then(|| now + LEVEL_TICK);
+        if !is_pending {
+            return;
+        }
+        // Members of the first release do not pass on what others support.
+        let unknown =
+            self.shuffled(|it| !it.is_gone() && self.level.support_of(&it.identity).is_none());
+        for node in unknown.into_iter().take(PUSH_PULL_FANOUT) {
+            self.push_pull(node);
+        }
+        let awaited = self.former.nodes.len();
+        let is_over = self.former.until <= now;
+        self.former.nodes.retain(|node| !is_over && self.core.member(*node).is_none());
+        let before = self.level.raise_at();
+        let due = self.level.handle_tick(now, &identities(&self.core));
+        self.changed |= before != self.level.raise_at() || awaited != self.former.nodes.len();
+        if let Some(level) = due.filter(|_| self.former.nodes.is_empty()) {
+            self.raise(level);
+        }
+    }
+
+    /// Raises the level as far as all members support. Returns the level afterwards.
+    pub(super) fn upgrade(&mut self) -> Result<u16, UpgradeError> {
+        if !self.is_formed() {
+            return Err(UpgradeError::NotFormed);
+        }
+        let members = self.waiting_for_level();
+        if !members.is_empty() {
+            return Err(UpgradeError::Unsupported { level: self.level.current(), members });
+        }
+        if let Some(level) = self.level.reachable(&identities(&self.core)) {
+            self.raise(level);
+        }
+        Ok(self.level.current())
+    }
+
+    fn raise(&mut self, level: u16) {
+        if self.level.adopt(level) {
+            tracing::info!(level, "cluster level raised: older releases cannot join any more");
+            self.changed = true;
+            self.push_pull_with_some();
+        }
+    }
+
+    /// Returns the names of the members that hold up a pending upgrade.
+    fn waiting_for_level(&self) -> Vec<String> {
+        if !self.level.is_pending() {
+            return Vec::new();
+        }
+        let absent = self.former.nodes.iter().filter(|node| self.core.member(**node).is_none());
+        let blockers = self.level.blockers(&identities(&self.core));
+        let mut names: Vec<String> =
+            blockers.iter().chain(absent).map(|it| self.name(*it)).collect();
+        names.sort_unstable();
+        names
+    }
+
+    /// Returns the level as it is published.
+    pub(super) fn level_report(&self) -> LevelReport {
+        let current = self.level.current();
+        let waiting_for = self.waiting_for_level();
+        let raise_at = self.level.raise_at().filter(|_| waiting_for.is_empty());
+        let living = self.core.members().filter(|member| !member.is_gone());
+        let too_old = living.filter(|member| {
+            self.level.support_of(&member.identity).is_some_and(|levels| levels.newest < current)
+        });
+        LevelReport {
+            current,
+            supported: self.level.own().newest,
+            waiting_for,
+            raise_at: raise_at.map(|at| self.wall_at(at)),
+            unsupported_by: too_old.map(|member| self.name(member.identity.node)).collect(),
+            mismatch: self.mismatch.as_ref().map(|mismatch| mismatch.text.clone()),
+        }
+    }
+}
+
+/// Returns the other members that have not left: the paused and the dead may return.
+fn identities(core: &Membership) -> Vec<&Identity> {
+    let staying = core.members().filter(|member| member.state != MemberState::Left);
+    staying.map(|member| &member.identity).collect()
+}

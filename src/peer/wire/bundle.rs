@@ -1,0 +1,116 @@
+//! Several operations in one request, and their answers in one response: parts, each behind its
+//! length.
+
+use bytes::{Buf, BufMut};
+use smallvec::SmallVec;
+
+use crate::types::{Db, Slot};
+
+use super::message::{RUN_ALL, Run};
+use super::raw::{Args, Raw};
+
+/// Bytes of a part's length.
+const HEAD: usize = 4;
+/// Bytes of an operation before its arguments.
+const RUN_HEAD: usize = 16;
+
+/// Appends a part that `write` makes.
+pub fn put<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    let head = out.len();
+    out.extend_from_slice(&[0; HEAD]);
+    let start = out.len();
+    let made = write(out);
+    let length = u32::try_from(out.len().saturating_sub(start)).unwrap_or(u32::MAX);
+    if let Some(head) = out.get_mut(head..start) {
+        head.copy_from_slice(&length.to_le_bytes());
+    }
+    made
+}
+
+impl<'a> Run<'a> {
+    /// Appends the operation, as the content of a part: `command u16 | db u8 | flags u8 | term u16
+    /// | slot u16 | room u64`, then each argument as a part.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        out.put_u16_le(self.command);
+        out.put_slice(&[self.db.get(), u8::from(self.resp3) | u8::from(self.failover) << 1]);
+        out.put_u16_le(self.term);
+        out.put_u16_le(self.slot.get());
+        out.put_u64_le(self.room);
+        for arg in self.args.iter() {
+            put(out, |out| out.extend_from_slice(arg));
+        }
+    }
+
+    /// Bytes that the operation takes in a bundle.
+    pub fn part_len(&self) -> usize {
+        let add = |sum: usize, arg: &&[u8]| sum.saturating_add(HEAD).saturating_add(arg.len());
+        self.args.iter().fold(HEAD + RUN_HEAD, add)
+    }
+
+    /// Reads the operation that a part has; `None` if it is damaged.
+    #[inline]
+    pub fn read(part: &'a [u8]) -> Option<Self> {
+        let (mut head, rest) = part.split_at_checked(RUN_HEAD)?;
+        let (command, db, flags) = (head.get_u16_le(), Db::new(head.get_u8())?, head.get_u8());
+        let (term, slot) = (head.get_u16_le(), Slot::new(head.get_u16_le())?);
+        let (resp3, failover, room) = (flags & 1 != 0, flags & 2 != 0, head.get_u64_le());
+        let (mut args, mut left) = (SmallVec::new(), rest.len());
+        for arg in parts(rest) {
+            left = left.saturating_sub(arg.len()).saturating_sub(HEAD);
+            args.push(arg);
+        }
+        let args = Args::Own(args);
+        (left == 0).then_some(Self { command, db, resp3, failover, term, slot, room, args })
+    }
+}
+
+/// The same as [`Run::first_key`], of a request that is a bundle of one operation.
+pub fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
+    let ((RUN_ALL, Raw(bundle)), _) = postcard::take_from_bytes(request).ok()? else { return None };
+    let mut parts = parts(bundle);
+    let run = Run::read(parts.next().filter(|_| parts.next().is_none())?)?;
+    Some((run.slot, run.db, run.args.get(1)?))
+}
+
+/// The parts, up to the end or to where the bundle is damaged.
+pub fn parts(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = bytes;
+    std::iter::from_fn(move || {
+        let (length, behind) = rest.split_first_chunk::<HEAD>()?;
+        let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
+        let (part, behind) = behind.split_at_checked(length)?;
+        rest = behind;
+        Some(part)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operation_comes_back_and_a_cut_argument_is_seen() {
+        let (db, slot) = (Db::new(3).unwrap(), Slot::new(16_000).unwrap());
+        let mut part = Vec::new();
+        let args = Args::Borrowed(&[b"set", b"", b"value"]);
+        let run =
+            Run { command: 300, db, resp3: true, failover: false, term: 7, slot, room: 9, args };
+        run.put(&mut part);
+        assert_eq!(run.part_len(), HEAD + part.len());
+        assert_eq!(Run::read(&part), Some(run));
+        assert_eq!(Run::read(part.split_last().unwrap().1), None);
+        assert_eq!(Run::read(&[0; RUN_HEAD - 1]), None);
+    }
+
+    #[test]
+    fn parts_come_back_as_they_were_put() {
+        let mut bytes = Vec::new();
+        for part in [&b"one"[..], b"", b"three"] {
+            put(&mut bytes, |out| out.extend_from_slice(part));
+        }
+        assert_eq!(parts(&bytes).collect::<Vec<_>>(), [&b"one"[..], b"", b"three"]);
+        // A damaged bundle ends early.
+        assert_eq!(parts(bytes.split_last().unwrap().1).count(), 2);
+        assert_eq!(parts(&[0xff; 4]).count(), 0);
+    }
+}

@@ -1,0 +1,155 @@
+//! The encodings that are not postcard: frames, bundles, records and replication items.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+use crate::golden::{Golden, SampleNames};
+use crate::peer::wire::bundle;
+use crate::peer::wire::frame::{FrameError, FrameHeader, HEADER_LEN, encode_frame};
+use crate::peer::wire::message::Run;
+use crate::peer::wire::replication::{self, Happened, Item, put_item};
+use crate::peer::wire::snapshot::{DecodeError, Reader, put_record};
+use crate::types::{
+    BlocksRef, BodyRef, ChangeRef, Kind, PartRef, RecordRef, Splice, Splices, Version, WallMillis,
+};
+
+use super::messages::run;
+use super::{TERM, VERSION, db, slot};
+
+const EXPIRY: Option<WallMillis> = Some(WallMillis(0x4142_4344_4546));
+const BLOCKS: BlocksRef<'static> = BlocksRef::Encoded(b"\x03\0\0\0one\0\0\0\0\x05\0\0\0three");
+
+fn record(body: BodyRef<'static>, expires_at: Option<WallMillis>) -> RecordRef<'static> {
+    RecordRef { key: b"\x03key", version: VERSION, expires_at, body }
+}
+
+fn item(happened: Happened<'static>) -> Item<'static> {
+    Item { slot: slot(0x1112), term: TERM, happened }
+}
+
+/// Returns a buffer of `length` zeros with `kind` at the offset `at`.
+fn probe(length: usize, at: usize, kind: u8) -> Vec<u8> {
+    (0..length).map(|offset| if offset == at { kind } else { 0 }).collect()
+}
+
+#[test]
+fn frames_and_bundles_keep_their_bytes() {
+    let (mut golden, mut names) = (Golden::open("frames"), SampleNames::new("Frame"));
+    let budget = Duration::from_millis(0x1112_1314);
+    let headers = [
+        FrameHeader::request(0x0102_0304_0506_0708, budget, 0x2122_2324, 3),
+        FrameHeader::answer(0x3132_3334_3536_3738, 3),
+    ];
+    for header in headers {
+        let mut bytes = BytesMut::new();
+        encode_frame(header, b"dee", &mut bytes);
+        let pinned = golden.check(&names.next(&header.kind), &bytes);
+        assert_eq!(FrameHeader::decode(&pinned, 3), Ok(Some(header)));
+    }
+    let is_known = |kind: &u8| {
+        let frame = [&[17], &*probe(HEADER_LEN - 1, 11, *kind)].concat();
+        FrameHeader::decode(&frame, 0) != Err(FrameError::Kind(*kind))
+    };
+    assert_eq!((0..=u8::MAX).filter(is_known).count(), headers.len(), "a kind has no sample");
+
+    let (runs, mut bytes) = ([run(true), run(false)], Vec::new());
+    for run in &runs {
+        bundle::put(&mut bytes, |out| run.put(out));
+    }
+    let pinned = golden.check("Bundle", &bytes).leak();
+    assert_eq!(bundle::parts(pinned).map(Run::read).collect::<Vec<_>>(), runs.map(Some));
+    golden.finish();
+}
+
+#[test]
+fn records_keep_their_bytes() {
+    let mut golden = Golden::open("records");
+    let collections = Kind::ALL.map(|kind| (kind.name(), BodyRef::Collection(kind, BLOCKS)));
+    let mut samples = vec![("tombstone".to_owned(), record(BodyRef::Tombstone, None))];
+    for (name, body) in [("string", BodyRef::String(b"value"))].into_iter().chain(collections) {
+        samples.push((name.to_owned(), record(body, None)));
+        samples.push((format!("{name}.expiring"), record(body, EXPIRY)));
+    }
+    let mut sampled = BTreeSet::new();
+    for (name, record) in samples {
+        let mut bytes = Vec::new();
+        put_record(&mut bytes, record);
+        let pinned = golden.check(&name, &bytes);
+        let mut reader = Reader::new(&pinned);
+        assert_eq!(reader.record(), Ok(record));
+        assert!(reader.is_empty());
+        sampled.extend(pinned.first().copied());
+    }
+    let is_known =
+        |kind: &u8| Reader::new(&probe(64, 0, *kind)).record() != Err(DecodeError::Kind(*kind));
+    assert_eq!(sampled, (0..=u8::MAX).filter(is_known).collect(), "a kind has no sample");
+    golden.finish();
+}
+
+fn happenings() -> Vec<Happened<'static>> {
+    let change = ChangeRef {
+        key: b"\x03key",
+        base: Version { term: 0x0151, clock: 0x5253_5455_5657, origin: 0x5859_5a5b },
+        version: VERSION,
+        expires_at: EXPIRY,
+        at: 0x0161,
+        part: b"part",
+    };
+    let large = record(BodyRef::Collection(Kind::List, BLOCKS), EXPIRY);
+    vec![
+        Happened::Record(record(BodyRef::String(b"value"), EXPIRY)),
+        Happened::Changed(change),
+        Happened::Changed(ChangeRef { expires_at: None, ..change }),
+        Happened::Part(PartRef { record: large, first: 0x6263_6465, is_last: false }),
+        Happened::Part(PartRef::naming(RecordRef { expires_at: None, ..large })),
+        Happened::Evicted { key: b"\x04gone", version: VERSION },
+        Happened::Absent { hash: 0x7172_7374_7576_7778, version: VERSION },
+        Happened::Floor { db: Some(db(9)), version: VERSION },
+        Happened::Floor { db: None, version: VERSION },
+        Happened::Synced { as_of: 0x0181_8283_8485, forgotten: 300, writes: 70_000 },
+        Happened::Declined,
+        Happened::Primary,
+        Happened::Equal,
+        Happened::Dismissed,
+    ]
+}
+
+#[test]
+fn replication_items_keep_their_bytes() {
+    let (mut golden, mut names) = (Golden::open("replication"), SampleNames::new("Item"));
+    let mut sampled = BTreeSet::new();
+    for happened in happenings() {
+        let mut bytes = Vec::new();
+        put_item(&mut bytes, &item(happened));
+        let pinned = golden.check(&names.next(&happened), &bytes);
+        assert_eq!(replication::items(&pinned).collect::<Vec<_>>(), [Ok(item(happened))]);
+        sampled.extend(pinned.first().copied());
+    }
+    let is_known = |kind: &u8| {
+        let first = replication::items(&probe(9, 0, *kind)).next().map(Result::err);
+        first != Some(Some(DecodeError::Kind(*kind)))
+    };
+    assert_eq!(sampled, (0..0x40).filter(is_known).collect(), "a kind has no sample");
+
+    let items = [BodyRef::String(b"value"), BodyRef::Tombstone]
+        .map(|body| item(Happened::Record(record(body, None))));
+    let ([first, last], mut bytes) = (items, Vec::new());
+    put_item(&mut bytes, &first);
+    replication::join(&mut bytes, 0);
+    let at = bytes.len();
+    put_item(&mut bytes, &last);
+    replication::put_number(&mut bytes, at, 0x9192_9394);
+    let pinned = golden.check("Group", &bytes);
+    let group =
+        replication::Group { items: items.into_iter().collect(), number: Some(0x9192_9394) };
+    assert_eq!(replication::groups(&pinned).collect::<Vec<_>>(), [Ok(group)]);
+
+    let splice = Splice { block: 0x0102, at: 0x0304, removed: 0x0506, part: b"part" };
+    let mut bytes = Vec::new();
+    Splices::put(&mut bytes, &splice);
+    let pinned = golden.check("Splice", &bytes);
+    assert_eq!(Splices(&pinned).iter().collect::<Vec<_>>(), [Ok(splice)]);
+    golden.finish();
+}

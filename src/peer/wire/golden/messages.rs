@@ -1,0 +1,238 @@
+//! Requests and responses, with the enums within them.
+
+use std::collections::BTreeMap;
+
+use crate::golden::{Golden, SampleNames, assert_all_variants};
+use crate::peer::wire::member::{MemberAnswer, MemberRequest};
+use crate::peer::wire::message::*;
+use crate::peer::wire::raw::{Args, Raw};
+use crate::peer::wire::transaction::{Round, SlotRequest, SlotResponse};
+use crate::types::channel::ChannelKind;
+use crate::types::{Figures, Generation, SlotSet, Span, Trailer, WallMillis};
+
+use super::transactions::{ID, lock_request};
+use super::{NODE, OTHER_NODE, TERM, VERSION, db, slot, slots};
+
+pub(super) fn run(resp3: bool) -> Run<'static> {
+    Run {
+        command: 400,
+        db: db(5),
+        resp3,
+        failover: !resp3,
+        term: 259,
+        slot: slot(12_182),
+        room: 70_000,
+        args: Args::Borrowed(&[b"HSET", b"key", b"", b"value"]),
+    }
+}
+
+const TICKET: Ticket = Ticket { since: WallMillis(1_795_000_000_001), node: NODE, number: 301 };
+
+fn requests_of_clients() -> Vec<Request<'static>> {
+    let keys = |names| KeysAsked {
+        db: db(6),
+        slots: slots(10),
+        begun: BTreeMap::from([(slot(11), 302), (slot(310), u64::MAX)]),
+        failover: true,
+        names,
+    };
+    vec![
+        Request::Run(run(true)),
+        Request::Run(run(false)),
+        Request::RunAll(Raw(b"bundle")),
+        Request::Keys(keys(Some(NamesAsked { look_at: 303, pattern: Raw(b"a*"), kind: Some(4) }))),
+        Request::Keys(keys(None)),
+        Request::Flush { db: Some(db(7)), slots: slots(20) },
+        Request::Flush { db: None, slots: SlotSet::full() },
+        Request::Explain { slot: slot(304), key: Raw(b"\x02key") },
+        Request::Publish { kind: ChannelKind::Shard, channel: Raw(b"news"), message: Raw(b"dee") },
+        Request::ChannelNames { kind: ChannelKind::Plain, pattern: Some(Raw(b"n*")) },
+        Request::ChannelNames { kind: ChannelKind::Shard, pattern: None },
+        Request::Listeners { kind: ChannelKind::Pattern, names: Args::Borrowed(&[b"a", b"bc"]) },
+        Request::RunLong(run(true)),
+        Request::KeepScript { text: Raw(b"return 1") },
+        Request::FindScript { sha: *b"twenty bytes of hash" },
+        Request::FlushScripts,
+        Request::KillScripts,
+        Request::Events(EventsFrom { log: 305, place: 306 }),
+        Request::Await(AwaitedKeys {
+            ticket: TICKET,
+            slot: slot(307),
+            kind: 5,
+            keys: Args::Borrowed(&[b"\0one", b"\0two"]),
+            marks: Args::Borrowed(&[b"1-2", b"ggroup"]),
+        }),
+        Request::Leave(slot(308), TICKET),
+        Request::Round(Round { id: ID, requests: vec![(slot(390), SlotRequest::Renew)] }),
+        Request::WaitForLock { id: ID, slot: slot(391), request: lock_request() },
+        Request::Collect(392),
+        Request::Failover(slot(393)),
+    ]
+}
+
+fn requests_of_the_cluster() -> Vec<Request<'static>> {
+    vec![
+        Request::Replicate(Raw(b"items")),
+        Request::SlotReport { known: Some((Generation(310), 311)), heard: u64::MAX - 1 },
+        Request::SlotReport { known: None, heard: 312 },
+        Request::Handover { slots: slots(30) },
+        Request::Digests { slots: slots(40) },
+        Request::List { slot: slot(313), from: 314 },
+        Request::Fetch { slot: slot(315), hashes: vec![316, u64::MAX] },
+        Request::Member(MemberRequest::PushPull { fingerprint: 317 }),
+        Request::Present,
+        Request::Probe { node: NODE },
+        Request::Terms { slots: slots(50), claims: Some(vec![318, u32::MAX]) },
+        Request::Terms { slots: SlotSet::new(), claims: None },
+    ]
+}
+
+#[test]
+fn requests_keep_their_bytes() {
+    let (mut golden, mut names) = (Golden::open("requests"), SampleNames::new("Request"));
+    let mut all = Vec::new();
+    for request in [requests_of_clients(), requests_of_the_cluster()].concat() {
+        let pinned = golden.check(&names.next(&request), &request.encode());
+        assert_eq!(Request::decode(pinned.clone().leak()).as_ref(), Some(&request));
+        all.push(pinned);
+    }
+    assert_all_variants::<Request<'_>>(&all);
+    golden
+        .check_enum("ChannelKind", &[ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard]);
+    golden.finish();
+}
+
+fn hint(peer: Option<&str>) -> PrimaryHint {
+    PrimaryHint { node: NODE, term: 320, peer: peer.map(|peer| peer.parse().unwrap()) }
+}
+
+fn outcomes() -> Vec<Applied> {
+    vec![
+        Applied::InSync,
+        Applied::OutOfSync,
+        Applied::Superseded { same_origin: true },
+        Applied::Deposed { term: TERM, primary: Some(hint(Some("10.1.2.3:7401"))) },
+        Applied::Deposed { term: TERM, primary: None },
+        Applied::Unwanted,
+        Applied::Lacks,
+        Applied::Gap,
+        Applied::Partial,
+    ]
+}
+
+fn aside() -> Aside {
+    let last = Span {
+        number: 330,
+        commands: 331,
+        hits: 332,
+        misses: 333,
+        failures: 334,
+        evicted: 335,
+        p99_micros: 336,
+    };
+    let figures = Figures {
+        used_bytes: 340,
+        limit_bytes: 341,
+        refuses: true,
+        keys: 342,
+        clients: 343,
+        taken_over: 344,
+        lost: 345,
+        databases: vec![(db(1), 346, 347), (db(15), 348, 349)],
+        last,
+        more: Trailer(None),
+    };
+    Aside {
+        wall: WallMillis(1_795_000_000_002),
+        lead: -350,
+        heard: vec![NODE, OTHER_NODE],
+        lagging: slots(60),
+        figures,
+    }
+}
+
+fn responses_to_clients() -> Vec<Response<'static>> {
+    let names = || Args::Borrowed(&[b"one", b"three"]);
+    let next = EventsFrom { log: 360, place: 361 };
+    let page = |next| KeysPage { names: names(), count: 362, next, refused: slots(70) };
+    let expires_at = Some(WallMillis(1_795_000_000_003));
+    vec![
+        Response::Reply(Raw(b"+OK\r\n")),
+        Response::ReplyUnder(363, Raw(b":1\r\n")),
+        Response::All(Raw(b"bundle")),
+        Response::NotPrimary(Some(hint(Some("[2001:db8::7]:7401")))),
+        Response::NotPrimary(Some(hint(None))),
+        Response::NotPrimary(None),
+        Response::Crowded,
+        Response::Keys(page(Some((slot(364), 365)))),
+        Response::Keys(page(None)),
+        Response::Flushed(slots(80)),
+        Response::Explained(CopyOfKey {
+            present: true,
+            version: Some(VERSION),
+            expires_at,
+            bytes: 366,
+        }),
+        Response::Explained(CopyOfKey { present: false, version: None, expires_at, bytes: 1 }),
+        Response::Listeners(vec![367, 0]),
+        Response::Names(names()),
+        Response::Script(Some(Raw(b"return 1"))),
+        Response::Script(None),
+        Response::Long,
+        Response::Events { next, is_whole: true, events: Raw(b"events") },
+        Response::Round(vec![SlotResponse::Done, SlotResponse::Busy]),
+        Response::Parked(394),
+    ]
+}
+
+fn responses_to_the_cluster() -> Vec<Response<'static>> {
+    let report = SlotReport {
+        generation: Generation(370),
+        revision: 371,
+        primary: slots(100),
+        in_sync: slots(110),
+        fenced: true,
+        doubtful: slots(120),
+        kept: 372,
+        kept_slots: slots(130),
+        placement: 373,
+    };
+    let handed_over = HandedOver {
+        slot: slot(374),
+        term: TERM,
+        clock: 375,
+        watermarks: vec![(NODE, 376)],
+        followers: vec![(OTHER_NODE, true), (NODE, false)],
+    };
+    let held = HeldCopy { term: TERM, digest: 377, writes: 378, is_stale: true };
+    let floors = vec![(None, VERSION), (Some(db(8)), VERSION)];
+    vec![
+        Response::Replicated(outcomes()),
+        Response::Replicated(Vec::new()),
+        Response::SlotReport(report, aside()),
+        Response::Unchanged(aside()),
+        Response::HandedOver(vec![handed_over]),
+        Response::Digests(vec![(slot(379), u64::MAX - 2, TERM)]),
+        Response::Listed(vec![(380, VERSION, true), (381, VERSION, false)], Some(382), floors, 383),
+        Response::Listed(Vec::new(), None, Vec::new(), 384),
+        Response::Fetched(Raw(b"records")),
+        Response::Member(MemberAnswer::Starter { node: NODE, first: true }),
+        Response::Unsupported,
+        Response::Present(true),
+        Response::Terms(Terms { held: vec![Some(held), None], taken: slots(140) }),
+    ]
+}
+
+#[test]
+fn responses_keep_their_bytes() {
+    let (mut golden, mut names) = (Golden::open("responses"), SampleNames::new("Response"));
+    let mut all = Vec::new();
+    for response in [responses_to_clients(), responses_to_the_cluster()].concat() {
+        let pinned = golden.check(&names.next(&response), &response.encode());
+        assert_eq!(Response::decode(pinned.clone().leak()).as_ref(), Some(&response));
+        all.push(pinned);
+    }
+    assert_all_variants::<Response<'_>>(&all);
+    golden.check_enum("Applied", &outcomes());
+    golden.finish();
+}

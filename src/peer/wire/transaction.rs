@@ -1,0 +1,305 @@
+//! The messages of transactions over several slots, and the records of a slot's ledger.
+//!
+//! All of them need cluster level 2. The ledger is part of the snapshot, so its encoding is a
+//! stored format.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::types::{Key, Slot, Version, WallMillis};
+
+use super::message::PrimaryHint;
+use super::raw::Raw;
+
+/// The first byte of a ledger.
+const LEDGER_FORMAT: u8 = 1;
+
+/// The identity of one attempt of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TransactionId {
+    /// A random number that the coordinator draws when it starts.
+    pub origin: u64,
+    /// The number of the attempt at that coordinator.
+    pub number: u64,
+}
+
+/// The requests of one transaction to one node. They are executed in order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Round {
+    /// The transaction.
+    pub id: TransactionId,
+    /// One request for each slot.
+    pub requests: Vec<(Slot, SlotRequest)>,
+}
+
+/// A request to the primary of a slot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SlotRequest {
+    /// Locks keys without waiting. Answered by `Values` or `Busy`.
+    Lock(LockRequest),
+    /// Reads more of a locked value. Answered by `Blocks`.
+    Fetch(Box<FetchRequest>),
+    /// Extends the lease, and confirms that the locks are still held.
+    Renew,
+    /// Releases the locks, and confirms that they were still held.
+    Release,
+    /// Stores an intent in the ledger.
+    Prepare {
+        /// The slot that decides the outcome.
+        home: Slot,
+        /// Encoded [`Writes`].
+        writes: Bytes,
+    },
+    /// Commits the transaction at its home slot. Without other participants the writes are applied
+    /// at once; otherwise they become an intent, next to the commit record.
+    Commit {
+        /// The other slots that have an intent.
+        participants: Vec<Slot>,
+        /// Encoded [`Writes`].
+        writes: Bytes,
+    },
+    /// Applies the intent and releases the locks.
+    Finish,
+    /// Discards the intent and releases the locks.
+    Abort,
+    /// Asks the home slot for the outcome; a transaction that has not committed never will.
+    /// Answered by `Outcome`.
+    Resolve,
+    /// Removes the commit record.
+    Forget,
+}
+
+/// Whether a lock excludes other readers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LockMode {
+    /// The transaction cannot write.
+    Shared,
+    /// The transaction may write.
+    Exclusive,
+}
+
+/// A request for the locks of some keys of one slot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockRequest {
+    /// The mode of all locks of the transaction.
+    pub mode: LockMode,
+    /// Whether the transaction already holds locks in the slot.
+    pub extends: bool,
+    /// Whether the coordinator has a copy of the slot, from which it can read large values.
+    pub has_copy: bool,
+    /// The keys.
+    pub keys: Vec<KeyRequest>,
+}
+
+/// One key of a [`LockRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyRequest {
+    /// The key.
+    pub key: Key,
+    /// `false` if the transaction only replaces or removes the value.
+    pub wants_value: bool,
+}
+
+/// A request for blocks of a locked value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FetchRequest {
+    /// The key.
+    pub key: Key,
+    /// The version that was locked.
+    pub version: Version,
+    /// The time of the transaction.
+    pub now: WallMillis,
+    /// The numbers of the wanted blocks.
+    pub wanted: Vec<u32>,
+    /// The numbers of the blocks that the coordinator has.
+    pub known: Vec<u32>,
+    /// Commands in the encoding of `command::transaction`. The blocks that they read are wanted too.
+    pub commands: Vec<Bytes>,
+}
+
+/// The answer to a [`SlotRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SlotResponse {
+    /// The request was executed, and acknowledged by the replicas if it wrote.
+    Done,
+    /// The locks were granted. One value for each key of the request.
+    Values(Vec<StoredValue>),
+    /// Blocks with their numbers.
+    Blocks(Vec<(u32, Bytes)>),
+    /// The outcome of the transaction.
+    Outcome {
+        /// Whether the home slot has a commit record.
+        is_committed: bool,
+    },
+    /// Not executed: the request has to wait for another transaction, or for a repair.
+    Busy,
+    /// Not executed: the locks are gone, or a locked value is.
+    Lost,
+    /// Not executed: another node is the primary, or none is known.
+    NotPrimary(Option<PrimaryHint>),
+    /// Not executed, with the error for the client.
+    Refused(String),
+    /// The request may have been executed, and may or may not survive a failover.
+    Unconfirmed,
+}
+
+/// What is stored under a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredValue {
+    /// The version, of a tombstone too; [`Version::ZERO`] if nothing is stored.
+    pub version: Version,
+    /// The live value.
+    pub value: Option<ValueHead>,
+}
+
+/// The description of a live value, with its first blocks. A string is one block.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValueHead {
+    /// The number of its type; 0 for a string.
+    pub kind: u8,
+    /// When it expires.
+    pub expires_at: Option<WallMillis>,
+    /// The number of its blocks.
+    pub count: u32,
+    /// Bytes of all its blocks.
+    pub bytes: u64,
+    /// Its first blocks: all of them if the value is small.
+    pub first: Vec<Bytes>,
+}
+
+/// The writes of a transaction to one slot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Writes<'a> {
+    /// The time of the transaction.
+    pub now: WallMillis,
+    /// Whether they are refused when the memory is full.
+    pub needs_memory: bool,
+    /// The written keys.
+    #[serde(borrow)]
+    pub keys: Vec<WrittenKey<'a>>,
+    /// Encoded [`Effect`]s, one after the other.
+    pub effects: Raw<'a>,
+}
+
+/// One key of [`Writes`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrittenKey<'a> {
+    /// The stored key.
+    #[serde(borrow)]
+    pub key: Raw<'a>,
+    /// The version that the transaction found; [`Version::MAX`] if it has not looked.
+    pub base: Version,
+    /// Whether the effects change that version, rather than replace it.
+    pub needs_base: bool,
+}
+
+/// One change that a command made to a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Effect<'a> {
+    /// The position of the key in [`Writes::keys`].
+    pub key: u32,
+    /// The number of the command, which names the keyspace event.
+    pub command: u16,
+    /// The change.
+    #[serde(borrow)]
+    pub change: Change<'a>,
+}
+
+/// A call of one of the writing methods of `command::Keyspace`.
+#[expect(missing_docs, reason = "the fields are the arguments of those methods")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change<'a> {
+    /// Stores a string.
+    Set {
+        #[serde(borrow)]
+        value: Raw<'a>,
+        expires_at: Option<WallMillis>,
+    },
+    /// Stores a collection, given as encoded blocks.
+    Put { kind: u8, blocks: Raw<'a>, expires_at: Option<WallMillis> },
+    /// Applies encoded splices to the stored collection.
+    Splice { kind: u8, splices: Raw<'a> },
+    /// Overwrites a part of the stored string.
+    Overwrite { at: u32, part: Raw<'a>, expires_at: Option<WallMillis> },
+    /// Changes the expiry.
+    Expire(Option<WallMillis>),
+    /// Notes that a field of the hash expires.
+    FieldExpiry(WallMillis),
+    /// Removes the value.
+    Remove,
+}
+
+/// The entry of one transaction in the ledger of a slot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LedgerRecord<'a> {
+    /// The transaction.
+    pub id: TransactionId,
+    /// The slot that decides its outcome.
+    pub home: Slot,
+    /// The hybrid clock of the slot when the record was written.
+    pub clock: u64,
+    /// The other slots with an intent. Only a commit record has any.
+    pub participants: Vec<Slot>,
+    /// The intent: encoded [`Writes`] that are not applied yet.
+    #[serde(borrow)]
+    pub intent: Option<Raw<'a>>,
+}
+
+impl LedgerRecord<'_> {
+    /// Returns whether this is the commit record of its transaction.
+    pub const fn is_commit(&self) -> bool {
+        !self.participants.is_empty()
+    }
+}
+
+impl<'a> Writes<'a> {
+    /// Returns the encoded writes.
+    pub fn encode(&self) -> Bytes {
+        let keys: usize = self.keys.iter().map(|key| key.key.0.len().saturating_add(24)).sum();
+        append(
+            self,
+            Vec::with_capacity(self.effects.0.len().saturating_add(keys).saturating_add(24)),
+        )
+        .into()
+    }
+
+    /// Reads what [`Self::encode`] wrote; `None` if it is damaged.
+    pub fn decode(bytes: &'a [u8]) -> Option<Self> {
+        postcard::from_bytes(bytes).ok()
+    }
+
+    /// Returns the effects in their order. The iterator ends at a damaged one.
+    pub fn effects(&self) -> impl Iterator<Item = Effect<'a>> + use<'a> {
+        let mut rest = self.effects.0;
+        std::iter::from_fn(move || {
+            let (effect, behind) = postcard::take_from_bytes(rest).ok()?;
+            rest = behind;
+            Some(effect)
+        })
+    }
+}
+
+impl Effect<'_> {
+    /// Appends the encoded effect.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        *out = append(self, std::mem::take(out));
+    }
+}
+
+/// Returns the value of a ledger with these records.
+pub fn encode_ledger(records: &[LedgerRecord<'_>]) -> Vec<u8> {
+    let intents =
+        records.iter().map(|record| record.intent.map_or(0, |it| it.0.len()).saturating_add(64));
+    let mut out = Vec::with_capacity(intents.sum());
+    out.push(LEDGER_FORMAT);
+    append(&records, out)
+}
+
+/// Reads what [`encode_ledger`] wrote; `None` if it is damaged.
+pub fn decode_ledger(bytes: &[u8]) -> Option<Vec<LedgerRecord<'_>>> {
+    postcard::from_bytes(bytes.strip_prefix(&[LEDGER_FORMAT])?).ok()
+}
+
+fn append(value: &impl Serialize, out: Vec<u8>) -> Vec<u8> {
+    postcard::to_extend(value, out).expect("plain values can be written to a vector")
+}

@@ -1,0 +1,69 @@
+//! What nodes answer to commands about channels.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::command::ChannelCommand;
+use crate::resp::Encoder;
+use crate::types::channel::ChannelKind;
+
+use super::Channels;
+
+/// Counts of listeners, or names: those of one node, or of several together.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Answers {
+    /// For each name asked about how many clients listen; of a message how many heard it.
+    pub counts: Vec<u64>,
+    /// The names asked for.
+    pub names: BTreeSet<Bytes>,
+}
+
+impl Channels {
+    /// Does what a command asks of this node.
+    pub fn answer(&self, command: &ChannelCommand<'_, '_>) -> Answers {
+        let count = |count: usize| count as u64;
+        match *command {
+            ChannelCommand::Publish { kind, channel, message } => {
+                let heard = count(self.deliver(kind, channel, message));
+                Answers { counts: vec![heard], ..Answers::default() }
+            }
+            ChannelCommand::Listeners { kind, names } => {
+                let counts = names.iter().map(|name| count(self.listeners(kind, name)));
+                Answers { counts: counts.collect(), ..Answers::default() }
+            }
+            ChannelCommand::Names { kind, pattern } => {
+                let names = self.names(kind, pattern).into_iter().collect();
+                Answers { names, ..Answers::default() }
+            }
+            ChannelCommand::PatternCount => {
+                let names = self.names(ChannelKind::Pattern, None).into_iter().collect();
+                Answers { names, ..Answers::default() }
+            }
+        }
+    }
+}
+
+impl Answers {
+    /// Writes the reply to a command.
+    pub fn write(&self, command: &ChannelCommand<'_, '_>, reply: &mut Encoder<'_>) {
+        let integer = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+        match command {
+            ChannelCommand::Publish { .. } => {
+                reply.integer(self.counts.first().copied().map_or(0, integer));
+            }
+            ChannelCommand::Names { .. } => {
+                reply.array(self.names.len());
+                self.names.iter().for_each(|name| reply.bulk(name));
+            }
+            ChannelCommand::Listeners { names, .. } => {
+                reply.array(names.len().saturating_mul(2));
+                for (name, count) in names.iter().zip(&self.counts) {
+                    reply.bulk(name);
+                    reply.integer(integer(*count));
+                }
+            }
+            ChannelCommand::PatternCount => reply.count(self.names.len()),
+        }
+    }
+}

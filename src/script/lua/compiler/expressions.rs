@@ -1,0 +1,458 @@
+//! Expressions: their values in registers, and conditions as jumps.
+
+use std::rc::Rc;
+
+use crate::script::lua::code::{Code, OPEN, Op, Operand, Register};
+use crate::script::lua::syntax::{Binary, Expression, Field, FunctionTree, Suffix, Unary};
+use crate::script::lua::text::Text;
+use crate::script::lua::value::Value;
+
+use super::{Compiler, Jumps, Result, compile};
+
+/// Values of a table that are put there at a time.
+const LIST_AT_ONCE: u8 = 50;
+/// Conditions in a row that are turned into jumps one inside the other.
+const JUMPS_MAX: usize = 32;
+
+impl Compiler<'_> {
+    /// Puts the value of an expression into a register. If that is a variable's, the expression
+    /// must read before it writes: see [`reads_first`].
+    pub(super) fn value(&mut self, expression: &Expression, to: Register) -> Result<()> {
+        let free = self.free;
+        match expression {
+            Expression::Nil => {
+                self.emit(Op::Nil(to, 1));
+            }
+            Expression::Boolean(value) => {
+                self.emit(Op::Boolean(to, *value));
+            }
+            Expression::Number(number) => self.load(Value::Number(*number), to),
+            Expression::Text(text) => self.load(Value::Text(text.clone()), to),
+            Expression::Rest => {
+                self.emit(Op::Rest(to, 1));
+            }
+            Expression::Function(function) => self.function(function, to)?,
+            Expression::Table(fields, line) => self.table(fields, *line, to)?,
+            Expression::Local(number) => {
+                let from = self.place(*number);
+                if self.is_shared(*number) {
+                    self.emit(Op::GetShared(to, from));
+                } else if from != to {
+                    self.emit(Op::Move(to, from));
+                }
+            }
+            Expression::Captured(number) => {
+                self.emit(Op::GetCaptured(to, u8::try_from(*number).unwrap_or(0)));
+            }
+            Expression::Global(name) => {
+                let name = self.constant(Value::Text(name.clone()));
+                self.emit(Op::GetGlobal(to, name));
+            }
+            Expression::Unary(operator, operand, line) => {
+                let from = self.register(operand)?;
+                self.line = *line;
+                let at = self.emit(match operator {
+                    Unary::Minus => Op::Minus(to, from),
+                    Unary::Not => Op::Not(to, from),
+                    Unary::Length => Op::Length(to, from),
+                });
+                self.note(at, 0, name_of(self.tree, operand));
+            }
+            Expression::Chain(first, rest) => self.chain(first, rest, to)?,
+            Expression::Suffixed(first, suffixes) => self.suffixed(first, suffixes, to, 1)?,
+            Expression::One(inner) => self.value(inner, to)?,
+        }
+        self.free = free;
+        Ok(())
+    }
+
+    fn load(&mut self, value: Value, to: Register) {
+        let constant = self.constant(value);
+        self.emit(Op::Constant(to, constant));
+    }
+
+    pub(super) fn function(&mut self, tree: &FunctionTree, to: Register) -> Result<()> {
+        let code = compile(tree, &Rc::clone(&self.code.script))?;
+        let captures = tree.captures.iter().map(|capture| {
+            let number = if capture.is_local {
+                self.place(capture.number)
+            } else {
+                u8::try_from(capture.number).unwrap_or(0)
+            };
+            (capture.is_local, number)
+        });
+        self.code.functions.push(Rc::new(Code { captures: captures.collect(), ..code }));
+        let number = u32::try_from(self.code.functions.len() - 1).unwrap_or(u32::MAX);
+        self.emit(Op::Function(to, number));
+        Ok(())
+    }
+
+    fn table(&mut self, fields: &[Field], line: u32, to: Register) -> Result<()> {
+        let items = fields.iter().filter(|field| matches!(field, Field::Item(_))).count();
+        // Its items lie behind it.
+        let table = if self.free == to + 1 { to } else { self.reserve()? };
+        self.line = line;
+        self.emit(Op::Table(table, u16::try_from(items).unwrap_or(u16::MAX)));
+        let (mut waiting, mut done) = (0, 0_u32);
+        for (number, field) in fields.iter().enumerate() {
+            match field {
+                Field::Pair(key, value) => {
+                    let free = self.free;
+                    let (key, value) = (self.operand(key)?, self.operand(value)?);
+                    self.emit(Op::SetIndex(table, key, value));
+                    self.free = free;
+                }
+                Field::Item(value) if number + 1 == fields.len() && value.is_open() => {
+                    let register = self.reserve()?;
+                    self.results(value, register, OPEN)?;
+                    waiting = OPEN;
+                }
+                Field::Item(value) => {
+                    let register = self.reserve()?;
+                    self.value(value, register)?;
+                    waiting += 1;
+                    if waiting == LIST_AT_ONCE {
+                        self.emit(Op::List(table, waiting, done));
+                        done += u32::from(waiting);
+                        (waiting, self.free) = (0, table + 1);
+                    }
+                }
+            }
+        }
+        if waiting > 0 {
+            self.emit(Op::List(table, waiting, done));
+        }
+        if table != to {
+            self.emit(Op::Move(to, table));
+        }
+        Ok(())
+    }
+
+    /// Operators in a row: each takes what those before it have come to.
+    fn chain(
+        &mut self,
+        first: &Expression,
+        rest: &[(Binary, Expression, u32)],
+        to: Register,
+    ) -> Result<()> {
+        let (free, mut left, mut name) = (self.free, None, name_of(self.tree, first));
+        for (operator, right, line) in rest {
+            if matches!(operator, Binary::And | Binary::Or) {
+                match left.take() {
+                    None => self.value(first, to)?,
+                    Some(Operand(from)) if from != u16::from(to) => {
+                        self.emit(Op::Move(to, Register::try_from(from).unwrap_or(0)));
+                    }
+                    Some(_) => {}
+                }
+                let skip = self.emit(Op::JumpIf(to, *operator == Binary::Or, 0));
+                self.value(right, to)?;
+                self.land(vec![skip]);
+            } else if *operator == Binary::Concat {
+                // All that are joined in a row lie beside each other.
+                let from = self.reserve()?;
+                match left.take() {
+                    None => self.value(first, from)?,
+                    Some(Operand(left)) => {
+                        self.emit(Op::Move(from, Register::try_from(left).unwrap_or(0)));
+                    }
+                }
+                let mut names = vec![name.take()];
+                let mut next = Some(right);
+                while let Some(right) = next {
+                    next = self.joined(right, &mut names)?;
+                }
+                self.line = *line;
+                let at = self.emit(Op::Concat(to, from, self.free - from));
+                for (operand, name) in (0..).zip(names) {
+                    self.note(at, operand, name);
+                }
+            } else {
+                let one = match left.take() {
+                    None => self.operand(first)?,
+                    Some(left) => left,
+                };
+                let other = self.operand(right)?;
+                self.line = *line;
+                if let Some(op) = arithmetic(*operator, to, one, other) {
+                    let at = self.emit(op);
+                    self.note(at, 0, name.take());
+                    self.note(at, 1, name_of(self.tree, right));
+                } else {
+                    self.compare(*operator, true, one, other);
+                    let is_true = self.emit(Op::Jump(0));
+                    self.emit(Op::Boolean(to, false));
+                    let end = self.emit(Op::Jump(0));
+                    self.land(vec![is_true]);
+                    self.emit(Op::Boolean(to, true));
+                    self.land(vec![end]);
+                }
+            }
+            name = None;
+            self.free = free;
+            left = Some(Operand(u16::from(to)));
+        }
+        Ok(())
+    }
+
+    /// Puts the next value to join behind the others. What follows it in a chain of its own is
+    /// joined with them.
+    fn joined<'e>(
+        &mut self,
+        value: &'e Expression,
+        names: &mut Vec<Option<(&'static str, Text)>>,
+    ) -> Result<Option<&'e Expression>> {
+        let register = self.reserve()?;
+        if let Expression::Chain(first, rest) = value
+            && let [(Binary::Concat, next, _)] = rest.as_slice()
+        {
+            self.value(first, register)?;
+            names.push(name_of(self.tree, first));
+            return Ok(Some(next));
+        }
+        self.value(value, register)?;
+        names.push(name_of(self.tree, value));
+        Ok(None)
+    }
+
+    /// Compares; the jump behind it is taken if the answer is `expected`.
+    fn compare(&mut self, operator: Binary, expected: bool, one: Operand, other: Operand) {
+        self.emit(match operator {
+            Binary::Equal => Op::Equal(expected, one, other),
+            Binary::NotEqual => Op::Equal(!expected, one, other),
+            Binary::Less => Op::Less(expected, one, other),
+            Binary::Greater => Op::Less(expected, other, one),
+            Binary::LessEqual => Op::LessEqual(expected, one, other),
+            _ => Op::LessEqual(expected, other, one),
+        });
+    }
+
+    /// Jumps if an expression counts as `when`, and goes on if not.
+    pub(super) fn branch(&mut self, expression: &Expression, when: bool) -> Result<Jumps> {
+        let free = self.free;
+        let jumps = match expression {
+            Expression::Boolean(value) if *value != when => Jumps::new(),
+            Expression::Unary(Unary::Not, inner, _) => self.branch(inner, !when)?,
+            Expression::One(inner) => self.branch(inner, when)?,
+            Expression::Chain(first, rest) if rest.len() <= JUMPS_MAX => {
+                self.branch_chain(first, rest, when)?
+            }
+            _ => {
+                let register = self.register(expression)?;
+                vec![self.emit(Op::JumpIf(register, when, 0))]
+            }
+        };
+        self.free = free;
+        Ok(jumps)
+    }
+
+    fn branch_chain(
+        &mut self,
+        first: &Expression,
+        rest: &[(Binary, Expression, u32)],
+        when: bool,
+    ) -> Result<Jumps> {
+        let Some(((operator, right, line), before)) = rest.split_last() else {
+            return self.branch(first, when);
+        };
+        match operator {
+            Binary::And | Binary::Or => {
+                // One operand decides alone if it counts as this.
+                let decides = *operator == Binary::Or;
+                let mut jumps = self.branch_chain(first, before, decides)?;
+                if decides == when {
+                    jumps.extend(self.branch(right, when)?);
+                    return Ok(jumps);
+                }
+                let taken = self.branch(right, when)?;
+                self.land(jumps);
+                Ok(taken)
+            }
+            Binary::Less
+            | Binary::Greater
+            | Binary::LessEqual
+            | Binary::GreaterEqual
+            | Binary::Equal
+            | Binary::NotEqual
+                if before.is_empty() =>
+            {
+                let (one, other) = (self.operand(first)?, self.operand(right)?);
+                self.line = *line;
+                self.compare(*operator, when, one, other);
+                Ok(vec![self.emit(Op::Jump(0))])
+            }
+            _ => {
+                let register = self.reserve()?;
+                self.chain(first, rest, register)?;
+                Ok(vec![self.emit(Op::JumpIf(register, when, 0))])
+            }
+        }
+    }
+
+    /// Puts as many values of an open expression as are wanted into registers from `to` on, which
+    /// is the last one in use.
+    pub(super) fn results(
+        &mut self,
+        expression: &Expression,
+        to: Register,
+        wanted: u8,
+    ) -> Result<()> {
+        if let Expression::Suffixed(first, suffixes) = expression {
+            return self.suffixed(first, suffixes, to, wanted);
+        }
+        self.emit(Op::Rest(to, wanted));
+        Ok(())
+    }
+
+    /// Something, and what is taken from it in turn. If it ends with a call, that gives `wanted`
+    /// values.
+    pub(super) fn suffixed(
+        &mut self,
+        first: &Expression,
+        suffixes: &[(Suffix, u32)],
+        to: Register,
+        wanted: u8,
+    ) -> Result<()> {
+        let free = self.free;
+        let mut at = if let Some(register) = self.own(first) {
+            register
+        } else {
+            // What follows needs the registers behind it.
+            let register = if free == to + 1 { to } else { self.reserve()? };
+            self.value(first, register)?;
+            register
+        };
+        let mut name = name_of(self.tree, first);
+        for (number, (suffix, line)) in suffixes.iter().enumerate() {
+            let results = if number + 1 == suffixes.len() { wanted } else { 1 };
+            let register = if self.free == to + 1 { to } else { self.next(free)? };
+            let arguments = match suffix {
+                Suffix::Index(key) => {
+                    let key_operand = self.operand(key)?;
+                    self.line = *line;
+                    let op = self.emit(Op::Index(register, at, key_operand));
+                    self.note(op, 0, name.take());
+                    name = name_of_key(key);
+                    (at, self.free) = (register, register + 1);
+                    continue;
+                }
+                Suffix::Call(arguments) => {
+                    if at != register {
+                        self.emit(Op::Move(register, at));
+                    }
+                    arguments
+                }
+                Suffix::Method(method, arguments) => {
+                    let key = self.operand(&Expression::Text(method.clone()))?;
+                    self.line = *line;
+                    let op = self.emit(Op::Method(register, at, key));
+                    self.note(op, 0, name.take());
+                    name = Some(("method", method.clone()));
+                    self.reserve()?;
+                    arguments
+                }
+            };
+            let is_method = u8::from(matches!(suffix, Suffix::Method(..)));
+            let count = match self.list(arguments)? {
+                OPEN => OPEN,
+                count => count + is_method,
+            };
+            self.line = *line;
+            let op = self.emit(Op::Call(register, count, results));
+            self.note(op, 0, name.take());
+            (at, self.free) = (register, register + 1);
+        }
+        if at != to {
+            self.emit(Op::Move(to, at));
+        }
+        self.free = free;
+        Ok(())
+    }
+
+    /// The register behind those that were in use before: it has what came before, if that is no
+    /// variable.
+    fn next(&mut self, free: Register) -> Result<Register> {
+        self.free = free;
+        self.reserve()
+    }
+}
+
+pub(super) fn is_same(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        // Zero and minus zero are equal, and not the same.
+        (Value::Number(one), Value::Number(other)) => one.to_bits() == other.to_bits(),
+        (Value::Text(one), Value::Text(other)) => one == other,
+        _ => false,
+    }
+}
+
+fn arithmetic(operator: Binary, to: Register, one: Operand, other: Operand) -> Option<Op> {
+    Some(match operator {
+        Binary::Add => Op::Add(to, one, other),
+        Binary::Subtract => Op::Subtract(to, one, other),
+        Binary::Multiply => Op::Multiply(to, one, other),
+        Binary::Divide => Op::Divide(to, one, other),
+        Binary::Modulo => Op::Modulo(to, one, other),
+        Binary::Power => Op::Power(to, one, other),
+        _ => return None,
+    })
+}
+
+/// Whether an expression reads everything before its value is written: it may be put where one of
+/// its operands is.
+pub(super) fn reads_first(expression: &Expression) -> bool {
+    let is_plain = |it: &Expression| {
+        matches!(
+            it,
+            Expression::Nil
+                | Expression::Boolean(_)
+                | Expression::Number(_)
+                | Expression::Text(_)
+                | Expression::Local(_)
+                | Expression::Captured(_)
+                | Expression::Global(_)
+        )
+    };
+    match expression {
+        Expression::Chain(first, rest) => match rest.as_slice() {
+            [(operator, right, _)] => {
+                !matches!(operator, Binary::And | Binary::Or) && is_plain(first) && is_plain(right)
+            }
+            _ => false,
+        },
+        Expression::Unary(_, inner, _) => is_plain(inner),
+        other => is_plain(other),
+    }
+}
+
+/// What an expression is called in errors.
+pub(super) fn name_of(
+    tree: &FunctionTree,
+    expression: &Expression,
+) -> Option<(&'static str, Text)> {
+    match expression {
+        Expression::Local(number) => {
+            tree.locals.get(*number).map(|local| ("local", local.name.clone()))
+        }
+        Expression::Captured(number) => {
+            tree.captures.get(*number).map(|capture| ("upvalue", capture.name.clone()))
+        }
+        Expression::Global(name) => Some(("global", name.clone())),
+        Expression::Suffixed(_, suffixes) => name_of_last(suffixes),
+        _ => None,
+    }
+}
+
+pub(super) fn name_of_last(suffixes: &[(Suffix, u32)]) -> Option<(&'static str, Text)> {
+    match suffixes.last() {
+        Some((Suffix::Index(key), _)) => name_of_key(key),
+        _ => None,
+    }
+}
+
+fn name_of_key(key: &Expression) -> Option<(&'static str, Text)> {
+    match key {
+        Expression::Text(name) => Some(("field", name.clone())),
+        _ => None,
+    }
+}

@@ -1,0 +1,156 @@
+//! What scripts do, and what none can do.
+
+use super::*;
+
+/// Lets a script do so much work.
+struct Work(usize);
+
+impl Host for Work {
+    fn may_run(&self, _: &[&[u8]]) -> Option<bool> {
+        None
+    }
+
+    fn look(&mut self, work: usize) -> Result<(), Stop> {
+        self.0 = self.0.checked_sub(work).ok_or(Stop::Time)?;
+        Ok(())
+    }
+
+    fn command(&mut self, _: &[&[u8]], reply: &mut Vec<u8>) -> Result<(), Stop> {
+        reply.extend_from_slice(b"+OK\r\n");
+        Ok(())
+    }
+
+    fn set_resp3(&mut self, _: bool) {}
+
+    fn is_resp3(&self) -> bool {
+        false
+    }
+}
+
+const MEMORY: usize = 16 << 20;
+
+/// Runs a script. Gives its first result as text, or why there is none.
+fn run(source: &str) -> String {
+    let (library, mut work) = (Library::new(1), Work(3_000_000));
+    let before = heap::used();
+    let mut vm = Vm::new(&library, &mut work, MEMORY);
+    let ended = load(source.as_bytes(), "test").map_err(Error::from).and_then(|function| {
+        let result = vm.call_for_one(&function, &[])?;
+        vm.text_of(&result)
+    });
+    let text = match ended {
+        Ok(text) => String::from_utf8_lossy(&text).into_owned(),
+        Err(Error::Raised(value)) => {
+            let text = vm.text_of(&value).expect("an error has a text");
+            format!("error: {}", String::from_utf8_lossy(&text))
+        }
+        Err(Error::Stopped(stop)) => format!("{stop:?}"),
+        Err(Error::Yielded) => "yielded".to_owned(),
+    };
+    vm.end();
+    assert_eq!(heap::used(), before, "everything is freed: {source}");
+    text
+}
+
+#[test]
+fn a_script_computes() {
+    for (source, result) in [
+        ("return 1 + 2 * 3 ^ 2 % 5", "4"),
+        ("local t = {3, 1, 2} table.sort(t) return table.concat(t, ',')", "1,2,3"),
+        ("local a, b = 1, 2 a, b = b, a return a .. b", "21"),
+        ("local s = 0 for i = 10, 1, -3 do s = s * 100 + i end return s", "10070401"),
+        ("local n = 0 repeat local m = n n = n + 1 until m == 4 return n", "5"),
+        (
+            "local function f(n) if n < 2 then return n end return f(n - 1) + f(n - 2) end return f(15)",
+            "610",
+        ),
+        ("return ('key = value'):gsub('(%w+) = (%w+)', '%2 = %1')", "value = key"),
+        ("local t = {} for k, v in pairs({a = 1}) do t[v] = k end return t[1]", "a"),
+        ("return select('#', (function(...) return ... end)(1, nil, nil))", "3"),
+        ("local n = 0 for _ in pairs({1, [2] = 5, 3}) do n = n + 1 end return n", "2"),
+        ("local t = {} t[-0] = 'zero' return t[0]", "zero"),
+    ] {
+        assert_eq!(run(source), result, "{source}");
+    }
+}
+
+#[test]
+fn functions_share_the_variables_around_them() {
+    let source = "local made = {} for i = 1, 3 do made[i] = function() i = i + 1 return i end end \
+                  made[1]() return made[1]() .. made[2]()";
+    assert_eq!(run(source), "33");
+}
+
+#[test]
+fn a_coroutine_goes_on_where_it_was_left() {
+    let source = "local next = coroutine.wrap(function(a) local b = coroutine.yield(a + 1) \
+                  return b * 2 end) return next(1) .. next(10)";
+    assert_eq!(run(source), "220");
+}
+
+#[test]
+fn an_error_says_where_and_what() {
+    for (source, error) in [
+        ("local x\nx.y = 1", "test:2: attempt to index local 'x' (a nil value)"),
+        ("local t = {}\nreturn t.a.b", "test:2: attempt to index field 'a' (a nil value)"),
+        ("return 1 < 'x'", "test:1: attempt to compare number with string"),
+        ("return ('x'):rep({})", "test:1: bad argument #1 to 'rep' (number expected, got table)"),
+        ("x = ", "test:1: unexpected symbol near '<eof>'"),
+    ] {
+        assert_eq!(run(source), format!("error: {error}"), "{source}");
+    }
+}
+
+/// Each of these ended, stalled or filled the process of one interpreter or another.
+#[test]
+fn no_script_ends_stalls_or_fills_the_node() {
+    let deep = |start: &str, part: &str, middle: &str, end: &str| {
+        format!(
+            "return loadstring('{start}' .. ('{part}'):rep(100000) .. '{middle}' .. ('{end}'):rep(100000)) == nil"
+        )
+    };
+    let mut scripts = vec![
+        deep("return ", "(", "1", ")"),
+        deep("return ", "{", "", "}"),
+        deep("return ", "-", "1", ""),
+        deep("return ", "a..", "a", ""),
+        deep("", "if 1 then ", "", " end"),
+    ];
+    scripts.extend(
+        [
+            "while true do end",
+            "local function f() while true do pcall(f) end end f()",
+            "while true do pcall(error, ('x'):rep(100000)) end",
+            "return (('a'):rep(200000)):find(('a?'):rep(200000) .. ('a'):rep(200000))",
+            "return (('a'):rep(3000)):find('.-.-.-.-b')",
+            "return ('x'):rep(1e9)",
+            "local t = {} for i = 1, 1e9 do t[i] = i end",
+            "local t for i = 1, 1e9 do t = {t} end",
+            "local f for i = 1, 1e9 do local g = f f = function() return g end end",
+            "local s = 'x' while true do s = s .. s end",
+            "return unpack({1, 2}, -2147483648, 2147483647)",
+            "local function r() return coroutine.wrap(r)() end return r()",
+            "local function r() return ('x'):gsub('x', r) end return r()",
+            "local t = setmetatable({}, {}) getmetatable(t).__index = t return t.x",
+            "local t = setmetatable({}, {}) getmetatable(t).__call = t return t()",
+            "local t = {} for i = 1, 1000 do t[i] = i end table.sort(t, function() return true end)",
+            "for n = 1, 99 do local t = {} for i = 1, n do t[i] = i end \
+             pcall(table.sort, t, function() return true end) end",
+            "local function f(...) return 1 + f(1, ...) end return f()",
+            "local t = {} for i = 1, 7000 do t[i] = i end \
+             local function f(...) return 1 + f(...) end return f(unpack(t))",
+            "local a, b = ('x'):rep(1e6), ('x'):rep(1e6) while a == b do end",
+            "return table.insert({}, 1e18, 1)",
+            "return table.concat({}, 'x', 1, 1e18)",
+            "return string.format('%99.99f', 1e308)",
+            "local t = {} t.t = t local f f = function() return f, t end",
+            "local c c = coroutine.create(function(c) coroutine.yield(c) end) coroutine.resume(c, c)",
+        ]
+        .map(str::to_owned),
+    );
+    // It ends, and what it leaves is freed: `run` looks.
+    let run_all = move || scripts.iter().for_each(|script| drop(run(script)));
+    let thread =
+        std::thread::Builder::new().stack_size(crate::runtime::tasks::THREAD_STACK).spawn(run_all);
+    thread.expect("a thread starts").join().expect("all scripts end");
+}

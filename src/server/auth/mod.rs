@@ -1,0 +1,7 @@
+//! Authentication and authorization of clients.
+
+pub mod acl;
+pub(super) mod password;
+pub(super) mod permission;
+pub(super) mod refusals;
+pub(super) mod throttle;

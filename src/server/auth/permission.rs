@@ -1,0 +1,136 @@
+//! Whether a connection may run a request: before a login hardly any, then what its user may.
+
+use crate::command::rights::Denied;
+use crate::command::table::parse;
+use crate::command::{CommandError, Flags, Row, Runs, restricted_script};
+use crate::resp::{Encoder, errors};
+use crate::server::Server;
+use crate::server::clients::Client;
+use crate::server::session::Session;
+
+/// Why a request was not even started.
+pub(in crate::server) enum Refused {
+    /// There is no such command, or not with so many arguments.
+    Command(CommandError),
+    /// A login is needed first.
+    Unauthenticated,
+    /// The client listens to channels, and its protocol allows nothing else.
+    Listens(&'static Row),
+    /// The user lacks the right to it.
+    Denied(&'static Row, Denied),
+    /// The cluster's level is too low for it; the text is the reply.
+    Level(String),
+    /// A script of a user with limited rights, while some node may be unable to enforce them.
+    LimitedScript,
+}
+
+impl Refused {
+    pub(in crate::server) fn encode(&self, reply: &mut Encoder<'_>) {
+        match self {
+            Self::Command(error) => error.encode(reply),
+            Self::Unauthenticated => reply.error(errors::NOAUTH),
+            Self::Denied(row, Denied::Command) => reply.error(errors::no_permission(row.name)),
+            Self::Denied(_, Denied::Key) => reply.error(errors::NOPERM_KEY),
+            Self::Denied(_, Denied::Channel) => reply.error(errors::NOPERM_CHANNEL),
+            Self::Level(error) => reply.error(error),
+            Self::LimitedScript => reply.error(errors::NOPERM_SCRIPT),
+            Self::Listens(row) => reply.error(errors::only_listens(row.name)),
+        }
+    }
+}
+
+/// Takes the rights that the connection's user has now. Without such a user the connection ends.
+pub(in crate::server) fn renew(session: &mut Session, server: &Server, client: &Client) {
+    let live = server.live();
+    if session.is_outdated(&live)
+        && (!session.renew(&live) || !client.listening().is_allowed(&session.user))
+    {
+        client.close();
+    }
+}
+
+/// The row of a request that this connection may run. Who may do everything pays for one look.
+pub(in crate::server) fn admit(
+    row: Option<&'static Row>,
+    args: &[&[u8]],
+    session: &Session,
+    cluster_level: impl Fn() -> u16,
+) -> Result<&'static Row, Refused> {
+    let row = match row {
+        Some(row) => row,
+        None => parse::resolve(args).map_err(Refused::Command)?,
+    };
+    if session.only_listens() && !row.flags.has(Flags::WHILE_LISTENING) {
+        return Err(Refused::Listens(row));
+    }
+    row.check_level(&cluster_level).map_err(Refused::Level)?;
+    if session.is_free || row.flags.has(Flags::NO_AUTH) {
+        return Ok(row);
+    }
+    if !session.authenticated {
+        return Err(Refused::Unauthenticated);
+    }
+    session.check_rights(row, args, cluster_level).map(|()| row)
+}
+
+impl Session {
+    /// Checks a request against the rights of the user. `level` returns the cluster level.
+    pub(in crate::server) fn check_rights(
+        &self,
+        row: &'static Row,
+        args: &[&[u8]],
+        level: impl FnOnce() -> u16,
+    ) -> Result<(), Refused> {
+        if self.is_free {
+            return Ok(());
+        }
+        self.user.check(row, args).map_err(|denied| Refused::Denied(row, denied))?;
+        match restricted_script::row_for(row) {
+            Some(script) if level() < script.level => Err(Refused::LimitedScript),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the row under which a script of this user runs, and the rights that replace its
+    /// name. `None` for other commands, and for a user who may do everything.
+    #[inline]
+    pub(in crate::server) fn limited_script(&self, row: &Row) -> Option<(&'static Row, Vec<u8>)> {
+        if self.is_free || row.runs != Runs::Script {
+            return None;
+        }
+        let row =
+            restricted_script::row_for(row).expect("BUG: a script command without a limited row");
+        Some((row, self.user.encoded_rights()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::config::Config;
+    use crate::server::Live;
+    use crate::server::auth::acl::Users;
+
+    /// A node of level 1 would run the script without a check.
+    #[test]
+    fn at_level_one_only_users_who_may_do_everything_run_scripts() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("users.acl");
+        std::fs::write(&file, "user app on nopass ~app:* +@all\n").unwrap();
+        let mut config = Config::on_loopback("a".parse().unwrap(), folder.path().to_owned()).client;
+        config.acl_file = Some(file);
+        let users = Arc::new(Users::read(&config).unwrap());
+        let live = Live { config, users, users_number: 0, tls: None };
+        let mut session = Session::new(&live);
+        for name in ["eval", "evalsha", "eval_ro", "evalsha_ro"] {
+            let args: [&[u8]; 3] = [name.as_bytes(), b"text", b"0"];
+            session.become_user(live.users.default_user(), &live);
+            assert!(admit(None, &args, &session, || 1).is_ok());
+            session.become_user(live.users.get("app").unwrap(), &live);
+            assert!(matches!(admit(None, &args, &session, || 1), Err(Refused::LimitedScript)));
+            assert!(admit(None, &args, &session, || 2).is_ok());
+        }
+    }
+}

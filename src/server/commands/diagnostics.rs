@@ -1,0 +1,149 @@
+//! Commands by which tools look for what is wrong: `SLOWLOG`, `LATENCY`, `MEMORY`, and what they
+//! ask besides.
+
+use crate::command::number::parse_integer;
+use crate::command::{CommandError, Id, Row};
+use crate::resp::Encoder;
+use crate::server::ServerFacts;
+use crate::server::commands::connection::{Context, Refusal, SYNTAX};
+use crate::server::stats::BUCKETS;
+
+/// Entries of the slow log that are shown where nobody says how many.
+const SLOW_SHOWN: usize = 10;
+
+pub(in crate::server) fn run(
+    row: &Row,
+    args: &[&[u8]],
+    context: &Context<'_>,
+    reply: &mut Encoder<'_>,
+) -> Result<(), Refusal> {
+    match (row.id, args) {
+        (Id::SlowLogGet, [_, _, rest @ ..]) => slow_log(rest, context, reply)?,
+        (Id::SlowLogLen, _) => reply.count(context.server.slow.len()),
+        (Id::SlowLogReset, _) => {
+            context.server.slow.clear();
+            reply.ok();
+        }
+        (Id::LatencyHistogram, [_, _, names @ ..]) => histogram(names, context, reply),
+        // Redis fills these only where `latency-monitor-threshold` is set, which it is not here.
+        // Nor are there modules.
+        (Id::LatencyLatest | Id::LatencyHistory | Id::ModuleList, _) => reply.array(0),
+        (Id::LatencyReset, _) => reply.integer(0),
+        (Id::LatencyDoctor, _) => reply.verbatim(*b"txt", LATENCY_ADVICE),
+        (Id::MemoryStats, _) => memory_stats(&context.backend.facts(), context, reply),
+        (Id::MemoryDoctor, _) => {
+            reply.verbatim(*b"txt", memory_advice(&context.backend.facts()));
+        }
+        // What nobody uses is given back without being asked.
+        (Id::MemoryPurge, _) => reply.ok(),
+        (Id::LastSave, _) => {
+            let uptime = context.backend.facts().uptime;
+            let started = context.server.clock.wall().0 / 1_000;
+            let started = started.saturating_sub(uptime.as_secs());
+            reply.integer(i64::try_from(started).unwrap_or(i64::MAX));
+        }
+        _ => return Err(CommandError::WrongArity(row.name).into()),
+    }
+    Ok(())
+}
+
+const COUNT_TOO_SMALL: &str = "ERR count should be greater than or equal to -1";
+
+const LATENCY_ADVICE: &str = "No events are recorded one by one. LATENCY HISTOGRAM shows how long \
+                              commands took. SLOWLOG GET shows which held up the node that was \
+                              asked, but for scripts and commands that it passed on. `chickadee \
+                              doctor` looks for what is wrong with the machine.\n";
+
+fn slow_log(args: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let count = match args {
+        [] => SLOW_SHOWN,
+        [count] => match parse_integer(count)? {
+            -1 => usize::MAX,
+            count => usize::try_from(count).map_err(|_| Refusal::Fixed(COUNT_TOO_SMALL))?,
+        },
+        _ => return Err(SYNTAX),
+    };
+    let entries = context.server.slow.newest(count);
+    reply.array(entries.len());
+    let integer = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+    for entry in entries {
+        reply.array(6);
+        reply.integer(integer(entry.id));
+        reply.integer(integer(entry.at.0 / 1_000));
+        reply.integer(i64::try_from(entry.took.as_micros()).unwrap_or(i64::MAX));
+        reply.array(entry.args.len());
+        entry.args.iter().for_each(|arg| reply.bulk(arg));
+        reply.bulk(entry.client);
+        reply.bulk(entry.client_name);
+    }
+    Ok(())
+}
+
+/// How many commands were answered within each span, the shorter ones included.
+fn histogram(names: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) {
+    let is_asked = |name: &str| {
+        names.is_empty() || names.iter().any(|asked| asked.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let stats = context.server.stats();
+    let called: Vec<_> =
+        stats.commands().filter(|command| command.calls > 0 && is_asked(command.name)).collect();
+    reply.map(called.len());
+    for command in called {
+        reply.bulk(command.name);
+        reply.map(2);
+        reply.bulk("calls");
+        reply.integer(i64::try_from(command.calls).unwrap_or(i64::MAX));
+        reply.bulk("histogram_usec");
+        let (mut sum, mut spans) = (0, Vec::new());
+        for (bound, count) in BUCKETS.iter().zip(command.buckets) {
+            sum += count;
+            if count > 0 {
+                spans.push((*bound, sum));
+            }
+        }
+        reply.map(spans.len());
+        for (bound, sum) in spans {
+            reply.integer(i64::try_from(bound).unwrap_or(i64::MAX));
+            reply.integer(i64::try_from(sum).unwrap_or(i64::MAX));
+        }
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "parts are shown")]
+fn memory_stats(facts: &ServerFacts, context: &Context<'_>, reply: &mut Encoder<'_>) {
+    let (used, entries) = (facts.memory_used.0, facts.memory_entries.0);
+    let resident = facts.memory_resident.map_or(used, |resident| resident.0);
+    let keys: u64 = facts.databases.iter().map(|database| database.keys).sum();
+    let integers = [
+        ("total.allocated", used),
+        ("startup.allocated", 0),
+        ("clients.normal", context.server.buffered() as u64),
+        ("overhead.total", used.saturating_sub(entries)),
+        ("keys.count", keys),
+        ("keys.bytes-per-key", entries / keys.max(1)),
+        ("dataset.bytes", entries),
+        ("allocator.resident", resident),
+    ];
+    let parts = [
+        ("dataset.percentage", entries as f64 / used.max(1) as f64 * 100.0),
+        ("fragmentation", resident as f64 / used.max(1) as f64),
+    ];
+    reply.map(integers.len() + parts.len());
+    for (name, value) in integers {
+        reply.bulk(name);
+        reply.integer(i64::try_from(value).unwrap_or(i64::MAX));
+    }
+    for (name, value) in parts {
+        reply.bulk(name);
+        reply.double(value);
+    }
+}
+
+fn memory_advice(facts: &ServerFacts) -> &'static str {
+    if facts.memory_used.0 >= facts.memory_limit.0 / 100 * 99 {
+        "The memory of this node is full: keys are evicted, or writes refused. Raise memory.limit, or \
+         add a node.\n"
+    } else {
+        "This node has memory left.\n"
+    }
+}

@@ -1,0 +1,173 @@
+//! Clients that want to know before the node stops, so that they move to another one without an
+//! error: `CLIENT MAINT_NOTIFICATIONS`, which redis-py, node-redis and others send with every
+//! connection.
+//!
+//! They are told `MOVING`, with a number, the seconds that they have, and where to go. A client
+//! that is sent to an unreachable address does not fall back, so only `client.moving_address`
+//! allows one. Otherwise the client reconnects to the address that it has.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use crate::pubsub::Mailbox;
+use crate::resp::{Encoder, Proto};
+use crate::runtime::tasks::lock;
+use crate::server::Port;
+use crate::server::clients::{Client, Clients};
+use crate::server::commands::connection::{Context, Refusal, SYNTAX, on_or_off};
+use crate::server::commands::subscribe;
+
+/// The seconds for which clients should stay away; redis-py comes back then.
+const SECONDS: i64 = 30;
+
+/// Whether and where a client is told.
+#[derive(Debug, Default)]
+pub(in crate::server) struct Moving {
+    to: Mutex<Option<Asked>>,
+    /// Whether it was told.
+    is_told: AtomicBool,
+}
+
+#[derive(Clone, Debug)]
+struct Asked {
+    mailbox: Arc<Mailbox>,
+    endpoint: Endpoint,
+    /// Whether it asked for a kind of address. Then it is told an address or nothing: node-redis
+    /// ends its process on a null that it did not ask for.
+    needs_address: bool,
+}
+
+/// The kind of address that a client may be sent to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Endpoint {
+    /// No address.
+    None,
+    /// An address for a client within the network of the nodes.
+    Internal,
+    /// An address for a client outside of it.
+    External,
+}
+
+impl Endpoint {
+    /// Reads the value of `moving-endpoint-type`.
+    fn named(kind: &[u8]) -> Option<Self> {
+        match kind.to_ascii_lowercase().as_slice() {
+            // Nodes know the addresses of their peers, and no host names.
+            b"none" | b"internal-fqdn" | b"external-fqdn" => Some(Self::None),
+            b"internal-ip" => Some(Self::Internal),
+            b"external-ip" => Some(Self::External),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a client at `client` may be sent to `node`.
+    fn allows(self, client: IpAddr, node: IpAddr) -> bool {
+        // Client libraries misread an IPv6 address, and a client on IPv6 may have no other route.
+        let (IpAddr::V4(client), IpAddr::V4(node)) = (client.to_canonical(), node) else {
+            return false;
+        };
+        // RFC 6598: 100.64.0.0/10.
+        let is_shared = matches!(node.octets(), [100, 64..128, ..]);
+        match self {
+            Self::None => false,
+            _ if node.is_loopback() => client.is_loopback(),
+            Self::Internal => true,
+            Self::External => !(node.is_private() || node.is_link_local() || is_shared),
+        }
+    }
+}
+
+/// `CLIENT MAINT_NOTIFICATIONS`.
+pub(in crate::server) fn ask(
+    switch: &[u8],
+    options: &[&[u8]],
+    context: &mut Context<'_>,
+) -> Result<(), Refusal> {
+    let wanted = match options {
+        [] => Endpoint::Internal,
+        [name, kind] if name.eq_ignore_ascii_case(b"moving-endpoint-type") => {
+            Endpoint::named(kind).ok_or(SYNTAX)?
+        }
+        _ => return Err(SYNTAX),
+    };
+    let endpoint =
+        if context.server.live().config.moving_address { wanted } else { Endpoint::None };
+    let needs_address = options.last().is_some_and(|kind| !kind.eq_ignore_ascii_case(b"none"));
+    // Cluster clients follow the slot map, and those over TLS would need a name.
+    let is_told = on_or_off(switch)? && context.port == Port::Client && !context.client.is_tls();
+    let asked =
+        is_told.then(|| Asked { mailbox: subscribe::mailbox(context), endpoint, needs_address });
+    *lock(&context.client.moving().to) = asked;
+    Ok(())
+}
+
+impl Clients {
+    /// Tells clients that want to know it that they should move, if there is a node to move to.
+    pub fn send_away(&self, to: &[SocketAddr]) {
+        if to.is_empty() {
+            return;
+        }
+        for (number, client) in (1..).zip(self.all()) {
+            client.send_away(number, to);
+        }
+    }
+
+    /// How many of those who were told are still there.
+    pub fn still_moving(&self) -> usize {
+        self.all().iter().filter(|it| it.moving().is_told.load(Ordering::Relaxed)).count()
+    }
+}
+
+impl Client {
+    fn send_away(&self, number: i64, nodes: &[SocketAddr]) {
+        let asked = lock(&self.moving().to).clone();
+        let Some(Asked { mailbox, endpoint, needs_address }) = asked else { return };
+        let is_allowed = |node: &&SocketAddr| endpoint.allows(self.from().ip(), node.ip());
+        let allowed: Vec<_> = nodes.iter().filter(is_allowed).collect();
+        let node = allowed.get(usize::try_from(self.id()).unwrap_or(0) % allowed.len().max(1));
+        if mailbox.proto() == Proto::Resp2 || needs_address && node.is_none() {
+            return;
+        }
+        let mut out = Vec::new();
+        let mut message = Encoder::new(&mut out, Proto::Resp3);
+        message.push(4);
+        message.bulk("MOVING");
+        message.integer(number);
+        message.integer(SECONDS);
+        match node {
+            Some(node) => message.bulk(node.to_string()),
+            None => message.null(),
+        }
+        mailbox.tell(out.into());
+        self.moving().is_told.store(true, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_sent_only_to_the_kind_of_address_that_it_asked_for() {
+        for (kind, client, node, is_allowed) in [
+            ("internal-ip", "10.0.0.9", "10.0.0.2", true),
+            ("internal-ip", "::ffff:10.0.0.9", "10.0.0.2", true),
+            ("external-ip", "198.51.100.9", "203.0.113.2", true),
+            ("external-ip", "127.0.0.1", "127.0.0.2", true),
+            ("external-ip", "198.51.100.9", "10.0.0.2", false),
+            ("external-ip", "198.51.100.9", "100.64.0.2", false),
+            ("internal-ip", "10.0.0.9", "127.0.0.1", false),
+            ("internal-ip", "10.0.0.9", "fd00::2", false),
+            ("internal-ip", "fd00::9", "fd00::2", false),
+            ("internal-ip", "fd00::9", "10.0.0.2", false),
+            ("internal-fqdn", "10.0.0.9", "10.0.0.2", false),
+            ("external-fqdn", "198.51.100.9", "203.0.113.2", false),
+            ("NONE", "10.0.0.9", "10.0.0.2", false),
+        ] {
+            let endpoint = Endpoint::named(kind.as_bytes()).unwrap();
+            let allows = endpoint.allows(client.parse().unwrap(), node.parse().unwrap());
+            assert_eq!(allows, is_allowed, "{kind}, from {client} to {node}");
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! `SUBSCRIBE` and its kin: to which channels a client listens.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::command::pubsub::check_name;
+use crate::command::{CommandError, Id, Row, glob};
+use crate::limits::{MAILBOX_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
+use crate::pubsub::{Channels, Mail, Mailbox};
+use crate::resp::{Encoder, errors};
+use crate::server::auth::acl::User;
+use crate::server::clients::Client;
+use crate::server::commands::connection::{Context, Refusal};
+use crate::server::session::Session;
+use crate::server::{Port, Server};
+use crate::types::channel::{ByKind, ChannelKind};
+
+/// What listening to a name takes beside its bytes, here and where messages are given out.
+const BESIDE: usize = 256;
+
+/// What a client listens to.
+#[derive(Debug, Default)]
+pub(in crate::server) struct Listening {
+    /// Where its messages come from, and where they wait; `None` until it first listens.
+    to: Option<(Arc<Channels>, Arc<Mailbox>)>,
+    names: ByKind<BTreeSet<Bytes>>,
+    /// Bytes of the names.
+    bytes: usize,
+}
+
+impl Listening {
+    /// How many names of each kind there are: channels, patterns, channels of slots.
+    pub(in crate::server) fn counts(&self) -> [usize; 3] {
+        [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard]
+            .map(|kind| self.names.of(kind).len())
+    }
+
+    /// Bytes that it takes.
+    pub(in crate::server) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a user may listen to all of it.
+    pub(in crate::server) fn is_allowed(&self, user: &User) -> bool {
+        [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard].into_iter().all(|kind| {
+            let is_pattern = kind == ChannelKind::Pattern;
+            self.names.of(kind).iter().all(|name| user.may_hear(name, is_pattern))
+        })
+    }
+
+    /// How many names are told beside one of this kind.
+    fn told(&self, kind: ChannelKind) -> usize {
+        let [plain, patterns, shard] = self.counts();
+        if kind == ChannelKind::Shard { shard } else { plain + patterns }
+    }
+
+    fn add(&mut self, kind: ChannelKind, name: &[u8]) {
+        let name = Bytes::copy_from_slice(name);
+        if let Some((channels, mailbox)) = &self.to
+            && self.names.of_mut(kind).insert(name.clone())
+        {
+            self.bytes += name.len() + BESIDE;
+            channels.listen(kind, &name, mailbox);
+        }
+    }
+
+    fn remove(&mut self, kind: ChannelKind, name: &[u8]) {
+        if let Some((channels, mailbox)) = &self.to
+            && self.names.of_mut(kind).remove(name)
+        {
+            self.bytes -= name.len() + BESIDE;
+            channels.leave(kind, name, mailbox);
+        }
+    }
+}
+
+impl Drop for Listening {
+    fn drop(&mut self) {
+        let Some((channels, mailbox)) = &self.to else { return };
+        for kind in [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard] {
+            for name in self.names.of(kind) {
+                channels.leave(kind, name, mailbox);
+            }
+        }
+    }
+}
+
+/// Runs one of these commands. Each name has a reply of its own.
+pub(in crate::server) fn run(
+    row: &Row,
+    names: &[&[u8]],
+    context: &mut Context<'_>,
+    reply: &mut Encoder<'_>,
+) -> Result<(), Refusal> {
+    let kind = match row.id {
+        Id::Subscribe | Id::Unsubscribe => ChannelKind::Plain,
+        Id::PSubscribe | Id::PUnsubscribe => ChannelKind::Pattern,
+        _ => ChannelKind::Shard,
+    };
+    let begins = matches!(row.id, Id::Subscribe | Id::PSubscribe | Id::SSubscribe);
+    if kind == ChannelKind::Shard && context.port == Port::Cluster {
+        let mut slots = names.iter().map(|name| context.backend.slot_of(name));
+        let first = slots.next();
+        if slots.any(|slot| Some(slot) != first) {
+            return Err(Refusal::Fixed(errors::CROSSSLOT));
+        }
+    }
+    let mut listening = context.client.listening();
+    if begins {
+        check(kind, names, &listening)?;
+        if listening.to.is_none() {
+            listening.to = Some((Arc::clone(context.backend.channels()), mailbox(context)));
+        }
+    }
+    let all: BTreeSet<Bytes> =
+        if names.is_empty() { listening.names.of(kind).clone() } else { BTreeSet::new() };
+    let all: Vec<&[u8]> = all.iter().map(|name| &**name).collect();
+    let names = if names.is_empty() { &all } else { names };
+    let mut told = Vec::with_capacity(names.len());
+    for name in names {
+        if begins {
+            listening.add(kind, name);
+        } else {
+            listening.remove(kind, name);
+        }
+        told.push((Some(*name), listening.told(kind)));
+    }
+    if told.is_empty() {
+        told.push((None, listening.told(kind)));
+    }
+    if !begins {
+        // Nobody expects messages of a channel behind the answer that says that it was left.
+        put_mail(context.session, reply);
+    }
+    for (name, count) in told {
+        reply.push(3);
+        reply.bulk(row.name);
+        reply.optional(name);
+        reply.count(count);
+    }
+    context.session.is_listening = listening.counts() != [0; 3];
+    Ok(())
+}
+
+/// Returns the client's mailbox, whose messages the connection sends from now on.
+pub(in crate::server) fn mailbox(context: &mut Context<'_>) -> Arc<Mailbox> {
+    let Context { server, client, session, .. } = context;
+    let mailbox = session.mailbox.get_or_insert_with(|| {
+        let mailbox = mailbox_of(client, server);
+        mailbox.set_proto(session.proto);
+        Arc::clone(mailbox)
+    });
+    Arc::clone(mailbox)
+}
+
+/// Returns the mailbox of any client. It speaks RESP3 only while its connection reads it.
+pub(in crate::server) fn mailbox_of<'c>(client: &'c Client, server: &Server) -> &'c Arc<Mailbox> {
+    let limit = server.live().config.output_buffer_limit.0;
+    client.mailbox(usize::try_from(limit).unwrap_or(usize::MAX).min(MAILBOX_MAX))
+}
+
+/// Writes the messages that wait for a client, before what tells it of a change.
+pub(in crate::server) fn put_mail(session: &Session, reply: &mut Encoder<'_>) {
+    if let Some(mailbox) = &session.mailbox
+        && let Mail::Messages(messages) = mailbox.take(usize::MAX)
+    {
+        for message in messages {
+            reply.encoded(&message);
+        }
+    }
+}
+
+fn check(kind: ChannelKind, names: &[&[u8]], listening: &Listening) -> Result<(), Refusal> {
+    for name in names {
+        if kind == ChannelKind::Pattern { glob::check_length(&[name]) } else { check_name(name) }?;
+    }
+    if kind == ChannelKind::Pattern {
+        let known = listening.names.of(kind).iter().map(Bytes::len);
+        let bytes = known.chain(names.iter().map(|name| name.len())).fold(0, usize::saturating_add);
+        if bytes > PATTERNS_MAX {
+            return Err(CommandError::TooManyPatterns.into());
+        }
+    }
+    let count: usize = listening.counts().iter().sum();
+    if count.saturating_add(names.len()) > SUBSCRIPTIONS_MAX {
+        return Err(CommandError::TooManyChannels.into());
+    }
+    Ok(())
+}

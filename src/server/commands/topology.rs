@@ -1,0 +1,322 @@
+//! `CLUSTER`: members and slots in the words of Redis Cluster.
+//!
+//! Each node is shown as the master of the slots whose preferred primary it is. A node that is
+//! gone, on its way out, or does not answer is left out at once: any node answers for any slot, so
+//! that a slot can always be given to one that is there. Hosts are always explicit: an empty one
+//! ends some client libraries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+
+use crate::command::{CommandError, Id, Row};
+use crate::resp::{Encoder, Proto, errors};
+use crate::server::commands::connection::{Context, Refusal};
+use crate::server::{SlotRange, Topology, TopologyNode};
+use crate::types::{MemberState, SLOTS, Slot};
+
+/// Why slots cannot be moved by command.
+const AUTOMATIC: &str = "ERR slots are placed automatically; nodes join and leave by themselves";
+
+/// Encoded replies of one topology: they are large, and every client asks for them.
+#[derive(Debug, Default)]
+pub(in crate::server) struct ReplyCache(Mutex<Option<Cached>>);
+
+/// Which reply, in which protocol, and whether over TLS.
+type Asked = (Id, Proto, bool);
+
+#[derive(Debug)]
+struct Cached {
+    topology: Arc<Topology>,
+    replies: Vec<(Asked, Bytes)>,
+}
+
+impl ReplyCache {
+    fn reply(
+        &self,
+        topology: &Arc<Topology>,
+        key: Asked,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) -> Bytes {
+        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let fresh = || Cached { topology: Arc::clone(topology), replies: Vec::new() };
+        let cached = cached.get_or_insert_with(fresh);
+        if !Arc::ptr_eq(&cached.topology, topology) {
+            *cached = fresh();
+        }
+        if let Some((_, reply)) = cached.replies.iter().find(|(known, _)| *known == key) {
+            return reply.clone();
+        }
+        let mut out = Vec::new();
+        encode(&mut out);
+        let reply = Bytes::from(out);
+        cached.replies.push((key, reply.clone()));
+        reply
+    }
+}
+
+pub(in crate::server) fn run(
+    row: &Row,
+    args: &[&[u8]],
+    context: &Context<'_>,
+    reply: &mut Encoder<'_>,
+) -> Result<(), Refusal> {
+    let encode: fn(&Topology, &mut Encoder<'_>) = match row.id {
+        Id::ClusterSlots => slots,
+        Id::ClusterShards => shards,
+        Id::ClusterNodes => nodes,
+        Id::ClusterInfo => info,
+        Id::ClusterMyId => |topology, reply| reply.bulk(topology.me.to_redis_hex()),
+        Id::ClusterKeySlot => {
+            let [_, _, key] = args else {
+                return Err(CommandError::WrongArity(row.name).into());
+            };
+            reply.integer(i64::from(context.backend.slot_of(key).get()));
+            return Ok(());
+        }
+        Id::Cluster => {
+            let sub = args.get(1).copied().unwrap_or_default();
+            return Err(Refusal::Text(errors::unknown_subcommand(row.name, sub)));
+        }
+        _ => return Err(Refusal::Fixed(AUTOMATIC)),
+    };
+    let (topology, proto) = (context.backend.topology(), reply.proto());
+    if !context.client.is_tls() {
+        let write = |out: &mut Vec<u8>| encode(&topology, &mut Encoder::new(out, proto));
+        let key = (row.id, proto, false);
+        reply.encoded(&context.server.cluster_replies.reply(&topology, key, write));
+        return Ok(());
+    }
+    if my_tls_port(&topology).is_none() {
+        // Not kept: it differs with the address that the client came to.
+        encode(&over_tls(&topology, context.client.to()), reply);
+        return Ok(());
+    }
+    let write = |out: &mut Vec<u8>| {
+        encode(&over_tls(&topology, context.client.to()), &mut Encoder::new(out, proto));
+    };
+    let key = (row.id, proto, true);
+    reply.encoded(&context.server.cluster_replies.reply(&topology, key, write));
+    Ok(())
+}
+
+/// Where cluster clients reach this node over TLS.
+fn my_tls_port(topology: &Topology) -> Option<SocketAddr> {
+    topology.nodes.iter().find(|node| node.id == topology.me)?.cluster_tls
+}
+
+/// The cluster as a client over TLS reaches it: each node by its TLS port. Where a node's port is
+/// not known, the client is given this node's, which serves every key. If this node has no such
+/// port itself, it is the only one, at `here`, where the client came to.
+fn over_tls(topology: &Topology, here: SocketAddr) -> Topology {
+    let mine = my_tls_port(topology);
+    let mut places = Vec::with_capacity(topology.nodes.len());
+    let mut nodes = Vec::new();
+    let mut me = None;
+    for node in &topology.nodes {
+        let is_me = node.id == topology.me;
+        let port = if is_me { Some(mine.unwrap_or(here)) } else { mine.and(node.cluster_tls) };
+        places.push(port.map(|_| nodes.len()));
+        if is_me {
+            me = Some(nodes.len());
+        }
+        nodes.extend(port.map(|cluster| TopologyNode { cluster, ..node.clone() }));
+    }
+    let known = |place: &usize| places.get(*place).copied().flatten();
+    let ranges = topology.ranges.iter().map(|range| {
+        let mut set: Vec<usize> = range.nodes.iter().filter_map(known).collect();
+        set.extend(me.filter(|me| !set.contains(me)));
+        SlotRange { nodes: set, ..range.clone() }
+    });
+    let ranges = ranges.collect();
+    Topology { nodes, ranges, ..topology.clone() }
+}
+
+/// A run of slots, and the places of the nodes that serve it: the master, then its replicas.
+struct Run {
+    first: u16,
+    last: u16,
+    nodes: Vec<usize>,
+}
+
+impl Run {
+    /// The place of the master.
+    fn master(&self) -> usize {
+        self.nodes.first().copied().unwrap_or_default()
+    }
+}
+
+/// The nodes that serve each slot, ascending: of a replica set the nodes that are there, else any
+/// node that is. Neighbours with the same nodes are one run.
+fn runs(topology: &Topology, with_replicas: bool) -> Vec<Run> {
+    let serves = |place: &usize| topology.nodes.get(*place).is_some_and(|node| node.is_serving);
+    let there: Vec<usize> = (0..topology.nodes.len()).filter(serves).collect();
+    let me = topology.nodes.iter().position(|node| node.id == topology.me);
+    let mut runs: Vec<Run> = Vec::new();
+    for (number, range) in topology.ranges.iter().enumerate() {
+        let mut nodes: Vec<usize> = range.nodes.iter().copied().filter(serves).collect();
+        if nodes.is_empty() {
+            nodes.extend(there.iter().copied().cycle().nth(number).or(me));
+        }
+        nodes.truncate(if with_replicas { usize::MAX } else { 1 });
+        let (first, last) = (range.first.get(), range.last.get());
+        match runs.last_mut() {
+            Some(run) if run.nodes == nodes && run.last.saturating_add(1) == first => {
+                run.last = last;
+            }
+            _ => runs.push(Run { first, last, nodes }),
+        }
+    }
+    runs
+}
+
+impl Topology {
+    /// The node to which clients are sent for a slot.
+    pub fn master(&self, slot: Slot) -> Option<&TopologyNode> {
+        let has = |run: &Run| (run.first..=run.last).contains(&slot.get());
+        let run = runs(self, false).into_iter().find(has)?;
+        self.nodes.get(run.master())
+    }
+}
+
+/// Clients take a node for what they first meet it as, and one that they take for a replica is left
+/// out where they ask all masters (measured with redis-py: DBSIZE, SCAN and FLUSHALL went to one
+/// node of three). Here every node is both: so a run of each master comes first, without replicas.
+fn slots(topology: &Topology, reply: &mut Encoder<'_>) {
+    let mut met = BTreeSet::new();
+    let (mut first_met, others): (Vec<Run>, Vec<Run>) =
+        runs(topology, true).into_iter().partition(|run| met.insert(run.master()));
+    for run in &mut first_met {
+        run.nodes.truncate(1);
+    }
+    reply.array(first_met.len().saturating_add(others.len()));
+    for run in first_met.iter().chain(&others) {
+        let nodes = run.nodes.iter().filter_map(|place| topology.nodes.get(*place));
+        reply.array(run.nodes.len().saturating_add(2));
+        reply.integer(i64::from(run.first));
+        reply.integer(i64::from(run.last));
+        for node in nodes {
+            reply.array(4);
+            reply.bulk(node.cluster.ip().to_string());
+            reply.integer(i64::from(node.cluster.port()));
+            reply.bulk(node.id.to_redis_hex());
+            reply.map(0);
+        }
+    }
+}
+
+/// One shard for each master and its replicas.
+fn shards(topology: &Topology, reply: &mut Encoder<'_>) {
+    let mut shards: BTreeMap<Vec<usize>, Vec<(u16, u16)>> = BTreeMap::new();
+    for Run { first, last, nodes } in runs(topology, true) {
+        shards.entry(nodes).or_default().push((first, last));
+    }
+    reply.array(shards.len());
+    for (places, runs) in shards {
+        reply.map(2);
+        reply.bulk("slots");
+        reply.array(runs.len().saturating_mul(2));
+        for (first, last) in runs {
+            reply.integer(i64::from(first));
+            reply.integer(i64::from(last));
+        }
+        reply.bulk("nodes");
+        reply.array(places.len());
+        let roles = std::iter::once("master").chain(std::iter::repeat("replica"));
+        for (place, role) in places.into_iter().zip(roles) {
+            if let Some(node) = topology.nodes.get(place) {
+                shard_node(node, role, reply);
+            }
+        }
+    }
+}
+
+fn shard_node(node: &TopologyNode, role: &str, reply: &mut Encoder<'_>) {
+    let ip = node.cluster.ip().to_string();
+    reply.map(7);
+    reply.bulk("id");
+    reply.bulk(node.id.to_redis_hex());
+    reply.bulk("port");
+    reply.integer(i64::from(node.cluster.port()));
+    for (name, value) in [("ip", ip.as_str()), ("endpoint", &ip), ("role", role)] {
+        reply.bulk(name);
+        reply.bulk(value);
+    }
+    reply.bulk("replication-offset");
+    reply.integer(0);
+    reply.bulk("health");
+    reply.bulk("online");
+}
+
+fn nodes(topology: &Topology, reply: &mut Encoder<'_>) {
+    let mut slots: BTreeMap<usize, Vec<(u16, u16)>> = BTreeMap::new();
+    for run in runs(topology, false) {
+        slots.entry(run.master()).or_default().push((run.first, run.last));
+    }
+    let mut text = String::new();
+    for (place, node) in topology.nodes.iter().enumerate() {
+        if node.state == MemberState::Left {
+            continue;
+        }
+        let myself = if node.id == topology.me { "myself," } else { "" };
+        let (failed, link) = match node.state {
+            MemberState::Suspect => (",fail?", "disconnected"),
+            MemberState::Dead => (",fail", "disconnected"),
+            MemberState::Alive | MemberState::Left => ("", "connected"),
+        };
+        let _writing_to_a_string_works = write!(
+            text,
+            "{} {}:{}@{} {myself}master{failed} - 0 0 1 {link}",
+            node.id.to_redis_hex(),
+            // Without brackets, in which the standard library would put one of IPv6.
+            node.cluster.ip(),
+            node.cluster.port(),
+            node.gossip.port(),
+        );
+        for (first, last) in slots.get(&place).map_or(&[][..], Vec::as_slice) {
+            let _writing_to_a_string_works = if first == last {
+                write!(text, " {first}")
+            } else {
+                write!(text, " {first}-{last}")
+            };
+        }
+        text.push('\n');
+    }
+    reply.verbatim(*b"txt", text);
+}
+
+fn info(topology: &Topology, reply: &mut Encoder<'_>) {
+    let width = |range: &SlotRange| {
+        u32::from(range.last.get().saturating_sub(range.first.get())).saturating_add(1)
+    };
+    let placed: u32 = topology.ranges.iter().map(width).sum();
+    let is_served = |range: &&SlotRange| {
+        let mut nodes = range.nodes.iter().filter_map(|place| topology.nodes.get(*place));
+        nodes.any(|node| node.is_serving)
+    };
+    let served: u32 = topology.ranges.iter().filter(is_served).map(width).sum();
+    let masters: BTreeSet<usize> =
+        topology.ranges.iter().filter_map(|range| range.nodes.first().copied()).collect();
+    let state = if topology.ready && served == u32::from(SLOTS) { "ok" } else { "fail" };
+    let known = topology.nodes.iter().filter(|node| node.state != MemberState::Left).count();
+    let mut text = String::new();
+    for (name, value) in [
+        ("cluster_state", state.to_owned()),
+        ("cluster_slots_assigned", placed.to_string()),
+        ("cluster_slots_ok", served.to_string()),
+        ("cluster_slots_pfail", "0".to_owned()),
+        ("cluster_slots_fail", placed.saturating_sub(served).to_string()),
+        ("cluster_known_nodes", known.to_string()),
+        ("cluster_size", masters.len().to_string()),
+        // There is no agreed epoch; clients want to read a number.
+        ("cluster_current_epoch", "1".to_owned()),
+        ("cluster_my_epoch", "1".to_owned()),
+        ("chickadee_placement_id", format!("{:016x}", topology.placement_id)),
+    ] {
+        let _writing_to_a_string_works = write!(text, "{name}:{value}\r\n");
+    }
+    reply.verbatim(*b"txt", text);
+}

@@ -1,0 +1,43 @@
+//! Decides which requests of a connection wait for the replies that are in flight.
+//!
+//! Commands on a common slot keep their order by themselves (`cluster::Turns`). The barrier covers
+//! those that use keys which they do not name, and those that may run a second time.
+
+use crate::command::{Row, Runs};
+use crate::server::commands::transaction::waits;
+use crate::server::stats::Route;
+
+/// The kinds of commands that have started since all replies were last there.
+#[derive(Debug, Default)]
+pub(in crate::server) struct Barrier {
+    /// A command that may use any key.
+    has_wide: bool,
+    /// A read over several slots. It runs again if it meets a transaction, and must not see a later
+    /// write of its own connection then.
+    has_spread_read: bool,
+}
+
+impl Barrier {
+    /// Notes a command with so many arguments that has started.
+    #[inline]
+    pub(in crate::server) fn note(&mut self, row: &Row, args: usize, route: Route) {
+        self.has_wide |= row.is_wide() || waits(row);
+        self.has_spread_read |= matches!(row.runs, Runs::FanOut(_))
+            && !row.is_write()
+            && args > 2
+            && matches!(route, Route::Proxied);
+    }
+
+    /// Returns whether a command has to wait for the replies in flight.
+    #[inline]
+    pub(in crate::server) const fn holds(&self, row: &Row) -> bool {
+        match row.runs {
+            Runs::Connection | Runs::Node => false,
+            Runs::Keyspace | Runs::Nodes | Runs::Script => true,
+            Runs::Transaction => waits(row),
+            Runs::Slot | Runs::FanOut(_) => {
+                self.has_wide || row.is_wide() || self.has_spread_read && row.is_write()
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Runs one request of a connection where it belongs: at the connection, at this node, or in the
+//! cluster.
+
+use std::mem;
+
+use crate::command::{Flags, Row, Runs};
+use crate::server::clients::Client;
+use crate::server::commands::connection::After;
+use crate::server::connection::context::{Blocked, Parts};
+use crate::server::monitor::has_secrets;
+use crate::server::stats::Route;
+use crate::server::{Backend, CommandCall, Port, Server, Started, Turns};
+
+impl<B: Backend> Parts<'_, B> {
+    /// Starts a command. Its reply is in `replies`, or will be. Clients that look on are shown it,
+    /// and the slow log has it if it held up the thread.
+    pub(in crate::server) fn run(
+        &mut self,
+        row: &'static Row,
+        args: &[&[u8]],
+        wanted: bool,
+    ) -> (Route, After) {
+        if self.server.monitors.any() {
+            let from = self.client.from().to_string();
+            self.server.monitors.show(row, args, self.readings.now, (self.session.db, &from));
+        }
+        let done = self.start(row, args, wanted);
+        let took = self.readings.end_lap(self.server);
+        if self.server.slow.wants(took) && !has_secrets(row) {
+            let client = (self.client.from().to_string(), self.client.shown().name);
+            self.server.slow.add((self.server.clock.wall(), took), args, client);
+        }
+        done
+    }
+
+    fn start(&mut self, row: &'static Row, args: &[&[u8]], wanted: bool) -> (Route, After) {
+        let from = self.replies.ready.len();
+        let room = self.readings.room.saturating_sub(from);
+        match row.runs {
+            Runs::Transaction => self.run_transaction(row, args, wanted),
+            Runs::Connection | Runs::Node => {
+                let mut out = mem::take(&mut self.replies.ready);
+                let after = self.run_local(row, args, room, &mut out);
+                if after == After::CloseSlowly {
+                    let answer = self.server.answer_slowly(self.client, out.split_off(from));
+                    self.replies.ready = out;
+                    self.replies.wait_for(answer, wanted);
+                    return (Route::Local, After::Close);
+                }
+                self.replies.ready = out;
+                (Route::Local, after)
+            }
+            Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes | Runs::Script => {
+                self.run_in_cluster(row, args, (wanted, from, room))
+            }
+        }
+    }
+
+    /// Starts a command on keys. Its reply begins at `from`, and may be as long as `room`.
+    fn run_in_cluster(
+        &mut self,
+        row: &'static Row,
+        args: &[&[u8]],
+        (wanted, from, room): (bool, usize, usize),
+    ) -> (Route, After) {
+        if let Some(tracking) = &self.session.tracking {
+            // Before it reads: what happens from then on is told.
+            tracking.note(row, args);
+        }
+        let limited = self.session.limited_script(row);
+        let with_rights: Vec<&[u8]>;
+        let (row, args) = match &limited {
+            Some((row, rights)) => {
+                with_rights = [&[rights.as_slice()], &args[1..]].concat();
+                (*row, with_rights.as_slice())
+            }
+            None => (row, args),
+        };
+        let (db, proto) = (self.session.db, self.session.proto);
+        let (port, now, turns, place) = (self.port, self.readings.now, self.turns, self.place);
+        turns.set_watching(self.session.watched_bytes > 0);
+        let bundles = Some(self.bundles);
+        let may_redirect = self.may_redirect(row);
+        let call = CommandCall {
+            row,
+            args,
+            db,
+            proto,
+            port,
+            room,
+            now,
+            turns,
+            place,
+            bundles,
+            may_redirect,
+        };
+        let (route, after) = match self.backend.start(&call, &mut self.replies.ready) {
+            Started::Done => (Route::Local, After::Continue),
+            Started::Written(awaited) => {
+                self.replies.acknowledge(awaited, from);
+                (Route::Local, After::Continue)
+            }
+            Started::Gathered(place) => {
+                self.replies.wait_in(place, wanted);
+                (Route::Proxied, After::Continue)
+            }
+            Started::Waiting(reply) if row.flags.has(Flags::BLOCKING) => {
+                let bytes = args.iter().map(|arg| arg.len()).sum();
+                *self.blocked = Some(Blocked { reply, wanted, bytes });
+                (Route::Proxied, After::Continue)
+            }
+            Started::Waiting(reply) => {
+                self.replies.wait_for(reply, wanted);
+                (Route::Proxied, After::Continue)
+            }
+        };
+        self.note_route(row, route, may_redirect.then_some(from));
+        (route, after)
+    }
+
+    /// Whether the client may be told to go elsewhere with a command: it may have an old map.
+    fn may_redirect(&self, row: &Row) -> bool {
+        self.port == Port::Cluster
+            && self.is_alone
+            && matches!(row.runs, Runs::Slot | Runs::FanOut(_))
+            && !self.session.is_listening
+            && self.redirects.are_due(self.server.clock.now())
+    }
+
+    /// Notes where a command ran; its reply begins at `from` if that may be a redirect.
+    fn note_route(&mut self, row: &Row, route: Route, from: Option<usize>) {
+        if self.port == Port::Cluster && matches!(row.runs, Runs::Slot | Runs::FanOut(_)) {
+            self.redirects.note(route);
+            let reply = from.and_then(|from| self.replies.ready.get(from..));
+            if reply.is_some_and(|reply| reply.starts_with(b"-MOVED")) {
+                self.redirects.redirected(self.server.clock.now());
+            }
+        }
+    }
+}
+
+impl Server {
+    /// Adds the commands of a connection that have waited long for a lock to the slow log.
+    pub(in crate::server) fn log_lock_waits(&self, turns: &Turns, client: &Client) {
+        for wait in turns.take_lock_waits().iter().filter(|wait| self.slow.wants(wait.waited)) {
+            let mut args: Vec<&[u8]> = wait.args.iter().map(Vec::as_slice).collect();
+            args.push(b"(waited for a lock)");
+            let client = (client.from().to_string(), client.shown().name);
+            self.slow.add((self.clock.wall(), wait.waited), &args, client);
+        }
+    }
+}
+
+/// Whether a command takes so long that a batch ends with it: its reply is made from the whole
+/// node.
+pub(in crate::server) fn is_long(row: &Row) -> bool {
+    row.runs == Runs::Node
+}

@@ -1,0 +1,143 @@
+//! The slow log: the last commands that held up their thread for long.
+//!
+//! What is measured is the time for which a command ran at this node. The time for which its reply
+//! waited for other nodes is not part of it, as in Redis. It is known to a few milliseconds.
+//! Commands that a node passes on, and scripts, run elsewhere and are not in it.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use crate::runtime::tasks::lock;
+use crate::types::WallMillis;
+
+/// Arguments of a command that are kept, and bytes of each, as in Redis.
+const ARGS_MAX: usize = 32;
+const ARG_BYTES_MAX: usize = 128;
+
+/// The largest number of entries that may be set: an entry takes up to 4 KiB.
+pub(super) const ENTRIES_MAX: usize = 10_000;
+
+/// A command that took long.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) id: u64,
+    /// When it ended.
+    pub(super) at: WallMillis,
+    pub(super) took: Duration,
+    pub(super) args: Vec<Vec<u8>>,
+    pub(super) client: String,
+    pub(super) client_name: Vec<u8>,
+}
+
+/// The entries, and what becomes one.
+#[derive(Debug)]
+pub(super) struct SlowLog {
+    /// Microseconds; 0 for every command, less than 0 for none.
+    above: AtomicI64,
+    /// How many entries are kept.
+    entries_max: AtomicUsize,
+    next: AtomicU64,
+    entries: Mutex<VecDeque<Entry>>,
+}
+
+impl Default for SlowLog {
+    fn default() -> Self {
+        Self {
+            above: AtomicI64::new(10_000),
+            entries_max: AtomicUsize::new(128),
+            next: AtomicU64::new(0),
+            entries: Mutex::default(),
+        }
+    }
+}
+
+impl SlowLog {
+    /// The parameters `slowlog-log-slower-than` and `slowlog-max-len`.
+    pub(super) fn parameters(&self) -> (i64, usize) {
+        (self.above.load(Ordering::Relaxed), self.entries_max.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn log_above(&self, micros: i64) {
+        self.above.store(micros, Ordering::Relaxed);
+    }
+
+    pub(super) fn keep(&self, entries: usize) {
+        self.entries_max.store(entries, Ordering::Relaxed);
+        lock(&self.entries).truncate(entries);
+    }
+
+    /// Whether a command that took so long becomes an entry.
+    pub(super) fn wants(&self, took: Duration) -> bool {
+        let above = self.above.load(Ordering::Relaxed);
+        // By the rough clock nearly all commands take no time.
+        above == 0
+            || !took.is_zero() && u128::try_from(above).is_ok_and(|it| took.as_micros() >= it)
+    }
+
+    /// Adds an entry.
+    pub(super) fn add(
+        &self,
+        (at, took): (WallMillis, Duration),
+        args: &[&[u8]],
+        (client, client_name): (String, Vec<u8>),
+    ) {
+        let cut = |arg: &&[u8]| match arg.get(..ARG_BYTES_MAX) {
+            Some(begin) if begin.len() < arg.len() => {
+                let more = format!("... ({} more bytes)", arg.len() - ARG_BYTES_MAX);
+                [begin, more.as_bytes()].concat()
+            }
+            _ => arg.to_vec(),
+        };
+        let shown = if args.len() > ARGS_MAX { ARGS_MAX - 1 } else { args.len() };
+        let mut kept: Vec<Vec<u8>> = args.iter().take(shown).map(cut).collect();
+        if args.len() > shown {
+            kept.push(format!("... ({} more arguments)", args.len() - shown).into_bytes());
+        }
+        let id = self.next.fetch_add(1, Ordering::Relaxed);
+        let mut entries = lock(&self.entries);
+        entries.push_front(Entry { id, at, took, args: kept, client, client_name });
+        entries.truncate(self.entries_max.load(Ordering::Relaxed));
+    }
+
+    /// The newest entries, newest first.
+    pub(super) fn newest(&self, count: usize) -> Vec<Entry> {
+        lock(&self.entries).iter().take(count).cloned().collect()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        lock(&self.entries).len()
+    }
+
+    pub(super) fn clear(&self) {
+        lock(&self.entries).clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_commands_are_kept_in_short() {
+        let log = SlowLog::default();
+        assert!(log.wants(Duration::from_millis(10)) && !log.wants(Duration::from_millis(9)));
+        log.log_above(-1);
+        assert!(!log.wants(Duration::from_secs(10)));
+        log.log_above(0);
+        assert!(log.wants(Duration::ZERO));
+        log.keep(2);
+        let args = [&[b'x'; 200][..]; 40];
+        for _ in 0..3 {
+            log.add((WallMillis(1), Duration::ZERO), &args, (String::new(), Vec::new()));
+        }
+        let kept = log.newest(10);
+        assert_eq!(kept.iter().map(|entry| entry.id).collect::<Vec<_>>(), [2, 1]);
+        assert_eq!(kept[0].args.len(), ARGS_MAX);
+        assert!(kept[0].args[0].ends_with(b"x... (72 more bytes)"));
+        assert_eq!(kept[0].args[31], b"... (9 more arguments)");
+        log.keep(1);
+        assert_eq!(log.len(), 1);
+    }
+}

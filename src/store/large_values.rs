@@ -1,0 +1,333 @@
+//! Values outside the pages: those that are large, and those with long keys. Each is charged with
+//! what it takes, and is named by a number that its entry keeps. Those that are one piece are an
+//! extent of a slab; large collections have several ([`super::blocks`]).
+//!
+//! ```text
+//!   key length 4 │ value length 4 │ key │ value │ up to the extent's length
+//! ```
+
+use std::sync::Arc;
+
+use crate::types::{Blocks, BlocksMut, BlocksRef, BodyRef, RecordRef};
+
+use super::arrival::Arrival;
+use super::blocks::{self, Collection, Editing};
+use super::slabs::{Extent, SlabPool, extent_len};
+
+/// Bytes of a length before key and value.
+const LENGTH_LEN: usize = 4;
+/// Bytes before key and value.
+const HEAD_LEN: usize = 2 * LENGTH_LEN;
+
+/// A value that stands outside.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Outer<'a> {
+    /// In one piece.
+    Whole(&'a [u8], &'a [u8]),
+    /// In several blocks.
+    Blocks(&'a Collection),
+}
+
+/// The memory of such a value.
+#[derive(Debug)]
+pub(super) enum Kept {
+    Whole(Extent),
+    Blocks(Box<Collection>),
+}
+
+impl<'a> Outer<'a> {
+    /// Key and value.
+    pub(super) fn parts(self) -> (&'a [u8], BlocksRef<'a>) {
+        match self {
+            Self::Whole(key, value) => (key, BlocksRef::One(value)),
+            Self::Blocks(collection) => (collection.key(), BlocksRef::Kept(collection)),
+        }
+    }
+
+    /// Bytes of the value.
+    pub(super) fn value_len(self) -> usize {
+        match self {
+            Self::Whole(_, value) => value.len(),
+            Self::Blocks(collection) => collection.bytes(),
+        }
+    }
+
+    /// Bytes charged for it.
+    pub(super) fn charged(self) -> usize {
+        match self {
+            Self::Whole(key, value) => charged(key.len(), value.len()),
+            Self::Blocks(collection) => collection.charged() + LISTED,
+        }
+    }
+}
+
+impl Default for Kept {
+    fn default() -> Self {
+        Self::Whole(Extent::default())
+    }
+}
+
+impl Kept {
+    /// Bytes charged for it.
+    pub(super) fn charged(&self) -> usize {
+        match self {
+            Self::Whole(extent) => charged_extent(extent.len()),
+            Self::Blocks(collection) => collection.charged() + LISTED,
+        }
+    }
+}
+
+/// Bytes of a value's place in the list.
+const LISTED: usize = size_of::<Kept>() + size_of::<u32>();
+
+/// Bytes charged for a record that stands outside.
+pub(super) fn charged_for(record: &RecordRef<'_>) -> usize {
+    match (record.body.whole(), record.body) {
+        (None, BodyRef::Collection(_, blocks)) => {
+            blocks::charged(record.key.len(), blocks) + LISTED
+        }
+        (whole, _) => charged(record.key.len(), whole.map_or(0, <[u8]>::len)),
+    }
+}
+
+/// Bytes charged for an outside value: its extent, and its place in the list.
+pub(super) const fn charged(key: usize, value: usize) -> usize {
+    charged_extent(extent_len(HEAD_LEN + key + value))
+}
+
+/// Bytes charged for an extent of this length.
+pub(super) const fn charged_extent(length: usize) -> usize {
+    length + LISTED
+}
+
+fn length_bytes(length: usize) -> [u8; LENGTH_LEN] {
+    u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes()
+}
+
+/// Key and value of an extent.
+pub(super) fn parts(extent: &Extent) -> (&[u8], &[u8]) {
+    let (head, rest) = extent.split_at(HEAD_LEN);
+    let length = |at: usize| {
+        let mut bytes = [0; LENGTH_LEN];
+        bytes.copy_from_slice(&head[at..at + LENGTH_LEN]);
+        u32::from_le_bytes(bytes) as usize
+    };
+    let (key, rest) = rest.split_at(length(0));
+    (key, &rest[..length(LENGTH_LEN)])
+}
+
+/// Key and value of a record in an extent.
+pub(super) fn of(pool: &SlabPool, record: &RecordRef<'_>) -> Extent {
+    let (key, value) = (record.key, record.body.whole().unwrap_or_default());
+    let mut extent = pool.take(HEAD_LEN + key.len() + value.len());
+    let (head, rest) = extent.split_at_mut(HEAD_LEN);
+    for (place, length) in head.chunks_exact_mut(LENGTH_LEN).zip([key.len(), value.len()]) {
+        place.copy_from_slice(&length_bytes(length));
+    }
+    rest[..key.len()].copy_from_slice(key);
+    rest[key.len()..key.len() + value.len()].copy_from_slice(value);
+    extent
+}
+
+/// Makes a value as long as is wanted, with zeros behind it, and writes `part` over it. It moves
+/// where it has not the room.
+pub(super) fn edit(
+    pool: &SlabPool,
+    mut extent: Extent,
+    length: usize,
+    (at, part): (usize, &[u8]),
+) -> Extent {
+    let (key, value) = parts(&extent);
+    let (start, end) = (HEAD_LEN + key.len(), HEAD_LEN + key.len() + value.len());
+    let mut is_new = false;
+    if start + length > extent.len() {
+        let mut longer = pool.take(start + length);
+        is_new = longer.is_zeroed();
+        longer[..end].copy_from_slice(&extent[..end]);
+        pool.give_back(std::mem::replace(&mut extent, longer));
+    }
+    if !part.is_empty() {
+        if !is_new {
+            extent[end..].get_mut(..(start + at).saturating_sub(end)).unwrap_or_default().fill(0);
+        }
+        extent[start + at..start + at + part.len()].copy_from_slice(part);
+    }
+    extent[LENGTH_LEN..HEAD_LEN].copy_from_slice(&length_bytes(length));
+    extent
+}
+
+/// The outside values of a shard.
+#[derive(Debug)]
+pub(super) struct Outside {
+    pool: Arc<SlabPool>,
+    values: Vec<Kept>,
+    /// Numbers whose value is gone.
+    vacant: Vec<u32>,
+    /// Collections that are gone, and whose blocks go back a few at a time.
+    going: Vec<Collection>,
+    /// Those of the values that arrive in parts, and have no entry yet.
+    pub(super) arrivals: Vec<Arrival>,
+    bytes: usize,
+    /// What the largest value takes, and its number; `None` while that must be looked up.
+    largest: Option<(usize, u32)>,
+}
+
+impl Outside {
+    pub(super) const fn new(pool: Arc<SlabPool>) -> Self {
+        Self {
+            pool,
+            values: Vec::new(),
+            vacant: Vec::new(),
+            going: Vec::new(),
+            arrivals: Vec::new(),
+            bytes: 0,
+            largest: None,
+        }
+    }
+
+    /// Bytes charged for the largest value, and its key; `None` if there are no values.
+    pub(super) fn largest(&mut self) -> Option<(usize, &[u8])> {
+        if self.largest.is_none() {
+            let charged = self.values.iter().map(Kept::charged).zip(0..);
+            self.largest = charged.max().filter(|_| self.values.len() > self.vacant.len());
+        }
+        let (bytes, number) = self.largest?;
+        Some((bytes, self.key(number)))
+    }
+
+    /// Bytes charged for all of them.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Puts key and value of a record outside. Gives the number.
+    pub(super) fn add(&mut self, record: &RecordRef<'_>) -> u32 {
+        let kept = match (record.body.whole(), record.body) {
+            (None, BodyRef::Collection(_, blocks)) => {
+                Kept::Blocks(Collection::new(&self.pool, record.key, blocks).into())
+            }
+            _ => Kept::Whole(of(&self.pool, record)),
+        };
+        self.put(kept)
+    }
+
+    /// Takes a value in, and gives its number.
+    pub(super) fn put(&mut self, kept: Kept) -> u32 {
+        let charged = kept.charged();
+        self.bytes += charged;
+        let number = self.vacant.pop().unwrap_or_else(|| {
+            self.values.push(Kept::default());
+            u32::try_from(self.values.len() - 1).unwrap_or(u32::MAX)
+        });
+        if self.largest.is_some_and(|(largest, _)| charged > largest) {
+            self.largest = Some((charged, number));
+        }
+        self.values[number as usize] = kept;
+        number
+    }
+
+    /// The value of a number.
+    pub(super) fn get(&self, number: u32) -> Outer<'_> {
+        match &self.values[number as usize] {
+            Kept::Whole(extent) => {
+                let (key, value) = parts(extent);
+                Outer::Whole(key, value)
+            }
+            Kept::Blocks(collection) => Outer::Blocks(collection),
+        }
+    }
+
+    /// The key of a number.
+    #[inline(never)]
+    pub(super) fn key(&self, number: u32) -> &[u8] {
+        self.get(number).parts().0
+    }
+
+    /// Changes the collection of a number. Gives what `change` says; `false` for another value.
+    pub(super) fn change(
+        &mut self,
+        number: u32,
+        change: &mut dyn FnMut(&mut dyn BlocksMut) -> bool,
+    ) -> bool {
+        let Kept::Blocks(collection) = &mut self.values[number as usize] else { return false };
+        let before = collection.charged() + LISTED;
+        let is_changed = change(&mut Editing { pool: &self.pool, collection });
+        let after = collection.charged() + LISTED;
+        self.bytes = self.bytes + after - before;
+        match self.largest {
+            Some((largest, _)) if after >= largest => self.largest = Some((after, number)),
+            Some((_, of)) if of == number => self.largest = None,
+            Some(_) | None => {}
+        }
+        is_changed
+    }
+
+    /// Takes a value out: it is the caller's, who gives its bytes back.
+    pub(super) fn take(&mut self, number: u32) -> Kept {
+        let kept = std::mem::take(&mut self.values[number as usize]);
+        self.bytes -= kept.charged();
+        self.vacant.push(number);
+        self.largest.take_if(|(_, largest)| *largest == number);
+        kept
+    }
+
+    /// Frees a value that was taken out. The blocks of a collection wait for [`Outside::free`].
+    pub(super) fn give_back(&mut self, kept: Kept) {
+        match kept {
+            Kept::Whole(extent) => self.pool.give_back(extent),
+            Kept::Blocks(collection) => {
+                self.bytes += collection.charged();
+                self.going.push(*collection);
+            }
+        }
+    }
+
+    /// Whether collections wait to be freed.
+    pub(super) const fn is_freeing(&self) -> bool {
+        !self.going.is_empty()
+    }
+
+    /// Frees up to so many blocks of collections that are gone; `false` if there are none.
+    pub(super) fn free(&mut self, blocks: usize) -> bool {
+        let Some(collection) = self.going.last_mut() else { return false };
+        let before = collection.charged();
+        let extents = std::iter::from_fn(|| collection.pop_extent()).take(blocks);
+        let freed = extents.map(|extent| self.pool.give_back(extent)).count();
+        self.bytes -= before - collection.charged();
+        if freed < blocks {
+            self.bytes -= collection.charged();
+            self.going.pop();
+        }
+        true
+    }
+
+    /// The extents of all values, to be moved.
+    pub(super) fn extents_mut(&mut self) -> impl Iterator<Item = &mut Extent> {
+        self.values.iter_mut().flat_map(|kept| {
+            let (whole, collection) = match kept {
+                Kept::Whole(extent) => (Some(extent), None),
+                Kept::Blocks(collection) => (None, Some(collection.extents_mut())),
+            };
+            whole.into_iter().chain(collection.into_iter().flatten())
+        })
+    }
+
+    /// The number of values.
+    #[cfg(test)]
+    pub(super) const fn count(&self) -> usize {
+        self.values.len() - self.vacant.len() - self.arrivals.len()
+    }
+
+    /// All of their extents, to be given back one by one.
+    pub(super) fn into_extents(self) -> Vec<Extent> {
+        let going = self.going.into_iter().map(|gone| Kept::Blocks(gone.into()));
+        let all = self.values.into_iter().chain(going);
+        let extents = all.flat_map(|kept| match kept {
+            Kept::Whole(extent) => vec![extent],
+            Kept::Blocks(mut collection) => {
+                std::iter::from_fn(|| collection.pop_extent()).collect()
+            }
+        });
+        extents.filter(|extent| !extent.is_empty()).collect()
+    }
+}
