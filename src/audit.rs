@@ -9,21 +9,21 @@ use crate::types::Instant;
 
 /// The target of these lines, for `log.level` (`info,chickadee::audit=debug` shows each login as
 /// well) and for whoever collects them.
-pub const TARGET: &str = "chickadee::audit";
+pub(crate) const TARGET: &str = "chickadee::audit";
 
 /// The least time between two lines of one kind.
-pub const PAUSE: Duration = Duration::from_secs(10);
+pub(crate) const PAUSE: Duration = Duration::from_secs(10);
 
 /// When a line of one kind may be written again.
 #[derive(Debug, Default)]
-pub struct Seldom {
+pub(crate) struct Seldom {
     next: Option<Instant>,
     left_out: u64,
 }
 
 impl Seldom {
     /// Whether to write a line at `now`: then the number of those left out since the last one.
-    pub fn may(&mut self, now: Instant) -> Option<u64> {
+    pub(crate) fn may(&mut self, now: Instant) -> Option<u64> {
         if self.next.is_some_and(|next| now < next) {
             self.left_out = self.left_out.saturating_add(1);
             return None;
@@ -34,7 +34,7 @@ impl Seldom {
 
     /// How many were left out, if that must be told at `now` because no line has come since. To be
     /// asked now and then.
-    pub fn left_out(&mut self, now: Instant) -> Option<u64> {
+    pub(crate) fn left_out(&mut self, now: Instant) -> Option<u64> {
         let is_due = self.left_out > 0 && self.next.is_some_and(|next| now >= next);
         is_due.then(|| self.may(now)).flatten()
     }

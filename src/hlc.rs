@@ -14,16 +14,16 @@ const EPOCH_MILLIS: u64 = 1_577_836_800_000;
 /// The largest reading.
 const READING_MAX: u64 = (1 << 48) - 1;
 /// How far past the wall clock a peer's stamp may pull this clock.
-pub const DRAG_MAX_MILLIS: u64 = 500;
+pub(crate) const DRAG_MAX_MILLIS: u64 = 500;
 
 /// The lowest reading of a millisecond.
-pub const fn reading_at(wall: WallMillis) -> u64 {
+pub(crate) const fn reading_at(wall: WallMillis) -> u64 {
     let millis = wall.0.saturating_sub(EPOCH_MILLIS);
     if millis > READING_MAX >> COUNTER_BITS { READING_MAX } else { millis << COUNTER_BITS }
 }
 
 /// The millisecond of a reading.
-pub const fn wall_of(reading: u64) -> WallMillis {
+pub(crate) const fn wall_of(reading: u64) -> WallMillis {
     WallMillis((reading >> COUNTER_BITS) + EPOCH_MILLIS)
 }
 

@@ -76,31 +76,46 @@
 //! the program and the tests can reach them; their items change with any release.
 
 pub mod admin;
-pub mod audit;
+mod audit;
+#[doc(hidden)]
 pub mod cli;
+#[doc(hidden)]
 pub mod cluster;
-pub mod collections;
+mod collections;
+#[doc(hidden)]
 pub mod command;
 pub mod config;
 #[cfg(test)]
 mod golden;
+#[doc(hidden)]
 pub mod hlc;
-pub mod limits;
+#[doc(hidden)]
+pub mod internals;
+mod limits;
 pub mod manual;
-pub mod membership;
+mod membership;
+#[doc(hidden)]
 pub mod metrics;
+#[doc(hidden)]
 pub mod node;
 pub mod overview;
-pub mod peer;
-pub mod pending_connections;
+mod peer;
+mod pending_connections;
+#[doc(hidden)]
 pub mod persist;
-pub mod pubsub;
+mod pubsub;
+mod released_paths;
+#[doc(hidden)]
 pub mod resp;
+#[doc(hidden)]
 pub mod ring;
-pub mod runtime;
-pub mod script;
+mod runtime;
+mod script;
+#[doc(hidden)]
 pub mod server;
+#[doc(hidden)]
 pub mod store;
+#[doc(hidden)]
 pub mod tls;
 pub mod types;
 
@@ -108,13 +123,7 @@ pub use admin::status::{Addresses, Member, Status};
 pub use config::Config;
 pub use node::{Cache, Error, Node, Seams, Stats};
 pub use pubsub::{KeyEvent, KeyEvents};
+#[doc(hidden)]
+pub use released_paths::{channels, clock, members, net, rng, tasks, transport, value, wire};
 pub use resp::Reply;
 pub use types::{Db, Event, NodeName};
-
-// Released paths of modules that have moved.
-#[doc(hidden)]
-pub use {
-    peer::wire,
-    pubsub as channels,
-    runtime::{clock, net, rng},
-};

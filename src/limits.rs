@@ -13,100 +13,100 @@ pub const LANE_PAYLOAD_MAX: usize = 32 * 1024;
 
 /// Calls of one lane that may wait for their answer: as many as some thousand clients send at once
 /// with pipelines. Above it a call is answered *busy*.
-pub const LANE_IN_FLIGHT_MAX: usize = 32 * 1024;
+pub(crate) const LANE_IN_FLIGHT_MAX: usize = 32 * 1024;
 
 /// Bytes that one lane may hold before they are written; above it a call is answered *busy*.
-pub const LANE_QUEUED_MAX: usize = 8 * 1024 * 1024;
+pub(crate) const LANE_QUEUED_MAX: usize = 8 * 1024 * 1024;
 
 /// Bytes of answers that one lane may hold; above it no more requests are read.
-pub const LANE_ANSWERS_MAX: usize = 1024 * 1024;
+pub(crate) const LANE_ANSWERS_MAX: usize = 1024 * 1024;
 
 /// The largest payload of a call, on a stream of its own: a value, its key, and some frame.
-pub const CALL_PAYLOAD_MAX: usize = 520 * 1024 * 1024;
+pub(crate) const CALL_PAYLOAD_MAX: usize = 520 * 1024 * 1024;
 
 /// The largest message of a bulk stream: one batch of records, or one record with a large value.
-pub const BULK_MESSAGE_MAX: usize = CALL_PAYLOAD_MAX;
+pub(crate) const BULK_MESSAGE_MAX: usize = CALL_PAYLOAD_MAX;
 
 /// The age at which a request is stale: its caller has long given it up.
-pub const REQUEST_STALE: Duration = Duration::from_secs(10);
+pub(crate) const REQUEST_STALE: Duration = Duration::from_secs(10);
 
 /// The age, since it was read, at which a message of a bulk stream is stale. Where the receiver is
 /// slow several wait, each for its turn.
-pub const BULK_STALE: Duration = Duration::from_secs(30);
+pub(crate) const BULK_STALE: Duration = Duration::from_secs(30);
 
 /// Scripts that may wait for others or for their own thread; above it one is answered *busy*.
-pub const SCRIPTS_WAITING_MAX: usize = 1024;
+pub(crate) const SCRIPTS_WAITING_MAX: usize = 1024;
 
 /// Messages that wait in each direction of a bulk stream.
-pub const BULK_QUEUE_MAX: usize = 8;
+pub(crate) const BULK_QUEUE_MAX: usize = 8;
 
 const _: () = assert!(LANE_PAYLOAD_MAX < LANE_ANSWERS_MAX && LANE_PAYLOAD_MAX < LANE_QUEUED_MAX);
 
 /// Bytes of commands that are sent to a node together, and of one that may be among them.
-pub const BUNDLE_MAX: usize = 16 * 1024;
+pub(crate) const BUNDLE_MAX: usize = 16 * 1024;
 /// See [`BUNDLE_MAX`].
-pub const BUNDLE_PART_MAX: usize = 4 * 1024;
+pub(crate) const BUNDLE_PART_MAX: usize = 4 * 1024;
 
 const _: () = assert!(BUNDLE_MAX + 2 * BUNDLE_PART_MAX < LANE_PAYLOAD_MAX);
 
 // --- replication, syncs and repair --------------------------------------------------------------
 
 /// Bytes of a replication batch at which it is closed; one larger item travels alone.
-pub const REPLICATION_BATCH_MAX: usize = 30 * 1024;
+pub(crate) const REPLICATION_BATCH_MAX: usize = 30 * 1024;
 
 /// Bytes that wait in one replication queue; above it the queue is dropped and its slots become
 /// dirty. There is one queue for each store shard and peer.
 pub const REPLICATION_QUEUE_MAX: usize = 4 * 1024 * 1024;
 
 /// Bytes of a collection above which a copy that lacks it gets it in parts.
-pub const WHOLE_MAX: usize = 256 * 1024;
+pub(crate) const WHOLE_MAX: usize = 256 * 1024;
 
 /// Bytes at which such a part is closed. One part is under way at a time.
-pub const PART_BYTES: usize = 128 * 1024;
+pub(crate) const PART_BYTES: usize = 128 * 1024;
 
 /// Writes that wait until a replica has all parts of a collection.
-pub const UNFINISHED_MAX: usize = 4_096;
+pub(crate) const UNFINISHED_MAX: usize = 4_096;
 
 /// How long a node keeps the parts of a collection while no further one comes.
-pub const PARTS_PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const PARTS_PATIENCE: Duration = Duration::from_secs(10);
 
 /// How long a batch is repeated to a peer that is not gone before it is given up: longer than a
 /// lost packet or a reconnect, shorter than a client waits.
-pub const REPLICATION_PATIENCE: Duration = Duration::from_millis(1_500);
+pub(crate) const REPLICATION_PATIENCE: Duration = Duration::from_millis(1_500);
 
 /// Bytes of a message of a sync at which it is closed.
-pub const SYNC_MESSAGE_BYTES: usize = 64 * 1024;
+pub(crate) const SYNC_MESSAGE_BYTES: usize = 64 * 1024;
 
 /// Entries that a sync or a repair reads under one hold of a shard lock.
-pub const WALK_STEP: usize = 256;
+pub(crate) const WALK_STEP: usize = 256;
 
 /// Entries that one `List` answer holds.
-pub const LIST_MAX: usize = 2048;
+pub(crate) const LIST_MAX: usize = 2048;
 
 /// How long nodes wait for each other's slot reports.
-pub const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
+pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A node whose own last tick is older than this was stopped, or its machine was. Others may have
 /// taken its primary roles meanwhile.
-pub const TICK_LATE: Duration = Duration::from_secs(1);
+pub(crate) const TICK_LATE: Duration = Duration::from_secs(1);
 
 /// How long a member has to answer a ping before it counts as unreachable. The way through another
 /// member is included.
-pub const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How long it has to answer the ping of a witness, whose answer must be back in time.
-pub const PING_TIMEOUT: Duration = Duration::from_millis(150);
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// Members through which one that does not answer is pinged.
-pub const PING_WITNESSES: usize = 3;
+pub(crate) const PING_WITNESSES: usize = 3;
 
 /// How long a write waits for a failover: for a round under way, the pings, and a round.
-pub const FAILOVER_PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const FAILOVER_PATIENCE: Duration = Duration::from_secs(1);
 
 const _: () = assert!(PING_TIMEOUT.as_millis() < PROBE_TIMEOUT.as_millis());
 
 /// How often a node looks whether something must move, when nothing tells it to.
-pub const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 
 const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
 
@@ -114,119 +114,119 @@ const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
 
 /// Commands may take one part in this many of the memory budget beside it for large values on their
 /// way.
-pub const WORKSPACE_PART: u64 = 8;
+pub(crate) const WORKSPACE_PART: u64 = 8;
 
 /// Bytes that they may take at least: some megabytes for each of a dozen clients, or one value of
 /// the largest size.
-pub const WORKSPACE_MIN: usize = 64 * 1024 * 1024;
+pub(crate) const WORKSPACE_MIN: usize = 64 * 1024 * 1024;
 
 // --- commands over many slots -------------------------------------------------------------------
 
 /// Parts of one fan-out that are under way at a time.
-pub const FAN_OUT_MAX: usize = 512;
+pub(crate) const FAN_OUT_MAX: usize = 512;
 
 /// Keys of one command that are looked at without a pause, or under one hold of a shard lock.
-pub const FAN_OUT_STEP: usize = 4096;
+pub(crate) const FAN_OUT_STEP: usize = 4096;
 
 /// Keys of a transaction that only reads, up to which it sees them at one moment. One with more is
 /// a pipeline for speed, and would seldom find all of them unchanged.
-pub const MOMENT_KEYS_MAX: usize = 128;
+pub(crate) const MOMENT_KEYS_MAX: usize = 128;
 
 /// How often such a transaction reads while others change its keys. Then its last replies stand.
-pub const MOMENT_TRIES_MAX: usize = 4;
+pub(crate) const MOMENT_TRIES_MAX: usize = 4;
 /// Keys after which a `MULTI` without `WATCH` commits and goes on in a new transaction, so that a
 /// bulk load holds few locks at a time. A script does the same after its first `SCAN` or `KEYS`.
-pub const ATOMIC_KEYS_MAX: usize = 16 * 1024;
+pub(crate) const ATOMIC_KEYS_MAX: usize = 16 * 1024;
 /// Keys that a script may touch and changes that it may make, together. The changes of a slot are
 /// applied under one lock.
-pub const SCRIPT_CHANGES_MAX: usize = 400_000;
+pub(crate) const SCRIPT_CHANGES_MAX: usize = 400_000;
 /// Messages that a script may publish. Each is sent to all members when the script ends.
-pub const SCRIPT_MESSAGES_MAX: usize = 64 * 1024;
+pub(crate) const SCRIPT_MESSAGES_MAX: usize = 64 * 1024;
 /// Bytes that the draft of a transaction may take, however large the workspace is. Its writes to a
 /// slot must fit one call.
-pub const DRAFT_BYTES_MAX: usize = 512 * 1024 * 1024;
+pub(crate) const DRAFT_BYTES_MAX: usize = 512 * 1024 * 1024;
 const _: () = assert!(DRAFT_BYTES_MAX < CALL_PAYLOAD_MAX);
 /// Transactions over several slots that one node coordinates at a time. Others wait.
-pub const TRANSACTIONS_MAX: usize = 1024;
+pub(crate) const TRANSACTIONS_MAX: usize = 1024;
 /// Requests of other nodes that wait for locks at one node. Each may occupy a call.
-pub const TICKETS_MAX: usize = 3 * 1024;
+pub(crate) const TICKETS_MAX: usize = 3 * 1024;
 const _: () = assert!(TICKETS_MAX < SERVED_LATER_MAX);
 
 /// Keys that one `SCAN` call looks at, whatever its `COUNT` says.
-pub const SCAN_COUNT_MAX: usize = 65_536;
+pub(crate) const SCAN_COUNT_MAX: usize = 65_536;
 
 /// Bytes of the names on one page of a walk, the last one not counted: a node holds one page of
 /// each other one.
-pub const KEYS_PAGE_BYTES: usize = 64 * 1024;
+pub(crate) const KEYS_PAGE_BYTES: usize = 64 * 1024;
 
 /// Bytes of a pattern, or of all that one command brings. To compare one with a name takes as many
 /// steps as both lengths multiplied, at worst; prefixes that applications use have some dozen
 /// bytes.
-pub const PATTERN_MAX: usize = 1024;
+pub(crate) const PATTERN_MAX: usize = 1024;
 
 /// Bytes for the names of hashes with fields that end, of which a node remembers when. The others
 /// are found by a walk over all entries.
-pub const ENDS_BYTES: usize = 8 * 1024 * 1024;
+pub(crate) const ENDS_BYTES: usize = 8 * 1024 * 1024;
 
 // --- channels -----------------------------------------------------------------------------------
 
 /// Bytes of a channel's name.
-pub const CHANNEL_MAX: usize = 1024;
+pub(crate) const CHANNEL_MAX: usize = 1024;
 
 /// Bytes of the patterns to which one client listens. Each message is compared with them under a
 /// lock: some milliseconds at worst.
-pub const PATTERNS_MAX: usize = 16 * 1024;
+pub(crate) const PATTERNS_MAX: usize = 16 * 1024;
 
 /// Bytes of messages that wait for one client, where `client.output_buffer_limit` allows more; as
 /// in Redis (`client-output-buffer-limit pubsub`).
-pub const MAILBOX_MAX: usize = 32 * 1024 * 1024;
+pub(crate) const MAILBOX_MAX: usize = 32 * 1024 * 1024;
 
 /// Channels and patterns to which one client listens. Redis has no such limit; a server of
 /// websockets that has a channel for each user comes to some ten thousand.
-pub const SUBSCRIPTIONS_MAX: usize = 100_000;
+pub(crate) const SUBSCRIPTIONS_MAX: usize = 100_000;
 
 /// Bytes of the names of channels that a node tells another.
-pub const CHANNEL_NAMES_BYTES: usize = 64 * 1024 * 1024;
+pub(crate) const CHANNEL_NAMES_BYTES: usize = 64 * 1024 * 1024;
 
 // --- ring ---------------------------------------------------------------------------------------
 
 /// Points on the ring at most, over all members and weights: 16 MiB of tokens. Where weights and
 /// `virtual_nodes` ask for more, every member gets fewer points per unit of weight.
-pub const RING_TOKENS_MAX: u32 = 1 << 20;
+pub(crate) const RING_TOKENS_MAX: u32 = 1 << 20;
 
 // --- clients' requests and replies --------------------------------------------------------------
 
 /// The longest inline request, and the longest line that announces a length; as in Redis. Short for
 /// the fuzzer, which would not come that far.
-pub const REQUEST_LINE_MAX: usize = if cfg!(fuzzing) { 64 } else { 64 * 1024 };
+pub(crate) const REQUEST_LINE_MAX: usize = if cfg!(fuzzing) { 64 } else { 64 * 1024 };
 
 /// Arguments of one request. Redis takes two thousand millions; a cache has no use for more than
 /// a million, and each costs 8 bytes before its command is known.
-pub const REQUEST_ARGS_MAX: usize = 1024 * 1024;
+pub(crate) const REQUEST_ARGS_MAX: usize = 1024 * 1024;
 
 /// Bytes of one request, all its arguments together; as in Redis (`client-query-buffer-limit`).
-pub const REQUEST_BYTES_MAX: usize = 1024 * 1024 * 1024;
+pub(crate) const REQUEST_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// Arguments of a request before a client has authenticated; as in Redis.
-pub const REQUEST_ARGS_MAX_BEFORE_AUTH: usize = 10;
+pub(crate) const REQUEST_ARGS_MAX_BEFORE_AUTH: usize = 10;
 
 /// The longest argument before a client has authenticated; as in Redis.
-pub const REQUEST_BULK_MAX_BEFORE_AUTH: usize = 16 * 1024;
+pub(crate) const REQUEST_BULK_MAX_BEFORE_AUTH: usize = 16 * 1024;
 
 /// Bytes that a reply may always have, however many wait for the client to read them: a write that
 /// was done can say so.
-pub const REPLY_ROOM_MIN: usize = 8 * 1024;
+pub(crate) const REPLY_ROOM_MIN: usize = 8 * 1024;
 
 /// Bytes that one slot answers to a command, or as many as the largest value has: other commands on
 /// the slot's shard wait meanwhile.
-pub const SLOT_REPLY_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const SLOT_REPLY_MAX: usize = 64 * 1024 * 1024;
 
 /// Names of commands that `COMMAND INFO` and `DOCS` answer at a time: three times as many as there
 /// are. Each takes some kilobytes.
-pub const COMMAND_NAMES_MAX: usize = 1024;
+pub(crate) const COMMAND_NAMES_MAX: usize = 1024;
 
 /// How deep a decoded reply may be nested: CLUSTER SHARDS needs four.
-pub const REPLY_DEPTH_MAX: usize = 32;
+pub(crate) const REPLY_DEPTH_MAX: usize = 32;
 
 const _: () = assert!(REQUEST_BYTES_MAX < u32::MAX as usize);
 
@@ -237,39 +237,39 @@ const _: () = assert!(REQUEST_BYTES_MAX < u32::MAX as usize);
 pub const GOSSIP_DATAGRAM_MAX: usize = 1400;
 
 /// Keys in the gossip key ring: rotation needs two, and a third while two rotations overlap.
-pub const GOSSIP_KEYS_MAX: usize = 8;
+pub(crate) const GOSSIP_KEYS_MAX: usize = 8;
 
 /// Processes whose packet counters are remembered against replay, about 300 bytes each. Above it
 /// the one that sent nothing for longest is forgotten.
-pub const GOSSIP_SENDERS_MAX: usize = 4096;
+pub(crate) const GOSSIP_SENDERS_MAX: usize = 4096;
 
 /// Nodes whose removal from the ring is remembered.
-pub const REMOVED_NOTICES_MAX: usize = 4096;
+pub(crate) const REMOVED_NOTICES_MAX: usize = 4096;
 
 /// Members that a node alone announces itself to in one round.
-pub const ANNOUNCE_FANOUT: usize = 8;
+pub(crate) const ANNOUNCE_FANOUT: usize = 8;
 
 /// Members that a node keeps records and metadata of; above it new ones are not taken in.
-pub const MEMBERS_MAX: usize = 10_000;
+pub(crate) const MEMBERS_MAX: usize = 10_000;
 
 /// Starters that a node which looks for a cluster remembers.
-pub const STARTERS_MAX: usize = 1024;
+pub(crate) const STARTERS_MAX: usize = 1024;
 
 /// Addresses of one seed's name that are asked.
-pub const SEED_ADDRESSES_MAX: usize = 16;
+pub(crate) const SEED_ADDRESSES_MAX: usize = 16;
 
 /// Commands and peers' requests that wait for the membership task.
-pub const MEMBER_COMMANDS_MAX: usize = 1024;
+pub(crate) const MEMBER_COMMANDS_MAX: usize = 1024;
 
 /// Calls of the membership task that may be under way; above it new ones are left to the next
 /// round.
-pub const MEMBER_CALLS_MAX: usize = 64;
+pub(crate) const MEMBER_CALLS_MAX: usize = 64;
 
 /// Datagrams that the membership task takes in before it looks at anything else.
-pub const DATAGRAM_BATCH: usize = 256;
+pub(crate) const DATAGRAM_BATCH: usize = 256;
 
 /// Members that a node exchanges its state with at once after it joined or changed cluster facts.
-pub const PUSH_PULL_FANOUT: usize = 8;
+pub(crate) const PUSH_PULL_FANOUT: usize = 8;
 
 const _: () = assert!(GOSSIP_SENDERS_MAX >= 2 * 1000, "a restart of all members must fit");
 
@@ -277,141 +277,141 @@ const _: () = assert!(GOSSIP_SENDERS_MAX >= 2 * 1000, "a restart of all members 
 
 /// Connections of admin HTTP, over TCP and on the socket each. Scrapers and a few open status pages
 /// need a dozen. Over TCP the oldest gives way to one more.
-pub const ADMIN_CONNECTIONS_MAX: usize = 128;
+pub(crate) const ADMIN_CONNECTIONS_MAX: usize = 128;
 
 /// How long a client of admin HTTP may take for the head of a request; an idle connection ends
 /// then too.
-pub const ADMIN_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const ADMIN_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a connection over TCP lives, whatever it does: a client that does not read an answer is
 /// cut off then. A scraper connects anew.
-pub const ADMIN_CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
+pub(crate) const ADMIN_CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How long large answers of one kind may be made without a rest. Then the last one is given again
 /// until as much time has passed: a flood of readers takes half of admin's thread.
-pub const ADMIN_ANSWERS_SPAN: Duration = Duration::from_secs(1);
+pub(crate) const ADMIN_ANSWERS_SPAN: Duration = Duration::from_secs(1);
 
 /// Bytes of large answers of one kind that clients have not read yet; above it none is made.
-pub const ADMIN_ANSWERS_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const ADMIN_ANSWERS_MAX: usize = 16 * 1024 * 1024;
 
 /// The largest body of an action, in bytes.
-pub const ADMIN_BODY_MAX: usize = 64 * 1024;
+pub(crate) const ADMIN_BODY_MAX: usize = 64 * 1024;
 
 /// The longest path of a unix socket: 108 bytes with the closing zero on Linux.
-pub const UNIX_PATH_MAX: usize = 107;
+pub(crate) const UNIX_PATH_MAX: usize = 107;
 
 /// Free bytes of disk that a start needs: the node file and the key ring are written beside their
 /// predecessors.
-pub const DISK_RESERVE: u64 = 256 * 1024;
+pub(crate) const DISK_RESERVE: u64 = 256 * 1024;
 
 // --- store --------------------------------------------------------------------------------------
 
 /// Shards of a store: 64 locks are enough that threads seldom meet, and more of them cost memory.
-pub const STORE_SHARDS_MAX: usize = 64;
+pub(crate) const STORE_SHARDS_MAX: usize = 64;
 
 /// Entries of one part of a slot: what a hash table of 1,024 buckets holds. The longest stretch
 /// that a sweep, a page of a scan or a split works on under one lock.
-pub const STORE_PART_MAX: usize = 896;
+pub(crate) const STORE_PART_MAX: usize = 896;
 
 /// Bytes of the allocations that pages are cut from. From 32 MiB on glibc maps every allocation by
 /// itself, whatever was freed before; musl does from far less.
-pub const STORE_SLAB: usize = 33 * 1024 * 1024;
+pub(crate) const STORE_SLAB: usize = 33 * 1024 * 1024;
 
 /// Bytes of the budget for each shard at least: [`STORE_SHARD_PAGES`] of 8 KiB.
-pub const STORE_SHARD_MIN: u64 = 1024 * 1024;
+pub(crate) const STORE_SHARD_MIN: u64 = 1024 * 1024;
 
 /// Pages of a shard at least, where its share of the budget allows them: with fewer the order of
 /// the eviction suffers.
-pub const STORE_SHARD_PAGES: u64 = 128;
+pub(crate) const STORE_SHARD_PAGES: u64 = 128;
 
 /// The smallest and the largest page, in bytes.
-pub const STORE_PAGE_MIN: usize = 2 * 1024;
+pub(crate) const STORE_PAGE_MIN: usize = 2 * 1024;
 /// See [`STORE_PAGE_MIN`]; an entry's place in its page has 16 bits.
-pub const STORE_PAGE_MAX: usize = 64 * 1024;
+pub(crate) const STORE_PAGE_MAX: usize = 64 * 1024;
 
 /// How many slots one round of the reconciler takes in from each replica whose copy differs, before
 /// this node becomes their primary.
-pub const PULLS_AT_ONCE: usize = 256;
+pub(crate) const PULLS_AT_ONCE: usize = 256;
 
 /// How long a tombstone is kept at least.
-pub const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
+pub(crate) const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
 
 /// The longest wait of a node with an outdated snapshot for its former members: time for the hosts
 /// of a cluster to boot. The node serves nothing meanwhile.
-pub const FORMER_MEMBERS_WAIT_MAX: Duration = Duration::from_mins(10);
+pub(crate) const FORMER_MEMBERS_WAIT_MAX: Duration = Duration::from_mins(10);
 
 /// The number of unused snapshot files at which a node writes no further snapshot. Each can be as
 /// large as the memory limit, and the node never removes one.
-pub const UNUSED_SNAPSHOTS_MAX: usize = 3;
+pub(crate) const UNUSED_SNAPSHOTS_MAX: usize = 3;
 
 /// Tombstones older than a minute that wait for absent replicas take one part in this many of the
 /// budget at most.
-pub const TOMBSTONES_PART: u64 = 8;
+pub(crate) const TOMBSTONES_PART: u64 = 8;
 
 /// Deletes of keys that are not there are refused while all tombstones take more than one part in
 /// this many of the budget.
-pub const TOMBSTONES_MAX_PART: u64 = 4;
+pub(crate) const TOMBSTONES_MAX_PART: u64 = 4;
 
 /// Times that a write tries to reserve its room: other writes may take what was made for it.
-pub const ROOM_TRIES_MAX: usize = 16;
+pub(crate) const ROOM_TRIES_MAX: usize = 16;
 
 /// Entries of a page that one step of the eviction goes over.
-pub const STORE_EVICT_STEP: usize = 8;
+pub(crate) const STORE_EVICT_STEP: usize = 8;
 
 /// Steps of one small write towards the soft limit, at most; the limit itself is always kept.
-pub const STORE_EVICT_STEPS: usize = 16;
+pub(crate) const STORE_EVICT_STEPS: usize = 16;
 
 // --- transport ----------------------------------------------------------------------------------
 
 /// Large calls that one lane may have under way: each holds its whole payload. Below the number of
 /// streams that a peer accepts (`TRANSPORT_STREAMS`).
-pub const LARGE_CALLS_MAX: usize = 32;
+pub(crate) const LARGE_CALLS_MAX: usize = 32;
 
 /// How long a payload that travels on a stream of its own may stand still. Its whole time has no
 /// bound: 512 MiB take seconds on a fast network and minutes on a slow one.
-pub const TRANSFER_STALL: Duration = Duration::from_secs(2);
+pub(crate) const TRANSFER_STALL: Duration = Duration::from_secs(2);
 
 /// The slowest that a large value travels, in bytes per second: whoever waits for its copies waits
 /// as much longer.
-pub const TRANSFER_RATE_MIN: u64 = 4 * 1024 * 1024;
+pub(crate) const TRANSFER_RATE_MIN: u64 = 4 * 1024 * 1024;
 
 /// Requests of one lane that may be answered later at a time; above it the lane is not read.
-pub const SERVED_LATER_MAX: usize = 4096;
+pub(crate) const SERVED_LATER_MAX: usize = 4096;
 
 /// Streams that a peer may have open on one connection, in each direction.
-pub const TRANSPORT_STREAMS: u32 = 64;
+pub(crate) const TRANSPORT_STREAMS: u32 = 64;
 
 /// Bytes that a lane writes at a time; more waits for the next round.
-pub const LANE_FLUSH_MAX: usize = 256 * 1024;
+pub(crate) const LANE_FLUSH_MAX: usize = 256 * 1024;
 
 /// Bytes for which a lane makes room before it reads.
-pub const LANE_READ_BUFFER: usize = 64 * 1024;
+pub(crate) const LANE_READ_BUFFER: usize = 64 * 1024;
 
 /// Handshakes under way; above it a dialler is not answered and tries again.
-pub const HANDSHAKES_MAX: usize = 256;
+pub(crate) const HANDSHAKES_MAX: usize = 256;
 
 /// Handshakes under way above which a dialler must first prove its address.
-pub const HANDSHAKES_BEFORE_RETRY: usize = 32;
+pub(crate) const HANDSHAKES_BEFORE_RETRY: usize = 32;
 
 /// Connections that peers may have open to this node: 1,000 members with four lanes each, and
 /// bulk; measured, each costs 38 KiB.
-pub const PEER_CONNECTIONS_MAX: usize = 8192;
+pub(crate) const PEER_CONNECTIONS_MAX: usize = 8192;
 
 /// Bytes that diallers may send before their handshake is taken up, all together.
-pub const INCOMING_BUFFER_TOTAL: u64 = 8 * 1024 * 1024;
+pub(crate) const INCOMING_BUFFER_TOTAL: u64 = 8 * 1024 * 1024;
 
 /// Connections that wait for a thread to take them.
-pub const ACCEPT_QUEUE_MAX: usize = 64;
+pub(crate) const ACCEPT_QUEUE_MAX: usize = 64;
 
 /// The buffers that UDP sockets of the transport ask for. With the default of 208 KiB, QUIC loses
 /// packets even on loopback.
-pub const UDP_BUFFER: usize = 4 * 1024 * 1024;
+pub(crate) const UDP_BUFFER: usize = 4 * 1024 * 1024;
 
 /// Bytes of one stream that may be on the way; also what a slow reader may make the sender hold.
-pub const STREAM_WINDOW: u32 = 2 * 1024 * 1024;
+pub(crate) const STREAM_WINDOW: u32 = 2 * 1024 * 1024;
 
 /// Bytes of one connection that may be on the way, in each direction. Not above `UDP_BUFFER`.
-pub const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
+pub(crate) const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
 const _: () = assert!(LARGE_CALLS_MAX < TRANSPORT_STREAMS as usize);
 const _: () = assert!(WAITING_AFAR_MAX * 2 <= SERVED_LATER_MAX);
@@ -422,128 +422,129 @@ const _: () = assert!(HANDSHAKES_BEFORE_RETRY < HANDSHAKES_MAX);
 // --- what happens to keys ---------------------------------------------------------------------
 
 /// Bytes of events that a node keeps for those who read them.
-pub const EVENTS_MAX: usize = 4 * 1024 * 1024;
+pub(crate) const EVENTS_MAX: usize = 4 * 1024 * 1024;
 /// Bytes of events at which an answer ends.
-pub const EVENTS_READ_MAX: usize = 48 * 1024;
+pub(crate) const EVENTS_READ_MAX: usize = 48 * 1024;
 /// Events that wait for a program which embeds a node. It misses some if it takes them too slowly.
-pub const FEED_MAX: usize = 4096;
+pub(crate) const FEED_MAX: usize = 4096;
 /// Commands that may wait at a node until there is something for them to take.
-pub const WAITING_MAX: usize = 65_536;
+pub(crate) const WAITING_MAX: usize = 65_536;
 /// How many of them may be of clients of one other node: each has a place in its lane.
-pub const WAITING_AFAR_MAX: usize = 2_048;
+pub(crate) const WAITING_AFAR_MAX: usize = 2_048;
 /// Prefixes of which a client may want to hear.
-pub const PREFIXES_MAX: usize = 1_000;
+pub(crate) const PREFIXES_MAX: usize = 1_000;
 /// Bytes of one of them.
-pub const PREFIX_MAX: usize = 1_024;
+pub(crate) const PREFIX_MAX: usize = 1_024;
 /// Bytes that a node remembers of the keys that clients keep themselves.
-pub const TRACKED_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const TRACKED_MAX: usize = 64 * 1024 * 1024;
 
 // --- connections of clients ---------------------------------------------------------------------
 
 /// Requests that a connection runs before it writes their replies.
-pub const BATCH_REQUESTS_MAX: usize = 1024;
+pub(crate) const BATCH_REQUESTS_MAX: usize = 1024;
 
 /// Commands of a transaction. Those on one slot run under one lock, some microseconds each.
-pub const TRANSACTION_MAX: usize = 100_000;
+pub(crate) const TRANSACTION_MAX: usize = 100_000;
 
 /// How long a connection runs requests, or a node those of a peer, before others have their turn on
 /// the thread.
-pub const BATCH_TIME: Duration = Duration::from_millis(10);
+pub(crate) const BATCH_TIME: Duration = Duration::from_millis(10);
 
 /// Commands, and parts of commands on keys of several slots, that a connection has under way before
 /// it waits for their replies. One request may pass it.
-pub const BATCH_PARTS_MAX: usize = 16 * 1024;
+pub(crate) const BATCH_PARTS_MAX: usize = 16 * 1024;
 
 /// Replies that a new connection may wait for at a time, before it is known how large they are.
-pub const UNDER_WAY_FIRST: usize = 32;
+pub(crate) const UNDER_WAY_FIRST: usize = 32;
 
 /// Requests that are read ahead of the one that runs. Measured: 16 are enough for the processor to
 /// fetch memory for all at once; more gain nothing.
-pub const READ_AHEAD_MAX: usize = 16;
+pub(crate) const READ_AHEAD_MAX: usize = 16;
 
 /// Bytes of replies at which a connection stops starting requests and writes.
-pub const BATCH_REPLY_BYTES: usize = 256 * 1024;
+pub(crate) const BATCH_REPLY_BYTES: usize = 256 * 1024;
 
 /// Bytes of replies that wait until the other connections of their thread have run. More leave at
 /// once: all connections would hold theirs at the same time.
-pub const REPLIES_HELD_MAX: usize = 16 * 1024;
+pub(crate) const REPLIES_HELD_MAX: usize = 16 * 1024;
 
 /// Bytes of whole requests that are read while the client does not take the replies of earlier
 /// ones.
-pub const INPUT_AHEAD: usize = 256 * 1024;
+pub(crate) const INPUT_AHEAD: usize = 256 * 1024;
 
 /// How long a client may take nothing of the replies that wait for it.
-pub const OUTPUT_STALL: Duration = Duration::from_mins(1);
+pub(crate) const OUTPUT_STALL: Duration = Duration::from_mins(1);
 
 /// Room for one read of a connection that is idle, and of one that fills its room every time.
-pub const READ_ROOM: (usize, usize) = (1024, 64 * 1024);
+pub(crate) const READ_ROOM: (usize, usize) = (1024, 64 * 1024);
 
 /// Buffers of a connection that have grown beyond this are given back after use.
-pub const BUFFER_KEPT_MAX: usize = 64 * 1024;
+pub(crate) const BUFFER_KEPT_MAX: usize = 64 * 1024;
 
 /// How long a refused connection may take to be told why.
-pub const REFUSAL_TIMEOUT: Duration = Duration::from_millis(100);
+pub(crate) const REFUSAL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How long a client may go on sending after it was refused, and how long it may pause meanwhile:
 /// it reads the reason only once it has sent its request.
-pub const PARTING_TIMEOUT: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(1));
+pub(crate) const PARTING_TIMEOUT: (Duration, Duration) =
+    (Duration::from_secs(30), Duration::from_secs(1));
 
 /// Bytes that are taken from it then, and thrown away.
-pub const PARTING_BYTES_MAX: u64 = REQUEST_BYTES_MAX as u64;
+pub(crate) const PARTING_BYTES_MAX: u64 = REQUEST_BYTES_MAX as u64;
 
 /// How long a client may take to log in where that is needed: as long as someone who types it.
-pub const CLIENT_LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
+pub(crate) const CLIENT_LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How long the TLS handshake of a client may take, its first word included.
-pub const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// TLS handshakes of clients under way at once: each costs about a millisecond of a shard thread,
 /// so that with more of them all would take too long.
 pub const CLIENT_HANDSHAKES_MAX: usize = 256;
 
 /// How long a handshake has its place at least while others wait: some round trips over a long way.
-pub const CLIENT_HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
+pub(crate) const CLIENT_HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
 
 /// One part in this many of all clients may be about to go while others have their places already.
-pub const LEAVING_PART: usize = 8;
+pub(crate) const LEAVING_PART: usize = 8;
 
 /// The longest file of certificates that is read, and how many certificates one may hold.
-pub const CERTIFICATE_FILE_MAX: usize = 1024 * 1024;
+pub(crate) const CERTIFICATE_FILE_MAX: usize = 1024 * 1024;
 
 /// Certificates in one file.
-pub const CERTIFICATES_MAX: usize = 256;
+pub(crate) const CERTIFICATES_MAX: usize = 256;
 
 /// How long before the end of a certificate the log begins to warn of it, and how often it does.
-pub const CERTIFICATE_WARNING: (Duration, Duration) =
+pub(crate) const CERTIFICATE_WARNING: (Duration, Duration) =
     (Duration::from_hours(7 * 24), Duration::from_hours(24));
 
 /// Passwords of one user, or lines of the password file: one in use, one to come, and some spare.
-pub const PASSWORDS_MAX: usize = 8;
+pub(crate) const PASSWORDS_MAX: usize = 8;
 
 /// The longest file of users or passwords.
-pub const ACL_FILE_MAX: u64 = 1024 * 1024;
+pub(crate) const ACL_FILE_MAX: u64 = 1024 * 1024;
 
 /// Wrong passwords that one source may give in [`GUESSES_SPAN`] before it counts as guessing.
 pub const GUESSES_FREE: u32 = 10;
 
 /// The span for which wrong passwords are counted, and their source remembered.
-pub const GUESSES_SPAN: Duration = Duration::from_mins(1);
+pub(crate) const GUESSES_SPAN: Duration = Duration::from_mins(1);
 
 /// How long a client that guesses passwords waits for the answer to a wrong one. Its connection
 /// ends with that answer.
-pub const GUESS_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const GUESS_PAUSE: Duration = Duration::from_secs(1);
 
 /// Sources of wrong passwords that are remembered, about 100 bytes each.
-pub const GUESS_SOURCES_MAX: usize = 1024;
+pub(crate) const GUESS_SOURCES_MAX: usize = 1024;
 
 /// Sources of wrong passwords that the log names at a time.
-pub const GUESS_LINES_MAX: usize = 8;
+pub(crate) const GUESS_LINES_MAX: usize = 8;
 
 /// Users in one file.
-pub const USERS_MAX: usize = 1024;
+pub(crate) const USERS_MAX: usize = 1024;
 
 /// The longest name or library name that a connection may give itself.
-pub const CLIENT_NAME_MAX: usize = 1024;
+pub(crate) const CLIENT_NAME_MAX: usize = 1024;
 
 const _: () = assert!(READ_ROOM.1 <= BUFFER_KEPT_MAX);
 const _: () = assert!(BATCH_REQUESTS_MAX.is_multiple_of(READ_AHEAD_MAX));

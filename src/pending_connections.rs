@@ -14,7 +14,7 @@ use crate::types::Instant;
 /// Where connections come from: an IPv4 address, or the network of an IPv6 host, which has more
 /// addresses than anyone can count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Source(IpAddr);
+pub(crate) struct Source(IpAddr);
 
 /// Bits of an IPv6 address that name the network.
 const NETWORK: u128 = !0 << 64;
@@ -41,7 +41,7 @@ impl fmt::Display for Source {
 
 /// Who holds a place. `T` is the way to reach the holder.
 #[derive(Debug)]
-pub struct Places<T> {
+pub(crate) struct Places<T> {
     /// By source, and there by age.
     holders: BTreeMap<Place, (Instant, T)>,
     counts: BTreeMap<Source, usize>,
@@ -52,7 +52,7 @@ pub struct Places<T> {
 
 /// A place that was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub(crate) struct Place {
     source: Source,
     number: u64,
 }
@@ -66,17 +66,17 @@ impl<T> Default for Places<T> {
 
 impl<T> Places<T> {
     /// How many are taken.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.holders.len()
     }
 
     /// Whether none is taken.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.holders.is_empty()
     }
 
     /// Takes one more place; how many there may be is for the caller to say.
-    pub fn take(&mut self, source: Source, now: Instant, holder: T) -> Place {
+    pub(crate) fn take(&mut self, source: Source, now: Instant, holder: T) -> Place {
         self.last += 1;
         let place = Place { source, number: self.last };
         self.holders.insert(place, (now, holder));
@@ -85,7 +85,7 @@ impl<T> Places<T> {
     }
 
     /// Gives a place up; `None` if it was taken away before.
-    pub fn give_up(&mut self, place: Place) -> Option<T> {
+    pub(crate) fn give_up(&mut self, place: Place) -> Option<T> {
         let (_, holder) = self.holders.remove(&place)?;
         self.recount(place.source, -1);
         Some(holder)
@@ -94,7 +94,7 @@ impl<T> Places<T> {
     /// Takes the place from the connection that gives way to a newcomer from `source`, and gives
     /// its holder: the oldest of the crowd, if it has had `grace` or the newcomer's source has
     /// fewer. `None` if nobody gives way.
-    pub fn make_way(&mut self, source: Source, now: Instant, grace: Duration) -> Option<T> {
+    pub(crate) fn make_way(&mut self, source: Source, now: Instant, grace: Duration) -> Option<T> {
         let (most, crowd) = *self.sizes.last()?;
         let first = Place { source: crowd, number: 0 };
         let (oldest, (since, _)) = self.holders.range(first..).next()?;
@@ -105,7 +105,7 @@ impl<T> Places<T> {
     }
 
     /// Keeps the places of those for whom `keep` says so, by since when they have them.
-    pub fn retain(&mut self, mut keep: impl FnMut(Instant, &T) -> bool) {
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(Instant, &T) -> bool) {
         let gone = self.holders.iter().filter(|(_, (since, holder))| !keep(*since, holder));
         let gone: Vec<Place> = gone.map(|(place, _)| *place).collect();
         for place in gone {

@@ -8,7 +8,7 @@ use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue
 use crate::runtime::tasks::BoxFuture;
 
 /// What an action came to; the error says in words for people why nothing was done.
-pub type Acted<'a, T> = BoxFuture<'a, Result<T, String>>;
+pub(crate) type Acted<'a, T> = BoxFuture<'a, Result<T, String>>;
 
 /// Actions of the node.
 pub trait Actions: Send + Sync + 'static {

@@ -12,7 +12,7 @@ use crate::types::MemberState;
 const NO_ZONE: &str = "none";
 
 /// Everything that `GET /metrics` answers.
-pub fn exposition(source: &dyn Source, process: &ProcessMetrics) -> String {
+pub(crate) fn exposition(source: &dyn Source, process: &ProcessMetrics) -> String {
     let mut out = source.metrics();
     if !out.is_empty() && !out.ends_with('\n') {
         out.push('\n');

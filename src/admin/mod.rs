@@ -21,8 +21,9 @@ mod routes;
 pub mod stats;
 pub mod status;
 
-pub use actions::{Acted, Actions};
-pub use exposition::exposition;
+pub(crate) use actions::Acted;
+pub use actions::Actions;
+pub(crate) use exposition::exposition;
 pub use hosts::Hosts;
 pub use http::{AdminError, Bound, Served};
 pub use overview_stream::Seen;

@@ -19,12 +19,12 @@ const ALIASES: [(&str, &str); 5] = [
 /// is there once, its series added up, under its name without the prefix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Stats(pub BTreeMap<String, f64>);
+pub(crate) struct Stats(pub BTreeMap<String, f64>);
 
 impl Stats {
     /// Reads a node's metrics; series of one metric with distinct labels stand under
     /// `name_labelvalue`.
-    pub fn from_metrics(text: &str) -> Self {
+    pub(crate) fn from_metrics(text: &str) -> Self {
         let names: BTreeSet<&str> = Metrics::rows().map(|row| row.name).collect();
         let mut stats = BTreeMap::new();
         for sample in samples(text).filter(|sample| names.contains(sample.name)) {
@@ -38,7 +38,7 @@ impl Stats {
 
     /// Returns these figures with both names for each one that has a deprecated name.
     #[must_use]
-    pub fn with_aliases(mut self) -> Self {
+    pub(crate) fn with_aliases(mut self) -> Self {
         for (alias, name) in ALIASES {
             if let Some(&value) = self.0.get(name).or_else(|| self.0.get(alias)) {
                 self.0.extend([(alias.to_owned(), value), (name.to_owned(), value)]);

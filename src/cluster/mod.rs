@@ -58,9 +58,9 @@ use ownership::{fence, reconcile};
 use recovery::repair;
 
 /// What the commands will do that [`Cache::warm`] prepares for.
-pub use crate::store::Access;
+pub(crate) use crate::store::Access;
 /// Made by the front end's [`Cache::warm`], carried by its commands.
-pub use crate::store::KeyPlace;
+pub(crate) use crate::store::KeyPlace;
 #[expect(deprecated, reason = "the aliases stay public")]
 pub use aliases::SlotReport;
 pub use assemble::ClusterParts;
@@ -72,8 +72,10 @@ pub use ownership::agreement::{Agreement, Lack};
 pub use ownership::fence::FenceReason;
 pub use ownership::progress::Progress;
 pub use recovery::outdated::{OutdatedSnapshot, SnapshotFate};
-pub use recovery::warm_restart::{Loaded, UNKNOWN_CLOCK};
-pub use replication::quorum::{Awaited, acknowledgements};
+pub use recovery::warm_restart::Loaded;
+pub(crate) use recovery::warm_restart::UNKNOWN_CLOCK;
+pub use replication::quorum::Awaited;
+pub(crate) use replication::quorum::acknowledgements;
 pub use serve::PeerService;
 pub use state::{Cache, ClusterOptions, MemberPort, Shared};
 pub use transaction::StalledIntent;

@@ -34,7 +34,7 @@ fn ends_at(item: &Item<'_>) -> Option<WallMillis> {
 }
 
 /// Whether a hash has fields, and all of them have ended.
-pub fn has_ended(blocks: BlocksRef<'_>, now: WallMillis) -> bool {
+pub(crate) fn has_ended(blocks: BlocksRef<'_>, now: WallMillis) -> bool {
     // Nothing is looked up by its name.
     let hash = HashRef::new(blocks, 0, now);
     hash.is_timed() && hash.is_empty()

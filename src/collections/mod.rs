@@ -40,14 +40,14 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use hash::{HashMut, HashRef, has_ended};
+pub(crate) use hash::has_ended;
+pub use hash::{HashMut, HashRef};
 pub use list::{ListMut, ListRef, Popped};
 pub use members::Scanned;
 pub use set::{SetMut, SetRef};
 pub use sorted_set::{Bound, SortedMut, SortedRef};
-pub use stream::{
-    Consumer, EntryId, Group, Pending, Progress, StreamHead, StreamMut, StreamRef, texts,
-};
+pub(crate) use stream::texts;
+pub use stream::{Consumer, EntryId, Group, Pending, Progress, StreamHead, StreamMut, StreamRef};
 
 use crate::types::{BLOCK, BlocksRef};
 
@@ -57,6 +57,6 @@ const SMALL_MAX: usize = BLOCK;
 const LEAF_MAX: usize = BLOCK;
 
 /// Whether a value has no items. A key has no such value.
-pub fn is_empty(blocks: BlocksRef<'_>) -> bool {
+pub(crate) fn is_empty(blocks: BlocksRef<'_>) -> bool {
     blocks.count() <= 1 && blocks.block(0).len() <= 1
 }

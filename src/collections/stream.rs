@@ -280,7 +280,7 @@ fn entry(item: Item<'_>) -> Option<Entry<'_>> {
 }
 
 /// The fields and values of an entry, one after the other.
-pub fn texts(entry: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn texts(entry: &[u8]) -> impl Iterator<Item = &[u8]> {
     Layout::Text.items(entry).map(|item| item.name)
 }
 

@@ -22,7 +22,7 @@ use crate::types::{BlocksRef, Kind};
 const GROUP: u8 = b'g';
 
 /// The type of what a command waits for; `None` if it does not wait.
-pub fn awaited(row: &Row) -> Option<Kind> {
+pub(crate) fn awaited(row: &Row) -> Option<Kind> {
     let kind = match row.group {
         Group::SortedSet => Kind::Sorted,
         Group::Stream => Kind::Stream,
@@ -33,7 +33,7 @@ pub fn awaited(row: &Row) -> Option<Kind> {
 
 /// What is awaited under a key, if that is more than a value: entries behind an id, or those that a
 /// group of consumers was not given.
-pub fn mark<'a>(row: &Row, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {
+pub(crate) fn mark<'a>(row: &Row, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {
     let member = Reads::parse(row, args).ok().and_then(|reads| reads.member);
     match (member, id) {
         (Some(member), _) => [&[GROUP], member.group].concat(),
@@ -44,13 +44,13 @@ pub fn mark<'a>(row: &Row, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {
 }
 
 /// The group of consumers that a mark names; nothing if it names none.
-pub fn group_of(mark: &[u8]) -> &[u8] {
+pub(crate) fn group_of(mark: &[u8]) -> &[u8] {
     mark.strip_prefix(&[GROUP]).unwrap_or_default()
 }
 
 /// Whether there is what is awaited under a key with this value, or a client is to hear that it
 /// will not come: its group is gone.
-pub fn is_there(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &[u8]) -> bool {
+pub(crate) fn is_there(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &[u8]) -> bool {
     let blocks = match found {
         Some((of, blocks)) if of == kind => blocks,
         _ => return mark.first() == Some(&GROUP),
@@ -68,7 +68,7 @@ pub fn is_there(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &[u8]) -
 
 /// The ids of a command that stand for the last one of their stream: the places of the arguments,
 /// and the keys.
-pub fn last_ids<'a>(row: &Row, args: Args<'a>) -> Vec<(usize, &'a [u8])> {
+pub(crate) fn last_ids<'a>(row: &Row, args: Args<'a>) -> Vec<(usize, &'a [u8])> {
     let Some((keys, ids)) = streams(row, args).filter(|_| row.id == Id::XRead) else {
         return Vec::new();
     };
@@ -81,7 +81,7 @@ pub fn last_ids<'a>(row: &Row, args: Args<'a>) -> Vec<(usize, &'a [u8])> {
 ///
 /// # Errors
 /// It is not a number of seconds.
-pub fn patience(row: &Row, args: Args<'_>) -> Result<Option<Duration>, CommandError> {
+pub(crate) fn patience(row: &Row, args: Args<'_>) -> Result<Option<Duration>, CommandError> {
     if row.group == Group::Stream {
         // What else is wrong with it is told where it runs.
         let patience = Reads::parse(row, args).map(|reads| reads.patience);
@@ -93,12 +93,12 @@ pub fn patience(row: &Row, args: Args<'_>) -> Result<Option<Duration>, CommandEr
 
 /// Whether it may run for one of its keys after the other. The others move an element from one key
 /// to another.
-pub fn may_split(row: &Row) -> bool {
+pub(crate) fn may_split(row: &Row) -> bool {
     !matches!(row.id, Id::BLMove | Id::BRPopLPush)
 }
 
 /// The same command for each of its keys alone.
-pub fn of_keys<'a>(row: &Row, args: Args<'a>) -> Vec<Vec<&'a [u8]>> {
+pub(crate) fn of_keys<'a>(row: &Row, args: Args<'a>) -> Vec<Vec<&'a [u8]>> {
     let Some((names, ids)) = streams(row, args) else {
         return keys(row, args).map(|key| of_key(row, args, key)).collect();
     };

@@ -6,13 +6,13 @@ use crate::command::table::spec::Row;
 use crate::resp::Encoder;
 
 /// What a command came to. It has replied, or it failed before it changed anything.
-pub type Done = Result<(), CommandError>;
+pub(crate) type Done = Result<(), CommandError>;
 
 /// Arguments, as they lie in the request.
-pub type Args<'c> = &'c [&'c [u8]];
+pub(crate) type Args<'c> = &'c [&'c [u8]];
 
 /// What a command does at the slot of its keys.
-pub type Function = fn(&mut Call<'_, '_>) -> Done;
+pub(crate) type Function = fn(&mut Call<'_, '_>) -> Done;
 
 /// A command that runs, with its keys' slot and the place for its reply.
 pub struct Call<'c, 'e> {

@@ -7,7 +7,7 @@ use crate::command::CommandError;
 use crate::limits::PATTERN_MAX;
 
 /// Refuses patterns that are too long together: what comparing costs grows with them.
-pub fn check_length(patterns: &[&[u8]]) -> Result<(), CommandError> {
+pub(crate) fn check_length(patterns: &[&[u8]]) -> Result<(), CommandError> {
     let lengths = patterns.iter().map(|pattern| pattern.len().saturating_add(1));
     let total = lengths.fold(0, usize::saturating_add);
     if total > PATTERN_MAX.saturating_add(1) { Err(CommandError::PatternTooLong) } else { Ok(()) }
@@ -34,7 +34,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 /// Oddities are kept: an unclosed `[` ends with the pattern, and an empty text is matched by the
 /// empty pattern and by `*` only.
 #[derive(Clone, Copy, Debug)]
-pub struct Search<'a> {
+pub(crate) struct Search<'a> {
     pattern: &'a [u8],
     text: &'a [u8],
     /// What comes next in the pattern and in the text.
@@ -45,13 +45,13 @@ pub struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// Nothing is compared yet.
-    pub const fn new(pattern: &'a [u8], text: &'a [u8]) -> Self {
+    pub(crate) const fn new(pattern: &'a [u8], text: &'a [u8]) -> Self {
         Self { pattern, text, at: (0, 0), star: None }
     }
 
     /// Compares bytes, and takes each from `steps`; `None` if they are used up and it is not
     /// decided.
-    pub fn go_on(&mut self, steps: &mut usize) -> Option<bool> {
+    pub(crate) fn go_on(&mut self, steps: &mut usize) -> Option<bool> {
         if self.text.is_empty() {
             return Some(matches!(self.pattern, b"" | b"*"));
         }

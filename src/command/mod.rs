@@ -6,7 +6,7 @@
 //!
 //! Replies and errors are those of Redis 7.0.15 to the byte; `tests/nodes/oracle` asks both.
 
-pub mod blocking;
+pub(crate) mod blocking;
 mod call;
 pub mod error;
 mod expiry;
@@ -18,7 +18,7 @@ pub mod keyspace;
 pub(crate) mod ledger_age;
 mod list;
 mod memory_keyspace;
-pub mod number;
+pub(crate) mod number;
 pub mod pubsub;
 pub(crate) mod restricted_script;
 pub(crate) mod rights;
@@ -30,21 +30,24 @@ mod string;
 pub mod table;
 pub mod transaction;
 
-pub use call::{Args, Call, Done, Function};
+pub use call::Call;
+pub(crate) use call::{Args, Done, Function};
 pub use error::CommandError;
-pub use hash::field_expiry::DROP_ENDED;
+// Released paths of modules that have moved.
+pub(crate) use hash::field_expiry::DROP_ENDED;
 pub use key::scan::KeyspaceCommand;
 pub use keyspace::{EntryView, Kept, Keyspace, Value};
 pub use memory_keyspace::{Held, HeldByKey, HeldKeyspace};
 pub use pubsub::ChannelCommand;
-pub use table::Id;
+pub(crate) use table::Id;
 pub use table::spec::{Flags, Merge, Row, Runs};
 pub use transaction::Seen;
+pub use {pubsub as channel, table::spec as row};
 
 use crate::resp::Encoder;
 
 /// The version of Redis whose behaviour clients may expect; several read nothing but this.
-pub const REDIS_VERSION: &str = "7.4.0";
+pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
 /// Runs a command against the slot of its keys and appends its reply.
 ///

@@ -13,7 +13,7 @@ const REPEATS_MAX: usize = 16;
 /// Reads an integer: digits with at most a `-` before them, no leading zero, no space, 64 bits.
 ///
 /// A string is an integer exactly if it is what [`itoa`] writes for one.
-pub fn parse_integer(text: &[u8]) -> Result<i64, CommandError> {
+pub(crate) fn parse_integer(text: &[u8]) -> Result<i64, CommandError> {
     integer(text).ok_or(CommandError::NotAnInteger)
 }
 
@@ -68,7 +68,7 @@ fn integer(text: &[u8]) -> Option<i64> {
 
 /// Reads a cursor as C's `strtoul` does: digits after an optional sign, nothing behind them; the
 /// empty string is 0.
-pub fn parse_cursor(text: &[u8]) -> Result<u64, CommandError> {
+pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, CommandError> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
         [b'+', rest @ ..] => (false, rest),

@@ -86,12 +86,12 @@ impl ChannelCommand<'_, '_> {
 }
 
 /// Refuses names that are too long: each is compared with all patterns.
-pub fn check_name(channel: &[u8]) -> Result<(), CommandError> {
+pub(crate) fn check_name(channel: &[u8]) -> Result<(), CommandError> {
     if channel.len() > CHANNEL_MAX { Err(CommandError::ChannelTooLong) } else { Ok(()) }
 }
 
 /// The channels of a request to which its user needs a right, and whether they are patterns.
-pub fn channels<'s, 'a>(row: &Row, args: &'s [&'a [u8]]) -> (&'s [&'a [u8]], bool) {
+pub(crate) fn channels<'s, 'a>(row: &Row, args: &'s [&'a [u8]]) -> (&'s [&'a [u8]], bool) {
     let names = match row.id {
         Id::Subscribe | Id::SSubscribe | Id::PSubscribe => args.get(1..),
         Id::Publish | Id::SPublish => args.get(1..2),

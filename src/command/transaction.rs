@@ -33,7 +33,7 @@ pub struct Seen {
 
 /// One command of an operation.
 #[derive(Clone, Copy, Debug)]
-pub struct Step<'s, 'a> {
+pub(crate) struct Step<'s, 'a> {
     /// Its row.
     pub row: &'s Row,
     /// The database of its keys.
@@ -44,7 +44,7 @@ pub struct Step<'s, 'a> {
 
 impl<'a> Step<'_, 'a> {
     /// The key that has to be what it was, and what that is. `WATCH` without the latter answers it.
-    pub fn compared(&self) -> Option<(&'a [u8], &'a [u8])> {
+    pub(crate) fn compared(&self) -> Option<(&'a [u8], &'a [u8])> {
         match self.args {
             [_, name, seen] if self.row.id == Id::Watch => Some((name, seen)),
             _ => None,
@@ -87,19 +87,24 @@ impl Seen {
 }
 
 /// The arguments of an operation that has no command yet.
-pub fn begin() -> Vec<Bytes> {
+pub(crate) fn begin() -> Vec<Bytes> {
     vec![Bytes::from_static(b"exec")]
 }
 
 /// Appends a step that compares a key with `seen`. Without that it answers what is there.
-pub fn put_watch(out: &mut Vec<Bytes>, db: Db, key: Bytes, seen: Option<Seen>) {
+pub(crate) fn put_watch(out: &mut Vec<Bytes>, db: Db, key: Bytes, seen: Option<Seen>) {
     let mut step = vec![Bytes::from_static(b"watch"), key];
     step.extend(seen.map(|seen| Bytes::copy_from_slice(&seen.to_bytes())));
     put(out, Id::Watch.row(), db, step.into_iter());
 }
 
 /// Appends a command to the arguments of an operation.
-pub fn put(out: &mut Vec<Bytes>, row: &Row, db: Db, args: impl ExactSizeIterator<Item = Bytes>) {
+pub(crate) fn put(
+    out: &mut Vec<Bytes>,
+    row: &Row,
+    db: Db,
+    args: impl ExactSizeIterator<Item = Bytes>,
+) {
     let count = u32::try_from(args.len()).unwrap_or(u32::MAX);
     let head = [&row.id.wire().to_le_bytes()[..], &[db.get()], &count.to_le_bytes()].concat();
     out.push(head.into());
@@ -108,7 +113,7 @@ pub fn put(out: &mut Vec<Bytes>, row: &Row, db: Db, args: impl ExactSizeIterator
 
 /// The commands of an operation: itself, or those of its transaction. It ends at the first that is
 /// not one.
-pub fn steps<'s, 'a>(
+pub(crate) fn steps<'s, 'a>(
     row: &'s Row,
     db: Db,
     args: &'s [&'a [u8]],
@@ -176,13 +181,13 @@ pub(super) fn exec(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Whether any command of an operation changes data, or may.
-pub fn writes(row: &Row, args: &[&[u8]]) -> bool {
+pub(crate) fn writes(row: &Row, args: &[&[u8]]) -> bool {
     steps(row, Db::default(), args).any(|step| step.row.is_write())
 }
 
 /// Whether an operation is a script, or a transaction with one.
 #[inline]
-pub fn has_script(row: &Row, args: &[&[u8]]) -> bool {
+pub(crate) fn has_script(row: &Row, args: &[&[u8]]) -> bool {
     let is_script = |row: &Row| row.runs == Runs::Script;
     is_script(row)
         || row.id == Id::Exec && steps(row, Db::default(), args).any(|it| is_script(it.row))

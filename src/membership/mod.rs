@@ -1,5 +1,5 @@
 //! Cluster membership: the SWIM state machine, the service that drives it, and its UDP socket.
 
 pub mod service;
-pub mod socket;
+pub(crate) mod socket;
 pub mod swim;

@@ -11,18 +11,18 @@ use crate::runtime::tasks::BoxFuture;
 
 /// A bound UDP socket as the membership service uses it.
 #[derive(Debug)]
-pub struct GossipSocket {
+pub(crate) struct GossipSocket {
     socket: UdpSocket,
 }
 
 impl GossipSocket {
     /// The service's view of a bound socket.
-    pub const fn new(socket: UdpSocket) -> Self {
+    pub(crate) const fn new(socket: UdpSocket) -> Self {
         Self { socket }
     }
 
     /// The address it is bound to, with the real port.
-    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
 }

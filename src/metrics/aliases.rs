@@ -8,7 +8,7 @@ use crate::metrics::{Kind, Row};
 macro_rules! aliases {
     ($($kind:ident $alias:literal = $metric:literal;)+) => {
         /// The rows of the aliases.
-        pub const ROWS: &[Row] = &[$(Row {
+        pub(crate) const ROWS: &[Row] = &[$(Row {
             name: $alias,
             kind: Kind::$kind,
             labels: &[],
@@ -27,7 +27,7 @@ aliases! {
 }
 
 /// Returns the aliases of the metrics in `rendered`, as Prometheus text.
-pub fn render(rendered: &str) -> String {
+pub(crate) fn render(rendered: &str) -> String {
     let mut text = String::new();
     for (row, metric) in ROWS.iter().zip(REPEATED) {
         let value = rendered.lines().find_map(|line| line.strip_prefix(metric)?.strip_prefix(' '));

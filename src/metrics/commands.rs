@@ -26,11 +26,11 @@ const DURATION: Row = Row {
 };
 
 /// Every row of this section.
-pub const ROWS: &[Row] = &[CALLS, ERRORS, DURATION];
+pub(crate) const ROWS: &[Row] = &[CALLS, ERRORS, DURATION];
 
 /// Durations of one kind of command.
 #[derive(Clone, Debug)]
-pub struct Durations {
+pub(crate) struct Durations {
     /// `read`, `write` or `other`.
     pub class: &'static str,
     /// `local` or `proxied`.
@@ -43,7 +43,7 @@ pub struct Durations {
 }
 
 /// The counts as Prometheus text.
-pub fn render(
+pub(crate) fn render(
     calls: impl Iterator<Item = (&'static str, u64)>,
     errors: impl Iterator<Item = (&'static str, u64)>,
     durations: impl Iterator<Item = Durations>,

@@ -5,34 +5,34 @@
 //! one process. Series with the label `peer` are rendered from the member table by `admin`, because
 //! a recorder cannot forget a departed peer.
 
-pub mod aliases;
-pub mod commands;
+pub(crate) mod aliases;
+pub(crate) mod commands;
 mod families;
 mod process;
 pub mod rendered;
 
+pub use families::GossipMetrics;
 pub use families::{
-    ClusterMetrics, GossipMetrics, ServerMetrics, StoreMetrics, TransactionMetrics,
-    TransportMetrics, ViewMetrics,
+    ClusterMetrics, ServerMetrics, StoreMetrics, TransactionMetrics, TransportMetrics, ViewMetrics,
 };
-pub use process::{LogMessages, ProcessMetrics};
+pub(crate) use process::{LogMessages, ProcessMetrics};
 
 use metrics::{Counter, Gauge, Key, KeyName, Level, Metadata, Recorder, SharedString, Unit};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 
 /// A count as the floating-point number that gauges hold; exact up to 2^53.
 #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
-pub const fn level(count: usize) -> f64 {
+pub(crate) const fn level(count: usize) -> f64 {
     count as f64
 }
 
 /// Raises a gauge by one while it lives.
 #[derive(Debug)]
-pub struct UnderWay(Gauge);
+pub(crate) struct UnderWay(Gauge);
 
 impl UnderWay {
     /// One more.
-    pub fn on(gauge: &Gauge) -> Self {
+    pub(crate) fn on(gauge: &Gauge) -> Self {
         gauge.increment(1.0);
         Self(gauge.clone())
     }

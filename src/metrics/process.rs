@@ -21,7 +21,7 @@ pub(super) const ROWS: &[Row] = &[MESSAGES];
 
 /// Log messages of this process. Logging belongs to the process and begins before there is a node.
 #[derive(Debug, Default)]
-pub struct LogMessages {
+pub(crate) struct LogMessages {
     errors: AtomicU64,
     warnings: AtomicU64,
     infos: AtomicU64,
@@ -31,12 +31,12 @@ static LOG_MESSAGES: OnceLock<LogMessages> = OnceLock::new();
 
 impl LogMessages {
     /// The counters; from now on they are among the metrics of the process.
-    pub fn of_process() -> &'static Self {
+    pub(crate) fn of_process() -> &'static Self {
         LOG_MESSAGES.get_or_init(Self::default)
     }
 
     /// The counter of a level; what is below `info` is not counted.
-    pub const fn counter(&self, level: tracing::Level) -> Option<&AtomicU64> {
+    pub(crate) const fn counter(&self, level: tracing::Level) -> Option<&AtomicU64> {
         match level {
             tracing::Level::ERROR => Some(&self.errors),
             tracing::Level::WARN => Some(&self.warnings),
@@ -63,14 +63,14 @@ impl LogMessages {
 
 /// The `process_*` metrics of the running process, gathered at each scrape.
 #[derive(Clone)]
-pub struct ProcessMetrics {
+pub(crate) struct ProcessMetrics {
     recorder: Arc<PrometheusRecorder>,
     collector: metrics_process::Collector,
 }
 
 impl ProcessMetrics {
     /// A collector with a recorder of its own.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let recorder = Arc::new(PrometheusBuilder::new().build_recorder());
         let collector = metrics_process::Collector::default();
         metrics::with_local_recorder(&*recorder, || collector.describe());
@@ -78,7 +78,7 @@ impl ProcessMetrics {
     }
 
     /// The metrics as Prometheus text.
-    pub fn render(&self) -> String {
+    pub(crate) fn render(&self) -> String {
         metrics::with_local_recorder(&*self.recorder, || self.collector.collect());
         let mut text = self.recorder.handle().render();
         if let Some(messages) = LOG_MESSAGES.get() {

@@ -158,7 +158,8 @@ impl Cache {
 
 async fn run(cache: &cluster::Cache, db: Db, args: &[Bytes]) -> Result<Bytes, Error> {
     let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-    let row = command::table::parse::resolve(&args).map_err(|error| Error::Command(error.to_string()))?;
+    let row =
+        command::table::parse::resolve(&args).map_err(|error| Error::Command(error.to_string()))?;
     if matches!(row.runs, Runs::Connection | Runs::Node | Runs::Transaction) {
         return Err(Error::Command(format!("{} does not run on keys", row.name)));
     }

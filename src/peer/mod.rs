@@ -76,7 +76,7 @@ impl CallError {
 }
 
 /// The answer of a call.
-pub type Answer = Result<Bytes, CallError>;
+pub(crate) type Answer = Result<Bytes, CallError>;
 
 /// A started call: await it for the answer. Dropping it gives the answer up, not the call.
 #[derive(Debug)]
@@ -137,7 +137,7 @@ pub struct Caller {
 }
 
 /// Where the transport finds a node: the member table, as a port.
-pub trait Directory: Send + Sync + 'static {
+pub(crate) trait Directory: Send + Sync + 'static {
     /// The peer address of a member; `None` if it is not known or is dead.
     fn locate(&self, node: NodeId) -> Option<SocketAddr>;
 

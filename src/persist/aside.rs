@@ -11,18 +11,18 @@ use super::storage::{Storage, StorageError};
 const NUMBERS: usize = 9;
 
 /// Returns all names under which the file `name` can be set aside.
-pub fn unused_names(name: &str) -> impl Iterator<Item = String> {
+pub(crate) fn unused_names(name: &str) -> impl Iterator<Item = String> {
     (1..=NUMBERS).map(move |number| format!("{name}-unused-{number}"))
 }
 
 /// Counts the files that were set aside from `name`.
-pub fn count_unused(storage: &dyn Storage, name: &str) -> Result<usize, StorageError> {
+pub(crate) fn count_unused(storage: &dyn Storage, name: &str) -> Result<usize, StorageError> {
     unused_names(name).map(|unused| storage.contains(&unused).map(usize::from)).sum()
 }
 
 /// Renames the file `name` to its first free name, and returns where it is now. After an error the
 /// file is still in its place.
-pub fn set_aside(storage: &dyn Storage, name: &str) -> Result<String, StorageError> {
+pub(crate) fn set_aside(storage: &dyn Storage, name: &str) -> Result<String, StorageError> {
     for unused in unused_names(name) {
         if !storage.contains(&unused)? {
             storage.rename(name, &unused)?;

@@ -16,7 +16,7 @@ use super::storage::{Storage, StorageError};
 /// Every part of the node waits for its call before it makes another: so no more calls wait than
 /// there are parts.
 #[derive(Clone)]
-pub struct Files {
+pub(crate) struct Files {
     storage: Arc<dyn Storage>,
     thread: Executor,
     turn: Arc<Semaphore>,
@@ -25,13 +25,13 @@ pub struct Files {
 
 impl Files {
     /// The files of `storage`, touched on `thread` only.
-    pub fn new(storage: Arc<dyn Storage>, thread: Executor, waiting: Gauge) -> Self {
+    pub(crate) fn new(storage: Arc<dyn Storage>, thread: Executor, waiting: Gauge) -> Self {
         Self { storage, thread, turn: Arc::new(Semaphore::new(1)), waiting }
     }
 
     /// Does `work` after what was asked for before. It is done also where the caller does not wait
     /// for it.
-    pub async fn run<T, E>(
+    pub(crate) async fn run<T, E>(
         &self,
         work: impl FnOnce(&dyn Storage) -> Result<T, E> + Send + 'static,
     ) -> Result<T, E>

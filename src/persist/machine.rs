@@ -19,7 +19,7 @@ const SYSTEM_DATA_DIR: &str = "/var/lib/chickadee";
 
 /// Folders that the environment of a process names.
 #[derive(Clone, Debug, Default)]
-pub struct Folders {
+pub(crate) struct Folders {
     /// `$STATE_DIRECTORY`: where the service manager lets the node keep data.
     pub state: Option<PathBuf>,
     /// `$RUNTIME_DIRECTORY`: where it lets it have sockets.
@@ -33,7 +33,7 @@ pub struct Folders {
 }
 
 /// Looks at this machine.
-pub fn this_machine(folders: &Folders) -> Machine {
+pub(crate) fn this_machine(folders: &Folders) -> Machine {
     let Folders { state, runtime, state_home, home, credentials: folder } = folders;
     let given = |folder: &Option<PathBuf>| folder.clone().filter(|folder| folder.is_absolute());
     let system = rustix::system::uname();
@@ -87,7 +87,7 @@ fn data_dir(state_home: Option<&Path>, home: Option<&Path>) -> PathBuf {
 }
 
 /// Bytes of memory that this process has from the system; `None` where that cannot be read.
-pub fn resident_memory() -> Option<ByteSize> {
+pub(crate) fn resident_memory() -> Option<ByteSize> {
     let pages = fs::read_to_string("/proc/self/statm").ok()?;
     let resident: u64 = pages.split(' ').nth(1)?.parse().ok()?;
     Some(ByteSize(resident.saturating_mul(rustix::param::page_size() as u64)))
@@ -95,7 +95,7 @@ pub fn resident_memory() -> Option<ByteSize> {
 
 /// Processor time that this process has had, for itself and in the system; `None` where that cannot
 /// be read.
-pub fn processor_time() -> Option<(Duration, Duration)> {
+pub(crate) fn processor_time() -> Option<(Duration, Duration)> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
     // The name of the program may have spaces; it ends with the last parenthesis.
     let (_, fields) = stat.rsplit_once(") ")?;

@@ -5,14 +5,15 @@
 //! what it must not forget. `snapshot_file` has the data that it had when it paused. `aside` keeps
 //! files that could not be used. `machine` is what the settings' defaults ask of the host.
 
-pub mod aside;
-pub mod files;
-pub mod machine;
+pub(crate) mod aside;
+pub(crate) mod files;
+pub(crate) mod machine;
 pub mod node_file;
 pub mod snapshot_file;
 pub mod storage;
 
-pub use files::Files;
+pub(crate) use files::Files;
 pub use node_file::{NodeFile, NodeFileError, Seed};
 pub use snapshot_file::{SnapshotError, SnapshotHead, SnapshotReader, SnapshotWriter};
-pub use storage::{DirectoryStorage, MemoryStorage, NewFile, Storage, StorageError, available_in};
+pub(crate) use storage::available_in;
+pub use storage::{DirectoryStorage, MemoryStorage, NewFile, Storage, StorageError};

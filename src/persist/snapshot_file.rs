@@ -18,9 +18,9 @@ use crate::types::{NodeId, WallMillis};
 use super::storage::{NewFile, Storage, StorageError};
 
 /// The file's name in the node's storage.
-pub const NAME: &str = "snapshot";
+pub(crate) const NAME: &str = "snapshot";
 /// The name of the last file that the cluster went on without.
-pub const SUPERSEDED_NAME: &str = "snapshot-superseded";
+pub(crate) const SUPERSEDED_NAME: &str = "snapshot-superseded";
 
 const MAGIC: [u8; 8] = *b"CHKSNAP1";
 const HEAD_LEN: usize = MAGIC.len() + 16 + 8 + 8;

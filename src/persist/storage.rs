@@ -164,7 +164,7 @@ impl DirectoryStorage {
 
 /// Returns the bytes that can be written below `folder`: 0 if its file system is read-only or has
 /// no inode left, `None` if it reports no size.
-pub fn available_in(folder: &Path) -> io::Result<Option<u64>> {
+pub(crate) fn available_in(folder: &Path) -> io::Result<Option<u64>> {
     let system = statvfs(folder)?;
     let lacks_inodes = system.f_files > 0 && system.f_favail == 0;
     if lacks_inodes || system.f_flag.contains(StatVfsMountFlags::RDONLY) {

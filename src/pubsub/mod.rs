@@ -22,8 +22,9 @@ use key_events::Feed;
 pub use key_events::{KeyEvent, KeyEvents};
 pub use mailbox::{Mail, Mailbox};
 pub use replies::Answers;
+pub(crate) use tracking::INVALIDATE;
+pub use tracking::ToldTo;
 use tracking::Tracked;
-pub use tracking::{INVALIDATE, ToldTo};
 
 use crate::command::glob;
 use crate::resp::{Encoder, Proto};

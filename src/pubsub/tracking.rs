@@ -16,7 +16,7 @@ use crate::resp::{Encoder, Proto};
 use crate::runtime::tasks::lock;
 
 /// The channel on which a client of RESP2 hears what another one keeps.
-pub const INVALIDATE: &[u8] = b"__redis__:invalidate";
+pub(crate) const INVALIDATE: &[u8] = b"__redis__:invalidate";
 
 /// What a key takes beside its name, and each of its clients.
 const BESIDE: usize = 96;

@@ -95,7 +95,7 @@ pub struct Request {
 }
 
 /// The arguments of a request as slices.
-pub type Args<'a> = SmallVec<[&'a [u8]; 8]>;
+pub(crate) type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
 impl Request {
     /// The bytes of the buffer that the request took.

@@ -46,7 +46,7 @@ const FRAME: usize = 16;
 const NUMBER_LINE_MAX: usize = 23;
 
 /// Says whether a reply may become longer by so many bytes.
-pub type Grows<'a> = &'a mut (dyn FnMut(usize) -> bool + Send);
+pub(crate) type Grows<'a> = &'a mut (dyn FnMut(usize) -> bool + Send);
 
 /// Appends replies to `out`. Aggregates are written as their head; their parts follow.
 pub struct Encoder<'a> {
@@ -387,7 +387,7 @@ const ZEROS_MAX: i32 = 7;
 const PLACES_MAX: i32 = 7;
 
 /// The shortest digits that read back as `value`, written as Redis does since 7.2.
-pub fn double_text(value: f64) -> String {
+pub(crate) fn double_text(value: f64) -> String {
     if value.is_nan() {
         return "nan".to_owned();
     }

@@ -11,10 +11,13 @@
 
 pub mod decode;
 pub mod encode;
-pub mod errors;
-pub mod inline;
+pub(crate) mod errors;
+pub(crate) mod inline;
 pub mod reply;
 
-pub use decode::{Args, Parsed, ProtocolError, Request, RequestLimits, RequestParser};
-pub use encode::{Encoder, Grows, Proto, double_text};
-pub use reply::{DecodeError, Reply, elements, is_null};
+pub(crate) use decode::Args;
+pub use decode::{Parsed, ProtocolError, Request, RequestLimits, RequestParser};
+pub use encode::{Encoder, Proto};
+pub(crate) use encode::{Grows, double_text};
+pub use reply::{DecodeError, Reply};
+pub(crate) use reply::{elements, is_null};

@@ -100,13 +100,13 @@ impl Reply {
 }
 
 /// Whether an encoded reply is null, in any form.
-pub fn is_null(reply: &[u8]) -> bool {
+pub(crate) fn is_null(reply: &[u8]) -> bool {
     matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
 }
 
 /// The elements of an array, each as the piece of `reply` that it is encoded in; `None` if `reply`
 /// is anything else.
-pub fn elements(reply: &Bytes) -> Option<Vec<Bytes>> {
+pub(crate) fn elements(reply: &Bytes) -> Option<Vec<Bytes>> {
     let mut reader = Reader { bytes: reply, at: 0 };
     let count = some_length(reader.line()?.strip_prefix(b"*")?).ok()?;
     let mut found = Vec::with_capacity(count.min(reader.room()));

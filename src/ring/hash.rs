@@ -37,7 +37,7 @@ const fn tables() -> [[u16; 256]; 8] {
 }
 
 /// CRC16 with polynomial 0x1021, initial value 0, no reflection (XMODEM).
-pub fn crc16(bytes: &[u8]) -> u16 {
+pub(crate) fn crc16(bytes: &[u8]) -> u16 {
     let at = |follow: usize, byte: u8| TABLES[follow][usize::from(byte)];
     let mut crc = 0u16;
     let (chunks, rest) = bytes.as_chunks::<8>();
@@ -61,7 +61,7 @@ pub fn crc16(bytes: &[u8]) -> u16 {
 
 /// The part of a name that decides its slot: what stands between the first `{` and the first `}`
 /// after it, if that is not empty; else the whole name.
-pub fn hash_tag(name: &[u8]) -> &[u8] {
+pub(crate) fn hash_tag(name: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', name) else { return name };
     let after = &name[open + 1..];
     match memchr::memchr(b'}', after) {

@@ -147,7 +147,7 @@ impl Stop {
 /// Runs `future` as a named task of the current runtime.
 ///
 /// A panic in it is logged with the task's name; with `panic = "abort"` it ends the process.
-pub fn spawn(
+pub(crate) fn spawn(
     name: &'static str,
     future: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
@@ -213,11 +213,11 @@ impl Executor {
 
 /// The stack of a thread. Scripts may call each other two hundred deep, which takes 3 MiB where
 /// nothing is optimised. Only what is used is taken.
-pub const THREAD_STACK: usize = 8 * 1024 * 1024;
+pub(crate) const THREAD_STACK: usize = 8 * 1024 * 1024;
 
 /// A thread with a single-threaded runtime of its own; it ends when this is dropped.
 #[derive(Debug)]
-pub struct RuntimeThread {
+pub(crate) struct RuntimeThread {
     executor: Executor,
     stop: Option<tokio::sync::oneshot::Sender<()>>,
     thread: Option<std::thread::JoinHandle<()>>,
@@ -225,7 +225,7 @@ pub struct RuntimeThread {
 
 impl RuntimeThread {
     /// Starts the thread.
-    pub fn start(name: &str) -> std::io::Result<Self> {
+    pub(crate) fn start(name: &str) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let executor = Executor::Thread(runtime.handle().clone());
         let (stop, stopped) = tokio::sync::oneshot::channel();
@@ -239,7 +239,7 @@ impl RuntimeThread {
     }
 
     /// Where its tasks run.
-    pub const fn executor(&self) -> &Executor {
+    pub(crate) const fn executor(&self) -> &Executor {
         &self.executor
     }
 }
@@ -259,26 +259,26 @@ impl Drop for RuntimeThread {
 
 /// A condition that becomes true once and stays so; many may wait for it.
 #[derive(Clone, Debug)]
-pub struct Latch(Arc<watch::Sender<bool>>);
+pub(crate) struct Latch(Arc<watch::Sender<bool>>);
 
 impl Latch {
     /// A closed latch.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Arc::new(watch::Sender::new(false)))
     }
 
     /// Opens the latch for good.
-    pub fn open(&self) {
+    pub(crate) fn open(&self) {
         self.0.send_replace(true);
     }
 
     /// Whether it is open.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         *self.0.borrow()
     }
 
     /// Waits until it is open.
-    pub async fn opened(&self) {
+    pub(crate) async fn opened(&self) {
         let mut receiver = self.0.subscribe();
         let _sender_lives_in_self = receiver.wait_for(|open| *open).await;
     }
@@ -292,7 +292,7 @@ impl Default for Latch {
 
 /// Lets the tasks run that are ready on this thread. Other than [`tokio::task::yield_now`] it does
 /// not ask the system for more.
-pub async fn requeue() {
+pub(crate) async fn requeue() {
     let mut has_waited = false;
     std::future::poll_fn(|context| {
         if std::mem::replace(&mut has_waited, true) {
@@ -307,6 +307,6 @@ pub async fn requeue() {
 /// Locks a mutex; a panic of an earlier holder does not spread.
 ///
 /// The process ends on a panic in a core task, so a poisoned lock is only ever seen in tests.
-pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

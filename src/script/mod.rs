@@ -32,16 +32,16 @@ use crate::runtime::rng::Randomness;
 use crate::script::lua::{Error, Host, Library, Value, Vm, load};
 
 pub use crate::script::lua::Stop;
-pub use texts::{Sha, Texts};
+pub(crate) use texts::{Sha, Texts};
 
 /// Bytes of the texts of which a thread keeps what it compiled: some twenty times as many.
 const COMPILED_MAX: usize = 512 * 1024;
 /// Bytes that a text takes beside its own.
 const HEAD: usize = 256;
 /// Bytes of a script.
-pub const TEXT_MAX: usize = 1024 * 1024;
+pub(crate) const TEXT_MAX: usize = 1024 * 1024;
 /// Bytes of a script that is compiled in a moment.
-pub const SHORT_MAX: usize = 64 * 1024;
+pub(crate) const SHORT_MAX: usize = 64 * 1024;
 
 /// A script as it is called.
 #[derive(Clone, Copy, Debug)]
@@ -125,7 +125,7 @@ pub fn run(
 ///
 /// # Errors
 /// The error reply that says what is wrong with it.
-pub fn check(text: &[u8]) -> Result<(), String> {
+pub(crate) fn check(text: &[u8]) -> Result<(), String> {
     shebang::is_read_only(text)?;
     ENGINE.with_borrow_mut(|engine| engine.compiled.function(text).map(drop))
 }

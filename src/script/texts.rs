@@ -14,27 +14,27 @@ const HEAD: usize = 128;
 
 /// The SHA-1 of a script's text, by which clients call it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Sha([u8; 20]);
+pub(crate) struct Sha([u8; 20]);
 
 impl Sha {
     /// The hash of a text.
-    pub fn of(text: &[u8]) -> Self {
+    pub(crate) fn of(text: &[u8]) -> Self {
         let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
         Self(hash.as_ref().try_into().unwrap_or_default())
     }
 
     /// The hash as it travels between nodes.
-    pub const fn bytes(self) -> [u8; 20] {
+    pub(crate) const fn bytes(self) -> [u8; 20] {
         self.0
     }
 
     /// A hash that came from another node.
-    pub const fn from_bytes(bytes: [u8; 20]) -> Self {
+    pub(crate) const fn from_bytes(bytes: [u8; 20]) -> Self {
         Self(bytes)
     }
 
     /// Reads 40 hexadecimal digits; `None` if it is anything else.
-    pub fn parse(text: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let mut bytes = [0; 20];
         let (pairs, []) = text.as_chunks::<2>() else { return None };
         if pairs.len() != bytes.len() {
@@ -57,7 +57,7 @@ impl fmt::Display for Sha {
 
 /// The texts that a node keeps. What was not used for the longest time goes first.
 #[derive(Debug, Default)]
-pub struct Texts {
+pub(crate) struct Texts {
     known: BTreeMap<Sha, (Bytes, u64)>,
     /// When each was used last.
     uses: BTreeMap<u64, Sha>,
@@ -67,7 +67,7 @@ pub struct Texts {
 
 impl Texts {
     /// Keeps the text of a hash, unless it is too long for a script.
-    pub fn keep(&mut self, sha: Sha, text: &[u8]) {
+    pub(crate) fn keep(&mut self, sha: Sha, text: &[u8]) {
         if text.len() <= TEXT_MAX && self.find(sha).is_none() {
             self.bytes += text.len() + HEAD;
             self.known.insert(sha, (Bytes::copy_from_slice(text), self.now));
@@ -83,7 +83,7 @@ impl Texts {
     }
 
     /// The text of a hash, which counts as a use.
-    pub fn find(&mut self, sha: Sha) -> Option<Bytes> {
+    pub(crate) fn find(&mut self, sha: Sha) -> Option<Bytes> {
         self.now += 1;
         let (text, used) = self.known.get_mut(&sha)?;
         self.uses.remove(used);
@@ -93,17 +93,17 @@ impl Texts {
     }
 
     /// Whether a text is there.
-    pub fn has(&self, sha: Sha) -> bool {
+    pub(crate) fn has(&self, sha: Sha) -> bool {
         self.known.contains_key(&sha)
     }
 
     /// How many texts there are, and the bytes that they take.
-    pub fn size(&self) -> (usize, usize) {
+    pub(crate) fn size(&self) -> (usize, usize) {
         (self.known.len(), self.bytes)
     }
 
     /// Forgets all.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Self { now: self.now, ..Self::default() };
     }
 }

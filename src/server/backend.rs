@@ -12,10 +12,10 @@ use crate::resp::Proto;
 use crate::runtime::tasks::BoxFuture;
 use crate::types::{ByteSize, Db, Instant, MemberState, NodeId, NodeName, Slot};
 
-pub use crate::cluster::{
-    Access, Awaited, Bundles, Came, CommandCall, InBundle, KeyPlace, Port, Queued, Sent, Started,
-    Transaction, Turns, Watched, acknowledgements,
+pub(crate) use crate::cluster::{
+    Access, Awaited, Bundles, Came, InBundle, KeyPlace, Sent, Turns, acknowledgements,
 };
+pub use crate::cluster::{CommandCall, Port, Queued, Started, Transaction, Watched};
 
 /// The cluster, as the front end of one thread sees it.
 pub trait Backend: Send + Sync + 'static {

@@ -43,7 +43,7 @@ struct Connected {
 
 /// One connected client, as others see it.
 #[derive(Debug)]
-pub struct Client {
+pub(crate) struct Client {
     id: u64,
     from: SocketAddr,
     to: SocketAddr,

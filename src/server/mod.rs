@@ -34,10 +34,10 @@ use arc_swap::{ArcSwap, Guard};
 use tokio::sync::Notify;
 
 pub use auth::password::{Passwords, PasswordsError};
+pub(crate) use backend::{Awaited, Bundles, Came, InBundle, Sent, Turns, acknowledgements};
 pub use backend::{
-    Awaited, Backend, Bundles, Came, CommandCall, DatabaseFacts, InBundle, Port, Queued, Sent,
-    ServerFacts, SlotRange, Started, Topology, TopologyNode, Transaction, Turns, Watched,
-    acknowledgements,
+    Backend, CommandCall, DatabaseFacts, Port, Queued, ServerFacts, SlotRange, Started, Topology,
+    TopologyNode, Transaction, Watched,
 };
 pub use listener::{Accepted, Entrance};
 
@@ -61,7 +61,7 @@ use crate::tls::ClientTls;
 use crate::types::ByteSize;
 
 /// The version of this program.
-pub const CHICKADEE_VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const CHICKADEE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// What may change while clients are connected.
 struct Live {

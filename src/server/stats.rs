@@ -12,11 +12,11 @@ use crate::resp::errors;
 use crate::runtime::tasks::lock;
 
 /// Upper bounds of the buckets of durations, in microseconds; a last one has no bound.
-pub const BUCKETS: [u64; 12] =
+pub(crate) const BUCKETS: [u64; 12] =
     [50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000, 2_500_000];
 
 /// The reasons by which errors are counted: their first word, or `other`.
-pub const REASONS: [&str; 11] = [
+pub(crate) const REASONS: [&str; 11] = [
     "ERR",
     "WRONGTYPE",
     "NOAUTH",
@@ -61,7 +61,7 @@ impl Route {
 }
 
 /// Every class with every route, in the order of [`CommandStats::durations`].
-pub const KINDS: [(Class, Route); 6] = [
+pub(crate) const KINDS: [(Class, Route); 6] = [
     (Class::Read, Route::Local),
     (Class::Read, Route::Proxied),
     (Class::Write, Route::Local),
@@ -368,7 +368,7 @@ impl BatchCounts {
 }
 
 /// The microseconds within which 99 of 100 of these commands were answered; 0 if there are none.
-pub fn p99_micros(answered: &[u64; BUCKETS.len() + 1]) -> u64 {
+pub(crate) fn p99_micros(answered: &[u64; BUCKETS.len() + 1]) -> u64 {
     quantile_micros(answered, 990)
 }
 

@@ -22,7 +22,7 @@ const DROPPED_BITS: u32 = 60 - HASH_BITS;
 /// Slot and hash together have 52 bits: clients in JavaScript and others keep numbers as doubles,
 /// which are exact up to 2^53. 0 is the start of a walk and stands for its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Cursor {
+pub(crate) struct Cursor {
     /// The slot to go on in.
     pub slot: Slot,
     /// The hash to go on from.
@@ -31,23 +31,23 @@ pub struct Cursor {
 
 impl Cursor {
     /// The start of a walk over `db`.
-    pub const fn start(db: Db) -> Self {
+    pub(crate) const fn start(db: Db) -> Self {
         Self { slot: Slot::from_hash(0), hash: hashes_of(db).0 }
     }
 
     /// The number that a client is given: 1 to 2^52.
-    pub const fn to_number(self) -> u64 {
+    pub(crate) const fn to_number(self) -> u64 {
         let prefix = (self.hash >> DROPPED_BITS) & ((1 << HASH_BITS) - 1);
         ((self.slot.get() as u64) << HASH_BITS | prefix) + 1
     }
 
     /// Whether cursors with these hashes, of one slot, have different numbers.
-    pub const fn tells_apart(one: u64, other: u64) -> bool {
+    pub(crate) const fn tells_apart(one: u64, other: u64) -> bool {
         one >> DROPPED_BITS != other >> DROPPED_BITS
     }
 
     /// Reads a number that a client gave for a walk over `db`; `None` if no walk gives it.
-    pub fn from_number(db: Db, number: u64) -> Option<Self> {
+    pub(crate) fn from_number(db: Db, number: u64) -> Option<Self> {
         let Some(place) = number.checked_sub(1) else { return Some(Self::start(db)) };
         let slot = Slot::new(u16::try_from(place >> HASH_BITS).ok()?)?;
         let prefix = place & ((1 << HASH_BITS) - 1);

@@ -15,7 +15,7 @@ use super::entry::EntryRef;
 const KIND_STRING: u8 = 0;
 
 /// The key hash of every ledger. A slot has one at most.
-pub const LEDGER_HASH: u64 = 0;
+pub(crate) const LEDGER_HASH: u64 = 0;
 
 /// The seeds of a store.
 #[derive(Clone, Copy, Debug)]

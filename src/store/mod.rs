@@ -61,8 +61,8 @@ use budget::Budget;
 use digest::Seeds;
 
 pub use copy::{Moment, SlotCopy};
-pub use cursor::Cursor;
-pub use digest::LEDGER_HASH;
+pub(crate) use cursor::Cursor;
+pub(crate) use digest::LEDGER_HASH;
 pub use edit::{Edit, Edited};
 pub use entry::EntryRef;
 pub use evict::EvictionCounts;
@@ -70,7 +70,8 @@ pub use exempt::Pins;
 pub use header::SlotHeader;
 pub use place::KeyPlace;
 pub use prefetch::Access;
-pub use removal::{EvictionSink, Gone, OnGone, Remains};
+pub(crate) use removal::OnGone;
+pub use removal::{EvictionSink, Gone, Remains};
 pub use shard::{Merged, Reads, Shard};
 
 /// Bytes that one shard moves under one lock to leave a slab, if they are not of one value.

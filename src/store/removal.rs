@@ -30,7 +30,7 @@ pub enum Remains {
 }
 
 /// Is told of an entry that is going, under the shard lock, and says what shall remain of it.
-pub type OnGone<'f> = dyn FnMut(&Gone<'_>) -> Remains + 'f;
+pub(crate) type OnGone<'f> = dyn FnMut(&Gone<'_>) -> Remains + 'f;
 
 /// The receiver of evicted entries. Both methods run under the lock of the entries' shard.
 pub trait EvictionSink {

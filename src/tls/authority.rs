@@ -25,7 +25,7 @@ const SKEW_ALLOWED: Duration = Duration::from_hours(1);
 /// Why there is no certificate. Nothing was written.
 #[derive(Debug, Error)]
 #[non_exhaustive]
-pub enum AuthorityError {
+pub(crate) enum AuthorityError {
     /// The files of the authority do not hold one.
     #[error("not the certificate and the key of an authority: {0}")]
     Load(rcgen::Error),
@@ -35,7 +35,7 @@ pub enum AuthorityError {
 }
 
 /// A certificate and its key as PEM.
-pub struct Pair {
+pub(crate) struct Pair {
     /// The certificate.
     pub certificate: String,
     /// The private key.
@@ -50,7 +50,7 @@ impl fmt::Debug for Pair {
 
 /// From when to when a certificate is valid.
 #[derive(Clone, Copy, Debug)]
-pub struct Validity {
+pub(crate) struct Validity {
     /// This moment.
     pub now: WallMillis,
     /// For how long from then.
@@ -66,7 +66,7 @@ impl Validity {
 }
 
 /// An authority that can sign.
-pub struct Authority(Issuer<'static, KeyPair>);
+pub(crate) struct Authority(Issuer<'static, KeyPair>);
 
 impl fmt::Debug for Authority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -76,7 +76,7 @@ impl fmt::Debug for Authority {
 
 impl Authority {
     /// Makes a new one for a cluster.
-    pub fn make(cluster: &ClusterName, validity: Validity) -> Result<Pair, AuthorityError> {
+    pub(crate) fn make(cluster: &ClusterName, validity: Validity) -> Result<Pair, AuthorityError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = named(format!("chickadee {cluster} authority"));
@@ -88,7 +88,7 @@ impl Authority {
     }
 
     /// The authority of these files.
-    pub fn load(certificate: &str, key: &str) -> Result<Self, AuthorityError> {
+    pub(crate) fn load(certificate: &str, key: &str) -> Result<Self, AuthorityError> {
         // The text of the PEM parser's error may quote the key.
         let unquoted = |error| {
             AuthorityError::Load(match error {
@@ -102,7 +102,7 @@ impl Authority {
     }
 
     /// Signs a new key for the node `name`, reached under `hosts` by clients.
-    pub fn issue(
+    pub(crate) fn issue(
         &self,
         cluster: &ClusterName,
         name: &str,

@@ -95,7 +95,7 @@ impl ClientTls {
 }
 
 /// Whether a handshake failed because the client has no certificate that is trusted.
-pub fn lacks_certificate(error: &io::Error) -> bool {
+pub(crate) fn lacks_certificate(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     matches!(
         cause,

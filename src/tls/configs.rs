@@ -23,7 +23,7 @@ use crate::runtime::clock::SharedClock;
 use super::credentials::Credentials;
 
 /// What peers agree to speak before anything else: the wire's major version.
-pub const ALPN: &[u8] = b"chickadee/1";
+pub(crate) const ALPN: &[u8] = b"chickadee/1";
 
 /// Why TLS could not be configured. The node must not start.
 #[derive(Debug, Error)]
@@ -86,7 +86,7 @@ fn roots(credentials: &Credentials) -> Result<RootCertStore, rustls::Error> {
 }
 
 /// TLS of the side that is dialled.
-pub fn quic_server(
+pub(crate) fn quic_server(
     own: &Credentials,
     clock: &SharedClock,
 ) -> Result<QuicServerConfig, ConfigError> {
@@ -105,7 +105,7 @@ pub fn quic_server(
 }
 
 /// TLS of the side that dials.
-pub fn quic_client(
+pub(crate) fn quic_client(
     own: &Credentials,
     clock: &SharedClock,
 ) -> Result<QuicClientConfig, ConfigError> {
@@ -121,7 +121,7 @@ pub fn quic_client(
 /// What a TLS alert between nodes means to an operator; `None` for alerts that mean no mistrust.
 ///
 /// The two sides of one failed handshake see the same alert, one as its own and one from the peer.
-pub const fn describe_alert(alert: u8) -> Option<&'static str> {
+pub(crate) const fn describe_alert(alert: u8) -> Option<&'static str> {
     Some(match alert {
         // unknown_ca, decrypt_error (a bad signature under an equal name)
         48 | 51 => "peer uses another cluster secret or cluster name",

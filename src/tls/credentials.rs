@@ -26,7 +26,7 @@ use super::secret::Secret;
 
 /// What a verified certificate of a peer proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Proof {
+pub(crate) enum Proof {
     /// Which node it is.
     Node,
     /// That it belongs to the cluster.
@@ -35,7 +35,7 @@ pub enum Proof {
 
 impl Proof {
     /// The name by which a known node is dialled.
-    pub fn server_name(self, cluster: &ClusterName, node: NodeId) -> String {
+    pub(crate) fn server_name(self, cluster: &ClusterName, node: NodeId) -> String {
         match self {
             Self::Node => node_server_name(cluster, node),
             Self::Cluster => seed_server_name(cluster),
@@ -45,7 +45,7 @@ impl Proof {
     /// The node whose certificate this is, as far as it is proved, for a peer that says to be
     /// `claimed`; `None` if it is none of this cluster. The certificate must have been verified
     /// before.
-    pub fn node(
+    pub(crate) fn node(
         self,
         certificate: &CertificateDer<'_>,
         cluster: &ClusterName,
@@ -69,7 +69,7 @@ fn names_cluster(certificate: &CertificateDer<'_>, cluster: &ClusterName) -> boo
 
 /// The files of an operator.
 #[derive(Clone, Copy, Debug)]
-pub struct PeerFiles<'a> {
+pub(crate) struct PeerFiles<'a> {
     /// The node's certificate and what leads from it to its authority.
     pub certificate: &'a Path,
     /// Its private key.
@@ -79,7 +79,7 @@ pub struct PeerFiles<'a> {
 }
 
 /// What a node proves itself with, and which proofs it accepts.
-pub struct Credentials {
+pub(crate) struct Credentials {
     pub(super) roots: Vec<CertificateDer<'static>>,
     pub(super) chain: Vec<CertificateDer<'static>>,
     key: Key,
@@ -100,7 +100,7 @@ impl fmt::Debug for Credentials {
 
 impl Credentials {
     /// What follows from the secret for this start of a node. It outlives the process.
-    pub fn derived(
+    pub(crate) fn derived(
         secret: &Secret,
         cluster: &ClusterName,
         node: NodeId,
@@ -118,7 +118,7 @@ impl Credentials {
     }
 
     /// Reads an operator's files, and checks that this node's peers will take them.
-    pub fn read(
+    pub(crate) fn read(
         files: PeerFiles<'_>,
         cluster: &ClusterName,
         now: WallMillis,
@@ -147,12 +147,12 @@ impl Credentials {
     }
 
     /// What the certificates of peers prove.
-    pub const fn proof(&self) -> Proof {
+    pub(crate) const fn proof(&self) -> Proof {
         self.proof
     }
 
     /// When the node's certificate ends; `None` if it outlives the process.
-    pub const fn end(&self) -> Option<WallMillis> {
+    pub(crate) const fn end(&self) -> Option<WallMillis> {
         self.end
     }
 

@@ -49,7 +49,7 @@ pub enum IdentityError {
 ///
 /// A name that is a label stands for itself, in lower case; another is replaced by a hash. Two
 /// names that meet here are told apart by the hello and by their authorities.
-pub fn cluster_label(cluster: &ClusterName) -> String {
+pub(crate) fn cluster_label(cluster: &ClusterName) -> String {
     let name = cluster.as_str();
     let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
         && !name.starts_with('-')
@@ -61,12 +61,12 @@ pub fn cluster_label(cluster: &ClusterName) -> String {
 }
 
 /// The name by which a known node is dialled.
-pub fn node_server_name(cluster: &ClusterName, node: NodeId) -> String {
+pub(crate) fn node_server_name(cluster: &ClusterName, node: NodeId) -> String {
     format!("{node}.{}.chickadee", cluster_label(cluster))
 }
 
 /// The name by which a seed is dialled, whose node id is not known.
-pub fn seed_server_name(cluster: &ClusterName) -> String {
+pub(crate) fn seed_server_name(cluster: &ClusterName) -> String {
     format!("peer.{}.chickadee", cluster_label(cluster))
 }
 
@@ -83,7 +83,7 @@ fn hex(bytes: &[u8], digits: usize) -> String {
 }
 
 /// The cluster's certificate authority.
-pub struct ClusterTrust {
+pub(crate) struct ClusterTrust {
     cluster: ClusterName,
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
@@ -97,7 +97,7 @@ impl fmt::Debug for ClusterTrust {
 
 impl ClusterTrust {
     /// The authority of a secret and a cluster's name.
-    pub fn derive(secret: &Secret, cluster: &ClusterName) -> Result<Self, IdentityError> {
+    pub(crate) fn derive(secret: &Secret, cluster: &ClusterName) -> Result<Self, IdentityError> {
         let seed = secret.ca_seed(cluster);
         let mut pkcs8 = Zeroizing::new(Vec::with_capacity(PKCS8_ED25519.len() + seed.len()));
         pkcs8.extend_from_slice(&PKCS8_ED25519);
@@ -118,17 +118,21 @@ impl ClusterTrust {
     }
 
     /// The authority's certificate: what peers must be signed by.
-    pub const fn certificate(&self) -> &CertificateDer<'static> {
+    pub(crate) const fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
     /// The name that the authority is bound to.
-    pub const fn cluster(&self) -> &ClusterName {
+    pub(crate) const fn cluster(&self) -> &ClusterName {
         &self.cluster
     }
 
     /// Makes the key and the certificate of this start of `node`.
-    pub fn issue(&self, node: NodeId, now: WallMillis) -> Result<NodeCertificate, IdentityError> {
+    pub(crate) fn issue(
+        &self,
+        node: NodeId,
+        now: WallMillis,
+    ) -> Result<NodeCertificate, IdentityError> {
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
         let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(now.0);
         let mut params = CertificateParams::new(vec![
@@ -155,7 +159,7 @@ impl ClusterTrust {
 }
 
 /// A certificate and its key.
-pub struct NodeCertificate {
+pub(crate) struct NodeCertificate {
     certificate: CertificateDer<'static>,
     key: Zeroizing<Vec<u8>>,
 }
@@ -168,7 +172,7 @@ impl fmt::Debug for NodeCertificate {
 
 impl NodeCertificate {
     /// The chain to present.
-    pub fn chain(&self) -> Vec<CertificateDer<'static>> {
+    pub(crate) fn chain(&self) -> Vec<CertificateDer<'static>> {
         vec![self.certificate.clone()]
     }
 
@@ -181,7 +185,7 @@ impl NodeCertificate {
 /// The node id in a peer's certificate; `None` if it has none for this cluster.
 ///
 /// The certificate must have been verified before: this only reads it.
-pub fn node_of(certificate: &CertificateDer<'_>, cluster: &ClusterName) -> Option<NodeId> {
+pub(crate) fn node_of(certificate: &CertificateDer<'_>, cluster: &ClusterName) -> Option<NodeId> {
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let prefix = node_uri_prefix(cluster);
     parsed.valid_uri_names().find_map(|uri| uri.strip_prefix(&prefix)?.parse().ok())

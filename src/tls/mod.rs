@@ -15,24 +15,28 @@
 //! A node with the secret can be a member; there is no way to shut out a single node. Nothing
 //! derived is ever written to disk unsealed, and secret bytes are wiped when dropped.
 
-pub mod authority;
+pub(crate) mod authority;
 pub mod clients;
 pub mod configs;
-pub mod credentials;
+pub(crate) mod credentials;
 pub mod identity;
 pub mod pem;
-pub mod possession;
-pub mod sealed;
+pub(crate) mod possession;
+pub(crate) mod sealed;
 pub mod secret;
 
-pub use clients::{ClientTls, ClientTlsFiles, lacks_certificate};
-pub use configs::{ALPN, ConfigError, describe_alert, quic_client, quic_server};
-pub use credentials::{Credentials, PeerFiles, Proof};
-pub use identity::{ClusterTrust, IdentityError, NodeCertificate, node_of, seed_server_name};
+pub(crate) use clients::lacks_certificate;
+pub use clients::{ClientTls, ClientTlsFiles};
+pub use configs::ConfigError;
+pub(crate) use configs::{ALPN, describe_alert, quic_client, quic_server};
+pub(crate) use credentials::{Credentials, PeerFiles, Proof};
+pub use identity::IdentityError;
+pub(crate) use identity::{ClusterTrust, NodeCertificate, node_of, seed_server_name};
 pub use pem::PemError;
-pub use possession::{Possession, Side};
-pub use sealed::FileSeal;
-pub use secret::{DerivedKey, Secret, SecretError};
+pub(crate) use possession::{Possession, Side};
+pub(crate) use sealed::FileSeal;
+pub use secret::SecretError;
+pub(crate) use secret::{DerivedKey, Secret};
 
 use std::fs::File;
 use std::io;

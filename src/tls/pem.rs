@@ -100,7 +100,7 @@ pub enum PemError {
 
 /// A file and the setting that names it.
 #[derive(Clone, Copy, Debug)]
-pub struct PemFile<'a> {
+pub(crate) struct PemFile<'a> {
     /// The setting.
     pub setting: &'static str,
     /// The file.
@@ -109,13 +109,13 @@ pub struct PemFile<'a> {
 
 impl PemFile<'_> {
     /// That the file cannot be used, and why.
-    pub fn unusable(self, why: &dyn std::fmt::Display) -> PemError {
+    pub(crate) fn unusable(self, why: &dyn std::fmt::Display) -> PemError {
         let path = self.path.to_owned();
         PemError::Unusable { setting: self.setting, path, why: why.to_string() }
     }
 
     /// The certificates in the file, in their order; there is at least one.
-    pub fn certificates(self) -> Result<Vec<CertificateDer<'static>>, PemError> {
+    pub(crate) fn certificates(self) -> Result<Vec<CertificateDer<'static>>, PemError> {
         let bytes = self.read(false)?;
         let found: Result<Vec<_>, FormError> =
             CertificateDer::pem_slice_iter(&bytes).take(CERTIFICATES_MAX + 1).collect();
@@ -128,7 +128,7 @@ impl PemFile<'_> {
     }
 
     /// The private key in the file, which only its owner (and readers of its group) may see.
-    pub fn private_key(self) -> Result<PrivateKeyDer<'static>, PemError> {
+    pub(crate) fn private_key(self) -> Result<PrivateKeyDer<'static>, PemError> {
         let bytes = self.read(true)?;
         let without_passphrase = || self.nothing("private key without a passphrase");
         if memmem::find(&bytes, b"Proc-Type: 4,ENCRYPTED").is_some() {
@@ -141,7 +141,7 @@ impl PemFile<'_> {
     }
 
     /// Returns the error for a private key that the TLS library refuses.
-    pub fn unusable_key(self, error: &rustls::Error) -> PemError {
+    pub(crate) fn unusable_key(self, error: &rustls::Error) -> PemError {
         self.unusable(&format_args!(
             "{error}; supported are RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, and \
              Ed25519"
@@ -231,13 +231,13 @@ fn wall(time: ASN1Time) -> WallMillis {
 }
 
 /// When a certificate ends.
-pub fn end_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, String> {
+pub(crate) fn end_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, String> {
     Ok(wall(parsed(certificate)?.validity().not_after))
 }
 
 /// What a certificate says, for people.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Described {
+pub(crate) struct Described {
     /// Whose it is.
     pub subject: String,
     /// Who signed it.
@@ -251,7 +251,7 @@ pub struct Described {
 }
 
 /// What the certificates of a file say.
-pub fn describe(path: &Path) -> Result<Vec<Described>, PemError> {
+pub(crate) fn describe(path: &Path) -> Result<Vec<Described>, PemError> {
     let file = PemFile { setting: "file", path };
     let describe = |certificate: &CertificateDer<'_>| {
         let certificate = parsed(certificate).map_err(|why| file.unusable(&why))?;

@@ -19,11 +19,11 @@ use super::secret::Secret;
 const LABEL: &[u8] = b"EXPORTER-chickadee-secret";
 
 /// A code, as it travels in the hello and its acknowledgement.
-pub type Code = [u8; 32];
+pub(crate) type Code = [u8; 32];
 
 /// The side of a connection that shows the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub(crate) enum Side {
     /// Who opened it.
     Dialler,
     /// Who accepted it.
@@ -31,7 +31,7 @@ pub enum Side {
 }
 
 /// What a node shows, and checks, the possession of the secret with.
-pub struct Possession(Key);
+pub(crate) struct Possession(Key);
 
 impl fmt::Debug for Possession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -41,13 +41,13 @@ impl fmt::Debug for Possession {
 
 impl Possession {
     /// Of this secret, in this cluster.
-    pub fn new(secret: &Secret, cluster: &ClusterName) -> Self {
+    pub(crate) fn new(secret: &Secret, cluster: &ClusterName) -> Self {
         let key = secret.derive("hello", &[cluster.as_str().as_bytes()]);
         Self(Key::new(HMAC_SHA256, key.as_slice()))
     }
 
     /// The code of one side of a connection whose handshake is done.
-    pub fn show(&self, connection: &Connection, side: Side) -> Code {
+    pub(crate) fn show(&self, connection: &Connection, side: Side) -> Code {
         let mut code = Code::default();
         let tag = ring::hmac::sign(&self.0, &session(connection, side));
         code.iter_mut().zip(tag.as_ref()).for_each(|(to, from)| *to = *from);
@@ -55,7 +55,7 @@ impl Possession {
     }
 
     /// Whether the other side, which is `side`, has the secret.
-    pub fn is_shown(&self, connection: &Connection, side: Side, code: &Code) -> bool {
+    pub(crate) fn is_shown(&self, connection: &Connection, side: Side, code: &Code) -> bool {
         ring::hmac::verify(&self.0, &session(connection, side), code).is_ok()
     }
 }

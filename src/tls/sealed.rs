@@ -11,7 +11,7 @@ use crate::types::ClusterName;
 use super::secret::Secret;
 
 /// What a kind of file is sealed with.
-pub struct FileSeal {
+pub(crate) struct FileSeal {
     key: LessSafeKey,
     marker: &'static [u8],
     cluster: ClusterName,
@@ -25,7 +25,7 @@ impl std::fmt::Debug for FileSeal {
 
 impl FileSeal {
     /// The seal of the files that begin with `marker`, in this cluster.
-    pub fn new(secret: &Secret, marker: &'static [u8], cluster: ClusterName) -> Self {
+    pub(crate) fn new(secret: &Secret, marker: &'static [u8], cluster: ClusterName) -> Self {
         let key = secret.derive("file", &[marker, cluster.as_str().as_bytes()]);
         let key =
             UnboundKey::new(&AES_256_GCM, key.as_slice()).expect("a derived key has 32 bytes");
@@ -37,7 +37,7 @@ impl FileSeal {
     }
 
     /// The contents of a file. `nonce` must be random: files are few, so that none comes twice.
-    pub fn seal(&self, nonce: [u8; NONCE_LEN], plain: &[u8]) -> Vec<u8> {
+    pub(crate) fn seal(&self, nonce: [u8; NONCE_LEN], plain: &[u8]) -> Vec<u8> {
         let mut body = Zeroizing::new(plain.to_vec());
         let tag = self
             .key
@@ -51,7 +51,7 @@ impl FileSeal {
     }
 
     /// What was sealed; `None` if the file was made under another secret or changed since.
-    pub fn open(&self, contents: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    pub(crate) fn open(&self, contents: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let rest = contents.strip_prefix(self.marker)?;
         let (nonce, sealed) = rest.split_first_chunk()?;
         let mut body = Zeroizing::new(sealed.to_vec());

@@ -19,7 +19,7 @@ use crate::types::{ClusterName, NodeId, text_file};
 use super::mode_of;
 
 /// The fewest bytes that a secret may have.
-pub const SECRET_MIN: usize = 32;
+pub(crate) const SECRET_MIN: usize = 32;
 
 /// The longest secret file that is read.
 const FILE_MAX: usize = 4096;
@@ -77,11 +77,11 @@ pub enum SecretError {
 }
 
 /// A key derived from the secret; wiped on drop.
-pub type DerivedKey = Zeroizing<[u8; 32]>;
+pub(crate) type DerivedKey = Zeroizing<[u8; 32]>;
 
 /// The secret that the nodes of a cluster share.
 #[derive(Clone)]
-pub struct Secret(Zeroizing<Vec<u8>>);
+pub(crate) struct Secret(Zeroizing<Vec<u8>>);
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -91,7 +91,7 @@ impl fmt::Debug for Secret {
 
 impl Secret {
     /// Reads a secret file, which only its owner (and readers of its group) may see.
-    pub fn read(path: &Path) -> Result<Self, SecretError> {
+    pub(crate) fn read(path: &Path) -> Result<Self, SecretError> {
         let failed = |source| SecretError::Read { path: path.to_owned(), source };
         let mut file = match File::open(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -110,7 +110,7 @@ impl Secret {
     }
 
     /// Understands the contents of a secret file or variable.
-    pub fn parse(contents: &[u8]) -> Result<Self, SecretError> {
+    pub(crate) fn parse(contents: &[u8]) -> Result<Self, SecretError> {
         if contents.len() > FILE_MAX {
             return Err(SecretError::TooLong);
         }
@@ -131,17 +131,17 @@ impl Secret {
     }
 
     /// A secret of random bytes, for `keygen`.
-    pub fn from_random(bytes: [u8; SECRET_MIN]) -> Self {
+    pub(crate) fn from_random(bytes: [u8; SECRET_MIN]) -> Self {
         Self(Zeroizing::new(bytes.to_vec()))
     }
 
     /// What is used instead of a secret where there is none. It protects nothing: loopback only.
-    pub fn development() -> Self {
+    pub(crate) fn development() -> Self {
         Self(Zeroizing::new(DEVELOPMENT.to_vec()))
     }
 
     /// The contents of a secret file: hex digits and a newline.
-    pub fn to_file_text(&self) -> Zeroizing<String> {
+    pub(crate) fn to_file_text(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::with_capacity(self.0.len() * 2 + 1));
         write_hex(&self.0, &mut text);
         text.push('\n');
@@ -149,34 +149,34 @@ impl Secret {
     }
 
     /// The seed of the cluster's certificate authority; another name gives another authority.
-    pub fn ca_seed(&self, cluster: &ClusterName) -> DerivedKey {
+    pub(crate) fn ca_seed(&self, cluster: &ClusterName) -> DerivedKey {
         self.derive("ca-ed25519", &[cluster.as_str().as_bytes()])
     }
 
     /// The key under which gossip is sealed.
-    pub fn gossip_key(&self, cluster: &ClusterName) -> DerivedKey {
+    pub(crate) fn gossip_key(&self, cluster: &ClusterName) -> DerivedKey {
         self.derive("gossip", &[cluster.as_str().as_bytes()])
     }
 
     /// The seed of key hashes and digests: equal on all nodes, not known outside.
-    pub fn digest_seed(&self, cluster: &ClusterName) -> u64 {
+    pub(crate) fn digest_seed(&self, cluster: &ClusterName) -> u64 {
         first_word(&self.derive("digest", &[cluster.as_str().as_bytes()]))
     }
 
     /// The key of stateless resets of a node's QUIC port: the same after a restart, so that peers
     /// understand at once that their connections are gone.
-    pub fn reset_key(&self, node: NodeId) -> DerivedKey {
+    pub(crate) fn reset_key(&self, node: NodeId) -> DerivedKey {
         self.derive("quic-reset", &[&node.0.to_be_bytes()])
     }
 
     /// The key of connection ids of a node's QUIC port: without it a restarted node would drop old
     /// packets before it considers a reset.
-    pub fn connection_id_key(&self, node: NodeId) -> u64 {
+    pub(crate) fn connection_id_key(&self, node: NodeId) -> u64 {
         first_word(&self.derive("quic-cid", &[&node.0.to_be_bytes()]))
     }
 
     /// HKDF-SHA256 of the secret for one purpose and context.
-    pub fn derive(&self, purpose: &str, context: &[&[u8]]) -> DerivedKey {
+    pub(crate) fn derive(&self, purpose: &str, context: &[&[u8]]) -> DerivedKey {
         struct Len32;
         impl KeyType for Len32 {
             fn len(&self) -> usize {

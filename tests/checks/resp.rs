@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chickadee::config::ClientConfig;
-use chickadee::limits::GUESSES_FREE;
+use chickadee::internals::limits::GUESSES_FREE;
 use chickadee::resp::Reply;
 use chickadee::server::Port;
 use chickadee::types::ByteSize;

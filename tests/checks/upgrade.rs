@@ -6,11 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chickadee::peer::wire::hello::Protocols;
+use chickadee::clock::SystemClock;
+use chickadee::internals::peer::wire::hello::Protocols;
+use chickadee::net::Net;
 use chickadee::persist::DirectoryStorage;
-use chickadee::runtime::clock::SystemClock;
-use chickadee::runtime::net::Net;
-use chickadee::runtime::rng::Randomness;
+use chickadee::rng::Randomness;
 use chickadee::{Config, Node, Seams};
 
 const KEYS: usize = 200;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chickadee::config::GossipProfile;
-use chickadee::limits::GOSSIP_DATAGRAM_MAX;
-use chickadee::membership::swim::{GossipKey, KeyRing, Membership, MembershipOptions};
+use chickadee::internals::limits::GOSSIP_DATAGRAM_MAX;
+use chickadee::internals::membership::swim::{GossipKey, KeyRing, Membership, MembershipOptions};
 use chickadee::metrics::GossipMetrics;
 use chickadee::types::{Generation, Identity, Instant, MemberRecord, NodeId, Phase, Weight};
 use xxhash_rust::xxh3::xxh3_64;

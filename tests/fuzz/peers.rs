@@ -10,11 +10,11 @@ use bytes::BytesMut;
 use chickadee::types::{
     BodyRef, ChangeRef, Db, Generation, NodeId, RecordRef, Slot, SlotSet, Term, Version, WallMillis,
 };
-use chickadee::peer::wire::frame::{FrameHeader, HEADER_LEN};
-use chickadee::peer::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
-use chickadee::peer::wire::message::{Applied, Request, Response};
-use chickadee::peer::wire::raw::{Raw};
-use chickadee::peer::wire::replication::{Group, Happened, Item, groups, join, put_item, put_number};
+use chickadee::internals::peer::wire::frame::{FrameHeader, HEADER_LEN};
+use chickadee::internals::peer::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
+use chickadee::internals::peer::wire::message::{Applied, Request, Response};
+use chickadee::internals::peer::wire::raw::{Raw};
+use chickadee::internals::peer::wire::replication::{Group, Happened, Item, groups, join, put_item, put_number};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -2,7 +2,7 @@
 
 use chickadee::command::Row;
 use chickadee::resp::{Encoder, Proto, Reply};
-use chickadee::script::{Call, Commands, Stop, run};
+use chickadee::internals::script::{Call, Commands, Stop, run};
 
 const LINES: &str = include_str!("../nodes/oracle/scripts.txt");
 

@@ -18,9 +18,9 @@ use chickadee::admin::status::{
 };
 use chickadee::admin::{Actions, Bound, Hosts, Seen, Served, Source};
 use chickadee::config::AdminConfig;
+use chickadee::internals::runtime::tasks::{BoxFuture, Executor, TaskGroup};
 use chickadee::metrics::Metrics;
 use chickadee::overview::Verdict;
-use chickadee::runtime::tasks::{BoxFuture, Executor, TaskGroup};
 use chickadee::types::{Db, MemberState, Phase, WallMillis};
 use tokio::sync::watch;
 

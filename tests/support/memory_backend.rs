@@ -12,20 +12,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee::clock::{SharedClock, SystemClock};
 use chickadee::command::key::scan::{Scan, keys_reply};
 use chickadee::command::table::parse;
 use chickadee::command::{
     ChannelCommand, HeldByKey, HeldKeyspace, KeyspaceCommand, Runs, Seen, execute, glob,
 };
 use chickadee::config::{ClientConfig, MemoryPolicy};
-use chickadee::limits::LANE_PAYLOAD_MAX;
+use chickadee::internals::limits::LANE_PAYLOAD_MAX;
+use chickadee::internals::pubsub::Channels;
+use chickadee::internals::runtime::tasks::{BoxFuture, TaskGroup};
 use chickadee::metrics::Metrics;
-use chickadee::pubsub::Channels;
+use chickadee::net::Net;
 use chickadee::resp::{Encoder, Proto};
-use chickadee::runtime::clock::{SharedClock, SystemClock};
-use chickadee::runtime::net::Net;
-use chickadee::runtime::rng::Randomness;
-use chickadee::runtime::tasks::{BoxFuture, TaskGroup};
+use chickadee::rng::Randomness;
 use chickadee::server::{
     Admission, Backend, CommandCall, DatabaseFacts, Entrance, Passwords, Port, Queued, Server,
     ServerFacts, SlotRange, Started, Topology, TopologyNode, Transaction, Users, Watched,

@@ -30,7 +30,7 @@ const ARRIVES_WITHIN_MILLIS: u64 = 10_000;
 /// Told while this node is loading, so that no other node takes its own copies for the newest.
 pub(in crate::cluster) const LOADING: u64 = u64::MAX;
 /// Stands for the clock of copies that every other copy is to count as newer than.
-pub const UNKNOWN_CLOCK: u64 = 1;
+pub(crate) const UNKNOWN_CLOCK: u64 = 1;
 
 /// Whether the kept copies are from an outdated snapshot (see `outdated`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

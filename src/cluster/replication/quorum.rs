@@ -88,7 +88,7 @@ impl Awaited {
 }
 
 /// Waits until it is known of all these writes what came of them, or the longest patience is over.
-pub async fn acknowledgements(of: &[Awaited]) {
+pub(crate) async fn acknowledgements(of: &[Awaited]) {
     let Some(patience) = of.iter().map(|awaited| awaited.patience).max() else { return };
     let mut known = 0;
     let all = poll_fn(|context| {

@@ -159,7 +159,7 @@ fn answer(call: &mut Call<'_, '_>, numbers: &[i64]) {
 }
 
 /// A node removes from a hash what has ended and lies where these fields do. No client sends this.
-pub static DROP_ENDED: Row = Row {
+pub(crate) static DROP_ENDED: Row = Row {
     id: Id::HDel,
     name: "hdel",
     arity: -3,

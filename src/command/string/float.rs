@@ -25,7 +25,7 @@ const PLACES: u32 = 17;
 
 /// A number: zero, or `mantissa × 2^exponent` with the highest bit of the mantissa set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Extended {
+pub(crate) struct Extended {
     negative: bool,
     mantissa: u64,
     exponent: i32,
@@ -33,7 +33,7 @@ pub struct Extended {
 
 /// A number that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Number {
+pub(crate) enum Number {
     /// A finite one.
     Finite(Extended),
     /// `inf`, of either sign: readable, but nothing can be added to it.
@@ -43,7 +43,7 @@ pub enum Number {
 impl Number {
     /// Reads a number as C's `strtold` does: decimal, hexadecimal or `inf`; no space, and no
     /// number out of range.
-    pub fn parse(text: &[u8]) -> Result<Self, CommandError> {
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, CommandError> {
         if text.len() >= TEXT_MAX {
             return Err(CommandError::NotAFloat);
         }
@@ -64,7 +64,7 @@ impl Number {
     }
 
     /// The sum; an error unless it is finite.
-    pub fn plus(self, other: Self) -> Result<Extended, CommandError> {
+    pub(crate) fn plus(self, other: Self) -> Result<Extended, CommandError> {
         match (self, other) {
             (Self::Finite(a), Self::Finite(b)) => a.plus(b).ok_or(CommandError::NotFinite),
             _ => Err(CommandError::NotFinite),
@@ -137,7 +137,7 @@ impl Extended {
     }
 
     /// The number with at most 17 places behind the point and no trailing zero.
-    pub fn to_text(self) -> String {
+    pub(crate) fn to_text(self) -> String {
         let mut text = match u32::try_from(self.exponent) {
             Ok(shift) => Natural::from(u128::from(self.mantissa)).shifted(shift).into_decimal(),
             Err(_) => fixed(self.mantissa, self.exponent.unsigned_abs()),

@@ -4,7 +4,7 @@
 
 pub(super) mod bit_field;
 pub(super) mod bits;
-pub mod float;
+pub(crate) mod float;
 pub(super) mod hyperloglog;
 pub(super) mod lcs;
 

@@ -59,7 +59,7 @@ const _: () = assert!(TABLE.len() < PLACES / 4 && TABLE.len() < 255);
 const NAME_MAX: usize = 20;
 
 /// The row of the command of this name, in any case of letters.
-pub fn lookup(name: &[u8]) -> Option<&'static Row> {
+pub(crate) fn lookup(name: &[u8]) -> Option<&'static Row> {
     if name.len() > NAME_MAX {
         return None;
     }
@@ -79,10 +79,10 @@ pub fn lookup(name: &[u8]) -> Option<&'static Row> {
 }
 
 /// How many commands there are; subcommands are not counted apart.
-pub const COUNT: usize = TABLE.len();
+pub(crate) const COUNT: usize = TABLE.len();
 
 /// Above every number of a row of the table.
-pub const NUMBERS: usize = 1005;
+pub(crate) const NUMBERS: usize = 1005;
 
 /// Row number + 1 by wire number; a subcommand's is its container's, 0 is none.
 static PLACE: [u8; NUMBERS] = {
@@ -103,17 +103,17 @@ static PLACE: [u8; NUMBERS] = {
 };
 
 /// The position of a row in [`ROWS`]; a subcommand's is its container's.
-pub fn place(row: &Row) -> Option<usize> {
+pub(crate) fn place(row: &Row) -> Option<usize> {
     usize::from(*PLACE.get(usize::from(row.id.wire()))?).checked_sub(1)
 }
 
 /// The row of the command with this number; subcommands that never travel have none.
-pub fn by_wire(wire: u16) -> Option<&'static Row> {
+pub(crate) fn by_wire(wire: u16) -> Option<&'static Row> {
     by_number(wire).filter(|row| row.runs == Runs::Slot || !row.name.contains('|'))
 }
 
 /// The row of the command or subcommand with this number.
-pub fn by_number(number: u16) -> Option<&'static Row> {
+pub(crate) fn by_number(number: u16) -> Option<&'static Row> {
     let place = PLACE.get(usize::from(number)).and_then(|place| usize::from(*place).checked_sub(1));
     let Some(place) = place else {
         return restricted_script::by_number(number).or_else(|| ledger_age::by_number(number));
@@ -137,7 +137,7 @@ impl Id {
 }
 
 /// The row of a subcommand by the name that a client sends, in any case of letters.
-pub fn lookup_subcommand(container: &'static Row, name: &[u8]) -> Option<&'static Row> {
+pub(crate) fn lookup_subcommand(container: &'static Row, name: &[u8]) -> Option<&'static Row> {
     container.subcommands.iter().find(|row| row.last_name().as_bytes().eq_ignore_ascii_case(name))
 }
 

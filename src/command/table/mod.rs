@@ -17,7 +17,7 @@ use crate::command::string::{self, bit_field, bits, hyperloglog, lcs};
 use crate::command::table::spec::{Flags, Group, Keys, Merge, Row, Runs, level_of};
 use crate::command::{list, set, transaction};
 
-pub use crate::command::table::lookup::{
+pub(crate) use crate::command::table::lookup::{
     COUNT, NUMBERS, by_number, by_wire, lookup, lookup_subcommand, place,
 };
 

@@ -14,14 +14,14 @@ use crate::command::transaction;
 use crate::resp::errors;
 
 /// The row of a request, whose number of arguments it accepts. `args` begins with the name.
-pub fn resolve(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
+pub(crate) fn resolve(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
     let row = find(args)?;
     if takes(row, args.len()) { Ok(row) } else { Err(CommandError::WrongArity(row.name)) }
 }
 
 /// The row of a request by its first two arguments and their number; `None` if there is none, or
 /// not for so many.
-pub fn look_up(name: &[u8], second: Option<&[u8]>, args: usize) -> Option<&'static Row> {
+pub(crate) fn look_up(name: &[u8], second: Option<&[u8]>, args: usize) -> Option<&'static Row> {
     let row = table::lookup(name)?;
     let row = match second.filter(|_| !row.subcommands.is_empty()) {
         Some(sub) => table::lookup_subcommand(row, sub)?,
@@ -31,7 +31,7 @@ pub fn look_up(name: &[u8], second: Option<&[u8]>, args: usize) -> Option<&'stat
 }
 
 /// The row that the first argument, or the first two, name.
-pub fn find(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
+pub(crate) fn find(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
     let name = args.first().copied().unwrap_or_default();
     let row =
         table::lookup(name).ok_or_else(|| CommandError::Unknown(errors::unknown_command(args)))?;
@@ -43,7 +43,7 @@ pub fn find(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
 }
 
 /// Whether `row` takes this many arguments, its name included, keys and values in pairs.
-pub fn takes(row: &Row, args: usize) -> bool {
+pub(crate) fn takes(row: &Row, args: usize) -> bool {
     let step = usize::from(row.keys.step).max(1);
     let first = usize::from(row.keys.first);
     let paired = row.keys.last != -1 || args.saturating_sub(first).is_multiple_of(step);
@@ -53,7 +53,7 @@ pub fn takes(row: &Row, args: usize) -> bool {
 /// The keys of a request with what belongs to each (for MSET its value), in their order.
 ///
 /// A fan-out is split by giving each part the name and the groups of its slot.
-pub fn key_groups<'s, 'a>(
+pub(crate) fn key_groups<'s, 'a>(
     row: &Row,
     args: &'s [&'a [u8]],
 ) -> impl Iterator<Item = &'s [&'a [u8]]> + use<'s, 'a> {
@@ -83,7 +83,10 @@ fn counted<'s, 'a>(row: &Row, args: &'s [&'a [u8]]) -> &'s [&'a [u8]] {
 type Part<'s, 'a> = &'s [&'a [u8]];
 
 /// The streams that a request names behind the word `STREAMS`, and an id for each.
-pub fn streams<'s, 'a>(row: &Row, args: Part<'s, 'a>) -> Option<(Part<'s, 'a>, Part<'s, 'a>)> {
+pub(crate) fn streams<'s, 'a>(
+    row: &Row,
+    args: Part<'s, 'a>,
+) -> Option<(Part<'s, 'a>, Part<'s, 'a>)> {
     let mut options = args.get(1..).filter(|_| row.keys.streams_from > 0)?;
     // A group or a consumer may have the name of any option.
     let named = loop {
@@ -129,12 +132,12 @@ fn stored_at<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
 }
 
 /// Returns whether a request reads keys that it does not name: `SORT` with a pattern.
-pub fn reads_other_keys(row: &Row, args: &[&[u8]]) -> bool {
+pub(crate) fn reads_other_keys(row: &Row, args: &[&[u8]]) -> bool {
     matches!(row.id, Id::Sort | Id::SortRo) && sort::has_patterns(row.id, args)
 }
 
 /// The keys of a request in their order; none for commands without keys.
-pub fn keys<'s, 'a>(
+pub(crate) fn keys<'s, 'a>(
     row: &Row,
     args: &'s [&'a [u8]],
 ) -> impl Iterator<Item = &'a [u8]> + use<'s, 'a> {
@@ -146,7 +149,7 @@ pub fn keys<'s, 'a>(
 }
 
 /// The key of a request whose command never has another one.
-pub fn only_key<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+pub(crate) fn only_key<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     let Keys { first: 1, last: 1, counted_at: 0, .. } = row.keys else { return None };
     args.get(1).copied().filter(|_| store_options_at(row).is_none())
 }
@@ -158,7 +161,9 @@ pub fn first_key<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
 }
 
 /// The row and the keys of a request that another command quotes: `COMMAND GETKEYS`.
-pub fn quoted_keys<'a>(args: &[&'a [u8]]) -> Result<(&'static Row, Vec<&'a [u8]>), CommandError> {
+pub(crate) fn quoted_keys<'a>(
+    args: &[&'a [u8]],
+) -> Result<(&'static Row, Vec<&'a [u8]>), CommandError> {
     let row = find(args).map_err(|_| CommandError::InvalidCommand)?;
     if row.keys.are_none() {
         return Err(CommandError::NoKeys);
@@ -171,7 +176,7 @@ pub fn quoted_keys<'a>(args: &[&'a [u8]]) -> Result<(&'static Row, Vec<&'a [u8]>
 
 /// Returns what happens to each of the [`keys`] of a request, in the words of `COMMAND`. The
 /// iterator has no end.
-pub fn accesses(
+pub(crate) fn accesses(
     row: &Row,
     args: &[&[u8]],
 ) -> impl Iterator<Item = &'static [&'static str]> + use<> {
@@ -190,7 +195,7 @@ pub fn accesses(
 ///
 /// A SET with a condition, or one that answers the value before it, is not: the second run would
 /// see what the first one did.
-pub fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
+pub(crate) fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
     match row.id {
         Id::Set => return SetOptions::parse(args).is_ok_and(|options| options.is_plain()),
         Id::Exec => return transaction::is_repeatable(row, args),
@@ -201,7 +206,7 @@ pub fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
 
 /// The byte from which SETRANGE writes: its value is at least so long afterwards. 0 for other
 /// commands, and for an offset that will be refused.
-pub fn offset(row: &Row, args: &[&[u8]]) -> usize {
+pub(crate) fn offset(row: &Row, args: &[&[u8]]) -> usize {
     let offset = args.get(2).filter(|_| row.id == Id::SetRange);
     offset.and_then(|offset| usize::try_from(parse_integer(offset).ok()?).ok()).unwrap_or(0)
 }

@@ -15,7 +15,7 @@ const VIRTUAL_NODES: std::ops::RangeInclusive<u16> = 16..=4096;
 /// Why the facts were not changed. Nothing happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum FactsError {
+pub(crate) enum FactsError {
     /// `replicas` must be 1 to 8.
     #[error("replicas must be 1 to {REPLICAS_MAX}")]
     Replicas,
@@ -35,7 +35,7 @@ pub enum FactsError {
 
 /// A change of the facts; `None` leaves a fact as it is. The name never changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FactsChange {
+pub(crate) struct FactsChange {
     /// Copies of each slot, 1 to 8.
     pub replicas: Option<u8>,
     /// Virtual nodes per unit of weight, 16 to 4096.

@@ -19,7 +19,7 @@ use crate::types::{ClusterName, NodeId};
 /// Why the key ring was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum KeysError {
+pub(crate) enum KeysError {
     /// The ring does not allow it.
     #[error(transparent)]
     Ring(#[from] KeyRingError),
@@ -40,7 +40,7 @@ pub enum KeysError {
 
 /// A change of the key ring.
 #[derive(Clone, Debug)]
-pub enum KeyChange {
+pub(crate) enum KeyChange {
     /// Another key opens.
     Add(GossipKey),
     /// Another key seals.
@@ -51,7 +51,7 @@ pub enum KeyChange {
 
 /// A key ring and its place among the versions of the cluster's.
 #[derive(Clone, Debug)]
-pub struct VersionedKeys {
+pub(crate) struct VersionedKeys {
     /// The keys.
     pub ring: KeyRing,
     /// Order among changes: the higher wins. 0 is the ring that the secret gives.
@@ -62,19 +62,19 @@ pub struct VersionedKeys {
 
 impl VersionedKeys {
     /// The ring that a cluster has before anyone changed it.
-    pub const fn first(ring: KeyRing) -> Self {
+    pub(crate) const fn first(ring: KeyRing) -> Self {
         Self { ring, revision: 0, origin: 0 }
     }
 
     /// The ring of a record; `None` if it is none.
-    pub fn of_record(cluster: ClusterName, record: &KeyRingRecord) -> Option<Self> {
+    pub(crate) fn of_record(cluster: ClusterName, record: &KeyRingRecord) -> Option<Self> {
         let keys = record.keys.iter().map(|(id, key)| (*id, GossipKey::new(key.0)));
         let ring = KeyRing::of(cluster, keys, record.primary)?;
         Some(Self { ring, revision: record.revision, origin: record.origin })
     }
 
     /// The ring as it travels, and as it is kept.
-    pub fn to_record(&self) -> KeyRingRecord {
+    pub(crate) fn to_record(&self) -> KeyRingRecord {
         let keys = self.ring.keys().map(|(id, key)| (id, KeyBytes(*key.bytes())));
         KeyRingRecord {
             revision: self.revision,
@@ -99,7 +99,7 @@ impl VersionedKeys {
 
 /// What a change came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeysChanged {
+pub(crate) struct KeysChanged {
     /// The id of the key that it was about.
     pub id: u8,
     /// Living members that did not say that they have it; they get it with a later push-pull.

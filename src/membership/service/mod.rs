@@ -55,14 +55,14 @@ use crate::types::{
     WallMillis, Weight,
 };
 
-pub use facts::{FactsChange, FactsError};
-pub use key_ring::{KeyChange, KeysChanged, KeysError, VersionedKeys};
-pub use task::MemberService;
-pub use upgrade::UpgradeError;
+pub(crate) use facts::{FactsChange, FactsError};
+pub(crate) use key_ring::{KeyChange, KeysChanged, KeysError, VersionedKeys};
+pub(crate) use task::MemberService;
+pub(crate) use upgrade::UpgradeError;
 
 /// Gossip datagrams, without a socket. They may be lost, doubled and reordered; what arrives may
 /// have been sent by anyone.
-pub trait Datagrams: Send + Sync + 'static {
+pub(crate) trait Datagrams: Send + Sync + 'static {
     /// Sends a datagram if there is room; otherwise it counts as lost.
     fn send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()>;
 
@@ -77,14 +77,14 @@ pub trait Datagrams: Send + Sync + 'static {
 }
 
 /// Finds the addresses of a seed. Asked anew at each try.
-pub trait Resolve: Send + Sync + 'static {
+pub(crate) trait Resolve: Send + Sync + 'static {
     /// The addresses of `host:port`.
     fn resolve(&self, host_port: String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
 }
 
 /// How member messages become the opaque bytes of a call, and back.
 #[derive(Clone, Copy, Debug)]
-pub struct MemberCodec {
+pub(crate) struct MemberCodec {
     /// The bytes of a request.
     pub encode: fn(MemberRequest) -> Bytes,
     /// The answer in these bytes; `None` if there is none.
@@ -92,10 +92,10 @@ pub struct MemberCodec {
 }
 
 /// Keeps something on disk; it is there when the future is done.
-pub type Keep<T> = Box<dyn Fn(T) -> BoxFuture<'static, ()> + Send + Sync>;
+pub(crate) type Keep<T> = Box<dyn Fn(T) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// What the service is told at its start.
-pub struct MembersOptions {
+pub(crate) struct MembersOptions {
     /// Who this node is. Its phase is `Returning` where it was a member before, else `Joining`;
     /// the cluster's word corrects it.
     pub identity: Identity,
@@ -130,7 +130,7 @@ pub struct MembersOptions {
 }
 
 /// What the service works with.
-pub struct MembersParts {
+pub(crate) struct MembersParts {
     /// The time.
     pub clock: SharedClock,
     /// The node's randomness.
@@ -224,7 +224,7 @@ impl MemberTable {
 /// Why no cluster was formed by an operator's word. Nothing happened.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum FormError {
+pub(crate) enum FormError {
     /// There is nothing to form.
     #[error("this node is in a cluster already")]
     Formed,
@@ -258,7 +258,7 @@ enum Command {
 ///
 /// Commands wait while the service's queue is full; after the service has stopped they do nothing.
 #[derive(Clone, Debug)]
-pub struct Members {
+pub(crate) struct Members {
     commands: mpsc::Sender<Command>,
     table: watch::Receiver<Arc<MemberTable>>,
 }
@@ -266,7 +266,7 @@ pub struct Members {
 impl Members {
     /// The handle, and the service to be started with its parts. The handle is good at once, so
     /// that a transport can be built on it: its table holds this node alone until then.
-    pub fn prepare(options: MembersOptions) -> (Self, MemberService) {
+    pub(crate) fn prepare(options: MembersOptions) -> (Self, MemberService) {
         let (commands, receiver) = mpsc::channel(MEMBER_COMMANDS_MAX);
         let me = MemberInfo {
             identity: options.identity.clone(),
@@ -291,17 +291,21 @@ impl Members {
     }
 
     /// The present table.
-    pub fn table(&self) -> Arc<MemberTable> {
+    pub(crate) fn table(&self) -> Arc<MemberTable> {
         Arc::clone(&self.table.borrow())
     }
 
     /// The table and its changes.
-    pub fn subscribe(&self) -> watch::Receiver<Arc<MemberTable>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<MemberTable>> {
         self.table.clone()
     }
 
     /// Answers a peer's request.
-    pub fn serve(&self, from: Caller, request: MemberRequest) -> BoxFuture<'static, MemberAnswer> {
+    pub(crate) fn serve(
+        &self,
+        from: Caller,
+        request: MemberRequest,
+    ) -> BoxFuture<'static, MemberAnswer> {
         let commands = self.commands.clone();
         Box::pin(async move {
             let (answer, receiver) = oneshot::channel();
@@ -323,23 +327,23 @@ impl Members {
     }
 
     /// Announces another phase of this node's life.
-    pub async fn set_phase(&self, phase: Phase) {
+    pub(crate) async fn set_phase(&self, phase: Phase) {
         self.tell(Command::SetPhase(phase)).await;
     }
 
     /// Announces another weight or zone tag of this node.
-    pub async fn set_weight_zone(&self, weight: Weight, zone: u32) {
+    pub(crate) async fn set_weight_zone(&self, weight: Weight, zone: u32) {
         self.tell(Command::SetWeightZone(weight, zone)).await;
     }
 
     /// Changes what is known about this node beside its identity; generation and revision are set
     /// by the service.
-    pub async fn set_meta(&self, meta: NodeMeta) {
+    pub(crate) async fn set_meta(&self, meta: NodeMeta) {
         self.tell(Command::SetMeta(Box::new(meta))).await;
     }
 
     /// Changes cluster facts; returns them as they are afterwards.
-    pub async fn set_facts(&self, change: FactsChange) -> Result<ClusterFacts, FactsError> {
+    pub(crate) async fn set_facts(&self, change: FactsChange) -> Result<ClusterFacts, FactsError> {
         self.ask(|answer| Command::SetFacts(change, answer))
             .await
             .unwrap_or(Err(FactsError::Stopping))
@@ -347,7 +351,7 @@ impl Members {
 
     /// Raises the cluster level as far as all members support. Returns the level once it is
     /// published.
-    pub async fn upgrade(&self) -> Result<u16, UpgradeError> {
+    pub(crate) async fn upgrade(&self) -> Result<u16, UpgradeError> {
         let level = self.ask(Command::Upgrade).await.unwrap_or(Err(UpgradeError::Stopping))?;
         let mut tables = self.subscribe();
         let published = tables.wait_for(|table| table.level.current >= level).await;
@@ -355,12 +359,12 @@ impl Members {
     }
 
     /// The key ring of gossip; `None` if the service has stopped.
-    pub async fn keys(&self) -> Option<VersionedKeys> {
+    pub(crate) async fn keys(&self) -> Option<VersionedKeys> {
         self.ask(Command::Keys).await
     }
 
     /// Changes the key ring of the whole cluster.
-    pub async fn change_keys(&self, change: KeyChange) -> Result<KeysChanged, KeysError> {
+    pub(crate) async fn change_keys(&self, change: KeyChange) -> Result<KeysChanged, KeysError> {
         let before = self.keys().await.ok_or(KeysError::Stopping)?;
         // A key that is only added is used by nobody yet.
         if !matches!(change, KeyChange::Add(_)) {
@@ -376,22 +380,22 @@ impl Members {
     }
 
     /// Leaves the cluster for good; returns when the goodbye is said (within a second).
-    pub async fn leave(&self) {
+    pub(crate) async fn leave(&self) {
         self.ask(Command::Leave).await;
     }
 
     /// Forms a cluster now.
-    pub async fn form(&self) -> Result<(), FormError> {
+    pub(crate) async fn form(&self) -> Result<(), FormError> {
         self.ask(Command::Form).await.unwrap_or(Err(FormError::Stopping))
     }
 
     /// Returns once the service has gone through its loop; `false` if it has stopped.
-    pub async fn pulse(&self) -> bool {
+    pub(crate) async fn pulse(&self) -> bool {
         self.ask(Command::Pulse).await.is_some()
     }
 
     /// Declares a dead member left, in the whole cluster; `false` if it is not known or not dead.
-    pub async fn forget(&self, node: NodeId) -> bool {
+    pub(crate) async fn forget(&self, node: NodeId) -> bool {
         self.ask(|answer| Command::Forget(node, answer)).await.unwrap_or(false)
     }
 }

@@ -44,7 +44,7 @@ const SOCKET_PAUSE: Duration = Duration::from_millis(100);
 const INPUT_BATCH: usize = 64;
 
 /// A prepared service, to be started with its parts.
-pub struct MemberService {
+pub(crate) struct MemberService {
     pub(super) options: MembersOptions,
     pub(super) commands: mpsc::Receiver<Command>,
     pub(super) publisher: watch::Sender<Arc<MemberTable>>,
@@ -52,7 +52,7 @@ pub struct MemberService {
 
 impl MemberService {
     /// Starts the service's task on the current runtime.
-    pub fn start(self, parts: MembersParts) {
+    pub(crate) fn start(self, parts: MembersParts) {
         let Self { options, commands, publisher } = self;
         let (sender, outcomes) = mpsc::channel(MEMBER_CALLS_MAX);
         let tasks = parts.tasks.clone();

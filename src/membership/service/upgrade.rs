@@ -24,7 +24,7 @@ const MISMATCH_SHOWN: Duration = Duration::from_secs(45);
 /// Why the level was not raised. Nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum UpgradeError {
+pub(crate) enum UpgradeError {
     /// Upgrade the named members, or forget those that are dead.
     #[error(
         "the cluster stays at level {level}: not known to support a higher one: {}. Upgrade and \

@@ -41,4 +41,5 @@ mod timers;
 
 pub use engine::{Event, Membership, MembershipOptions, Pong, Transmit};
 pub use member::Member;
-pub use seal::{GossipKey, KeyRing, KeyRingError, SEAL_OVERHEAD};
+pub(crate) use seal::SEAL_OVERHEAD;
+pub use seal::{GossipKey, KeyRing, KeyRingError};

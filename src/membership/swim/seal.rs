@@ -32,7 +32,7 @@ const TAG: usize = 16;
 const SALT: usize = 8;
 
 /// Bytes that sealing adds to a packet.
-pub const SEAL_OVERHEAD: usize = HEADER + TAG;
+pub(crate) const SEAL_OVERHEAD: usize = HEADER + TAG;
 
 /// Counters behind the highest one that are still told apart.
 const WINDOW_WORDS: usize = 16;

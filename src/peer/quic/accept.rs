@@ -116,7 +116,7 @@ impl Intake {
 }
 
 /// Takes its share of the incoming connections on one thread.
-pub struct Acceptor {
+pub(crate) struct Acceptor {
     queue: mpsc::Receiver<Incoming>,
     intake: Arc<Intake>,
     context: Arc<Context>,
@@ -125,7 +125,7 @@ pub struct Acceptor {
 impl Acceptor {
     /// Serves connections on the current runtime until the transport closes; what arrives on them
     /// is answered by `serve`, on this thread.
-    pub async fn run(mut self, serve: Arc<dyn Serve>) {
+    pub(crate) async fn run(mut self, serve: Arc<dyn Serve>) {
         while let Some(incoming) = self.queue.recv().await {
             let handshake = Counted::new(&self.intake);
             let (context, serve) = (Arc::clone(&self.context), Arc::clone(&serve));

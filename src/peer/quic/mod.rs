@@ -46,7 +46,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use accept::Acceptor;
+pub(crate) use accept::Acceptor;
 use accept::Intake;
 use connections::Connections;
 use endpoint::close;
@@ -62,7 +62,7 @@ const OBSERVE_EVERY: Duration = Duration::from_secs(1);
 const CLOSE_GRACE: Duration = Duration::from_secs(1);
 
 /// What a transport is made of.
-pub struct TransportOptions {
+pub(crate) struct TransportOptions {
     /// The network it lives in.
     pub net: Net,
     /// Where peers arrive; port 0 takes any.
@@ -121,7 +121,7 @@ pub enum TransportError {
 
 /// What is known of the connections with one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PeerStats {
+pub(crate) struct PeerStats {
     /// The peer.
     pub node: NodeId,
     /// Whether any connection with it is up, in either direction.
@@ -162,7 +162,7 @@ struct Context {
 }
 
 /// A node's QUIC: its port, and the lanes of its threads.
-pub struct Transport {
+pub(crate) struct Transport {
     context: Arc<Context>,
     server: quinn::Endpoint,
     /// How peers are received.
@@ -179,7 +179,7 @@ pub struct Transport {
 
 impl Transport {
     /// Binds the port, on the current runtime: that one reads what peers send.
-    pub fn bind(mut options: TransportOptions) -> Result<Self, TransportError> {
+    pub(crate) fn bind(mut options: TransportOptions) -> Result<Self, TransportError> {
         let credentials = if let Some(given) = options.credentials.take() {
             given
         } else {
@@ -229,7 +229,7 @@ impl Transport {
 
     /// Connections from now on are made with these credentials, which must prove the same as those
     /// before; the others live on.
-    pub fn renew(&self, credentials: &Credentials) -> Result<(), TransportError> {
+    pub(crate) fn renew(&self, credentials: &Credentials) -> Result<(), TransportError> {
         let mut arriving = self.arriving.clone();
         let clock = &self.context.clock;
         let client = endpoint::client_config(credentials, clock, &arriving.transport)?;
@@ -241,23 +241,23 @@ impl Transport {
     }
 
     /// When the node's certificate ends; `None` if it outlives the process.
-    pub fn certificate_end(&self) -> Option<WallMillis> {
+    pub(crate) fn certificate_end(&self) -> Option<WallMillis> {
         *self.certificate_end.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The versions of the peer protocol that this node speaks.
-    pub fn protocols(&self) -> Protocols {
+    pub(crate) fn protocols(&self) -> Protocols {
         self.context.protocols
     }
 
     /// The address of the port, with its real number.
-    pub const fn local_addr(&self) -> SocketAddr {
+    pub(crate) const fn local_addr(&self) -> SocketAddr {
         self.local_address
     }
 
     /// The calls of a shard thread: to be asked for on that thread's runtime. Beyond the number of
     /// lanes, threads share.
-    pub fn peers(&self, thread: usize) -> Result<Arc<dyn Peers>, TransportError> {
+    pub(crate) fn peers(&self, thread: usize) -> Result<Arc<dyn Peers>, TransportError> {
         let index = thread % self.lanes;
         let mut pools = self.lock();
         if let Some((_, pool)) = pools.iter().find(|(known, _)| *known == index) {
@@ -271,12 +271,12 @@ impl Transport {
     }
 
     /// A thread's share of the peers that arrive: run it on that thread.
-    pub fn acceptor(&self) -> Acceptor {
+    pub(crate) fn acceptor(&self) -> Acceptor {
         self.intake.acceptor(Arc::clone(&self.context))
     }
 
     /// Takes connections and hands them to the acceptors in turn, until the transport closes.
-    pub async fn run(&self) {
+    pub(crate) async fn run(&self) {
         let mut observe = tokio::time::interval(OBSERVE_EVERY);
         loop {
             tokio::select! {
@@ -293,12 +293,12 @@ impl Transport {
 
     /// Returns once the task of the port has gone through its loop: within about a second where it
     /// works.
-    pub async fn pulse(&self) {
+    pub(crate) async fn pulse(&self) {
         self.observed.notified().await;
     }
 
     /// Membership says that a node is dead: its connections are closed and its calls fail, now.
-    pub fn disconnect(&self, node: NodeId) {
+    pub(crate) fn disconnect(&self, node: NodeId) {
         self.context.connections.close(node, close::DEAD, b"declared dead");
         let pools = self.lock().clone();
         for (_, pool) in pools {
@@ -307,12 +307,12 @@ impl Transport {
     }
 
     /// A member runs under this generation: what leads to an earlier start is closed, now.
-    pub fn started_again(&self, node: NodeId, generation: crate::types::Generation) {
+    pub(crate) fn started_again(&self, node: NodeId, generation: crate::types::Generation) {
         self.context.connections.close_older(node, generation, close::DEAD);
     }
 
     /// What is known of each peer with which there is a connection or a lane, by node id.
-    pub fn peer_stats(&self) -> Vec<PeerStats> {
+    pub(crate) fn peer_stats(&self) -> Vec<PeerStats> {
         let mut stats: std::collections::BTreeMap<NodeId, PeerStats> = self
             .context
             .connections
@@ -333,7 +333,7 @@ impl Transport {
     }
 
     /// Ends every call and connection; peers are told. Nothing can be called after.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         self.context.closed.open();
         self.intake.close();
         let pools = std::mem::take(&mut *self.lock());

@@ -15,7 +15,7 @@ const HEAD: usize = 4;
 const RUN_HEAD: usize = 16;
 
 /// Appends a part that `write` makes.
-pub fn put<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+pub(crate) fn put<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let head = out.len();
     out.extend_from_slice(&[0; HEAD]);
     let start = out.len();
@@ -65,7 +65,7 @@ impl<'a> Run<'a> {
 }
 
 /// The same as [`Run::first_key`], of a request that is a bundle of one operation.
-pub fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
+pub(crate) fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
     let ((RUN_ALL, Raw(bundle)), _) = postcard::take_from_bytes(request).ok()? else { return None };
     let mut parts = parts(bundle);
     let run = Run::read(parts.next().filter(|_| parts.next().is_none())?)?;
@@ -73,7 +73,7 @@ pub fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
 }
 
 /// The parts, up to the end or to where the bundle is damaged.
-pub fn parts(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn parts(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
         let (length, behind) = rest.split_first_chunk::<HEAD>()?;

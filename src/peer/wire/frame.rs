@@ -134,7 +134,7 @@ impl FrameHeader {
 }
 
 /// Appends a whole frame.
-pub fn encode_frame(header: FrameHeader, payload: &[u8], out: &mut BytesMut) {
+pub(crate) fn encode_frame(header: FrameHeader, payload: &[u8], out: &mut BytesMut) {
     out.reserve(header.frame_len());
     header.encode(out);
     out.extend_from_slice(payload);

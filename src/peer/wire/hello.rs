@@ -58,7 +58,7 @@ impl fmt::Display for Protocols {
 pub const LENGTH_LEN: usize = 2;
 
 /// The longest hello, its length not counted: names are at most 63 bytes.
-pub const HELLO_MAX: usize = 256;
+pub(crate) const HELLO_MAX: usize = 256;
 
 /// The shape of the hello.
 const FORMAT: u8 = 2;
@@ -159,7 +159,7 @@ const NO_COMMON_VERSION: &str = "no common protocol version";
 const UNKNOWN_FORMAT: &str = "the hello was not understood";
 
 /// Returns the description of a version mismatch if the text of a refusal means one.
-pub fn version_mismatch(reason: &str) -> Option<String> {
+pub(crate) fn version_mismatch(reason: &str) -> Option<String> {
     if reason == UNKNOWN_FORMAT {
         return Some(format!(
             "{NO_COMMON_VERSION}: the answering node runs an older release that cannot read hello \

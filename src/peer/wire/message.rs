@@ -436,7 +436,7 @@ pub struct KeysPage<'a> {
 }
 
 /// A key hash, its version, and whether it is a tombstone.
-pub type Listed = (u64, Version, bool);
+pub(crate) type Listed = (u64, Version, bool);
 
 /// The answer to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -534,7 +534,7 @@ impl<'a> Response<'a> {
 
 /// Bytes that are left free where a message is to be made in place, without a copy of what it
 /// carries.
-pub const HEAD_MAX: usize = 9;
+pub(crate) const HEAD_MAX: usize = 9;
 
 impl Request<'_> {
     /// Makes a `Replicate` out of the items that lie behind the free bytes; says where it begins.

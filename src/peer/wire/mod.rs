@@ -6,7 +6,7 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-pub mod bundle;
+pub(crate) mod bundle;
 pub mod frame;
 #[cfg(test)]
 mod golden;

@@ -171,7 +171,7 @@ pub fn put_number(batch: &mut Vec<u8>, at: usize, number: u32) {
 }
 
 /// Reads the items of a batch one by one; after an error it ends.
-pub fn items(batch: &[u8]) -> impl Iterator<Item = Result<Item<'_>, DecodeError>> {
+pub(crate) fn items(batch: &[u8]) -> impl Iterator<Item = Result<Item<'_>, DecodeError>> {
     read(batch, |reader| read_item(reader).map(|(item, _)| item))
 }
 

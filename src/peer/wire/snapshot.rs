@@ -40,7 +40,7 @@ pub enum DecodeError {
 }
 
 /// Appends a record.
-pub fn put_record(out: &mut Vec<u8>, record: RecordRef<'_>) {
+pub(crate) fn put_record(out: &mut Vec<u8>, record: RecordRef<'_>) {
     let (kind, expires_at, value) = match (record.body, record.expires_at) {
         (BodyRef::Tombstone, _) => (TOMBSTONE, None, None),
         (BodyRef::String(value), None) => (STRING, None, Some(value)),
@@ -69,7 +69,7 @@ pub fn put_record(out: &mut Vec<u8>, record: RecordRef<'_>) {
 }
 
 /// Appends a length and bytes. Lengths above `u32::MAX` cannot be: values are bounded far below.
-pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     let length = u32::try_from(bytes.len()).expect("keys and values are bounded below 4 GiB");
     out.put_u32_le(length);
     out.put_slice(bytes);
@@ -77,16 +77,16 @@ pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 
 /// Reads fields off the front of a slice.
 #[derive(Clone, Copy, Debug)]
-pub struct Reader<'a>(&'a [u8]);
+pub(crate) struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     /// A reader at the start of `bytes`.
-    pub const fn new(bytes: &'a [u8]) -> Self {
+    pub(crate) const fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
     /// Whether everything was read.
-    pub const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -103,45 +103,45 @@ impl<'a> Reader<'a> {
     }
 
     /// One byte.
-    pub fn u8(&mut self) -> Result<u8, DecodeError> {
+    pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
         self.array::<1>().map(|[byte]| byte)
     }
 
     /// Two bytes.
-    pub fn u16(&mut self) -> Result<u16, DecodeError> {
+    pub(crate) fn u16(&mut self) -> Result<u16, DecodeError> {
         self.array().map(u16::from_le_bytes)
     }
 
     /// Four bytes.
-    pub fn u32(&mut self) -> Result<u32, DecodeError> {
+    pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
         self.array().map(u32::from_le_bytes)
     }
 
     /// Eight bytes.
-    pub fn u64(&mut self) -> Result<u64, DecodeError> {
+    pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
         self.array().map(u64::from_le_bytes)
     }
 
     /// A version.
-    pub fn version(&mut self) -> Result<Version, DecodeError> {
+    pub(crate) fn version(&mut self) -> Result<Version, DecodeError> {
         self.array().map(Version::from_bytes)
     }
 
     /// A length and that many bytes.
-    pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
+    pub(crate) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.u32()?;
         self.take(usize::try_from(length).map_err(|_| DecodeError::Range)?)
     }
 
     /// A value as postcard writes it: small numbers are short.
-    pub fn compact<T: serde::Deserialize<'a>>(&mut self) -> Result<T, DecodeError> {
+    pub(crate) fn compact<T: serde::Deserialize<'a>>(&mut self) -> Result<T, DecodeError> {
         let (value, rest) = postcard::take_from_bytes(self.0).map_err(|_| DecodeError::Range)?;
         self.0 = rest;
         Ok(value)
     }
 
     /// A record; `None` if it is of a type that a later release added, and was skipped.
-    pub fn record_or_skip(&mut self) -> Result<Option<RecordRef<'a>>, DecodeError> {
+    pub(crate) fn record_or_skip(&mut self) -> Result<Option<RecordRef<'a>>, DecodeError> {
         let start = *self;
         let kind = match self.record() {
             Err(DecodeError::Kind(kind)) => kind,
@@ -162,7 +162,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A record.
-    pub fn record(&mut self) -> Result<RecordRef<'a>, DecodeError> {
+    pub(crate) fn record(&mut self) -> Result<RecordRef<'a>, DecodeError> {
         let kind = self.u8()?;
         let version = self.version()?;
         let other = Kind::numbered(kind >> TYPE_SHIFT);

@@ -169,7 +169,7 @@ pub struct ValueHead {
 
 /// The writes of a transaction to one slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Writes<'a> {
+pub(crate) struct Writes<'a> {
     /// The time of the transaction.
     pub now: WallMillis,
     /// Whether they are refused when the memory is full.
@@ -183,7 +183,7 @@ pub struct Writes<'a> {
 
 /// One key of [`Writes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WrittenKey<'a> {
+pub(crate) struct WrittenKey<'a> {
     /// The stored key.
     #[serde(borrow)]
     pub key: Raw<'a>,
@@ -195,7 +195,7 @@ pub struct WrittenKey<'a> {
 
 /// One change that a command made to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Effect<'a> {
+pub(crate) struct Effect<'a> {
     /// The position of the key in [`Writes::keys`].
     pub key: u32,
     /// The number of the command, which names the keyspace event.
@@ -208,7 +208,7 @@ pub struct Effect<'a> {
 /// A call of one of the writing methods of `command::Keyspace`.
 #[expect(missing_docs, reason = "the fields are the arguments of those methods")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change<'a> {
+pub(crate) enum Change<'a> {
     /// Stores a string.
     Set {
         #[serde(borrow)]
@@ -231,7 +231,7 @@ pub enum Change<'a> {
 
 /// The entry of one transaction in the ledger of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LedgerRecord<'a> {
+pub(crate) struct LedgerRecord<'a> {
     /// The transaction.
     pub id: TransactionId,
     /// The slot that decides its outcome.
@@ -247,14 +247,14 @@ pub struct LedgerRecord<'a> {
 
 impl LedgerRecord<'_> {
     /// Returns whether this is the commit record of its transaction.
-    pub const fn is_commit(&self) -> bool {
+    pub(crate) const fn is_commit(&self) -> bool {
         !self.participants.is_empty()
     }
 }
 
 impl<'a> Writes<'a> {
     /// Returns the encoded writes.
-    pub fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let keys: usize = self.keys.iter().map(|key| key.key.0.len().saturating_add(24)).sum();
         append(
             self,
@@ -264,12 +264,12 @@ impl<'a> Writes<'a> {
     }
 
     /// Reads what [`Self::encode`] wrote; `None` if it is damaged.
-    pub fn decode(bytes: &'a [u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &'a [u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 
     /// Returns the effects in their order. The iterator ends at a damaged one.
-    pub fn effects(&self) -> impl Iterator<Item = Effect<'a>> + use<'a> {
+    pub(crate) fn effects(&self) -> impl Iterator<Item = Effect<'a>> + use<'a> {
         let mut rest = self.effects.0;
         std::iter::from_fn(move || {
             let (effect, behind) = postcard::take_from_bytes(rest).ok()?;
@@ -281,13 +281,13 @@ impl<'a> Writes<'a> {
 
 impl Effect<'_> {
     /// Appends the encoded effect.
-    pub fn put(&self, out: &mut Vec<u8>) {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
         *out = append(self, std::mem::take(out));
     }
 }
 
 /// Returns the value of a ledger with these records.
-pub fn encode_ledger(records: &[LedgerRecord<'_>]) -> Vec<u8> {
+pub(crate) fn encode_ledger(records: &[LedgerRecord<'_>]) -> Vec<u8> {
     let intents =
         records.iter().map(|record| record.intent.map_or(0, |it| it.0.len()).saturating_add(64));
     let mut out = Vec::with_capacity(intents.sum());
@@ -296,7 +296,7 @@ pub fn encode_ledger(records: &[LedgerRecord<'_>]) -> Vec<u8> {
 }
 
 /// Reads what [`encode_ledger`] wrote; `None` if it is damaged.
-pub fn decode_ledger(bytes: &[u8]) -> Option<Vec<LedgerRecord<'_>>> {
+pub(crate) fn decode_ledger(bytes: &[u8]) -> Option<Vec<LedgerRecord<'_>>> {
     postcard::from_bytes(bytes.strip_prefix(&[LEDGER_FORMAT])?).ok()
 }
 

@@ -10,7 +10,7 @@ use super::vm::{Arguments, Vm};
 
 impl Vm<'_> {
     /// The error of an argument, which is counted from 0.
-    pub fn bad_argument(&self, number: usize, why: &str) -> Error {
+    pub(crate) fn bad_argument(&self, number: usize, why: &str) -> Error {
         let called = self.calls.frames.last().filter(|_| self.is_direct());
         let called =
             called.and_then(|frame| frame.function.code.called(frame.next.wrapping_sub(1)));
@@ -26,7 +26,12 @@ impl Vm<'_> {
     }
 
     /// The error of an argument of another type.
-    pub fn wrong_type(&self, arguments: Arguments<'_>, number: usize, wanted: &str) -> Error {
+    pub(crate) fn wrong_type(
+        &self,
+        arguments: Arguments<'_>,
+        number: usize,
+        wanted: &str,
+    ) -> Error {
         let value = self.argument(arguments, number);
         let kind = if number < arguments.count { value.kind() } else { "no value" };
         self.bad_argument(number, &format!("{wanted} expected, got {kind}"))
@@ -36,7 +41,7 @@ impl Vm<'_> {
     ///
     /// # Errors
     /// It is not.
-    pub fn any(&self, arguments: Arguments<'_>, number: usize) -> Result<Value, Error> {
+    pub(crate) fn any(&self, arguments: Arguments<'_>, number: usize) -> Result<Value, Error> {
         if number >= arguments.count {
             return Err(self.bad_argument(number, "value expected"));
         }
@@ -47,7 +52,7 @@ impl Vm<'_> {
     ///
     /// # Errors
     /// It is neither.
-    pub fn number(&self, arguments: Arguments<'_>, number: usize) -> Result<f64, Error> {
+    pub(crate) fn number(&self, arguments: Arguments<'_>, number: usize) -> Result<f64, Error> {
         let value = self.argument(arguments, number).to_number();
         value.ok_or_else(|| self.wrong_type(arguments, number, "number"))
     }
@@ -57,7 +62,7 @@ impl Vm<'_> {
     /// # Errors
     /// It is no number.
     #[expect(clippy::cast_possible_truncation, reason = "it is cut off")]
-    pub fn integer(&self, arguments: Arguments<'_>, number: usize) -> Result<i64, Error> {
+    pub(crate) fn integer(&self, arguments: Arguments<'_>, number: usize) -> Result<i64, Error> {
         self.number(arguments, number).map(|number| number as i64)
     }
 
@@ -65,7 +70,7 @@ impl Vm<'_> {
     ///
     /// # Errors
     /// It is there, and no number.
-    pub fn integer_or(
+    pub(crate) fn integer_or(
         &self,
         arguments: Arguments<'_>,
         number: usize,
@@ -81,7 +86,7 @@ impl Vm<'_> {
     ///
     /// # Errors
     /// It is neither.
-    pub fn text(&self, arguments: Arguments<'_>, number: usize) -> Result<Text, Error> {
+    pub(crate) fn text(&self, arguments: Arguments<'_>, number: usize) -> Result<Text, Error> {
         let value = self.argument(arguments, number).to_text();
         value.ok_or_else(|| self.wrong_type(arguments, number, "string"))
     }
@@ -90,7 +95,11 @@ impl Vm<'_> {
     ///
     /// # Errors
     /// It is none.
-    pub fn table_at(&self, arguments: Arguments<'_>, number: usize) -> Result<Rc<Table>, Error> {
+    pub(crate) fn table_at(
+        &self,
+        arguments: Arguments<'_>,
+        number: usize,
+    ) -> Result<Rc<Table>, Error> {
         match self.argument(arguments, number) {
             Value::Table(table) => Ok(table),
             _ => Err(self.wrong_type(arguments, number, "table")),
@@ -101,7 +110,11 @@ impl Vm<'_> {
     ///
     /// # Errors
     /// It is none.
-    pub fn function_at(&self, arguments: Arguments<'_>, number: usize) -> Result<Value, Error> {
+    pub(crate) fn function_at(
+        &self,
+        arguments: Arguments<'_>,
+        number: usize,
+    ) -> Result<Value, Error> {
         match self.argument(arguments, number) {
             function @ (Value::Function(_) | Value::Native(_)) => Ok(function),
             _ => Err(self.wrong_type(arguments, number, "function")),

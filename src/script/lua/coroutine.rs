@@ -71,7 +71,7 @@ pub(super) enum Status {
 
 /// A coroutine.
 #[derive(Debug)]
-pub struct Coroutine {
+pub(crate) struct Coroutine {
     /// Its calls while it does not run.
     pub(super) calls: RefCell<Calls>,
     pub(super) status: Cell<Status>,

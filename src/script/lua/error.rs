@@ -4,7 +4,7 @@ use super::value::Value;
 
 /// An error on its way through the calls of a script.
 #[derive(Clone, Debug)]
-pub enum Error {
+pub(crate) enum Error {
     /// The script, or a function that it called, raised this. The script can catch it.
     Raised(Value),
     /// The script was stopped. It cannot catch that.

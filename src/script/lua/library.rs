@@ -9,7 +9,7 @@ use super::value::{Native, Run, Value};
 
 /// What a metatable may say about a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
+pub(crate) enum Event {
     /// What is not there.
     Index,
     /// What is set and was not there.
@@ -66,7 +66,7 @@ const EVENTS: [&str; 16] = [
 /// The functions and tables that every script has. They stay from script to script: none can change
 /// them.
 #[derive(Debug)]
-pub struct Library {
+pub(crate) struct Library {
     /// The global table.
     pub globals: Rc<Table>,
     /// What strings have in the place of a metatable.
@@ -79,7 +79,7 @@ pub struct Library {
 impl Library {
     /// The library of Lua 5.1, without what reaches out of a script. The seed makes the hashes of
     /// this thread's tables hard to foresee.
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         heap::seed(seed);
         let globals = Table::new(0);
         let of_text = Table::new(0);
@@ -93,12 +93,12 @@ impl Library {
     }
 
     /// Makes `math.random` return the numbers that follow from a seed.
-    pub fn seed_random(&self, seed: u64) {
+    pub(crate) fn seed_random(&self, seed: u64) {
         self.random.iter().for_each(|generator| super::maths::seed_random(generator, seed));
     }
 
     /// Adds a table of functions under a name.
-    pub fn add(&self, name: &str, functions: &[(&'static str, Run)]) -> Rc<Table> {
+    pub(crate) fn add(&self, name: &str, functions: &[(&'static str, Run)]) -> Rc<Table> {
         let table = Table::new(0);
         for (name, run) in functions {
             table.define(name, Value::Native(Native::new(name, *run)));
@@ -108,7 +108,7 @@ impl Library {
     }
 
     /// From now on no script can change what is here.
-    pub fn protect(&self) {
+    pub(crate) fn protect(&self) {
         let (globals, mut key) = (&self.globals, Value::Nil);
         while let Some((next, value)) = globals.next(&key).filter(|(next, _)| !next.is_nil()) {
             if let Value::Table(table) = value {

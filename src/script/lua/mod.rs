@@ -38,14 +38,15 @@ mod text;
 mod value;
 mod vm;
 
-pub use coroutine::Coroutine;
-pub use error::{Error, Stop};
-pub use library::{Event, Library};
-pub use number::write_with;
-pub use table::{Refused, Table};
-pub use text::Text;
-pub use value::{Captured, Function, Native, Run, Value};
-pub use vm::{Arguments, Host, Outcome, Vm, load};
+pub(crate) use coroutine::Coroutine;
+pub(crate) use error::Error;
+pub use error::Stop;
+pub(crate) use library::{Event, Library};
+pub(crate) use number::write_with;
+pub(crate) use table::{Refused, Table};
+pub(crate) use text::Text;
+pub(crate) use value::{Captured, Function, Native, Run, Value};
+pub(crate) use vm::{Arguments, Host, Outcome, Vm, load};
 
 #[cfg(test)]
 mod tests;

@@ -26,7 +26,7 @@ pub(super) fn write(number: f64) -> String {
 }
 
 /// A number as `printf` writes it with `%.{digits}g`.
-pub fn write_with(number: f64, digits: usize) -> String {
+pub(crate) fn write_with(number: f64, digits: usize) -> String {
     #[expect(clippy::float_cmp, reason = "a whole number is the same as its integer")]
     #[expect(clippy::cast_possible_truncation, reason = "a saturated one is not the same")]
     #[expect(clippy::cast_precision_loss, reason = "there is none below 2^53")]

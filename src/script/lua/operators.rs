@@ -63,7 +63,7 @@ impl Vm<'_> {
     ///
     /// # Errors
     /// The value has no fields, or its metatable's function raised one.
-    pub fn index(&mut self, of: &Value, key: &Value) -> Result<Value, Error> {
+    pub(crate) fn index(&mut self, of: &Value, key: &Value) -> Result<Value, Error> {
         let mut of = of.clone();
         for _ in 0..HOPS_MAX {
             if let Some(value) = of.field(key) {
@@ -86,7 +86,7 @@ impl Vm<'_> {
     ///
     /// # Errors
     /// The value has no such field, or it is not to be changed.
-    pub fn set_index(&mut self, of: &Value, key: Value, value: Value) -> Outcome {
+    pub(crate) fn set_index(&mut self, of: &Value, key: Value, value: Value) -> Outcome {
         let mut of = of.clone();
         for _ in 0..HOPS_MAX {
             let next = match &of {
@@ -225,7 +225,7 @@ impl Vm<'_> {
     ///
     /// # Errors
     /// They cannot be compared.
-    pub fn is_less(&mut self, one: &Value, other: &Value) -> Result<bool, Error> {
+    pub(crate) fn is_less(&mut self, one: &Value, other: &Value) -> Result<bool, Error> {
         match (one, other) {
             (Value::Number(one), Value::Number(other)) => Ok(one < other),
             (Value::Text(one), Value::Text(other)) => Ok(**one < **other),
@@ -263,7 +263,7 @@ impl Vm<'_> {
     ///
     /// # Errors
     /// Its metatable's function raised one, or gave no text.
-    pub fn text_of(&mut self, value: &Value) -> Result<Text, Error> {
+    pub(crate) fn text_of(&mut self, value: &Value) -> Result<Text, Error> {
         let writer = self.event(value, Event::Text);
         if !writer.is_nil() {
             let text = self.call_for_one(&writer, std::slice::from_ref(value))?;
@@ -286,7 +286,7 @@ impl Vm<'_> {
 
 impl Refused {
     /// Why, in the words of Lua.
-    pub const fn text(self) -> &'static str {
+    pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::NilKey => "table index is nil",
             Self::NanKey => "table index is NaN",

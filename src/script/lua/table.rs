@@ -20,7 +20,7 @@ const ENTRIES_MIN: usize = 8;
 
 /// A table of a script.
 #[derive(Debug, Default)]
-pub struct Table {
+pub(crate) struct Table {
     parts: RefCell<Parts>,
     metatable: RefCell<Option<Rc<Self>>>,
     is_read_only: Cell<bool>,
@@ -44,7 +44,7 @@ struct Parts {
 
 /// Why a table does not take a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub(crate) enum Refused {
     /// The key is `nil`.
     NilKey,
     /// The key is not a number that equals itself.
@@ -55,7 +55,7 @@ pub enum Refused {
 
 impl Table {
     /// An empty table, with room for so many values of an array.
-    pub fn new(room: usize) -> Rc<Self> {
+    pub(crate) fn new(room: usize) -> Rc<Self> {
         heap::take(HEAD);
         let table = Rc::new(Self::default());
         if room > 0 {
@@ -67,7 +67,7 @@ impl Table {
     }
 
     /// The value of a key; `nil` if there is none.
-    pub fn get(&self, key: &Value) -> Value {
+    pub(crate) fn get(&self, key: &Value) -> Value {
         let parts = self.parts.borrow();
         match key {
             Value::Number(number) => match place_in_array(*number) {
@@ -79,7 +79,7 @@ impl Table {
     }
 
     /// The value of a name.
-    pub fn get_text(&self, name: &Text) -> Value {
+    pub(crate) fn get_text(&self, name: &Text) -> Value {
         let parts = self.parts.borrow();
         let is_it = |at: &u32| matches!(parts.entry(*at), Some((Value::Text(it), _)) if it == name);
         let place = parts.places.find(name.hash(), is_it);
@@ -87,7 +87,7 @@ impl Table {
     }
 
     /// The value of a number from 1 on.
-    pub fn get_at(&self, index: usize) -> Value {
+    pub(crate) fn get_at(&self, index: usize) -> Value {
         let parts = self.parts.borrow();
         if (1..=parts.array.len()).contains(&index) {
             return parts.at(index - 1);
@@ -100,7 +100,7 @@ impl Table {
     ///
     /// # Errors
     /// There is no such key, or the table is not to be changed. Nothing is changed then.
-    pub fn set(&self, key: Value, value: Value) -> Result<(), Refused> {
+    pub(crate) fn set(&self, key: Value, value: Value) -> Result<(), Refused> {
         if self.is_read_only.get() {
             return Err(Refused::ReadOnly);
         }
@@ -121,7 +121,7 @@ impl Table {
     }
 
     /// Gives a name a value, whether the table may be changed or not.
-    pub fn define(&self, name: &str, value: impl Into<Value>) {
+    pub(crate) fn define(&self, name: &str, value: impl Into<Value>) {
         let _before = self.parts.borrow_mut().set(name.into(), value.into());
     }
 
@@ -148,19 +148,19 @@ impl Table {
     }
 
     /// How many values the array has: `#`.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.parts.borrow().array.len()
     }
 
     /// Whether nothing is in it.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         let parts = self.parts.borrow();
         parts.array.is_empty() && parts.entries.len() == parts.removed
     }
 
     /// The key and the value behind this key; `nil` begins the walk and ends it. `None` if there is
     /// no such key.
-    pub fn next(&self, key: &Value) -> Option<(Value, Value)> {
+    pub(crate) fn next(&self, key: &Value) -> Option<(Value, Value)> {
         let parts = self.parts.borrow();
         let from = match key {
             Value::Nil => 0,
@@ -182,7 +182,7 @@ impl Table {
     }
 
     /// The values of the array, to look at.
-    pub fn array(&self) -> Ref<'_, [Value]> {
+    pub(crate) fn array(&self) -> Ref<'_, [Value]> {
         Ref::map(self.parts.borrow(), |parts| parts.array.as_slice())
     }
 
@@ -204,27 +204,27 @@ impl Table {
     }
 
     /// Its metatable.
-    pub fn metatable(&self) -> Option<Rc<Self>> {
+    pub(crate) fn metatable(&self) -> Option<Rc<Self>> {
         self.metatable.borrow().clone()
     }
 
     /// Whether it has one.
-    pub fn has_metatable(&self) -> bool {
+    pub(crate) fn has_metatable(&self) -> bool {
         self.metatable.borrow().is_some()
     }
 
     /// Gives it a metatable, or none.
-    pub fn set_metatable(&self, metatable: Option<Rc<Self>>) {
+    pub(crate) fn set_metatable(&self, metatable: Option<Rc<Self>>) {
         let _before = self.metatable.replace(metatable);
     }
 
     /// From now on nothing in it can be changed by a script.
-    pub fn protect(&self) {
+    pub(crate) fn protect(&self) {
         self.is_read_only.set(true);
     }
 
     /// Whether it cannot be changed.
-    pub fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.is_read_only.get()
     }
 

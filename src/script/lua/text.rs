@@ -12,7 +12,7 @@ const HEAD: usize = 48;
 
 /// A string of a script.
 #[derive(Clone)]
-pub struct Text(Rc<Shared>);
+pub(crate) struct Text(Rc<Shared>);
 
 struct Shared {
     /// 0 until somebody asks.
@@ -22,7 +22,7 @@ struct Shared {
 
 impl Text {
     /// Takes these bytes.
-    pub fn new(bytes: impl Into<Box<[u8]>>) -> Self {
+    pub(crate) fn new(bytes: impl Into<Box<[u8]>>) -> Self {
         let bytes = bytes.into();
         heap::take(HEAD + bytes.len());
         Self(Rc::new(Shared { hash: Cell::new(0), bytes }))

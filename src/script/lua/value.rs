@@ -13,7 +13,7 @@ use super::vm::{Arguments, Outcome, Vm};
 
 /// One value.
 #[derive(Clone, Debug, Default)]
-pub enum Value {
+pub(crate) enum Value {
     /// `nil`.
     #[default]
     Nil,
@@ -39,17 +39,17 @@ pub enum Value {
 
 /// A function that the script defined, with the variables around it.
 #[derive(Debug)]
-pub struct Function {
+pub(crate) struct Function {
     pub(super) code: Rc<Code>,
     pub(super) captured: Box<[Rc<Captured>]>,
 }
 
 /// What a function of this program does: it reads its arguments, and gives the number of results
 /// or an error.
-pub type Run = fn(&mut Vm<'_>, Arguments<'_>) -> Outcome;
+pub(crate) type Run = fn(&mut Vm<'_>, Arguments<'_>) -> Outcome;
 
 /// A function of this program.
-pub struct Native {
+pub(crate) struct Native {
     /// Its name in error texts.
     pub name: &'static str,
     /// What it does.
@@ -60,7 +60,7 @@ pub struct Native {
 
 /// A variable that several functions use.
 #[derive(Debug, Default)]
-pub struct Captured(pub(super) RefCell<Value>);
+pub(crate) struct Captured(pub(super) RefCell<Value>);
 
 /// Bytes of a function, and of a variable that is captured.
 const FUNCTION: usize = 64;
@@ -68,17 +68,17 @@ const CAPTURED: usize = 48;
 
 impl Value {
     /// Whether it counts as true: everything does but `nil` and `false`.
-    pub const fn is_true(&self) -> bool {
+    pub(crate) const fn is_true(&self) -> bool {
         !matches!(self, Self::Nil | Self::Boolean(false))
     }
 
     /// Whether it is `nil`.
-    pub const fn is_nil(&self) -> bool {
+    pub(crate) const fn is_nil(&self) -> bool {
         matches!(self, Self::Nil)
     }
 
     /// The name of its type.
-    pub const fn kind(&self) -> &'static str {
+    pub(crate) const fn kind(&self) -> &'static str {
         match self {
             Self::Nil => "nil",
             Self::Boolean(_) => "boolean",
@@ -92,7 +92,7 @@ impl Value {
     }
 
     /// Whether two values are the same, without asking their metatables.
-    pub fn is(&self, other: &Self) -> bool {
+    pub(crate) fn is(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Nil, Self::Nil) | (Self::Null, Self::Null) => true,
             (Self::Boolean(one), Self::Boolean(other)) => one == other,
@@ -104,7 +104,7 @@ impl Value {
     }
 
     /// The number that it is, or that its text says.
-    pub fn to_number(&self) -> Option<f64> {
+    pub(crate) fn to_number(&self) -> Option<f64> {
         match self {
             Self::Number(number) => Some(*number),
             Self::Text(text) => number::parse(text),
@@ -113,7 +113,7 @@ impl Value {
     }
 
     /// The text that it is, or that its number is written as.
-    pub fn to_text(&self) -> Option<Text> {
+    pub(crate) fn to_text(&self) -> Option<Text> {
         match self {
             Self::Text(text) => Some(text.clone()),
             Self::Number(number) => Some(number::write(*number).into()),
@@ -186,12 +186,12 @@ impl Drop for Function {
 
 impl Native {
     /// A function that keeps nothing.
-    pub fn new(name: &'static str, run: Run) -> Rc<Self> {
+    pub(crate) fn new(name: &'static str, run: Run) -> Rc<Self> {
         Self::keeping(name, run, Vec::new())
     }
 
     /// A function that begins with these values.
-    pub fn keeping(name: &'static str, run: Run, kept: Vec<Value>) -> Rc<Self> {
+    pub(crate) fn keeping(name: &'static str, run: Run, kept: Vec<Value>) -> Rc<Self> {
         heap::take(FUNCTION + kept.len() * size_of::<Value>());
         Rc::new(Self { name, run, kept: RefCell::new(kept) })
     }

@@ -30,10 +30,10 @@ const VALUES_AT_ONCE: usize = 8;
 const BORN_MAX: usize = 1_024;
 
 /// How a function of this program ended; what it answers was [given](Vm::give).
-pub type Outcome = Result<(), Error>;
+pub(crate) type Outcome = Result<(), Error>;
 
 /// What the program around a script does for it.
-pub trait Host {
+pub(crate) trait Host {
     /// Whether the script may go on that has done so much more work. Asked every ten microseconds
     /// or so, or after something that took longer.
     ///
@@ -59,7 +59,7 @@ pub trait Host {
 
 /// The arguments with which a function of this program was called.
 #[derive(Clone, Copy, Debug)]
-pub struct Arguments<'n> {
+pub(crate) struct Arguments<'n> {
     pub(super) at: usize,
     /// How many there are.
     pub count: usize,
@@ -68,7 +68,7 @@ pub struct Arguments<'n> {
 }
 
 /// The machine.
-pub struct Vm<'h> {
+pub(crate) struct Vm<'h> {
     pub(super) calls: Calls,
     pub(super) library: &'h Library,
     host: &'h mut dyn Host,
@@ -117,7 +117,7 @@ impl Born {
 
 impl<'h> Vm<'h> {
     /// A machine whose values may take so many bytes beside those that the thread has already.
-    pub fn new(library: &'h Library, host: &'h mut dyn Host, memory: usize) -> Self {
+    pub(crate) fn new(library: &'h Library, host: &'h mut dyn Host, memory: usize) -> Self {
         Self {
             calls: Calls::default(),
             library,
@@ -140,7 +140,7 @@ impl<'h> Vm<'h> {
     }
 
     /// What the program around the script does for it.
-    pub fn host(&mut self) -> &mut dyn Host {
+    pub(crate) fn host(&mut self) -> &mut dyn Host {
         self.host
     }
 
@@ -148,7 +148,7 @@ impl<'h> Vm<'h> {
     ///
     /// # Errors
     /// The script is stopped.
-    pub fn work(&mut self, amount: usize) -> Outcome {
+    pub(crate) fn work(&mut self, amount: usize) -> Outcome {
         self.work = self.work.saturating_add(amount);
         if self.work < SLICE {
             return Ok(());
@@ -164,7 +164,7 @@ impl<'h> Vm<'h> {
     ///
     /// # Errors
     /// The script is stopped: there is no room for them, or its time is over.
-    pub fn room(&mut self, bytes: usize) -> Outcome {
+    pub(crate) fn room(&mut self, bytes: usize) -> Outcome {
         self.room_behind(0, bytes)
     }
 
@@ -172,7 +172,7 @@ impl<'h> Vm<'h> {
     ///
     /// # Errors
     /// The script is stopped: there is no room for them, or its time is over.
-    pub fn room_behind(&mut self, written: usize, bytes: usize) -> Outcome {
+    pub(crate) fn room_behind(&mut self, written: usize, bytes: usize) -> Outcome {
         if heap::used().saturating_add(written).saturating_add(bytes) > self.memory_max {
             return Err(Error::Stopped(Stop::Memory));
         }
@@ -180,28 +180,28 @@ impl<'h> Vm<'h> {
     }
 
     /// An argument; `nil` if there are not so many.
-    pub fn argument(&self, arguments: Arguments<'_>, number: usize) -> Value {
+    pub(crate) fn argument(&self, arguments: Arguments<'_>, number: usize) -> Value {
         if number < arguments.count { self.at(arguments.at + number).clone() } else { Value::Nil }
     }
 
     /// All arguments from a number on.
-    pub fn arguments(&self, arguments: Arguments<'_>, from: usize) -> Vec<Value> {
+    pub(crate) fn arguments(&self, arguments: Arguments<'_>, from: usize) -> Vec<Value> {
         let all = self.calls.stack.get(arguments.at..arguments.at + arguments.count);
         all.and_then(|all| all.get(from..)).unwrap_or_default().to_vec()
     }
 
     /// Answers a value, behind those that were answered already.
-    pub fn give(&mut self, value: impl Into<Value>) {
+    pub(crate) fn give(&mut self, value: impl Into<Value>) {
         self.given.push(value.into());
     }
 
     /// Takes back what was answered last.
-    pub fn take_back(&mut self) {
+    pub(crate) fn take_back(&mut self) {
         self.given.pop();
     }
 
     /// An empty table that may hold itself, as all that scripts can change.
-    pub fn table(&mut self, room: usize) -> Rc<Table> {
+    pub(crate) fn table(&mut self, room: usize) -> Rc<Table> {
         let table = Table::new(room);
         self.note(Born::Table(Rc::downgrade(&table)));
         table
@@ -231,7 +231,11 @@ impl<'h> Vm<'h> {
     ///
     /// # Errors
     /// The function raised one, or was stopped.
-    pub fn call(&mut self, function: &Value, arguments: &[Value]) -> Result<Vec<Value>, Error> {
+    pub(crate) fn call(
+        &mut self,
+        function: &Value,
+        arguments: &[Value],
+    ) -> Result<Vec<Value>, Error> {
         let (at, count) = self.call_above(function, arguments)?;
         let results = self.calls.stack.get_mut(at..at + count).unwrap_or_default();
         Ok(results.iter_mut().map(std::mem::take).collect())
@@ -241,7 +245,11 @@ impl<'h> Vm<'h> {
     ///
     /// # Errors
     /// The function raised one, or was stopped.
-    pub fn call_for_one(&mut self, function: &Value, arguments: &[Value]) -> Result<Value, Error> {
+    pub(crate) fn call_for_one(
+        &mut self,
+        function: &Value,
+        arguments: &[Value],
+    ) -> Result<Value, Error> {
         let (at, count) = self.call_above(function, arguments)?;
         let first = self.calls.stack.get_mut(at).filter(|_| count > 0);
         Ok(first.map(std::mem::take).unwrap_or_default())
@@ -426,7 +434,7 @@ impl<'h> Vm<'h> {
 
     /// Where the script is: `name:line: `. Level 1 is the function that called this one, level 2
     /// the one that called that.
-    pub fn place(&self, level: usize) -> String {
+    pub(crate) fn place(&self, level: usize) -> String {
         let frames = &self.calls.frames;
         let above = if self.is_direct { level } else { level.saturating_sub(1) };
         let Some(at) = frames.len().checked_sub(above).filter(|at| *at < frames.len()) else {
@@ -440,17 +448,17 @@ impl<'h> Vm<'h> {
     }
 
     /// An error with the place of the script.
-    pub fn error(&self, text: &str) -> Error {
+    pub(crate) fn error(&self, text: &str) -> Error {
         format!("{}{text}", self.place(1)).into()
     }
 
     /// The line of the script at which the error was raised with which it ended.
-    pub fn failed_at(&self) -> u32 {
+    pub(crate) fn failed_at(&self) -> u32 {
         self.failed_at.unwrap_or_default()
     }
 
     /// Frees what holds itself. To be called when the script has ended.
-    pub fn end(mut self) {
+    pub(crate) fn end(mut self) {
         self.calls = Calls::default();
         self.given.clear();
         for born in std::mem::take(&mut self.born) {
@@ -467,7 +475,7 @@ impl<'h> Vm<'h> {
 ///
 /// # Errors
 /// What is wrong with the text.
-pub fn load(source: &[u8], name: &str) -> Result<Value, String> {
+pub(crate) fn load(source: &[u8], name: &str) -> Result<Value, String> {
     let code = Code::of(source, name)?;
     Ok(Value::Function(Rc::new(Function::new(code, Box::default()))))
 }

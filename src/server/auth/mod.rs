@@ -1,6 +1,6 @@
 //! Authentication and authorization of clients.
 
-pub mod acl;
+pub(super) mod acl;
 pub(super) mod password;
 pub(super) mod permission;
 pub(super) mod refusals;

@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub use file::UsersError;
 pub(in crate::server) use reply::run;
 pub(in crate::server) use user::DEFAULT;
-pub use user::User;
+pub(crate) use user::User;
 
 use crate::server::auth::password::{Hash, Passwords};
 

@@ -61,7 +61,7 @@ const ONLY_IN_REDIS: &[&str] = &[
 
 /// Who a connection belongs to, and what it may do.
 #[derive(Clone, Debug)]
-pub struct User {
+pub(crate) struct User {
     pub(super) name: Arc<str>,
     pub(super) is_on: bool,
     /// Any password is right.

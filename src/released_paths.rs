@@ -1,0 +1,43 @@
+//! The released paths of types that are reachable from the crate root, and whose module has moved.
+
+pub use crate::runtime::{clock, net, rng};
+
+/// Types of `pubsub`.
+pub mod channels {
+    pub use crate::pubsub::{Answers, Channels, KeyEvent, KeyEvents, Mail, Mailbox, ToldTo};
+}
+
+/// Types of `membership::service`.
+pub mod members {
+    pub use crate::membership::service::{MemberInfo, MemberTable};
+}
+
+/// Types of `runtime::tasks`.
+pub mod tasks {
+    pub use crate::runtime::tasks::{BoxFuture, Executor};
+}
+
+/// Types of `peer::quic`.
+pub mod transport {
+    pub use crate::peer::quic::TransportError;
+}
+
+/// Types of `collections`.
+pub mod value {
+    pub use crate::collections::{
+        Bound, Consumer, EntryId, Group, HashMut, HashRef, ListMut, ListRef, Pending, Popped,
+        Progress, Scanned, SetMut, SetRef, SortedMut, SortedRef, StreamHead, StreamMut, StreamRef,
+    };
+}
+
+/// Types of `peer::wire`.
+pub mod wire {
+    /// Types of `peer::wire::hello`.
+    pub mod hello {
+        pub use crate::peer::wire::hello::Protocols;
+    }
+    /// Types of `peer::wire::snapshot`.
+    pub mod snapshot {
+        pub use crate::peer::wire::snapshot::DecodeError;
+    }
+}
