@@ -1,8 +1,8 @@
-//! Places for connections that have proved nothing yet: who gets one, and who gives one up.
+//! Decides which connection is displaced when connections that are not yet trusted reach a limit.
 //!
-//! Anyone may open connections and say nothing. A new connection does not wait until they go. When
-//! all places are taken, the oldest connection of the *crowd* gives way: of the source that has the
-//! most connections. A client from elsewhere loses nothing to a crowd.
+//! Anyone can open connections and stay silent, so a new connection does not wait for them to
+//! close. At the limit, it displaces the oldest connection of the *busiest source*, the one with
+//! the most connections. A flood from one source therefore does not affect clients from others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use crate::types::Instant;
 
-/// Where connections come from: an IPv4 address, or the network of an IPv6 host, which has more
-/// addresses than anyone can count.
+/// The origin of connections: an IPv4 address, or an IPv6 /64 network, because a single IPv6 host
+/// can use any address in its network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+// RENAME Source RemoteHost
 pub(crate) struct Source(IpAddr);
 
-/// Bits of an IPv6 address that name the network.
+/// The mask of the network part of an IPv6 address.
 const NETWORK: u128 = !0 << 64;
 
 impl From<SocketAddr> for Source {
@@ -39,19 +40,22 @@ impl fmt::Display for Source {
     }
 }
 
-/// Who holds a place. `T` is the way to reach the holder.
+/// A set of pending connections. `T` is a handle by which a connection can be closed.
 #[derive(Debug)]
+// RENAME Places PendingConnections
 pub(crate) struct Places<T> {
-    /// By source, and there by age.
+    /// The start time and handle of each connection, sorted by source and then by age.
+    // RENAME holders connections
     holders: BTreeMap<Place, (Instant, T)>,
     counts: BTreeMap<Source, usize>,
-    /// The same, by size.
+    /// The entries of `counts`, sorted by count.
     sizes: BTreeSet<(usize, Source)>,
     last: u64,
 }
 
-/// A place that was taken.
+/// The key of one connection in [`PendingConnections`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+// RENAME Place ConnectionTicket
 pub(crate) struct Place {
     source: Source,
     number: u64,
@@ -65,46 +69,56 @@ impl<T> Default for Places<T> {
 }
 
 impl<T> Places<T> {
-    /// How many are taken.
+    /// Returns the number of connections.
     pub(crate) fn len(&self) -> usize {
         self.holders.len()
     }
 
-    /// Whether none is taken.
+    /// Returns whether there are no connections.
     pub(crate) fn is_empty(&self) -> bool {
         self.holders.is_empty()
     }
 
-    /// Takes one more place; how many there may be is for the caller to say.
+    /// Adds a connection. The caller enforces the limit.
+    // RENAME take insert
+    // RENAME holder handle
     pub(crate) fn take(&mut self, source: Source, now: Instant, holder: T) -> Place {
         self.last += 1;
+        // RENAME place ticket
         let place = Place { source, number: self.last };
         self.holders.insert(place, (now, holder));
         self.recount(source, 1);
         place
     }
 
-    /// Gives a place up; `None` if it was taken away before.
+    /// Removes a connection and returns its handle, or `None` if it was already removed.
+    // RENAME give_up remove
+    // RENAME place ticket
     pub(crate) fn give_up(&mut self, place: Place) -> Option<T> {
+        // RENAME holder handle
         let (_, holder) = self.holders.remove(&place)?;
         self.recount(place.source, -1);
         Some(holder)
     }
 
-    /// Takes the place from the connection that gives way to a newcomer from `source`, and gives
-    /// its holder: the oldest of the crowd, if it has had `grace` or the newcomer's source has
-    /// fewer. `None` if nobody gives way.
+    /// Removes the oldest connection of the busiest source in favour of a new one from `source`,
+    /// and returns its handle. Returns `None` instead if that connection is younger than `grace`,
+    /// unless `source` would still have fewer connections than the busiest source has now.
+    // RENAME make_way displace
     pub(crate) fn make_way(&mut self, source: Source, now: Instant, grace: Duration) -> Option<T> {
+        // RENAME crowd busiest
         let (most, crowd) = *self.sizes.last()?;
         let first = Place { source: crowd, number: 0 };
         let (oldest, (since, _)) = self.holders.range(first..).next()?;
         let oldest = *oldest;
         let own = self.counts.get(&source).copied().unwrap_or_default();
+        // RENAME gives_way is_displaced
         let gives_way = now.saturating_since(*since) >= grace || own + 1 < most;
         gives_way.then(|| self.give_up(oldest)).flatten()
     }
 
-    /// Keeps the places of those for whom `keep` says so, by since when they have them.
+    /// Keeps only the connections for which `keep` returns `true`, given their start time and
+    /// handle.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(Instant, &T) -> bool) {
         let gone = self.holders.iter().filter(|(_, (since, holder))| !keep(*since, holder));
         let gone: Vec<Place> = gone.map(|(place, _)| *place).collect();
@@ -137,6 +151,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME the_oldest_of_the_crowd_gives_way the_oldest_connection_of_the_busiest_source_is_displaced
     fn the_oldest_of_the_crowd_gives_way() {
         let mut places = Places::default();
         let (crowd, other) = (from("10.0.0.1"), from("10.0.0.2"));
@@ -151,6 +166,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME within_a_crowd_each_has_its_grace a_source_displaces_its_own_connections_only_after_the_grace_period
     fn within_a_crowd_each_has_its_grace() {
         let mut places = Places::default();
         let (crowd, other) = (from("10.0.0.1"), from("10.0.0.2"));
@@ -166,6 +182,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_place_is_given_up_once a_connection_is_removed_once
     fn a_place_is_given_up_once() {
         let mut places = Places::default();
         let place = places.take(from("10.0.0.1"), at(0), "a");

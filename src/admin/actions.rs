@@ -1,4 +1,4 @@
-//! What a node can be told to do, over its socket.
+//! The actions that a node can be asked to perform over its admin socket.
 
 use std::time::Duration;
 
@@ -7,34 +7,36 @@ use bytes::Bytes;
 use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left};
 use crate::runtime::tasks::BoxFuture;
 
-/// What an action came to; the error says in words for people why nothing was done.
+/// The future of an action. The error explains to an operator why nothing was done.
+// RENAME Acted ActionFuture
 pub(crate) type Acted<'a, T> = BoxFuture<'a, Result<T, String>>;
 
 /// Actions of the node.
 pub trait Actions: Send + Sync + 'static {
-    /// Leaves the cluster for good, within `timeout` or the node's own; the process ends
-    /// afterwards. If its data is not handed over by then it stays, unless `force` is set.
+    /// Leaves the cluster permanently, within `timeout` or the configured timeout; the process then
+    /// exits. If its data is not handed over in time, the node stays unless `force` is set.
     fn leave(&self, timeout: Option<Duration>, force: bool) -> Acted<'_, Left>;
 
     /// Forms a cluster now instead of waiting for a member.
     fn form(&self) -> Acted<'_, ()>;
 
-    /// Takes a dead member, by its name or id, out of the cluster at once.
+    /// Removes a dead member, given by name or id, from the cluster at once.
     fn forget(&self, member: String) -> Acted<'_, ()>;
 
-    /// Changes one of the cluster's facts, by its name as in the settings' section `cluster`.
+    /// Changes a cluster-wide setting, given by its name in the section `cluster`.
     fn set_fact(&self, name: String, value: String) -> Acted<'_, Facts>;
 
     /// Raises the cluster level as far as all members support.
     fn upgrade(&self) -> Acted<'_, ClusterLevel>;
 
-    /// The key ring of gossip, by id.
+    /// Returns the gossip key ring, sorted by id.
     fn keys(&self) -> Acted<'_, Vec<KeyRow>>;
 
-    /// The value that takes most memory at this node; `None` if all are small.
+    /// Returns the value that uses the most memory at this node, or `None` if all are small.
     fn largest(&self) -> Acted<'_, Option<LargestValue>>;
 
-    /// Adds a key made from the contents of a secret file; every member opens packets with it.
+    /// Adds a key derived from the contents of a secret file. Every member then accepts packets
+    /// sealed with it.
     fn add_key(&self, contents: Bytes) -> Acted<'_, KeyChanged>;
 
     /// Makes every member seal with this key.

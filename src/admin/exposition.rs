@@ -1,4 +1,5 @@
-//! Metrics as Prometheus text: the recorder's, the process's, and series named after members.
+//! Metrics in the Prometheus text format: those of the recorder and the process, and the series
+//! labelled by member.
 
 use std::fmt::{self, Write};
 use std::time::Duration;
@@ -8,10 +9,11 @@ use crate::admin::status::{Peer, Status};
 use crate::metrics::{ProcessMetrics, Row, rendered};
 use crate::types::MemberState;
 
-/// Stands for no zone. An empty label is none to Prometheus, which would leave that of the scrape.
+/// The label value for a node without a zone. Prometheus treats an empty label as absent, and would
+/// keep the label of the scrape target.
 const NO_ZONE: &str = "none";
 
-/// Everything that `GET /metrics` answers.
+/// Returns the body of `GET /metrics`.
 pub(crate) fn exposition(source: &dyn Source, process: &ProcessMetrics) -> String {
     let mut out = source.metrics();
     if !out.is_empty() && !out.ends_with('\n') {
@@ -26,6 +28,7 @@ pub(crate) fn exposition(source: &dyn Source, process: &ProcessMetrics) -> Strin
 }
 
 /// The series of `metrics::rendered`.
+// RENAME Rendered StatusSeries
 struct Rendered<'a> {
     status: &'a Status,
     peers: &'a [Peer],
@@ -114,7 +117,7 @@ fn label(peer: &Peer) -> [&str; 1] {
     [peer.name.as_str()]
 }
 
-/// One metric: its help, its type and its series.
+/// Writes one metric with its help text, its type and its series.
 fn family<'a, const N: usize>(
     f: &mut fmt::Formatter<'_>,
     row: &Row,

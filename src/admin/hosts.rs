@@ -1,25 +1,28 @@
-//! The host names under which a node may be asked.
+//! The host names under which admin HTTP answers, as a defence against DNS rebinding.
 //!
-//! A page in a browser may read from the host name that it was loaded from. An attacker who owns a
-//! name can make it lead to this node afterwards, and read the node through the browser of someone
-//! who can reach it. The request still carries that name, so the node can refuse it.
+//! A web page may read from the host name that it was loaded from. An attacker who owns a name can
+//! point it at this node afterwards, and read from the node through the browser of someone who can
+//! reach it. The request still carries that name, so the node can refuse it.
 
 use std::net::{IpAddr, Ipv6Addr};
 
-/// Domains in which nobody on the Internet can have a name.
+/// Domains in which no name can be registered on the Internet.
+// RENAME OWN_DOMAINS LOCAL_DOMAINS
 const OWN_DOMAINS: [&str; 4] = [".localhost", ".local", ".internal", ".home.arpa"];
 
-/// The names that are right beside addresses and those of the local network.
+/// The host names that are allowed in addition to IP addresses and local names.
 #[derive(Clone, Debug, Default)]
+// RENAME Hosts AllowedHosts
 pub struct Hosts(Vec<String>);
 
 impl Hosts {
-    /// Knows these names; `.domain` stands for all below it.
+    /// Creates the list. An entry `.domain` allows all names below that domain.
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         Self(names.into_iter().map(|name| name.to_ascii_lowercase()).collect())
     }
 
-    /// Whether a request with this `Host` may be answered.
+    /// Returns whether a request with this `Host` header may be answered.
+    // RENAME include allows
     pub(super) fn include(&self, host: &str) -> bool {
         let name = without_port(host).trim_end_matches('.').to_ascii_lowercase();
         let is_address = name.parse::<IpAddr>().is_ok() || in_brackets(&name);
@@ -31,7 +34,7 @@ impl Hosts {
     }
 }
 
-/// `[::1]`
+/// Returns whether `name` is an IPv6 address in brackets, such as `[::1]`.
 fn in_brackets(name: &str) -> bool {
     let inside = name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     inside.is_some_and(|inside| inside.parse::<Ipv6Addr>().is_ok())
@@ -49,6 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
+    // RENAME a_foreign_name_is_told_from_a_right_one foreign_names_are_refused
     fn a_foreign_name_is_told_from_a_right_one() {
         let names = ["Cache1.example.com", ".prod.example.com"];
         let hosts = Hosts::new(names.map(str::to_owned));

@@ -1,4 +1,4 @@
-//! Listeners of admin HTTP: over TCP to look, on a unix socket to change something.
+//! The listeners of admin HTTP: TCP for reading, and a Unix socket that also allows actions.
 
 use std::fs;
 use std::io;
@@ -27,36 +27,37 @@ use crate::pending_connections::{Place, Places};
 use crate::runtime::clock::{Clock, SystemClock, within};
 use crate::runtime::tasks::{self, Executor, Stop, TaskGroup, lock};
 
-/// Why admin cannot be served. Nothing is left bound.
+/// An error in binding the admin listeners. Nothing is left bound.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum AdminError {
-    /// The port is taken, or the address is not this machine's.
+    /// The port is in use, or the address does not belong to this machine.
     #[error("cannot listen on {address} (admin HTTP): {source}")]
     Listen {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The socket's path has no room in the system's address.
+    /// The path is too long for a Unix socket address.
     #[error("the path of the admin socket is longer than {max} bytes: {path}", max = limits::UNIX_PATH_MAX)]
     PathTooLong {
         /// The path.
         path: String,
     },
-    /// The socket cannot be made, or something else stands in its place.
+    /// The socket cannot be created, or its path is occupied.
     #[error("cannot listen on {path} (admin socket): {source}")]
     Socket {
         /// The path.
         path: String,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
 }
 
-/// Bound listeners that are not served yet; any runtime may serve them.
+/// Listeners that are bound but not served yet. Any runtime may serve them.
 #[derive(Debug)]
+// RENAME Bound AdminListeners
 pub struct Bound {
     tcp: Vec<std::net::TcpListener>,
     addresses: Vec<SocketAddr>,
@@ -64,21 +65,22 @@ pub struct Bound {
     path: PathBuf,
 }
 
-/// What is served, and to whom.
+/// The options for serving admin HTTP.
 #[derive(Clone)]
+// RENAME Served ServeOptions
 pub struct Served {
     /// The node.
     pub source: Arc<dyn Source>,
-    /// By which names it may be asked over TCP.
+    /// The host names that are allowed over TCP.
     pub hosts: Hosts,
-    /// Connections over TCP, and as many on the socket.
+    /// The connection limit, which applies to TCP and to the socket separately.
     pub connections: usize,
 }
 
-/// How long a connection may take to end once its time is over or the node stops.
+/// The time that a connection gets to finish once its lifetime is over or the node stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// How long accepting waits after the system refused, as when it has no more descriptors.
+/// The delay after a failed accept, for example when file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 impl Bound {
@@ -95,15 +97,17 @@ impl Bound {
         Ok(Self { tcp, addresses, socket, path: config.socket.clone() })
     }
 
-    /// Where TCP is served, with real ports.
+    /// Returns the bound TCP addresses, with their actual ports.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Serves on `executor` until the group stops; then the socket's file is removed.
+    /// Serves on `executor` until the group stops, and then removes the socket file.
     pub fn serve(self, served: Served, group: &TaskGroup, executor: &Executor) {
         let Served { source, hosts, connections } = served;
+        // RENAME looking read_only
         let looking = routes::for_hosts(routes::router(Arc::clone(&source), false), hosts);
+        // RENAME places tcp_connections
         let places = Connections::new(connections);
         for listener in self.tcp {
             let (router, stop) = (looking.clone(), group.stop_signal());
@@ -130,8 +134,8 @@ impl Bound {
     }
 }
 
-/// Binds beside the path and then moves the socket there. So what a dead process left is replaced,
-/// and the socket never has other rights than its owner's.
+/// Binds to a temporary path and then renames the socket. This replaces a socket left by a dead
+/// process, and the socket at `path` is never accessible to anyone but its owner.
 fn bind_socket(path: &Path) -> Result<StdUnixListener, AdminError> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");
@@ -160,15 +164,16 @@ fn bind_socket(path: &Path) -> Result<StdUnixListener, AdminError> {
     bind().map_err(|source| AdminError::Socket { path: text(), source })
 }
 
-/// What both kinds of listener have in common.
+/// A TCP or Unix listener.
 trait Listener: Send + Sync {
     type Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static;
 
-    /// How long a connection may live; it gives way to newer ones too. `None` on the socket, whose
-    /// actions take as long as they take.
+    /// The maximum lifetime of a connection. A connection with a lifetime can also be displaced by
+    /// newer ones. `None` for the Unix socket, whose actions may take any time.
+    // RENAME LIFE LIFETIME
     const LIFE: Option<Duration>;
 
-    /// The next connection, and where it comes from.
+    /// Accepts the next connection, and returns it with its remote address.
     fn next(&self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 }
 
@@ -193,7 +198,7 @@ impl Listener for UnixListener {
     }
 }
 
-/// The connections of some listeners.
+/// The open connections of the listeners that share one limit.
 struct Connections {
     max: usize,
     clock: SystemClock,
@@ -201,11 +206,14 @@ struct Connections {
     ended: Notify,
 }
 
-/// One of them; its place is free when this is dropped.
+/// A permit for one connection. It is released when dropped.
+// RENAME Connection ConnectionPermit
 struct Connection {
     all: Arc<Connections>,
+    // RENAME place ticket
     place: Place,
-    /// Told when another needs the place.
+    /// Notified when a newer connection displaces this one.
+    // RENAME gives_way displaced
     gives_way: Arc<Notify>,
 }
 
@@ -215,14 +223,15 @@ impl Connections {
         Arc::new(Self { max, clock, open, ended: Notify::new() })
     }
 
-    /// Waits until there is a place.
+    /// Waits until the number of connections is below the limit.
+    // RENAME has_place wait_for_capacity
     async fn has_place(&self) {
         while lock(&self.open).len() >= self.max {
             self.ended.notified().await;
         }
     }
 
-    /// Takes a place; where there is none the oldest connection gives way.
+    /// Registers a connection. At the limit, displaces the oldest connection of the busiest source.
     fn take(self: &Arc<Self>, from: SocketAddr) -> Connection {
         let (from, now, gives_way) = (from.into(), self.clock.now(), Arc::new(Notify::new()));
         let mut open = lock(&self.open);
@@ -282,6 +291,7 @@ async fn accept_loop<L: Listener>(
     }
 }
 
+// RENAME life lifetime
 async fn serve_connection<S>(stream: S, router: Router, life: Option<Duration>, mut stop: Stop)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -342,6 +352,7 @@ mod tests {
     const LEAVE: &str = "POST /v1/leave HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 
     #[tokio::test]
+    // RENAME tcp_looks_and_the_socket_acts only_the_socket_allows_actions
     async fn tcp_looks_and_the_socket_acts() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.sock");
@@ -363,6 +374,7 @@ mod tests {
     const HEALTH: &str = "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 
     #[tokio::test]
+    // RENAME a_client_that_does_not_read_gives_way a_silent_client_is_displaced
     async fn a_client_that_does_not_read_gives_way() {
         let folder = tempfile::tempdir().unwrap();
         let group = TaskGroup::new();

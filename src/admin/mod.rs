@@ -1,15 +1,22 @@
-//! How a node is watched and controlled: HTTP over TCP to look, over a unix socket to change
-//! something.
+//! The admin HTTP interface: read-only over TCP, and with actions over a Unix socket.
 //!
 //! ```text
-//!   TCP ───► http ─► routes ─► trait Source (the node implements it)
+//!   TCP ───► http ─► routes ─► trait AdminSource (the node implements it)
 //!   socket ─►  │        └────► exposition: metrics as text
-//!              └ bounded connections, each for a bounded time
+//!              └ a limited number of connections, over TCP each for a limited time
 //! ```
 //!
-//! It runs on a thread of its own: however much it is asked, nothing else of the node waits for it.
-//! Nothing here changes anything but through [`Actions`]; over TCP there is no action at all. The
-//! structs of `status` are what scripts rely on.
+//! It runs on its own thread, so no load on it delays the rest of the node. It changes state only
+//! through [`Actions`], and never over TCP.
+//!
+//! In reading order:
+//!
+//! - `http` accepts connections, and `hosts` checks their host names.
+//! - `routes` has the handlers, and `actions` the operations that change state.
+//! - `status` has the JSON types that scripts rely on.
+//! - `exposition` and `stats` render metrics.
+//! - `overview_stream` feeds the status page, `status.html`.
+//! - `response_cache` limits the cost of large responses.
 
 mod actions;
 mod exposition;
@@ -39,31 +46,32 @@ use crate::admin::status::{
 use crate::runtime::tasks::BoxFuture;
 use crate::types::Db;
 
-/// What admin asks of the node. Answers are of this moment.
+/// The interface through which admin HTTP reads the current state of the node.
+// RENAME Source AdminSource
 pub trait Source: Actions {
-    /// The node by its own word.
+    /// Returns the node's own status.
     fn status(&self) -> Status;
 
-    /// The whole cluster as this node sees it, anew each second.
+    /// Returns this node's overview of the whole cluster, which is updated every second.
     fn overviews(&self) -> watch::Receiver<Arc<Seen>>;
 
-    /// Every member that is not forgotten, this node included, by name.
+    /// Returns every member that is not forgotten, including this node, sorted by name.
     fn members(&self) -> Vec<Member>;
 
-    /// Every other member, by name.
+    /// Returns every other member, sorted by name.
     fn peers(&self) -> Vec<Peer>;
 
-    /// The placement.
+    /// Returns the placement.
     fn ring(&self) -> Ring;
 
-    /// The nodes that should have a key.
+    /// Returns the replica set of a key.
     fn locate(&self, key: &[u8]) -> Located;
 
-    /// What each replica has of a key; the replicas are asked.
+    /// Asks each replica for its copy of a key.
     fn explain(&self, db: Db, key: Bytes) -> BoxFuture<'_, Explained>;
 
-    /// Whether all members are as they should be; they are asked. As it stands, of a node that is
-    /// alone.
+    /// Asks all members whether the cluster has converged. The default implementation is for a
+    /// single node.
     fn converged(&self) -> BoxFuture<'_, Convergence> {
         Box::pin(async {
             let missing = self.ready().err().unwrap_or_default();
@@ -72,20 +80,20 @@ pub trait Source: Actions {
         })
     }
 
-    /// The slots of which this node has a copy, in ascending order.
+    /// Returns the slots of which this node has a copy, in ascending order.
     fn slots(&self, filter: SlotFilter) -> Vec<SlotRow>;
 
-    /// Whether the node is ready, else every reason why not.
+    /// Checks whether the node is ready. The error lists every reason why it is not.
     fn ready(&self) -> Result<(), Vec<String>>;
 
-    /// The metrics that the node's recorder and its shard threads hold, as Prometheus text; what
-    /// `exposition` adds is not part of it.
+    /// Returns the metrics of the node's recorder and shard threads as Prometheus text, without the
+    /// series that `exposition` adds.
     fn metrics(&self) -> String;
 
-    /// What the cluster agrees on.
+    /// Returns the cluster-wide settings.
     fn facts(&self) -> Facts;
 
-    /// When the certificates in use end, in seconds since 1970, by what they are used for.
+    /// Returns the purpose and the expiry time, in Unix seconds, of each certificate in use.
     fn certificate_ends(&self) -> Vec<(&'static str, f64)> {
         Vec::new()
     }

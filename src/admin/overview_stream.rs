@@ -1,4 +1,4 @@
-//! The overview as it is sent to who looks: its text is made once for all of them.
+//! The overview as JSON, serialized once for all subscribers.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -15,13 +15,16 @@ use tokio::time::Sleep;
 use crate::limits::ADMIN_CONNECTION_TIMEOUT;
 use crate::overview::Overview;
 
-/// After so long a reader is asked to come again: its connection would be cut off soon.
+/// The duration of a stream. It ends shortly before the connection would be cut off, and the client
+/// reconnects.
+// RENAME LOOKS_FOR STREAM_DURATION
 const LOOKS_FOR: Duration = ADMIN_CONNECTION_TIMEOUT.saturating_sub(Duration::from_secs(10));
-/// How soon it comes again.
+/// The delay before the client reconnects.
 const RETRY: Duration = Duration::from_millis(300);
 
-/// An overview and its text.
+/// An overview and its lazily serialized JSON.
 #[derive(Debug, Default)]
+// RENAME Seen OverviewSnapshot
 pub struct Seen {
     /// The overview.
     pub overview: Overview,
@@ -30,7 +33,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Nobody has looked at it yet.
+    /// Wraps an overview without serializing it.
     pub fn new(overview: Overview) -> Self {
         Self { overview, ..Self::default() }
     }
@@ -43,7 +46,7 @@ impl Seen {
         self.past.get_or_init(|| json(&self.overview.past))
     }
 
-    /// Changes whenever the past does.
+    /// Returns a value that changes whenever the overview's `past` does.
     fn past_mark(&self) -> PastMark {
         let past = &self.overview.past;
         (past.from, past.events.len(), past.events.first().map(|event| event.text.clone()))
@@ -54,21 +57,25 @@ fn json(part: &impl Serialize) -> String {
     serde_json::to_string(part).expect("an overview has names and numbers only")
 }
 
-/// From when on the past goes, how many events there are, and the text of the last one: it may
+/// The start of the history, the number of events, and the text of the newest event, which may
 /// grow.
 type PastMark = (u64, usize, Option<String>);
 
-/// What a reader has got so far.
+/// The position of one subscriber in the stream.
+// RENAME Reader Subscriber
 struct Reader {
+    // RENAME seen snapshots
     seen: watch::Receiver<Arc<Seen>>,
     past: Option<PastMark>,
-    /// Whether the present of the newest overview was sent.
+    /// Whether `present` of the newest overview has been sent.
+    // RENAME is_told is_sent
     is_told: bool,
     until: Pin<Box<Sleep>>,
 }
 
 impl Reader {
-    /// The next event: the past where it changed, else the present, once for each overview.
+    /// Returns the next event. Each overview yields `past`, if that has changed, and then
+    /// `present`.
     async fn next(&mut self) -> Option<Event> {
         if self.is_told {
             tokio::select! {
@@ -78,6 +85,7 @@ impl Reader {
             }
             self.is_told = false;
         }
+        // RENAME seen snapshot
         let seen = Arc::clone(&self.seen.borrow_and_update());
         let mark = seen.past_mark();
         if self.past.as_ref() != Some(&mark) {
@@ -89,7 +97,9 @@ impl Reader {
     }
 }
 
-/// Server-sent events: `past` first and whenever it changes, `present` each second.
+/// Returns a stream of server-sent events: `past` first and whenever it changes, and `present`
+/// every second.
+// RENAME seen snapshots
 pub(super) fn events(seen: watch::Receiver<Arc<Seen>>) -> impl IntoResponse {
     let until = Box::pin(tokio::time::sleep(LOOKS_FOR));
     let reader = Reader { seen, past: None, is_told: false, until };

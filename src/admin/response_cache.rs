@@ -1,4 +1,5 @@
-//! Large answers: made for each request, but under a flood once for many.
+//! A cache for large responses. Each request normally gets a fresh response, but under overload the
+//! last one is reused.
 
 use std::sync::Mutex;
 
@@ -9,30 +10,38 @@ use crate::runtime::clock::{Clock, SystemClock};
 use crate::runtime::tasks::lock;
 use crate::types::Instant;
 
-/// Answers of one kind.
+/// The most recent responses of one route.
 #[derive(Debug, Default)]
+// RENAME LargeAnswer ResponseCache
 pub(super) struct LargeAnswer(Mutex<Made>);
 
 #[derive(Debug, Default)]
+// RENAME Made CacheState
 struct Made {
+    // RENAME question query
     question: String,
     last: Bytes,
-    /// Earlier ones that clients are still reading.
+    /// Earlier responses that clients are still reading.
+    // RENAME read in_use
     read: Vec<Bytes>,
-    /// When as much time will have passed without making them as with it.
+    /// The time at which the idle time will have caught up with the time spent on building
+    /// responses.
+    // RENAME rested idle_until
     rested: Instant,
 }
 
 impl LargeAnswer {
-    /// The answer to `question`: what `make` makes; but the last one while too much time goes into
-    /// making them, or clients hold too many that they do not read. `None` if that was to another
-    /// question.
+    /// Returns the response to `query`, built by `make`. If building takes too much of the time, or
+    /// clients hold too many unread responses, returns the last response instead, or `None` if that
+    /// was for another query.
     pub(super) fn get(
         &self,
+        // RENAME question query
         question: &str,
         clock: &SystemClock,
         make: impl FnOnce() -> Vec<u8>,
     ) -> Option<Bytes> {
+        // RENAME made state
         let mut made = lock(&self.0);
         let began = clock.now();
         made.read.retain(|answer| !answer.is_unique());
@@ -57,13 +66,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    // RENAME answers_are_new_but_under_a_flood responses_are_fresh_except_under_overload
     async fn answers_are_new_but_under_a_flood() {
         let (large, clock) = (LargeAnswer::default(), SystemClock::new());
         let answer = |question, content: u8| {
             large.get(question, &clock, || vec![content]).map(|answer| answer[0])
         };
         assert_eq!((answer("a", 1), answer("a", 2)), (Some(1), Some(2)));
-        // As after answers that took more than a second to make.
+        // Simulate responses that took more than a second to build.
         lock(&large.0).rested = clock.now() + ADMIN_ANSWERS_SPAN + Duration::from_millis(8);
         assert_eq!((answer("a", 3), answer("b", 3)), (Some(2), None));
         tokio::time::advance(Duration::from_millis(8)).await;

@@ -1,4 +1,4 @@
-//! The figures of `chickadee stats`, read off a node's metrics.
+//! The figures of `chickadee stats`, derived from a node's metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,15 +15,14 @@ const ALIASES: [(&str, &str); 5] = [
     ("slots_owner", "slots_preferred"),
 ];
 
-/// Totals since the node's start, and levels of this moment. Every counter and gauge of the catalog
-/// is there once, its series added up, under its name without the prefix.
+/// The totals since the node's start, and the current levels. It has every counter and gauge of the
+/// catalog, under its name without the prefix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Stats(pub BTreeMap<String, f64>);
 
 impl Stats {
-    /// Reads a node's metrics; series of one metric with distinct labels stand under
-    /// `name_labelvalue`.
+    /// Parses a node's metrics. A series with labels is stored as `name_labelvalue`.
     pub(crate) fn from_metrics(text: &str) -> Self {
         let names: BTreeSet<&str> = Metrics::rows().map(|row| row.name).collect();
         let mut stats = BTreeMap::new();
@@ -48,18 +47,18 @@ impl Stats {
     }
 }
 
-/// A line of Prometheus text.
+/// A line of the Prometheus text format.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample<'a> {
-    /// The metric.
+    /// The metric's name.
     pub name: &'a str,
-    /// Its labels in their order, values as they are escaped.
+    /// Its labels in order, with the values still escaped.
     pub labels: Vec<(&'a str, &'a str)>,
     /// Its value.
     pub value: f64,
 }
 
-/// The samples of a Prometheus text; lines that are none are passed over.
+/// Returns the samples of a Prometheus text, and skips all other lines.
 pub fn samples(text: &str) -> impl Iterator<Item = Sample<'_>> {
     text.lines().filter(|line| !line.starts_with('#')).filter_map(sample)
 }
@@ -119,6 +118,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME stats_follow_what_the_node_counted stats_match_the_metrics
     fn stats_follow_what_the_node_counted() {
         let (metrics, handle) = Metrics::new();
         metrics.store.hits.increment(3);

@@ -1,8 +1,8 @@
-//! What admin HTTP tells, as structs that are its JSON and the command line's tables.
+//! The responses of admin HTTP. These structs define its JSON and the tables of the command line.
 //!
-//! Names are a contract with scripts and dashboards: fields are added, never renamed. Times are
-//! RFC 3339, spans seconds, sizes bytes. A field that has a newer name stays as a deprecated alias
-//! with the same value.
+//! Their names are a contract with scripts and dashboards: fields are added, never renamed. Times
+//! are in RFC 3339, durations in seconds, and sizes in bytes. A field that gets a new name stays as
+//! a deprecated alias with the same value.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ use time::{OffsetDateTime, PrimitiveDateTime};
 use crate::overview::Verdict;
 use crate::types::{LevelReport, MemberState, Phase, WallMillis};
 
-/// A time of day, RFC 3339 in JSON.
+/// A wall-clock time, written as RFC 3339 in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Stamp(pub WallMillis);
@@ -47,14 +47,14 @@ impl TryFrom<String> for Stamp {
     }
 }
 
-/// `GET /v1/status`: one node, by its own word.
+/// `GET /v1/status`: a node's own status.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Status {
-    /// Who it is.
+    /// The node's identity.
     pub node: NodeStatus,
     /// The cluster's name.
     pub cluster: String,
-    /// How the whole cluster is, as the node sees it.
+    /// The health of the whole cluster, as this node sees it.
     #[serde(default)]
     pub verdict: Verdict,
     /// The cluster level; `None` from a release that has no levels.
@@ -62,9 +62,9 @@ pub struct Status {
     pub level: Option<ClusterLevel>,
     /// Whether it is ready: joined, in sync in all of its slots, not fenced.
     pub ready: bool,
-    /// Where it is in its life.
+    /// Its lifecycle phase.
     pub phase: Phase,
-    /// Why it is fenced; `None` if it is not.
+    /// The reason why it is fenced, or `None` if it is not.
     pub fenced: Option<String>,
     /// Members by state.
     pub members: MemberCounts,
@@ -74,7 +74,7 @@ pub struct Status {
     pub store: StoreStatus,
     /// Seconds since its start.
     pub uptime_seconds: f64,
-    /// Where it is reached.
+    /// Its addresses.
     pub addresses: Addresses,
     /// The oldest transaction that this node has been unable to resolve for a while.
     #[serde(default)]
@@ -97,7 +97,8 @@ pub struct StalledIntent {
     pub age_seconds: f64,
 }
 
-/// The cluster level and the progress of an upgrade; also the answer of `POST /v1/cluster/upgrade`.
+/// The cluster level and the progress of an upgrade; also the response to `POST
+/// /v1/cluster/upgrade`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -108,9 +109,9 @@ pub struct ClusterLevel {
     pub supported: u16,
     /// Whether the node supports a higher level than the cluster has.
     pub pending: bool,
-    /// Names of the members that hold up the pending upgrade.
+    /// The names of the members that block the pending upgrade.
     pub waiting_for: Vec<String>,
-    /// When the node raises the level, once all members support a higher one.
+    /// The time at which the node raises the level, once all members support a higher one.
     pub raise_at: Option<Stamp>,
 }
 
@@ -126,7 +127,7 @@ impl ClusterLevel {
     }
 }
 
-/// `GET /v1/cluster`: what the cluster agrees on.
+/// `GET /v1/cluster`: the cluster-wide settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Facts {
     /// The cluster's name.
@@ -135,14 +136,14 @@ pub struct Facts {
     pub replicas: u8,
     /// Points on the ring per unit of weight.
     pub virtual_nodes: u16,
-    /// How long a dead member keeps its place.
+    /// The time for which a dead member stays on the ring.
     pub ring_grace_seconds: f64,
-    /// How long a deletion is remembered for a replica that is away.
+    /// The time for which a deletion is remembered for an absent replica.
     pub tombstone_grace_seconds: f64,
     /// The cluster level; `None` from a release that has no levels.
     #[serde(default)]
     pub level: Option<u16>,
-    /// Grows with each change.
+    /// A counter that increases with each change.
     pub revision: u64,
 }
 
@@ -151,33 +152,34 @@ pub struct Facts {
 pub struct KeyRow {
     /// Its id.
     pub id: u8,
-    /// Whether it is the one that seals.
+    /// Whether packets are sealed with this key.
     pub primary: bool,
-    /// Eight hex digits by which keys are told apart.
+    /// Eight hex digits that identify the key.
     pub fingerprint: String,
 }
 
-/// `GET /v1/largest`: the value that takes most memory.
+/// `GET /v1/largest`: the value that uses the most memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LargestValue {
     /// Its database.
     pub db: u8,
-    /// Its key as text: what is no text is escaped, and a long one is cut.
+    /// Its key as text. Other bytes are escaped, and a long key is truncated.
     pub key: String,
-    /// Bytes that it takes.
+    /// The memory that it uses, in bytes.
     pub bytes: u64,
 }
 
-/// What a change of the key ring came to.
+/// The result of a change to the key ring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyChanged {
-    /// The id of the key that it was about.
+    /// The id of the affected key.
     pub id: u8,
-    /// Living members that have not confirmed the change, by name; they get it within a minute.
+    /// The names of the live members that have not confirmed the change. They receive it within a
+    /// minute.
     pub late: Vec<String>,
 }
 
-/// Who a node is.
+/// The identity of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
     /// Its id, 32 hex digits.
@@ -188,7 +190,7 @@ pub struct NodeStatus {
     pub version: String,
     /// Its zone.
     pub zone: Option<String>,
-    /// The newest version of the protocol between nodes that it speaks.
+    /// The newest version of the peer protocol that it supports.
     pub protocol: u16,
     /// Its admin socket, on its own host.
     #[serde(default)]
@@ -208,7 +210,7 @@ pub struct MemberCounts {
     pub left: u32,
 }
 
-/// Placement as a node sees it, and its part of it.
+/// The placement as a node sees it, and the node's share of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingStatus {
     /// 16 hex digits; equal on nodes that agree.
@@ -252,17 +254,17 @@ pub struct StoreStatus {
     pub limit_bytes: u64,
 }
 
-/// Where a node is reached; real ports, also where the settings said 0.
+/// The addresses of a node, with the actual ports even if the settings say 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
     /// Plain clients.
     pub client: SocketAddr,
     /// Cluster clients.
     pub cluster: SocketAddr,
-    /// Plain clients over TLS, where they are served.
+    /// Plain clients over TLS, if enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_tls: Option<SocketAddr>,
-    /// Cluster clients over TLS, where they are served.
+    /// Cluster clients over TLS, if enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_tls: Option<SocketAddr>,
     /// Gossip.
@@ -278,17 +280,17 @@ pub struct Addresses {
 pub struct Member {
     /// Its id, 32 hex digits.
     pub id: String,
-    /// Its name; the id's first digits until the name is known.
+    /// Its name, or the first digits of its id until the name is known.
     pub name: String,
-    /// What membership says of it.
+    /// Its membership state.
     pub state: MemberState,
-    /// What it said of itself last.
+    /// The phase that it last reported.
     pub phase: Phase,
-    /// Since when it is in this state.
+    /// The time at which it entered this state.
     pub since: Stamp,
     /// Its gossip address.
     pub gossip: SocketAddr,
-    /// Its peer address, once known; so the next three.
+    /// Its peer address. This and the next three addresses are `None` until they are known.
     pub peer: Option<SocketAddr>,
     /// Its client address.
     pub client: Option<SocketAddr>,
@@ -300,21 +302,21 @@ pub struct Member {
     pub zone: Option<String>,
     /// Its weight.
     pub weight: u8,
-    /// The number of its start.
+    /// Its generation, which increases with each restart.
     pub generation: u64,
     /// The version of its program, once known.
     pub version: Option<String>,
     /// The newest cluster level that it supports, once known.
     #[serde(default)]
     pub supported_level: Option<u16>,
-    /// Smoothed round trip, if there is a connection.
+    /// The smoothed round-trip time, if there is a connection.
     pub rtt_seconds: Option<f64>,
     /// Whether it is the node that answers.
     #[serde(rename = "self")]
     pub is_self: bool,
 }
 
-/// `GET /v1/ring`: the placement in short.
+/// `GET /v1/ring`: a summary of the placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ring {
     /// 16 hex digits; equal on nodes that agree.
@@ -346,7 +348,7 @@ pub struct RingNode {
     pub slots_owned: u32,
 }
 
-/// A node's part in a slot.
+/// A node's role in a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -387,7 +389,7 @@ pub struct Replica {
     pub role: Role,
     /// Whether it is the preferred primary.
     pub preferred: bool,
-    /// What membership says of it.
+    /// Its membership state.
     pub state: MemberState,
     /// Whether its copy is in sync, as far as this node knows.
     pub in_sync: bool,
@@ -401,7 +403,7 @@ pub struct Replica {
     pub acting: bool,
 }
 
-/// `GET /v1/explain?key=`: what each replica has of a key, asked just now.
+/// `GET /v1/explain?key=`: each replica's current copy of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explained {
     /// The key, as text.
@@ -419,29 +421,30 @@ pub struct Copy {
     pub name: String,
     /// Whether it has a live value.
     pub present: bool,
-    /// The record's version, also of a tombstone: comparable as text between replicas.
+    /// The version of the record or tombstone. Versions of different replicas can be compared as
+    /// text.
     pub version: Option<String>,
-    /// When the record was written, by the clock of the node that wrote it.
+    /// The time of the write, by the clock of the node that wrote it.
     #[serde(default)]
     pub written_at: Option<Stamp>,
-    /// When the value expires.
+    /// The expiry time of the value.
     pub expires_at: Option<Stamp>,
-    /// The value's bytes.
+    /// The size of the value in bytes.
     pub bytes: Option<u64>,
-    /// Why there is no answer.
+    /// The reason why the replica did not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
-/// `GET /v1/converged`: whether all members are as they should be, each by its own word of this
-/// moment.
+/// `GET /v1/converged`: whether the cluster has converged, according to the current report of each
+/// member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Convergence {
     /// Whether every member that is not gone is ready and has the same placement.
     pub converged: bool,
     /// Whether every slot has all of its copies as well.
     pub replicated: bool,
-    /// What is missing, a sentence each.
+    /// The unmet conditions, one sentence each.
     pub missing: Vec<String>,
 }
 
@@ -457,8 +460,7 @@ pub struct Slots {
 pub struct SlotRow {
     /// Its number.
     pub slot: u16,
-    /// The node's role; `None` where it is not of the replica set any more and still keeps its
-    /// copy.
+    /// The node's role, or `None` if it has left the replica set but still has its copy.
     pub role: Option<Role>,
     /// Whether the node is the preferred primary.
     pub preferred: bool,
@@ -466,10 +468,10 @@ pub struct SlotRow {
     pub in_sync: bool,
     /// Live keys.
     pub keys: u64,
-    /// Digest of its records, 16 hex digits; tombstones are no part of it.
+    /// The digest of its records, without tombstones, as 16 hex digits.
     pub digest: String,
-    /// Up to when the node is known to have every record, by the clock of the slot's primary;
-    /// `None` before the two copies were compared, and at the primary itself.
+    /// The time up to which the node is known to have every record, by the clock of the slot's
+    /// primary. `None` before the two copies have been compared, and at the primary itself.
     pub as_of: Option<Stamp>,
     /// Deprecated alias of `in_sync`.
     #[deprecated(note = "use `in_sync`")]
@@ -481,14 +483,14 @@ pub struct SlotRow {
     pub acting: bool,
 }
 
-/// Which slots are asked for.
+/// A selection of slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotFilter {
-    /// The first.
+    /// The first slot.
     pub from: u16,
-    /// The last, itself included.
+    /// The last slot, inclusive.
     pub to: u16,
-    /// Only those in which the node has this part.
+    /// If set, selects only the slots in which the node has this role.
     pub role: Option<Role>,
 }
 
@@ -499,7 +501,7 @@ pub struct Peer {
     pub id: String,
     /// Its name.
     pub name: String,
-    /// What membership says of it.
+    /// Its membership state.
     pub state: MemberState,
     /// Its peer address.
     pub address: Option<SocketAddr>,
@@ -509,21 +511,21 @@ pub struct Peer {
     pub version: Option<String>,
     /// Whether a QUIC connection to it is open.
     pub connected: bool,
-    /// Smoothed round trip.
+    /// The smoothed round-trip time.
     pub rtt_seconds: Option<f64>,
-    /// Bytes of records that wait to be sent to it.
+    /// The size of the records queued for it, in bytes.
     pub queue_bytes: u64,
-    /// Slots of which it missed something that is not mended yet.
+    /// The number of slots in which it has missed writes that are not repaired yet.
     pub dirty_slots: u32,
-    /// When its last slot report came; it is asked for one every second or two.
+    /// The arrival time of its last slot report, which is requested every second or two.
     pub last_seen: Option<Stamp>,
-    /// How far its wall clock is ahead of this node's, where that is known.
+    /// The amount by which its wall clock is ahead of this node's, if known.
     pub clock_offset_seconds: Option<f64>,
-    /// Why the last call to it failed.
+    /// The error of the last failed call to it.
     pub last_error: Option<String>,
 }
 
-/// A target of `GET /v1/sd`, as Prometheus' `http_sd_configs` reads them.
+/// A target of `GET /v1/sd`, in the format of Prometheus' `http_sd_configs`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SdTarget {
     /// One address.
@@ -532,7 +534,7 @@ pub struct SdTarget {
     pub labels: BTreeMap<String, String>,
 }
 
-/// The targets of the members that have not left and serve admin HTTP.
+/// Returns the targets of the members that have not left and serve admin HTTP.
 pub fn sd_targets(cluster: &str, members: &[Member]) -> Vec<SdTarget> {
     let stays = |member: &&Member| member.state != MemberState::Left;
     let target = |member: &Member| {
@@ -546,14 +548,14 @@ pub fn sd_targets(cluster: &str, members: &[Member]) -> Vec<SdTarget> {
     members.iter().filter(stays).filter_map(target).collect()
 }
 
-/// The answer of `POST /v1/leave`.
+/// The response to `POST /v1/leave`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Left {
-    /// Slots of which this node had the only copy in sync when it went.
+    /// The number of slots of which this node had the only in-sync copy when it left.
     pub slots_remaining: u32,
 }
 
-/// Why there is no answer.
+/// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
     /// One sentence.

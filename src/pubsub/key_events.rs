@@ -1,4 +1,4 @@
-//! What happens to keys, as the program hears it that embeds the node.
+//! Key events for a program that embeds the node.
 
 use bytes::Bytes;
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -6,34 +6,36 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use crate::limits::FEED_MAX;
 use crate::types::{Db, Event};
 
-/// Gives events to everyone in this process who wants them.
+/// Broadcasts key events to all subscribers in this process.
 #[derive(Debug)]
+// RENAME Feed KeyEventSender
 pub(super) struct Feed(broadcast::Sender<KeyEvent>);
 
-/// Something that [`KeyEvents`] tells.
+/// An item of [`KeyEvents`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KeyEvent {
-    /// Something happened to a key, at any node of the cluster.
+    /// An event of a key, at any node of the cluster.
     Happened {
-        /// What.
+        /// The kind of event.
         event: Event,
         /// The database of the key.
         db: Db,
         /// The key.
         key: Bytes,
     },
-    /// Anything may have happened: events were missed. So it is at the beginning, when a node died,
-    /// and where the program takes events too slowly.
+    /// Events were missed, so any key may have changed. This is reported at the start, when a node
+    /// dies, and when the program reads events too slowly.
     Missed,
 }
 
-/// Events of all keys of the cluster. They come once at most, and those of one key in their order.
+/// The events of all keys in the cluster. Each is delivered at most once, and the events of one key
+/// arrive in order.
 #[derive(Debug)]
 pub struct KeyEvents(broadcast::Receiver<KeyEvent>);
 
 impl KeyEvents {
-    /// Waits for the next event. `None` once the node has stopped.
+    /// Waits for the next event. Returns `None` once the node has stopped.
     pub async fn next(&mut self) -> Option<KeyEvent> {
         match self.0.recv().await {
             Ok(event) => Some(event),
@@ -50,15 +52,18 @@ impl Default for Feed {
 }
 
 impl Feed {
+    // RENAME read subscribe
     pub(super) fn read(&self) -> KeyEvents {
         KeyEvents(self.0.subscribe())
     }
 
-    /// Whether anybody reads.
+    /// Returns whether there is any subscriber.
+    // RENAME is_read has_subscribers
     pub(super) fn is_read(&self) -> bool {
         self.0.receiver_count() > 0
     }
 
+    // RENAME tell send
     pub(super) fn tell(&self, event: Event, db: Db, name: &[u8]) {
         if self.is_read() {
             let key = Bytes::copy_from_slice(name);
@@ -66,6 +71,7 @@ impl Feed {
         }
     }
 
+    // RENAME miss send_missed
     pub(super) fn miss(&self) {
         let _nobody_may_read = self.0.send(KeyEvent::Missed);
     }
@@ -76,6 +82,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    // RENAME who_is_too_slow_hears_that_events_were_missed a_slow_subscriber_learns_that_events_were_missed
     async fn who_is_too_slow_hears_that_events_were_missed() {
         let feed = Feed::default();
         assert!(!feed.is_read());

@@ -1,4 +1,4 @@
-//! Messages that wait for one client.
+//! The queue of push messages for one client.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -10,58 +10,63 @@ use tokio::sync::Notify;
 use crate::resp::Proto;
 use crate::runtime::tasks::lock;
 
-/// What a message takes beside its bytes.
+/// The memory overhead of a queued message, in bytes.
+// RENAME BESIDE MESSAGE_OVERHEAD
 const BESIDE: usize = 32;
 
-/// The messages for one client that its connection has not taken yet: up to a limit.
+/// A bounded queue of the messages that a client's connection has not taken yet.
 #[derive(Debug)]
 pub struct Mailbox {
     client: u64,
     limit: usize,
     resp3: AtomicBool,
+    // RENAME waiting queue
     waiting: Mutex<Waiting>,
     filled: Notify,
 }
 
 #[derive(Debug, Default)]
+// RENAME Waiting MessageQueue
 struct Waiting {
     messages: VecDeque<Bytes>,
     bytes: usize,
+    // RENAME is_over has_overflowed
     is_over: bool,
 }
 
-/// What was in a mailbox.
+/// The result of [`Mailbox::take`].
 #[derive(Debug)]
 pub enum Mail {
-    /// Messages in their order; perhaps none.
+    /// Zero or more messages, in order.
     Messages(Vec<Bytes>),
-    /// More than the limit came: messages were lost.
+    /// The mailbox has overflowed, and messages were lost.
     Lost,
 }
 
 impl Mailbox {
-    /// The mailbox of a client, for so many bytes. One message may have more.
+    /// Creates a client's mailbox with a capacity of `limit` bytes. A single message may be larger.
     pub fn new(client: u64, limit: usize) -> Self {
         let (resp3, filled) = (AtomicBool::new(false), Notify::new());
         Self { client, limit, resp3, waiting: Mutex::default(), filled }
     }
 
-    /// The client's number.
+    /// Returns the client's id.
     pub const fn client(&self) -> u64 {
         self.client
     }
 
-    /// The protocol in which its messages are written.
+    /// Returns the protocol in which its messages are encoded.
     pub fn proto(&self) -> Proto {
         if self.resp3.load(Ordering::Relaxed) { Proto::Resp3 } else { Proto::Resp2 }
     }
 
-    /// Messages are written in this protocol from now on.
+    /// Sets the protocol in which later messages are encoded.
     pub fn set_proto(&self, proto: Proto) {
         self.resp3.store(proto == Proto::Resp3, Ordering::Relaxed);
     }
 
-    /// Adds a message. Nothing is kept any more once there is one too many: then it is `false`.
+    /// Adds a message. Returns `false` if the mailbox has overflowed, in which case it discards all
+    /// messages and accepts no more.
     pub(super) fn put(&self, message: Bytes) -> bool {
         let mut waiting = lock(&self.waiting);
         if waiting.is_over {
@@ -80,12 +85,13 @@ impl Mailbox {
         is_kept
     }
 
-    /// Adds a message that may be lost with all others, if the client takes none.
+    /// Adds a message. If the client does not read and the mailbox overflows, all messages are
+    /// lost.
     pub fn tell(&self, message: Bytes) {
         let _it_is_closed_if_it_is_too_slow = self.put(message);
     }
 
-    /// Takes messages of about so many bytes, one at least if there is any.
+    /// Takes messages until their size reaches `bytes`, or none is left.
     pub fn take(&self, bytes: usize) -> Mail {
         let mut waiting = lock(&self.waiting);
         if waiting.is_over {
@@ -108,18 +114,19 @@ impl Mailbox {
         *lock(&self.waiting) = Waiting::default();
     }
 
-    /// Whether messages were lost: it takes no more.
+    /// Returns whether messages were lost. If so, the mailbox accepts no more.
+    // RENAME is_over has_overflowed
     pub(super) fn is_over(&self) -> bool {
         lock(&self.waiting).is_over
     }
 
-    /// Bytes that wait.
+    /// Returns the size of the queued messages in bytes.
     pub fn bytes(&self) -> usize {
         lock(&self.waiting).bytes
     }
 
-    /// Waits until so many bytes more have come than wait now, or messages were lost. For 0 it
-    /// waits for any message that is not taken.
+    /// Waits until the queue has grown by more than `more` bytes, or has overflowed. If `more` is
+    /// 0, waits until the queue is not empty.
     pub async fn grown(&self, more: usize) {
         let before = if more == 0 { 0 } else { self.bytes() };
         loop {

@@ -1,10 +1,12 @@
-//! Pub/sub at one node: which of its clients listen to which channels.
+//! Pub/sub at one node: the subscriptions of its clients, and the delivery of messages to them.
 //!
-//! A message goes into the mailbox of each client that listens (`mailbox`). The connection of the
-//! client takes it from there. So whoever publishes waits for nobody.
+//! A message is put into the mailbox of each subscriber (`mailbox`), and the subscriber's
+//! connection takes it from there. So a publisher never waits. `replies` answers `PUBLISH` and
+//! `PUBSUB`.
 //!
-//! What happens to keys comes to clients in the same way: as notifications, and to those
-//! that keep values themselves (`tracked`). A program that embeds the node hears it too (`feed`).
+//! Key events reach clients in the same way: as keyspace notifications, and as invalidations for
+//! client-side caching (`tracking`). A program that embeds the node can receive them too
+//! (`key_events`).
 
 mod key_events;
 mod mailbox;
@@ -32,32 +34,34 @@ use crate::runtime::tasks::lock;
 use crate::types::channel::{ByKind, ChannelKind};
 use crate::types::{Db, Event, Notices};
 
-/// Who listens to a name, by the number of the client.
+/// The subscribers of one channel or pattern, by client id.
+// RENAME Listeners Subscribers
 type Listeners = BTreeMap<u64, Arc<Mailbox>>;
 
-/// The channels to which clients of this node listen.
+/// The subscriptions of this node's clients.
 #[derive(Debug, Default)]
 pub struct Channels {
     names: Mutex<ByKind<BTreeMap<Bytes, Listeners>>>,
-    /// Who keeps which keys.
+    /// The keys that clients cache.
     tracked: Tracked,
     /// The bits of [`Notices`].
     notices: AtomicU16,
-    /// For the program that embeds the node.
+    /// The key events for a program that embeds the node.
     feed: Feed,
-    /// Told when somebody may want to hear events.
+    /// Notified when [`Self::want_events`] may have become true.
+    // RENAME asked interest_changed
     asked: Notify,
 }
 
 impl Channels {
-    /// The owner of a mailbox hears what is published under a name from now on.
+    /// Subscribes the owner of `mailbox` to a channel or pattern.
     pub fn listen(&self, kind: ChannelKind, name: &Bytes, mailbox: &Arc<Mailbox>) {
         let mut channels = lock(&self.names);
         let listeners = channels.of_mut(kind).entry(name.clone()).or_default();
         listeners.insert(mailbox.client(), Arc::clone(mailbox));
     }
 
-    /// The owner of a mailbox does not want to hear a name any more.
+    /// Unsubscribes the owner of `mailbox` from a channel or pattern.
     pub fn leave(&self, kind: ChannelKind, name: &[u8], mailbox: &Mailbox) {
         let mut channels = lock(&self.names);
         let channels = channels.of_mut(kind);
@@ -69,12 +73,13 @@ impl Channels {
         }
     }
 
-    /// Gives a message to everyone who listens. Who listens to a channel and to a pattern gets it
-    /// twice, as in Redis. Says how many messages that were.
+    /// Delivers a message to all subscribers, and returns the number of deliveries. As in Redis, a
+    /// client that subscribes to both the channel and a matching pattern gets it twice.
     pub fn deliver(&self, kind: ChannelKind, channel: &[u8], message: &[u8]) -> usize {
         let channels = lock(&self.names);
         let word: &[u8] = if kind == ChannelKind::Shard { b"smessage" } else { b"message" };
         let listeners = channels.of(kind).get(channel);
+        // RENAME heard delivered
         let mut heard = listeners.map_or(0, |to| tell(to, &[word, channel, message]));
         if kind == ChannelKind::Plain {
             let patterns = channels.of(ChannelKind::Pattern).iter();
@@ -85,9 +90,10 @@ impl Channels {
         heard
     }
 
-    /// How many messages one would be that was given to everyone who listens.
+    /// Returns the number of deliveries that a message on `channel` would cause.
     pub fn hearers(&self, kind: ChannelKind, channel: &[u8]) -> usize {
         let channels = lock(&self.names);
+        // RENAME heard direct
         let heard = channels.of(kind).get(channel).map_or(0, BTreeMap::len);
         if kind == ChannelKind::Shard {
             return heard;
@@ -97,7 +103,7 @@ impl Channels {
         heard + matching.map(|(_, to)| to.len()).sum::<usize>()
     }
 
-    /// The names of a kind to which somebody listens, and that match a pattern if there is one.
+    /// Returns the names of this kind that have subscribers and match `pattern`, if given.
     pub fn names(&self, kind: ChannelKind, pattern: Option<&[u8]>) -> Vec<Bytes> {
         let channels = lock(&self.names);
         let names = channels.of(kind).keys();
@@ -105,53 +111,54 @@ impl Channels {
         names.filter(wanted).cloned().collect()
     }
 
-    /// How many names of a kind have listeners.
+    /// Returns the number of names of this kind that have subscribers.
     pub fn count(&self, kind: ChannelKind) -> usize {
         lock(&self.names).of(kind).len()
     }
 
-    /// How many clients listen to a name.
+    /// Returns the number of subscribers of a channel or pattern.
     pub fn listeners(&self, kind: ChannelKind, name: &[u8]) -> usize {
         lock(&self.names).of(kind).get(name).map_or(0, BTreeMap::len)
     }
 }
 
-/// What happens to keys.
+/// Key events and client-side caching.
 impl Channels {
-    /// A client keeps values from now on. With prefixes it is told of all keys that begin with one
-    /// of them, without any of those that it reads.
+    /// Starts tracking for a client. With `prefixes`, it gets invalidations for all keys that begin
+    /// with one of them; without, for the keys that it reads.
     pub fn track(&self, client: u64, to: ToldTo, prefixes: Vec<Bytes>) {
         self.tracked.begin(client, to, prefixes);
         self.asked.notify_one();
     }
 
-    /// A client keeps nothing any more.
+    /// Stops tracking for a client.
     pub fn untrack(&self, client: u64) {
         self.tracked.end(client);
     }
 
-    /// A client is about to read a key that it will keep.
+    /// Records that a client is about to read and cache a key.
     pub fn keeps(&self, client: u64, name: &[u8]) {
         self.tracked.note(client, name, &|other, name| self.tell_other(other, name));
     }
 
-    /// A client that keeps values is about to change a key. It hears so with the answer, as in
-    /// Redis: the event of the key comes later.
+    /// Invalidates a key that a tracking client is about to change. As in Redis, the invalidation
+    /// arrives with the reply; the key event would come later.
     pub fn writes(&self, name: &[u8]) {
         self.tracked.change(name, &|other, name| self.tell_other(other, name));
     }
 
-    /// How many clients keep values, and how many keys those have read.
+    /// Returns the number of tracking clients and the number of tracked keys.
     pub fn tracked(&self) -> (usize, usize) {
         self.tracked.counts()
     }
 
-    /// How many prefixes clients of [`Self::track`] follow.
+    /// Returns the number of distinct prefixes passed to [`Self::track`] that are in use.
     pub fn tracked_prefixes(&self) -> usize {
         self.tracked.prefixes()
     }
 
-    /// Tells a client what another one is to forget.
+    /// Sends a redirected invalidation to `client`, if it subscribes to the invalidation channel.
+    // RENAME tell_other send_redirected
     fn tell_other(&self, client: u64, name: Option<&[u8]>) {
         let names = lock(&self.names);
         let listeners = names.of(ChannelKind::Plain).get(INVALIDATE);
@@ -160,38 +167,39 @@ impl Channels {
         }
     }
 
-    /// Which events are published.
+    /// Returns the classes of events that are published as keyspace notifications.
     pub fn notices(&self) -> Notices {
         Notices::from_bits(self.notices.load(Ordering::Relaxed))
     }
 
-    /// Publishes these events from now on.
+    /// Sets the classes of events that are published as keyspace notifications.
     pub fn set_notices(&self, notices: Notices) {
         self.notices.store(notices.bits(), Ordering::Relaxed);
         self.asked.notify_one();
     }
 
-    /// Whether any client wants to hear what happens to keys.
+    /// Returns whether this node has any consumer of key events.
     pub fn want_events(&self) -> bool {
-        // Also while nobody listens to notifications: what comes after SUBSCRIBE must be heard.
+        // Notifications count even without subscribers, because no event after a `SUBSCRIBE` may be
+        // missed.
         self.tracked.is_used() || self.notices().are_on() || self.feed.is_read()
     }
 
-    /// What happens to keys from now on.
+    /// Subscribes to key events from now on.
     pub fn events(&self) -> KeyEvents {
         let events = self.feed.read();
         self.asked.notify_one();
         events
     }
 
-    /// Waits until any client wants to hear what happens to keys.
+    /// Waits until this node has a consumer of key events.
     pub async fn events_wanted(&self) {
         while !self.want_events() {
             self.asked.notified().await;
         }
     }
 
-    /// Tells the clients of this node what happened to a key.
+    /// Delivers a key event to the consumers at this node.
     pub fn tell_event(&self, event: Event, db: u8, name: &[u8]) {
         self.tracked.change(name, &|other, name| self.tell_other(other, name));
         for (channel, message) in self.notices().of(event, db, name) {
@@ -202,14 +210,16 @@ impl Channels {
         }
     }
 
-    /// Events were missed: anything may have changed.
+    /// Reports that events were missed, so any key may have changed.
     pub fn miss_events(&self) {
         self.feed.miss();
         self.tracked.forget(&|other, name| self.tell_other(other, name));
     }
 }
 
-/// Puts a message into mailboxes; says into how many. It is encoded once for each protocol.
+/// Puts a message into mailboxes, and returns the number that accepted it. The message is encoded
+/// once per protocol.
+// RENAME tell send_to_all
 fn tell(to: &Listeners, parts: &[&[u8]]) -> usize {
     let (mut resp2, mut resp3, mut heard) = (None, None, 0);
     for mailbox in to.values().filter(|mailbox| !mailbox.is_over()) {
@@ -239,6 +249,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME who_listens_gets_messages_in_their_order subscribers_get_messages_in_order
     fn who_listens_gets_messages_in_their_order() {
         let (channels, all) = (Channels::default(), usize::MAX);
         let [one, other] = [1, 2].map(|client| Arc::new(Mailbox::new(client, all)));

@@ -1,4 +1,4 @@
-//! What nodes answer to commands about channels.
+//! The results of `PUBLISH` and `PUBSUB` commands at a node, and their encoding as replies.
 
 use std::collections::BTreeSet;
 
@@ -10,21 +10,24 @@ use crate::types::channel::ChannelKind;
 
 use super::Channels;
 
-/// Counts of listeners, or names: those of one node, or of several together.
+/// The result of a pub/sub command at one node, or merged from several.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// RENAME Answers PubSubResult
 pub struct Answers {
-    /// For each name asked about how many clients listen; of a message how many heard it.
+    /// The number of subscribers of each requested name or, for `PUBLISH`, the number of
+    /// deliveries.
     pub counts: Vec<u64>,
-    /// The names asked for.
+    /// The matching channels or patterns.
     pub names: BTreeSet<Bytes>,
 }
 
 impl Channels {
-    /// Does what a command asks of this node.
+    /// Runs a pub/sub command at this node.
     pub fn answer(&self, command: &ChannelCommand<'_, '_>) -> Answers {
         let count = |count: usize| count as u64;
         match *command {
             ChannelCommand::Publish { kind, channel, message } => {
+                // RENAME heard delivered
                 let heard = count(self.deliver(kind, channel, message));
                 Answers { counts: vec![heard], ..Answers::default() }
             }

@@ -1,8 +1,8 @@
-//! Client-side caching: which clients of this node keep which keys, and what they are told when
-//! those change. See <https://redis.io/docs/latest/develop/reference/client-side-caching/>.
+//! Client-side caching: the keys that this node's clients cache, and their invalidation. See
+//! <https://redis.io/docs/latest/develop/reference/client-side-caching/>.
 //!
-//! A key is noted when a client reads it. The first event of the key tells its clients and ends the
-//! note, as in Redis.
+//! A key is tracked when a client reads it. As in Redis, the first event of the key sends an
+//! invalidation to its clients and ends the tracking.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,67 +15,75 @@ use crate::pubsub::Mailbox;
 use crate::resp::{Encoder, Proto};
 use crate::runtime::tasks::lock;
 
-/// The channel on which a client of RESP2 hears what another one keeps.
+/// The channel on which a RESP2 client receives the invalidations of another client.
 pub(crate) const INVALIDATE: &[u8] = b"__redis__:invalidate";
 
-/// What a key takes beside its name, and each of its clients.
+/// The memory overhead of a tracked key, and of each of its clients, in bytes.
+// RENAME BESIDE ENTRY_OVERHEAD
 const BESIDE: usize = 96;
-/// Notes that are taken back at a time when their client has gone.
+/// The number of keys removed per lock acquisition when a client stops tracking.
+// RENAME AT_ONCE REMOVAL_BATCH
 const AT_ONCE: usize = 1_000;
 
-/// The clients that keep values, and the keys of those.
+/// The tracking clients and their keys.
 #[derive(Debug, Default)]
+// RENAME Tracked TrackingTable
 pub(super) struct Tracked {
     state: Mutex<State>,
-    /// How many clients and keys there are, for those who must not wait.
+    /// The numbers of clients and keys, readable without the lock.
     clients: AtomicUsize,
     keys: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
+// RENAME State TrackingState
 struct State {
     clients: BTreeMap<u64, Keeper>,
-    /// Who keeps a key.
+    /// The clients that cache each key.
     keys: BTreeMap<Bytes, BTreeSet<u64>>,
-    /// Who is told of all keys that begin so, by the length of that.
+    /// The clients of each prefix, grouped by the length of the prefix.
     prefixes: BTreeMap<usize, BTreeMap<Bytes, BTreeSet<u64>>>,
-    /// Bytes of the notes.
+    /// The memory used by the tracked keys, in bytes.
     bytes: usize,
 }
 
-/// Who is told what a client has to forget.
+/// The recipient of a client's invalidations.
 #[derive(Clone, Debug)]
+// RENAME ToldTo InvalidationTarget
 pub enum ToldTo {
-    /// The client itself, if it speaks RESP3.
+    /// The client itself, if it uses RESP3.
     Itself(Arc<Mailbox>),
-    /// Another client, while it speaks RESP3 or listens to [`INVALIDATE`].
+    /// Another client, as long as it uses RESP3 or subscribes to [`INVALIDATE`].
     Other {
-        /// Its number.
+        /// The other client's id.
         client: u64,
         /// Its mailbox, which exists as long as the client does.
         mailbox: Weak<Mailbox>,
-        /// Where the client itself hears that the other one has gone.
+        /// The tracking client's own mailbox, for the notice that the other client has
+        /// disconnected.
         own: Arc<Mailbox>,
     },
 }
 
-/// Tells another client to forget a key, or all.
+/// A callback that sends another client the invalidation of one key, or of all keys for `None`.
+// RENAME TellOther SendRedirected
 pub(super) type TellOther<'t> = dyn Fn(u64, Option<&[u8]>) + 't;
 
-/// A client that keeps values.
+/// A client that caches values.
 #[derive(Debug)]
+// RENAME Keeper TrackingClient
 struct Keeper {
     to: ToldTo,
-    /// It is told of all keys that begin with one of these, whether it has read them or not.
+    /// Prefixes whose keys are invalidated whether or not the client has read them.
     prefixes: Vec<Bytes>,
     /// The keys that it has read.
     keys: BTreeSet<Bytes>,
 }
 
 impl Tracked {
-    /// A client keeps values from now on. With prefixes it is told of all keys that begin with one
-    /// of them, without any of those that it reads. A client that was tracked already retains its
-    /// keys, and `prefixes` must include its former ones.
+    /// Starts tracking for a client. With `prefixes`, it gets invalidations for all keys that begin
+    /// with one of them; without, for the keys that it reads. A client that is already tracked
+    /// retains its keys, and `prefixes` must include its former ones.
     pub(super) fn begin(&self, client: u64, to: ToldTo, prefixes: Vec<Bytes>) {
         let mut state = lock(&self.state);
         for prefix in &prefixes {
@@ -87,7 +95,7 @@ impl Tracked {
         self.count(&state);
     }
 
-    /// A client keeps nothing any more.
+    /// Stops tracking for a client.
     pub(super) fn end(&self, client: u64) {
         let mut state = lock(&self.state);
         let Some(keeper) = state.clients.remove(&client) else { return };
@@ -104,28 +112,31 @@ impl Tracked {
         }
     }
 
+    // RENAME count update_counts
     fn count(&self, state: &State) {
         self.clients.store(state.clients.len(), Ordering::Relaxed);
         self.keys.store(state.keys.len(), Ordering::Relaxed);
     }
 
-    /// Whether any client keeps values.
+    /// Returns whether any client is tracked.
     pub(super) fn is_used(&self) -> bool {
         self.clients.load(Ordering::Relaxed) > 0
     }
 
-    /// How many clients keep values, and how many keys are noted.
+    /// Returns the number of tracking clients and the number of tracked keys.
     pub(super) fn counts(&self) -> (usize, usize) {
         (self.clients.load(Ordering::Relaxed), self.keys.load(Ordering::Relaxed))
     }
 
-    /// How many prefixes clients follow.
+    /// Returns the number of distinct prefixes.
     pub(super) fn prefixes(&self) -> usize {
         lock(&self.state).prefixes.values().map(BTreeMap::len).sum()
     }
 
-    /// A client is about to read a key. If there are too many notes another key is given up: its
-    /// clients are told that it changed.
+    /// Records that a client is about to read a key. If the table exceeds its memory limit, other
+    /// keys are invalidated.
+    // RENAME note record_read
+    // RENAME tell_other redirect
     pub(super) fn note(&self, client: u64, name: &[u8], tell_other: &TellOther<'_>) {
         let mut state = lock(&self.state);
         let State { clients, keys, bytes, .. } = &mut *state;
@@ -148,7 +159,9 @@ impl Tracked {
         self.count(&state);
     }
 
-    /// Tells those who keep a key that it changed.
+    /// Sends the invalidation of a key to all clients that track it.
+    // RENAME change invalidate
+    // RENAME tell_other redirect
     pub(super) fn change(&self, name: &[u8], tell_other: &TellOther<'_>) {
         let mut state = lock(&self.state);
         state.change(name, tell_other);
@@ -163,7 +176,9 @@ impl Tracked {
         self.count(&state);
     }
 
-    /// Tells everyone who may keep anything to forget it.
+    /// Invalidates all keys at every client that may cache any.
+    // RENAME forget invalidate_all
+    // RENAME tell_other redirect
     pub(super) fn forget(&self, tell_other: &TellOther<'_>) {
         let mut state = lock(&self.state);
         let mut forgotten = vec![];
@@ -177,13 +192,15 @@ impl Tracked {
         state.bytes = 0;
         self.count(&state);
         drop(state);
-        // It takes a while to free them.
+        // Freeing them takes a while, so do it outside the lock.
         drop((keys, forgotten));
     }
 }
 
 impl State {
-    /// Ends the note of a key, and tells its clients.
+    /// Stops tracking a key, and sends its invalidation to the clients that have read it.
+    // RENAME change invalidate
+    // RENAME tell_other redirect
     fn change(&mut self, name: &[u8], tell_other: &TellOther<'_>) {
         let Some(clients) = self.keys.remove(name) else { return };
         self.bytes = self.bytes.saturating_sub(name.len() + BESIDE * (clients.len() + 1));
@@ -195,7 +212,7 @@ impl State {
         }
     }
 
-    /// A client that has gone does not keep a key any more.
+    /// Removes a client that has stopped tracking from the clients of a key.
     fn leave_key(&mut self, client: u64, name: &Bytes) {
         let Some(clients) = self.keys.get_mut(name) else { return };
         if !clients.remove(&client) {
@@ -224,12 +241,14 @@ impl State {
 }
 
 impl Keeper {
-    /// Tells it to forget a key, or all.
+    /// Sends the invalidation of one key, or of all keys for `None`.
+    // RENAME tell invalidate
+    // RENAME tell_other redirect
     fn tell(&self, name: Option<&[u8]>, tell_other: &TellOther<'_>) {
         let speaks_resp3 = |mailbox: &Mailbox| mailbox.proto() == Proto::Resp3;
         match &self.to {
             ToldTo::Itself(mailbox) if speaks_resp3(mailbox) => forget(mailbox, name),
-            // RESP2 has no way to say it.
+            // RESP2 has no push messages.
             ToldTo::Itself(_) => {}
             ToldTo::Other { client, mailbox, own } => match mailbox.upgrade() {
                 Some(mailbox) if speaks_resp3(&mailbox) => forget(&mailbox, name),
@@ -248,7 +267,8 @@ impl Keeper {
     }
 }
 
-/// Puts into a mailbox that a key is to be forgotten, or all.
+/// Puts the invalidation of one key, or of all keys for `None`, into a mailbox.
+// RENAME forget send_invalidation
 pub(super) fn forget(mailbox: &Mailbox, name: Option<&[u8]>) {
     let (mut out, proto) = (Vec::new(), mailbox.proto());
     let mut message = Encoder::new(&mut out, proto);
@@ -275,6 +295,7 @@ mod tests {
     use super::*;
     use crate::pubsub::Mail;
 
+    // RENAME told received
     fn told(mailbox: &Mailbox) -> String {
         let Mail::Messages(messages) = mailbox.take(usize::MAX) else { panic!("they were lost") };
         String::from_utf8(messages.concat()).unwrap().replace("\r\n", " ")
@@ -282,6 +303,7 @@ mod tests {
 
     const NOBODY: &TellOther<'_> = &|_, _| {};
 
+    // RENAME keeper tracking_client
     fn keeper(tracked: &Tracked, client: u64, proto: Proto, prefixes: &[&str]) -> Arc<Mailbox> {
         let mailbox = Arc::new(Mailbox::new(client, usize::MAX));
         mailbox.set_proto(proto);
@@ -291,6 +313,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME who_read_a_key_is_told_once_that_it_changed a_key_that_was_read_is_invalidated_once
     fn who_read_a_key_is_told_once_that_it_changed() {
         let tracked = Tracked::default();
         let mailbox = keeper(&tracked, 1, Proto::Resp3, &[]);
@@ -311,6 +334,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME another_client_may_be_told_instead invalidations_can_be_redirected
     fn another_client_may_be_told_instead() {
         let tracked = Tracked::default();
         let (own, other) = (Arc::new(Mailbox::new(1, usize::MAX)), Mailbox::new(2, usize::MAX));
@@ -320,6 +344,7 @@ mod tests {
         let to = ToldTo::Other { client: 2, mailbox, own: Arc::clone(&own) };
         tracked.begin(1, to, vec![Bytes::from_static(b"user:")]);
         assert_eq!(tracked.prefixes(), 1);
+        // RENAME tell_other redirect
         let tell_other = |client, name: Option<&[u8]>| {
             assert_eq!(client, 2);
             forget(&other, name);
@@ -339,6 +364,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME notes_have_a_bound the_table_has_a_memory_limit
     fn notes_have_a_bound() {
         let tracked = Tracked::default();
         let mailbox = keeper(&tracked, 1, Proto::Resp3, &[]);

@@ -1,4 +1,5 @@
-//! What the front end asks of the cluster: running commands on keys, and facts to show.
+//! The interface from the front end to the cluster: commands on keys, and data for `INFO` and
+//! `CLUSTER`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,22 +20,22 @@ pub use crate::cluster::{CommandCall, Port, Queued, Started, Transaction, Watche
 
 /// The cluster, as the front end of one thread sees it.
 pub trait Backend: Send + Sync + 'static {
-    /// Starts a command that runs at a slot, at several, or over the keyspace. Its reply is
-    /// appended to `out`, or given by the future; what it sends is sent in the order of calls.
+    /// Starts a command on one slot, on several, or on the whole keyspace. The reply is appended to
+    /// `out` or delivered as [`Started`] describes. Requests to other nodes are sent in call order.
     fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> Started;
 
-    /// Sends what a connection has gathered, and gives what is under way.
+    /// Sends the commands that a connection has bundled, and returns the bundles in flight.
     fn send(&self, _bundles: &Bundles) -> Vec<Sent> {
         Vec::new()
     }
 
-    /// What takes the place of a write's reply if its outcome is not known, after its
-    /// [`acknowledgements`] were waited for.
+    /// Returns the error that replaces a write's reply if its outcome is unknown. Call it after the
+    /// write's [`acknowledgements`] have been awaited.
     fn unknown_outcome(&self, _awaited: &Awaited, _proto: Proto) -> Option<Bytes> {
         None
     }
 
-    /// Notes what is there under keys that a client watches. The error is the reply.
+    /// Records the current state of the keys that a client watches. The error is an encoded reply.
     fn watch(
         &self,
         port: Port,
@@ -42,31 +43,34 @@ pub trait Backend: Send + Sync + 'static {
         names: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<Vec<Watched>, Bytes>>;
 
-    /// Runs a transaction and gives its reply.
+    /// Runs a transaction and returns its reply.
     fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes>;
 
-    /// Whether commands with large values are under way: then [`Backend::has_to_wait`] is asked.
+    /// Returns whether commands with large values are in flight. Only then is
+    /// [`Backend::wait_for_memory`] called.
     fn is_busy(&self) -> bool {
         false
     }
 
-    /// What to wait for before a command is started that takes more memory on its way than there is
-    /// now.
+    /// Returns a future to await first if a command needs more transient memory than is available.
+    // RENAME has_to_wait wait_for_memory
     fn has_to_wait(&self, _args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
         None
     }
 
-    /// Called before commands are started that arrived together. Counts how often this node stood
-    /// still for as long as a command may take.
+    /// Returns how often this node has stalled for longer than a command may take. It is called
+    /// before each group of commands starts.
+    // RENAME wake stall_count
     fn wake(&self, _now: Instant) -> u64 {
         0
     }
 
-    /// Prepares for commands that are about to start, by the first key of each if it has one. May
-    /// note where their entries are, for [`CommandCall::place`].
+    /// Prefetches the entries of commands that are about to start, given the first key of each. It
+    /// may store their positions in `places`, for use in [`CommandCall`].
+    // RENAME warm prefetch
     fn warm(&self, shape: (Db, Access), keys: &[Option<&[u8]>], places: &mut Vec<Option<KeyPlace>>);
 
-    /// Who listens to which channels at this node.
+    /// Returns the pub/sub subscriptions at this node.
     fn channels(&self) -> &Arc<Channels>;
 
     /// Returns the cluster level.
@@ -74,25 +78,26 @@ pub trait Backend: Send + Sync + 'static {
         u16::MAX
     }
 
-    /// Copies beside the primary's that have a write when it is answered.
+    /// Returns the number of replicas that have a write by the time it is answered.
+    // RENAME other_copies acked_replicas
     fn other_copies(&self) -> usize {
         0
     }
 
-    /// The slot of a key.
+    /// Returns the slot of a key.
     fn slot_of(&self, key: &[u8]) -> Slot;
 
-    /// Who there is and where slots are; the same `Arc` as long as nothing changed.
+    /// Returns the members and their slots. The `Arc` stays the same as long as nothing changes.
     fn topology(&self) -> Arc<Topology>;
 
-    /// Figures and addresses of this node.
+    /// Returns the statistics and addresses of this node.
     fn facts(&self) -> ServerFacts;
 }
 
 /// Members and slots as `CLUSTER` shows them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology {
-    /// The node that was asked.
+    /// The id of this node.
     pub me: NodeId,
     /// Members, ascending by node id.
     pub nodes: Vec<TopologyNode>,
@@ -111,13 +116,13 @@ pub struct TopologyNode {
     pub id: NodeId,
     /// Its name.
     pub name: NodeName,
-    /// Where cluster clients reach it.
+    /// Its address for cluster clients.
     pub cluster: SocketAddr,
-    /// Where they reach it over TLS, if that is known.
+    /// Its TLS address for cluster clients, if it is known.
     pub cluster_tls: Option<SocketAddr>,
-    /// Where gossip reaches it.
+    /// Its gossip address.
     pub gossip: SocketAddr,
-    /// What membership says of it; suspect as well if it does not answer, or is on its way out.
+    /// Its membership state. A node that does not answer or is leaving is also shown as suspect.
     pub state: MemberState,
     /// Whether clients are sent there.
     pub is_serving: bool,
@@ -134,7 +139,7 @@ pub struct SlotRange {
     pub nodes: Vec<usize>,
 }
 
-/// Figures and addresses of one node, for `INFO`, `CONFIG GET` and `HELLO`.
+/// The statistics and addresses of one node, for `INFO`, `CONFIG GET` and `HELLO`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerFacts {
     /// The node's id.
@@ -143,7 +148,7 @@ pub struct ServerFacts {
     pub name: NodeName,
     /// 40 hex digits that change with every start.
     pub run_id: String,
-    /// Since the node's start.
+    /// The time since the node started.
     pub uptime: Duration,
     /// The address for plain clients.
     pub client: SocketAddr,
@@ -153,25 +158,26 @@ pub struct ServerFacts {
     pub ready: bool,
     /// Bytes charged to the memory budget.
     pub memory_used: ByteSize,
-    /// The most of them since the start, as looks at every second saw it.
+    /// The peak of `memory_used` since the start, sampled once per second.
     pub memory_peak: ByteSize,
-    /// Bytes charged to the budget that are keys and values with their heads.
+    /// The part of `memory_used` that consists of keys, values and their headers.
     pub memory_entries: ByteSize,
-    /// Bytes that the process has from the system, if that is known.
+    /// The resident memory of the process, if it is known.
     pub memory_resident: Option<ByteSize>,
-    /// Bytes that it had when the node started.
+    /// The resident memory when the node started.
     pub memory_startup: ByteSize,
     /// The memory budget.
     pub memory_limit: ByteSize,
-    /// What happens when it is used up.
+    /// The policy that applies when the budget is exhausted.
     pub memory_policy: MemoryPolicy,
     /// Databases that have keys in the slots that this node serves, ascending.
     pub databases: Vec<DatabaseFacts>,
-    /// The same of the whole cluster.
+    /// The databases that have keys anywhere in the cluster.
     pub cluster_databases: Vec<DatabaseFacts>,
-    /// Processor time of the process since its start, for itself and in the system.
+    /// The CPU time of the process since its start: user time, then system time.
     pub cpu: Option<(Duration, Duration)>,
-    /// Commands of clients in a second, of late.
+    /// The recent rate of client commands per second.
+    // RENAME commands_a_second commands_per_second
     pub commands_a_second: u64,
     /// Reads that found a live value.
     pub hits: u64,
@@ -181,11 +187,11 @@ pub struct ServerFacts {
     pub expired: u64,
     /// Entries that were evicted.
     pub evicted: u64,
-    /// Texts of scripts that the node keeps, and the bytes that they take.
+    /// The number of cached scripts, and their size in bytes.
     pub scripts: (usize, usize),
 }
 
-/// Keys of one database.
+/// The key counts of one database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DatabaseFacts {
     /// The database.

@@ -1,9 +1,9 @@
-//! One budget for what all connections of clients hold: requests that are not whole yet, and
-//! replies that are not read yet.
+//! One memory budget for the buffers of all client connections: incomplete requests and unread
+//! replies.
 //!
-//! A connection says what it holds before it takes more. Where all together hold more than the
-//! budget, those that hold most are closed, as Redis does with `maxmemory-clients`, and the others
-//! wait until they are gone.
+//! A connection charges the budget before it allocates. If the total exceeds the budget, the
+//! connections with the largest buffers are closed, as Redis does with `maxmemory-clients`. The
+//! others wait until that memory is released.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -16,17 +16,18 @@ use crate::runtime::tasks::lock;
 use crate::server::Server;
 use crate::server::clients::Client;
 
-/// Changes below this are not told to the others.
+/// The smallest change that is charged to the shared counter, in bytes.
 const STEP: usize = 16 * 1024;
 
-/// What all connections hold.
+/// The total size of the buffers of all connections.
 #[derive(Debug, Default)]
 pub(super) struct Buffers {
     held: AtomicUsize,
     closing: Mutex<()>,
 }
 
-/// What one connection holds; given back when dropped.
+/// One connection's share of the budget. It is released when dropped.
+// RENAME Held BufferCharge
 pub(super) struct Held<'a> {
     server: &'a Server,
     client: Arc<Client>,
@@ -34,12 +35,12 @@ pub(super) struct Held<'a> {
 }
 
 impl<'a> Held<'a> {
-    /// Nothing yet.
+    /// Creates a charge of zero bytes.
     pub(super) const fn new(server: &'a Server, client: Arc<Client>) -> Self {
         Self { server, client, bytes: 0 }
     }
 
-    /// The connection holds so much, or is about to.
+    /// Sets the number of bytes that the connection holds or is about to allocate.
     pub(super) fn set(&mut self, bytes: usize) {
         if bytes.abs_diff(self.bytes) >= STEP {
             self.change(bytes);
@@ -68,24 +69,28 @@ impl Drop for Held<'_> {
 }
 
 impl Server {
-    /// Bytes that all connections hold.
+    /// Returns the total size of the buffers of all connections, in bytes.
     pub fn buffered(&self) -> usize {
         self.buffers.held.load(Ordering::Relaxed)
     }
 
-    /// Waits until connections that had to be closed have given back what they held.
+    /// Waits until the connections that were closed for exceeding the budget have released their
+    /// memory.
+    // RENAME buffers_have_room wait_for_buffer_capacity
     pub(super) async fn buffers_have_room(&self) {
         while self.are_buffers_full() {
             tokio::task::yield_now().await;
         }
     }
 
-    /// Waits for what takes more memory with each poll, which it gets only while there is room.
+    /// Awaits a future that may allocate on each poll, and polls it only while the budget has
+    /// capacity.
+    // RENAME as_buffers_allow within_buffer_budget
     pub(super) async fn as_buffers_allow<T>(&self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);
         poll_fn(|context| {
             if self.are_buffers_full() {
-                // Others have their turn, those among them that give back what they held.
+                // Yield, so that the closing connections can run and release their memory.
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
@@ -94,14 +99,13 @@ impl Server {
         .await
     }
 
-    /// Whether connections hold more than they may together, and some of them are about to give
-    /// back what they hold.
+    /// Returns whether the budget is exceeded and some connections are about to release memory.
     fn are_buffers_full(&self) -> bool {
         self.buffered() as u64 > self.live().config.buffers_limit.0 && self.close_largest()
     }
 
-    /// Closes the connections that hold most until the others are within the budget, but none that
-    /// is spared (`CLIENT NO-EVICT`). Tells whether any is about to give back what it held.
+    /// Closes the connections with the largest buffers until the rest fit the budget, except those
+    /// with `CLIENT NO-EVICT`. Returns whether any connection is about to release memory.
     fn close_largest(&self) -> bool {
         let _one_at_a_time = lock(&self.buffers.closing);
         let limit = self.live().config.buffers_limit.0;
@@ -112,9 +116,10 @@ impl Server {
             .map(|client| (client.held(), client))
             .filter(|(held, _)| *held > 0)
             .collect();
-        // Those that are closed already are as good as gone.
+        // Connections that are already closing do not count.
         let before = clients.len();
         clients.retain(|(_, client)| !client.is_dropped());
+        // RENAME gives_back will_release
         let mut gives_back = clients.len() < before;
         let mut all: usize = clients.iter().map(|(held, _)| held).sum();
         clients.retain(|(_, client)| !client.is_spared());
@@ -157,9 +162,10 @@ mod tests {
 
     const REPLY: usize = 1 << 20;
 
-    /// Replies that this node makes itself come for all who wait in the same moment. Those whose
-    /// connections were to be closed held theirs until the last was made.
+    /// Local replies to all waiting connections are built at the same moment. Connections that are
+    /// closed for the budget must release their memory before the next reply is built.
     #[tokio::test]
+    // RENAME no_reply_is_made_before_others_have_given_back_what_they_held no_reply_is_built_before_closed_connections_release_their_memory
     async fn no_reply_is_made_before_others_have_given_back_what_they_held() {
         let mut config = Config::on_loopback("n".parse().unwrap(), "unused").client;
         config.buffers_limit = ByteSize(4 * REPLY as u64);

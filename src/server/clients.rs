@@ -1,7 +1,10 @@
-//! The registry of connected clients: their limit, `CLIENT LIST` and `CLIENT KILL`.
+//! The registry of connected clients, for the connection limit, `CLIENT LIST` and `CLIENT KILL`.
 //!
-//! A client has its place for good once it has run a command as a user. Until then it gives way to
-//! newer clients when there is no other place, and must log in within a time.
+//! A client is *established* once it has run a command as a user. Until then it must log in within
+//! a timeout, and can be displaced by a newer client at the connection limit.
+//!
+//! `subscriptions` holds a client's pub/sub subscriptions, and `maintenance` its `MOVING`
+//! notification.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -25,7 +28,7 @@ use crate::server::commands::subscribe::Listening;
 use crate::server::{Entrance, Port};
 use crate::types::{Db, Instant};
 
-/// Every connected client.
+/// The registry of all connected clients.
 #[derive(Debug, Default)]
 pub struct Clients {
     last_id: AtomicU64,
@@ -33,15 +36,17 @@ pub struct Clients {
 }
 
 #[derive(Debug, Default)]
+// RENAME Connected Registry
 struct Connected {
     by_id: BTreeMap<u64, Arc<Client>>,
-    /// Connections that have run no command as a user, as far as was looked.
+    /// The connections that were not established when they were last checked.
+    // RENAME unproven pending
     unproven: Places<Arc<Client>>,
-    /// Who gave way to another, and is about to be gone.
+    /// The ids of displaced clients that have not closed yet.
     leaving: BTreeSet<u64>,
 }
 
-/// One connected client, as others see it.
+/// The state of one client that other connections can see.
 #[derive(Debug)]
 pub(crate) struct Client {
     id: u64,
@@ -49,49 +54,59 @@ pub(crate) struct Client {
     to: SocketAddr,
     entrance: Entrance,
     since: Instant,
-    /// Milliseconds on the node's clock when it sent its last requests.
+    /// The time of its last batch, in milliseconds on the node's clock.
     last_active: AtomicU64,
-    /// The number of its last command's row; 0 before the first.
+    /// The number of its last command in the command table; 0 before the first.
     last_command: AtomicU16,
+    // RENAME shown info
     shown: Mutex<Shown>,
-    /// It has run a command as a user.
+    /// Whether it has run a command as a user.
+    // RENAME proven established
     proven: AtomicBool,
     closing: AtomicBool,
     close: Notify,
-    /// Bytes of its buffers.
+    /// The size of its buffers in bytes.
+    // RENAME held buffered
     held: AtomicUsize,
-    /// `CLIENT NO-EVICT`: it is not closed for what it holds.
+    /// Whether `CLIENT NO-EVICT` exempts it from being closed for the size of its buffers.
+    // RENAME spared no_evict
     spared: AtomicBool,
+    // RENAME dropped aborted
     dropped: AtomicBool,
+    // RENAME drop abort
     drop: Notify,
     dismissal: OnceLock<Dismissal>,
+    // RENAME listening subscriptions
     listening: Mutex<Listening>,
     mailbox: OnceLock<Arc<Mailbox>>,
     moving: Moving,
-    /// Ends the command with which it waits.
+    /// Ends its blocking command.
     unblock: Mutex<Option<oneshot::Sender<Unblocked>>>,
 }
 
-/// How `CLIENT UNBLOCK` ends a command that waits.
+/// The way in which `CLIENT UNBLOCK` ends a blocking command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Unblocked UnblockMode
 pub(super) enum Unblocked {
-    /// As if its time were over.
+    /// As if it had timed out.
+    // RENAME TimeIsOver Timeout
     TimeIsOver,
     /// With an error.
     WithError,
 }
 
-/// Why the node closes a connection that has proved nothing.
+/// The reason why the node closes a connection that is not established.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dismissal {
-    /// Another client needed the place.
+    /// A newer client displaced it at the connection limit.
+    // RENAME GaveWay Displaced
     GaveWay,
-    /// It did not log in.
+    /// It did not log in on time.
     NoLogin,
 }
 
 impl Dismissal {
-    /// What the client is told.
+    /// Returns the error text for the client.
     pub(super) const fn text(self) -> &'static str {
         match self {
             Self::GaveWay => errors::MAX_CLIENTS,
@@ -101,7 +116,7 @@ impl Dismissal {
 }
 
 impl Unblocked {
-    /// What the client is answered.
+    /// Returns the reply to the unblocked command.
     pub(super) fn reply(self, proto: Proto) -> Bytes {
         let mut out = Vec::new();
         let mut reply = Encoder::new(&mut out, proto);
@@ -113,36 +128,41 @@ impl Unblocked {
     }
 }
 
-/// What a client said of itself.
+/// The properties that a client has set for itself, as shown by `CLIENT LIST`.
 #[derive(Clone, Debug, Default)]
+// RENAME Shown ClientInfo
 pub(super) struct Shown {
     pub(super) name: Vec<u8>,
     pub(super) library: Vec<u8>,
     pub(super) library_version: Vec<u8>,
     pub(super) db: Db,
     pub(super) proto: Proto,
-    /// Who it is; `None` before a login that is needed.
+    /// Its user, or `None` if it still has to log in.
     pub(super) user: Option<String>,
 }
 
 impl Shown {
-    /// The user's name.
+    /// Returns the user's name.
     pub(super) fn user_name(&self) -> &str {
         self.user.as_deref().unwrap_or(DEFAULT)
     }
 }
 
-/// A client's place in the registry; given up when dropped.
+/// A client's entry in the registry. It is removed when this is dropped.
 #[derive(Debug)]
+// RENAME Registered Registration
 pub(super) struct Registered {
     clients: Arc<Clients>,
     pub(super) client: Arc<Client>,
+    // RENAME place ticket
     place: Place,
 }
 
 impl Connected {
-    /// Whether one more may come in where there may be `max`. If need be one that has proved
-    /// nothing gives way; it takes a moment to go, and only so many do so at a time.
+    /// Returns whether one more client fits the limit `max`. At the limit, displaces a client that
+    /// is not established. That client takes a moment to close, so only a limited number may be
+    /// closing at a time.
+    // RENAME has_place try_admit
     fn has_place(&mut self, source: Source, now: Instant, max: usize) -> bool {
         if self.by_id.len() < max + self.leaving.len() {
             return true;
@@ -160,7 +180,8 @@ impl Connected {
 }
 
 impl Clients {
-    /// Takes a client in; `None` if there are `max` already, and none gives way.
+    /// Registers a client. Returns `None` if there are already `max` clients and none can be
+    /// displaced.
     pub(super) fn register(
         self: &Arc<Self>,
         (from, to): (SocketAddr, SocketAddr),
@@ -202,10 +223,12 @@ impl Clients {
         Some(Registered { clients: Arc::clone(self), client, place })
     }
 
-    /// Closes those who have had `patience` to log in and did not.
+    /// Closes the clients that have not logged in within `timeout`.
+    // RENAME close_strangers close_unauthenticated
+    // RENAME patience timeout
     pub(super) fn close_strangers(&self, now: Instant, patience: Duration) {
         self.connected().unproven.retain(|since, client| {
-            // Where no login is needed everyone is a user from the beginning.
+            // If no login is needed, every client has a user from the start.
             let is_late = now.saturating_since(since) >= patience && !client.is_user();
             if is_late {
                 client.dismiss(Dismissal::NoLogin);
@@ -218,33 +241,34 @@ impl Clients {
         lock(&self.connected)
     }
 
-    /// How many there are.
+    /// Returns the number of clients.
     pub fn count(&self) -> usize {
         self.connected().by_id.len()
     }
 
-    /// How many there are on a port.
+    /// Returns the number of clients on a port.
     pub fn count_on(&self, port: Port) -> usize {
         self.connected().by_id.values().filter(|client| client.entrance.port == port).count()
     }
 
-    /// How many wait until there is something for their commands to take.
+    /// Returns the number of clients that wait in a blocking command.
     pub(super) fn count_blocked(&self) -> usize {
         self.connected().by_id.values().filter(|client| client.is_blocked()).count()
     }
 
-    /// How many there ever were.
+    /// Returns the number of clients registered since the node started.
     pub fn accepted(&self) -> u64 {
         self.last_id.load(Ordering::Relaxed)
     }
 
-    /// Everyone, ascending by id.
+    /// Returns all clients, in ascending order of id.
     pub(super) fn all(&self) -> Vec<Arc<Client>> {
         self.connected().by_id.values().cloned().collect()
     }
 
-    /// Asks the connections of users who are gone, may not log in any more, or may not listen to
-    /// what they listen to, to close once their present requests are answered.
+    /// Asks each connection to close, once its current requests are answered, if its user is
+    /// removed, disabled, or no longer allowed its subscriptions.
+    // RENAME close_those_of_none close_unauthorized
     pub(super) fn close_those_of_none(&self, users: &Users) {
         let is_right = |client: &Client, name: &str| {
             let user = users.get(name).filter(|user| user.is_on());
@@ -257,34 +281,34 @@ impl Clients {
         }
     }
 
-    /// Asks every connection to close once its present requests are answered.
+    /// Asks every connection to close once its current requests are answered.
     pub fn close_all(&self) {
         self.all().iter().for_each(|client| client.close());
     }
 }
 
 impl Client {
-    /// Its number: unique in the life of the node.
+    /// Returns the client's id, which is unique until the node restarts.
     pub(super) const fn id(&self) -> u64 {
         self.id
     }
 
-    /// Where it comes from.
+    /// Returns the client's address.
     pub(super) const fn from(&self) -> SocketAddr {
         self.from
     }
 
-    /// The address it connected to.
+    /// Returns the local address that the client connected to.
     pub(super) const fn to(&self) -> SocketAddr {
         self.to
     }
 
-    /// Whether it speaks TLS.
+    /// Returns whether the client uses TLS.
     pub(super) const fn is_tls(&self) -> bool {
         self.entrance.tls
     }
 
-    /// Whether it wants to know before the node stops.
+    /// Returns the client's subscription to the `MOVING` notification.
     pub(super) const fn moving(&self) -> &Moving {
         &self.moving
     }
@@ -294,48 +318,50 @@ impl Client {
         self.mailbox.get_or_init(|| Arc::new(Mailbox::new(self.id, limit)))
     }
 
-    /// What it listens to.
+    /// Locks and returns the client's subscriptions.
+    // RENAME listening subscriptions
     pub(super) fn listening(&self) -> MutexGuard<'_, Listening> {
         lock(&self.listening)
     }
 
-    /// Whether it listens to any channel.
+    /// Returns whether the client has any subscription.
+    // RENAME is_listening is_subscribed
     pub(super) fn is_listening(&self) -> bool {
         self.listening().counts() != [0; 3]
     }
 
-    /// It waits from now on, until this is told or dropped.
+    /// Marks the client as blocked until the returned receiver is notified or dropped.
     pub(super) fn block(&self) -> oneshot::Receiver<Unblocked> {
         let (sender, unblocked) = oneshot::channel();
         *lock(&self.unblock) = Some(sender);
         unblocked
     }
 
-    /// Whether it waits until there is something for its command to take.
+    /// Returns whether the client waits in a blocking command.
     pub(super) fn is_blocked(&self) -> bool {
         lock(&self.unblock).as_ref().is_some_and(|unblock| !unblock.is_closed())
     }
 
-    /// Ends the command with which it waits; `false` if it does not.
+    /// Ends the client's blocking command. Returns `false` if there is none.
     pub(super) fn unblock(&self, how: Unblocked) -> bool {
         lock(&self.unblock).take().is_some_and(|unblock| unblock.send(how).is_ok())
     }
 
-    /// Asks the connection to close once its present requests are answered.
+    /// Asks the connection to close once its current requests are answered.
     pub(super) fn close(&self) {
         self.closing.store(true, Ordering::Release);
         self.close.notify_waiters();
-        // For a task that is about to wait.
+        // Store a permit for a task that is about to wait.
         self.close.notify_one();
     }
 
-    /// Closes the connection and has the client told why.
+    /// Closes the connection with an error that gives the reason.
     fn dismiss(&self, why: Dismissal) {
         let _the_first_reason_stays = self.dismissal.set(why);
         self.close();
     }
 
-    /// Why the node closed it before it proved anything.
+    /// Returns the reason if the node closed the connection before it was established.
     pub(super) fn dismissal(&self) -> Option<Dismissal> {
         self.dismissal.get().copied()
     }
@@ -344,61 +370,70 @@ impl Client {
         lock(&self.shown).user.is_some()
     }
 
+    // RENAME is_proven is_established
     fn is_proven(&self) -> bool {
         self.proven.load(Ordering::Relaxed)
     }
 
-    /// Waits until it is asked to close.
+    /// Waits until the connection is asked to close.
     pub(super) async fn closed(&self) {
         while !self.closing.load(Ordering::Acquire) {
             self.close.notified().await;
         }
     }
 
-    /// Notes how much its buffers hold.
+    /// Records the size of the client's buffers.
+    // RENAME note_held set_buffered
     pub(super) fn note_held(&self, bytes: usize) {
         self.held.store(bytes, Ordering::Relaxed);
     }
 
-    /// Bytes that its buffers hold.
+    /// Returns the size of the client's buffers in bytes.
+    // RENAME held buffered
     pub(super) fn held(&self) -> usize {
         self.held.load(Ordering::Relaxed)
     }
 
-    /// Notes whether it is not to be closed for what its buffers hold.
+    /// Sets whether the client is exempt from being closed for the size of its buffers.
+    // RENAME spare set_no_evict
     pub(super) fn spare(&self, spared: bool) {
         self.spared.store(spared, Ordering::Relaxed);
     }
 
-    /// Whether it is not to be closed for what its buffers hold.
+    /// Returns whether the client is exempt from being closed for the size of its buffers.
+    // RENAME is_spared is_no_evict
     pub(super) fn is_spared(&self) -> bool {
         self.spared.load(Ordering::Relaxed)
     }
 
-    /// Ends the connection where it is, whatever is under way.
+    /// Aborts the connection immediately, even with requests in flight.
+    // RENAME drop_now abort
     pub(super) fn drop_now(&self) {
         self.dropped.store(true, Ordering::Release);
         self.drop.notify_one();
     }
 
-    /// Whether it is about to be gone.
+    /// Returns whether the connection has been aborted.
+    // RENAME is_dropped is_aborted
     pub(super) fn is_dropped(&self) -> bool {
         self.dropped.load(Ordering::Acquire)
     }
 
-    /// Waits until it is to end where it is.
+    /// Waits until the connection is aborted.
+    // RENAME dropped aborted
     pub(super) async fn dropped(&self) {
         while !self.is_dropped() {
             self.drop.notified().await;
         }
     }
 
-    /// Whether it was asked to close.
+    /// Returns whether the connection was asked to close.
     pub(super) fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Acquire)
     }
 
-    /// Notes its last command and when it came.
+    /// Records the client's last command and its time.
+    // RENAME note record_command
     pub(super) fn note(&self, now: Instant, command: u16) {
         self.last_active.store(millis(now), Ordering::Relaxed);
         self.last_command.store(command, Ordering::Relaxed);
@@ -407,18 +442,21 @@ impl Client {
         }
     }
 
-    /// Changes what it shows of itself.
+    /// Changes the client's properties.
+    // RENAME show update_info
     pub(super) fn show(&self, change: impl FnOnce(&mut Shown)) {
         change(&mut lock(&self.shown));
     }
 
-    /// What it shows of itself.
+    /// Returns a copy of the client's properties.
+    // RENAME shown info
     pub(super) fn shown(&self) -> Shown {
         lock(&self.shown).clone()
     }
 
-    /// Its line of `CLIENT LIST`, with the fields that have a meaning here.
+    /// Returns the client's line in `CLIENT LIST`, with the fields that apply here.
     pub(super) fn line(&self, now: Instant) -> String {
+        // RENAME shown info
         let shown = self.shown();
         let active = self.last_active.load(Ordering::Relaxed);
         let idle = millis(now).saturating_sub(active) / 1000;

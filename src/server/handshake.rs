@@ -1,7 +1,7 @@
-//! The handshake of a client that speaks TLS, before its connection is served like any other.
+//! The TLS handshake of a client, after which its connection is served like any other.
 //!
-//! Only so many are under way at once. A client that has not said anything yet is none of them, and
-//! one that does not go on gives its place to the next.
+//! The number of concurrent handshakes is limited. A handshake counts only once the client's hello
+//! has arrived, and a stalled one can be displaced by a newer one.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -22,19 +22,22 @@ use crate::server::{Backend, Server};
 use crate::tls::{ClientTls, lacks_certificate};
 use crate::types::{Instant, WallMillis};
 
-/// The handshakes under way.
+/// The handshakes in progress.
 pub(super) type Handshakes = Mutex<Places<Arc<Client>>>;
 
-/// A handshake's place; given up when dropped.
+/// A permit for one handshake. It is released when dropped.
+// RENAME Begun HandshakePermit
 struct Begun<'a> {
     handshakes: &'a Handshakes,
+    // RENAME place ticket
     place: Place,
 }
 
 impl<'a> Begun<'a> {
-    /// `None` if there is no place for one more.
+    /// Acquires a permit. Returns `None` if the limit is reached and no handshake can be displaced.
     fn new(handshakes: &'a Handshakes, client: &Arc<Client>, now: Instant) -> Option<Self> {
         let source = Source::from(client.from());
+        // RENAME places pending
         let mut places = lock(handshakes);
         if places.len() >= limits::CLIENT_HANDSHAKES_MAX {
             places.make_way(source, now, limits::CLIENT_HANDSHAKE_GRACE)?.close();
@@ -52,7 +55,7 @@ impl Drop for Begun<'_> {
 }
 
 impl Server {
-    /// Serves a connection over TLS until it ends; `None` if there was no handshake.
+    /// Serves a TLS connection until it ends. Returns `None` if the handshake did not complete.
     pub(super) async fn serve_tls<B: Backend>(
         &self,
         backend: &B,
@@ -62,12 +65,13 @@ impl Server {
         let client = Arc::clone(&origin.client);
         let mut stream = self.shake_hands(&client, stream).await?;
         let ended = Connection::new(self, backend, origin, &mut stream).run().await;
-        // Without a goodbye a client library takes the end for an attack.
+        // Without a `close_notify`, client libraries report a truncation attack.
         linger::say_goodbye(&mut stream, client.dismissal().map(Dismissal::text)).await;
         linger::let_finish(stream.get_mut().0, &client, &ended).await;
         Some(ended)
     }
 
+    // RENAME shake_hands handshake
     async fn shake_hands(
         &self,
         client: &Arc<Client>,
@@ -93,7 +97,7 @@ impl Server {
         None
     }
 
-    /// `None` if too many others are at it.
+    /// Runs the handshake. Returns `None` if too many others are in progress.
     async fn accept_tls(
         &self,
         client: &Arc<Client>,
@@ -111,7 +115,7 @@ impl Server {
         hello.into_stream(config).await.map(Some)
     }
 
-    /// When the certificate for clients ends, if there is one.
+    /// Returns the expiry time of the certificate for clients, if there is one.
     pub fn certificate_end(&self) -> Option<WallMillis> {
         Some(self.live().tls.as_ref()?.not_after())
     }

@@ -1,4 +1,4 @@
-//! Accepts connections, up to the limit, and hands them out.
+//! Accepts connections up to the limit, and hands them to the serving threads.
 
 use std::future::ready;
 use std::net::SocketAddr;
@@ -15,46 +15,52 @@ use crate::server::connection::{Connection, Ended, Origin};
 use crate::server::{Backend, Port, Server};
 use crate::types::Instant;
 
-/// How long to wait when accepting fails: mostly for want of file descriptors.
+/// The delay after a failed accept, which usually means that file descriptors ran out.
+// RENAME PAUSE ACCEPT_RETRY_DELAY
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Within this time a runtime has asked the system what waits.
+/// The time within which the runtime has polled the operating system for readiness.
+// RENAME ASKED IO_POLL_DELAY
 const ASKED: Duration = Duration::from_millis(2);
 
-/// What a listener is for.
+/// The kind of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Entrance ListenerKind
 pub struct Entrance {
-    /// Which clients come there.
+    /// The kind of clients that it serves.
     pub port: Port,
-    /// Whether they speak TLS.
+    /// Whether they use TLS.
     pub tls: bool,
 }
 
 impl Entrance {
-    /// Without TLS.
+    /// Returns the kind for `port` without TLS.
     pub const fn plain(port: Port) -> Self {
         Self { port, tls: false }
     }
 
-    /// With TLS.
+    /// Returns the kind for `port` with TLS.
     pub const fn tls(port: Port) -> Self {
         Self { port, tls: true }
     }
 }
 
-/// A connection that was accepted and counted; to be served on any thread.
+/// A connection that is accepted and registered, and can be served on any thread.
 #[derive(Debug)]
+// RENAME Accepted AcceptedConnection
 pub struct Accepted {
     stream: DetachedTcp,
     registered: Registered,
     entrance: Entrance,
-    /// How often this node had stood still when the connection had not yet been made.
+    /// The node's stall count from before the connection was made.
+    // RENAME stops stalls
     stops: u64,
 }
 
 impl Server {
-    /// Refuses connections until `served` is done, and says why: a client that nobody serves must
-    /// go to another node, not wait for this one.
+    /// Refuses connections with an error until `served` completes. A client that cannot be served
+    /// must try another node instead of waiting for this one.
+    // RENAME turn_away refuse_until
     pub async fn turn_away(
         &self,
         (listener, entrance): (&TcpListener, Entrance),
@@ -77,8 +83,8 @@ impl Server {
         }
     }
 
-    /// Accepts connections until it is told to stop and gives each to `give`; `wake` is
-    /// [`Backend::wake`].
+    /// Accepts connections and passes each to `hand_over`, until `stop` is signalled. `stall_count`
+    /// is [`Backend::stall_count`].
     pub async fn listen(
         self: Arc<Self>,
         listener: TcpListener,
@@ -86,7 +92,8 @@ impl Server {
         mut stop: Stop,
         (wake, mut give): (impl Fn(Instant) -> u64, impl FnMut(Accepted)),
     ) {
-        // Those that wait while the node stands still are older than its last stop.
+        // Connections in the backlog may predate a stall. They keep the earlier stall count until
+        // the backlog has been seen empty.
         let mut stops = wake(self.clock.now());
         loop {
             let before = wake(self.clock.now());
@@ -105,7 +112,7 @@ impl Server {
                     () = stop.stopped() => return,
                     accepted = listener.accept() => accepted,
                     () = self.stood_still.notified() => {
-                        // What waits shows only after the runtime has asked the system.
+                        // The backlog is visible only after the runtime has polled the system.
                         sleep_until(&*self.clock, self.clock.now() + ASKED).await;
                         continue;
                     }
@@ -122,8 +129,9 @@ impl Server {
         }
     }
 
-    /// The node stood still: closes every connection of before. What is under way on them is
-    /// answered first.
+    /// Closes all existing connections after the node has stalled. Requests in flight are answered
+    /// first.
+    // RENAME close_old close_after_stall
     pub fn close_old(&self) {
         tracing::warn!(
             clients = self.clients.count(),
@@ -133,6 +141,7 @@ impl Server {
         self.stood_still.notify_waiters();
     }
 
+    // RENAME rest_from back_off
     async fn rest_from(&self, error: &std::io::Error) {
         let may = lock(&self.refused_accepts).may(self.clock.now());
         if let Some(others) = may {
@@ -215,7 +224,8 @@ impl Server {
     }
 }
 
-/// Tells a client why it is not served and closes its connection; over TLS it could not read it.
+/// Sends the error `why` and closes the connection. A TLS client could not read the error, so it
+/// gets none.
 async fn refuse(mut stream: TcpStream, entrance: Entrance, why: &str) {
     if !entrance.tls {
         linger::say_goodbye(&mut stream, Some(why)).await;

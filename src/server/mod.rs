@@ -3,16 +3,30 @@
 //!
 //! ```text
 //!   listener ─ accepted ─► a shard thread: connection
-//!                            read ─► parse every whole request ─► start each ─► one write
-//!                                        about the connection: local
-//!                                        about the node:       about, describe, topology
+//!                            read ─► parse every complete request ─► start each ─► one write
+//!                                        about the connection: commands::connection
+//!                                        about the node:       commands::node
 //!                                        about keys:           Backend::start
 //! ```
 //!
-//! A [`Server`] is shared by all threads: options, the registry of clients and counters. Each
-//! thread serves its connections with a [`Backend`] of its own, so that a command never changes
-//! threads. A reply that is still under way does not hold up the requests behind it, but replies
-//! leave in the order of the requests.
+//! One [`Server`] is shared by all threads. It holds the settings, the registry of clients and the
+//! counters. Each thread serves its connections with its own [`Backend`], so a command never
+//! changes threads. A reply in flight does not delay later requests, but replies are sent in
+//! request order.
+//!
+//! In reading order:
+//!
+//! - `backend` is the interface to the cluster.
+//! - `listener` accepts connections, and `handshake` sets up TLS.
+//! - `connection` runs the loop of one connection.
+//! - `commands` has the commands that the front end answers itself.
+//! - `auth` has users, passwords and permissions.
+//! - `session` is the state that only a connection itself uses, and `clients` the state that other
+//!   connections can see.
+//! - `buffers`, `pause`, `monitor`, `slow_log`, `stats` and `topology_cache` hold state that all
+//!   connections share.
+//!
+//! Imports run from `listener` to `connection` to `commands` to the rest, and never back.
 
 mod auth;
 pub mod backend;
@@ -63,31 +77,33 @@ use crate::types::ByteSize;
 /// The version of this program.
 pub(crate) const CHICKADEE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What may change while clients are connected.
+/// The settings that a reload can change while clients are connected.
+// RENAME Live LiveSettings
 struct Live {
     config: ClientConfig,
     users: Arc<Users>,
-    /// Counts the sets of users.
+    /// A counter that increases whenever `users` is replaced.
+    // RENAME users_number users_version
     users_number: u64,
-    /// How TLS is spoken; `None` where no port does.
+    /// The TLS configuration, or `None` if no port uses TLS.
     tls: Option<ClientTls>,
 }
 
-/// A size as gauges hold it.
+/// Converts a size to a gauge value.
 fn size(bytes: ByteSize) -> f64 {
     level(usize::try_from(bytes.0).unwrap_or(usize::MAX))
 }
 
-/// Who may come in, and how.
+/// The users and the TLS configuration with which clients are admitted.
 #[derive(Clone, Debug, Default)]
 pub struct Admission {
-    /// Users and what they may do.
+    /// The users and their rights.
     pub users: Users,
-    /// What the TLS ports need; `None` where there are none.
+    /// The TLS configuration, or `None` if no port uses TLS.
     pub tls: Option<ClientTls>,
 }
 
-/// What the connections of all threads share.
+/// The state that is shared by the connections of all threads.
 pub struct Server {
     live: ArcSwap<Live>,
     clock: SharedClock,
@@ -101,23 +117,25 @@ pub struct Server {
     monitors: Arc<Monitors>,
     cluster_replies: ReplyCache,
     handshakes: Handshakes,
-    /// Told when the node has stood still.
+    /// Notified when the node has stalled.
+    // RENAME stood_still stalled
     stood_still: Notify,
-    /// Log lines about connections that held most when all held too much.
+    /// The log throttle for connections closed because client buffers exceeded their budget.
     closed_largest: Mutex<Seldom>,
+    // RENAME guesses login_throttle
     guesses: Mutex<Guesses>,
-    /// Log lines about connections that could not be accepted.
+    /// The log throttle for failures to accept a connection.
     refused_accepts: Mutex<Seldom>,
-    /// Log lines about HTTP requests at client ports.
+    /// The log throttle for HTTP requests at client ports.
     refused_browsers: Mutex<Seldom>,
-    /// Log lines about logins that were refused.
+    /// The log throttle for refused logins.
     refused_logins: Mutex<Seldom>,
-    /// Log lines about clients without a certificate that is trusted.
+    /// The log throttle for clients without a trusted certificate.
     refused_certificates: Mutex<Seldom>,
 }
 
 impl Server {
-    /// A front end without listeners.
+    /// Creates a front end without listeners.
     pub fn new(
         config: ClientConfig,
         Admission { users, tls }: Admission,
@@ -154,9 +172,8 @@ impl Server {
         })
     }
 
-    /// Other limits, other users and another certificate from now on. Whoever has logged in stays
-    /// so as long as that user exists, with the rights that it has now; connections go on under the
-    /// certificate that they began with.
+    /// Replaces the limits, the users and the certificate. A client stays logged in as long as its
+    /// user exists, and gets that user's new rights. Open connections keep their certificate.
     pub fn reload(&self, config: &ClientConfig, Admission { users, tls }: Admission) {
         self.metrics.clients_limit.set(level(config.max_clients));
         self.metrics.buffers_limit.set(size(config.buffers_limit));
@@ -170,7 +187,7 @@ impl Server {
         self.clients.close_those_of_none(&users);
     }
 
-    /// Reads the users' files again, as the settings name them.
+    /// Reloads the users from the files named in the settings.
     fn load_users(&self) -> Result<(), UsersError> {
         let users = Arc::new(Users::read(&self.live().config)?);
         self.live.rcu(|live| Live {
@@ -187,19 +204,20 @@ impl Server {
         self.live.load()
     }
 
-    /// Bytes that the next reply to a client may have for which so many wait.
+    /// Returns the size limit of the next reply, given `waiting` unsent bytes.
+    // RENAME reply_room reply_limit
     fn reply_room(&self, waiting: usize) -> usize {
         let live = self.live();
         let limit = live.config.output_buffer_limit.0.min(live.config.buffers_limit.0);
         usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(waiting)
     }
 
-    /// The clients that are connected.
+    /// Returns the registry of connected clients.
     pub fn clients(&self) -> &Clients {
         &self.clients
     }
 
-    /// How often commands ran, failed, and how long they took.
+    /// Returns the counts, errors and durations of commands.
     pub const fn stats(&self) -> &CommandStats {
         &self.stats
     }

@@ -1,4 +1,4 @@
-//! `MONITOR`: clients that are shown every command of this node's clients.
+//! `MONITOR`: streams every command of this node's clients to the monitoring clients.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,16 +11,17 @@ use crate::pubsub::Mailbox;
 use crate::runtime::tasks::lock;
 use crate::types::{Db, WallMillis};
 
-/// Whoever looks on.
+/// The clients that have sent `MONITOR`.
 #[derive(Debug, Default)]
 pub(super) struct Monitors {
-    /// Read before each command: nearly always there is nobody.
+    /// The number of monitors. It is read before each command, and is nearly always zero.
     count: AtomicUsize,
     mailboxes: Mutex<Vec<Arc<Mailbox>>>,
 }
 
-/// A client that looks on, until this is dropped.
+/// A client's registration as a monitor. It ends when this is dropped.
 #[derive(Debug)]
+// RENAME LooksOn MonitorGuard
 pub(super) struct LooksOn {
     monitors: Arc<Monitors>,
     client: u64,
@@ -35,7 +36,7 @@ impl Drop for LooksOn {
 }
 
 impl Monitors {
-    /// Shows a client all commands from now on.
+    /// Registers the owner of `mailbox` as a monitor.
     pub(super) fn add(self: &Arc<Self>, mailbox: Arc<Mailbox>) -> LooksOn {
         let client = mailbox.client();
         let mut mailboxes = lock(&self.mailboxes);
@@ -44,13 +45,13 @@ impl Monitors {
         LooksOn { monitors: Arc::clone(self), client }
     }
 
-    /// Whether anyone looks on.
+    /// Returns whether there is any monitor.
     pub(super) fn any(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// Shows a command to all that look on. Those with passwords, and those about the server, are
-    /// shown to nobody, as in Redis. A client that does not read is closed, as with any message.
+    /// Sends a command to all monitors. As in Redis, admin commands and commands that may contain
+    /// passwords are skipped. A monitor that does not read is closed, like any subscriber.
     pub(super) fn show(&self, row: &Row, args: &[&[u8]], now: WallMillis, (db, from): (Db, &str)) {
         if has_secrets(row) || row.flags.has(Flags::ADMIN) {
             return;
@@ -67,12 +68,12 @@ impl Monitors {
     }
 }
 
-/// Whether a password may stand among the arguments of a command.
+/// Returns whether the arguments of a command may contain a password.
 pub(super) fn has_secrets(row: &Row) -> bool {
     matches!(row.id, Id::Auth | Id::Hello) || row.name.starts_with("acl")
 }
 
-/// Bytes between quotes, as Redis writes them.
+/// Appends `bytes` in quotes, escaped as Redis does.
 fn quote(bytes: &[u8], line: &mut String) {
     line.push('"');
     for byte in bytes {
@@ -103,6 +104,7 @@ mod tests {
     fn commands_are_shown_as_redis_writes_them() {
         let monitors = Arc::new(Monitors::default());
         let mailbox = Arc::new(Mailbox::new(7, 1_000));
+        // RENAME looks_on guard
         let looks_on = monitors.add(Arc::clone(&mailbox));
         let show = |args: &[&[u8]]| {
             let row = lookup(args[0]).unwrap();

@@ -1,4 +1,4 @@
-//! `CLIENT PAUSE`: the commands of all clients of this node wait, or only those that may write.
+//! `CLIENT PAUSE`: suspends all commands of this node's clients, or only the writes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,8 +8,9 @@ use crate::command::{Id, Row};
 use crate::runtime::clock::{Clock, sleep_until};
 use crate::types::Instant;
 
-/// What waits, and until when.
+/// The times until which writes and all commands are paused.
 #[derive(Clone, Copy, Debug, Default)]
+// RENAME Until PauseDeadlines
 struct Until {
     writes: Instant,
     all: Instant,
@@ -24,13 +25,13 @@ impl Until {
 /// The pause of a node's clients, if there is one.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
-    /// Whether to look at `until`: most of the time it is long over.
+    /// Whether `until` must be checked. Usually there is no pause.
     is_on: AtomicBool,
     until: watch::Sender<Until>,
 }
 
 impl Pause {
-    /// Lets commands wait until `end`. A pause that lasts longer stays.
+    /// Pauses commands until `end`. An existing longer pause is not shortened.
     pub(super) fn begin(&self, end: Instant, writes_only: bool) {
         self.until.send_modify(|until| {
             let of = if writes_only { &mut until.writes } else { &mut until.all };
@@ -47,7 +48,8 @@ impl Pause {
         });
     }
 
-    /// Whether a command has to wait. The one that ends the pause never has to.
+    /// Returns whether a command is paused. `CLIENT UNPAUSE` never is.
+    // RENAME holds applies_to
     pub(super) fn holds(&self, row: &Row, clock: &dyn Clock) -> bool {
         self.is_on.load(Ordering::Acquire)
             && row.id != Id::ClientUnpause
@@ -55,6 +57,7 @@ impl Pause {
     }
 
     /// Waits until a command may run.
+    // RENAME over wait
     pub(super) async fn over(&self, row: &Row, clock: &dyn Clock) {
         let mut changes = self.until.subscribe();
         while self.holds(row, clock) {

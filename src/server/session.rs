@@ -1,4 +1,7 @@
-//! What one connection has chosen for itself.
+//! The state that a connection sets with its own commands.
+//!
+//! `queue` holds the commands of an open transaction, and `tracking` the options of client-side
+//! caching.
 
 use std::sync::Arc;
 
@@ -21,50 +24,56 @@ pub(super) struct Session {
     pub(super) proto: Proto,
     /// The database of commands on keys.
     pub(super) db: Db,
-    /// Whose it is; `default` before a login.
+    /// The connection's user; `default` before a login.
     pub(super) user: Arc<User>,
-    /// Which of the node's sets of users that one was taken from.
+    /// The version of the node's users from which `user` was taken.
+    // RENAME users users_version
     users: u64,
     /// Whether it has logged in, or did not need to.
     pub(super) authenticated: bool,
-    /// Whether it may do everything, so that nothing has to be checked.
+    /// Whether the user has all rights, so that permission checks can be skipped.
+    // RENAME is_free is_unrestricted
     pub(super) is_free: bool,
     /// `READONLY`: a cluster client reads from replicas too. Reads are served either way.
     pub(super) reads_replicas: bool,
-    /// Which replies are sent.
+    /// The mode set by `CLIENT REPLY`.
+    // RENAME answers reply_mode
     pub(super) answers: Answers,
     /// The commands of the transaction that `MULTI` began.
     pub(super) queue: Option<Queue>,
-    /// What `WATCH` noted.
+    /// The keys recorded by `WATCH`.
     pub(super) watches: Watches,
-    /// Bytes that the watched keys take.
+    /// The memory used by the watched keys, in bytes.
     pub(super) watched_bytes: usize,
-    /// Gets the database of before, if a transaction with a `SELECT` does not run.
+    /// Receives the previous database if a transaction that contains `SELECT` does not run.
     pub(super) former_db: Option<oneshot::Receiver<Db>>,
-    /// Where its messages wait, once it may get any.
+    /// The queue of its push messages, once it can receive any.
     pub(super) mailbox: Option<Arc<Mailbox>>,
-    /// Whether it listens to any channel.
+    /// Whether it has any subscription.
+    // RENAME is_listening is_subscribed
     pub(super) is_listening: bool,
-    /// How it keeps values itself, if it does.
+    /// Its client-side caching state, if `CLIENT TRACKING` is on.
     pub(super) tracking: Option<Tracking>,
-    /// While it is shown the commands of others.
+    /// Its registration as a monitor, after `MONITOR`.
+    // RENAME looks_on monitor
     pub(super) looks_on: Option<LooksOn>,
 }
 
-/// Which replies are sent: `CLIENT REPLY`.
+/// The mode set by `CLIENT REPLY`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// RENAME Answers ReplyMode
 pub(super) enum Answers {
-    /// All.
+    /// All replies are sent.
     #[default]
     On,
-    /// None.
+    /// No replies are sent.
     Off,
-    /// All but the next one.
+    /// All replies but the next one are sent.
     SkipNext,
 }
 
 impl Session {
-    /// A new connection's state.
+    /// Creates the state of a new connection.
     pub(super) fn new(live: &Live) -> Self {
         let user = Arc::clone(live.users.default_user());
         let mut session = Self {
@@ -89,13 +98,14 @@ impl Session {
         session
     }
 
-    /// Whether it may only do what is about channels: in RESP2 a client cannot tell replies from
-    /// messages.
+    /// Returns whether only pub/sub commands are allowed. In RESP2, a subscribed client cannot
+    /// distinguish replies from messages.
+    // RENAME only_listens is_pubsub_only
     pub(super) fn only_listens(&self) -> bool {
         self.is_listening && self.proto == Proto::Resp2
     }
 
-    /// Makes it a connection of `user`, who has proved that.
+    /// Switches to `user`, who has been authenticated.
     pub(super) fn become_user(&mut self, user: &Arc<User>, live: &Live) {
         self.user = Arc::clone(user);
         self.users = live.users_number;
@@ -103,13 +113,14 @@ impl Session {
         self.weigh();
     }
 
-    /// Whether other users have been read since its own was looked up.
+    /// Returns whether the users have been reloaded since this session's user was looked up.
     pub(super) fn is_outdated(&self, live: &Live) -> bool {
         self.users != live.users_number
     }
 
-    /// Takes the present rights of its user; `false` if there is none any more who could log in,
-    /// and then it may do nothing.
+    /// Looks up the user again to get its current rights. Returns `false`, and logs the session
+    /// out, if it was logged in as a user that is now removed or disabled.
+    // RENAME renew refresh_user
     pub(super) fn renew(&mut self, live: &Live) -> bool {
         self.users = live.users_number;
         let found = live.users.get(self.user.name());
@@ -124,12 +135,14 @@ impl Session {
         stays
     }
 
+    // RENAME weigh update_unrestricted
     fn weigh(&mut self) {
         self.is_free = self.authenticated && self.user.is_free();
     }
 
-    /// Returns whether the request that just ran turned replies on, which were as `before`. Then it
-    /// is answered itself.
+    /// Returns whether the request that just ran turned replies back on, given the mode `before`
+    /// it. Such a request gets a reply itself.
+    // RENAME resumes_answers resumes_replies
     pub(super) fn resumes_answers(&self, before: Answers, row: &Row, args: &[&[u8]]) -> bool {
         match (before, args) {
             (Answers::Off, _) => self.answers == Answers::On,
@@ -140,7 +153,8 @@ impl Session {
         }
     }
 
-    /// Whether the reply of the next request is sent.
+    /// Returns whether the reply to the next request is sent, and consumes a pending `SKIP`.
+    // RENAME answers_next sends_next_reply
     pub(super) fn answers_next(&mut self) -> bool {
         match self.answers {
             Answers::On => true,

@@ -1,8 +1,8 @@
-//! The slow log: the last commands that held up their thread for long.
+//! The slow log: the most recent commands that occupied their thread for long.
 //!
-//! What is measured is the time for which a command ran at this node. The time for which its reply
-//! waited for other nodes is not part of it, as in Redis. It is known to a few milliseconds.
-//! Commands that a node passes on, and scripts, run elsewhere and are not in it.
+//! The measured time is the time for which a command ran at this node, accurate to a few
+//! milliseconds. As in Redis, it excludes waiting for other nodes. Proxied commands and scripts run
+//! elsewhere and are not measured.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -12,18 +12,19 @@ use std::time::Duration;
 use crate::runtime::tasks::lock;
 use crate::types::WallMillis;
 
-/// Arguments of a command that are kept, and bytes of each, as in Redis.
+/// The number of arguments kept per command, and of bytes per argument, as in Redis.
 const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 
-/// The largest number of entries that may be set: an entry takes up to 4 KiB.
+/// The highest allowed `slowlog-max-len`. An entry takes up to 4 KiB.
 pub(super) const ENTRIES_MAX: usize = 10_000;
 
-/// A command that took long.
+/// A slow command.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// RENAME Entry SlowLogEntry
 pub(super) struct Entry {
     pub(super) id: u64,
-    /// When it ended.
+    /// The time at which it ended.
     pub(super) at: WallMillis,
     pub(super) took: Duration,
     pub(super) args: Vec<Vec<u8>>,
@@ -31,12 +32,13 @@ pub(super) struct Entry {
     pub(super) client_name: Vec<u8>,
 }
 
-/// The entries, and what becomes one.
+/// The entries of the slow log, and its parameters.
 #[derive(Debug)]
 pub(super) struct SlowLog {
-    /// Microseconds; 0 for every command, less than 0 for none.
+    /// The threshold in microseconds. 0 logs every command, and a negative value none.
+    // RENAME above threshold
     above: AtomicI64,
-    /// How many entries are kept.
+    /// The number of entries that are kept.
     entries_max: AtomicUsize,
     next: AtomicU64,
     entries: Mutex<VecDeque<Entry>>,
@@ -54,24 +56,27 @@ impl Default for SlowLog {
 }
 
 impl SlowLog {
-    /// The parameters `slowlog-log-slower-than` and `slowlog-max-len`.
+    /// Returns `slowlog-log-slower-than` and `slowlog-max-len`.
     pub(super) fn parameters(&self) -> (i64, usize) {
         (self.above.load(Ordering::Relaxed), self.entries_max.load(Ordering::Relaxed))
     }
 
+    // RENAME log_above set_threshold
     pub(super) fn log_above(&self, micros: i64) {
         self.above.store(micros, Ordering::Relaxed);
     }
 
+    // RENAME keep set_max_len
     pub(super) fn keep(&self, entries: usize) {
         self.entries_max.store(entries, Ordering::Relaxed);
         lock(&self.entries).truncate(entries);
     }
 
-    /// Whether a command that took so long becomes an entry.
+    /// Returns whether a command of this duration is logged.
+    // RENAME wants is_slow
     pub(super) fn wants(&self, took: Duration) -> bool {
         let above = self.above.load(Ordering::Relaxed);
-        // By the rough clock nearly all commands take no time.
+        // By the coarse clock, nearly all commands take no time.
         above == 0
             || !took.is_zero() && u128::try_from(above).is_ok_and(|it| took.as_micros() >= it)
     }
@@ -101,7 +106,7 @@ impl SlowLog {
         entries.truncate(self.entries_max.load(Ordering::Relaxed));
     }
 
-    /// The newest entries, newest first.
+    /// Returns up to `count` entries, newest first.
     pub(super) fn newest(&self, count: usize) -> Vec<Entry> {
         lock(&self.entries).iter().take(count).cloned().collect()
     }
@@ -120,6 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
+    // RENAME long_commands_are_kept_in_short long_commands_are_truncated
     fn long_commands_are_kept_in_short() {
         let log = SlowLog::default();
         assert!(log.wants(Duration::from_millis(10)) && !log.wants(Duration::from_millis(9)));

@@ -1,7 +1,7 @@
-//! How often commands ran, how they failed, and how long they took.
+//! Counts, errors and durations of commands.
 //!
-//! A connection counts for itself and hands its sums over once per batch, so that the shared
-//! counters are touched seldom.
+//! A connection counts locally and adds its sums once per batch, so that the shared counters are
+//! rarely touched.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,11 +11,11 @@ use crate::command::{Flags, Row, table};
 use crate::resp::errors;
 use crate::runtime::tasks::lock;
 
-/// Upper bounds of the buckets of durations, in microseconds; a last one has no bound.
+/// The upper bounds of the duration buckets, in microseconds. One more bucket has no bound.
 pub(crate) const BUCKETS: [u64; 12] =
     [50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000, 2_500_000];
 
-/// The reasons by which errors are counted: their first word, or `other`.
+/// The reasons by which errors are counted: the first word of the error, or `other`.
 pub(crate) const REASONS: [&str; 11] = [
     "ERR",
     "WRONGTYPE",
@@ -30,8 +30,9 @@ pub(crate) const REASONS: [&str; 11] = [
     "other",
 ];
 
-/// What a command does, for its duration.
+/// The class of a command in the duration metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Class CommandClass
 pub enum Class {
     /// Reads keys.
     Read,
@@ -41,7 +42,7 @@ pub enum Class {
     Other,
 }
 
-/// Whether a command's reply came from here.
+/// The place where a command was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
     /// It was answered at once.
@@ -51,7 +52,7 @@ pub enum Route {
 }
 
 impl Route {
-    /// The route as metrics name it.
+    /// Returns the label value for metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Local => "local",
@@ -71,7 +72,7 @@ pub(crate) const KINDS: [(Class, Route); 6] = [
 ];
 
 impl Class {
-    /// The class as metrics name it.
+    /// Returns the label value for metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -80,7 +81,7 @@ impl Class {
         }
     }
 
-    /// The class of a command.
+    /// Returns the class of a command.
     pub const fn of(row: &Row) -> Self {
         if row.flags.has(Flags::WRITE) {
             Self::Write
@@ -92,25 +93,27 @@ impl Class {
     }
 }
 
-/// Counters of one node.
+/// The command counters of one node.
 #[derive(Debug)]
 pub struct CommandStats {
     commands: Box<[OfCommand]>,
     errors: [AtomicU64; REASONS.len()],
-    /// Writes whose clients were told that the outcome is not known.
+    /// The number of writes that were answered with "outcome unknown".
     unknown: AtomicU64,
-    /// Bytes that came from clients, and that went to them.
+    /// The bytes received from clients and sent to them.
     received: AtomicU64,
     sent: AtomicU64,
-    /// Clients that came when there were too many.
+    /// The number of clients refused at the connection limit.
     rejected: AtomicU64,
-    /// What others had counted when everything here was last forgotten.
+    /// The values of external counters at the last reset.
+    // RENAME before baseline
     before: Mutex<Before>,
     durations: [Durations; KINDS.len()],
 }
 
-/// Counts that the store and the registry of clients keep, and never forget.
+/// A snapshot of the counters of the store and the client registry, which cannot be reset.
 #[derive(Clone, Copy, Debug, Default)]
+// RENAME Before StatsBaseline
 pub(super) struct Before {
     pub(super) hits: u64,
     pub(super) misses: u64,
@@ -119,8 +122,9 @@ pub(super) struct Before {
     pub(super) accepted: u64,
 }
 
-/// What is counted of one command.
+/// The counters of one command.
 #[derive(Debug, Default)]
+// RENAME OfCommand CommandCounters
 struct OfCommand {
     buckets: [AtomicU64; BUCKETS.len() + 1],
     micros: AtomicU64,
@@ -128,21 +132,20 @@ struct OfCommand {
     rejected: AtomicU64,
 }
 
-/// How often a command was called, and how that went.
+/// The call counts and durations of one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommandCounts {
     /// Its name.
     pub name: &'static str,
-    /// Calls that were carried out.
+    /// The number of calls that ran.
     pub calls: u64,
-    /// All their durations together, from being read to being answered.
+    /// Their total duration, from being read to being answered.
     pub total: Duration,
-    /// How many took no longer than each of [`BUCKETS`] but longer than the one before, and how
-    /// many longer than the last.
+    /// The number of calls in each of [`BUCKETS`] (not cumulative), and above the last bound.
     pub buckets: [u64; BUCKETS.len() + 1],
     /// Calls that ended with an error.
     pub failed: u64,
-    /// Calls that were refused before they began.
+    /// Calls that were refused before they started.
     pub rejected: u64,
 }
 
@@ -171,26 +174,26 @@ impl Default for CommandStats {
     }
 }
 
-/// How long commands of one kind took.
+/// The durations of the commands of one class and route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DurationCounts {
-    /// What they did.
+    /// The class of the commands.
     pub class: Class,
-    /// Where they were answered.
+    /// The route of the commands.
     pub route: Route,
-    /// How many fell into each of [`BUCKETS`], and above the last.
+    /// The number of commands in each of [`BUCKETS`], and above the last bound.
     pub buckets: [u64; BUCKETS.len() + 1],
-    /// All their durations together.
+    /// Their total duration.
     pub total: Duration,
 }
 
 impl CommandStats {
-    /// How often each command was called, those never called included.
+    /// Returns the number of calls of each command, including commands that were never called.
     pub fn calls(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.commands().map(|command| (command.name, command.calls))
     }
 
-    /// What was counted of each command, those never called included.
+    /// Returns the counts of each command, including commands that were never called.
     pub fn commands(&self) -> impl Iterator<Item = CommandCounts> {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         table::ROWS.iter().zip(&self.commands).map(move |(row, of)| {
@@ -206,7 +209,8 @@ impl CommandStats {
         })
     }
 
-    /// Counts bytes that came from a client, and that went to it.
+    /// Counts bytes received from a client and sent to it.
+    // RENAME carried count_bytes
     pub(super) fn carried(&self, received: u64, sent: u64) {
         if received > 0 {
             self.received.fetch_add(received, Ordering::Relaxed);
@@ -216,22 +220,22 @@ impl CommandStats {
         }
     }
 
-    /// Bytes that came from clients, and that went to them.
+    /// Returns the bytes received from clients and the bytes sent to them.
     pub(super) fn bytes(&self) -> (u64, u64) {
         (self.received.load(Ordering::Relaxed), self.sent.load(Ordering::Relaxed))
     }
 
-    /// Counts a client that came when there were too many.
+    /// Counts a client refused at the connection limit.
     pub(super) fn reject(&self) {
         self.rejected.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Clients that came when there were too many.
+    /// Returns the number of clients refused at the connection limit.
     pub(super) fn rejected(&self) -> u64 {
         self.rejected.load(Ordering::Relaxed)
     }
 
-    /// Forgets everything (`CONFIG RESETSTAT`).
+    /// Resets all counters, for `CONFIG RESETSTAT`.
     pub(super) fn reset(&self, before: Before) {
         *lock(&self.before) = before;
         let of_commands = self
@@ -245,7 +249,8 @@ impl CommandStats {
         }
     }
 
-    /// What others had counted when everything here was last forgotten.
+    /// Returns the values of external counters at the last reset.
+    // RENAME before baseline
     pub(super) fn before(&self) -> Before {
         *lock(&self.before)
     }
@@ -254,7 +259,7 @@ impl CommandStats {
         self.commands.get(table::place(row)?)
     }
 
-    /// Notes that a command answered with an error, or was refused before it began.
+    /// Counts a command that returned an error, or was refused before it started.
     pub(super) fn command_failed(&self, row: Option<&'static Row>, was_refused: bool) {
         if let Some(of) = row.and_then(|row| self.of(row)) {
             let count = if was_refused { &of.rejected } else { &of.failed };
@@ -262,12 +267,12 @@ impl CommandStats {
         }
     }
 
-    /// How many commands were called.
+    /// Returns the total number of calls.
     pub fn total_calls(&self) -> u64 {
         self.calls().map(|(_, calls)| calls).sum()
     }
 
-    /// How many error replies were sent, by reason.
+    /// Returns the number of error replies by reason.
     pub fn errors(&self) -> impl Iterator<Item = (&'static str, u64)> {
         REASONS
             .iter()
@@ -275,15 +280,16 @@ impl CommandStats {
             .map(|(reason, count)| (*reason, count.load(Ordering::Relaxed)))
     }
 
-    /// How many commands failed through no fault of the client: the node could not carry them out,
-    /// or cannot tell whether it did.
+    /// Returns the number of commands that failed through no fault of the client: the node could
+    /// not run them, or their outcome is unknown.
     pub fn failures(&self) -> u64 {
         let is_ours = |reason: &str| matches!(reason, "TRYAGAIN" | "OOM" | "NOREPLICAS");
         let errors = self.errors().filter(|(reason, _)| is_ours(reason)).map(|(_, count)| count);
         errors.sum::<u64>() + self.unknown.load(Ordering::Relaxed)
     }
 
-    /// How many commands fell into each of [`BUCKETS`] and above the last, of every kind.
+    /// Returns the number of commands of all kinds in each of [`BUCKETS`], and above the last
+    /// bound.
     pub fn answered(&self) -> [u64; BUCKETS.len() + 1] {
         let mut all = [0; BUCKETS.len() + 1];
         for kind in self.durations() {
@@ -292,7 +298,8 @@ impl CommandStats {
         all
     }
 
-    /// How long commands took from being read to being answered, as far as whole batches tell.
+    /// Returns the durations of commands from being read to being answered. Each command counts
+    /// with the duration of its whole batch.
     pub fn durations(&self) -> impl Iterator<Item = DurationCounts> {
         KINDS.iter().zip(&self.durations).map(|((class, route), durations)| DurationCounts {
             class: *class,
@@ -305,6 +312,7 @@ impl CommandStats {
     }
 
     /// Counts an error reply by its first word.
+    // RENAME failed count_error
     pub(super) fn failed(&self, reply: &[u8]) {
         let word = reply.get(1..).unwrap_or_default();
         let is = |reason: &&str| word.starts_with(reason.as_bytes());
@@ -317,11 +325,11 @@ impl CommandStats {
         }
     }
 
-    /// Adds what a connection counted in one batch that took `span`.
+    /// Adds and clears the counts of one batch that took `span`.
     pub(super) fn add(&self, batch: &mut BatchCounts, span: Duration) {
         let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         let bucket = BUCKETS.partition_point(|bound| *bound < micros);
-        // All of a batch are answered at the same time, and share what it took.
+        // All commands of a batch are answered at the same time, and share its duration.
         let all = batch.kinds.iter().sum::<u64>().max(1);
         for (row, times) in batch.runs.drain(..) {
             let Some(of) = self.of(row) else { continue };
@@ -343,10 +351,10 @@ impl CommandStats {
     }
 }
 
-/// What a connection counted since it last handed over.
+/// The counts of a connection that have not been added to [`CommandStats`] yet.
 #[derive(Debug, Default)]
 pub(super) struct BatchCounts {
-    /// The commands that ran, each with how often in a row.
+    /// The commands that ran, each with its number of consecutive calls.
     runs: Vec<(&'static Row, u64)>,
     kinds: [u64; KINDS.len()],
 }
@@ -367,13 +375,13 @@ impl BatchCounts {
     }
 }
 
-/// The microseconds within which 99 of 100 of these commands were answered; 0 if there are none.
+/// Returns the 99th percentile of a histogram in microseconds, or 0 if it is empty.
 pub(crate) fn p99_micros(answered: &[u64; BUCKETS.len() + 1]) -> u64 {
     quantile_micros(answered, 990)
 }
 
-/// The microseconds within which so many of 1,000 of these commands were answered. Within a bucket
-/// they are taken to be spread evenly.
+/// Returns the quantile `of_thousand / 1000` of a histogram in microseconds, interpolated linearly
+/// within a bucket.
 pub(super) fn quantile_micros(answered: &[u64; BUCKETS.len() + 1], of_thousand: u64) -> u64 {
     let all: u64 = answered.iter().sum();
     let rank = (all * of_thousand).div_ceil(1_000);
@@ -381,7 +389,7 @@ pub(super) fn quantile_micros(answered: &[u64; BUCKETS.len() + 1], of_thousand: 
     for (bucket, count) in answered.iter().enumerate() {
         if *count > 0 && before + count >= rank {
             let lower = bucket.checked_sub(1).and_then(|at| BUCKETS.get(at)).copied().unwrap_or(0);
-            // Of what took longer than the last bound nothing more is known.
+            // The last bucket has no upper bound, so use its lower bound.
             let upper = BUCKETS.get(bucket).copied().unwrap_or(lower);
             return lower + (upper - lower) * (rank - before) / count;
         }

@@ -1,4 +1,5 @@
-//! What a node is told to do: `POST` on the socket. A node that does not do it answers why (409).
+//! The handlers of actions, which are `POST` requests on the socket. A node that refuses an action
+//! responds with 409 and the reason.
 
 use std::sync::Arc;
 
@@ -28,15 +29,17 @@ pub(super) const ACTIONS: [(&str, Action); 8] = [
     ("/v1/keys/remove", || post(remove_key)),
 ];
 
-/// What only the socket shows.
+/// Returns the read-only routes that are available only on the socket.
 pub(super) fn private() -> Router<Arc<Shared>> {
     Router::new().route("/v1/keys", get(keys)).route("/v1/largest", get(largest))
 }
 
+// RENAME wrong bad_request
 fn wrong(why: String) -> Response {
     refusal(StatusCode::BAD_REQUEST, why)
 }
 
+// RENAME acted action_response
 fn acted(outcome: Result<impl Serialize, String>) -> Response {
     match outcome {
         Ok(done) => Json(done).into_response(),

@@ -1,7 +1,8 @@
-//! The paths of admin HTTP.
+//! The routes of admin HTTP. `actions` handles the `POST` requests, and `page` serves the status
+//! page.
 //!
 //! - `GET /` the status page · `/metrics` Prometheus text · `/healthz` 200 while the process works
-//!   · `/readyz` 200, or 503 with a reason a line
+//!   · `/readyz` 200, or 503 with one reason per line
 //! - `GET /v1/overview` the whole cluster · `/v1/events` the same each second, as server-sent
 //!   events
 //! - `GET /v1/status` · `/v1/members` · `/v1/ring` · `/v1/ring/locate?key=` ·
@@ -11,8 +12,8 @@
 //!   `/v1/cluster?name=&value=` · `/v1/keys/add` (body: a secret file) · `/v1/keys/use?id=` ·
 //!   `/v1/keys/remove?id=`, and `GET /v1/keys`: on the socket only
 //!
-//! A fault is answered with a status code and `{"error": …}`. Keys in a query are percent-encoded
-//! bytes; in an answer they are text, what is not UTF-8 replaced.
+//! An error response has a status code and the body `{"error": …}`. Keys in a query are
+//! percent-encoded bytes. In a response they are text, with invalid UTF-8 replaced.
 
 mod actions;
 mod page;
@@ -41,11 +42,14 @@ use crate::runtime::clock::SystemClock;
 use crate::types::units::parse_span;
 use crate::types::{Db, SLOTS};
 
-/// What the handlers share.
+/// The state that the handlers share.
+// RENAME Shared RouterState
 struct Shared {
     source: Arc<dyn Source>,
     process: ProcessMetrics,
-    /// One permit to ask all members: many who want to know must not make that many questions.
+    /// A single permit for querying all members, so that concurrent requests do not multiply the
+    /// load on the cluster.
+    // RENAME asking_all convergence_permit
     asking_all: Semaphore,
     clock: SystemClock,
     all_metrics: LargeAnswer,
@@ -54,7 +58,8 @@ struct Shared {
 
 type Node = State<Arc<Shared>>;
 
-/// The router; where it `acts`, it also has the routes that change something.
+/// Returns the router. With `allow_actions`, it also has the routes that change state.
+// RENAME acts allow_actions
 pub(super) fn router(source: Arc<dyn Source>, acts: bool) -> Router {
     let shared = Arc::new(Shared {
         source,
@@ -93,10 +98,11 @@ pub(super) fn router(source: Arc<dyn Source>, acts: bool) -> Router {
         .with_state(shared)
 }
 
-/// Paths that answer under any host name: scrapers and load balancers use names of their own.
+/// Paths that answer under any host name, because scrapers and load balancers use their own names.
 const FOR_ANY_HOST: [&str; 3] = ["/metrics", "/healthz", "/readyz"];
 
-/// The same for requests that name one of these hosts, or none, as no browser does.
+/// Restricts `router` to requests for one of `hosts`. A request without a `Host` header is allowed,
+/// because browsers always send one.
 pub(super) fn for_hosts(router: Router, hosts: Hosts) -> Router {
     let hosts = Arc::new(hosts);
     router.layer(from_fn(move |request: Request, next: Next| {
@@ -187,6 +193,7 @@ async fn explain(State(node): Node, RawQuery(query): RawQuery) -> Response {
 const OWNER: &[u8] = b"owner";
 
 async fn slots(State(node): Node, RawQuery(query): RawQuery) -> Response {
+    // RENAME question query_text
     let question = query.clone().unwrap_or_default();
     let query = Query::of(query);
     match query.slots() {
@@ -224,7 +231,7 @@ impl Query {
         found.map(|(_, value)| value.as_slice())
     }
 
-    /// A parameter that must be there, as text.
+    /// Returns a required parameter as text.
     fn text(&self, name: &str) -> Result<String, String> {
         let bytes = self.bytes(name).ok_or_else(|| format!("the parameter {name} is missing"))?;
         String::from_utf8(bytes.to_vec()).map_err(|_| format!("{name} is not text"))
@@ -275,7 +282,7 @@ impl Query {
     }
 }
 
-/// `%41` and `+` decoded; a broken escape stands for itself.
+/// Decodes `%41` and `+`. An invalid escape is kept as it is.
 fn percent_decoded(text: &str) -> Vec<u8> {
     let mut decoded = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -1,4 +1,4 @@
-//! The status page: one file, and the policy that lets a browser run nothing else.
+//! The status page: a single file, with a content security policy that allows nothing else.
 
 use std::sync::LazyLock;
 
@@ -10,8 +10,8 @@ use ring::digest::{SHA256, digest};
 
 const PAGE: &str = include_str!("../status.html");
 
-/// Names the page's own style and script by their hashes. Whatever a member's name smuggled in
-/// would not run, and nothing is loaded from anywhere else.
+/// The content security policy. It allows the page's own style and script by their hashes, so code
+/// injected through a member's name would not run, and nothing is loaded from elsewhere.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let hash = |tag| {
         let (open, close) = (format!("<{tag}>"), format!("</{tag}>"));

@@ -1,4 +1,4 @@
-//! The paths against a made-up node.
+//! Tests of the routes against a fake node.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -21,7 +21,7 @@ use crate::types::{MemberState, Phase, WallMillis};
 
 use super::*;
 
-/// A node that answers the same whatever happens, but for being ready or not.
+/// A node with fixed responses. Only its readiness can change.
 #[derive(Default)]
 pub(in crate::admin) struct FakeNode {
     pub(in crate::admin) unready: AtomicBool,
@@ -292,6 +292,7 @@ async fn a_key_is_bytes() {
 }
 
 #[tokio::test]
+// RENAME wrong_questions_are_explained invalid_requests_are_explained
 async fn wrong_questions_are_explained() {
     for (path, code) in [
         ("/v1/ring/locate", 400),
@@ -342,9 +343,9 @@ async fn actions_are_for_the_socket() {
 async fn the_page_needs_nothing_from_elsewhere() {
     let (code, page) = read("/").await;
     assert_eq!(code, 200);
-    // The name of SVG looks like an address and is none.
+    // The SVG namespace looks like a URL, but is never fetched.
     let page = page.replace("http://www.w3.org/2000/svg", "");
     assert!(!page.contains("http://") && !page.contains("https://"));
-    // What is no text of its own could run, and what has a style of its own would have none.
+    // Inserted markup could run code, and the policy would block inline styles.
     assert!(!page.contains("innerHTML") && !page.contains(" style="));
 }

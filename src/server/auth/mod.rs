@@ -1,4 +1,10 @@
 //! Authentication and authorization of clients.
+//!
+//! - `password` stores and compares passwords.
+//! - `acl` defines users and their rights.
+//! - `permission` checks a request against those rights.
+//! - `throttle` counts failed logins by source.
+//! - `refusals` logs refused clients and delays those that guess passwords.
 
 pub(super) mod acl;
 pub(super) mod password;

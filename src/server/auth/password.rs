@@ -1,4 +1,4 @@
-//! Passwords of clients: kept as digests and compared in a time that tells nothing of them.
+//! Client passwords, stored as digests and compared in constant time.
 
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use thiserror::Error;
@@ -6,20 +6,21 @@ use thiserror::Error;
 use crate::limits::PASSWORDS_MAX;
 use crate::types::text_file;
 
-/// The digest of a password, so that neither its length nor a common beginning shows in the time of
-/// a comparison.
+/// The digest of a password. Comparing digests leaks neither the length of a password nor a common
+/// prefix through timing.
 #[derive(Clone, PartialEq, Eq)]
+// RENAME Hash PasswordHash
 pub(in crate::server) struct Hash([u8; SHA256_OUTPUT_LEN]);
 
 impl Hash {
-    /// The digest of a password as a client sends it.
+    /// Hashes a password as a client sends it.
     pub(in crate::server) fn of(password: &[u8]) -> Self {
         let mut hash = [0; SHA256_OUTPUT_LEN];
         hash.copy_from_slice(digest(&SHA256, password).as_ref());
         Self(hash)
     }
 
-    /// Reads 64 hex digits in lower case, as ACL files have them.
+    /// Parses 64 lowercase hex digits, the format of ACL files.
     pub(in crate::server) fn from_hex(text: &str) -> Option<Self> {
         let digit = |byte: u8| match byte {
             b'0'..=b'9' => Some(byte - b'0'),
@@ -37,7 +38,7 @@ impl Hash {
         Some(Self(hash))
     }
 
-    /// The digest as 64 hex digits.
+    /// Returns the digest as 64 hex digits.
     pub(in crate::server) fn to_hex(&self) -> String {
         use std::fmt::Write;
         self.0.iter().fold(String::with_capacity(64), |mut text, byte| {
@@ -46,7 +47,7 @@ impl Hash {
         })
     }
 
-    /// Whether it is one of these; all are compared, whichever it is.
+    /// Returns whether the digest is in `known`. Always compares all of them, in constant time.
     pub(in crate::server) fn is_among(&self, known: &[Self]) -> bool {
         let differing =
             |known: &Self| self.0.iter().zip(known.0).fold(0, |bits, (a, b)| bits | (a ^ b));
@@ -63,27 +64,27 @@ impl std::fmt::Debug for Hash {
     }
 }
 
-/// The passwords of a file: any of them is right.
+/// The passwords of a password file. Each of them is accepted.
 #[derive(Clone, Debug)]
 pub struct Passwords(pub(in crate::server) Vec<Hash>);
 
-/// Why a file gives no passwords.
+/// An error in a password file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum PasswordsError {
-    /// Nobody could log in.
+    /// The file has no password, so nobody could log in.
     #[error(
         "holds no password: write one on a line of its own; a line that begins with # is a comment"
     )]
     Empty,
-    /// More than an exchange of passwords needs.
+    /// The file has more passwords than a rotation needs.
     #[error("holds more than {PASSWORDS_MAX} passwords: take the old ones out")]
     TooMany,
 }
 
 impl Passwords {
-    /// The passwords of a file's text: each line that is neither blank nor a comment. A line
-    /// break, of either kind, is not part of it; spaces are.
+    /// Parses a password file. Each line that is neither blank nor a comment is a password. The
+    /// line ending (LF or CRLF) is not part of it, but spaces are.
     pub fn from_lines(text: &str) -> Result<Self, PasswordsError> {
         let lines = text_file::entries(text).take(PASSWORDS_MAX + 1);
         let passwords: Vec<Hash> = lines.map(|(_, line)| Hash::of(line.as_bytes())).collect();
@@ -95,8 +96,8 @@ impl Passwords {
     }
 }
 
-/// Returns the lines of a password file that may be read otherwise than they were meant: the number
-/// of each, and how it is read.
+/// Returns the lines of a password file that may not be read as intended: the number of each, and
+/// an explanation of how it is read.
 pub(in crate::server) fn ambiguous_lines(
     text: &str,
 ) -> impl Iterator<Item = (usize, &'static str)> {
@@ -119,6 +120,7 @@ pub(in crate::server) fn ambiguous_lines(
 mod tests {
     use super::*;
 
+    // RENAME takes accepts
     fn takes(passwords: &Passwords, given: &[u8]) -> bool {
         Hash::of(given).is_among(&passwords.0)
     }

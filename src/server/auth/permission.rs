@@ -1,4 +1,5 @@
-//! Whether a connection may run a request: before a login hardly any, then what its user may.
+//! Decides whether a connection may run a request. Almost nothing is allowed before a login;
+//! afterwards the user's rights apply.
 
 use crate::command::rights::Denied;
 use crate::command::table::parse;
@@ -8,17 +9,19 @@ use crate::server::Server;
 use crate::server::clients::Client;
 use crate::server::session::Session;
 
-/// Why a request was not even started.
+/// The reason why a request was not started.
+// RENAME Refused Rejection
 pub(in crate::server) enum Refused {
-    /// There is no such command, or not with so many arguments.
+    /// The command is unknown, or has the wrong number of arguments.
     Command(CommandError),
     /// A login is needed first.
     Unauthenticated,
-    /// The client listens to channels, and its protocol allows nothing else.
+    /// The client is subscribed and uses RESP2, which allows only pub/sub commands.
+    // RENAME Listens PubSubOnly
     Listens(&'static Row),
-    /// The user lacks the right to it.
+    /// The user lacks the required right.
     Denied(&'static Row, Denied),
-    /// The cluster's level is too low for it; the text is the reply.
+    /// The cluster level is too low for the command. The text is the error reply.
     Level(String),
     /// A script of a user with limited rights, while some node may be unable to enforce them.
     LimitedScript,
@@ -39,7 +42,9 @@ impl Refused {
     }
 }
 
-/// Takes the rights that the connection's user has now. Without such a user the connection ends.
+/// Updates the session to its user's current rights. Closes the connection if the user is removed
+/// or disabled, or is no longer allowed its subscriptions.
+// RENAME renew refresh_rights
 pub(in crate::server) fn renew(session: &mut Session, server: &Server, client: &Client) {
     let live = server.live();
     if session.is_outdated(&live)
@@ -49,7 +54,8 @@ pub(in crate::server) fn renew(session: &mut Session, server: &Server, client: &
     }
 }
 
-/// The row of a request that this connection may run. Who may do everything pays for one look.
+/// Returns the command of a request if this connection may run it. For an unrestricted user, the
+/// permission check costs a single test.
 pub(in crate::server) fn admit(
     row: Option<&'static Row>,
     args: &[&[u8]],
@@ -91,8 +97,8 @@ impl Session {
         }
     }
 
-    /// Returns the row under which a script of this user runs, and the rights that replace its
-    /// name. `None` for other commands, and for a user who may do everything.
+    /// Returns the command under which a script of this user runs, and the encoded rights that
+    /// replace its name. Returns `None` for other commands and for an unrestricted user.
     #[inline]
     pub(in crate::server) fn limited_script(&self, row: &Row) -> Option<(&'static Row, Vec<u8>)> {
         if self.is_free || row.runs != Runs::Script {

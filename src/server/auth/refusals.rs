@@ -1,5 +1,5 @@
-//! Clients that were not let in: counted, named in the log once in a while, and slowed down where
-//! they repeat themselves.
+//! Handling of refused clients: they are counted, logged at a limited rate, and delayed if they
+//! keep failing.
 
 use std::io;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use crate::runtime::tasks::{BoxFuture, Stop, lock};
 use crate::server::Server;
 use crate::server::clients::Client;
 
-/// How often the node looks for clients that have not logged in, and for refusals that no line has
-/// told.
+/// The interval of the check for clients that have not logged in and for unlogged refusals.
+// RENAME LOOK_INTERVAL CHECK_INTERVAL
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Server {
-    /// A client named a user and a password that do not belong together. A name that no user has is
-    /// not logged: it may be a password in the wrong place. Whether such clients come from there
-    /// again and again.
+    /// Records a failed login, and returns whether its source has failed repeatedly. An unknown
+    /// user name is not logged, because it may be a misplaced password.
     pub(in crate::server) fn refuse_login(&self, client: &Client, user: &[u8]) -> bool {
         self.metrics.rejected_auth.increment(1);
         let (from, now) = (client.from(), self.clock.now());
+        // RENAME is_told is_logged
         let is_told = lock(&self.refused_logins).may(now).is_some();
         if is_told {
             let live = self.live();
@@ -36,8 +36,9 @@ impl Server {
         lock(&self.guesses).note(Source::from(from), now, is_told)
     }
 
-    /// The answer to a client that guesses passwords, after a while; at once if the connection must
-    /// close.
+    /// Returns the reply to a client that guesses passwords. It is delayed unless the connection
+    /// must close.
+    // RENAME answer_slowly delay_reply
     pub(in crate::server) fn answer_slowly(
         &self,
         client: &Arc<Client>,
@@ -55,7 +56,7 @@ impl Server {
         })
     }
 
-    /// An HTTP request came to a client port.
+    /// Logs an HTTP request at a client port.
     pub(in crate::server) fn refuse_browser(&self, client: &Client) {
         let may = lock(&self.refused_browsers).may(self.clock.now());
         if let Some(others) = may {
@@ -64,7 +65,7 @@ impl Server {
         }
     }
 
-    /// A client has no certificate of the authority that they must have one of.
+    /// Counts and logs a client without a certificate from the required authority.
     pub(in crate::server) fn refuse_certificate(&self, client: &Client, error: &io::Error) {
         self.metrics.rejected_certificate.increment(1);
         let may = lock(&self.refused_certificates).may(self.clock.now());
@@ -74,9 +75,11 @@ impl Server {
         }
     }
 
-    /// Closes connections that ought to have logged in, and tells what was left out of the log,
-    /// until it is told to stop.
+    /// Closes connections that have not logged in on time, and logs the counts of suppressed log
+    /// lines, until `stop` is signalled.
+    // RENAME watch_strangers watch_logins
     pub async fn watch_strangers(self: Arc<Self>, mut stop: Stop) {
+        // RENAME tell_at report_at
         let mut tell_at = self.clock.now();
         loop {
             let now = self.clock.now();
@@ -94,9 +97,11 @@ impl Server {
         }
     }
 
-    /// Logs the refusals that no line told when they came.
+    /// Logs the counts of refusals that were not logged when they happened.
+    // RENAME tell_refused log_suppressed
     fn tell_refused(&self) {
         let now = self.clock.now();
+        // RENAME untold unlogged
         let untold = lock(&self.guesses).tell(now);
         for (from, count) in untold.most {
             tracing::warn!(target: audit::TARGET, %from, count, "more logins refused");

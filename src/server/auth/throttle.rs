@@ -1,4 +1,4 @@
-//! Wrong passwords, counted by source: for the log, and to slow down a source that repeats them.
+//! Counts failed logins by source, for the log and to slow down a source that keeps failing.
 
 use std::collections::BTreeMap;
 
@@ -6,37 +6,43 @@ use crate::limits::{GUESS_LINES_MAX, GUESS_SOURCES_MAX, GUESSES_FREE, GUESSES_SP
 use crate::pending_connections::Source;
 use crate::types::Instant;
 
-/// Who gave wrong passwords lately.
+/// The recent failed logins of each source.
 #[derive(Debug, Default)]
+// RENAME Guesses LoginThrottle
 pub(in crate::server) struct Guesses {
     by_source: BTreeMap<Source, Tries>,
-    /// Those of sources that had to be forgotten, as far as no line told them.
+    /// The number of unlogged failures from sources that were evicted from `by_source`.
     forgotten: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
+// RENAME Tries SourceFailures
 struct Tries {
-    /// When the present span began.
+    /// The start of the current counting window.
     since: Instant,
     last: Instant,
-    /// Since the span began.
+    /// The number of failures in the current window.
     count: u32,
-    /// Since the last line.
+    /// The number of failures that have not been logged.
+    // RENAME untold unlogged
     untold: u64,
 }
 
-/// What no line has told yet.
+/// The failed logins that have not been logged yet.
 #[derive(Debug, Default, PartialEq, Eq)]
+// RENAME Untold UnloggedFailures
 pub(in crate::server) struct Untold {
-    /// The sources with most, and how many each.
+    /// The sources with the most failures, and the count of each.
     pub(in crate::server) most: Vec<(Source, u64)>,
-    /// How many came from elsewhere.
+    /// The number of failures from all other sources.
     pub(in crate::server) others: u64,
 }
 
 impl Guesses {
-    /// Notes one, which a line of its own tells or not. Whether its source repeats itself: then the
-    /// answer should take a while.
+    /// Records a failed login; `is_logged` says whether it has its own log line. Returns whether
+    /// the source has failed repeatedly, in which case the reply should be delayed.
+    // RENAME note record
+    // RENAME is_told is_logged
     pub(in crate::server) fn note(&mut self, source: Source, now: Instant, is_told: bool) -> bool {
         if !self.by_source.contains_key(&source) && self.by_source.len() >= GUESS_SOURCES_MAX {
             self.forget_one();
@@ -52,7 +58,9 @@ impl Guesses {
         tries.count > GUESSES_FREE
     }
 
-    /// What the next log lines say. Forgets the sources that were quiet for long.
+    /// Takes the unlogged failures, and removes the sources that have been quiet for a whole
+    /// window.
+    // RENAME tell take_unlogged
     pub(in crate::server) fn tell(&mut self, now: Instant) -> Untold {
         let mut most: Vec<(Source, u64)> = Vec::new();
         self.by_source.retain(|source, tries| {
@@ -67,7 +75,7 @@ impl Guesses {
         Untold { most, others: others + std::mem::take(&mut self.forgotten) }
     }
 
-    /// Forgets the source that has been quiet for longest.
+    /// Removes the source that has been quiet the longest.
     fn forget_one(&mut self) {
         let quietest = self.by_source.iter().min_by_key(|(_, tries)| tries.last);
         if let Some(source) = quietest.map(|(source, _)| *source)
@@ -94,6 +102,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME every_wrong_password_is_told_by_its_source every_wrong_password_is_reported_by_its_source
     fn every_wrong_password_is_told_by_its_source() {
         let mut guesses = Guesses::default();
         guesses.note(from(1), at(0), true);

@@ -1,4 +1,4 @@
-//! `COMMAND` and its subcommands, from the table.
+//! `COMMAND` and its subcommands, answered from the command table.
 
 use crate::command::table::spec::Keys;
 use crate::command::table::{self, parse};
@@ -60,7 +60,7 @@ pub(in crate::server) fn run(
     Ok(())
 }
 
-/// The row of `name` or `container|subcommand`.
+/// Looks up a command by `name` or `container|subcommand`.
 fn named(name: &[u8]) -> Option<&'static Row> {
     match name.iter().position(|byte| *byte == b'|') {
         None => table::lookup(name),
@@ -71,7 +71,7 @@ fn named(name: &[u8]) -> Option<&'static Row> {
     }
 }
 
-/// A set of statuses.
+/// Writes a set of simple strings.
 fn words(words: impl Iterator<Item = impl AsRef<str>>, reply: &mut Encoder<'_>) {
     let words: Vec<_> = words.collect();
     reply.set(words.len());
@@ -80,7 +80,7 @@ fn words(words: impl Iterator<Item = impl AsRef<str>>, reply: &mut Encoder<'_>) 
     }
 }
 
-/// The ten parts by which client libraries route.
+/// Writes the ten fields of a command by which client libraries route it.
 fn describe(row: &Row, reply: &mut Encoder<'_>) {
     reply.array(10);
     reply.bulk(row.name);
@@ -105,7 +105,7 @@ fn describe(row: &Row, reply: &mut Encoder<'_>) {
     }
 }
 
-/// Splits the keys of a command into groups that have one access each.
+/// Splits the keys of a command into groups with one access mode each.
 fn key_groups(keys: Keys) -> Vec<Keys> {
     let Some(access) = keys.others else {
         return if keys.are_none() { Vec::new() } else { vec![keys] };
@@ -115,10 +115,10 @@ fn key_groups(keys: Keys) -> Vec<Keys> {
 }
 
 fn key_spec(keys: &Keys, reply: &mut Encoder<'_>) {
-    // What a range calls its last key counts from its first.
+    // In a range specification, `lastkey` is relative to the first key.
     let last = i64::from(keys.last) - if keys.last < 0 { 0 } else { i64::from(keys.first) };
     let (start, kind, how) = if keys.streams_from > 0 {
-        // As many ids follow.
+        // The keys are followed by an equal number of ids.
         (keys.streams_from, "range", [("lastkey", -1), ("keystep", 1), ("limit", 2)])
     } else if keys.counted_at == 0 {
         let step = i64::from(keys.step);

@@ -16,37 +16,41 @@ use crate::server::session::{Answers, Session};
 use crate::server::{Backend, CHICKADEE_VERSION, Port, Server};
 use crate::types::{Db, Instant};
 
-/// What follows a command.
+/// The action of the connection after a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME After AfterCommand
 pub(in crate::server) enum After {
-    /// The next one.
+    /// Run the next command.
     Continue,
-    /// The next one, and no reply to this one.
+    /// Run the next command, and send no reply to this one.
     Silent,
-    /// The connection closes once the reply is written.
+    /// Close the connection once the reply is written.
     Close,
-    /// The same, but the reply waits: its client guesses passwords.
+    /// Delay the reply, then close the connection. Used for a client that guesses passwords.
     CloseSlowly,
 }
 
-/// What commands about the connection and the node may look at and change.
+/// The state that commands about the connection and the node can read and change.
+// RENAME Context CommandContext
 pub(in crate::server) struct Context<'a> {
     pub(in crate::server) server: &'a Server,
     pub(in crate::server) backend: &'a dyn Backend,
     pub(in crate::server) client: &'a Client,
     pub(in crate::server) session: &'a mut Session,
     pub(in crate::server) port: Port,
-    /// Bytes that the reply may have.
+    /// The size limit of the reply in bytes.
+    // RENAME room reply_limit
     pub(in crate::server) room: usize,
 }
 
-/// Why a command was refused: its whole error reply.
+/// The error reply of a refused command.
+// RENAME Refusal ErrorReply
 pub(in crate::server) enum Refusal {
-    /// One of the fixed texts.
+    /// A constant text.
     Fixed(&'static str),
-    /// A text that quotes.
+    /// A text built at run time.
     Text(Vec<u8>),
-    /// A wrong password from where many came.
+    /// A wrong password from a source that has sent many.
     Guess,
 }
 
@@ -70,6 +74,7 @@ pub(in crate::server) const SYNTAX: Refusal = Refusal::Fixed(errors::SYNTAX);
 const BAD_NAME: Refusal =
     Refusal::Fixed("ERR Client names cannot contain spaces, newlines or special characters.");
 
+// RENAME Done CommandResult
 type Done = Result<After, Refusal>;
 
 /// Runs a command about the connection and appends its reply.
@@ -79,7 +84,7 @@ pub(in crate::server) fn run(
     context: &mut Context<'_>,
     out: &mut Vec<u8>,
 ) -> After {
-    // HELLO answers in the protocol that it asks for, all others in the one before.
+    // `HELLO` replies in the requested protocol. All errors use the previous one.
     let proto = context.session.proto;
     match execute(row, args, context, out) {
         Ok(after) => after,
@@ -152,7 +157,8 @@ fn execute(row: &Row, args: &[&[u8]], context: &mut Context<'_>, out: &mut Vec<u
     Ok(After::Continue)
 }
 
-/// Takes a reply back that was more than the client may be sent.
+/// Removes the reply and fails if it exceeded the size limit.
+// RENAME whole check_reply_size
 pub(in crate::server) fn whole(reply: &mut Encoder<'_>) -> Result<(), Refusal> {
     if reply.take_back() { Err(CommandError::ReplyTooLong.into()) } else { Ok(()) }
 }
@@ -249,7 +255,8 @@ fn hello(args: &[&[u8]], context: &mut Context<'_>, out: &mut Vec<u8>) -> Result
     Ok(())
 }
 
-/// Tells a client what this is.
+/// Writes the server description that `HELLO` returns.
+// RENAME introduce write_hello
 fn introduce(context: &Context<'_>, reply: &mut Encoder<'_>) {
     let id = i64::try_from(context.client.id()).unwrap_or(i64::MAX);
     let proto = context.session.proto;
@@ -273,7 +280,8 @@ fn introduce(context: &Context<'_>, reply: &mut Encoder<'_>) {
     reply.bulk(CHICKADEE_VERSION);
 }
 
-/// Shows the client all commands from now on, once.
+/// Registers the client as a monitor, unless it is one already.
+// RENAME look_on start_monitor
 fn look_on(context: &mut Context<'_>) {
     let mailbox = subscribe::mailbox(context);
     let monitors = &context.server.monitors;
@@ -296,13 +304,15 @@ fn reset(context: &mut Context<'_>) {
     });
 }
 
-/// A name without spaces or control characters; `None` if it is not one.
+/// Returns a copy of the name if it is short enough and consists of printable ASCII without spaces.
 fn valid_name(name: &[u8]) -> Option<Vec<u8>> {
     let printable = name.iter().all(|byte| (b'!'..=b'~').contains(byte));
     (printable && name.len() <= limits::CLIENT_NAME_MAX).then(|| name.to_vec())
 }
 
-/// What `WAIT` answers, at once: writes were acknowledged before their replies.
+/// Returns the reply to `WAIT`. It never blocks, because writes are acknowledged before they are
+/// answered.
+// RENAME copies wait
 fn copies(count: &[u8], timeout: &[u8], context: &Context<'_>) -> Result<usize, Refusal> {
     parse_integer(count)?;
     match parse_integer(timeout) {
@@ -346,7 +356,7 @@ fn client(row: &Row, args: &[&[u8]], context: &mut Context<'_>, reply: &mut Enco
     Ok(After::Continue)
 }
 
-/// The subcommands of `CLIENT` that change something and answer `OK`.
+/// Runs a subcommand of `CLIENT` that changes state and replies `OK`.
 fn set_client(row: &Row, args: &[&[u8]], context: &mut Context<'_>) -> Result<(), Refusal> {
     match (row.id, args) {
         (Id::ClientSetName, [name]) => {
@@ -373,7 +383,8 @@ fn set_client(row: &Row, args: &[&[u8]], context: &mut Context<'_>) -> Result<()
     Ok(())
 }
 
-/// How `CLIENT UNBLOCK` is to end a command.
+/// Parses the mode of `CLIENT UNBLOCK`.
+// RENAME unblocked parse_unblock_mode
 fn unblocked(how: Option<&&[u8]>) -> Result<Unblocked, Refusal> {
     match how.map(|how| how.to_ascii_lowercase()).as_deref() {
         None | Some(b"timeout") => Ok(Unblocked::TimeIsOver),
@@ -382,7 +393,8 @@ fn unblocked(how: Option<&&[u8]>) -> Result<Unblocked, Refusal> {
     }
 }
 
-/// When a pause ends, and whether it is for writes only.
+/// Parses `CLIENT PAUSE`. Returns the end of the pause, and whether it applies only to writes.
+// RENAME pause parse_pause
 fn pause(span: &[u8], mode: Option<&&[u8]>, now: Instant) -> Result<(Instant, bool), Refusal> {
     let is = |name: &str| mode.is_some_and(|mode| mode.eq_ignore_ascii_case(name.as_bytes()));
     let writes_only = is("WRITE");
@@ -421,6 +433,7 @@ fn set_info(field: &[u8], value: &[u8], context: &Context<'_>) -> Result<(), Ref
     Ok(())
 }
 
+// RENAME answers set_reply_mode
 fn answers(mode: &[u8], context: &mut Context<'_>, reply: &mut Encoder<'_>) -> Done {
     match mode.to_ascii_lowercase().as_slice() {
         b"on" => {
@@ -446,13 +459,14 @@ fn client_id(text: &[u8]) -> Option<u64> {
     parse_integer(text).ok().and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0)
 }
 
-/// The types of clients that `CLIENT LIST` and `CLIENT KILL` tell apart.
+/// The client types that `CLIENT LIST` and `CLIENT KILL` distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Type ClientType
 enum Type {
     Normal,
-    /// Listens to channels.
+    /// A client with a subscription.
     PubSub,
-    /// Other nodes, which are no clients here.
+    /// Replication links. They match nothing, because peers do not connect as clients.
     Replication,
 }
 
@@ -492,8 +506,9 @@ fn list(filter: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) -> Res
     Ok(())
 }
 
-/// The connections that `CLIENT KILL` means.
+/// The filter of `CLIENT KILL`.
 #[derive(Default)]
+// RENAME Victims KillFilter
 struct Victims<'a> {
     id: Option<u64>,
     from: Option<&'a [u8]>,
@@ -504,6 +519,7 @@ struct Victims<'a> {
 }
 
 impl Victims<'_> {
+    // RENAME include matches
     fn include(&self, client: &Client, me: u64) -> bool {
         let is = |address: &[u8], real: String| real.as_bytes() == address;
         !(self.kind.is_some_and(|kind| kind != Type::of(client))
@@ -515,6 +531,7 @@ impl Victims<'_> {
     }
 }
 
+// RENAME victims parse_kill_filter
 fn victims<'a>(filter: &[&'a [u8]], users: &Users) -> Result<Victims<'a>, Refusal> {
     let mut victims = Victims { skip_me: true, ..Victims::default() };
     for pair in filter.chunks(2) {

@@ -1,5 +1,5 @@
-//! Commands by which tools look for what is wrong: `SLOWLOG`, `LATENCY`, `MEMORY`, and what they
-//! ask besides.
+//! Diagnostic commands: `SLOWLOG`, `LATENCY` and `MEMORY`, and also `MODULE LIST` and `LASTSAVE`,
+//! which monitoring tools send.
 
 use crate::command::number::parse_integer;
 use crate::command::{CommandError, Id, Row};
@@ -8,7 +8,8 @@ use crate::server::ServerFacts;
 use crate::server::commands::connection::{Context, Refusal, SYNTAX};
 use crate::server::stats::BUCKETS;
 
-/// Entries of the slow log that are shown where nobody says how many.
+/// The number of entries that `SLOWLOG GET` returns by default.
+// RENAME SLOW_SHOWN SLOW_LOG_DEFAULT_COUNT
 const SLOW_SHOWN: usize = 10;
 
 pub(in crate::server) fn run(
@@ -25,8 +26,8 @@ pub(in crate::server) fn run(
             reply.ok();
         }
         (Id::LatencyHistogram, [_, _, names @ ..]) => histogram(names, context, reply),
-        // Redis fills these only where `latency-monitor-threshold` is set, which it is not here.
-        // Nor are there modules.
+        // Redis records latency events only if `latency-monitor-threshold` is set, and here it
+        // never is. There are no modules either.
         (Id::LatencyLatest | Id::LatencyHistory | Id::ModuleList, _) => reply.array(0),
         (Id::LatencyReset, _) => reply.integer(0),
         (Id::LatencyDoctor, _) => reply.verbatim(*b"txt", LATENCY_ADVICE),
@@ -34,7 +35,7 @@ pub(in crate::server) fn run(
         (Id::MemoryDoctor, _) => {
             reply.verbatim(*b"txt", memory_advice(&context.backend.facts()));
         }
-        // What nobody uses is given back without being asked.
+        // Unused memory is released automatically.
         (Id::MemoryPurge, _) => reply.ok(),
         (Id::LastSave, _) => {
             let uptime = context.backend.facts().uptime;
@@ -79,7 +80,7 @@ fn slow_log(args: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) -> R
     Ok(())
 }
 
-/// How many commands were answered within each span, the shorter ones included.
+/// Writes the cumulative latency histogram of each named command.
 fn histogram(names: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) {
     let is_asked = |name: &str| {
         names.is_empty() || names.iter().any(|asked| asked.eq_ignore_ascii_case(name.as_bytes()))

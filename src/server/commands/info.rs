@@ -1,4 +1,4 @@
-//! `INFO`: figures of the node, as Redis names them.
+//! `INFO`: the statistics of the node, under their Redis names.
 
 use std::fmt::Write as _;
 
@@ -12,8 +12,8 @@ use crate::types::channel::ChannelKind;
 
 pub(in crate::server) const fn policy(policy: MemoryPolicy) -> &'static str {
     match policy {
-        // Redis has no name for S3-FIFO; of those that clients know this says the same: uses are
-        // counted.
+        // Redis has no name for S3-FIFO. Of the names that clients know, LFU is the closest,
+        // because both count accesses.
         MemoryPolicy::Evict => "allkeys-lfu",
         // Libraries that check for a policy which spares keys without an expiry all know this name.
         MemoryPolicy::EvictVolatile => "volatile-lru",
@@ -21,7 +21,7 @@ pub(in crate::server) const fn policy(policy: MemoryPolicy) -> &'static str {
     }
 }
 
-/// A section of `INFO`: its name and how it is written.
+/// A section of `INFO`: its name and the function that writes it.
 type Section = (&'static str, fn(&Context<'_>, &ServerFacts, &mut String));
 
 const SECTIONS: [Section; 12] = [
@@ -39,9 +39,10 @@ const SECTIONS: [Section; 12] = [
     ("Latencystats", latencies_section),
 ];
 
-/// Sections that are shown only where they are asked for, or all are.
+/// Sections that are shown only if they are requested by name, or with `all` or `everything`.
 const LONG_SECTIONS: [&str; 2] = ["Commandstats", "Latencystats"];
 
+// RENAME asked requested
 pub(in crate::server) fn info(asked: &[&[u8]], context: &Context<'_>) -> String {
     let facts = context.backend.facts();
     let is = |name: &str| asked.iter().any(|text| text.eq_ignore_ascii_case(name.as_bytes()));
@@ -99,7 +100,8 @@ fn clients_section(context: &Context<'_>, _: &ServerFacts, text: &mut String) {
     );
 }
 
-/// `used_memory` is what the budget is charged: it is the store's alone, and not the allocator's.
+/// Writes the memory section. `used_memory` is the amount charged to the store's budget, not the
+/// allocator's total.
 #[expect(clippy::cast_precision_loss, reason = "two places are shown")]
 fn memory_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String) {
     let used = facts.memory_used.0;
@@ -123,7 +125,7 @@ fn memory_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String)
             "allocator_resident": resident.0,
             "mem_fragmentation_bytes":
                 resident.0.saturating_sub(used.saturating_add(facts.memory_startup.0)),
-            // What the program itself takes is no fragment.
+            // The memory of the program itself does not count as fragmentation.
             "mem_fragmentation_ratio": format!(
                 "{:.2}",
                 resident.0 as f64 / used.saturating_add(facts.memory_startup.0).max(1) as f64
@@ -141,7 +143,7 @@ fn memory_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String)
     at_rest(MEMORY_AT_REST, text);
 }
 
-/// A size as `INFO` writes it for people.
+/// Formats a size like the `_human` fields of `INFO`.
 #[expect(clippy::cast_precision_loss, reason = "two places are shown")]
 fn human(bytes: u64) -> String {
     const UNITS: [(u64, &str); 4] =
@@ -152,16 +154,19 @@ fn human(bytes: u64) -> String {
     }
 }
 
-/// Figures of what Redis does and this node never has to, by section: tools draw them, and here
-/// they are at rest.
+/// Fields about Redis features that do not exist here. Monitoring tools expect them, so they are
+/// reported with the constant values of an idle Redis.
+// RENAME AtRest ConstantFields
 type AtRest = &'static [(&'static str, &'static str)];
 
+// RENAME at_rest write_constants
 fn at_rest(figures: AtRest, text: &mut String) {
     for (name, value) in figures {
         let _writing_to_a_string_works = write!(text, "{name}:{value}\r\n");
     }
 }
 
+// RENAME SAVES_AT_REST PERSISTENCE_CONSTANTS
 const SAVES_AT_REST: AtRest = &[
     ("rdb_changes_since_last_save", "0"),
     ("rdb_bgsave_in_progress", "0"),
@@ -180,6 +185,7 @@ const SAVES_AT_REST: AtRest = &[
     ("module_fork_last_cow_size", "0"),
 ];
 
+// RENAME MEMORY_AT_REST MEMORY_CONSTANTS
 const MEMORY_AT_REST: AtRest = &[
     ("used_memory_lua", "0"),
     ("used_memory_vm_eval", "0"),
@@ -189,6 +195,7 @@ const MEMORY_AT_REST: AtRest = &[
     ("mem_aof_buffer", "0"),
 ];
 
+// RENAME WORK_AT_REST STATS_CONSTANTS
 const WORK_AT_REST: AtRest = &[
     ("sync_full", "0"),
     ("sync_partial_ok", "0"),
@@ -246,7 +253,7 @@ fn stats_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String) 
     at_rest(WORK_AT_REST, text);
 }
 
-/// Seconds of the whole process, its background work included.
+/// Writes the CPU time of the whole process, including background work.
 fn cpu_section(_: &Context<'_>, facts: &ServerFacts, text: &mut String) {
     let Some((user, system)) = facts.cpu else { return };
     lines!(text,
@@ -311,8 +318,8 @@ fn cluster_section(context: &Context<'_>, _: &ServerFacts, text: &mut String) {
     lines!(text, "cluster_enabled": u8::from(context.port == Port::Cluster));
 }
 
-/// A plain client is shown the keys of the whole cluster, a cluster client those that this node
-/// serves.
+/// Writes the key counts: of the whole cluster for a plain client, and of the slots that this node
+/// serves for a cluster client.
 fn keyspace_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String) {
     let databases = match context.port {
         Port::Client => &facts.cluster_databases,

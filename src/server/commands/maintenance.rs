@@ -1,10 +1,10 @@
-//! Clients that want to know before the node stops, so that they move to another one without an
-//! error: `CLIENT MAINT_NOTIFICATIONS`, which redis-py, node-redis and others send with every
+//! Notifies clients before the node stops, so that they move to another node without an error. They
+//! subscribe with `CLIENT MAINT_NOTIFICATIONS`, which redis-py, node-redis and others send on every
 //! connection.
 //!
-//! They are told `MOVING`, with a number, the seconds that they have, and where to go. A client
-//! that is sent to an unreachable address does not fall back, so only `client.moving_address`
-//! allows one. Otherwise the client reconnects to the address that it has.
+//! The notification is `MOVING`, with a sequence number, a time in seconds and an address. A client
+//! that is sent to an unreachable address does not fall back, so an address is sent only if
+//! `client.moving_address` allows it. Otherwise the client reconnects to the address that it has.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,23 +18,27 @@ use crate::server::clients::{Client, Clients};
 use crate::server::commands::connection::{Context, Refusal, SYNTAX, on_or_off};
 use crate::server::commands::subscribe;
 
-/// The seconds for which clients should stay away; redis-py comes back then.
+/// The time in seconds for which clients should stay away. redis-py reconnects afterwards.
 const SECONDS: i64 = 30;
 
-/// Whether and where a client is told.
+/// A client's subscription to the `MOVING` notification.
 #[derive(Debug, Default)]
+// RENAME Moving MovingNotice
 pub(in crate::server) struct Moving {
+    // RENAME to request
     to: Mutex<Option<Asked>>,
-    /// Whether it was told.
+    /// Whether the notification has been sent.
+    // RENAME is_told is_sent
     is_told: AtomicBool,
 }
 
 #[derive(Clone, Debug)]
+// RENAME Asked MovingRequest
 struct Asked {
     mailbox: Arc<Mailbox>,
     endpoint: Endpoint,
-    /// Whether it asked for a kind of address. Then it is told an address or nothing: node-redis
-    /// ends its process on a null that it did not ask for.
+    /// Whether the client requested an address type. If so, it gets an address or no notification
+    /// at all, because node-redis exits on a null that it did not request.
     needs_address: bool,
 }
 
@@ -45,12 +49,12 @@ enum Endpoint {
     None,
     /// An address for a client within the network of the nodes.
     Internal,
-    /// An address for a client outside of it.
+    /// An address for a client outside that network.
     External,
 }
 
 impl Endpoint {
-    /// Reads the value of `moving-endpoint-type`.
+    /// Parses the value of `moving-endpoint-type`.
     fn named(kind: &[u8]) -> Option<Self> {
         match kind.to_ascii_lowercase().as_slice() {
             // Nodes know the addresses of their peers, and no host names.
@@ -78,7 +82,8 @@ impl Endpoint {
     }
 }
 
-/// `CLIENT MAINT_NOTIFICATIONS`.
+/// Runs `CLIENT MAINT_NOTIFICATIONS`.
+// RENAME ask run
 pub(in crate::server) fn ask(
     switch: &[u8],
     options: &[&[u8]],
@@ -94,7 +99,8 @@ pub(in crate::server) fn ask(
     let endpoint =
         if context.server.live().config.moving_address { wanted } else { Endpoint::None };
     let needs_address = options.last().is_some_and(|kind| !kind.eq_ignore_ascii_case(b"none"));
-    // Cluster clients follow the slot map, and those over TLS would need a name.
+    // Cluster clients follow the slot map instead, and TLS clients would need a host name.
+    // RENAME is_told is_notified
     let is_told = on_or_off(switch)? && context.port == Port::Client && !context.client.is_tls();
     let asked =
         is_told.then(|| Asked { mailbox: subscribe::mailbox(context), endpoint, needs_address });
@@ -103,7 +109,8 @@ pub(in crate::server) fn ask(
 }
 
 impl Clients {
-    /// Tells clients that want to know it that they should move, if there is a node to move to.
+    /// Sends `MOVING` to the subscribed clients, if there is a node to move to.
+    // RENAME send_away notify_moving
     pub fn send_away(&self, to: &[SocketAddr]) {
         if to.is_empty() {
             return;
@@ -113,13 +120,14 @@ impl Clients {
         }
     }
 
-    /// How many of those who were told are still there.
+    /// Returns the number of notified clients that are still connected.
     pub fn still_moving(&self) -> usize {
         self.all().iter().filter(|it| it.moving().is_told.load(Ordering::Relaxed)).count()
     }
 }
 
 impl Client {
+    // RENAME send_away notify_moving
     fn send_away(&self, number: i64, nodes: &[SocketAddr]) {
         let asked = lock(&self.moving().to).clone();
         let Some(Asked { mailbox, endpoint, needs_address }) = asked else { return };

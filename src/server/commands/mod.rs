@@ -1,4 +1,14 @@
 //! Commands that the front end answers itself, without a slot.
+//!
+//! `context` has the types that all handlers use. There are two entry points:
+//!
+//! - `connection` runs commands about the connection. It delegates to `subscribe`, `tracking` and
+//!   `maintenance`.
+//! - `node` runs commands about the node. It delegates to `info`, `topology`, `command_docs`,
+//!   `diagnostics` and `acl`.
+//!
+//! `help` writes the reply to any `HELP` subcommand, and `transaction` queues commands between
+//! `MULTI` and `EXEC`.
 
 pub(super) mod command_docs;
 pub(super) mod connection;

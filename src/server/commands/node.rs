@@ -1,4 +1,4 @@
-//! Commands about the node: `CONFIG`, `TIME`, `ROLE`, and the help of containers.
+//! Commands about the node. Runs `CONFIG`, `TIME` and `ROLE`, and dispatches the others.
 
 use crate::command::number::parse_integer;
 use crate::command::{CommandError, Id, Row, glob, table};
@@ -63,7 +63,7 @@ fn execute(
             Ok(())
         }
         (Id::Role, _) => {
-            // A master without replicas of Redis's kind.
+            // Report a master without replicas in the Redis sense.
             reply.array(3);
             reply.bulk("master");
             reply.integer(0);
@@ -83,13 +83,14 @@ fn execute(
     }
 }
 
-/// Whether tools ask this to find out what is wrong.
+/// Returns whether the command is handled by [`diagnostics`].
+// RENAME is_diagnosis is_diagnostic
 fn is_diagnosis(row: &Row) -> bool {
     let families = ["slowlog", "latency", "memory", "module", "lastsave"];
     families.iter().any(|family| row.name.starts_with(family))
 }
 
-/// What kind of Redis a port looks like.
+/// Returns the Redis mode that a port emulates.
 pub(in crate::server) const fn mode(port: Port) -> &'static str {
     match port {
         Port::Client => "standalone",
@@ -97,7 +98,7 @@ pub(in crate::server) const fn mode(port: Port) -> &'static str {
     }
 }
 
-/// The help of a container, from its rows.
+/// Writes the help of a container command, such as `CLIENT`, from the command table.
 pub(in crate::server) fn help(container: &str, reply: &mut Encoder<'_>) {
     let rows = table::lookup(container.as_bytes()).map_or(&[][..], |row| row.subcommands);
     reply.array(rows.len().saturating_mul(2).saturating_add(1));
@@ -118,14 +119,14 @@ fn time(context: &Context<'_>, reply: &mut Encoder<'_>) {
     reply.bulk(itoa::Buffer::new().format(now % 1000 * 1000));
 }
 
-/// The parameter that clients may change.
+/// The parameter for keyspace notifications, which clients may change.
 const NOTICES: &str = "notify-keyspace-events";
 
 /// The parameters of the slow log, which clients may change too.
 const SLOWER_THAN: &str = "slowlog-log-slower-than";
 const SLOW_ENTRIES: &str = "slowlog-max-len";
 
-/// `CONFIG SET`: what is so already may be set as well.
+/// Runs `CONFIG SET`. Setting a read-only parameter to its current value succeeds.
 fn config_set(pairs: &[&[u8]], context: &Context<'_>) -> Result<(), Refusal> {
     let (known, mut notices) = (parameters(context), None);
     let (mut above, mut entries) = context.server.slow.parameters();
@@ -167,7 +168,7 @@ fn config_set(pairs: &[&[u8]], context: &Context<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Every parameter that clients ask for, with its value.
+/// Returns every supported parameter with its value.
 fn parameters(context: &Context<'_>) -> Vec<(&'static str, String)> {
     let facts = context.backend.facts();
     let live = context.server.live();

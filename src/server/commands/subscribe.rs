@@ -1,4 +1,4 @@
-//! `SUBSCRIBE` and its kin: to which channels a client listens.
+//! `SUBSCRIBE`, `UNSUBSCRIBE`, and their variants for patterns and shard channels.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,32 +17,35 @@ use crate::server::session::Session;
 use crate::server::{Port, Server};
 use crate::types::channel::{ByKind, ChannelKind};
 
-/// What listening to a name takes beside its bytes, here and where messages are given out.
+/// The memory overhead of a subscription beyond its name, here and in [`Channels`], in bytes.
+// RENAME BESIDE SUBSCRIPTION_OVERHEAD
 const BESIDE: usize = 256;
 
-/// What a client listens to.
+/// The subscriptions of one client. They end when this is dropped.
 #[derive(Debug, Default)]
+// RENAME Listening Subscriptions
 pub(in crate::server) struct Listening {
-    /// Where its messages come from, and where they wait; `None` until it first listens.
+    /// The source and the destination of its messages; `None` until the first subscription.
+    // RENAME to delivery
     to: Option<(Arc<Channels>, Arc<Mailbox>)>,
     names: ByKind<BTreeSet<Bytes>>,
-    /// Bytes of the names.
+    /// The memory used by the subscriptions, in bytes.
     bytes: usize,
 }
 
 impl Listening {
-    /// How many names of each kind there are: channels, patterns, channels of slots.
+    /// Returns the numbers of channels, patterns and shard channels.
     pub(in crate::server) fn counts(&self) -> [usize; 3] {
         [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard]
             .map(|kind| self.names.of(kind).len())
     }
 
-    /// Bytes that it takes.
+    /// Returns the memory in use, in bytes.
     pub(in crate::server) const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether a user may listen to all of it.
+    /// Returns whether `user` is allowed all of these subscriptions.
     pub(in crate::server) fn is_allowed(&self, user: &User) -> bool {
         [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard].into_iter().all(|kind| {
             let is_pattern = kind == ChannelKind::Pattern;
@@ -50,7 +53,8 @@ impl Listening {
         })
     }
 
-    /// How many names are told beside one of this kind.
+    /// Returns the subscription count that a confirmation of this kind reports.
+    // RENAME told reported_count
     fn told(&self, kind: ChannelKind) -> usize {
         let [plain, patterns, shard] = self.counts();
         if kind == ChannelKind::Shard { shard } else { plain + patterns }
@@ -87,7 +91,7 @@ impl Drop for Listening {
     }
 }
 
-/// Runs one of these commands. Each name has a reply of its own.
+/// Runs a command that subscribes or unsubscribes. Each name gets its own reply.
 pub(in crate::server) fn run(
     row: &Row,
     names: &[&[u8]],
@@ -99,6 +103,7 @@ pub(in crate::server) fn run(
         Id::PSubscribe | Id::PUnsubscribe => ChannelKind::Pattern,
         _ => ChannelKind::Shard,
     };
+    // RENAME begins subscribes
     let begins = matches!(row.id, Id::Subscribe | Id::PSubscribe | Id::SSubscribe);
     if kind == ChannelKind::Shard && context.port == Port::Cluster {
         let mut slots = names.iter().map(|name| context.backend.slot_of(name));
@@ -118,6 +123,7 @@ pub(in crate::server) fn run(
         if names.is_empty() { listening.names.of(kind).clone() } else { BTreeSet::new() };
     let all: Vec<&[u8]> = all.iter().map(|name| &**name).collect();
     let names = if names.is_empty() { &all } else { names };
+    // RENAME told confirmations
     let mut told = Vec::with_capacity(names.len());
     for name in names {
         if begins {
@@ -131,7 +137,7 @@ pub(in crate::server) fn run(
         told.push((None, listening.told(kind)));
     }
     if !begins {
-        // Nobody expects messages of a channel behind the answer that says that it was left.
+        // Clients expect no messages from a channel after the confirmation that they have left it.
         put_mail(context.session, reply);
     }
     for (name, count) in told {
@@ -155,13 +161,15 @@ pub(in crate::server) fn mailbox(context: &mut Context<'_>) -> Arc<Mailbox> {
     Arc::clone(mailbox)
 }
 
-/// Returns the mailbox of any client. It speaks RESP3 only while its connection reads it.
+/// Returns the mailbox of any client. It uses RESP3 only while its connection reads from it.
 pub(in crate::server) fn mailbox_of<'c>(client: &'c Client, server: &Server) -> &'c Arc<Mailbox> {
     let limit = server.live().config.output_buffer_limit.0;
     client.mailbox(usize::try_from(limit).unwrap_or(usize::MAX).min(MAILBOX_MAX))
 }
 
-/// Writes the messages that wait for a client, before what tells it of a change.
+/// Writes the client's pending messages, which must precede a reply that announces a change of its
+/// subscriptions or protocol.
+// RENAME put_mail flush_messages
 pub(in crate::server) fn put_mail(session: &Session, reply: &mut Encoder<'_>) {
     if let Some(mailbox) = &session.mailbox
         && let Mail::Messages(messages) = mailbox.take(usize::MAX)

@@ -1,9 +1,9 @@
-//! `CLUSTER`: members and slots in the words of Redis Cluster.
+//! `CLUSTER`: members and slots in the format of Redis Cluster.
 //!
-//! Each node is shown as the master of the slots whose preferred primary it is. A node that is
-//! gone, on its way out, or does not answer is left out at once: any node answers for any slot, so
-//! that a slot can always be given to one that is there. Hosts are always explicit: an empty one
-//! ends some client libraries.
+//! Each node is shown as the master of the slots for which it is the preferred primary. A node that
+//! is gone, leaving or unresponsive is omitted at once. Any node serves any slot, so a slot can
+//! always be assigned to an available node. Hosts are always explicit, because an empty host
+//! crashes some client libraries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -18,17 +18,19 @@ use crate::server::commands::connection::{Context, Refusal};
 use crate::server::{SlotRange, Topology, TopologyNode};
 use crate::types::{MemberState, SLOTS, Slot};
 
-/// Why slots cannot be moved by command.
+/// The error reply to commands that move slots.
 const AUTOMATIC: &str = "ERR slots are placed automatically; nodes join and leave by themselves";
 
-/// Encoded replies of one topology: they are large, and every client asks for them.
+/// The encoded replies for the current topology. They are large, and every client requests them.
 #[derive(Debug, Default)]
 pub(in crate::server) struct ReplyCache(Mutex<Option<Cached>>);
 
-/// Which reply, in which protocol, and whether over TLS.
+/// The command, the protocol, and whether the client uses TLS.
+// RENAME Asked CacheKey
 type Asked = (Id, Proto, bool);
 
 #[derive(Debug)]
+// RENAME Cached CachedReplies
 struct Cached {
     topology: Arc<Topology>,
     replies: Vec<(Asked, Bytes)>,
@@ -91,7 +93,7 @@ pub(in crate::server) fn run(
         return Ok(());
     }
     if my_tls_port(&topology).is_none() {
-        // Not kept: it differs with the address that the client came to.
+        // Not cached, because the reply depends on the address that the client connected to.
         encode(&over_tls(&topology, context.client.to()), reply);
         return Ok(());
     }
@@ -103,16 +105,17 @@ pub(in crate::server) fn run(
     Ok(())
 }
 
-/// Where cluster clients reach this node over TLS.
+/// Returns this node's TLS address for cluster clients.
 fn my_tls_port(topology: &Topology) -> Option<SocketAddr> {
     topology.nodes.iter().find(|node| node.id == topology.me)?.cluster_tls
 }
 
-/// The cluster as a client over TLS reaches it: each node by its TLS port. Where a node's port is
-/// not known, the client is given this node's, which serves every key. If this node has no such
-/// port itself, it is the only one, at `here`, where the client came to.
+/// Returns the topology for a TLS client, with each node at its TLS port. Nodes whose TLS port is
+/// unknown are replaced by this node, which serves every key. If this node has no TLS cluster port
+/// itself, it is shown as the only node, at the address `here` that the client connected to.
 fn over_tls(topology: &Topology, here: SocketAddr) -> Topology {
     let mine = my_tls_port(topology);
+    // RENAME places positions
     let mut places = Vec::with_capacity(topology.nodes.len());
     let mut nodes = Vec::new();
     let mut me = None;
@@ -135,7 +138,8 @@ fn over_tls(topology: &Topology, here: SocketAddr) -> Topology {
     Topology { nodes, ranges, ..topology.clone() }
 }
 
-/// A run of slots, and the places of the nodes that serve it: the master, then its replicas.
+/// Consecutive slots, and the indexes of the nodes that serve them: the master, then its replicas.
+// RENAME Run SlotRun
 struct Run {
     first: u16,
     last: u16,
@@ -143,16 +147,17 @@ struct Run {
 }
 
 impl Run {
-    /// The place of the master.
+    /// Returns the index of the master.
     fn master(&self) -> usize {
         self.nodes.first().copied().unwrap_or_default()
     }
 }
 
-/// The nodes that serve each slot, ascending: of a replica set the nodes that are there, else any
-/// node that is. Neighbours with the same nodes are one run.
+/// Returns the serving nodes of all slots, in ascending order: the available members of the replica
+/// set, or any available node if there is none. Adjacent slots with the same nodes form one run.
 fn runs(topology: &Topology, with_replicas: bool) -> Vec<Run> {
     let serves = |place: &usize| topology.nodes.get(*place).is_some_and(|node| node.is_serving);
+    // RENAME there available
     let there: Vec<usize> = (0..topology.nodes.len()).filter(serves).collect();
     let me = topology.nodes.iter().position(|node| node.id == topology.me);
     let mut runs: Vec<Run> = Vec::new();
@@ -174,7 +179,7 @@ fn runs(topology: &Topology, with_replicas: bool) -> Vec<Run> {
 }
 
 impl Topology {
-    /// The node to which clients are sent for a slot.
+    /// Returns the node to which clients are sent for a slot.
     pub fn master(&self, slot: Slot) -> Option<&TopologyNode> {
         let has = |run: &Run| (run.first..=run.last).contains(&slot.get());
         let run = runs(self, false).into_iter().find(has)?;
@@ -182,9 +187,10 @@ impl Topology {
     }
 }
 
-/// Clients take a node for what they first meet it as, and one that they take for a replica is left
-/// out where they ask all masters (measured with redis-py: DBSIZE, SCAN and FLUSHALL went to one
-/// node of three). Here every node is both: so a run of each master comes first, without replicas.
+/// Writes the reply to `CLUSTER SLOTS`. Clients assign a node the role in which they first see it,
+/// and skip replicas in commands for all masters (redis-py would send `DBSIZE`, `SCAN` and
+/// `FLUSHALL` to one node of three). Here every node has both roles, so one run of each master
+/// comes first, without replicas.
 fn slots(topology: &Topology, reply: &mut Encoder<'_>) {
     let mut met = BTreeSet::new();
     let (mut first_met, others): (Vec<Run>, Vec<Run>) =
@@ -208,13 +214,15 @@ fn slots(topology: &Topology, reply: &mut Encoder<'_>) {
     }
 }
 
-/// One shard for each master and its replicas.
+/// Writes the reply to `CLUSTER SHARDS`, with one shard for each distinct list of master and
+/// replicas.
 fn shards(topology: &Topology, reply: &mut Encoder<'_>) {
     let mut shards: BTreeMap<Vec<usize>, Vec<(u16, u16)>> = BTreeMap::new();
     for Run { first, last, nodes } in runs(topology, true) {
         shards.entry(nodes).or_default().push((first, last));
     }
     reply.array(shards.len());
+    // RENAME places positions
     for (places, runs) in shards {
         reply.map(2);
         reply.bulk("slots");
@@ -271,7 +279,7 @@ fn nodes(topology: &Topology, reply: &mut Encoder<'_>) {
             text,
             "{} {}:{}@{} {myself}master{failed} - 0 0 1 {link}",
             node.id.to_redis_hex(),
-            // Without brackets, in which the standard library would put one of IPv6.
+            // Format the IP separately, because `SocketAddr` puts IPv6 addresses in brackets.
             node.cluster.ip(),
             node.cluster.port(),
             node.gossip.port(),
@@ -311,7 +319,7 @@ fn info(topology: &Topology, reply: &mut Encoder<'_>) {
         ("cluster_slots_fail", placed.saturating_sub(served).to_string()),
         ("cluster_known_nodes", known.to_string()),
         ("cluster_size", masters.len().to_string()),
-        // There is no agreed epoch; clients want to read a number.
+        // There is no agreed epoch, but clients expect a number.
         ("cluster_current_epoch", "1".to_owned()),
         ("cluster_my_epoch", "1".to_owned()),
         ("chickadee_placement_id", format!("{:016x}", topology.placement_id)),

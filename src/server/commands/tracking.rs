@@ -1,4 +1,4 @@
-//! `CLIENT TRACKING` and its kin: a client keeps values itself, and is told when they change. See
+//! Commands for client-side caching: a client caches values and is notified when they change. See
 //! <https://redis.io/docs/latest/commands/client-tracking/>.
 
 use std::sync::{Arc, Weak};
@@ -14,44 +14,46 @@ use crate::resp::Encoder;
 use crate::server::commands::connection::{Context, Refusal, SYNTAX, on_or_off};
 use crate::server::commands::subscribe;
 
-/// How a client keeps values; forgotten when dropped.
+/// The client-side caching state of a connection. Tracking ends when this is dropped.
 #[derive(Debug)]
 pub(in crate::server) struct Tracking {
     client: u64,
     channels: Arc<Channels>,
     options: Options,
-    /// `CLIENT CACHING`: the next command is an exception.
+    /// Whether `CLIENT CACHING` applies to the next command.
     is_exception: bool,
 }
 
 #[derive(Debug, Default)]
+// RENAME Options TrackingOptions
 struct Options {
-    /// The client that is told instead.
+    /// The client that receives the invalidations instead.
     redirect: Option<Redirect>,
-    /// Which keys it is told of.
+    /// The selection of keys to track.
     mode: Mode,
     has_noloop: bool,
     prefixes: Vec<Bytes>,
 }
 
-/// A client that is told instead of another one.
+/// A client that receives the invalidations of another one.
 #[derive(Clone, Debug)]
 struct Redirect {
     client: u64,
     mailbox: Weak<Mailbox>,
 }
 
-/// Which keys a client is told of.
+/// The selection of keys for which a client receives invalidations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// RENAME Mode TrackingMode
 enum Mode {
-    /// Those that it reads.
+    /// The keys that it reads.
     #[default]
     Reads,
-    /// Those that it reads behind `CLIENT CACHING YES`.
+    /// The keys that it reads right after `CLIENT CACHING YES`.
     OptIn,
-    /// Those that it reads, but not behind `CLIENT CACHING NO`.
+    /// The keys that it reads, except right after `CLIENT CACHING NO`.
     OptOut,
-    /// All that begin with a prefix.
+    /// All keys that begin with one of its prefixes.
     Broadcast,
 }
 
@@ -108,7 +110,7 @@ impl Options {
         Ok(read)
     }
 
-    /// Takes over the prefixes that the client has, if it has any.
+    /// Checks that the options are compatible with those from `before`, and merges the prefixes.
     fn join(&mut self, before: &Self) -> Result<(), Refusal> {
         match (before.mode, self.mode) {
             (Mode::Broadcast, Mode::Broadcast) => {}
@@ -169,8 +171,9 @@ fn other_client(id: &[u8], context: &Context<'_>) -> Result<Redirect, Refusal> {
 }
 
 impl Tracking {
-    /// Notes which keys a command reads: the client will keep them. And has it forget what the
-    /// command writes.
+    /// Tracks the keys that a command reads, because the client will cache them, and invalidates
+    /// the keys that it writes.
+    // RENAME note record
     pub(in crate::server) fn note(&self, row: &Row, args: &[&[u8]]) {
         if row.flags.has(Flags::WRITE) || matches!(row.id, Id::Eval | Id::EvalSha) {
             parse::keys(row, args).for_each(|name| self.channels.writes(name));
@@ -178,6 +181,7 @@ impl Tracking {
                 self.channels.miss_events();
             }
         }
+        // RENAME keeps is_cached
         let keeps = match self.options.mode {
             Mode::Reads => true,
             Mode::OptIn => self.is_exception,
@@ -189,8 +193,7 @@ impl Tracking {
         }
     }
 
-    /// A command is over, perhaps the one for which `CLIENT CACHING` was said: the next one that is
-    /// not about the client.
+    /// Ends the effect of `CLIENT CACHING` after a command, unless that was a `CLIENT` command.
     pub(in crate::server) fn end_exception(&mut self, row: Option<&Row>) {
         self.is_exception &= row.is_some_and(|row| row.name.starts_with("client"));
     }
@@ -202,7 +205,7 @@ impl Drop for Tracking {
     }
 }
 
-/// `CLIENT TRACKING`.
+/// Runs `CLIENT TRACKING`.
 pub(in crate::server) fn switch(
     switch: &[u8],
     options: &[&[u8]],
@@ -228,14 +231,15 @@ pub(in crate::server) fn switch(
     };
     channels.track(client, to, options.prefixes.clone());
     match &mut context.session.tracking {
-        // Dropping the former state would forget the keys that the client still caches.
+        // Dropping the former state would stop tracking keys that the client still caches.
         Some(tracking) => tracking.options = options,
         none => *none = Some(Tracking { client, channels, options, is_exception: false }),
     }
     Ok(())
 }
 
-/// `CLIENT CACHING`.
+/// Runs `CLIENT CACHING`.
+// RENAME except caching
 pub(in crate::server) fn except(answer: &[u8], context: &mut Context<'_>) -> Result<(), Refusal> {
     let Some(tracking) = &mut context.session.tracking else {
         return Err(Refusal::Fixed(
@@ -261,14 +265,15 @@ pub(in crate::server) fn except(answer: &[u8], context: &mut Context<'_>) -> Res
     Ok(())
 }
 
-/// The client that is told instead: 0 for none, -1 if nothing is kept.
+/// Returns the id of the client that receives the invalidations: 0 without a redirect, and -1 if
+/// tracking is off.
 pub(in crate::server) fn redirect(context: &Context<'_>) -> i64 {
     let tracking = context.session.tracking.as_ref();
     let client = |to: &Redirect| i64::try_from(to.client).unwrap_or(i64::MAX);
     tracking.map_or(-1, |it| it.options.redirect.as_ref().map_or(0, client))
 }
 
-/// `CLIENT TRACKINGINFO`.
+/// Runs `CLIENT TRACKINGINFO`.
 pub(in crate::server) fn describe(context: &Context<'_>, reply: &mut Encoder<'_>) {
     let mut flags = Vec::new();
     let mut prefixes: &[Bytes] = &[];

@@ -1,8 +1,6 @@
-//! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`: the commands that a connection keeps for
-//! later, and the keys that it watches.
+//! Queues the commands of a connection between `MULTI` and `EXEC`.
 //!
-//! Commands about the connection or the node run when `EXEC` comes; those on keys go to the cluster
-//! together. Texts and edges are those of Redis 7.0.15.
+//! `connection::transaction` runs them. Error texts and edge cases follow Redis 7.0.15.
 
 use std::mem;
 use std::sync::{Arc, Mutex};
@@ -22,24 +20,28 @@ use crate::server::session::Session;
 use crate::server::stats::Route;
 use crate::server::{Backend, Queued, Transaction, Watched};
 
-/// What an argument takes beside its bytes.
+/// The memory overhead of a queued argument, in bytes.
+// RENAME ARGUMENT ARGUMENT_OVERHEAD
 const ARGUMENT: usize = 32;
 
-/// The keys that a connection watches. `WATCH` notes them when their nodes have answered.
+/// The keys that a connection watches. `WATCH` adds them once their primaries have answered.
 pub(in crate::server) type Watches = Arc<Mutex<Vec<Watched>>>;
 
 /// The commands of a transaction, until `EXEC` or `DISCARD`.
 #[derive(Debug, Default)]
+// RENAME Queue TransactionQueue
 pub(in crate::server) struct Queue {
     commands: Vec<(&'static Row, Vec<Bytes>)>,
-    /// Whether one was refused: then none runs.
+    /// Whether a command was refused, in which case none runs.
+    // RENAME is_broken is_aborted
     is_broken: bool,
-    /// Bytes that they take.
+    /// The memory used by the commands, in bytes.
     bytes: usize,
 }
 
 impl Queue {
-    /// One of the commands was refused.
+    /// Marks the transaction as aborted, because one of its commands was refused.
+    // RENAME refuse abort
     const fn refuse(&mut self) {
         self.is_broken = true;
     }
@@ -60,8 +62,10 @@ impl Queue {
 }
 
 impl Session {
-    /// Keeps a command of a transaction for later and answers it; `false` if it runs at once.
+    /// Queues a command of an open transaction and writes its reply. Returns `false` if the command
+    /// must run at once instead.
     #[inline]
+    // RENAME keeps try_queue
     pub(in crate::server) fn keeps(
         &mut self,
         row: &'static Row,
@@ -81,7 +85,7 @@ impl Session {
         true
     }
 
-    /// Answers a request that was refused. No command of its transaction will run.
+    /// Writes the reply to a refused request, and aborts the open transaction, if any.
     pub(in crate::server) fn refuse(&mut self, refused: &Refused, out: &mut Vec<u8>) {
         let mut reply = Encoder::new(out, self.proto);
         if matches!(refused, Refused::Command(CommandError::WrongArity("exec"))) {
@@ -95,14 +99,14 @@ impl Session {
         refused.encode(&mut reply);
     }
 
-    /// Whether a command becomes part of a transaction.
+    /// Returns whether a command would be queued in a transaction.
     pub(in crate::server) fn is_queueing(&self, row: &Row) -> bool {
         let runs_at_once = row.runs == Runs::Transaction && row.id != Id::Unwatch
             || matches!(row.id, Id::Quit | Id::Reset);
         self.queue.is_some() && !runs_at_once
     }
 
-    /// Bytes of the commands and the watched keys that are kept.
+    /// Returns the memory used by the queued commands and the watched keys, in bytes.
     pub(in crate::server) fn queued_bytes(&self) -> usize {
         self.queue.as_ref().map_or(0, |queue| queue.bytes) + self.watched_bytes
     }
@@ -112,7 +116,8 @@ impl Session {
         mem::take(&mut *lock(&self.watches))
     }
 
-    /// All replies are there. Takes back the `SELECT` of a transaction that did not run.
+    /// Undoes the `SELECT` of a transaction that did not run. Call it once all replies have
+    /// arrived.
     pub(in crate::server) fn end_transaction(&mut self, client: &Client) {
         if let Some(db) = self.former_db.take().and_then(|mut former| former.try_recv().ok()) {
             self.db = db;
@@ -121,13 +126,15 @@ impl Session {
     }
 }
 
-/// Whether a command of transactions waits for the commands before it, and those behind it for it.
+/// Returns whether a transaction command waits for all earlier commands, and later ones wait for
+/// it.
+// RENAME waits is_barrier
 pub(in crate::server) const fn waits(row: &Row) -> bool {
     matches!(row.runs, Runs::Transaction) && !matches!(row.id, Id::Multi)
 }
 
 impl<B: Backend> Parts<'_, B> {
-    /// Runs a command about transactions.
+    /// Runs `MULTI`, `EXEC`, `DISCARD`, `WATCH` or `UNWATCH`.
     pub(in crate::server) fn run_transaction(
         &mut self,
         row: &'static Row,
@@ -191,8 +198,10 @@ impl<B: Backend> Parts<'_, B> {
         self.replies.wait_for(Box::pin(noted), wanted);
     }
 
+    // RENAME execute exec
     fn execute(&mut self, queue: Queue, watched: Vec<Watched>, wanted: bool) -> (Route, After) {
         let (mut after, db) = (After::Continue, self.session.db);
+        // RENAME room reply_limit
         let room = self.server.reply_room(self.replies.ready.len());
         let mut commands = Vec::with_capacity(queue.commands.len());
         for (row, mut args) in queue.commands {
@@ -206,7 +215,7 @@ impl<B: Backend> Parts<'_, B> {
             commands.push(match refused {
                 Some(refused) => Queued::Done(self.refusal(&refused)),
                 None if is_local => Queued::Done(self.run_now(row, &borrowed, room, &mut after)),
-                // Nothing is watched any more when it runs.
+                // `EXEC` has already cleared the watched keys.
                 None if row.id == Id::Unwatch => Queued::Done(Bytes::from_static(b"+OK\r\n")),
                 None if let Some((row, rights)) = self.session.limited_script(row) => {
                     args[0] = rights.into();
@@ -240,10 +249,12 @@ impl<B: Backend> Parts<'_, B> {
         out.into()
     }
 
-    /// The reply of a command about the connection or the node.
+    /// Runs a queued command about the connection or the node, and returns its reply.
+    // RENAME room reply_limit
     fn run_now(&mut self, row: &Row, args: &[&[u8]], room: usize, after: &mut After) -> Bytes {
         let mut out = Vec::new();
-        // Messages come behind the transaction: in its reply they would be taken for replies.
+        // Hold back messages until after the transaction. Inside its reply they would be mistaken
+        // for replies.
         let mailbox = self.session.mailbox.take();
         let followed = self.run_local(row, args, room, &mut out);
         self.session.mailbox = self.session.mailbox.take().or(mailbox);
@@ -253,7 +264,7 @@ impl<B: Backend> Parts<'_, B> {
         }
         match followed {
             After::Continue => {}
-            // A part of a reply cannot be left out.
+            // An element of the reply to `EXEC` cannot be omitted.
             After::Silent => {
                 out.clear();
                 Encoder::new(&mut out, self.session.proto).ok();

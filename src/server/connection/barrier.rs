@@ -1,13 +1,13 @@
 //! Decides which requests of a connection wait for the replies that are in flight.
 //!
-//! Commands on a common slot keep their order by themselves (`cluster::Turns`). The barrier covers
-//! those that use keys which they do not name, and those that may run a second time.
+//! Commands on a common slot are ordered by `cluster::CommandOrder`. The barrier covers commands
+//! that use keys which they do not name, and commands that may run a second time.
 
 use crate::command::{Row, Runs};
 use crate::server::commands::transaction::waits;
 use crate::server::stats::Route;
 
-/// The kinds of commands that have started since all replies were last there.
+/// The kinds of commands that have started since the connection last awaited all replies.
 #[derive(Debug, Default)]
 pub(in crate::server) struct Barrier {
     /// A command that may use any key.
@@ -18,8 +18,9 @@ pub(in crate::server) struct Barrier {
 }
 
 impl Barrier {
-    /// Notes a command with so many arguments that has started.
+    /// Records that a command with `args` arguments has started.
     #[inline]
+    // RENAME note record
     pub(in crate::server) fn note(&mut self, row: &Row, args: usize, route: Route) {
         self.has_wide |= row.is_wide() || waits(row);
         self.has_spread_read |= matches!(row.runs, Runs::FanOut(_))
@@ -30,6 +31,7 @@ impl Barrier {
 
     /// Returns whether a command has to wait for the replies in flight.
     #[inline]
+    // RENAME holds blocks
     pub(in crate::server) const fn holds(&self, row: &Row) -> bool {
         match row.runs {
             Runs::Connection | Runs::Node => false,

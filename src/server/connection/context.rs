@@ -1,4 +1,4 @@
-//! What running a request needs of its connection.
+//! The state of a connection that is needed to run one request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,22 +17,24 @@ use crate::server::session::Session;
 use crate::server::{Backend, Bundles, Port, Server, Turns};
 use crate::types::WallMillis;
 
-/// A command that waits until there is something for it to take.
+/// A blocking command, such as `BLPOP`, that has no reply yet.
+// RENAME Blocked BlockedCommand
 pub(in crate::server) struct Blocked {
     pub(in crate::server) reply: BoxFuture<'static, Bytes>,
     pub(in crate::server) wanted: bool,
-    /// Bytes of its arguments.
+    /// The size of its arguments in bytes.
     pub(in crate::server) bytes: usize,
 }
 
-/// Clocks and settings, read once for all requests that run without a pause.
+/// Clock values and settings, read once for all requests that run without an await between them.
 #[derive(Default)]
 pub(in crate::server) struct Readings {
-    /// When the first of them began.
+    /// The time at which the first of these requests started.
     pub(in crate::server) now: WallMillis,
-    /// When the last one ended and the next one begins, by the rough clock.
+    /// The time at which the previous request ended and the next one starts, by the coarse clock.
     lap: Duration,
-    /// Bytes that all replies which wait may have.
+    /// The size limit of all unsent replies together, in bytes.
+    // RENAME room reply_limit
     pub(in crate::server) room: usize,
 }
 
@@ -41,14 +43,16 @@ impl Readings {
         Self { now: server.clock.wall(), lap: server.clock.roughly(), room: server.reply_room(0) }
     }
 
-    /// A request has run, or was queued or refused. Gives how long it took.
+    /// Marks the end of a request that was run, queued or refused, and returns its duration.
     pub(in crate::server) fn end_lap(&mut self, server: &Server) -> Duration {
         let began = std::mem::replace(&mut self.lap, server.clock.roughly());
         self.lap.saturating_sub(began)
     }
 }
 
-/// What running one request needs of its connection, while its arguments lie in the input.
+/// The parts of a connection that one request uses. They are borrowed separately because the
+/// request's arguments borrow the input buffer.
+// RENAME Parts RequestContext
 pub(in crate::server) struct Parts<'p, B> {
     pub(in crate::server) server: &'p Server,
     pub(in crate::server) backend: &'p B,
@@ -56,14 +60,16 @@ pub(in crate::server) struct Parts<'p, B> {
     pub(in crate::server) port: Port,
     pub(in crate::server) session: &'p mut Session,
     pub(in crate::server) replies: &'p mut Replies,
+    // RENAME turns order
     pub(in crate::server) turns: &'p Arc<Turns>,
     pub(in crate::server) readings: &'p mut Readings,
+    // RENAME place key_position
     pub(in crate::server) place: Option<&'p KeyPlace>,
     pub(in crate::server) bundles: &'p Bundles,
     pub(in crate::server) redirects: &'p mut Redirects,
-    /// Whether nothing else of the connection is under way.
+    /// Whether this is the only request in the input buffer.
     pub(in crate::server) is_alone: bool,
-    /// The reply of a command that waits until there is something for it to take.
+    /// Receives the pending reply of a blocking command.
     pub(in crate::server) blocked: &'p mut Option<Blocked>,
 }
 
@@ -73,6 +79,7 @@ impl<B: Backend> Parts<'_, B> {
         &mut self,
         row: &Row,
         args: &[&[u8]],
+        // RENAME room reply_limit
         room: usize,
         out: &mut Vec<u8>,
     ) -> After {

@@ -1,5 +1,4 @@
-//! Runs one request of a connection where it belongs: at the connection, at this node, or in the
-//! cluster.
+//! Dispatches one request to its handler: the connection, this node, or the cluster.
 
 use std::mem;
 
@@ -12,8 +11,8 @@ use crate::server::stats::Route;
 use crate::server::{Backend, CommandCall, Port, Server, Started, Turns};
 
 impl<B: Backend> Parts<'_, B> {
-    /// Starts a command. Its reply is in `replies`, or will be. Clients that look on are shown it,
-    /// and the slow log has it if it held up the thread.
+    /// Starts a command, and adds its reply to `replies`, either complete or pending. Also reports
+    /// the command to monitors, and to the slow log if it occupied the thread for long.
     pub(in crate::server) fn run(
         &mut self,
         row: &'static Row,
@@ -33,6 +32,7 @@ impl<B: Backend> Parts<'_, B> {
         done
     }
 
+    // RENAME start dispatch
     fn start(&mut self, row: &'static Row, args: &[&[u8]], wanted: bool) -> (Route, After) {
         let from = self.replies.ready.len();
         let room = self.readings.room.saturating_sub(from);
@@ -56,7 +56,7 @@ impl<B: Backend> Parts<'_, B> {
         }
     }
 
-    /// Starts a command on keys. Its reply begins at `from`, and may be as long as `room`.
+    /// Starts a command on keys.
     fn run_in_cluster(
         &mut self,
         row: &'static Row,
@@ -64,7 +64,7 @@ impl<B: Backend> Parts<'_, B> {
         (wanted, from, room): (bool, usize, usize),
     ) -> (Route, After) {
         if let Some(tracking) = &self.session.tracking {
-            // Before it reads: what happens from then on is told.
+            // Track the keys before the read, so that no later change is missed.
             tracking.note(row, args);
         }
         let limited = self.session.limited_script(row);
@@ -118,7 +118,8 @@ impl<B: Backend> Parts<'_, B> {
         (route, after)
     }
 
-    /// Whether the client may be told to go elsewhere with a command: it may have an old map.
+    /// Returns whether the command may be answered with a redirect, in case the client's slot map
+    /// is outdated.
     fn may_redirect(&self, row: &Row) -> bool {
         self.port == Port::Cluster
             && self.is_alone
@@ -127,7 +128,8 @@ impl<B: Backend> Parts<'_, B> {
             && self.redirects.are_due(self.server.clock.now())
     }
 
-    /// Notes where a command ran; its reply begins at `from` if that may be a redirect.
+    /// Records where a command ran. `from` is the offset of its reply if that may be a redirect.
+    // RENAME note_route record_route
     fn note_route(&mut self, row: &Row, route: Route, from: Option<usize>) {
         if self.port == Port::Cluster && matches!(row.runs, Runs::Slot | Runs::FanOut(_)) {
             self.redirects.note(route);
@@ -140,7 +142,7 @@ impl<B: Backend> Parts<'_, B> {
 }
 
 impl Server {
-    /// Adds the commands of a connection that have waited long for a lock to the slow log.
+    /// Adds a connection's long lock waits to the slow log.
     pub(in crate::server) fn log_lock_waits(&self, turns: &Turns, client: &Client) {
         for wait in turns.take_lock_waits().iter().filter(|wait| self.slow.wants(wait.waited)) {
             let mut args: Vec<&[u8]> = wait.args.iter().map(Vec::as_slice).collect();
@@ -151,8 +153,9 @@ impl Server {
     }
 }
 
-/// Whether a command takes so long that a batch ends with it: its reply is made from the whole
-/// node.
+/// Returns whether a command is slow enough to end a batch, because its reply is built from the
+/// state of the whole node.
+// RENAME is_long ends_batch
 pub(in crate::server) fn is_long(row: &Row) -> bool {
     row.runs == Runs::Node
 }

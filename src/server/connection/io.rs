@@ -1,5 +1,6 @@
-//! The bytes of one connection: requests that were read and have not run, and replies that the
-//! client has not taken. While it does not take them more is read, within bounds: many clients
+//! The socket of one connection, with its buffers of unprocessed requests and unsent replies.
+//!
+//! Reading continues, up to a limit, while the client is not reading its replies: many clients
 //! write a whole pipeline before they read.
 
 use std::future::poll_fn;
@@ -18,25 +19,30 @@ use crate::server::clients::Client;
 use crate::server::connection::Ended;
 use crate::server::connection::outbox::Outbox;
 
-/// A stream with what was read of it, and what it is to take.
+/// A stream with its input and output buffers.
+// RENAME Exchange ConnectionIo
 pub(in crate::server) struct Exchange<'a, S> {
     server: &'a Server,
     client: Arc<Client>,
     stream: S,
-    /// What was read and has not run.
+    /// The received bytes that have not been processed.
     pub(in crate::server) input: Vec<u8>,
-    /// Bytes the input must hold before parsing makes sense.
+    /// The input length that is needed before parsing can make progress.
     pub(in crate::server) needed: usize,
-    /// Replies that the client has not taken yet.
+    /// The unsent replies.
     pub(in crate::server) outbox: Outbox,
+    // RENAME room read_size
     room: usize,
     /// Whether the client has sent its last request.
     is_half_closed: bool,
-    /// Whether it may send nothing for any time.
+    /// Whether the idle timeout is disabled.
+    // RENAME is_patient may_idle
     pub(in crate::server) is_patient: bool,
-    /// What the others are told of the connection's buffers.
+    /// This connection's share of the budget for client buffers.
+    // RENAME held buffer_charge
     held: Held<'a>,
-    /// Bytes of buffers that are kept elsewhere.
+    /// The size of the connection's other buffers, in bytes.
+    // RENAME beside other_bytes
     beside: usize,
 }
 
@@ -57,9 +63,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
         }
     }
 
-    /// Whether the client has let so many replies pile up that none of its requests is run. One
-    /// that goes on sending is run further, up to the limit: it may read only when it has sent
-    /// everything.
+    /// Returns whether so many replies are unsent that no more requests are run. If the client
+    /// keeps sending, its requests keep running up to half the output buffer limit: it may read
+    /// only after it has sent everything.
+    // RENAME is_blocked is_backlogged
     pub(in crate::server) fn is_blocked(&self) -> bool {
         let waiting = self.outbox.len();
         waiting >= limits::BATCH_REPLY_BYTES
@@ -67,19 +74,22 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
                 || waiting as u64 >= self.server.live().config.output_buffer_limit.0 / 2)
     }
 
-    /// Notes how much the connection holds beside these buffers.
+    /// Sets the size of the connection's other buffers, and updates the budget.
+    // RENAME holds_beside set_other_bytes
     pub(in crate::server) fn holds_beside(&mut self, bytes: usize) {
         self.beside = bytes;
         self.charge(0);
     }
 
-    /// Tells the others what the connection holds, and will hold once it has `more`.
+    /// Charges the budget for all buffers of the connection, plus `more` bytes about to be
+    /// allocated.
     fn charge(&mut self, more: usize) {
         self.held.set(self.input.capacity() + self.outbox.held() + self.beside + more);
     }
 
-    /// Writes what the client takes, and reads more, until there is something to run: more input,
-    /// or room for the replies of requests that are `waiting`.
+    /// Writes and reads until there is work to do: more input or, if requests are `waiting`,
+    /// capacity for their replies.
+    // RENAME go_on wait_for_work
     pub(in crate::server) async fn go_on(&mut self, waiting: bool) -> Result<(), Ended> {
         if !waiting || self.input.len() < limits::INPUT_AHEAD {
             self.server.buffers_have_room().await;
@@ -93,6 +103,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
         let idle = if self.is_patient { Duration::ZERO } else { idle };
         loop {
             let (sent, writes) = (self.outbox.sent(), !self.outbox.is_empty());
+            // RENAME patience timeout
             let patience = match idle {
                 Duration::ZERO if !writes => None,
                 Duration::ZERO => Some(limits::OUTPUT_STALL),
@@ -100,6 +111,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
                 idle => Some(idle),
             };
             let exchanged = poll_fn(|context| self.poll_exchange(waiting, context));
+            // RENAME patience timeout
             let Some(patience) = patience else { return exchanged.await };
             if let Some(done) = within(patience, exchanged).await {
                 return done;
@@ -129,7 +141,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
             return Poll::Pending;
         }
         match ready!(self.poll_read(context)) {
-            // Whoever has sent its last request may still read the replies.
+            // A client that has closed its sending side may still read the replies.
             Ok(0) if waiting || !self.outbox.is_empty() => {
                 self.is_half_closed = true;
                 Poll::Pending
@@ -139,7 +151,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
         }
     }
 
-    /// Writes what the client takes; tells whether the connection is broken.
+    /// Writes as much as the socket accepts. Returns `true` if the connection is broken.
+    // RENAME is_broken write_fails
     fn is_broken(&mut self, context: &mut Context<'_>) -> bool {
         if self.outbox.is_empty() {
             return false;
@@ -155,8 +168,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
         matches!(written, Poll::Ready(Err(_)))
     }
 
-    /// Reads into the room that was made.
+    /// Reads into the reserved capacity of the input buffer.
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
+        // RENAME room capacity
         let room = self.input.capacity() - self.input.len();
         let read = pin!(self.stream.read_buf(&mut self.input));
         let length = ready!(read.poll(context))?;
@@ -168,8 +182,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
         Poll::Ready(Ok(length))
     }
 
-    /// Writes what the client takes, and reads ahead within bounds, until the client is gone: one
-    /// that has sent its last request counts as such.
+    /// Writes, and reads ahead up to a limit, until the client disconnects. A half-closed
+    /// connection counts as disconnected.
+    // RENAME watch wait_for_disconnect
     pub(in crate::server) async fn watch(&mut self) -> Ended {
         loop {
             let reads = self.input.len() < limits::INPUT_AHEAD;
@@ -189,22 +204,25 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
         }
     }
 
-    /// Makes room for the next read. A request whose length is known gets no more than that.
+    /// Reserves capacity for the next read. For a request of known length, the buffer does not grow
+    /// much beyond that length.
+    // RENAME make_room reserve_input
     fn make_room(&mut self) {
         let (length, capacity) = (self.input.len(), self.input.capacity());
         let missing = self.needed.saturating_sub(length);
+        // RENAME room read_size
         let room = self.room.max(missing.min(limits::READ_ROOM.1));
         if capacity - length >= room {
             return;
         }
-        // Twice as much as before, so that a long request is not moved with every read.
+        // Double the buffer, so that a long request is not copied on every read.
         let more = room.max(length.min(missing));
         self.charge(length + more);
         self.input.reserve_exact(more);
         self.charge(0);
     }
 
-    /// Writes the last replies, as long as the client takes them.
+    /// Writes the remaining replies, as long as the client keeps reading.
     pub(in crate::server) async fn finish(&mut self, ended: &Ended) {
         while *ended != Ended::Output && !self.outbox.is_empty() {
             let sent = self.outbox.sent();
@@ -219,12 +237,14 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
         }
     }
 
+    // RENAME idle report_idle
     fn idle(&self) -> Ended {
         self.server.metrics.rejected_idle.increment(1);
         Ended::Idle
     }
 
-    /// The client does not read its replies.
+    /// Counts and logs a client that does not read its replies.
+    // RENAME unread report_unread
     fn unread(&self) -> Ended {
         self.server.metrics.rejected_output.increment(1);
         let waiting = self.outbox.len();
@@ -232,7 +252,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
         Ended::Output
     }
 
-    /// Takes away what was read. What remains is the start of a request.
+    /// Removes the first `consumed` bytes of the input. The rest begins with a request.
+    // RENAME forget_input consume_input
     pub(in crate::server) fn forget_input(&mut self, consumed: usize) {
         if consumed == self.input.len() {
             self.input.clear();

@@ -1,8 +1,8 @@
-//! How a connection ends while its client still has something to read.
+//! Lingering close: lets a client read the last reply before its connection is closed.
 //!
-//! If a socket is closed while bytes are unread, the system sends a reset, and the client sees that
-//! instead of the reason. So the node says that nothing more follows, and throws away what the
-//! client is still sending, for a while.
+//! Closing a socket with unread input makes the operating system send a reset, and the client sees
+//! the reset instead of the error reply. So the node shuts down its sending side, and discards the
+//! client's input for a limited time.
 
 use std::time::Duration;
 
@@ -14,27 +14,32 @@ use crate::runtime::net::TcpStream;
 use crate::server::clients::Client;
 use crate::server::connection::Ended;
 
-/// Bytes that are thrown away at a time.
+/// The number of bytes discarded per read.
+// RENAME PIECE DISCARD_BYTES
 const PIECE: usize = 16 * 1024;
 
-/// Tells a client why it is not served any more, if there is something to tell, and that nothing
-/// follows.
+/// Sends the error `why`, if there is one, and shuts down the sending side.
+// RENAME say_goodbye shut_down
 pub(in crate::server) async fn say_goodbye(
     stream: &mut (impl AsyncWrite + Unpin),
     why: Option<&str>,
 ) {
+    // RENAME said sent
     let said = async {
         if let Some(why) = why {
             stream.write_all(format!("-{why}\r\n").as_bytes()).await?;
         }
         stream.shutdown().await
     };
-    // An empty buffer takes the line at once; whoever does not read, or is gone, misses it.
+    // An empty socket buffer accepts the line at once. A client that is not reading misses it.
     let _said = within(limits::REFUSAL_TIMEOUT, said).await;
 }
 
-/// Lets a client end the request for which its connection is closed, so that it comes to read why.
+/// Lets a client finish sending the request that caused the close, so that it goes on to read the
+/// error.
+// RENAME let_finish drain
 pub(in crate::server) async fn let_finish(stream: &mut TcpStream, client: &Client, ended: &Ended) {
+    // RENAME has_an_answer has_reply
     let has_an_answer = matches!(ended, Ended::Protocol | Ended::StoodStill);
     if has_an_answer && !client.is_closing() {
         tokio::select! {
@@ -47,7 +52,8 @@ pub(in crate::server) async fn let_finish(stream: &mut TcpStream, client: &Clien
     }
 }
 
-/// Takes what comes, until nothing does for `silence`.
+/// Discards input until none arrives for `silence`, up to a limit of time and of bytes.
+// RENAME throw_away discard_input
 pub(in crate::server) async fn throw_away(stream: &mut TcpStream, silence: Duration) {
     let mut piece = vec![0; PIECE];
     let taken = async {

@@ -1,14 +1,24 @@
-//! One connection: read, run every whole request, write, and again. While the client does not take
-//! what is written, more is read and run, within bounds.
+//! The loop of one connection: read, run every complete request, write, and repeat. While the
+//! client is not reading its replies, reading and running continue up to a limit.
 //!
-//! A batch is what one read brought, within bounds. Its requests are read ahead in groups, so that
-//! the memory which a group will need is fetched together. They are started in their order:
+//! A batch is the input of one read, up to a limit. Its requests are parsed in groups, so that the
+//! store entries of a group can be prefetched together. Requests start in order:
 //!
-//! - A reply that is under way holds up none behind it.
-//! - Commands over the whole keyspace wait for all before them, and those behind wait for them.
-//! - Commands on a common slot keep their order by themselves (`cluster::Turns`).
+//! - A reply in flight does not delay later requests.
+//! - A command over the whole keyspace waits for all earlier commands, and later ones wait for it.
+//! - Commands on a common slot are ordered by `cluster::CommandOrder`.
 //!
-//! Then all replies leave in one write.
+//! All replies of the batch are then sent in one write.
+//!
+//! In reading order:
+//!
+//! - `io` reads from the socket and writes to it, and `requests` parses the input.
+//! - `barrier` decides which requests wait for earlier replies.
+//! - `dispatch` runs one request with the state in `context`; `transaction` runs `MULTI`, `EXEC`
+//!   and `WATCH`; `redirects` decides when to answer `MOVED`.
+//! - `replies` puts the replies in order, and `outbox` holds them until they are written.
+//! - `signals` has the other events that wake a connection.
+//! - `close_reason` and `linger` end it.
 
 pub(super) mod barrier;
 pub(super) mod context;
@@ -49,64 +59,72 @@ use crate::server::stats::{BatchCounts, Route};
 use crate::server::{Awaited, Backend, Bundles, Port, Server, Turns};
 use crate::types::Instant;
 
-/// Why a connection ended.
+/// The reason why a connection ended.
 #[derive(Debug, PartialEq, Eq)]
+// RENAME Ended CloseReason
 pub(super) enum Ended {
     /// The client closed it, or it broke.
     ByClient,
-    /// `QUIT`, or what Redis takes for an attack.
+    /// The client sent `QUIT`, or an HTTP request, which Redis treats as an attack.
     Quit,
-    /// `CLIENT KILL`, or the node is stopping.
+    /// The node closed it, for example for `CLIENT KILL` or because it is stopping.
+    // RENAME Told ByNode
     Told,
-    /// Nothing came for `client.idle_timeout`.
+    /// No input arrived for `client.idle_timeout`.
     Idle,
-    /// The bytes were no requests.
+    /// The input was not valid RESP.
     Protocol,
-    /// Replies beyond `client.output_buffer_limit`.
+    /// The client did not read its replies, or they exceeded `client.output_buffer_limit`.
     Output,
-    /// Connections of clients held too much, and this one most.
+    /// The buffers of all clients exceeded their budget, and this connection had the largest.
     Memory,
-    /// The node stood still since the connection was made.
+    /// The node has stalled since the connection was made.
+    // RENAME StoodStill Stalled
     StoodStill,
 }
 
-/// What follows a batch.
+/// The next step after a batch.
 #[derive(Debug, PartialEq, Eq)]
+// RENAME Next NextStep
 enum Next {
-    /// All requests that were there have run.
+    /// Read more input: all complete requests have run.
     Read,
-    /// There are more.
+    /// Run the next batch.
     Run,
-    /// There are more, and the replies so far leave first.
+    /// Write the replies so far, then run the next batch.
     Write,
-    /// A command waits until there is something for it to take.
+    /// Wait for a blocking command.
     Wait,
-    /// The connection ends once the replies are written.
+    /// Write the replies, then close the connection.
     End(Ended),
 }
 
-/// How far a group of requests has run.
+/// The extent to which a group of requests has run.
 #[derive(Debug, PartialEq, Eq)]
+// RENAME Ran GroupProgress
 enum Ran {
-    /// To its end.
+    /// All requests have run.
     All,
-    /// To this place in the input, for now.
+    /// The requests before this input offset have run.
     UpTo(usize),
-    /// To this place, and no further before the replies so far have left.
+    /// The requests before this input offset have run, and their replies must be written before the
+    /// next one runs.
+    // RENAME Until WriteFirst
     Until(usize),
-    /// To the connection's end.
+    /// The connection must close.
     End(Ended),
 }
 
-/// Whose connection it is, and where it came from.
+/// The client of a connection, and the port and time of its arrival.
 pub(super) struct Origin {
     pub(super) client: Arc<Client>,
     pub(super) port: Port,
-    /// How often this node had stood still when the connection had not yet been made.
+    /// The node's stall count from before the connection was made.
+    // RENAME stops stalls
     pub(super) stops: u64,
 }
 
-/// A connection with everything it needs.
+/// A client connection and all of its state.
 pub(super) struct Connection<'a, B, S> {
     server: &'a Server,
     backend: &'a B,
@@ -116,17 +134,21 @@ pub(super) struct Connection<'a, B, S> {
     session: Session,
     requests: Requests,
     replies: Replies,
-    /// Commands on keys that are under way.
+    /// The order of the commands on keys that are in flight.
+    // RENAME turns order
     turns: Arc<Turns>,
-    /// When the batch began that is being run.
+    /// The start time of the current batch.
+    // RENAME began batch_start
     began: Instant,
-    /// Commands that leave for other nodes when the connection waits.
+    /// Commands for other nodes, which are sent when the connection awaits its replies.
     bundles: Bundles,
     barrier: Barrier,
-    /// Replies that may be under way: so many as fit the client's buffer if they are as large as
-    /// the last.
+    /// The limit of replies in flight: as many as fit the client's output buffer if they are as
+    /// large as the last ones.
+    // RENAME under_way_max in_flight_max
     under_way_max: usize,
-    /// How often the node had stood still when the connection had not yet been made.
+    /// The node's stall count from before the connection was made.
+    // RENAME stops stalls
     stops: u64,
     readings: Readings,
     redirects: Redirects,
@@ -176,10 +198,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
     }
 
-    /// Runs requests as long as the client reads their replies, or may still let some pile up;
-    /// meanwhile it goes on reading, because many clients write a whole pipeline before they read.
+    /// Runs requests as long as the client reads their replies or the output buffer has capacity.
+    /// Reading continues meanwhile, because many clients write a whole pipeline before they read.
     async fn serve(mut self) -> Ended {
         let client = Arc::clone(&self.client);
+        // RENAME told closed
         let told = client.closed();
         tokio::pin!(told);
         let mut next = Next::Read;
@@ -193,11 +216,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 self.replies.leave(&mut self.io.outbox);
                 self.note_held(0);
                 if next == Next::Run {
-                    // Peers and other clients have their turn on this thread.
+                    // Let peers and other clients run on this thread.
                     tokio::task::yield_now().await;
                 } else if next == Next::Read && self.io.outbox.len() <= limits::REPLIES_HELD_MAX {
-                    // The other connections that are ready run first. Then all replies leave one
-                    // behind the other, and a client with many connections is woken once.
+                    // Let the other ready connections run first. Then their replies are written
+                    // back to back, and a client with many connections is woken only once.
                     tasks::requeue().await;
                 }
                 if next != Next::Run && client.is_closing() {
@@ -223,7 +246,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 return Ended::Output;
             }
             let mailbox = self.session.mailbox.clone();
-            // What the client does not take holds up its messages, as it does its requests.
+            // While the client is not reading, pause its requests and its pub/sub messages.
+            // RENAME is_blocked is_backlogged
             let is_blocked = self.io.is_blocked();
             let waits = next != Next::Read || is_blocked && mailbox.is_some();
             self.io.is_patient = self.session.is_listening;
@@ -242,11 +266,12 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
     }
 
-    /// Waits until there is something for a command to take, as long as the client is there.
+    /// Waits for the reply of a blocking command, as long as the client stays connected.
+    // RENAME stay_blocked await_blocked_command
     async fn stay_blocked(&mut self) -> Result<(), Ended> {
         let Some(Blocked { mut reply, wanted, bytes }) = self.blocked.take() else { return Ok(()) };
         let client = Arc::clone(&self.client);
-        // Once it has found nothing.
+        // Set once the command has found no data and starts to wait.
         let (mut unblocked, mut ended, proto) = (None, None, self.session.proto);
         let reply = loop {
             if !self.send_mail() {
@@ -254,13 +279,14 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
             self.note_held(bytes);
             let mailbox = self.session.mailbox.clone();
+            // RENAME is_blocked is_backlogged
             let is_blocked = self.io.is_blocked();
             tokio::select! {
                 biased;
                 () = client.closed() => return Err(Ended::Told),
-                // Before it takes anything.
+                // Check for a disconnect first, so that the command consumes no data in vain.
                 ended = self.io.watch() => return Err(ended),
-                // What it is about to take it gets all the same.
+                // Despite `CLIENT UNBLOCK`, a command that is about to get data returns it.
                 how = told(&mut unblocked), if ended.is_none() => {
                     ended = Some(how);
                     self.turns.end_wait();
@@ -284,7 +310,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         Ok(())
     }
 
-    /// Tells the others what the connection holds beside its input and output.
+    /// Charges the budget for the buffers other than input and output, plus `more` bytes.
+    // RENAME note_held charge_buffers
     fn note_held(&mut self, more: usize) {
         let mail = self.session.mailbox.as_ref();
         let mail = mail.map_or(0, |mailbox| mailbox.bytes() + self.client.listening().bytes());
@@ -292,8 +319,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         self.io.holds_beside(self.replies.ready.capacity() + queued + mail + more);
     }
 
-    /// Sends messages, as far as the client takes them; `false` if some were lost because it does
-    /// not.
+    /// Moves pub/sub messages to the outbox unless the client is backlogged. Fails if the mailbox
+    /// has overflowed.
+    // RENAME send_mail send_messages
     fn send_mail(&mut self) -> bool {
         let Some(mailbox) = &self.session.mailbox else { return true };
         let most = if self.io.is_blocked() { 0 } else { limits::BATCH_REPLY_BYTES };
@@ -308,7 +336,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         true
     }
 
-    /// Runs the requests that are there, up to the bounds of a batch, and waits for their replies.
+    /// Runs the buffered requests, up to the limits of a batch, and waits for their replies.
+    // RENAME batch run_batch
     async fn batch(&mut self) -> Next {
         let began = self.server.clock.now();
         self.began = began;
@@ -362,19 +391,21 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         next
     }
 
-    /// Whether the replies so far are enough for one batch.
+    /// Returns whether the batch has reached its limit of replies.
     fn is_full(&self) -> bool {
         self.replies.ready.len() >= limits::BATCH_REPLY_BYTES
             || self.replies.under_way() >= self.under_way_max
             || self.turns.len() >= limits::BATCH_PARTS_MAX
     }
 
-    /// Whether the batch has had the thread for long.
+    /// Returns whether the batch has occupied the thread for too long.
     fn is_overdue(&self) -> bool {
         self.server.clock.now().saturating_since(self.began) >= limits::BATCH_TIME
     }
 
-    /// Notes how large replies are that had to be waited for: it is not known before they come.
+    /// Adapts the limit of replies in flight to the size of the awaited replies, which is not known
+    /// before they arrive.
+    // RENAME measure_replies adapt_in_flight_max
     fn measure_replies(&mut self) {
         let Some(largest) = self.replies.late().map(Bytes::len).max() else { return };
         let limit = self.server.live().config.output_buffer_limit.0 / 4;
@@ -382,14 +413,17 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         self.under_way_max = (self.under_way_max * 4).min(fit).clamp(1, limits::BATCH_REQUESTS_MAX);
     }
 
-    /// Runs what was read ahead.
+    /// Runs the parsed group of requests, and stores the last command that ran in `last`.
+    // RENAME run_ahead run_group
     async fn run_ahead(&mut self, last: &mut Option<&'static Row>) -> Ran {
         self.readings = Readings::of(self.server);
         self.renew();
+        // RENAME stood_still has_stalled
         let mut stood_still = self.has_stood_still();
         let mut ahead = mem::take(&mut self.requests.ahead);
         let authenticated = self.session.authenticated;
         let mut ran = Ran::All;
+        // RENAME one request
         for (at, one) in ahead.iter().enumerate() {
             if ran != Ran::All {
                 break;
@@ -397,8 +431,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             let (room, pauses) = (self.has_to_wait(one), self.has_to_pause(one));
             let is_first = self.replies.ready.is_empty() && self.replies.all_at_once();
             if (room.is_some() || pauses || self.may_block(one)) && !is_first {
-                // Those before it may have the room that it needs. And a client does not wait for
-                // their replies as long as for something to take.
+                // Earlier requests may hold the memory that this one needs. And their replies must
+                // not be delayed for as long as this one blocks.
                 ran = Ran::Until(one.range.start);
                 break;
             }
@@ -426,7 +460,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 // It may have been AUTH, or ACL LOAD.
                 self.renew();
             }
-            // Those who have authenticated may send larger requests: the rest is read anew.
+            // An authenticated client may send larger requests, so the rest is parsed again.
             let other_limits = self.session.authenticated != authenticated;
             if after == After::Close {
                 ran = Ran::End(Ended::Quit);
@@ -443,19 +477,23 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         ran
     }
 
-    /// Takes the rights and the limits that the connection has now.
+    /// Updates the connection's rights and request limits to the current settings.
+    // RENAME renew refresh_rights
     fn renew(&mut self) {
         renew(&mut self.session, self.server, &self.client);
         self.requests.set_limits(request_limits(self.server, &self.session));
     }
 
-    /// Whether the node has stood still since the connection was made: what comes over it may be
-    /// from before, in the socket or on its way, and given up by its client.
+    /// Returns whether the node has stalled since the connection was made. If so, its requests may
+    /// have waited in the socket or the network during the stall, and the client may have given up
+    /// on them.
+    // RENAME has_stood_still has_stalled
     fn has_stood_still(&self) -> bool {
         self.backend.wake(self.server.clock.now()) != self.stops
     }
 
-    /// What comes after a group, all of which has run.
+    /// Returns the next step after a group has run completely.
+    // RENAME follow next_step
     fn follow(&mut self, stop: Stop) -> Next {
         match stop {
             Stop::Full => Next::Run,
@@ -467,8 +505,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
     }
 
-    /// Waits for all replies; `false` if they are more than a client may let pile up, and then none
-    /// is sent any more.
+    /// Waits for all replies. If they exceed the output buffer limit, discards them all and fails.
     async fn await_replies(&mut self) -> bool {
         self.barrier = Barrier::default();
         if !self.replies.all_at_once() {
@@ -480,7 +517,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let Self { replies, io, session, .. } = self;
         let queued = session.queued_bytes();
         let all = replies.await_all(limit, |bytes| io.holds_beside(bytes + queued));
-        // Each poll may bring large ones.
+        // Each poll may receive large replies, so poll only while the budget has capacity.
         let within = self.server.as_buffers_allow(all).await;
         if within {
             let (backend, stats, proto) = (self.backend, &self.server.stats, self.session.proto);
@@ -505,32 +542,43 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         Next::End(Ended::Protocol)
     }
 
-    /// Whether the request could see that one before it is still under way.
+    /// Returns whether the request must wait for the replies in flight, because it could otherwise
+    /// observe that an earlier request has not finished.
+    // RENAME must_wait needs_earlier_replies
+    // RENAME one request
     fn must_wait(&self, one: &Ahead) -> bool {
         let is_held = |row| !self.session.is_queueing(row) && self.barrier.holds(row);
         !self.replies.all_at_once() && one.row.is_some_and(is_held)
     }
 
-    /// What to wait for before a request is started that takes more memory on its way than there
-    /// is.
+    /// Returns a future to await first if the request needs more transient memory than is
+    /// available.
+    // RENAME has_to_wait wait_for_memory
+    // RENAME one request
     fn has_to_wait(&self, one: &Ahead) -> Option<BoxFuture<'static, ()>> {
         one.row.filter(|row| self.backend.is_busy() && !self.session.is_queueing(row))?;
         self.backend.has_to_wait(&one.args(&self.io.input).collect::<Args<'_>>())
     }
 
-    /// Whether the request waits if there is nothing for it to take.
+    /// Returns whether the request is a blocking command that runs now, rather than being queued.
+    // RENAME one request
     fn may_block(&self, one: &Ahead) -> bool {
         let waits = |row: &&Row| row.flags.has(Flags::BLOCKING);
         one.row.filter(waits).is_some_and(|row| !self.session.is_queueing(row))
     }
 
-    /// Whether the request has to wait because the node's clients pause.
+    /// Returns whether `CLIENT PAUSE` applies to the request.
+    // RENAME has_to_pause is_paused
+    // RENAME one request
     fn has_to_pause(&self, one: &Ahead) -> bool {
         let held = |row: &&Row| self.server.pause.holds(row, &*self.server.clock);
         one.row.filter(held).is_some_and(|row| !self.session.is_queueing(row))
     }
 
-    /// Waits until the request may run; `false` if the connection is to end before.
+    /// Waits until `CLIENT PAUSE` lets the request run. Returns `false` if the connection is closed
+    /// first.
+    // RENAME pause wait_while_paused
+    // RENAME one request
     async fn pause(&mut self, one: &Ahead) -> bool {
         let Some(row) = one.row else { return true };
         tokio::select! {
@@ -540,7 +588,10 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
     }
 
-    /// Starts the request at this place of the group; its reply is in `replies`, or will be.
+    /// Starts the request at index `at` of the group, and adds its reply to `replies`, either
+    /// complete or pending.
+    // RENAME start start_request
+    // RENAME one request
     fn start(&mut self, at: usize, one: &Ahead) -> (Option<&'static Row>, After) {
         let answers = self.session.answers;
         let mut wanted = self.session.answers_next();
@@ -593,7 +644,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             self.server.stats.failed(reply);
             self.server.stats.command_failed(one.row, admitted.is_err());
         }
-        // What is said of channels are messages, and comes always.
+        // Subscription confirmations count as messages, so `CLIENT REPLY` does not suppress them.
         let is_message = admitted.as_ref().is_ok_and(|row| row.flags.has(Flags::MESSAGES));
         if !wanted && !is_message || after == After::Silent {
             self.replies.hide(from);

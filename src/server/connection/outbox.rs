@@ -1,4 +1,4 @@
-//! Replies on their way to the socket: what it has not taken yet.
+//! The output buffer of a connection: replies that the socket has not accepted yet.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,19 +11,20 @@ use tokio::io::AsyncWrite;
 
 use crate::limits::BUFFER_KEPT_MAX;
 
-/// Bytes that a connection has for its client, in their order.
+/// The unsent bytes of a connection, in order.
 #[derive(Debug, Default)]
 pub(in crate::server) struct Outbox {
     parts: VecDeque<Part>,
-    /// Bytes of the first part that the socket has taken.
+    /// The number of bytes of the first part that have been written.
+    // RENAME taken written
     taken: usize,
-    /// Bytes that it has not taken, of all parts.
+    /// The number of unwritten bytes in all parts.
     length: usize,
-    /// Bytes that it ever took.
+    /// The total number of bytes written.
     sent: u64,
-    /// Whether it may hold back bytes that it took, as TLS does.
+    /// Whether the stream may still buffer written bytes, as TLS does.
     must_flush: bool,
-    /// A buffer to be used again.
+    /// A buffer kept for reuse.
     spare: Vec<u8>,
 }
 
@@ -43,27 +44,28 @@ impl Part {
 }
 
 impl Outbox {
-    /// Bytes that the client has not taken.
+    /// Returns the number of unwritten bytes.
     pub(in crate::server) const fn len(&self) -> usize {
         self.length
     }
 
-    /// Whether everything has left.
+    /// Returns whether everything has been written and flushed.
     pub(in crate::server) const fn is_empty(&self) -> bool {
         self.length == 0 && !self.must_flush
     }
 
-    /// Bytes that ever left.
+    /// Returns the total number of bytes written.
     pub(in crate::server) const fn sent(&self) -> u64 {
         self.sent
     }
 
-    /// Bytes of memory that it holds.
+    /// Returns the memory in use, in bytes.
+    // RENAME held memory_bytes
     pub(in crate::server) const fn held(&self) -> usize {
         self.length + self.spare.capacity()
     }
 
-    /// Takes what `buffer` has and leaves it an empty one.
+    /// Appends the contents of `buffer`, and replaces it with an empty buffer.
     pub(in crate::server) fn append(&mut self, buffer: &mut Vec<u8>) {
         if !buffer.is_empty() {
             let spare = self.buffer();
@@ -72,19 +74,19 @@ impl Outbox {
         }
     }
 
-    /// An empty buffer, one that was used before if there is one.
+    /// Returns an empty buffer, a reused one if possible.
     pub(in crate::server) fn buffer(&mut self) -> Vec<u8> {
         mem::take(&mut self.spare)
     }
 
-    /// Takes a large reply as it is.
+    /// Appends a large reply without copying it.
     pub(in crate::server) fn push(&mut self, reply: Bytes) {
         self.length += reply.len();
         self.parts.push_back(Part::Shared(reply));
     }
 
-    /// Takes messages, the short ones in one piece with the replies before them: a client that
-    /// keeps values must hear of its own write together with the answer.
+    /// Appends messages. Short ones are joined to the preceding replies, because a client that
+    /// caches values must receive the invalidation of its own write together with the reply.
     pub(in crate::server) fn push_all(&mut self, messages: Vec<Bytes>) {
         let has_begun = self.taken > 0 && self.parts.len() == 1;
         let mut joined = match self.parts.pop_back() {
@@ -108,7 +110,7 @@ impl Outbox {
         self.append(&mut joined);
     }
 
-    /// Gives the stream what it takes; ready once everything has left.
+    /// Writes as much as the stream accepts. Is ready once everything is written and flushed.
     pub(in crate::server) fn poll_write(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),

@@ -1,38 +1,44 @@
-//! Now and then a cluster client is told to go elsewhere, so that it learns the new map.
+//! Occasional redirects that make a cluster client refresh its slot map.
 //!
-//! Every node serves every key, so a client with an old map would keep it for ever, and each of its
-//! commands would take a detour. Only a client that chose its node by a map is redirected: most
-//! commands before went to the right one.
+//! Every node serves every key, so a client would never notice an outdated map, and its commands
+//! would keep being proxied. Only a client that routes by a map is redirected, which is assumed if
+//! most of its recent commands went to the right node.
 
 use std::time::Duration;
 
 use crate::server::stats::Route;
 use crate::types::Instant;
 
-/// The least time from one redirect of a connection to the next.
+/// The minimum time between two redirects of a connection.
+// RENAME PAUSE INTERVAL
 const PAUSE: Duration = Duration::from_secs(2);
-/// So many commands must have gone to the right node, less [`WRONG`] for each that did not.
+/// The score from which a client is assumed to have a map. A command to the right node adds 1.
+// RENAME ENOUGH SCORE_MIN
 const ENOUGH: u8 = 16;
-/// What is counted at most: so many commands may go wrong before the client is taken for one
-/// without a map.
+/// The highest score. It limits the number of misrouted commands before a client is assumed to have
+/// no map.
+// RENAME MOST SCORE_MAX
 const MOST: u8 = 64;
-/// What a command to the wrong node counts.
+/// The amount by which a command to the wrong node lowers the score.
+// RENAME WRONG PENALTY
 const WRONG: u8 = 4;
 
-/// What is known of how a connection chooses its node.
+/// The routing accuracy of a connection, and the time of its last redirect.
 #[derive(Debug, Default)]
 pub(in crate::server) struct Redirects {
+    // RENAME right score
     right: u8,
     last: Option<Instant>,
 }
 
 impl Redirects {
-    /// Whether the next command may be answered with a redirect.
+    /// Returns whether the next command may be answered with a redirect.
     pub(in crate::server) fn are_due(&self, now: Instant) -> bool {
         self.right >= ENOUGH && self.last.is_none_or(|last| now.saturating_since(last) >= PAUSE)
     }
 
-    /// Notes where a command on keys ran.
+    /// Records where a command on keys ran.
+    // RENAME note record
     pub(in crate::server) const fn note(&mut self, route: Route) {
         self.right = match route {
             Route::Local if self.right < MOST => self.right.saturating_add(1),
@@ -41,7 +47,7 @@ impl Redirects {
         };
     }
 
-    /// Notes that the client was redirected.
+    /// Records that the client was redirected.
     pub(in crate::server) const fn redirected(&mut self, now: Instant) {
         self.last = Some(now);
     }
@@ -52,6 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
+    // RENAME only_who_has_a_map_is_redirected_and_not_often only_a_client_with_a_map_is_redirected_and_rarely
     fn only_who_has_a_map_is_redirected_and_not_often() {
         let (mut redirects, now) = (Redirects::default(), Instant::default());
         for number in 0..1_000 {

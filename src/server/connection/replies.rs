@@ -1,8 +1,8 @@
-//! Replies of one batch in the order of the requests, some of them still under way.
+//! The replies of one batch in request order, some of them still in flight.
 //!
-//! What is answered at once is appended to one buffer. What is under way is a future with its
-//! place in that buffer; [`Replies::await_all`] polls those which were woken, and only those, until
-//! all are there, so that a retry of one never waits for another.
+//! Immediate replies are appended to one buffer. A reply in flight is a future with an offset into
+//! that buffer. [`Replies::await_all`] polls only the futures that were woken, until all are
+//! complete, so the retry of one command never waits for another.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -19,52 +19,62 @@ use bytes::Bytes;
 /// The replies of one batch.
 #[derive(Default)]
 pub(in crate::server) struct Replies {
-    /// What was answered at once, end to end.
+    /// The immediate replies, concatenated.
     pub(in crate::server) ready: Vec<u8>,
     waiting: Vec<Waiting>,
-    /// Replies to commands that were sent together.
+    /// The bundles of commands that were sent to other nodes and are not answered yet.
+    // RENAME together bundles
     together: Vec<Together>,
-    /// Writes whose replies are in `ready`, and count once copies have acknowledged them.
+    /// Writes whose replies are in `ready`, but are valid only once replicas have acknowledged
+    /// them.
+    // RENAME written writes
     written: Vec<Awaited>,
-    /// Where those replies are.
+    /// The ranges of those replies in `ready`.
+    // RENAME places write_ranges
     places: Vec<Range<usize>>,
     parent: Arc<Parent>,
 }
 
-/// A reply under way.
+/// A reply that was not available immediately.
+// RENAME Waiting DeferredReply
 struct Waiting {
-    /// Its place: before this byte of `ready`.
+    /// Its position: before this byte of `ready`.
     at: usize,
-    /// Whether the client wants to see it.
+    /// Whether it is sent to the client (see `CLIENT REPLY`).
     wanted: bool,
     state: State,
 }
 
-/// Replies that come together.
+/// A bundle of commands whose replies arrive together.
+// RENAME Together PendingBundle
 struct Together {
     sent: Sent,
+    // RENAME alarm waker
     alarm: Arc<Alarm>,
 }
 
+// RENAME State ReplyState
 enum State {
     Pending(BoxFuture<'static, Bytes>, Arc<Alarm>),
-    /// It comes with others.
+    /// The reply arrives as part of a bundle.
     InBundle(InBundle),
     Done(Bytes),
 }
 
 /// The waker of the connection's task.
 #[derive(Default)]
+// RENAME Parent TaskWaker
 struct Parent(Mutex<Option<Waker>>);
 
-/// The waker of one future: notes which one it is and wakes the task.
+/// The waker of one future. It marks that future as woken and wakes the task.
+// RENAME Alarm ReplyWaker
 struct Alarm {
     woken: AtomicBool,
     parent: Arc<Parent>,
 }
 
 impl Alarm {
-    /// One that has rung: the future was never polled.
+    /// Creates a waker that is marked as woken, because its future has not been polled yet.
     fn new(parent: &Arc<Parent>) -> Arc<Self> {
         Arc::new(Self { woken: AtomicBool::new(true), parent: Arc::clone(parent) })
     }
@@ -94,30 +104,36 @@ impl Wake for Alarm {
 }
 
 impl Replies {
-    /// Adds a reply that is under way behind all others.
+    /// Appends a reply that is in flight.
+    // RENAME wait_for push_pending
     pub(in crate::server) fn wait_for(&mut self, reply: BoxFuture<'static, Bytes>, wanted: bool) {
         let state = State::Pending(reply, Alarm::new(&self.parent));
         self.waiting.push(Waiting { at: self.ready.len(), wanted, state });
     }
 
-    /// Adds a reply that comes with others, behind all others.
+    /// Appends a reply that arrives as part of a bundle.
+    // RENAME wait_in push_bundled
+    // RENAME place position
     pub(in crate::server) fn wait_in(&mut self, place: InBundle, wanted: bool) {
         let state = State::InBundle(place);
         self.waiting.push(Waiting { at: self.ready.len(), wanted, state });
     }
 
-    /// Waits for the replies that come together as well.
+    /// Adds a sent bundle whose replies must be awaited.
+    // RENAME wait_for_all add_bundle
     pub(in crate::server) fn wait_for_all(&mut self, sent: Sent) {
         self.together.push(Together { sent, alarm: Alarm::new(&self.parent) });
     }
 
-    /// Notes that the reply from `from` on counts once copies have acknowledged its write.
+    /// Records that the reply at offset `from` is valid only once replicas have acknowledged its
+    /// write.
+    // RENAME acknowledge require_acks
     pub(in crate::server) fn acknowledge(&mut self, awaited: Awaited, from: usize) {
         self.written.push(awaited);
         self.places.push(from..self.ready.len());
     }
 
-    /// Takes back what was appended from `from` on: the client does not want to see it.
+    /// Removes the bytes from offset `from` on, because the client has turned replies off.
     pub(in crate::server) fn hide(&mut self, from: usize) {
         self.ready.truncate(from);
         if let Some(place) = self.places.last_mut().filter(|place| place.start >= from) {
@@ -125,11 +141,13 @@ impl Replies {
         }
     }
 
-    /// Waits until copies have acknowledged all writes. A reply of which `of` says that its
-    /// write's outcome is not known gives way to what it says.
+    /// Waits for the acknowledgements of all writes. If `of` returns an error reply for a write,
+    /// because its outcome is unknown, that error replaces the write's reply.
+    // RENAME count await_acks
     pub(in crate::server) async fn count(&mut self, mut of: impl FnMut(&Awaited) -> Option<Bytes>) {
         acknowledgements(&self.written).await;
-        // The last one first: what is before it stays in its place.
+        // Go backwards, so that a replacement does not shift the remaining ranges.
+        // RENAME place range
         for (awaited, place) in self.written.drain(..).zip(self.places.drain(..)).rev() {
             let Some(text) = of(&awaited).filter(|_| !place.is_empty()) else { continue };
             for behind in self.waiting.iter_mut().filter(|waiting| waiting.at >= place.end) {
@@ -139,18 +157,20 @@ impl Replies {
         }
     }
 
-    /// How many replies had to be waited for.
+    /// Returns the number of deferred replies.
+    // RENAME under_way deferred_count
     pub(in crate::server) const fn under_way(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether no reply had to be waited for.
+    /// Returns whether no reply is deferred.
+    // RENAME all_at_once are_all_immediate
     pub(in crate::server) const fn all_at_once(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Waits until every reply is there; `false` as soon as those that are there exceed `max`
-    /// bytes together. `holds` is told how many bytes they are meanwhile.
+    /// Waits until every reply has arrived. Fails as soon as the received replies together exceed
+    /// `max` bytes. Reports their current size to `holds` meanwhile.
     #[must_use]
     pub(in crate::server) async fn await_all(
         &mut self,
@@ -208,7 +228,8 @@ impl Replies {
         }
     }
 
-    /// Replies that had to be waited for and are there.
+    /// Returns the deferred replies that have arrived.
+    // RENAME late arrived
     pub(in crate::server) fn late(&self) -> impl Iterator<Item = &Bytes> {
         self.waiting.iter().filter_map(|waiting| match &waiting.state {
             State::Done(reply) => Some(reply),
@@ -216,13 +237,13 @@ impl Replies {
         })
     }
 
-    /// Bytes that are there.
+    /// Returns the size of the available replies in bytes.
     pub(in crate::server) fn len(&self) -> usize {
         self.ready.len() + self.late().map(Bytes::len).sum::<usize>()
     }
 
-    /// Gives the replies to the outbox, in one piece unless some are large, and forgets
-    /// them.
+    /// Moves the replies to the outbox, joined into one buffer unless some are large.
+    // RENAME leave move_to
     pub(in crate::server) fn leave(&mut self, outbox: &mut Outbox) {
         if self.waiting.is_empty() {
             return outbox.append(&mut self.ready);
@@ -244,7 +265,7 @@ impl Replies {
         outbox.append(&mut joined);
     }
 
-    /// Forgets all replies; what is under way goes on without anyone waiting for it.
+    /// Discards all replies. Commands in flight continue without being awaited.
     pub(in crate::server) fn clear(&mut self) {
         self.ready.clear();
         self.ready.shrink_to(limits::BUFFER_KEPT_MAX);
@@ -266,6 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
+    // RENAME replies_leave_in_order_whatever_comes_first replies_are_sent_in_request_order
     async fn replies_leave_in_order_whatever_comes_first() {
         let mut replies = Replies::default();
         let (first, first_reply) = oneshot::channel();

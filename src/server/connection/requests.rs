@@ -1,5 +1,5 @@
-//! The requests of a connection that were read and have not run: one group of them, so that the
-//! memory which they will need is fetched together.
+//! Parses the requests of a connection one group at a time, so that the store entries of a group
+//! can be prefetched together.
 
 use std::ops::Range;
 
@@ -12,33 +12,37 @@ use crate::server::session::Session;
 use crate::server::{Backend, Server};
 use crate::types::Db;
 
-/// A request that was read ahead.
+/// A request that is parsed but has not run.
 #[derive(Debug, Default)]
+// RENAME Ahead ParsedRequest
 pub(in crate::server) struct Ahead {
     request: Request,
-    /// Where it lies in the input.
+    /// Its range in the input buffer.
     pub(in crate::server) range: Range<usize>,
-    /// What it asks for, if that is a command.
+    /// Its command, if the command table has one that matches.
     pub(in crate::server) row: Option<&'static Row>,
 }
 
-/// Why a group of requests ends.
+/// The reason why a group of requests ends.
 #[derive(Clone, Copy, Debug)]
+// RENAME Stop GroupEnd
 pub(in crate::server) enum Stop {
-    /// It has as many as a group may have.
+    /// The group has reached its size limit.
     Full,
-    /// The next one is not whole before the input has this many bytes.
+    /// The next request is incomplete until the input has this many bytes.
     Incomplete(usize),
-    /// What follows is no request.
+    /// The remaining input is not valid RESP.
     Broken(ProtocolError),
 }
 
-/// Reads requests ahead.
+/// The request parser of a connection, and the current group of requests.
 pub(in crate::server) struct Requests {
     parser: RequestParser,
-    /// Those that have not run.
+    /// The requests that have not run.
+    // RENAME ahead group
     pub(in crate::server) ahead: Vec<Ahead>,
-    /// Where the first key of each has its entry, as far as that is known.
+    /// The store position of each request's first key, if it is known.
+    // RENAME places key_positions
     places: Vec<Option<KeyPlace>>,
 }
 
@@ -48,7 +52,7 @@ impl Ahead {
         self.request.each_arg(input.get(self.range.clone()).unwrap_or_default())
     }
 
-    /// The first key, if it is a command on keys.
+    /// Returns the first key of a command on keys.
     fn first_key<'a>(&'a self, input: &'a [u8]) -> Option<&'a [u8]> {
         let row = self.row.filter(|row| matches!(row.runs, Runs::Slot | Runs::FanOut(_)))?;
         self.request.arg(input.get(self.range.clone())?, usize::from(row.keys.first))
@@ -60,24 +64,24 @@ impl Requests {
         Self { parser: RequestParser::new(limits), ahead: Vec::new(), places: Vec::new() }
     }
 
-    /// What the requests that follow may have.
+    /// Sets the size limits of the following requests.
     pub(in crate::server) const fn set_limits(&mut self, limits: RequestLimits) {
         self.parser.set_limits(limits);
     }
 
-    /// The input begins with another request than the one that was read in part.
+    /// Discards the state of a partly parsed request, because parsing resumes at an earlier one.
     pub(in crate::server) fn start_over(&mut self) {
         self.parser.start_over();
     }
 
-    /// Where the first key of the request at this place of the group has its entry, if that is
-    /// known.
+    /// Returns the store position of the first key of the request at index `at`, if it is known.
+    // RENAME place key_position
     pub(in crate::server) fn place(&self, at: usize) -> Option<&KeyPlace> {
         self.places.get(at)?.as_ref()
     }
 
-    /// Reads the requests at `at`, one group at most, and prepares for them. Returns the place
-    /// behind them, and why there are no more in the group.
+    /// Parses up to one group of requests from offset `at`, and prefetches their entries. Returns
+    /// the offset after the group, and the reason why the group ends.
     pub(in crate::server) fn read(
         &mut self,
         mut at: usize,
@@ -95,6 +99,7 @@ impl Requests {
                 break Stop::Full;
             }
             let input = all.get(at..).unwrap_or_default();
+            // RENAME one parsed
             let one = self.ahead.push_mut(Ahead::default());
             if self.parser.usual(input, &mut one.request).is_none() {
                 match self.parser.next(input) {
@@ -115,7 +120,7 @@ impl Requests {
             one.range = at..at + one.request.consumed();
             at = one.range.end;
         };
-        // The place of a request that was not whole.
+        // Remove the placeholder of an incomplete request.
         self.ahead.pop_if(|one| one.range.is_empty());
         let (mut keys, mut writes) = ([None; limits::READ_AHEAD_MAX], false);
         for (key, one) in keys.iter_mut().zip(&self.ahead) {
@@ -130,7 +135,7 @@ impl Requests {
     }
 }
 
-/// What the requests of a connection may be now.
+/// Returns the current size limits for the requests of a connection.
 pub(in crate::server) fn request_limits(server: &Server, session: &Session) -> RequestLimits {
     if session.authenticated {
         let max = usize::try_from(server.live().config.max_value_size.0).unwrap_or(usize::MAX);
@@ -140,7 +145,9 @@ pub(in crate::server) fn request_limits(server: &Server, session: &Session) -> R
     }
 }
 
-/// A web page may make a browser send a POST to a port of this host; Redis closes at once too.
+/// Returns whether the request is the start of an HTTP request. A web page can make a browser send
+/// a POST to a local port, so the connection is closed at once, as in Redis.
+// RENAME is_attack is_http
 pub(in crate::server) fn is_attack(args: &[&[u8]]) -> bool {
     args.first().is_some_and(|name| {
         name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")

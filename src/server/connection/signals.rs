@@ -1,4 +1,4 @@
-//! What a connection waits for beside its client and its replies.
+//! Events that wake a connection, other than socket I/O and replies.
 
 use std::future::pending;
 
@@ -9,7 +9,8 @@ use crate::metrics::UnderWay;
 use crate::pubsub::Mailbox;
 use crate::server::clients::Unblocked;
 
-/// Waits until `CLIENT UNBLOCK` ends the command of a client that waits.
+/// Waits until `CLIENT UNBLOCK` ends the client's blocking command.
+// RENAME told unblock_requested
 pub(in crate::server) async fn told(
     unblocked: &mut Option<(oneshot::Receiver<Unblocked>, UnderWay)>,
 ) -> Unblocked {
@@ -21,8 +22,9 @@ pub(in crate::server) async fn told(
     pending().await
 }
 
-/// Waits until there are messages for the client; of one that takes nothing until there are many
-/// more.
+/// Waits until the mailbox has messages or, if the client is backlogged, until it has many more.
+// RENAME has_mail messages_arrived
+// RENAME is_blocked is_backlogged
 pub(in crate::server) async fn has_mail(mailbox: Option<&Mailbox>, is_blocked: bool) {
     match mailbox {
         Some(mailbox) if is_blocked => mailbox.grown(limits::BATCH_REPLY_BYTES).await,

@@ -1,4 +1,4 @@
-//! Users from the files that the settings name.
+//! Reads users from the files named in the settings.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,7 +16,8 @@ use crate::server::auth::password::{Passwords, PasswordsError, ambiguous_lines};
 use crate::tls::mode_of;
 use crate::types::text_file::{self, EncodingError};
 
-/// Why there are no users. The node must not start with it; a running one stays as it was.
+/// An error in reading the users. A starting node must exit; a running node keeps its current
+/// users.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum UsersError {
@@ -27,10 +28,10 @@ pub enum UsersError {
         setting: &'static str,
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// A file is larger than any such file.
+    /// A file exceeds the size limit.
     #[error("{setting} {}: has more than {ACL_FILE_MAX} bytes", path.display())]
     TooLarge {
         /// The setting that names it.
@@ -45,28 +46,28 @@ pub enum UsersError {
         setting: &'static str,
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The encoding error.
         source: EncodingError,
     },
-    /// The password file gives none.
+    /// The password file is invalid.
     #[error("{} {}: {source}", keys::PASSWORD_FILE, path.display())]
     Passwords {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The error in its contents.
         source: PasswordsError,
     },
-    /// A line of the ACL file is wrong.
+    /// A line of the ACL file is invalid.
     #[error("{}:{line}: {message}", path.display())]
     Line {
         /// The file.
         path: PathBuf,
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What is wrong with it.
+        /// A description of the error.
         message: String,
     },
-    /// Everybody could do something from everywhere.
+    /// The user `default` needs no password, although clients can connect from other hosts.
     #[error(
         "{} {}: the user `default` needs no password, and clients are received beyond loopback: give it \
          a password, turn it off, or set client.danger_allow_anonymous",
@@ -79,7 +80,7 @@ pub enum UsersError {
 }
 
 impl Users {
-    /// Reads the files that the settings name.
+    /// Reads the files named in the settings.
     pub fn read(config: &ClientConfig) -> Result<Self, UsersError> {
         let passwords = match &config.password_file {
             Some(path) => {
@@ -134,8 +135,8 @@ fn read(setting: &'static str, path: &Path) -> Result<String, UsersError> {
     text.map(str::to_owned).map_err(|source| UsersError::Encoding { setting, path, source })
 }
 
-/// The users of an ACL file; else the number of a line, and what is wrong with it. The error quotes
-/// no word: any of them may be a password with a typing error, or a part of one with a space.
+/// Parses an ACL file. The error is a line number and a message. The message quotes no word,
+/// because any word may be a mistyped password, or part of a password that contains a space.
 pub(super) fn parse(text: &str) -> Result<Vec<User>, (usize, String)> {
     let (mut users, mut names) = (Vec::new(), BTreeMap::new());
     for (number, line) in text_file::entries(text) {

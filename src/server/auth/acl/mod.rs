@@ -1,13 +1,13 @@
-//! Users of the ports for clients and what they may do, in the words of Redis's ACL files.
+//! The users of the client ports and their rights, in the format of Redis ACL files.
 //!
 //! ```text
-//!   acl file ─► file: a line each ─► user: rule by rule ─► command::rights
-//!   password file ─► the user `default`, where the acl file does not define it
+//!   acl file ─► file: one user per line ─► user: rule by rule ─► command::rights
+//!   password file ─► the user `default`, unless the acl file defines it
 //! ```
 //!
-//! [`Users`] never change: a reload puts others in their place, and each connection finds its user
-//! anew by name before it runs its next requests. A connection whose user may do everything is not
-//! checked at all.
+//! [`Users`] is immutable. A reload replaces it, and each connection looks up its user again by
+//! name before it runs its next requests. A connection whose user has all rights is not checked at
+//! all.
 
 mod file;
 mod reply;
@@ -23,7 +23,7 @@ pub(crate) use user::User;
 
 use crate::server::auth::password::{Hash, Passwords};
 
-/// Every user, by name. There always is a user `default`.
+/// All users, by name. The user `default` always exists.
 #[derive(Clone, Debug)]
 pub struct Users {
     by_name: BTreeMap<Arc<str>, Arc<User>>,
@@ -31,12 +31,12 @@ pub struct Users {
 }
 
 impl Users {
-    /// One user, `default`, who may do everything; with one of the passwords, if there are any.
+    /// Creates only the user `default`, with all rights. It needs one of `passwords`, if given.
     pub fn with_passwords(passwords: Option<Passwords>) -> Self {
         Self::of(Vec::new(), passwords)
     }
 
-    /// These users, and `default` if it is not among them. Names are different.
+    /// Collects `users`, whose names must be distinct, and adds `default` if it is missing.
     fn of(users: Vec<User>, passwords: Option<Passwords>) -> Self {
         let mut by_name: BTreeMap<Arc<str>, Arc<User>> =
             users.into_iter().map(|user| (Arc::clone(&user.name), Arc::new(user))).collect();
@@ -45,23 +45,23 @@ impl Users {
         Self { by_name, default }
     }
 
-    /// The user of connections that have not logged in.
+    /// Returns the user of connections that have not logged in.
     pub(in crate::server) const fn default_user(&self) -> &Arc<User> {
         &self.default
     }
 
-    /// The user of this name.
+    /// Returns the user with this name.
     pub(in crate::server) fn get(&self, name: &str) -> Option<&Arc<User>> {
         self.by_name.get(name)
     }
 
-    /// Every user, by name.
+    /// Returns all users, sorted by name.
     fn all(&self) -> impl Iterator<Item = &Arc<User>> {
         self.by_name.values()
     }
 
-    /// The user who logs in with these words. A user that does not exist, one that is off and a
-    /// wrong password take the same time and are told apart by nothing.
+    /// Returns the user that these credentials authenticate. An unknown user, a disabled user and a
+    /// wrong password take the same time and cannot be distinguished.
     pub(in crate::server) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<&Arc<User>> {
         let given = Hash::of(password);
         let user = str::from_utf8(name).ok().and_then(|name| self.by_name.get(name));

@@ -1,4 +1,4 @@
-//! `ACL`: looking at users, and reading their file again. Users are changed in the file.
+//! `ACL`: inspects users and reloads their file. Users can be changed only in the file.
 
 use std::fmt::Write;
 
@@ -110,7 +110,7 @@ fn in_category(category: &[u8]) -> Result<Vec<&'static str>, Refusal> {
     Ok(rows.filter(is_in).map(|row| row.name).collect())
 }
 
-/// So many random bits, 256 if nothing is said, as hex digits.
+/// Returns `bits` random bits (256 by default) as hex digits.
 fn generated(bits: Option<&[u8]>, context: &Context<'_>) -> Result<String, Refusal> {
     let bits = bits.map_or(Ok(256), parse_integer)?;
     let bits = usize::try_from(bits).ok().filter(|bits| (1..=4096).contains(bits));

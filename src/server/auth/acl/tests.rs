@@ -53,6 +53,7 @@ fn commands_are_allowed_by_name_category_and_subcommand_in_order() {
 }
 
 #[test]
+// RENAME keys_are_checked_each_by_what_happens_to_it each_key_is_checked_for_its_own_access_mode
 fn keys_are_checked_each_by_what_happens_to_it() {
     let some = user("+@all ~own:* %R~shared:* %W~log:*");
     for allowed in [
@@ -115,6 +116,7 @@ fn any_password_of_a_user_lets_it_in_and_no_other() {
 }
 
 #[test]
+// RENAME what_is_wrong_in_a_file_is_told_with_its_line_and_without_passwords an_error_in_a_file_is_reported_with_its_line_and_without_passwords
 fn what_is_wrong_in_a_file_is_told_with_its_line_and_without_passwords() {
     let wrong = |text: &str| parse(text).unwrap_err();
     assert!(parse("# a remark\n\n  user a on\n").is_ok());

@@ -1,4 +1,4 @@
-//! One user, made by the rules of Redis's ACL files, one after the other.
+//! One user, built by applying the rules of a Redis ACL file in order.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::command::{Row, table};
 use crate::limits::{PASSWORDS_MAX, PATTERN_MAX};
 use crate::server::auth::password::{Hash, Passwords};
 
-/// The user of a connection that has not said otherwise.
+/// The user of a connection that has not logged in as another.
 pub(in crate::server) const DEFAULT: &str = "default";
 
 /// Categories that Redis knows; some have no command here.
@@ -36,7 +36,7 @@ pub(super) const CATEGORIES: [&str; 21] = [
 ];
 
 /// Commands that files written for Redis often deny, and that may not exist here. Any other unknown
-/// name is refused: a misspelt denial would leave the command allowed.
+/// name is refused, because a misspelt denial would leave the command allowed.
 const ONLY_IN_REDIS: &[&str] = &[
     "bgrewriteaof",
     "bgsave",
@@ -59,23 +59,23 @@ const ONLY_IN_REDIS: &[&str] = &[
     "sync",
 ];
 
-/// Who a connection belongs to, and what it may do.
+/// A user with its passwords and rights.
 #[derive(Clone, Debug)]
 pub(crate) struct User {
     pub(super) name: Arc<str>,
     pub(super) is_on: bool,
-    /// Any password is right.
+    /// Whether any password is accepted.
     pub(super) needs_no_password: bool,
     pub(super) passwords: Vec<Hash>,
     rights: Rights,
-    /// Whether the rules of commands begin with all of them.
+    /// Whether the command rules start from `+@all`.
     all_commands: bool,
-    /// The rules of commands behind that, as they would stand in a file.
+    /// The command rules after that, in the syntax of an ACL file.
     command_rules: Vec<String>,
 }
 
 impl User {
-    /// A user who may do nothing, not even log in.
+    /// Creates a user that has no rights and cannot log in.
     pub(super) fn nobody(name: &str) -> Self {
         Self {
             name: name.into(),
@@ -88,8 +88,8 @@ impl User {
         }
     }
 
-    /// The user `default` where no ACL file says otherwise: who may do everything, with one of the
-    /// passwords if there are any.
+    /// Creates the user `default` for when no ACL file defines it. It has all rights, and needs one
+    /// of `passwords`, if given.
     pub(super) fn default_with(passwords: Option<Passwords>) -> Self {
         Self {
             is_on: true,
@@ -101,55 +101,58 @@ impl User {
         }
     }
 
-    /// Whether it needs no login.
+    /// Returns whether the user needs no login.
     pub(in crate::server) const fn is_open(&self) -> bool {
         self.is_on && self.needs_no_password
     }
 
-    /// Whether it may log in.
+    /// Returns whether the user may log in.
     pub(in crate::server) const fn is_on(&self) -> bool {
         self.is_on
     }
 
-    /// Whether it may do everything.
+    /// Returns whether the user has all rights.
+    // RENAME is_free is_unrestricted
     pub(in crate::server) fn is_free(&self) -> bool {
         self.rights.are_whole()
     }
 
-    /// Its name.
+    /// Returns the user's name.
     pub(in crate::server) fn name(&self) -> &str {
         &self.name
     }
 
-    /// Whether it may run a request.
+    /// Checks whether the user may run a request.
     pub(in crate::server) fn check(&self, row: &Row, args: &[&[u8]]) -> Result<(), Denied> {
         self.rights.check(row, args)
     }
 
-    /// Whether it may listen to a channel or publish to it. A pattern must be one of its own.
+    /// Returns whether the user may subscribe or publish to a channel. A pattern must equal one of
+    /// the user's own patterns.
+    // RENAME may_hear may_use_channel
     pub(in crate::server) fn may_hear(&self, name: &[u8], is_pattern: bool) -> bool {
         self.rights.allows_channel(name, is_pattern)
     }
 
-    /// Returns its rights as they travel with a script.
+    /// Returns the user's rights in the encoding that is sent with a script.
     pub(in crate::server) fn encoded_rights(&self) -> Vec<u8> {
         self.rights.encode()
     }
 
-    /// Its flags, in Redis's words.
+    /// Returns the user's flags under their Redis names.
     pub(super) fn flags(&self) -> impl Iterator<Item = &'static str> {
         let on = if self.is_on { "on" } else { "off" };
         std::iter::once(on).chain(self.needs_no_password.then_some("nopass"))
     }
 
-    /// The rules of its commands.
+    /// Returns the user's command rules.
     pub(super) fn commands_text(&self) -> String {
         let first = if self.all_commands { "+@all" } else { "-@all" };
         let rules = self.command_rules.iter().map(String::as_str);
         std::iter::once(first).chain(rules).collect::<Vec<_>>().join(" ")
     }
 
-    /// The rules of its keys.
+    /// Returns the user's key rules.
     pub(super) fn keys_text(&self) -> String {
         if self.rights.all_keys {
             return "~*".to_owned();
@@ -157,7 +160,7 @@ impl User {
         self.rights.keys.iter().map(KeyPattern::rule).collect::<Vec<_>>().join(" ")
     }
 
-    /// The rules of its channels.
+    /// Returns the user's channel rules.
     pub(super) fn channels_text(&self) -> String {
         if self.rights.all_channels {
             return "&*".to_owned();
@@ -165,7 +168,7 @@ impl User {
         self.rights.channels.iter().map(|name| format!("&{name}")).collect::<Vec<_>>().join(" ")
     }
 
-    /// Its line of an ACL file.
+    /// Formats the user as a line of an ACL file.
     pub(super) fn line(&self) -> String {
         let mut words = vec!["user".to_owned(), self.name.to_string()];
         words.extend(self.flags().map(str::to_owned));
@@ -177,7 +180,7 @@ impl User {
         words.join(" ")
     }
 
-    /// Changes the user by one rule; the error says what is wrong with the rule.
+    /// Applies one rule. The error describes why the rule is invalid.
     pub(super) fn apply(&mut self, rule: &str) -> Result<(), String> {
         match rule.to_ascii_lowercase().as_str() {
             "on" => self.is_on = true,
@@ -218,7 +221,7 @@ impl User {
         Ok(())
     }
 
-    /// Rules that begin with a sign and name something.
+    /// Applies a rule that consists of a prefix character and a value.
     fn apply_with_value(&mut self, rule: &str) -> Result<(), String> {
         let mut letters = rule.chars();
         let (sign, value) = (letters.next().unwrap_or(' '), letters.as_str());
@@ -310,8 +313,8 @@ impl User {
                 Err(error) => return Err(error),
             }
         }
-        // A later rule for the same thing stands for all earlier ones; one for a command also for
-        // those of its subcommands.
+        // A rule replaces earlier rules for the same name. A rule for a command also replaces those
+        // for its subcommands.
         let below = format!("{name}|");
         self.command_rules.retain(|rule| {
             let earlier = rule.get(1..).unwrap_or_default();
@@ -322,7 +325,7 @@ impl User {
     }
 }
 
-/// The row of a command, or of a subcommand, that a rule names.
+/// Looks up the command or subcommand that a rule names.
 fn find(name: &str) -> Result<&'static Row, String> {
     let (command, sub) = match name.split_once('|') {
         Some((command, sub)) => (command, Some(sub)),
