@@ -1,9 +1,9 @@
 //! The hybrid logical clock (Kulkarni et al., 2014): stamps that follow the wall clock and never
-//! go back.
+//! decrease.
 //!
-//! A reading has 48 bits: 41 bits of milliseconds since 2020, which last until 2089, above 7 bits
-//! that count within a millisecond and run over into the next one when it is full. Each store shard
-//! has a clock of its own under its lock, so that 64 shards stamp without meeting.
+//! A reading has 48 bits. The upper 41 are milliseconds since 2020, which last until 2089. The
+//! lower 7 count within a millisecond, and carry into the next one. Each store shard has its own
+//! clock under its lock, so that 64 shards stamp without contention.
 
 use crate::types::WallMillis;
 
@@ -13,58 +13,59 @@ const COUNTER_BITS: u32 = 7;
 const EPOCH_MILLIS: u64 = 1_577_836_800_000;
 /// The largest reading.
 const READING_MAX: u64 = (1 << 48) - 1;
-/// How far past the wall clock a peer's stamp may pull this clock.
+/// The furthest that a peer's stamp may advance this clock past the wall clock.
 pub(crate) const DRAG_MAX_MILLIS: u64 = 500;
 
-/// The lowest reading of a millisecond.
+/// Returns the lowest reading of a millisecond.
 pub(crate) const fn reading_at(wall: WallMillis) -> u64 {
     let millis = wall.0.saturating_sub(EPOCH_MILLIS);
     if millis > READING_MAX >> COUNTER_BITS { READING_MAX } else { millis << COUNTER_BITS }
 }
 
-/// The millisecond of a reading.
+/// Returns the millisecond of a reading.
 pub(crate) const fn wall_of(reading: u64) -> WallMillis {
     WallMillis((reading >> COUNTER_BITS) + EPOCH_MILLIS)
 }
 
-/// A clock that gives ever larger readings.
+/// A clock with strictly increasing readings.
 #[derive(Clone, Debug, Default)]
 pub struct Hlc {
     last: u64,
 }
 
 impl Hlc {
-    /// A clock that gives only readings above `floor`, the high-water mark of an earlier life.
+    /// Creates a clock whose readings are above `floor`, the high-water mark of an earlier run.
     pub const fn starting_above(floor: u64) -> Self {
         Self { last: floor }
     }
 
-    /// The next reading: above every earlier one, above `above`, and not behind the wall clock.
+    /// Returns the next reading: above every earlier one, above `above`, and not behind the wall
+    /// clock.
     pub fn tick(&mut self, wall: WallMillis, above: u64) -> u64 {
         let next = self.last.max(above).saturating_add(1).max(reading_at(wall));
         self.last = next.min(READING_MAX);
         self.last
     }
 
-    /// Takes notice of a peer's stamp, so that later readings are above it; a stamp too far past
-    /// the wall clock pulls only as far as [`DRAG_MAX_MILLIS`]. Returns whether it was held back.
+    /// Records a peer's stamp, so that later readings are above it. The clock advances at most 500
+    /// ms (`DRAG_MAX_MILLIS`) past the wall clock. Returns whether the stamp exceeded that limit.
     pub fn observe(&mut self, wall: WallMillis, remote: u64) -> bool {
         let ceiling = reading_at(wall.saturating_add(DRAG_MAX_MILLIS));
         self.last = self.last.max(remote.min(ceiling));
         remote > ceiling
     }
 
-    /// The last reading given or observed.
+    /// Returns the highest reading issued or observed.
     pub const fn newest(&self) -> u64 {
         self.last
     }
 
-    /// The last reading given or observed; at least the wall clock's.
+    /// Returns the highest reading issued or observed, or the wall clock's if that is higher.
     pub fn last(&self, wall: WallMillis) -> u64 {
         self.last.max(reading_at(wall))
     }
 
-    /// How far the last reading is ahead of the wall clock, in milliseconds.
+    /// Returns the milliseconds by which the last reading is ahead of the wall clock.
     pub const fn ahead_millis(&self, wall: WallMillis) -> u64 {
         wall_of(self.last).saturating_since(wall)
     }

@@ -1,8 +1,8 @@
 //! Hashes: fields and their values.
 //!
-//! A field may end at a time, which stands before its value. Then the first byte of the hash says
-//! that there are such fields. What has ended is not there for anyone; its bytes go with the next
-//! change near them.
+//! A field may have an expiry, stored before its value. A flag in the first byte of the hash marks
+//! that such fields may exist. An expired field is invisible; its bytes are reclaimed by the next
+//! change to its leaf.
 
 use crate::types::{BlocksMut, BlocksRef, WallMillis};
 
@@ -15,38 +15,38 @@ const fn shape(seed: u64) -> Shape {
     Shape { layout: Layout::Pair, tables: MAIN, order: Order::Hashed(seed) }
 }
 
-/// A hash at a moment.
+/// A read-only view of a hash at a point in time.
 #[derive(Clone, Copy, Debug)]
 pub struct HashRef<'a> {
     items: Sequence<'a>,
     now: WallMillis,
 }
 
-/// A hash that can be changed.
+/// A mutable view of a hash.
 pub struct HashMut<'b> {
     items: Leaves<'b>,
     now: WallMillis,
 }
 
-/// When a field ends; `None` for never.
+/// Returns the expiry of a field, if it has one.
 fn ends_at(item: &Item<'_>) -> Option<WallMillis> {
     Some(WallMillis(item.ends_at)).filter(|at| at.0 > 0)
 }
 
-/// Whether a hash has fields, and all of them have ended.
+/// Returns whether a hash has had expiring fields and has no live field left.
 pub(crate) fn has_ended(blocks: BlocksRef<'_>, now: WallMillis) -> bool {
-    // Nothing is looked up by its name.
+    // The seed is irrelevant, because nothing is looked up by name.
     let hash = HashRef::new(blocks, 0, now);
     hash.is_timed() && hash.is_empty()
 }
 
 impl<'a> HashRef<'a> {
-    /// The hash that these blocks are. `seed` is that of the cluster's hashes.
+    /// Interprets `blocks` as a hash. `seed` is the cluster's hash seed.
     pub fn new(blocks: BlocksRef<'a>, seed: u64, now: WallMillis) -> Self {
         Self { items: Sequence::new(blocks, shape(seed)), now }
     }
 
-    /// Whether fields may end at a time.
+    /// Returns whether fields may have an expiry.
     pub fn is_timed(self) -> bool {
         self.items.flags() & TIMED != 0
     }
@@ -59,22 +59,22 @@ impl<'a> HashRef<'a> {
         self.is_live(&item).then_some((item.name, item.other))
     }
 
-    /// How many fields it has.
+    /// Returns the number of live fields.
     pub fn len(self) -> usize {
         if self.is_timed() { self.iter().count() } else { self.items.len() }
     }
 
-    /// Whether it has none.
+    /// Returns whether there is no live field.
     pub fn is_empty(self) -> bool {
         self.iter().next().is_none()
     }
 
-    /// The value of a field.
+    /// Returns the value of a field.
     pub fn get(self, field: &[u8]) -> Option<&'a [u8]> {
         self.find(field).map(|item| item.other)
     }
 
-    /// When a field ends; `None` if it is not there, `Some(None)` if it stays.
+    /// Returns the expiry of a field: `None` if it is absent, `Some(None)` if it is persistent.
     #[expect(clippy::option_option, reason = "both are different answers")]
     pub fn ends_at(self, field: &[u8]) -> Option<Option<WallMillis>> {
         self.find(field).map(|item| ends_at(&item))
@@ -84,12 +84,12 @@ impl<'a> HashRef<'a> {
         self.items.find(field).1.filter(|item| self.is_live(item))
     }
 
-    /// All fields and their values.
+    /// Iterates over the fields and their values.
     pub fn iter(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         self.items.iter().filter_map(move |item| self.pair(item))
     }
 
-    /// The fields at some positions, in their order, with their values.
+    /// Returns the fields at `positions` with their values, in that order.
     pub fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<(&'a [u8], &'a [u8])> {
         if self.is_timed() {
             let all: Vec<_> = self.iter().collect();
@@ -99,13 +99,13 @@ impl<'a> HashRef<'a> {
         items.filter_map(|item| self.pair(item)).collect()
     }
 
-    /// A step through the fields, from a cursor on.
+    /// Takes one step of a scan over the fields.
     pub fn scan(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], &'a [u8])> {
         let Scanned { cursor, items } = self.items.scan(cursor, count);
         Scanned { cursor, items: items.into_iter().filter_map(|item| self.pair(item)).collect() }
     }
 
-    /// A step through all fields, those that have ended as well, with the times at which they end.
+    /// Takes one step of a scan over the fields and their expiries, including expired fields.
     pub fn scan_times(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], Option<WallMillis>)> {
         let Scanned { cursor, items } = self.items.scan(cursor, count);
         let times = items.into_iter().map(|item| (item.name, ends_at(&item)));
@@ -114,28 +114,28 @@ impl<'a> HashRef<'a> {
 }
 
 impl<'b> HashMut<'b> {
-    /// The hash that these blocks are; an empty one where there are none.
+    /// Interprets `blocks` as a hash. No blocks are an empty hash.
     pub fn new(blocks: &'b mut dyn BlocksMut, seed: u64, now: WallMillis) -> Self {
         Self { items: Leaves { blocks, shape: shape(seed) }, now }
     }
 
-    /// What it is now.
+    /// Returns a read-only view.
     pub fn view(&self) -> HashRef<'_> {
         HashRef { items: self.items.view(), now: self.now }
     }
 
-    /// Gives a field a value; it stays from now on. Tells whether the field is new.
+    /// Sets a field and clears its expiry. Returns whether the field is new.
     pub fn put(&mut self, field: &[u8], value: &[u8]) -> bool {
         self.write(field, value, None)
     }
 
-    /// Gives a field another value, and leaves it its time. Tells whether the field is new.
+    /// Sets a field and keeps its expiry. Returns whether the field is new.
     pub fn edit(&mut self, field: &[u8], value: &[u8]) -> bool {
         let ends_at = self.view().ends_at(field).flatten();
         self.write(field, value, ends_at)
     }
 
-    /// Says when a field ends, if it is there.
+    /// Sets or clears the expiry of a field, if it exists.
     pub fn set_end(&mut self, field: &[u8], ends_at: Option<WallMillis>) {
         if let Some(value) = self.view().get(field).map(<[u8]>::to_vec) {
             self.write(field, &value, ends_at);
@@ -159,7 +159,7 @@ impl<'b> HashMut<'b> {
         is_new
     }
 
-    /// Removes a field; `false` if there is none.
+    /// Removes a field. Returns `false` if it is absent.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         self.drop_ended(field);
         let was_there = self.items.take(field);
@@ -167,7 +167,7 @@ impl<'b> HashMut<'b> {
         was_there
     }
 
-    /// Gives back the bytes of fields that have ended and lie where this one does.
+    /// Removes the expired fields in the leaf of `field`.
     pub fn drop_ended(&mut self, field: &[u8]) {
         let view = self.view();
         if !view.is_timed() {

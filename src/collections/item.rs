@@ -1,15 +1,15 @@
-//! Items, one after the other, as they lie in a block. Texts stand behind their lengths.
+//! The encoding of items within a block. Each text is prefixed by its length.
 
-/// Stands in the place of a length that takes four bytes, behind it.
+/// A length byte that announces a four-byte length.
 const LONG: u8 = u8::MAX;
-/// Stands before a value that ends at a time, and that time. So no text has such a length.
+/// A length byte that announces an expiry, followed by the value. No text uses it as its length.
 const TIMED: u8 = LONG - 1;
-/// Bytes of a time.
+/// Bytes of an expiry.
 const TIME: usize = 8;
 /// Bytes of a score.
 pub(super) const SCORE: usize = 8;
 
-/// What an item is made of.
+/// The fields of an item, in their encoded order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Layout {
     /// A text: an element of a list, a member of a set.
@@ -18,25 +18,26 @@ pub(super) enum Layout {
     Pair,
     /// A member and its score.
     Scored,
-    /// A score and its member: in this order the bytes are compared.
+    /// A score and its member, the order in which sorted sets compare them.
     Ranked,
 }
 
-/// An item.
+/// A decoded item, borrowed from its block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Item<'a> {
     /// The text, the field or the member.
     pub(super) name: &'a [u8],
-    /// The value or the score; nothing if it has none.
+    /// The value or the score; empty if the item has neither.
+    // RENAME other payload
     pub(super) other: &'a [u8],
-    /// When a value ends, in milliseconds since 1970; 0 for never.
+    /// The expiry of the value, in milliseconds since 1970; 0 for none.
     pub(super) ends_at: u64,
-    /// Bytes of all of it.
+    /// The encoded length in bytes.
     pub(super) len: usize,
 }
 
 impl Layout {
-    /// The first item of some bytes. None at their end, and where they are damaged.
+    /// Decodes the first item of `bytes`. Returns `None` if they are empty or corrupt.
     #[inline]
     pub(super) fn first(self, bytes: &[u8]) -> Option<Item<'_>> {
         let none = &[][..];
@@ -59,7 +60,7 @@ impl Layout {
         Some(Item { name, other, ends_at, len: bytes.len() - rest.len() })
     }
 
-    /// All items of some bytes.
+    /// Iterates over the items in `bytes`.
     pub(super) fn items(self, mut bytes: &[u8]) -> impl Iterator<Item = Item<'_>> {
         std::iter::from_fn(move || {
             let item = self.first(bytes)?;
@@ -68,9 +69,9 @@ impl Layout {
         })
     }
 
-    /// The item of a name: where it begins, and all of it.
+    /// Returns the offset and the item with this name.
     pub(super) fn find<'a>(self, bytes: &'a [u8], name: &[u8]) -> Option<(usize, Item<'a>)> {
-        // A loop for each layout: it runs for dozens of items.
+        // The search visits dozens of items, so it is specialized for each layout.
         let at = match self {
             Self::Text => self.search(bytes, name, |at| Self::Text.end(bytes, at)),
             Self::Pair => self.search(bytes, name, |at| Self::Pair.end(bytes, at)),
@@ -80,8 +81,8 @@ impl Layout {
         Some((at, self.first(&bytes[at..])?))
     }
 
-    /// Where the item of a name begins. Names often differ only at their ends, so their last two
-    /// bytes are compared first.
+    /// Returns the offset of the item with this name. Names often differ only at their ends, so
+    /// their last two bytes are compared first.
     fn search(
         self,
         bytes: &[u8],
@@ -103,7 +104,8 @@ impl Layout {
         None
     }
 
-    /// Where the item ends that begins at a place: most items are only passed by.
+    /// Returns the end offset of the item at `at` without decoding it, since most items are only
+    /// skipped.
     #[inline]
     pub(super) fn end(self, bytes: &[u8], at: usize) -> Option<usize> {
         let behind = |at: usize| match bytes.get(at) {
@@ -124,7 +126,7 @@ impl Layout {
         Some(at + self.first(bytes.get(at..)?)?.len)
     }
 
-    /// Where the items begin.
+    /// Returns the offsets of all items.
     pub(super) fn starts(self, bytes: &[u8]) -> Vec<usize> {
         let (mut starts, mut at) = (Vec::with_capacity(64), 0);
         while at < bytes.len()
@@ -136,7 +138,7 @@ impl Layout {
         starts
     }
 
-    /// Where the item begins that so many are before, or where they end; and how many there are.
+    /// Skips up to `count` items. Returns the offset reached and the number skipped.
     pub(super) fn skip(self, bytes: &[u8], count: usize) -> (usize, usize) {
         match self {
             Self::Text => walk(bytes.len(), count, |at| Self::Text.end(bytes, at)),
@@ -145,7 +147,7 @@ impl Layout {
         }
     }
 
-    /// A field as bytes whose value ends at a time; 0 for never.
+    /// Encodes a hash field with an expiry; 0 for none.
     pub(super) fn field(self, name: &[u8], value: &[u8], ends_at: u64) -> Vec<u8> {
         if ends_at == 0 {
             return self.item(name, value);
@@ -158,7 +160,8 @@ impl Layout {
         out
     }
 
-    /// An item as bytes.
+    /// Encodes an item.
+    // RENAME other payload
     pub(super) fn item(self, name: &[u8], other: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(name.len() + other.len() + 10);
         if self == Self::Ranked {
@@ -174,7 +177,7 @@ impl Layout {
     }
 }
 
-/// Passes so many items of `length` bytes, or all. Gives where that ends, and how many they were.
+/// Skips up to `count` items in `length` bytes. Returns the offset reached and the number skipped.
 fn walk(length: usize, count: usize, end: impl Fn(usize) -> Option<usize>) -> (usize, usize) {
     let (mut at, mut nth) = (0, 0);
     while nth < count
@@ -186,14 +189,14 @@ fn walk(length: usize, count: usize, end: impl Fn(usize) -> Option<usize>) -> (u
     (at, nth)
 }
 
-/// A text at the start of some bytes, and what is behind it.
+/// Splits `bytes` into the text at their start and the remainder.
 #[inline]
 fn text(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first()?;
     if *length < TIMED {
         return rest.split_at_checked(usize::from(*length));
     }
-    // A time stands only before a value.
+    // An expiry may only precede a value.
     if *length == TIMED {
         return None;
     }

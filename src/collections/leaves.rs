@@ -1,5 +1,5 @@
-//! Changes items by their places, and keeps the leaves in shape: long ones are split, short
-//! neighbours are joined.
+//! Inserts, replaces and removes items by location. Long leaves are split, and short neighbours are
+//! joined.
 
 use crate::types::{BlocksMut, Splice};
 
@@ -8,23 +8,24 @@ use super::sequence::{HEAD, LARGE, MAIN, Place, Sequence, Shape, count_of};
 use super::{LEAF_MAX, SMALL_MAX};
 
 /// The first block that can be a leaf.
+// RENAME LEAVES FIRST_LEAF_BLOCK
 const LEAVES: usize = 7;
-/// Neighbours are joined if they have no more bytes together: else they would soon be split again.
+/// The maximum size of a joined leaf. A larger one would soon be split again.
 const JOINED_MAX: usize = LEAF_MAX / 4 * 3;
 
-/// Items that can be changed.
+/// A mutable sequence of items.
 pub(super) struct Leaves<'b> {
     pub(super) blocks: &'b mut dyn BlocksMut,
     pub(super) shape: Shape,
 }
 
-/// Two parts of a leaf.
+/// The two parts of a leaf that is being split.
 struct Halves {
-    /// What stays, if that is no start of the leaf.
+    /// The items that stay; `None` if they are a prefix of the leaf.
     low: Option<Vec<u8>>,
     high: Vec<u8>,
     moved: usize,
-    /// From which hash on items are in the second.
+    /// The lowest hash of the second part's range.
     key: u64,
 }
 
@@ -35,13 +36,13 @@ impl Leaves<'_> {
     }
 
     pub(super) fn splice(&mut self, block: usize, at: usize, removed: usize, part: &[u8]) {
-        // Damaged tables name any block.
+        // Corrupt tables may name any block.
         if block <= LEAVES || block <= self.blocks.view().count() {
             self.blocks.splice(Splice { block, at, removed, part });
         }
     }
 
-    /// Changes a part of a leaf.
+    /// Splices the bytes of a leaf.
     fn change(&mut self, leaf: usize, at: usize, removed: usize, part: &[u8]) {
         let view = self.view();
         if view.is_small() {
@@ -53,7 +54,8 @@ impl Leaves<'_> {
         }
     }
 
-    /// Adds to the count of a leaf, and of the value.
+    /// Adds to the item counts of a leaf and of the collection.
+    // RENAME count add_to_counts
     fn count(&mut self, leaf: usize, more: isize) {
         let count = self.view().count(leaf).saturating_add_signed(more);
         self.set_count(leaf, count);
@@ -65,6 +67,7 @@ impl Leaves<'_> {
         self.splice(self.shape.tables + 1, leaf * 2, 2, &count);
     }
 
+    // RENAME count_all add_to_total
     fn count_all(&mut self, more: isize) {
         if self.shape.tables == MAIN {
             let count = self.view().len().saturating_add_signed(more);
@@ -73,7 +76,7 @@ impl Leaves<'_> {
         }
     }
 
-    /// Puts an item at a place.
+    /// Inserts an encoded item at a location.
     pub(super) fn insert(&mut self, place: Place, item: &[u8]) {
         let view = self.view();
         if view.is_small() {
@@ -82,7 +85,8 @@ impl Leaves<'_> {
         let (length, count) = (view.leaf(place.leaf).len(), view.count(place.leaf));
         let overflows = length + item.len() > LEAF_MAX || count >= self.shape.leaf_items();
         let is_full = length > 0 && overflows && !self.shape.is_hashed();
-        // A queue, or a series in its order, stays dense: the next leaf begins at its end.
+        // At either end, start a new leaf instead of splitting. This keeps queues and ordered
+        // inserts dense.
         if is_full && place.at == length && place.leaf + 1 == view.leaves() {
             self.add_leaf(place.leaf + 1, item, 1, 0);
         } else if is_full && place.leaf == 0 && place.at == 0 {
@@ -97,7 +101,7 @@ impl Leaves<'_> {
         self.count_all(1);
     }
 
-    /// Puts an item in the place of one that has so many bytes.
+    /// Replaces `length` bytes at a location with `item`.
     pub(super) fn replace(&mut self, place: Place, length: usize, item: &[u8]) {
         self.change(place.leaf, place.at, length, item);
         if item.len() > length && !self.view().is_small() {
@@ -105,7 +109,7 @@ impl Leaves<'_> {
         }
     }
 
-    /// Takes away items from a place on, as many bytes in its leaf.
+    /// Removes `items` items, which take `length` bytes, from a location in one leaf.
     pub(super) fn remove(&mut self, place: Place, length: usize, items: usize) {
         self.change(place.leaf, place.at, length, &[]);
         if !self.view().is_small() {
@@ -114,7 +118,7 @@ impl Leaves<'_> {
         }
     }
 
-    /// Takes away so many items from a position on.
+    /// Removes `count` items starting at a position.
     pub(super) fn remove_range(&mut self, position: usize, mut count: usize) {
         while count > 0 {
             let view = self.view();
@@ -131,11 +135,14 @@ impl Leaves<'_> {
         }
     }
 
-    /// Takes away all items of a large value that `goes` names, leaf by leaf.
+    /// Removes the items of a large collection that satisfy `should_remove`, leaf by leaf.
+    // RENAME goes should_remove
     pub(super) fn remove_where(&mut self, goes: impl Fn(&Item<'_>) -> bool) {
         let mut kept = Vec::new();
-        // From the end: a leaf that goes or is joined moves none that is still to come.
+        // Iterate backwards, so that removing or joining a leaf shifts none that is still to be
+        // visited.
         for index in (0..self.view().leaves()).rev() {
+            // RENAME gone removed
             let (leaf, mut at, mut gone) = (self.view().leaf(index), 0, 0);
             kept.clear();
             for item in self.shape.layout.items(leaf) {
@@ -154,7 +161,7 @@ impl Leaves<'_> {
         }
     }
 
-    /// Takes a new leaf in, before the one at `index`.
+    /// Inserts a new leaf before the one at `index`.
     fn add_leaf(&mut self, index: usize, items: &[u8], count: usize, key: u64) {
         let block = self.vacant();
         self.splice(block, 0, 0, items);
@@ -167,7 +174,8 @@ impl Leaves<'_> {
         }
     }
 
-    /// The number of a block that is free.
+    /// Allocates a block number, from the free list if possible.
+    // RENAME vacant allocate_block
     fn vacant(&mut self) -> usize {
         let blocks = self.blocks.view();
         let head = blocks.block(0);
@@ -197,7 +205,7 @@ impl Leaves<'_> {
         }
     }
 
-    /// Splits a leaf that is too long, as often as that takes.
+    /// Splits a leaf repeatedly until no part is too long.
     fn split(&mut self, index: usize) {
         let view = self.view();
         let leaf = view.leaf(index);
@@ -205,7 +213,8 @@ impl Leaves<'_> {
         if leaf.len() <= LEAF_MAX && count <= self.shape.leaf_items() {
             return;
         }
-        // Where many hashes are equal every item would have all of them sorted.
+        // A leaf of equal hashes cannot be split. Retry only now and then, or every insert would
+        // sort it.
         let is_due =
             count <= 2 * self.shape.leaf_items() || count.is_multiple_of(self.shape.leaf_items());
         let halves = match self.shape.is_hashed() {
@@ -225,11 +234,12 @@ impl Leaves<'_> {
         self.split(index);
     }
 
-    /// The halves of a leaf whose items have an order.
+    /// Splits an ordered leaf near its middle.
+    // RENAME by_place halves_by_position
     fn by_place(&self, leaf: &[u8]) -> Option<Halves> {
         let (mut at, mut nth, mut cut) = (0, 0, None);
         for item in self.shape.layout.items(leaf) {
-            // At least one stays, and at least one goes.
+            // Each half gets at least one item.
             if nth > 0 && (cut.is_none() || at <= leaf.len() / 2) {
                 cut = Some((at, nth));
             }
@@ -240,8 +250,9 @@ impl Leaves<'_> {
         Some(Halves { low: None, high, moved: nth - before, key: 0 })
     }
 
-    /// The halves of a leaf by the hashes of its items. The border lies between two hashes that
-    /// [`Shape::key_of`] tells apart.
+    /// Splits a leaf by the hashes of its items. The border lies between two different values of
+    /// [`SequenceShape::key_of`].
+    // RENAME by_hash halves_by_hash
     fn by_hash(&self, leaf: &[u8]) -> Option<Halves> {
         let keyed = |item: Item<'_>| (self.shape.key_of(item.name), item.len);
         let mut keys: Vec<(u64, usize)> = self.shape.layout.items(leaf).map(keyed).collect();
@@ -255,12 +266,14 @@ impl Leaves<'_> {
         });
         let highest = keys.last().map(|(key, _)| *key).filter(|key| *key > lowest);
         let border = border.or(highest)?;
-        // Clients are told borders as cursors. This one says as little of the hashes as it can.
+        // Clients see borders as cursors, so choose the one that reveals the fewest bits of the
+        // hashes.
         let below = keys.iter().rev().find(|(key, _)| *key < border)?.0;
         let shift = (below ^ border).ilog2();
         let border = border >> shift << shift;
         let (mut low, mut high, mut at, mut moved) = (Vec::new(), Vec::new(), 0, 0);
         for item in self.shape.layout.items(leaf) {
+            // RENAME goes is_high
             let goes = self.shape.key_of(item.name) >= border;
             let half = if goes { &mut high } else { &mut low };
             half.extend_from_slice(leaf.get(at..at + item.len)?);
@@ -270,7 +283,7 @@ impl Leaves<'_> {
         Some(Halves { low: Some(low), high, moved, key: border })
     }
 
-    /// Joins a leaf that has become short with a neighbour that is short too.
+    /// Joins a leaf that has become short with a short neighbour.
     fn join(&mut self, index: usize) {
         let view = self.view();
         let (length, leaves) = (view.leaf(index).len(), view.leaves());
@@ -281,7 +294,7 @@ impl Leaves<'_> {
         if !is_short {
             return;
         }
-        // The counts first: they lie side by side, and the leaves do not.
+        // Check the counts first: they are contiguous in memory, and the leaves are not.
         let counts = view.counts();
         let count = |leaf: usize| counts.get(leaf).copied().map_or(0, count_of);
         let fits = |left: usize| {
@@ -300,7 +313,7 @@ impl Leaves<'_> {
         self.remove_leaf(left + 1);
     }
 
-    /// Makes a value large that has become too long for one block.
+    /// Converts a small collection to the large layout if it has outgrown its block.
     pub(super) fn grow(&mut self) {
         if self.is_outgrown() {
             let items = self.outgrow();
@@ -308,13 +321,13 @@ impl Leaves<'_> {
         }
     }
 
-    /// Whether a value that is one block has become too long for that.
+    /// Returns whether a small collection has become too long for one block.
     pub(super) fn is_outgrown(&self) -> bool {
         let view = self.view();
         view.is_small() && view.blocks.block(0).len() > SMALL_MAX
     }
 
-    /// Lists these items in leaves. Block 0 says that the value is large by then.
+    /// Distributes `items` over leaves. Block 0 must already mark the collection as large.
     pub(super) fn spread(&mut self, items: &[u8]) {
         let count = self.shape.layout.items(items).count();
         self.add_leaf(0, items, count, 0);
@@ -322,7 +335,7 @@ impl Leaves<'_> {
         self.split(0);
     }
 
-    /// Makes a value large. Gives the items that it had.
+    /// Marks a small collection as large and empty, and returns its former items.
     pub(super) fn outgrow(&mut self) -> Vec<u8> {
         let (flags, block) = (self.view().flags(), self.blocks.view().block(0));
         let (items, length) = (block.get(1..).unwrap_or_default().to_vec(), block.len());
@@ -330,8 +343,8 @@ impl Leaves<'_> {
         items
     }
 
-    /// Makes a large value one block again if it has become short. Only half of the length at which
-    /// it would grow again is short, so that it does not go to and fro.
+    /// Converts a large collection back to one block if it is short enough. The threshold is half
+    /// of that for growing, so that the layout does not oscillate.
     pub(super) fn shrink(&mut self) {
         let view = self.view();
         if view.is_small() || view.leaves() > 1 || view.leaf(0).len() > SMALL_MAX / 2 {

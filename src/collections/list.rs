@@ -1,4 +1,4 @@
-//! Lists: elements in an order of their own.
+//! Lists: sequences of elements, addressed by position.
 
 use crate::types::{BlocksMut, BlocksRef};
 
@@ -9,77 +9,78 @@ use super::sequence::{MAIN, Order, Place, Sequence, Shape};
 pub(super) const ELEMENTS: Shape =
     Shape { layout: Layout::Text, tables: MAIN, order: Order::Placed };
 
-/// Elements that are removed one by one.
+/// The maximum number of elements that [`ListMut::remove_all`] removes one by one.
+// RENAME MANY SINGLE_REMOVALS_MAX
 const MANY: usize = 256;
 
-/// A list.
+/// A read-only view of a list.
 #[derive(Clone, Copy, Debug)]
 pub struct ListRef<'a>(Sequence<'a>);
 
-/// A list that can be changed.
+/// A mutable view of a list.
 pub struct ListMut<'b>(Leaves<'b>);
 
-/// What a list gave.
+/// The outcome of [`ListMut::pop`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Popped {
-    /// It has no element.
+    /// The list is empty.
     Nothing,
-    /// Its element is too long, and stays.
+    /// The element is too long, and was left in the list.
     Long,
-    /// An element.
+    /// The removed element.
     Element(Vec<u8>),
 }
 
 impl<'a> ListRef<'a> {
-    /// The list that these blocks are.
+    /// Interprets `blocks` as a list.
     pub fn new(blocks: BlocksRef<'a>) -> Self {
         Self(Sequence::new(blocks, ELEMENTS))
     }
 
-    /// How many elements it has.
+    /// Returns the number of elements.
     pub fn len(self) -> usize {
         self.0.len()
     }
 
-    /// Whether it has none.
+    /// Returns whether there are no elements.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// The elements from a position on.
+    /// Iterates over the elements from a position.
     pub fn from(self, position: usize) -> impl Iterator<Item = &'a [u8]> {
         self.0.from(self.0.place(position)).map(|item| item.name)
     }
 
-    /// The elements before a position, the last one first.
+    /// Iterates backwards over the elements before a position.
     pub fn before(self, position: usize) -> impl Iterator<Item = &'a [u8]> {
         self.0.before(self.0.place(position)).map(|item| item.name)
     }
 }
 
 impl<'b> ListMut<'b> {
-    /// The list that these blocks are; an empty one where there are none.
+    /// Interprets `blocks` as a list. No blocks are an empty list.
     pub fn new(blocks: &'b mut dyn BlocksMut) -> Self {
         Self(Leaves { blocks, shape: ELEMENTS })
     }
 
-    /// What it is now.
+    /// Returns a read-only view.
     pub fn view(&self) -> ListRef<'_> {
         ListRef(self.0.view())
     }
 
-    /// Puts an element before the one at a position; behind the last one at the length.
+    /// Inserts an element at a position. A position equal to the length appends it.
     pub fn insert(&mut self, position: usize, element: &[u8]) {
         let place = self.0.view().place(position);
         self.put(place, element);
     }
 
-    /// Puts an element at the beginning.
+    /// Prepends an element.
     pub fn push_front(&mut self, element: &[u8]) {
         self.put(Place::default(), element);
     }
 
-    /// Puts an element at the end.
+    /// Appends an element.
     pub fn push_back(&mut self, element: &[u8]) {
         let end = self.0.view().end();
         self.put(end, element);
@@ -90,7 +91,7 @@ impl<'b> ListMut<'b> {
         self.0.grow();
     }
 
-    /// Puts an element in the place of another one.
+    /// Replaces the element at a position.
     pub fn set(&mut self, position: usize, element: &[u8]) {
         let view = self.0.view();
         let place = view.place(position);
@@ -100,7 +101,7 @@ impl<'b> ListMut<'b> {
         self.0.grow();
     }
 
-    /// Takes out the first element, or the last one, if it has no more bytes than `longest`.
+    /// Removes the first or the last element, unless it has more than `longest` bytes.
     pub fn pop(&mut self, is_first: bool, longest: usize) -> Popped {
         let view = self.0.view();
         let place = if is_first { Place::default() } else { view.last() };
@@ -114,8 +115,8 @@ impl<'b> ListMut<'b> {
         Popped::Element(element)
     }
 
-    /// Removes the elements at these positions, which descend. Many are not searched one by one:
-    /// the list is made anew without them.
+    /// Removes the elements at `positions`, which must descend. If there are many, the list is
+    /// rebuilt without them.
     pub fn remove_all(&mut self, positions: &[usize]) {
         if positions.len() <= MANY {
             return positions.iter().for_each(|position| self.remove(*position, 1));
@@ -130,7 +131,7 @@ impl<'b> ListMut<'b> {
         }
     }
 
-    /// Removes so many elements from a position on.
+    /// Removes `count` elements starting at a position.
     pub fn remove(&mut self, position: usize, count: usize) {
         self.0.remove_range(position, count);
         self.0.shrink();

@@ -1,29 +1,29 @@
-//! Finds items by their names.
+//! Finds items by name.
 //!
-//! In a small value they are looked at one after the other, in the order in which they came. In a
-//! large one each leaf has the items of some hashes.
+//! A small collection is searched linearly, in insertion order. In a large one each leaf holds a
+//! range of hashes.
 
 use super::item::{Item, Layout};
 use super::leaves::Leaves;
 use super::sequence::{Place, Sequence};
 
-/// What a step through the items of a value gave.
+/// The result of one step of a scan over a collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scanned<T> {
-    /// Where to go on; 0 at the end.
+    /// The cursor for the next step; 0 at the end.
     pub cursor: u64,
-    /// What was found.
+    /// The items found.
     pub items: Vec<T>,
 }
 
 impl<'a> Sequence<'a> {
-    /// The leaf that has the items of a hash.
+    /// Returns the leaf whose range contains a hash.
     fn leaf_of(self, key: u64) -> usize {
         let (keys, _) = self.blocks.block(self.shape.tables + 2).as_chunks::<8>();
         keys.partition_point(|first| u64::from_le_bytes(*first) <= key).saturating_sub(1)
     }
 
-    /// The item of a name and its place; or the place for a new one.
+    /// Returns the location and the item with this name, or the location at which to insert it.
     pub(super) fn find(self, name: &[u8]) -> (Place, Option<Item<'a>>) {
         let leaf = if self.is_small() { 0 } else { self.leaf_of(self.shape.key_of(name)) };
         let items = self.fetch_leaf(leaf);
@@ -33,8 +33,8 @@ impl<'a> Sequence<'a> {
         }
     }
 
-    /// Goes on through the items, leaf by leaf, until about `count` were looked at. Who is there
-    /// all the time is met at least once.
+    /// Returns the items of whole leaves from `cursor` until there are at least `count`. An item
+    /// that exists throughout a scan is returned at least once.
     pub(super) fn scan(self, cursor: u64, count: usize) -> Scanned<Item<'a>> {
         if self.is_small() {
             return Scanned { cursor: 0, items: self.iter().collect() };
@@ -51,7 +51,8 @@ impl<'a> Sequence<'a> {
 }
 
 impl Leaves<'_> {
-    /// Gives a name something else. Tells whether the name is new.
+    /// Sets the payload of a name. Returns whether the name is new.
+    // RENAME other payload
     pub(super) fn put(&mut self, name: &[u8], other: &[u8]) -> bool {
         let (layout, (place, found)) = (self.shape.layout, self.view().find(name));
         let Some(item) = found else {
@@ -60,7 +61,7 @@ impl Leaves<'_> {
         };
         if item.other != other {
             if item.other.len() == other.len() && layout != Layout::Ranked {
-                // Only what is new of it.
+                // Splice only the payload.
                 let at = place.at + item.len - other.len();
                 self.replace(Place { at, ..place }, other.len(), other);
             } else {
@@ -71,7 +72,7 @@ impl Leaves<'_> {
         false
     }
 
-    /// Puts an item in the place of that of the same name. Tells whether the name is new.
+    /// Inserts an encoded item, replacing any with the same name. Returns whether the name is new.
     pub(super) fn put_whole(&mut self, name: &[u8], item: &[u8]) -> bool {
         let (place, found) = self.view().find(name);
         let length = found.map(|found| found.len);
@@ -82,7 +83,7 @@ impl Leaves<'_> {
         length.is_none()
     }
 
-    /// Takes away the item of a name; `false` if there is none.
+    /// Removes the item with this name. Returns `false` if there is none.
     pub(super) fn take(&mut self, name: &[u8]) -> bool {
         let (place, found) = self.view().find(name);
         let length = found.map(|item| item.len);

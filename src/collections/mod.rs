@@ -1,31 +1,30 @@
-//! Values that are no strings: hashes, sets, sorted sets, lists and streams, as commands read and
-//! change them.
+//! The encodings of hashes, sets, sorted sets, lists and streams, and the operations on them.
 //!
-//! A value is a few numbered blocks of bytes ([`crate::types::BlocksRef`]). A small one is one
-//! block, with its items one after the other. A large one has its items in *leaves* of about two
-//! kibibytes, and tables of them:
+//! A collection is a few numbered blocks of bytes ([`crate::types::BlocksRef`]). A small one is a
+//! single block of consecutive items. A large one keeps its items in *leaves* of about 2 KiB, with
+//! tables that index the leaves:
 //!
 //! ```text
 //!   small   flags │ item │ item │ item │ …
 //!
-//!   large   block 0   flags │ number of items 4 │ free numbers 4 4 …
-//!           block 1   the leaves in their order: numbers of blocks, 4 bytes each
-//!           block 2   how many items each has, 2 bytes each
-//!           block 3   from which hash on each has items, 8 bytes each: hashes and sets
+//!   large   block 0   flags │ number of items 4 │ free block numbers 4 4 …
+//!           block 1   the block numbers of the leaves in order, 4 bytes each
+//!           block 2   the item count of each leaf, 2 bytes each
+//!           block 3   the lowest hash of each leaf, 8 bytes each (hashes and sets)
 //!           block 7…  leaves: item │ item │ item │ …
 //! ```
 //!
-//! So a change is a few bytes, whatever the size of the value, and nothing is ever built anew. A
-//! large sorted set has its members twice: in the order of their scores (blocks 1 and 2), and by
-//! their hashes with their scores (blocks 4 to 6).
+//! So a change touches a few bytes regardless of the collection's size, and never rebuilds it. A
+//! large sorted set stores its members twice: ordered by score (blocks 1 and 2), and by hash with
+//! their scores (blocks 4 to 6).
 //!
-//! - `item` is the layout of items, `score` that of scores.
-//! - `sequence` reads items by their places; `leaves` changes them, and keeps the leaves in shape.
-//! - `members` finds items by their names.
-//! - `hash`, `set`, `sorted`, `list` and `stream` are the types.
+//! - `item` is the encoding of items, `score` that of scores.
+//! - `sequence` reads items by position; `leaves` changes them, and splits and joins leaves.
+//! - `members` finds items by name.
+//! - `hash`, `set`, `sorted_set`, `list` and `stream` are the types.
 //!
-//! The same bytes lie at every copy of a value. So the hashes, and the order that follows from
-//! them, are the same everywhere too. Damaged bytes make wrong values, never a panic.
+//! Every copy of a collection has the same bytes, so the hashes and the resulting order are the
+//! same on every node. Corrupt bytes yield wrong values, never a panic.
 
 mod hash;
 mod item;
@@ -51,12 +50,12 @@ pub use stream::{Consumer, EntryId, Group, Pending, Progress, StreamHead, Stream
 
 use crate::types::{BLOCK, BlocksRef};
 
-/// Bytes of a value that is one block.
+/// The maximum size of a single-block collection, in bytes.
 const SMALL_MAX: usize = BLOCK;
-/// Bytes of a leaf. One with a single item may have more.
+/// The maximum size of a leaf in bytes, unless it has a single item.
 const LEAF_MAX: usize = BLOCK;
 
-/// Whether a value has no items. A key has no such value.
+/// Returns whether a collection has no items. A key never holds such a collection.
 pub(crate) fn is_empty(blocks: BlocksRef<'_>) -> bool {
     blocks.count() <= 1 && blocks.block(0).len() <= 1
 }

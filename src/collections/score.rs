@@ -1,16 +1,16 @@
-//! Scores as bytes that are ordered as they are.
+//! An order-preserving byte encoding of scores.
 
 use super::item::SCORE;
 
 const SIGN: u64 = 1 << 63;
 
-/// The bytes of a score. -0 becomes 0, as it is ordered.
+/// Encodes a score. -0 becomes 0, because they compare equal.
 pub(super) fn to_bytes(score: f64) -> [u8; SCORE] {
     let bits = (score + 0.0).to_bits();
     (if bits & SIGN == 0 { bits | SIGN } else { !bits }).to_be_bytes()
 }
 
-/// The score of some bytes; 0 if they are none.
+/// Decodes a score; 0 if `bytes` has the wrong length.
 pub(super) fn from_bytes(bytes: &[u8]) -> f64 {
     let bits = <[u8; SCORE]>::try_from(bytes).map_or(SIGN, u64::from_be_bytes);
     f64::from_bits(if bits & SIGN == 0 { !bits } else { bits & !SIGN })

@@ -1,4 +1,6 @@
-//! Reads items by their places: one after the other, in both directions.
+//! Reads the items of a collection by position, in either direction.
+//!
+//! A *position* is the index of an item in the collection. A *location* is its leaf and offset.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -6,20 +8,22 @@ use crate::types::{BLOCK, BlocksRef, CACHE_LINE};
 
 use super::item::{Item, Layout};
 
-/// The bits of the first byte of block 0. This one says that the value is large.
+/// A flag in the first byte of block 0: the collection is large.
 pub(super) const LARGE: u8 = 1;
-/// Fields of a hash may end at a time.
+/// A flag in the same byte: fields of the hash may have an expiry.
 pub(super) const TIMED: u8 = 2;
-/// Bytes in block 0 before the free numbers.
+/// Bytes in block 0 before the list of free block numbers.
 pub(super) const HEAD: usize = 5;
-/// Bits of a hash that a cursor does not hold: clients in JavaScript and others keep numbers as
-/// doubles, which are exact up to 2^53.
+/// Bits of a hash that a cursor omits: clients in JavaScript and others keep numbers as doubles,
+/// which are exact up to 2^53.
 const DROPPED_BITS: u32 = 16;
-/// Tables of so many leaves are added up at a time.
+/// The number of leaf counts that are summed in one chunk.
+// RENAME AT_ONCE SUM_CHUNK
 const AT_ONCE: usize = 64;
 
-/// What kind of items there are, and where their leaves are listed.
+/// The encoding and order of a sequence's items, and the blocks that index its leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Shape SequenceShape
 pub(super) struct Shape {
     pub(super) layout: Layout,
     /// The first of the blocks with the tables.
@@ -27,12 +31,14 @@ pub(super) struct Shape {
     pub(super) order: Order,
 }
 
-/// How items lie in the leaves of a large value.
+/// The order of items across the leaves of a large collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Order ItemOrder
 pub(super) enum Order {
     /// By the hashes of their names, with this seed.
     Hashed(u64),
-    /// By their places.
+    /// By position.
+    // RENAME Placed Positional
     Placed,
 }
 
@@ -41,8 +47,8 @@ impl Shape {
         matches!(self.order, Order::Hashed(_))
     }
 
-    /// Items of a leaf. Who looks for one by its name walks over others; those of lists are found
-    /// by their places, and a queue is dense.
+    /// Returns the maximum number of items in a leaf. A search by name walks the leaf, so such
+    /// leaves are shorter. Lists are accessed by position, and longer leaves keep queues dense.
     pub(super) const fn leaf_items(self) -> usize {
         match (self.order, self.layout) {
             (Order::Placed, Layout::Text) => 128,
@@ -50,7 +56,7 @@ impl Shape {
         }
     }
 
-    /// By which leaves find the items of a name: 48 bits of its hash.
+    /// Returns the key that selects the leaf of a name: 48 bits of its hash.
     pub(super) fn key_of(self, name: &[u8]) -> u64 {
         match self.order {
             Order::Hashed(seed) => xxh3_64_with_seed(name, seed) >> DROPPED_BITS,
@@ -59,47 +65,47 @@ impl Shape {
     }
 }
 
-/// The first table of the items that are counted in block 0.
+/// The first table block of the main sequence, whose items are counted in block 0.
 pub(super) const MAIN: usize = 1;
 
-/// Items in an order.
+/// A read-only sequence of items.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sequence<'a> {
     pub(super) blocks: BlocksRef<'a>,
     pub(super) shape: Shape,
-    /// What the first byte says.
+    /// The first byte of block 0.
     flags: u8,
 }
 
-/// Where an item begins, or would.
+/// The location at which an item begins or would be inserted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Place {
-    /// The leaf, by its place among the leaves.
+    /// The index of the leaf among the leaves.
     pub(super) leaf: usize,
-    /// The byte in it.
+    /// The byte offset in the leaf.
     pub(super) at: usize,
-    /// The items before it in the leaf.
+    /// The number of earlier items in the leaf.
     pub(super) nth: usize,
 }
 
 impl<'a> Sequence<'a> {
-    /// The items of this shape in some blocks.
+    /// Creates a view of the items of this shape in `blocks`.
     #[inline]
     pub(super) fn new(blocks: BlocksRef<'a>, shape: Shape) -> Self {
         Self { blocks, shape, flags: blocks.block(0).first().copied().unwrap_or(0) }
     }
 
-    /// What the first byte says.
+    /// Returns the first byte of block 0.
     pub(super) const fn flags(self) -> u8 {
         self.flags
     }
 
-    /// Whether all items lie in block 0.
+    /// Returns whether all items are in block 0.
     pub(super) const fn is_small(self) -> bool {
         self.flags & LARGE == 0
     }
 
-    /// How many items there are.
+    /// Returns the number of items.
     pub(super) fn len(self) -> usize {
         if self.is_small() {
             return self.shape.layout.skip(self.leaf(0), usize::MAX).1;
@@ -108,31 +114,31 @@ impl<'a> Sequence<'a> {
         count.map_or(0, |count| u32::from_le_bytes(count) as usize)
     }
 
-    /// The numbers of the leaves' blocks.
+    /// Returns the block numbers of the leaves.
     #[inline]
     pub(super) fn numbers(self) -> &'a [[u8; 4]] {
         self.blocks.block(self.shape.tables).as_chunks().0
     }
 
-    /// How many items each leaf has.
+    /// Returns the item counts of the leaves.
     #[inline]
     pub(super) fn counts(self) -> &'a [[u8; 2]] {
         self.blocks.block(self.shape.tables + 1).as_chunks().0
     }
 
-    /// How many items a leaf has.
+    /// Returns the number of items in a leaf.
     #[inline]
     pub(super) fn count(self, leaf: usize) -> usize {
         self.counts().get(leaf).copied().map_or(0, count_of)
     }
 
-    /// How many leaves there are.
+    /// Returns the number of leaves.
     #[inline]
     pub(super) fn leaves(self) -> usize {
         if self.is_small() { 1 } else { self.numbers().len() }
     }
 
-    /// The items of a leaf.
+    /// Returns the encoded items of a leaf.
     #[inline]
     pub(super) fn leaf(self, index: usize) -> &'a [u8] {
         if self.is_small() {
@@ -141,14 +147,14 @@ impl<'a> Sequence<'a> {
         self.numbers().get(index).map_or(&[], |number| self.numbered(*number))
     }
 
-    /// The items of the leaf whose block has this number.
+    /// Returns the encoded items of the leaf with this block number.
     #[inline]
     fn numbered(self, number: [u8; 4]) -> &'a [u8] {
         self.blocks.block(u32::from_le_bytes(number) as usize)
     }
 
-    /// The same, for a walk over them. Each item tells where the next one is, so a walk would wait
-    /// for one line of memory after the other. Here all lines are asked for at once.
+    /// Like [`Sequence::leaf`], but prefetches all cache lines at once. Each item's offset depends
+    /// on the previous item, so a walk would otherwise wait for one line after another.
     pub(super) fn fetch_leaf(self, index: usize) -> &'a [u8] {
         let leaf = self.leaf(index);
         let lines = leaf[..leaf.len().min(BLOCK)].chunks(CACHE_LINE);
@@ -156,7 +162,8 @@ impl<'a> Sequence<'a> {
         leaf
     }
 
-    /// The place of the item that so many others are before. Behind the last one is a place too.
+    /// Returns the location of the item at a position. The position after the last item is valid
+    /// too.
     pub(super) fn place(self, position: usize) -> Place {
         let (leaf, nth) = if self.is_small() {
             (0, position)
@@ -172,7 +179,8 @@ impl<'a> Sequence<'a> {
         Place { leaf, at, nth }
     }
 
-    /// The items at some positions, in their order. Where each leaf begins is added up once.
+    /// Returns the items at `positions`, in that order. The start of each leaf is computed only
+    /// once.
     pub(super) fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<Item<'a>> {
         let mut begins = vec![0];
         if !self.is_small() {
@@ -182,10 +190,11 @@ impl<'a> Sequence<'a> {
             });
             begins.extend(sums);
         }
-        // The last one: most ask for positions that ascend.
+        // Resume from the previous item where possible: positions usually ascend.
         let (mut last, mut last_leaf, mut last_at) = (0, 0, 0);
         let item = |position: usize| {
             let leaf = begins.partition_point(|begin| *begin <= position).saturating_sub(1);
+            // RENAME goes_on resumes
             let goes_on = leaf == last_leaf && position >= last;
             let (from, start) = if goes_on { (last, last_at) } else { (begins[leaf], 0) };
             let bytes = self.leaf(leaf).get(start..)?;
@@ -196,7 +205,7 @@ impl<'a> Sequence<'a> {
         positions.filter_map(item).collect()
     }
 
-    /// The place of the last item, or where it would be.
+    /// Returns the location of the last item, or the start if there is none.
     pub(super) fn last(self) -> Place {
         let leaf = self.leaves().saturating_sub(1);
         let (bytes, mut place) = (self.leaf(leaf), Place { leaf, at: 0, nth: 0 });
@@ -208,13 +217,13 @@ impl<'a> Sequence<'a> {
         place
     }
 
-    /// The place behind the last item.
+    /// Returns the location after the last item.
     pub(super) fn end(self) -> Place {
         let leaf = self.leaves().saturating_sub(1);
         Place { leaf, at: self.leaf(leaf).len(), nth: self.count(leaf) }
     }
 
-    /// How many items there are before a place.
+    /// Returns the number of items before a location.
     pub(super) fn position(self, place: Place) -> usize {
         if self.is_small() {
             return place.nth;
@@ -228,8 +237,8 @@ impl<'a> Sequence<'a> {
         }
     }
 
-    /// The place of the first item that `is_before` does not hold for. It holds for some at the
-    /// beginning, and for none behind them.
+    /// Returns the location of the first item that fails `is_before`. The items must be partitioned
+    /// by it, as for [`slice::partition_point`].
     pub(super) fn partition(self, is_before: impl Fn(&Item<'a>) -> bool) -> Place {
         let layout = self.shape.layout;
         let begins_before = |number: &[u8; 4]| {
@@ -242,13 +251,13 @@ impl<'a> Sequence<'a> {
         Place { leaf, at, nth }
     }
 
-    /// The same place, at the item itself if that is the first of the next leaf.
+    /// Normalizes a location at the end of a leaf to the start of the next leaf, if there is one.
     pub(super) fn at_item(self, place: Place) -> Place {
         let is_behind = place.at >= self.leaf(place.leaf).len() && place.leaf + 1 < self.leaves();
         if is_behind { Place { leaf: place.leaf + 1, at: 0, nth: 0 } } else { place }
     }
 
-    /// The items from a place on.
+    /// Iterates over the items from a location.
     pub(super) fn from(self, place: Place) -> impl Iterator<Item = Item<'a>> {
         let layout = self.shape.layout;
         let (mut leaf, leaves) = (place.leaf, self.leaves());
@@ -268,7 +277,7 @@ impl<'a> Sequence<'a> {
         })
     }
 
-    /// The items before a place, the last one first.
+    /// Iterates backwards over the items before a location.
     pub(super) fn before(self, place: Place) -> impl Iterator<Item = Item<'a>> {
         let layout = self.shape.layout;
         let mut leaf = place.leaf;
@@ -286,7 +295,7 @@ impl<'a> Sequence<'a> {
         })
     }
 
-    /// All items.
+    /// Iterates over all items.
     pub(super) fn iter(self) -> impl Iterator<Item = Item<'a>> {
         self.from(Place::default())
     }
@@ -300,7 +309,7 @@ fn sum_of(counts: &[[u8; 2]]) -> usize {
     counts.iter().copied().map(count_of).sum()
 }
 
-/// The leaf of the item that so many others are before, and how many of them are in the leaf.
+/// Returns the leaf of the item at a position, and the item's index in that leaf.
 fn forward(counts: &[[u8; 2]], position: usize) -> (usize, usize) {
     let (mut leaf, mut left) = (0, position);
     for chunk in counts.chunks(AT_ONCE) {
@@ -316,7 +325,8 @@ fn forward(counts: &[[u8; 2]], position: usize) -> (usize, usize) {
     (leaf, left)
 }
 
-/// The same, where so many items follow with it. Without any it is the end of the last leaf.
+/// Like [`forward`], counting from the end: 1 is the last item, and 0 is the end of the last leaf.
+// RENAME behind from_end
 fn backward(counts: &[[u8; 2]], behind: usize) -> (usize, usize) {
     let (mut end, mut left) = (counts.len(), behind);
     for chunk in counts.rchunks(AT_ONCE) {

@@ -11,45 +11,45 @@ const fn shape(seed: u64) -> Shape {
     Shape { layout: Layout::Text, tables: MAIN, order: Order::Hashed(seed) }
 }
 
-/// A set.
+/// A read-only view of a set.
 #[derive(Clone, Copy, Debug)]
 pub struct SetRef<'a>(Sequence<'a>);
 
-/// A set that can be changed.
+/// A mutable view of a set.
 pub struct SetMut<'b>(Leaves<'b>);
 
 impl<'a> SetRef<'a> {
-    /// The set that these blocks are. `seed` is that of the cluster's hashes.
+    /// Interprets `blocks` as a set. `seed` is the cluster's hash seed.
     pub fn new(blocks: BlocksRef<'a>, seed: u64) -> Self {
         Self(Sequence::new(blocks, shape(seed)))
     }
 
-    /// How many members it has.
+    /// Returns the number of members.
     pub fn len(self) -> usize {
         self.0.len()
     }
 
-    /// Whether it has none.
+    /// Returns whether there are no members.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// Whether it has a member.
+    /// Returns whether the set contains `member`.
     pub fn has(self, member: &[u8]) -> bool {
         self.0.find(member).1.is_some()
     }
 
-    /// All members.
+    /// Iterates over the members.
     pub fn iter(self) -> impl Iterator<Item = &'a [u8]> {
         self.0.iter().map(|item| item.name)
     }
 
-    /// The members at some positions, in their order.
+    /// Returns the members at `positions`, in that order.
     pub fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<&'a [u8]> {
         self.0.all_at(positions).into_iter().map(|item| item.name).collect()
     }
 
-    /// A step through the members, from a cursor on.
+    /// Takes one step of a scan over the members.
     pub fn scan(self, cursor: u64, count: usize) -> Scanned<&'a [u8]> {
         let Scanned { cursor, items } = self.0.scan(cursor, count);
         Scanned { cursor, items: items.into_iter().map(|item| item.name).collect() }
@@ -57,24 +57,24 @@ impl<'a> SetRef<'a> {
 }
 
 impl<'b> SetMut<'b> {
-    /// The set that these blocks are; an empty one where there are none.
+    /// Interprets `blocks` as a set. No blocks are an empty set.
     pub fn new(blocks: &'b mut dyn BlocksMut, seed: u64) -> Self {
         Self(Leaves { blocks, shape: shape(seed) })
     }
 
-    /// What it is now.
+    /// Returns a read-only view.
     pub fn view(&self) -> SetRef<'_> {
         SetRef(self.0.view())
     }
 
-    /// Adds a member. Tells whether it is new.
+    /// Adds a member. Returns whether it is new.
     pub fn add(&mut self, member: &[u8]) -> bool {
         let is_new = self.0.put(member, &[]);
         self.0.grow();
         is_new
     }
 
-    /// Removes a member; `false` if it is not there.
+    /// Removes a member. Returns `false` if it is absent.
     pub fn remove(&mut self, member: &[u8]) -> bool {
         let was_there = self.0.take(member);
         self.0.shrink();

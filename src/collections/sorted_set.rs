@@ -1,4 +1,4 @@
-//! Sorted sets: members in the order of their scores, and of their bytes where those are equal.
+//! Sorted sets: members ordered by score, and by their bytes at equal scores.
 
 use crate::types::{BlocksMut, BlocksRef};
 
@@ -10,46 +10,48 @@ use super::sequence::{MAIN, Order, Place, Sequence, Shape};
 
 const BY_SCORE: Shape = Shape { layout: Layout::Ranked, tables: MAIN, order: Order::Placed };
 
-/// If more than one of so many members goes, a walk over all is faster than to find each.
+/// When more than 1/N of the members are removed, walking all of them is faster than finding each.
+// RENAME MANY_PART BULK_REMOVAL_DIVISOR
 const MANY_PART: usize = 32;
 
-/// Only a large one has its members twice.
+/// Returns the shape of the index by name, which only a large sorted set has.
 const fn by_name(seed: u64) -> Shape {
     Shape { layout: Layout::Scored, tables: 4, order: Order::Hashed(seed) }
 }
 
-/// A sorted set.
+/// A read-only view of a sorted set.
 #[derive(Clone, Copy, Debug)]
 pub struct SortedRef<'a> {
     blocks: BlocksRef<'a>,
     seed: u64,
 }
 
-/// A sorted set that can be changed.
+/// A mutable view of a sorted set.
 pub struct SortedMut<'b> {
     blocks: &'b mut dyn BlocksMut,
     seed: u64,
 }
 
-/// An end of a range.
+/// One end of a range.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Bound<'a> {
     /// Before everything.
     Start,
     /// Before all members of a score.
     Score(f64),
-    /// Behind them.
+    /// After all members of a score.
     BehindScore(f64),
-    /// Before a member, where all have the same score.
+    /// Before a member, assuming that all scores are equal.
     Member(&'a [u8]),
-    /// Behind it.
+    /// After a member, assuming that all scores are equal.
     BehindMember(&'a [u8]),
-    /// Behind everything.
+    /// After everything.
     End,
 }
 
 impl Bound<'_> {
-    /// Whether an item lies before it.
+    /// Returns whether the bound is after an item.
+    // RENAME is_behind is_after
     fn is_behind(&self, item: &Item<'_>) -> bool {
         match self {
             Self::Start => false,
@@ -67,7 +69,7 @@ fn scored(item: Item<'_>) -> (&[u8], f64) {
 }
 
 impl<'a> SortedRef<'a> {
-    /// The sorted set that these blocks are. `seed` is that of the cluster's hashes.
+    /// Interprets `blocks` as a sorted set. `seed` is the cluster's hash seed.
     pub const fn new(blocks: BlocksRef<'a>, seed: u64) -> Self {
         Self { blocks, seed }
     }
@@ -76,42 +78,43 @@ impl<'a> SortedRef<'a> {
         Sequence::new(self.blocks, BY_SCORE)
     }
 
-    /// Where members are found: in a small one they lie in the order of their scores.
+    /// Returns the sequence for lookups by name. A small sorted set has only the one ordered by
+    /// score.
     fn by_name(self) -> Sequence<'a> {
         let shape = if self.by_score().is_small() { BY_SCORE } else { by_name(self.seed) };
         Sequence::new(self.blocks, shape)
     }
 
-    /// How many members it has.
+    /// Returns the number of members.
     pub fn len(self) -> usize {
         self.by_score().len()
     }
 
-    /// Whether it has none.
+    /// Returns whether there are no members.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// The score of a member.
+    /// Returns the score of a member.
     pub fn score(self, member: &[u8]) -> Option<f64> {
         self.by_name().find(member).1.map(|item| score::from_bytes(item.other))
     }
 
-    /// How many members are before one; `None` if it is not there.
+    /// Returns the number of members before `member`; `None` if it is absent.
     pub fn rank(self, member: &[u8]) -> Option<usize> {
         let item = self.by_name().find(member).1?;
         Some(self.by_score().position(self.place(item.other, member)))
     }
 
-    /// Where a member of this score is, or would be.
+    /// Returns the location at which a member with this score is or would be.
     fn place(self, score: &[u8], member: &[u8]) -> Place {
-        // As a number it compares as its bytes do, and without a call.
+        // A big-endian integer compares like its bytes, without a call to `memcmp`.
         let number = |score: &[u8]| score.first_chunk().copied().map(u64::from_be_bytes);
         let wanted = (number(score), member);
         self.by_score().partition(|item| (number(item.other), item.name) < wanted)
     }
 
-    /// How many members are before an end of a range.
+    /// Returns the number of members before a bound.
     pub fn position(self, bound: Bound<'_>) -> usize {
         match bound {
             Bound::Start => 0,
@@ -120,23 +123,23 @@ impl<'a> SortedRef<'a> {
         }
     }
 
-    /// The members from a position on, with their scores.
+    /// Iterates over the members and their scores from a position.
     pub fn from(self, position: usize) -> impl Iterator<Item = (&'a [u8], f64)> {
         self.by_score().from(self.by_score().place(position)).map(scored)
     }
 
-    /// The members at some positions, in their order, with their scores.
+    /// Returns the members at `positions` with their scores, in that order.
     pub fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<(&'a [u8], f64)> {
         self.by_score().all_at(positions).into_iter().map(scored).collect()
     }
 
-    /// The members before a position, the last one first.
+    /// Iterates backwards over the members and their scores before a position.
     pub fn before(self, position: usize) -> impl Iterator<Item = (&'a [u8], f64)> {
         self.by_score().before(self.by_score().place(position)).map(scored)
     }
 
-    /// A step through the members, from a cursor on. One that gets another score meanwhile is met
-    /// all the same.
+    /// Takes one step of a scan over the members. A member whose score changes meanwhile is still
+    /// returned.
     pub fn scan(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], f64)> {
         let Scanned { cursor, items } = self.by_name().scan(cursor, count);
         Scanned { cursor, items: items.into_iter().map(scored).collect() }
@@ -144,12 +147,12 @@ impl<'a> SortedRef<'a> {
 }
 
 impl<'b> SortedMut<'b> {
-    /// The sorted set that these blocks are; an empty one where there are none.
+    /// Interprets `blocks` as a sorted set. No blocks are an empty one.
     pub fn new(blocks: &'b mut dyn BlocksMut, seed: u64) -> Self {
         Self { blocks, seed }
     }
 
-    /// What it is now.
+    /// Returns a read-only view.
     pub fn view(&self) -> SortedRef<'_> {
         SortedRef { blocks: self.blocks.view(), seed: self.seed }
     }
@@ -162,12 +165,12 @@ impl<'b> SortedMut<'b> {
         Leaves { blocks: self.blocks, shape: by_name(self.seed) }
     }
 
-    /// Gives a member a score. The score it had, if it was there.
+    /// Sets the score of a member. Returns its previous score.
     pub fn put(&mut self, member: &[u8], score: f64) -> Option<f64> {
         self.put_if(member, score, |_| true)
     }
 
-    /// The same, if `allows` agrees. It is told the score that the member has.
+    /// Like [`SortedMut::put`], but only if `allows` accepts the member's current score.
     pub fn put_if(
         &mut self,
         member: &[u8],
@@ -177,6 +180,7 @@ impl<'b> SortedMut<'b> {
         let (view, bytes) = (self.view(), score::to_bytes(score));
         let ((named, found), is_small) = (view.by_name().find(member), view.by_score().is_small());
         let old = found.and_then(|item| Some((*item.other.first_chunk::<SCORE>()?, item.len)));
+        // RENAME had old_score
         let had = old.map(|(old, _)| score::from_bytes(&old));
         if !allows(had) || old.is_some_and(|(old, _)| old == bytes) {
             return had;
@@ -199,7 +203,7 @@ impl<'b> SortedMut<'b> {
         had
     }
 
-    /// Takes a member out of the order.
+    /// Removes a member from the sequence ordered by score.
     fn take(&mut self, score: &[u8], member: &[u8]) {
         let view = self.view();
         let place = view.by_score().at_item(view.place(score, member));
@@ -218,12 +222,12 @@ impl<'b> SortedMut<'b> {
         self.by_name().spread(&named);
     }
 
-    /// Removes so many members from a position on.
+    /// Removes `count` members starting at a position.
     pub fn remove_range(&mut self, position: usize, count: usize) {
         let ranked = self.view().by_score();
         let from = |position| ranked.from(ranked.place(position));
         if ranked.is_small() {
-            // It has its members only once.
+            // There is no index by name to update.
         } else if count > ranked.len() / MANY_PART {
             let own =
                 |position| from(position).next().map(|it| (it.other.to_vec(), it.name.to_vec()));
@@ -245,7 +249,7 @@ impl<'b> SortedMut<'b> {
         self.by_score().shrink();
     }
 
-    /// Removes a member. The score that it had.
+    /// Removes a member. Returns its score.
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         let old = self.view().by_name().find(member).1?.other.to_vec();
         if !self.view().by_score().is_small() {

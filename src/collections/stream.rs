@@ -1,15 +1,15 @@
 //! Streams: entries in the order of their ids, and groups of consumers that share them.
 //!
-//! A stream is a list of records. Each is a key and what is known under it. The records lie in the
-//! order of their bytes, so that one search finds any of them:
+//! A stream is a list of records, each a key followed by a value. The records are sorted by their
+//! bytes, so one binary search finds any of them:
 //!
 //! ```text
-//!   0                                │ last id 16 │ entries ever 8 │ highest id removed 16
-//!                                    │ groups ever 4
+//!   0                                │ last id 16 │ entries added 8 │ highest id removed 16
+//!                                    │ groups created 4
 //!   1 │ name of a group              │ its number 4 │ last id read 16 │ entries read 8
-//!                                    │ consumers ever 4
-//!   2 │ group 4 │ name of a consumer │ its number 4 │ when it was seen 8
-//!   3 │ group 4 │ id of an entry 16  │ consumer 4 │ when it was delivered 8 │ how often 4
+//!                                    │ consumers created 4
+//!   2 │ group 4 │ name of a consumer │ its number 4 │ last seen 8
+//!   3 │ group 4 │ id of an entry 16  │ consumer 4 │ delivery time 8 │ deliveries 4
 //!   4 │ id of an entry 16            │ fields and values
 //! ```
 
@@ -22,7 +22,7 @@ use super::leaves::Leaves;
 use super::list::ELEMENTS;
 use super::sequence::{Place, Sequence};
 
-/// What the records are about: their first bytes.
+/// The first byte of a record, which identifies its kind.
 const HEAD: u8 = 0;
 const GROUP: u8 = 1;
 const CONSUMER: u8 = 2;
@@ -32,81 +32,81 @@ const ENTRY: u8 = 4;
 /// Bytes of an id.
 const ID: usize = 16;
 
-/// Stands for a number of entries that is not known.
+/// The encoding of an unknown number of entries.
 const UNKNOWN: u64 = u64::MAX;
 
-/// The id of an entry: a time in milliseconds since 1970, and a number.
+/// The id of an entry: a time in milliseconds since 1970, and a sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryId {
     /// The time.
     pub millis: u64,
-    /// The number among those of the same time.
+    /// The sequence number within the millisecond.
     pub number: u64,
 }
 
-/// What a stream knows beside its entries.
+/// The metadata of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamHead {
-    /// The last id that was given; 0-0 if none was.
+    /// The last id that was assigned; 0-0 if none was.
     pub last: EntryId,
-    /// How many entries there ever were.
+    /// The number of entries ever added.
     pub added: u64,
-    /// The highest id that was removed by itself; 0-0 if none was.
+    /// The highest id that was deleted individually rather than trimmed; 0-0 if none was.
     pub removed: EntryId,
-    /// How many groups there ever were.
+    /// The number of groups ever created.
     pub groups: u32,
 }
 
-/// Consumers who share the entries of a stream: each is delivered to one of them.
+/// A consumer group. Each entry of the stream is delivered to one of its consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
     /// Its number in the stream.
     pub number: u32,
     /// The last entry that was delivered.
     pub last: EntryId,
-    /// How many entries of the stream lie before the next one, if that is known.
+    /// The number of entries added to the stream up to `last`, if known.
     pub read: Option<u64>,
-    /// How many consumers it ever had.
+    /// The number of consumers ever created.
     pub consumers: u32,
 }
 
-/// One of a group.
+/// A member of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consumer {
     /// Its number in the group.
     pub number: u32,
-    /// When it was last given something, in milliseconds since 1970.
+    /// The time at which it was last seen, in milliseconds since 1970.
     pub seen: u64,
 }
 
-/// An entry that was delivered, and of which nobody has said that it is done.
+/// The delivery state of an entry that has not been acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// The number of the consumer that has it.
+    /// The number of the consumer that owns it.
     pub consumer: u32,
-    /// When it was delivered, in milliseconds since 1970.
+    /// The time of its last delivery, in milliseconds since 1970.
     pub since: u64,
-    /// How often it was delivered.
+    /// The number of deliveries.
     pub count: u32,
 }
 
-/// A stream.
+/// A read-only view of a stream.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamRef<'a>(Sequence<'a>);
 
-/// A stream that can be changed.
+/// A mutable view of a stream.
 pub struct StreamMut<'b>(Leaves<'b>);
 
-/// An entry: its id, and its texts.
+/// An entry: its id, and its encoded fields and values.
 type Entry<'a> = (EntryId, &'a [u8]);
 
 impl EntryId {
     /// The lowest id that an entry may have.
     pub const FIRST: Self = Self { millis: 0, number: 1 };
-    /// The highest.
+    /// The highest id.
     pub const LAST: Self = Self { millis: u64::MAX, number: u64::MAX };
 
-    /// The id behind it; `None` behind the highest.
+    /// Returns the next id; `None` after the highest.
     pub fn next(self) -> Option<Self> {
         match self.number.checked_add(1) {
             Some(number) => Some(Self { number, ..self }),
@@ -114,7 +114,7 @@ impl EntryId {
         }
     }
 
-    /// The id before it; `None` before the lowest.
+    /// Returns the previous id; `None` before 0-0.
     pub fn previous(self) -> Option<Self> {
         match self.number.checked_sub(1) {
             Some(number) => Some(Self { number, ..self }),
@@ -133,7 +133,8 @@ impl EntryId {
     }
 }
 
-/// Reads numbers from the start of some bytes; zeros where they are damaged.
+/// A reader of big-endian integers. It yields zeros if the bytes are truncated.
+// RENAME Numbers FieldReader
 struct Numbers<'a>(&'a [u8]);
 
 impl Numbers<'_> {
@@ -147,10 +148,12 @@ impl Numbers<'_> {
         EntryId::of_bytes(self.next())
     }
 
+    // RENAME long read_u64
     fn long(&mut self) -> u64 {
         u64::from_be_bytes(self.next())
     }
 
+    // RENAME short read_u32
     fn short(&mut self) -> u32 {
         u32::from_be_bytes(self.next())
     }
@@ -208,7 +211,7 @@ impl Pending {
     }
 }
 
-/// Where entries lie among all that a stream ever had, as far as that is known.
+/// The data for computing an entry's index among all entries that a stream ever had.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
     head: StreamHead,
@@ -217,7 +220,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// How many entries there were up to this id.
+    /// Returns the number of entries ever added up to and including `id`, if it can be determined.
     pub fn until(&self, id: EntryId) -> Option<u64> {
         let Self { head, len, first } = *self;
         let before = head.added.saturating_sub(len);
@@ -233,8 +236,7 @@ impl Progress {
         }
     }
 
-    /// How many entries there were up to this id, for a group that has just read `read` of them and
-    /// goes on to this one.
+    /// Returns a group's new read count when it advances to `id`, given its previous count `read`.
     pub fn advance(&self, read: Option<u64>, id: EntryId) -> Option<u64> {
         match read {
             Some(read) if !self.has_gap_from(id) => Some(read.saturating_add(1)),
@@ -242,7 +244,7 @@ impl Progress {
         }
     }
 
-    /// How many entries a group has before it.
+    /// Returns the number of entries that a group has yet to read, if it can be determined.
     pub fn lag(&self, group: &Group) -> Option<i64> {
         let read = group.read.filter(|_| !self.has_gap_from(group.last));
         let read =
@@ -250,7 +252,7 @@ impl Progress {
         read.map(|read| self.head.added.wrapping_sub(read).cast_signed())
     }
 
-    /// Whether an entry was removed behind this id.
+    /// Returns whether an entry was deleted at or after `id`.
     fn has_gap_from(&self, id: EntryId) -> bool {
         self.len > 0 && self.head.removed != EntryId::default() && id <= self.head.removed
     }
@@ -260,7 +262,8 @@ fn entry_key(id: EntryId) -> Vec<u8> {
     [&[ENTRY][..], &id.to_bytes()].concat()
 }
 
-/// The start of the keys of a group's consumers, or of what is pending.
+/// Returns the key prefix of a group's consumers or pending entries.
+// RENAME what kind
 fn group_key(what: u8, group: u32) -> Vec<u8> {
     [&[what][..], &group.to_be_bytes()].concat()
 }
@@ -273,24 +276,24 @@ fn pending_key(group: u32, id: EntryId) -> Vec<u8> {
     [&group_key(PENDING, group)[..], &id.to_bytes()].concat()
 }
 
-/// The id and the texts of an entry; `None` of any other record.
+/// Parses an entry record; `None` for any other kind of record.
 fn entry(item: Item<'_>) -> Option<Entry<'_>> {
     let (id, texts) = item.name.strip_prefix(&[ENTRY])?.split_first_chunk()?;
     Some((EntryId::of_bytes(*id), texts))
 }
 
-/// The fields and values of an entry, one after the other.
+/// Iterates over the alternating fields and values of an entry.
 pub(crate) fn texts(entry: &[u8]) -> impl Iterator<Item = &[u8]> {
     Layout::Text.items(entry).map(|item| item.name)
 }
 
 impl<'a> StreamRef<'a> {
-    /// The stream that these blocks are.
+    /// Interprets `blocks` as a stream.
     pub fn new(blocks: BlocksRef<'a>) -> Self {
         Self(Sequence::new(blocks, ELEMENTS))
     }
 
-    /// Where the records begin whose keys are not below this one.
+    /// Returns the location of the first record whose key is at least `key`.
     fn place(self, key: &[u8]) -> Place {
         self.0.partition(|item| item.name < key)
     }
@@ -299,18 +302,18 @@ impl<'a> StreamRef<'a> {
         self.0.position(self.place(key))
     }
 
-    /// What is known under a key.
+    /// Returns the value of the record with this key.
     fn find(self, key: &[u8]) -> Option<&'a [u8]> {
         self.0.from(self.place(key)).next()?.name.strip_prefix(key)
     }
 
-    /// The records whose keys begin with `start`, without that, from a key on.
+    /// Iterates from `key` over the records with the prefix `start`, and strips that prefix.
     fn records(self, start: Vec<u8>, key: &[u8]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let items = self.0.from(self.place(key));
         items.map_while(move |item| item.name.strip_prefix(&start[..]))
     }
 
-    /// The records whose keys begin with `start` and a name: the names, and what is known.
+    /// Iterates over the records whose keys are `start` and a name, as (name, value).
     fn named(self, start: Vec<u8>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let key = start.clone();
         self.records(start, &key).filter_map(|record| {
@@ -319,71 +322,71 @@ impl<'a> StreamRef<'a> {
         })
     }
 
-    /// How many blocks its entries lie in.
+    /// Returns the number of leaves that hold entries.
     pub fn leaves(self) -> usize {
         let first = self.0.at_item(self.place(&[ENTRY])).leaf;
         if self.is_empty() { 0 } else { self.0.leaves().saturating_sub(first) }
     }
 
-    /// How many entries it has.
+    /// Returns the number of entries.
     pub fn len(self) -> usize {
         self.0.len().saturating_sub(self.position(&[ENTRY]))
     }
 
-    /// Whether it has none.
+    /// Returns whether there are no entries.
     pub fn is_empty(self) -> bool {
         self.from(EntryId::default()).next().is_none()
     }
 
-    /// What it knows beside its entries.
+    /// Returns the stream's metadata.
     pub fn head(self) -> StreamHead {
         self.find(&[HEAD]).map_or_else(StreamHead::default, StreamHead::read)
     }
 
-    /// Where its entries lie among all that there ever were.
+    /// Returns the data for computing read counts and lags.
     pub fn progress(self) -> Progress {
         let first = self.from(EntryId::default()).next().map(|(id, _)| id);
         Progress { head: self.head(), len: self.len() as u64, first: first.unwrap_or_default() }
     }
 
-    /// The entries from an id on.
+    /// Iterates over the entries from an id.
     pub fn from(self, id: EntryId) -> impl Iterator<Item = Entry<'a>> {
         self.0.from(self.place(&entry_key(id))).filter_map(entry)
     }
 
-    /// The entries up to an id, the last one first.
+    /// Iterates backwards over the entries up to and including an id.
     pub fn up_to(self, id: EntryId) -> impl Iterator<Item = Entry<'a>> {
         let place = id.next().map_or_else(|| self.0.end(), |next| self.place(&entry_key(next)));
         self.0.before(place).map_while(entry)
     }
 
-    /// The texts of an entry; `None` if there is none of this id.
+    /// Returns the encoded fields and values of an entry; `None` if there is none with this id.
     pub fn entry(self, id: EntryId) -> Option<&'a [u8]> {
         self.find(&entry_key(id))
     }
 
-    /// All groups with their names.
+    /// Iterates over the groups with their names.
     pub fn groups(self) -> impl Iterator<Item = (&'a [u8], Group)> {
         self.named(vec![GROUP]).map(|(name, group)| (name, Group::read(group)))
     }
 
-    /// A group.
+    /// Returns the group with this name.
     pub fn group(self, name: &[u8]) -> Option<Group> {
         self.find(&named_key(&[GROUP], name)).map(Group::read)
     }
 
-    /// The consumers of a group with their names.
+    /// Iterates over the consumers of a group with their names.
     pub fn consumers(self, group: u32) -> impl Iterator<Item = (&'a [u8], Consumer)> {
         let consumers = self.named(group_key(CONSUMER, group));
         consumers.map(|(name, consumer)| (name, Consumer::read(consumer)))
     }
 
-    /// A consumer of a group.
+    /// Returns a group's consumer with this name.
     pub fn consumer(self, group: u32, name: &[u8]) -> Option<Consumer> {
         self.find(&named_key(&group_key(CONSUMER, group), name)).map(Consumer::read)
     }
 
-    /// What is pending in a group, from an id on.
+    /// Iterates over a group's pending entries from an id.
     pub fn pending(
         self,
         group: u32,
@@ -396,7 +399,7 @@ impl<'a> StreamRef<'a> {
         })
     }
 
-    /// How many entries are pending in a group.
+    /// Returns the number of pending entries in a group.
     pub fn pending_len(self, group: u32) -> usize {
         let begin = self.position(&group_key(PENDING, group));
         let end = match group.checked_add(1) {
@@ -406,24 +409,24 @@ impl<'a> StreamRef<'a> {
         end.saturating_sub(begin)
     }
 
-    /// Who has an entry that is pending in a group; `None` if it is not.
+    /// Returns the delivery state of an entry in a group; `None` if it is not pending.
     pub fn pending_at(self, group: u32, id: EntryId) -> Option<Pending> {
         self.find(&pending_key(group, id)).map(Pending::read)
     }
 }
 
 impl<'b> StreamMut<'b> {
-    /// The stream that these blocks are; an empty one where there are none.
+    /// Interprets `blocks` as a stream. No blocks are an empty stream.
     pub fn new(blocks: &'b mut dyn BlocksMut) -> Self {
         Self(Leaves { blocks, shape: ELEMENTS })
     }
 
-    /// What it is now.
+    /// Returns a read-only view.
     pub fn view(&self) -> StreamRef<'_> {
         StreamRef(self.0.view())
     }
 
-    /// Notes something under a key. Of a record that is there only what is known changes.
+    /// Inserts or updates a record. A value of unchanged length is overwritten in place.
     fn put(&mut self, key: &[u8], value: &[u8]) {
         let view = self.view();
         let (place, before) = (view.place(key), view.find(key));
@@ -447,7 +450,7 @@ impl<'b> StreamMut<'b> {
         }
     }
 
-    /// Removes the record of a key; `false` if there is none.
+    /// Removes the record of a key. Returns `false` if there is none.
     fn take(&mut self, key: &[u8]) -> bool {
         let is_there = self.view().find(key).is_some();
         if is_there {
@@ -465,12 +468,12 @@ impl<'b> StreamMut<'b> {
         self.0.shrink();
     }
 
-    /// Notes what the stream knows beside its entries.
+    /// Sets the stream's metadata.
     pub fn set_head(&mut self, head: StreamHead) {
         self.put(&[HEAD], &head.to_bytes());
     }
 
-    /// Adds an entry behind all others. Its id is above the last one.
+    /// Appends an entry. Its id must be above the last one.
     pub fn push(&mut self, id: EntryId, entry: &[&[u8]]) {
         let head = self.view().head();
         self.set_head(StreamHead { last: id, added: head.added.saturating_add(1), ..head });
@@ -483,7 +486,7 @@ impl<'b> StreamMut<'b> {
         self.0.grow();
     }
 
-    /// Removes an entry; `false` if there is none of this id.
+    /// Removes an entry. Returns `false` if there is none with this id.
     pub fn remove(&mut self, id: EntryId) -> bool {
         let was_there = self.take(&entry_key(id));
         let head = self.view().head();
@@ -493,14 +496,14 @@ impl<'b> StreamMut<'b> {
         was_there
     }
 
-    /// Removes so many entries from the beginning.
+    /// Removes the first `count` entries.
     pub fn remove_first(&mut self, count: usize) {
         let (position, length) = (self.view().position(&[ENTRY]), self.view().len());
         self.0.remove_range(position, count.min(length));
         self.0.shrink();
     }
 
-    /// Makes a group; it has no consumers. `None` if there is one of this name.
+    /// Creates a group without consumers. Returns `None` if the name exists.
     pub fn add_group(&mut self, name: &[u8], last: EntryId, read: Option<u64>) -> Option<Group> {
         if self.view().group(name).is_some() {
             return None;
@@ -512,12 +515,12 @@ impl<'b> StreamMut<'b> {
         Some(group)
     }
 
-    /// Notes how far a group is.
+    /// Stores the state of a group.
     pub fn set_group(&mut self, name: &[u8], group: Group) {
         self.put(&named_key(&[GROUP], name), &group.to_bytes());
     }
 
-    /// Removes a group with all that belongs to it; `false` if there is none.
+    /// Removes a group with its consumers and pending entries. Returns `false` if there is none.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some(group) = self.view().group(name) else { return false };
         self.take_all(&group_key(PENDING, group.number));
@@ -525,7 +528,7 @@ impl<'b> StreamMut<'b> {
         self.take(&named_key(&[GROUP], name))
     }
 
-    /// Notes that a consumer of a group was there; it is made if it is new. Gives its number.
+    /// Records that a consumer was seen at `now`, creating it if needed. Returns its number.
     pub fn see(&mut self, (name, group): (&[u8], &mut Group), consumer: &[u8], now: u64) -> u32 {
         let known = self.view().consumer(group.number, consumer).map(|known| known.number);
         let number = known.unwrap_or(group.consumers);
@@ -538,7 +541,7 @@ impl<'b> StreamMut<'b> {
         number
     }
 
-    /// Removes a consumer, and what is pending at it. Gives how much that was.
+    /// Removes a consumer and its pending entries. Returns the number of those entries.
     pub fn remove_consumer(&mut self, group: u32, name: &[u8]) -> usize {
         let Some(consumer) = self.view().consumer(group, name) else { return 0 };
         let pending = self.view().pending(group, EntryId::default());
@@ -551,12 +554,12 @@ impl<'b> StreamMut<'b> {
         own.len()
     }
 
-    /// Notes who has an entry.
+    /// Stores the delivery state of an entry.
     pub fn set_pending(&mut self, group: u32, id: EntryId, pending: Pending) {
         self.put(&pending_key(group, id), &pending.to_bytes());
     }
 
-    /// An entry is not pending any more; `false` if it was not.
+    /// Acknowledges an entry. Returns `false` if it was not pending.
     pub fn done(&mut self, group: u32, id: EntryId) -> bool {
         self.take(&pending_key(group, id))
     }

@@ -1,5 +1,5 @@
-//! The types against models, from a few items to many leaves. Every change must mean the same to a
-//! copy that is only told the splices.
+//! Tests of the collections against models, from a few items to many leaves. Every change must have
+//! the same effect on a copy that only receives the splices.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,9 @@ use super::*;
 const SEED: u64 = 7;
 const NOW: WallMillis = WallMillis(1_000);
 
-/// Blocks with a copy that hears of changes only.
+/// Blocks with a second copy that only receives their splices.
 #[derive(Default)]
+// RENAME Copied ReplicatedBlocks
 struct Copied {
     own: OwnBlocks,
     copy: OwnBlocks,
@@ -34,8 +35,10 @@ impl BlocksMut for Copied {
 }
 
 impl Copied {
-    /// Tells the copy, and looks at every table. Gives the bytes that were told.
+    /// Applies the logged splices to the copy and verifies every table. Returns the size of the
+    /// splices.
     fn check(&mut self, shapes: &[Shape]) -> usize {
+        // RENAME told splices
         let told = std::mem::take(&mut self.log);
         for splice in Splices(&told).iter() {
             self.copy.splice(splice.expect("it was written as one"));
@@ -89,7 +92,7 @@ const fn placed(layout: Layout) -> Shape {
     Shape { layout, tables: sequence::MAIN, order: sequence::Order::Placed }
 }
 
-/// Texts of all lengths, most of them short.
+/// Returns texts of varied lengths, most of them short.
 fn text(number: u32) -> Vec<u8> {
     let length = match number % 97 {
         0 => 5_000,
@@ -336,6 +339,7 @@ proptest! {
 fn a_set_of_many_is_dense_and_changes_by_a_few_bytes() {
     let mut blocks = Copied::default();
     let name = |number: u32| format!("member:{number:05}");
+    // RENAME told largest_change
     let mut told = 0;
     for number in 0..50_000 {
         assert!(SetMut::new(&mut blocks, SEED).add(name(number).as_bytes()));
@@ -352,7 +356,7 @@ fn a_set_of_many_is_dense_and_changes_by_a_few_bytes() {
     let bytes = blocks.own.view().bytes();
     assert!(bytes < 50_000 * 15, "{bytes}");
 
-    // What is there all the time is met, whatever comes and goes.
+    // A member that exists throughout the scan is returned, whatever else is added or removed.
     let (mut cursor, mut met, mut steps) = (0, std::collections::BTreeSet::new(), 0);
     loop {
         let scanned = SetRef::new(blocks.own.view(), SEED).scan(cursor, 100);
@@ -377,7 +381,8 @@ fn a_set_of_many_is_dense_and_changes_by_a_few_bytes() {
     blocks.check(&[]);
 }
 
-/// A sorted set has both orders of leaves: by hashes, as hashes and sets, and by places, as lists.
+/// A sorted set covers both orders of leaves: by hash, like hashes and sets, and by position, like
+/// lists.
 #[test]
 fn a_million_members_come_and_go_as_in_a_map() {
     const MEMBERS: u32 = 1_000_000;
@@ -385,7 +390,7 @@ fn a_million_members_come_and_go_as_in_a_map() {
     for step in 0..3 * MEMBERS {
         let drawn = xxhash_rust::xxh3::xxh3_64(&step.to_le_bytes());
         let any = u32::try_from(drawn >> 32).unwrap() % MEMBERS;
-        // All come; then any comes, goes or gets another score; then all go.
+        // Add all members; then add, remove or rescore random ones; then remove all.
         let (member, stays) = match step / MEMBERS {
             0 => (step, true),
             1 => (any, drawn.is_multiple_of(2)),

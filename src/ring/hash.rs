@@ -1,13 +1,14 @@
 //! The slot of a key: CRC16-XMODEM of its hash tag or of the whole name, as in Redis Cluster.
 //!
 //! Cluster clients compute the same function to find a key's primary themselves, so it can never
-//! change. The sum is taken eight bytes at a time with eight tables (4 KiB), made at compile time.
+//! change. The checksum is computed eight bytes at a time with eight tables (4 KiB), built at
+//! compile time.
 
 use crate::types::Slot;
 
 const POLYNOMIAL: u16 = 0x1021;
 
-/// `TABLES[k][b]` is what byte `b` contributes when `k` more bytes follow it.
+/// `TABLES[k][b]` is the contribution of byte `b` when `k` more bytes follow it.
 static TABLES: [[u16; 256]; 8] = tables();
 
 const fn tables() -> [[u16; 256]; 8] {
@@ -36,7 +37,7 @@ const fn tables() -> [[u16; 256]; 8] {
     tables
 }
 
-/// CRC16 with polynomial 0x1021, initial value 0, no reflection (XMODEM).
+/// Computes CRC16 with polynomial 0x1021, initial value 0 and no reflection (XMODEM).
 pub(crate) fn crc16(bytes: &[u8]) -> u16 {
     let at = |follow: usize, byte: u8| TABLES[follow][usize::from(byte)];
     let mut crc = 0u16;
@@ -59,8 +60,8 @@ pub(crate) fn crc16(bytes: &[u8]) -> u16 {
     crc
 }
 
-/// The part of a name that decides its slot: what stands between the first `{` and the first `}`
-/// after it, if that is not empty; else the whole name.
+/// Returns the part of a name that determines its slot: the bytes between the first `{` and the
+/// next `}` if there are any, otherwise the whole name.
 pub(crate) fn hash_tag(name: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', name) else { return name };
     let after = &name[open + 1..];
@@ -70,7 +71,7 @@ pub(crate) fn hash_tag(name: &[u8]) -> &[u8] {
     }
 }
 
-/// The slot of the key that clients call `name`, whatever its database.
+/// Returns the slot of the key that clients call `name`, in any database.
 pub fn slot_of(name: &[u8]) -> Slot {
     Slot::from_hash(crc16(hash_tag(name)))
 }

@@ -1,4 +1,5 @@
-//! Placement: which members hold which slot, computed alike by every node from the same inputs.
+//! Placement: the assignment of slots to members, computed identically by every node from the same
+//! inputs.
 //!
 //! ```text
 //!   key ──hash──► slot ──its own number──► position on the ring
@@ -6,8 +7,10 @@
 //! ```
 //!
 //! Everything here is a pure function without history or clock: two nodes with equal
-//! [`PlacementId`] have the same table, byte for byte. A change of the function is a change of the
-//! protocol; golden vectors pin it.
+//! [`PlacementId`] have the same table, byte for byte. Changing the function changes the protocol;
+//! golden vectors pin it.
+//!
+//! `hash` maps keys to slots, `tokens` puts members on the ring, and `placement` walks the ring.
 
 pub mod hash;
 pub mod placement;

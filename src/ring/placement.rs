@@ -1,18 +1,18 @@
-//! The table slot → replica set.
+//! The table that maps each slot to its replica set.
 //!
-//! A slot has its place on the ring at its own number, so that neighbouring slots share a replica
-//! set and `CLUSTER SLOTS` stays short. Slots are placed in ascending order; each walks the ring
-//! clockwise and takes the first members that fit. Three rules say what fits:
+//! A slot's position on the ring follows from its number, so that neighbouring slots share a
+//! replica set and `CLUSTER SLOTS` stays short. Slots are placed in ascending order. Each walks the
+//! ring clockwise and takes the first members that satisfy three rules:
 //!
-//! - no member has more than 1.10 × its share by weight of all copies;
-//! - no member is preferred primary of more than 1.10 × its share of the slots;
-//! - two copies are not in one zone.
+//! - no member holds more than 1.10 × its weighted share of all copies;
+//! - no member is the preferred primary of more than 1.10 × its share of the slots;
+//! - no two copies are in the same zone.
 //!
-//! Where no member satisfies all three, the rule about zones is given up, and where that is not
-//! enough, the others too: a slot always gets as many copies as there are members for.
+//! If no member satisfies all three, the zone rule is dropped, and then the others: a slot always
+//! gets its copies if there are enough members.
 //!
-//! The bound keeps no memory of earlier placements: one that did would starve newcomers and differ
-//! between nodes with different pasts.
+//! The load bound ignores earlier placements. Otherwise it would starve new members, and differ
+//! between nodes with different histories.
 
 use std::fmt;
 
@@ -23,28 +23,29 @@ use crate::types::{NodeId, SLOTS, Slot, Weight};
 
 use super::tokens::{Token, tokens};
 
-/// Raised with any change of the function; part of the placement id.
+/// The version of the placement function, which is part of the placement id. Increment it on any
+/// change.
 const FORMAT: u32 = 1;
-/// How much of its share a member may hold, in percent.
+/// The maximum load of a member, in percent of its share.
 const BOUND_PERCENT: u64 = 110;
-/// A token points at its member with 16 bits.
+/// A token refers to its member by a 16-bit index.
 const MEMBERS_MAX: usize = u16::MAX as usize;
 
-/// Stands in the table where a slot has no custodian.
+/// The table entry of a slot without a custodian.
 const NO_MEMBER: u16 = u16::MAX;
 
-/// What placement reads of a member.
+/// The properties of a member that placement depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RingMember {
     /// Its id.
     pub node: NodeId,
     /// Its share of the slots.
     pub weight: Weight,
-    /// The tag of its zone's name; 0 for none, which shares a zone with nobody.
+    /// The tag of its zone's name. 0 means no zone: the member shares a zone with no other.
     pub zone: u32,
 }
 
-/// The hash of a placement's inputs: equal ids mean equal tables. It says nothing of order.
+/// The hash of a placement's inputs. Equal ids mean equal tables; ids have no order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PlacementId(u64);
 
@@ -62,7 +63,7 @@ impl PlacementId {
         Self(xxh3_64(&bytes))
     }
 
-    /// The id as a number.
+    /// Returns the id as a number.
     pub const fn get(self) -> u64 {
         self.0
     }
@@ -80,11 +81,11 @@ impl fmt::Debug for PlacementId {
     }
 }
 
-/// For each slot its replica set, the preferred primary first.
+/// The replica set of every slot, with the preferred primary first.
 #[derive(Clone)]
 pub struct Placement {
     members: Vec<RingMember>,
-    /// `stride` member indexes for each slot: `width` replicas, then a place for a custodian if any
+    /// `stride` member indexes per slot: `width` replicas, then an entry for a custodian if any
     /// slot has one.
     table: Vec<u16>,
     width: usize,
@@ -94,9 +95,8 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// The placement of these members, given in any order. `replicas` counts all copies, the
-    /// primary's included. A node id that occurs twice counts once; members past 65,535 are left
-    /// out.
+    /// Computes the placement of these members, given in any order. `replicas` counts all copies,
+    /// including the primary's. A duplicate node id counts once; members beyond 65,535 are ignored.
     pub fn compute(members: &[RingMember], replicas: u8, virtual_nodes: u16) -> Self {
         let mut members = members.to_vec();
         members.sort_unstable();
@@ -116,8 +116,8 @@ impl Placement {
         Self { members, table, width, stride: width, sharing_zone, id }
     }
 
-    /// Adds a custodian to the end of each replica set that `needs_one` names. It is the slot's
-    /// preferred primary in `candidates`, which is computed only if some set needs it.
+    /// Appends a custodian to each replica set that satisfies `needs_one`. The custodian is the
+    /// slot's preferred primary in `candidates`, which is computed only if some set needs it.
     #[must_use]
     pub fn with_custodians(
         self,
@@ -155,18 +155,18 @@ impl Placement {
         self.replicas(slot).get(self.width).map(|index| self.node(*index))
     }
 
-    /// The placement without members.
+    /// Returns a placement without members.
     pub fn empty(replicas: u8, virtual_nodes: u16) -> Self {
         Self::compute(&[], replicas, virtual_nodes)
     }
 
-    /// The members, sorted by node id.
+    /// Returns the members, sorted by node id.
     pub fn members(&self) -> &[RingMember] {
         &self.members
     }
 
-    /// The replica set of a slot as indexes into [`Placement::members`], the preferred primary
-    /// first; empty only if there are no members.
+    /// Returns the replica set of a slot as indexes into [`Placement::members`], with the preferred
+    /// primary first. It is empty only if there are no members.
     pub fn replicas(&self, slot: Slot) -> &[u16] {
         let start = slot.index() * self.stride;
         match &self.table[start..start + self.stride] {
@@ -174,33 +174,33 @@ impl Placement {
         }
     }
 
-    /// The replica set of a slot, the preferred primary first.
+    /// Iterates over the replica set of a slot, with the preferred primary first.
     pub fn replica_set(&self, slot: Slot) -> impl ExactSizeIterator<Item = NodeId> + '_ {
         self.replicas(slot).iter().map(|index| self.node(*index))
     }
 
-    /// The node of a member index that this placement gave.
+    /// Returns the node of one of this placement's member indexes.
     pub fn node(&self, index: u16) -> NodeId {
         self.members[usize::from(index)].node
     }
 
-    /// The member index of a node; `None` if it is not on the ring.
+    /// Returns the member index of a node; `None` if it is not on the ring.
     pub fn index_of(&self, node: NodeId) -> Option<u16> {
         let index = self.members.binary_search_by_key(&node, |member| member.node).ok()?;
         u16::try_from(index).ok()
     }
 
-    /// Whether the node is in the slot's replica set.
+    /// Returns whether the node is in the slot's replica set.
     pub fn holds(&self, node: NodeId, slot: Slot) -> bool {
         self.replica_set(slot).any(|holder| holder == node)
     }
 
-    /// The hash of the inputs.
+    /// Returns the hash of the inputs.
     pub const fn id(&self) -> PlacementId {
         self.id
     }
 
-    /// How many slots have two copies in one zone.
+    /// Returns the number of slots that have two copies in one zone.
     pub const fn sharing_zone(&self) -> usize {
         self.sharing_zone
     }
@@ -212,13 +212,14 @@ impl fmt::Debug for Placement {
     }
 }
 
-/// How much of what each member may still take.
+/// The number of copies and preferred primary roles that each member may still take.
+// RENAME Bound RemainingCapacity
 struct Bound {
     copies: Vec<u32>,
     preferred: Vec<u32>,
 }
 
-/// What a pick must satisfy; tried in this order.
+/// The constraints on choosing a member, tried in this order.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rule {
     BoundAndZones,
@@ -226,22 +227,23 @@ enum Rule {
     Neither,
 }
 
-/// The state of one computation: the ring, what is left to each member, and the walk that the
-/// present slot shares with its neighbours.
+/// The state of one computation: the ring, each member's remaining capacity, and the walk that the
+/// current slot shares with its neighbours.
 struct Walk<'a> {
     members: &'a [RingMember],
     tokens: &'a [Token],
     width: usize,
-    /// Different zones on the ring; a member without a zone counts as one of its own.
+    /// The number of distinct zones; a member without a zone counts as its own.
     zones: usize,
+    // RENAME left remaining
     left: Bound,
-    /// Where the walk starts.
+    /// The index of the token at which the walk starts.
     start: usize,
-    /// How many tokens were walked over.
+    /// The number of tokens walked.
     walked: usize,
-    /// The distinct members met so far, in order.
+    /// The distinct members encountered so far, in order.
     met: Vec<u16>,
-    /// For each member whether it was met.
+    /// For each member, whether it has been encountered.
     seen: Vec<bool>,
 }
 
@@ -265,7 +267,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Appends the replica set of `slot` to the table; says whether two copies share a zone.
+    /// Appends the replica set of `slot` to the table. Returns whether two copies share a zone.
     fn place(&mut self, slot: Slot, table: &mut Vec<u16>) -> bool {
         self.start_at(position(slot));
         let first = table.len();
@@ -300,7 +302,8 @@ impl<'a> Walk<'a> {
         let rules: &[Rule] = if chosen.len() < self.zones {
             &[Rule::BoundAndZones, Rule::Bound, Rule::Neither]
         } else {
-            // As many copies as zones: looking for one more would walk the whole ring in vain.
+            // There are as many copies as zones, so a search for another zone would walk the whole
+            // ring in vain.
             &[Rule::Bound, Rule::Neither]
         };
         rules.iter().find_map(|rule| self.first(*rule, chosen))
@@ -317,7 +320,8 @@ impl<'a> Walk<'a> {
         None
     }
 
-    /// The nth distinct member clockwise; walks on as far as that takes, at most once around.
+    /// Returns the nth distinct member clockwise, extending the walk as needed, at most once
+    /// around.
     fn nth_member(&mut self, nth: usize) -> Option<u16> {
         while self.met.len() <= nth
             && self.met.len() < self.members.len()
@@ -358,19 +362,19 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The middle of the stretch of the ring that belongs to the slot.
+/// Returns the middle of the slot's arc of the ring.
 const fn position(slot: Slot) -> u64 {
     (slot.get() as u64) << 50 | 1 << 49
 }
 
-/// What tells zones apart: the tag, and for members without a zone themselves.
+/// Returns a key that identifies a member's zone: its tag, or its node id if it has no zone.
 fn zone_of(member: &RingMember) -> (u32, u128) {
     (member.zone, if member.zone == 0 { member.node.0 } else { 0 })
 }
 
-/// How many of `copies` copies of every slot each member may hold: 1.10 × its share by weight,
-/// rounded up, and never more than one copy of each slot. What heavy members cannot take for that
-/// reason is shared among the others, again by weight.
+/// Returns the maximum number of copies for each member, given `copies` copies per slot: 1.10 × its
+/// weighted share, rounded up, and at most one copy of each slot. The surplus of heavy members is
+/// divided among the others, again by weight.
 fn caps(members: &[RingMember], copies: usize) -> Vec<u32> {
     let slots = u64::from(SLOTS);
     let mut caps = vec![SLOTS.into(); members.len()];

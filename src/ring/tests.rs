@@ -1,4 +1,4 @@
-//! Laws and golden vectors of the placement.
+//! Properties and golden vectors of the placement.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::types::{NodeId, Slot, Weight};
 use super::placement::{Placement, PlacementId, RingMember};
 
 fn member(number: u64, weight: u8, zone: u32) -> RingMember {
-    // Ids are random bits in life; a hash of the number stands for them here.
+    // Real ids are random; a hash of the number substitutes for them.
     let half = |salt: u64| u128::from(xxh3_64(&(number + salt).to_le_bytes()));
     RingMember {
         node: NodeId(half(0) << 64 | half(1 << 32)),
@@ -35,7 +35,7 @@ fn table_hash(placement: &Placement) -> u64 {
     xxh3_64(&bytes)
 }
 
-/// (copies, slots as preferred primary) of each member.
+/// Returns the number of copies and of preferred primary roles of each member.
 fn loads(placement: &Placement) -> (Vec<u32>, Vec<u32>) {
     let mut copies = vec![0; placement.members().len()];
     let mut owned = copies.clone();
@@ -55,7 +55,7 @@ fn peak_over_mean(loads: &[u32]) -> f64 {
     f64::from(*loads.iter().max().unwrap()) * f64::from(members) / f64::from(sum)
 }
 
-/// The share of all copies that stand elsewhere in `new`.
+/// Returns the fraction of all copies that are on another node in `new`.
 fn moved(old: &Placement, new: &Placement) -> f64 {
     let (mut arrived, mut all) = (0u32, 0u32);
     for slot in Slot::all() {
@@ -75,7 +75,7 @@ fn ranges(placement: &Placement) -> usize {
         .count()
 }
 
-/// Bytes of a RESP2 reply to `CLUSTER SLOTS` with IPv4 addresses and empty metadata.
+/// Returns the size of a RESP2 reply to `CLUSTER SLOTS` with IPv4 addresses and empty metadata.
 fn cluster_slots_bytes(placement: &Placement) -> usize {
     let range = "*4\r\n:16383\r\n:16383\r\n".len();
     let node = "*4\r\n$15\r\n255.255.255.255\r\n:16379\r\n$40\r\n\r\n*0\r\n".len() + 40;
@@ -86,8 +86,8 @@ fn id(members: &[RingMember], replicas: u8, virtual_nodes: u16) -> PlacementId {
     Placement::compute(members, replicas, virtual_nodes).id()
 }
 
-/// A failure here means that the new program and the old one would disagree about where every key
-/// lives: that is a change of the protocol, and needs a new format number.
+/// A failure here means that this release and the previous one would disagree about the location of
+/// keys. That is a protocol change, and needs a new format number.
 #[test]
 fn the_placement_is_the_one_that_was_shipped() {
     let golden = |members: &[RingMember], replicas| {

@@ -1,10 +1,10 @@
-//! Virtual nodes: the points at which each member stands on the ring.
+//! Virtual nodes: the points of each member on the ring.
 //!
-//! The only file that knows the `hashring` crate. A virtual node is hashed by one write of fixed
-//! little-endian bytes, because derived `Hash` implementations may change with the compiler and
-//! the machine, and the points with them. The crate's ring is built once, in the order of the node
-//! ids so that equal points are settled alike everywhere, and flattened: its own search for
-//! replicas copies the whole ring and repeats nodes.
+//! Only this file uses the `hashring` crate. A virtual node is hashed by one write of fixed
+//! little-endian bytes, because derived `Hash` implementations may vary with the compiler and the
+//! machine, which would move the points. The crate's ring is built once, in node id order so that
+//! ties resolve identically everywhere. It is then flattened, because its own replica search copies
+//! the whole ring and repeats nodes.
 
 use std::hash::{BuildHasher, Hash, Hasher};
 
@@ -14,7 +14,7 @@ use crate::limits::RING_TOKENS_MAX;
 
 use super::placement::RingMember;
 
-/// A point on the ring, and the index of the member that stands there.
+/// A point on the ring, and the index of its member.
 pub(super) type Token = (u64, u16);
 
 /// One of the points of a member.
@@ -40,7 +40,7 @@ impl Hash for VirtualNode {
     }
 }
 
-/// The tokens of all members in ring order. `members` must be sorted by node id.
+/// Returns the tokens of all members in ring order. `members` must be sorted by node id.
 pub(super) fn tokens(members: &[RingMember], virtual_nodes: u16) -> Vec<Token> {
     let per_weight = points_per_weight(members, virtual_nodes);
     let mut points = Vec::new();
@@ -53,8 +53,8 @@ pub(super) fn tokens(members: &[RingMember], virtual_nodes: u16) -> Vec<Token> {
     ring.into_iter().map(|point| (DefaultHashBuilder.hash_one(&point), point.member)).collect()
 }
 
-/// `virtual_nodes`, or fewer where the sum over all weights would pass the bound: a pure function
-/// of what every node agrees on, so all of them lower it alike.
+/// Returns `virtual_nodes`, or less if the total would exceed [`RING_TOKENS_MAX`]. It depends only
+/// on inputs that all nodes share, so they all lower it equally.
 fn points_per_weight(members: &[RingMember], virtual_nodes: u16) -> u32 {
     let weights: u32 = members.iter().map(|member| u32::from(member.weight.get())).sum();
     u32::from(virtual_nodes).min(RING_TOKENS_MAX / weights.max(1)).max(1)

@@ -1,8 +1,8 @@
 //! Large collections that arrive in parts. Each is built beside the entry that it will replace.
 //!
-//! An arrival has the first blocks of one version of its collection. A part of that version adds
-//! blocks. A change of that version is made to the blocks that are there, and leads to the next
-//! version. With the last part the arrival becomes the entry.
+//! An arrival holds the first blocks of one version of its collection. A part of that version adds
+//! blocks. A change based on that version is applied to the blocks received so far, and advances
+//! the version. With the last part the arrival becomes the entry.
 
 use crate::limits::PARTS_PATIENCE;
 use crate::types::{
@@ -15,22 +15,23 @@ use super::edit::apply;
 use super::large_values::Kept;
 use super::shard::Shard;
 
-/// How far a collection has arrived.
+/// The progress of a collection that is arriving.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
     /// Its number among the values outside the pages.
     number: u32,
     version: Version,
-    /// How many blocks have come.
+    /// The number of blocks received.
     blocks: usize,
-    /// When the last part came.
+    /// The time at which the latest part was received.
+    // RENAME heard_at last_part_at
     heard_at: WallMillis,
 }
 
 impl Shard {
-    /// Takes in a part. Gives `false` if it does not fit to the parts before it, or the collection
-    /// is larger than the whole store. After a last part `true` says that its version is stored,
-    /// or a higher one.
+    /// Merges a part. Returns `false` if it does not continue the earlier parts, or if the
+    /// collection is larger than the whole store. For a last part, `true` means that its version or
+    /// a higher one is stored.
     pub fn merge_part(&mut self, slot: Slot, part: &PartRef<'_>, now: WallMillis) -> bool {
         let (record, first) = (&part.record, part.first as usize);
         let stored = self.find(slot, record.key).map_or(Version::ZERO, super::EntryRef::version);
@@ -46,7 +47,7 @@ impl Shard {
                 }
                 self.begin_arrival(record.key, record.version, now)
             }
-            // A message that is sent again brings it once more.
+            // A retransmitted message may repeat a part of an earlier version.
             known => {
                 return !part.is_last && known.is_some_and(|(_, it)| record.version < it.version);
             }
@@ -72,12 +73,13 @@ impl Shard {
         fits
     }
 
-    /// Whether a change is one of a version that is arriving.
+    /// Returns whether a change is based on a version that is arriving.
     pub fn is_arriving(&self, change: &ChangeRef<'_>) -> bool {
         self.arrival(change.key).is_some_and(|(_, known)| known.version == change.base)
     }
 
-    /// Makes such a change to the blocks that have come; tells whether it is one.
+    /// Applies a change to the blocks received so far, if it is based on the arriving version.
+    /// Returns whether it is.
     pub fn change_arrival(&mut self, change: &ChangeRef<'_>) -> bool {
         let found = self.arrival(change.key).filter(|(_, known)| known.version == change.base);
         let Some((at, Arrival { number, blocks, .. })) = found else { return false };
@@ -90,7 +92,7 @@ impl Shard {
         true
     }
 
-    /// Gives up the collections of which no part has come for [`PARTS_PATIENCE`].
+    /// Discards the collections that have received no part within the timeout.
     pub(super) fn drop_idle_arrivals(&mut self, now: WallMillis) {
         let is_idle =
             |it: &Arrival| u128::from(now.0.abs_diff(it.heard_at.0)) >= PARTS_PATIENCE.as_millis();
@@ -104,6 +106,7 @@ impl Shard {
         outside.arrivals.iter().copied().enumerate().find(|(_, it)| outside.key(it.number) == key)
     }
 
+    // RENAME heard_at last_part_at
     fn begin_arrival(&mut self, key: &[u8], version: Version, heard_at: WallMillis) -> usize {
         let empty = Collection::new(&self.budget.pool(), key, BlocksRef::One(&[]));
         let outside = self.log.outside_mut();

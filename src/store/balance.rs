@@ -1,10 +1,11 @@
 //! Divides the eviction among nodes that hold each other's copies.
 //!
-//! What a primary evicts is freed at its replicas too. So of two full nodes, the one that is fuller
-//! by a page would do all the evicting: its keys would dwindle, while the other's unread keys stay.
+//! An entry that a primary evicts is freed at its replicas too. So of two full nodes, the one that
+//! is fuller by a page would do all the evicting: its keys would dwindle, while the other's unread
+//! keys stay.
 //!
-//! Keys spread evenly over the slots, so a node sees this without a message: its primary slots hold
-//! more keys than its replica slots when others evict in its place. It then begins to evict a
+//! Keys spread evenly over the slots, so a node detects this without a message: its primary slots
+//! hold more keys than its replica slots when others evict on its behalf. It then begins to evict a
 //! *margin* earlier, in proportion to the difference.
 
 use std::sync::atomic::Ordering;
@@ -13,8 +14,9 @@ use super::Store;
 use super::queue::Queue;
 use super::shard::Shard;
 
-/// The margin is at most one part in this many of the budget. It gets there when primary slots hold
-/// twice the keys of replica slots.
+/// The margin is at most 1/N of the budget. It reaches that when primary slots hold twice the keys
+/// of replica slots.
+// RENAME MARGIN_PART MARGIN_DIVISOR
 const MARGIN_PART: u64 = 16;
 
 /// Keys in a number of slots.
@@ -33,7 +35,8 @@ struct Census {
 
 impl Census {
     fn add(&mut self, shard: &Shard) {
-        // A hash tag with many keys says nothing about who evicts.
+        // Cap each slot: a hash tag with many keys says nothing about which node evicts.
+        // RENAME most cap
         let most = 2 * (shard.held / shard.slots.len()) as u64 + 2;
         for (_, header) in shard.headers().filter(|(_, header)| header.copy.is_in_sync()) {
             let of_role =
@@ -54,7 +57,7 @@ impl Census {
 
 impl Store {
     /// Adapts the eviction to the roles of the slots: sets the margin, and finds the entries of
-    /// slots whose primary this node has become. To be called some times a second.
+    /// slots whose primary this node has become. Call it a few times a second.
     pub fn balance(&self) {
         if !self.evicts() || self.has_free(self.budget.page_size() as u64) {
             return self.budget.set_margin(0);

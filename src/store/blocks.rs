@@ -1,14 +1,14 @@
-//! Large collections outside the pages: each of their blocks is an extent of its own, so that a
-//! change moves no more than one.
+//! Large collections, stored outside the pages. Each block is a separate extent, so that a change
+//! moves at most one block.
 
 use crate::types::{BLOCK, Blocks, BlocksMut, BlocksRef, Splice};
 
 use super::entry::charged_for;
 use super::slabs::{Extent, SlabPool, extent_len};
 
-/// A change may begin blocks that so many others are missing before.
+/// The bound on the number of missing blocks that a splice may skip.
 const GAP_MAX: usize = 8;
-/// A block that grows gets twice its length, up to so many bytes.
+/// The length up to which a growing block gets twice the capacity that it needs.
 const DOUBLED_MAX: usize = BLOCK / 8;
 
 /// A collection with its key.
@@ -29,12 +29,13 @@ struct Block {
 }
 
 /// A collection that is being changed.
+// RENAME Editing CollectionEditor
 pub(super) struct Editing<'e> {
     pub(super) pool: &'e SlabPool,
     pub(super) collection: &'e mut Collection,
 }
 
-/// The bytes that an extent is taken for, so that a block may grow a little where it is.
+/// Returns the capacity to allocate for a block, with some slack for growing in place.
 fn capacity(length: usize) -> usize {
     if length == 0 {
         0
@@ -45,13 +46,14 @@ fn capacity(length: usize) -> usize {
     }
 }
 
-/// Bytes charged for a collection of these blocks.
+/// Returns the bytes charged for a collection with these blocks and a key of `key` bytes.
 pub(super) fn charged(key: usize, blocks: BlocksRef<'_>) -> usize {
     let extents: usize = blocks.iter().map(|block| extent_len(capacity(block.len()))).sum();
     charged_beside(key, blocks.count()) + extents
 }
 
-/// Bytes charged beside the extents, with a list for so many blocks.
+/// Returns the bytes charged in addition to the extents, with a list of `blocks` blocks.
+// RENAME charged_beside overhead
 const fn charged_beside(key: usize, blocks: usize) -> usize {
     charged_for(size_of::<Collection>())
         + charged_for(key)
@@ -79,17 +81,17 @@ impl Collection {
         &self.key
     }
 
-    /// Bytes charged for it.
+    /// Returns the bytes charged for the collection.
     pub(super) const fn charged(&self) -> usize {
         self.charged
     }
 
-    /// Its extents, to be moved.
+    /// Iterates over the extents, so that they can be moved.
     pub(super) fn extents_mut(&mut self) -> impl Iterator<Item = &mut Extent> {
         self.blocks.iter_mut().map(|block| &mut block.extent)
     }
 
-    /// Takes out an extent, to be given back; `None` if there is none left.
+    /// Removes an extent for the caller to free; `None` if none is left.
     pub(super) fn pop_extent(&mut self) -> Option<Extent> {
         loop {
             let extent = self.blocks.pop()?.extent;
@@ -121,7 +123,7 @@ impl BlocksMut for Editing<'_> {
     }
 
     fn splice(&mut self, splice: Splice<'_>) {
-        // Most changes are of counts, or of values that keep their length.
+        // Most splices change a count, or a value that keeps its length.
         if splice.removed == splice.part.len()
             && let Some(Block { extent, length }) = self.collection.blocks.get_mut(splice.block)
             && let Some(rest) = extent[..*length].get_mut(splice.at..)
@@ -134,7 +136,7 @@ impl BlocksMut for Editing<'_> {
 }
 
 impl Editing<'_> {
-    /// Makes a change that gives a block another length.
+    /// Applies a splice that changes the length of a block.
     #[inline(never)]
     fn resize(&mut self, splice: Splice<'_>) {
         let Collection { key, blocks, charged, bytes } = &mut *self.collection;
@@ -165,12 +167,15 @@ impl Block {
         let Splice { at, removed, part, .. } = *splice;
         let (old, length) = (self.length, splice.length(self.length));
         let tail = at.saturating_add(removed).min(old)..old;
+        // RENAME behind tail_start
         let behind = length - tail.len();
         let wanted = extent_len(capacity(length));
         if length > self.extent.len() || self.extent.len() > 2 * wanted {
-            // A leaf that begins with one item would move for nearly each of the next ones.
+            // Without doubling, a leaf that starts with one item would move on nearly every insert.
+            // RENAME room new_capacity
             let room =
                 if length > old && length <= DOUBLED_MAX { 2 * length } else { capacity(length) };
+            // RENAME place new_extent
             let mut place = if length == 0 { Extent::default() } else { pool.take(room) };
             let kept = at.min(old);
             place[..kept].copy_from_slice(&self.extent[..kept]);

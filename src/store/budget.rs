@@ -5,12 +5,12 @@
 //!                                     reserve
 //! ```
 //!
-//! Eviction begins above *soft*, and every write takes a few of its steps. Writes use the reserve
-//! meanwhile. Only a write that does not fit below the limit waits until its room is made. No shard
+//! Eviction begins above *soft*, and every write takes a few of its steps. Meanwhile writes use the
+//! reserve. Only a write that does not fit below the limit waits for memory to be freed. No shard
 //! has a share of its own: one hash tag or one value may take the whole budget.
 //!
-//! Room is reserved before it is used, so that shards that ask at the same time cannot pass the
-//! limit together.
+//! Memory is reserved before it is used, so that concurrent shards cannot exceed the limit
+//! together.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,10 +20,11 @@ use crate::limits::{STORE_PAGE_MAX, STORE_PAGE_MIN, STORE_SHARD_PAGES};
 use super::order::Order;
 use super::slabs::SlabPool;
 
-/// Quarters of a page that the reserve has for each shard: what is to stay of a page that is
-/// emptied needs another one before that is free.
+/// The reserve per shard, in quarters of a page. The survivors of a victim page need a new page
+/// before the victim is freed.
 const RESERVE_QUARTERS: u64 = 5;
-/// The reserve is at most one part in this many of the limit.
+/// The reserve is at most 1/N of the limit.
+// RENAME RESERVE_PART RESERVE_DIVISOR
 const RESERVE_PART: u64 = 16;
 
 /// The budget, shared by all shards.
@@ -37,7 +38,7 @@ pub(super) struct Budget {
     order: Arc<Order>,
     /// Bytes charged and reserved.
     used: AtomicU64,
-    /// Bytes for which writes are making room.
+    /// Bytes that waiting writes are freeing for themselves.
     claimed: AtomicU64,
     /// Bytes of tombstones.
     tombstones: AtomicU64,
@@ -62,7 +63,7 @@ impl Budget {
         }
     }
 
-    /// Where every shard takes memory from.
+    /// Returns the allocator that all shards share.
     pub(super) fn pool(&self) -> Arc<SlabPool> {
         Arc::clone(&self.pool)
     }
@@ -71,7 +72,7 @@ impl Budget {
         &self.order
     }
 
-    /// Bytes of the pages of every shard.
+    /// Returns the page size, which is the same in all shards.
     pub(super) fn page_size(&self) -> usize {
         self.pool.page_size()
     }
@@ -98,7 +99,7 @@ impl Budget {
         self.tombstones.load(Ordering::Relaxed)
     }
 
-    /// The tombstones of a shard took `before` bytes and take `after` now.
+    /// Records that the size of a shard's tombstones changed from `before` to `after` bytes.
     pub(super) fn note_tombstones(&self, before: usize, after: usize) {
         if after > before {
             self.tombstones.fetch_add((after - before) as u64, Ordering::Relaxed);
@@ -122,17 +123,17 @@ impl Budget {
         self.margin.store(bytes, Ordering::Relaxed);
     }
 
-    /// Whether `bytes` more fit below the limit.
+    /// Returns whether `bytes` more fit below the limit.
     pub(super) fn fits(&self, bytes: usize) -> bool {
         self.used().saturating_add(bytes as u64) <= self.limit
     }
 
-    /// Whether `bytes` more fit without eviction.
+    /// Returns whether `bytes` more fit without eviction.
     pub(super) fn fits_soft(&self, bytes: usize) -> bool {
         self.used().saturating_add(bytes as u64) <= self.threshold()
     }
 
-    /// Whether `bytes` are about what a write takes that needs a new page.
+    /// Returns whether `bytes` is at most about the cost of a write that opens a new page.
     pub(super) fn is_small(&self, bytes: usize) -> bool {
         bytes <= 2 * self.page_size()
     }
@@ -143,18 +144,18 @@ impl Budget {
         Claim { budget: self, bytes: bytes as u64 }
     }
 
-    /// By how many bytes the store must shrink, claims included.
+    /// Returns the bytes by which the store must shrink, including claims.
     pub(super) fn pressure(&self) -> u64 {
         (self.used() + self.claimed.load(Ordering::Relaxed)).saturating_sub(self.threshold())
     }
 
-    /// By how many bytes more is used than should be, whatever is claimed.
+    /// Returns the used bytes above the soft limit, ignoring claims and the margin.
     pub(super) fn excess(&self) -> u64 {
         self.used().saturating_sub(self.soft)
     }
 }
 
-/// Bytes for which a write is making room.
+/// A guard for the bytes that a waiting write is freeing for itself.
 pub(super) struct Claim<'a> {
     budget: &'a Budget,
     bytes: u64,

@@ -1,4 +1,4 @@
-//! The life of a slot's copy at one node: five states, and the only ways from one to another.
+//! The state machine of a slot's copy at one node: five states and their transitions.
 //!
 //! ```text
 //!                  synced                 take
@@ -9,37 +9,38 @@
 //!   │        (any but         │             ▲ │    fence │
 //! STALE       the primary)    └─── fence ───┘ │          │
 //!   ▲                                         │          │
-//!   └─────── others went on without it ───────┴──────────┘
+//!   └────── others continued without it ──────┴──────────┘
 //! ```
 //!
-//! A stale copy is out of sync too. It was in sync until others went on without it, so it may have
-//! writes that no other copy has. A node that takes a slot without a primary takes in what stale
-//! copies have.
+//! A stale copy is out of sync too. It was in sync until the others continued without it, so it may
+//! have writes that no other copy has. A node that takes over a slot without a primary merges the
+//! records of stale copies.
 //!
-//! A slot that begins empty while members are dead goes from *out of sync* to *primary* at once.
+//! A slot that starts empty while members are dead goes directly from *out of sync* to *primary*.
 //!
-//! Each way is a function below, which tells what must hold before and what holds after it. It does
-//! nothing where that does not hold. Nobody else can change these facts.
+//! Each transition is a method below, documented with its source and target states. It does nothing
+//! in any other state. No other code can change the state.
 
 use crate::types::{NodeId, Term};
 
-/// What a copy is, by the word of its own node.
+/// The state of a copy, as its own node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum CopyState {
-    /// It may lack anything, or there is none.
+    /// It may lack any write, or does not exist.
     #[default]
     OutOfSync,
-    /// It was in sync until others went on without it.
+    /// It was in sync until the others continued without it.
     Stale,
     /// It has every acknowledged write.
     InSync,
-    /// It was in sync when the node was fenced. Whether others went on without it is not known yet.
+    /// It was in sync when the node was fenced. Whether the others continued without it is not
+    /// known yet.
     Fenced,
     /// It is in sync, and its node is the slot's primary.
     Primary,
 }
 
-/// A point in the order in which this node heard of claims; later ones are higher.
+/// A sequence number that orders the claims that this node has received; later ones are higher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(pub u32);
 
@@ -48,26 +49,27 @@ pub struct Moment(pub u32);
 pub struct SlotCopy {
     state: CopyState,
     term: Term,
+    // RENAME above highest_seen
     above: Term,
     successor: Option<Box<NodeId>>,
     claimed: Moment,
-    /// Whether its node has promised to follow nobody under the present term.
+    /// Whether its node has promised to accept nothing more under the current term.
     has_promised: bool,
     is_doubtful: bool,
     as_of: u64,
     writes: u32,
-    /// Whether this node has that number from the primary of the present term.
+    /// Whether `writes` came from the primary of the current term.
     is_counted: bool,
 }
 
-/// Where tests begin.
+/// Initial states for tests.
 #[cfg(test)]
 impl SlotCopy {
     /// A copy in sync.
     pub const IN_SYNC: Self = Self::at(CopyState::InSync);
     /// The copy of a primary.
     pub const PRIMARY: Self = Self::at(CopyState::Primary);
-    /// A copy without which others went on.
+    /// A stale copy.
     pub const STALE: Self = Self::at(CopyState::Stale);
 
     const fn at(state: CopyState) -> Self {
@@ -86,76 +88,78 @@ impl SlotCopy {
         }
     }
 
-    /// The same under another term.
+    /// Returns the same copy under another term.
     #[must_use]
     pub fn under(self, term: Term) -> Self {
         Self { term, ..self }
     }
 }
 
-/// What is known.
+/// Queries.
 impl SlotCopy {
-    /// Whether it has every acknowledged write, by its node's own word.
+    /// Returns whether the copy has every acknowledged write, as far as its node knows.
     pub const fn is_in_sync(&self) -> bool {
         matches!(self.state, CopyState::InSync | CopyState::Fenced | CopyState::Primary)
     }
 
-    /// Whether its node is the slot's primary.
+    /// Returns whether its node is the slot's primary.
     pub const fn is_primary(&self) -> bool {
         matches!(self.state, CopyState::Primary)
     }
 
-    /// Whether its node is fenced, and does not know yet if others went on without it.
+    /// Returns whether its node is fenced and does not know yet if the others continued without it.
     pub const fn is_fenced(&self) -> bool {
         matches!(self.state, CopyState::Fenced)
     }
 
-    /// Whether it is in sync, but its node was fenced since: it may have missed writes.
+    /// Returns whether the copy is in sync but unconfirmed since a fence, so that it may have
+    /// missed writes.
     pub const fn is_doubtful(&self) -> bool {
         self.is_doubtful && matches!(self.state, CopyState::InSync | CopyState::Fenced)
     }
 
-    /// Whether it was in sync until others went on without it.
+    /// Returns whether the copy was in sync until the others continued without it.
     pub const fn is_stale(&self) -> bool {
         matches!(self.state, CopyState::Stale)
     }
 
-    /// The term that it follows; its node's own while that is the primary.
+    /// Returns the term that the copy follows; its node's own while that is the primary.
     pub const fn term(&self) -> Term {
         self.term
     }
 
-    /// The highest term that any node was found to know, this one included.
+    /// Returns the highest term seen at any node, including this one.
     pub fn highest_term(&self) -> Term {
         self.term.max(self.above)
     }
 
-    /// The node that took the primary's role from this one, or is known to have it.
+    /// Returns the node that took the primary role from this one, or is known to have it.
     pub fn successor(&self) -> Option<NodeId> {
         self.successor.as_deref().copied()
     }
 
-    /// The clock up to which a copy that is out of sync should have everything; 0 for none.
+    /// Returns the clock up to which an out-of-sync copy should have every write; 0 if there is
+    /// none.
     pub const fn as_of(&self) -> u64 {
         self.as_of
     }
 
-    /// How many writes the slot has had, by the count of its primaries; it begins anew after 2³².
+    /// Returns the number of writes to the slot, as counted by its primaries. It wraps at 2³².
     pub const fn writes(&self) -> u32 {
         self.writes
     }
 }
 
-/// The numbers of writes: who misses one sees it at the next.
+/// Write sequence numbers. A replica that misses a write sees the gap at the next one.
 impl SlotCopy {
-    /// Counts a write of the primary; gives its number.
+    /// Counts a write at the primary, and returns its number.
     pub const fn count_write(&mut self) -> u32 {
         self.writes = self.writes.wrapping_add(1);
         self.writes
     }
 
-    /// Notes the number of a write that came from the primary of the present term. Tells whether
-    /// there was one between it and the last. Messages may come twice, and late.
+    /// Records the number of a write from the primary of the current term. Returns whether there is
+    /// a gap before it. Messages may be duplicated or late.
     pub fn note_write(&mut self, number: u32) -> bool {
         let ahead = number.wrapping_sub(self.writes);
         let is_first = !self.is_counted;
@@ -166,22 +170,23 @@ impl SlotCopy {
     }
 }
 
-/// The ways from one state to another.
+/// State transitions.
 impl SlotCopy {
-    /// *Out of sync*, and stays so: the copy was kept over a restart, and goes up to that clock.
+    /// Records that an *out of sync* copy was restored after a restart and is complete up to
+    /// `as_of`. The state does not change.
     pub const fn keep_from_before(&mut self, as_of: u64) {
         if !self.is_in_sync() {
             self.as_of = as_of;
         }
     }
 
-    /// *Out of sync* → *in sync*: the primary has sent everything up to that clock.
+    /// *Out of sync* → *in sync*: the primary has sent everything up to `as_of`.
     pub const fn synced(&mut self, as_of: u64) {
         self.declare_in_sync();
         self.as_of = as_of;
     }
 
-    /// *Out of sync* → *in sync*: no other copy is, and this one goes furthest.
+    /// *Out of sync* → *in sync*: no other copy is in sync, and this one is the most recent.
     pub const fn declare_in_sync(&mut self) {
         if !self.is_in_sync() {
             self.state = CopyState::InSync;
@@ -189,16 +194,17 @@ impl SlotCopy {
         }
     }
 
-    /// *In sync*, and stays so: the primary found that nothing is missing. Tells whether that was
-    /// in doubt.
+    /// Records that the primary found nothing missing in an *in sync* copy. Returns whether the
+    /// copy was doubtful. The state does not change.
     pub const fn confirm(&mut self) -> bool {
         let was_doubtful = self.is_doubtful();
         self.is_doubtful = false;
         was_doubtful
     }
 
-    /// *Out of sync* → *primary*: the slot begins empty while members are dead that may have it. So
-    /// its term is the lowest. As with `take`, another node's claim comes first.
+    /// *Out of sync* → *primary*: the slot starts empty while members that may have its data are
+    /// dead, so it gets the lowest term. As with [`SlotCopy::take`], another node's claim has
+    /// priority.
     pub fn begin_hollow(&mut self, me: NodeId, since: Moment) -> bool {
         let may_begin = !self.is_in_sync() && self.claimed <= since;
         if may_begin {
@@ -209,10 +215,9 @@ impl SlotCopy {
         may_begin
     }
 
-    /// *In sync* → *primary*, under a term above all that were heard of, and above `newest`: the
-    /// counter of the copy's own records. Nothing comes of it if another node claimed the slot
-    /// after `since`, when this node began to try. Tells whether the node has the role now and had
-    /// not before.
+    /// *In sync* → *primary*, under a term above all known terms and above `newest`, the highest
+    /// term counter of the copy's own records. Fails if another node claimed the slot after
+    /// `since`, when this node began its attempt. Returns whether the node has gained the role.
     pub fn take(&mut self, me: NodeId, newest: u16, since: Moment) -> bool {
         let may_take = self.state == CopyState::InSync && self.claimed <= since;
         if may_take {
@@ -225,8 +230,8 @@ impl SlotCopy {
         may_take
     }
 
-    /// *Primary* → *in sync*: the role is another node's from now on. The same node may ask twice.
-    /// Tells whether the role is given to it.
+    /// *Primary* → *in sync*: the role passes to `to`. The same node may ask twice. Returns whether
+    /// the role is granted to it.
     pub fn hand_over(&mut self, to: NodeId) -> bool {
         let is_given = self.is_primary() || self.successor() == Some(to);
         if is_given {
@@ -238,10 +243,12 @@ impl SlotCopy {
         is_given
     }
 
-    /// Any state but *primary*, and stays so: another node is about to take the role. This node
-    /// gives up its own attempt, and a handover that is under way. If the other node does not reach
-    /// the primary of the present term this one promises to accept nothing more from that
-    /// primary: the other node would not know of it. `reaches` is asked by the tag of a node.
+    /// Records, in any state but *primary*, that another node is about to take the role. The state
+    /// does not change.
+    ///
+    /// This node abandons its own attempt and any handover in progress. If the other node cannot
+    /// reach the primary of the current term, this node promises to accept nothing more from that
+    /// primary: the other node would not learn of it. `reaches` takes the tag of a node.
     pub fn give_way(&mut self, now: Moment, reaches: impl Fn(u32) -> bool) {
         if !self.is_primary() {
             self.claimed = now;
@@ -250,13 +257,13 @@ impl SlotCopy {
         }
     }
 
-    /// The lowest term under which the copy accepts anything from a primary.
+    /// Returns the lowest term under which the copy accepts anything from a primary.
     pub fn lowest_accepted(&self) -> Term {
         if self.has_promised { self.term.next(0) } else { self.term }
     }
 
-    /// *In sync* or *primary* → *fenced*: the node may have been away. The copy is doubtful until
-    /// the primary confirms it. Tells whether the node was the primary.
+    /// *In sync* or *primary* → *fenced*: the node may have been cut off or stalled. The copy is
+    /// doubtful until the primary confirms it. Returns whether the node was the primary.
     pub fn fence(&mut self) -> bool {
         let was_primary = self.is_primary();
         if self.is_in_sync() {
@@ -267,8 +274,8 @@ impl SlotCopy {
         was_primary
     }
 
-    /// *Fenced* → *in sync*, or *stale* if a term overrules the copy's own. The others have said
-    /// which terms they follow, `highest` among them. Tells whether it is stale.
+    /// *Fenced* → *in sync*, or *stale* if a term overrules the copy's own. `highest` is the
+    /// highest term that the other nodes reported. Returns whether the copy became stale.
     pub fn end_fence(&mut self, highest: Term, overruled_by: Option<Term>) -> bool {
         if !self.is_fenced() {
             return false;
@@ -282,16 +289,17 @@ impl SlotCopy {
         overruled_by.is_some()
     }
 
-    /// Whether a copy of another term lacks nothing of this one: both have had the same number of
-    /// writes, from the same primary.
+    /// Returns whether a copy under `term` has the same data as this one: both have had the same
+    /// number of writes from the same primary.
     pub const fn goes_on_as(&self, term: Term, writes: u32) -> bool {
         term.node == self.term.node && writes == self.writes
     }
 
-    /// *Primary* or *fenced* → *stale*, where another node is the primary under a higher term. A
-    /// copy in any other state follows that term and stays what it is. So does one that has had all
-    /// `writes` of the same primary, as far as their number is known. Tells whether the node was
-    /// the primary.
+    /// Follows another node that is the primary under a higher term: *primary* or *fenced* →
+    /// *stale*.
+    ///
+    /// Any other state is kept. So is *fenced*, if `writes` is known and the copy has had all of
+    /// them from the same primary. Returns whether the node lost the primary role.
     pub fn follow(&mut self, term: Term, primary: Option<NodeId>, writes: Option<u32>) -> bool {
         let was_primary = self.is_primary();
         let has_all = writes.is_some_and(|writes| self.goes_on_as(term, writes));
@@ -305,7 +313,7 @@ impl SlotCopy {
         was_primary && !self.is_primary()
     }
 
-    /// Any state but *primary* → *out of sync*: the node gives its copy up. Tells whether it did.
+    /// Any state but *primary* → *out of sync*: the node discards its copy. Returns whether it did.
     pub fn drop_copy(&mut self) -> bool {
         if !self.is_primary() {
             self.state = CopyState::OutOfSync;
@@ -315,25 +323,25 @@ impl SlotCopy {
     }
 }
 
-/// Terms, which only grow, and change no state.
+/// Term updates. They only raise terms, and never change the state.
 impl SlotCopy {
-    /// The copy has everything of this term.
+    /// Records that the copy has every write of this term.
     pub fn catch_up_with(&mut self, term: Term) {
         self.set_term(self.term.max(term));
     }
 
-    /// Another node knows this term: the next primary goes above it.
+    /// Records a term that another node knows, so that the next primary chooses a higher one.
     pub fn hear_of(&mut self, term: Term) {
         self.above = self.above.max(term);
     }
 
-    /// The next primary leaves a term out: the last one may have handed the role to a node that is
-    /// cut off now, and that took it under the next term.
+    /// Makes the next primary skip a term. The last primary may have handed the role to a node that
+    /// took it under the next term and is now cut off.
     pub fn leave_out_a_term(&mut self) {
         self.above = self.highest_term().next(0);
     }
 
-    /// The primary goes on under a term above `other` and its own.
+    /// Moves the primary to a term above both `other` and its own.
     pub fn go_above(&mut self, other: Term, me: NodeId) {
         if self.is_primary() {
             self.set_term(self.term.max(other).next(me.tag()));
@@ -364,7 +372,9 @@ mod tests {
         Term { counter, node: 9 }
     }
 
-    /// What becomes of a copy of term 5 in each state.
+    /// Applies a transition to a copy of term 5 in each state, and returns the resulting states.
+    // RENAME ways states_after
+    // RENAME way transition
     fn ways<T>(way: impl Fn(&mut SlotCopy) -> T) -> [CopyState; 5] {
         [OutOfSync, Stale, InSync, Fenced, Primary].map(|state| {
             let mut copy = SlotCopy::at(state).under(term(5));
@@ -427,7 +437,7 @@ mod tests {
         assert_eq!(copy.term(), term(30).next(ME.tag()));
     }
 
-    /// Two nodes took one slot at the same time, and an acknowledged write was lost.
+    /// If two nodes took one slot at the same time, an acknowledged write could be lost.
     #[test]
     fn nothing_comes_of_an_attempt_after_which_another_node_claimed_the_slot() {
         let later = Moment(NOW.0 + 1);

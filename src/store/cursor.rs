@@ -1,8 +1,8 @@
-//! Walking a slot in the order of its key hashes, a few entries at a time.
+//! Walks a slot in the order of its key hashes, a few entries at a time.
 //!
-//! A position is a key hash: it means the same on every node and whatever was written since, so a
-//! walk that was interrupted goes on where it was, also at another replica. Every entry that is
-//! there during the whole walk is visited exactly once; one that comes or goes meanwhile may be.
+//! A position is a key hash. It has the same meaning on every node and after any writes, so an
+//! interrupted walk can resume, even at another replica. Every entry that exists during the whole
+//! walk is visited exactly once; one that is added or removed meanwhile may or may not be.
 
 use crate::types::{Db, Slot};
 
@@ -14,40 +14,42 @@ use super::table::Keys;
 
 /// Bits of a key hash that a client's cursor holds, of the 60 below the database's.
 const HASH_BITS: u32 = 38;
-/// Those that it leaves out.
+/// The low bits of a key hash that a cursor omits.
 const DROPPED_BITS: u32 = 60 - HASH_BITS;
 
-/// Where a walk over one database goes on, as a number that fits a client's `SCAN`.
+/// The position of a walk over one database, convertible to a `SCAN` cursor.
 ///
 /// Slot and hash together have 52 bits: clients in JavaScript and others keep numbers as doubles,
 /// which are exact up to 2^53. 0 is the start of a walk and stands for its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cursor {
-    /// The slot to go on in.
+    /// The slot in which to resume.
     pub slot: Slot,
-    /// The hash to go on from.
+    /// The hash from which to resume.
     pub hash: u64,
 }
 
 impl Cursor {
-    /// The start of a walk over `db`.
+    /// Returns the start of a walk over `db`.
     pub(crate) const fn start(db: Db) -> Self {
         Self { slot: Slot::from_hash(0), hash: hashes_of(db).0 }
     }
 
-    /// The number that a client is given: 1 to 2^52.
+    /// Returns the number that a client receives: 1 to 2^52.
     pub(crate) const fn to_number(self) -> u64 {
         let prefix = (self.hash >> DROPPED_BITS) & ((1 << HASH_BITS) - 1);
         ((self.slot.get() as u64) << HASH_BITS | prefix) + 1
     }
 
-    /// Whether cursors with these hashes, of one slot, have different numbers.
+    /// Returns whether cursors with these hashes, in the same slot, have different numbers.
+    // RENAME tells_apart distinguishes
     pub(crate) const fn tells_apart(one: u64, other: u64) -> bool {
         one >> DROPPED_BITS != other >> DROPPED_BITS
     }
 
-    /// Reads a number that a client gave for a walk over `db`; `None` if no walk gives it.
+    /// Parses a client's cursor for a walk over `db`; `None` if no walk produces this number.
     pub(crate) fn from_number(db: Db, number: u64) -> Option<Self> {
+        // RENAME place position
         let Some(place) = number.checked_sub(1) else { return Some(Self::start(db)) };
         let slot = Slot::new(u16::try_from(place >> HASH_BITS).ok()?)?;
         let prefix = place & ((1 << HASH_BITS) - 1);
@@ -56,13 +58,13 @@ impl Cursor {
 }
 
 impl Shard {
-    /// Visits entries of `slot` in ascending order of their key hashes, from `from_hash` on, with
-    /// their hashes: tombstones and expired values too. Stops after `limit` entries (at least
-    /// one), but never between two that a [`Cursor`] cannot tell apart: it would come back to the
-    /// first for ever. Returns the hash to go on from, or `None` at the end.
+    /// Visits the entries of `slot` and their key hashes in ascending order from `from_hash`,
+    /// including tombstones and expired values. Stops after `limit` entries (at least one), but
+    /// never between two that a `SCAN` cursor cannot distinguish: the walk would return to the
+    /// first forever. Returns the hash from which to resume, or `None` at the end.
     ///
-    /// A call sorts one part of the slot, at most 896 entries: limits near that size walk large
-    /// slots cheapest.
+    /// A call sorts one part of the slot, at most 896 entries, so limits near that size are the
+    /// cheapest for large slots.
     pub fn scan(
         &self,
         slot: Slot,
@@ -85,8 +87,7 @@ impl Shard {
         });
     }
 
-    /// As [`Shard::scan`], and stops as well behind an entry after which `visit` has room for no
-    /// more.
+    /// Like [`Shard::scan`], but also stops once `visit` returns `false`.
     pub fn scan_while(
         &self,
         slot: Slot,
@@ -99,7 +100,7 @@ impl Shard {
         let mut index = table.part_index(from_hash);
         let mut left = limit.max(1);
         let mut order: Vec<(u64, Handle)> = Vec::new();
-        // A step may end before a hash that a cursor tells from the last one that was visited.
+        // A step may only end before a hash that a cursor distinguishes from the last visited one.
         let mut last = from_hash;
         while let Some(part) = table.parts().get(index) {
             let start = from_hash.max(table.start_of(index).unwrap_or_default());
@@ -113,6 +114,7 @@ impl Shard {
                 if left == 0 && Cursor::tells_apart(last, *hash) {
                     return Some(*hash);
                 }
+                // RENAME has_room wants_more
                 let has_room = visit(*hash, self.log.entry(*handle));
                 left = if has_room { left.saturating_sub(1) } else { 0 };
                 last = *hash;

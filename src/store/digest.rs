@@ -1,9 +1,10 @@
 //! Digests and key hashes.
 //!
-//! A slot's digest is the XOR of one hash for each value in it: of key, version, expiry, kind and
-//! length. It is the same whatever the order of the writes, and a write changes it by two hashes.
-//! Tombstones are no part of it, so that a replica that has removed them equals one that has not;
-//! expired values are, until they are removed. Both seeds are the same on all nodes of a cluster.
+//! A slot's digest is the XOR of one hash per value, over its key, version, expiry, kind and
+//! length. It does not depend on the order of the writes, and a write updates it with two hashes.
+//! Tombstones are excluded, so that a replica that has removed them equals one that has not.
+//! Expired values are included until they are removed. Both seeds are the same on all nodes of a
+//! cluster.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -20,15 +21,16 @@ pub(crate) const LEDGER_HASH: u64 = 0;
 /// The seeds of a store.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Seeds {
-    /// Of key hashes.
+    /// The seed of key hashes.
     pub(super) hash: u64,
-    /// Of digests.
+    /// The seed of digests.
     pub(super) digest: u64,
 }
 
 impl Seeds {
-    /// The hash by which a key is found, ordered and named in cursors: the database's number in
-    /// the upper four bits, so that a database is one range of hashes, and 60 bits of the key.
+    /// Returns the hash by which a key is looked up, ordered and named in cursors. The upper four
+    /// bits are the database number, so that a database is one range of hashes. The other 60 bits
+    /// come from the key.
     pub(super) fn key_hash(self, stored_key: &[u8]) -> u64 {
         if stored_key.first() == Some(&LEDGER_PREFIX) {
             return LEDGER_HASH;
@@ -37,7 +39,7 @@ impl Seeds {
         db << 60 | xxh3_64_with_seed(stored_key, self.hash) >> 4
     }
 
-    /// What the record contributes to its slot.
+    /// Returns a record's contribution to the sums of its slot.
     #[inline]
     pub(super) fn share(self, key_hash: u64, record: &RecordRef<'_>) -> Share {
         let value = match record.body {
@@ -48,14 +50,14 @@ impl Seeds {
         self.share_with(key_hash, (record.version, record.expires_at), value)
     }
 
-    /// The same for a stored entry.
+    /// Like [`Seeds::share`], for a stored entry.
     #[inline]
     pub(super) fn share_of(self, key_hash: u64, entry: EntryRef<'_>) -> Share {
         let value = (!entry.is_tombstone()).then(|| (entry.kind(), entry.value_len()));
         self.share_with(key_hash, (entry.version(), entry.expires_at()), value)
     }
 
-    /// The same for a value of a type and a length, or for a tombstone.
+    /// Computes the contribution from a value's type and length; `value` is `None` for a tombstone.
     #[inline]
     fn share_with(
         self,
@@ -77,7 +79,7 @@ impl Seeds {
         let mut bytes = [0; 37];
         bytes[..8].copy_from_slice(&key_hash.to_le_bytes());
         bytes[8..20].copy_from_slice(&version.to_bytes());
-        // No expiry reads as the end of time, which no client can set.
+        // No expiry is hashed as the end of time, which no client can set.
         let expiry = expires_at.map_or(u64::MAX, |expiry| expiry.0);
         bytes[20..28].copy_from_slice(&expiry.to_le_bytes());
         bytes[28] = kind.map_or(KIND_STRING, Kind::number);
@@ -88,8 +90,9 @@ impl Seeds {
     }
 }
 
-/// What one entry contributes to the sums of its slot.
+/// One entry's contribution to the sums of its slot.
 #[derive(Clone, Copy, Debug)]
+// RENAME Share EntryShare
 pub(super) struct Share {
     pub(super) db: Db,
     pub(super) version: Version,
@@ -101,12 +104,12 @@ pub(super) struct Share {
     pub(super) ledger: bool,
 }
 
-/// The database of a stored key; 0 for a ledger.
+/// Returns the database of a stored key; 0 for a ledger.
 pub(super) fn db_of(stored_key: &[u8]) -> Db {
     stored_key.first().copied().and_then(Db::new).unwrap_or_default()
 }
 
-/// The first and the last hash that keys of a database can have.
+/// Returns the inclusive range of a database's key hashes.
 pub(super) const fn hashes_of(db: Db) -> (u64, u64) {
     let first = (db.get() as u64) << 60;
     (first, first | ((1 << 60) - 1))

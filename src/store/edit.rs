@@ -1,6 +1,6 @@
-//! Changes a part of a value, or when it expires, without a copy of the rest.
+//! Changes a part of a value, or its expiry, without copying the rest.
 //!
-//! What stands outside the pages is changed where it is.
+//! Values outside the pages are changed in place.
 
 use crate::types::{
     BLOCK, Blocks, BlocksMut, BlocksRef, BodyRef, ChangeRef, Kind, RecordRef, Slot, Splices,
@@ -16,34 +16,37 @@ use super::queue::Target;
 use super::shard::{Merged, Shard};
 use super::slabs::Extent;
 
-/// Bytes that are reserved for a large collection before a change: a few blocks.
+/// Bytes reserved before a change to a large collection: a few blocks.
+// RENAME CHANGE_ROOM CHANGE_RESERVATION
 const CHANGE_ROOM: usize = 4 * BLOCK;
-/// A splice may begin so far behind the end of a block: at a new one.
+/// The furthest that a splice may begin past the last block, or past the end of its block.
+// RENAME BEHIND_MAX SPLICE_GAP_MAX
 const BEHIND_MAX: usize = 8;
 
-/// What becomes of a string. The rest of it stays.
+/// A partial overwrite of a string.
 #[derive(Clone, Copy, Debug)]
 pub struct Edit<'a> {
-    /// Where `part` is written. Zeros lie between the end of the value and it.
+    /// The offset of `part`. A gap after the end of the value is filled with zeros.
     pub at: usize,
-    /// The bytes that are written; none if only the expiry is new.
+    /// The bytes to write; empty if only the expiry changes.
     pub part: &'a [u8],
-    /// When the value stops being served; `None` for never.
+    /// The new expiry; `None` for a persistent value.
     pub expires_at: Option<WallMillis>,
 }
 
-/// What became of an edit.
+/// The outcome of an edit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Edited EditOutcome
 pub enum Edited {
-    /// It was made: the version that the value had, and the new one.
+    /// The edit succeeded. Holds the old and the new version.
     Done(Version, Version),
-    /// There is no value, or not of the type.
+    /// The key has no value, or a value of another type.
     Absent,
-    /// There is no room for so many bytes. Nothing is changed.
+    /// This many bytes could not be reserved. Nothing was changed.
     Short(usize),
 }
 
-/// What an entry says of a value that stands outside the pages, and where it is appended.
+/// The entry fields of an outside value, and the queue that its entry is appended to.
 #[derive(Clone, Copy)]
 struct Head {
     kind: Option<Kind>,
@@ -54,7 +57,7 @@ struct Head {
 }
 
 impl Edit<'_> {
-    /// How long a value of `length` bytes is afterwards.
+    /// Returns the length that a value of `length` bytes has after the edit.
     pub const fn length(&self, length: usize) -> usize {
         let end = self.at + self.part.len();
         if self.part.is_empty() || end < length { length } else { end }
@@ -71,9 +74,8 @@ impl Edit<'_> {
 }
 
 impl Shard {
-    /// Changes the string at a place, if `reserve` grants the bytes that this takes more.
-    /// Values of other types may be given another expiry. `stamp` gives the version, as for
-    /// [`Shard::write`].
+    /// Edits the string of a key, if `reserve` grants the additional bytes. For other types only
+    /// the expiry can be changed. `stamp` supplies the version, as for [`Shard::write`].
     pub fn edit(
         &mut self,
         place: &KeyPlace,
@@ -113,8 +115,8 @@ impl Shard {
         Edited::Done(base, version)
     }
 
-    /// Changes the blocks of a collection. `change` says whether it did anything: if not, the value
-    /// keeps its version and expiry.
+    /// Changes the blocks of a collection. `change` returns whether it changed anything; if not,
+    /// the value keeps its version and expiry.
     pub fn change(
         &mut self,
         place: &KeyPlace,
@@ -146,7 +148,7 @@ impl Shard {
         self.change_large((place, old), (kind, expires_at), change, stamp)
     }
 
-    /// Changes a collection of several blocks where it is. Its entry stays too, if it can.
+    /// Changes a multi-block collection in place. Its entry also stays in place if possible.
     fn change_large(
         &mut self,
         (place, old): (&KeyPlace, Handle),
@@ -165,7 +167,7 @@ impl Shard {
             self.log.touch(old);
             return Edited::Done(base, base);
         } else {
-            // Damaged splices were made in part.
+            // Invalid splices were applied only in part.
             (base, expiry)
         };
         let shape = self.log.head_shape(Some(kind), (version, expires_at), 0);
@@ -201,13 +203,14 @@ impl Shard {
         Edited::Done(base, version)
     }
 
-    /// What an entry adds to the sums of its slot, and its bytes.
+    /// Returns an entry's contribution to the sums of its slot, and its charged bytes.
+    // RENAME counted contribution
     fn counted(&self, hash: u64, handle: Handle) -> (Share, usize) {
         let entry = self.log.entry(handle);
         (self.seeds.share_of(hash, entry), entry.charged())
     }
 
-    /// Writes all of a value anew that is there, if there is room.
+    /// Rewrites an existing value in full, if `reserve` grants the bytes.
     fn rewrite(
         &mut self,
         (place, old): (&KeyPlace, Handle),
@@ -227,7 +230,8 @@ impl Shard {
         Edited::Done(base, version)
     }
 
-    /// Takes a string out of the table, as one that stands outside the pages.
+    /// Removes a string's entry and returns the string as an outside value, copying it if needed.
+    // RENAME pick_up detach_string
     fn pick_up(&mut self, place: &KeyPlace, old: Handle) -> Option<Extent> {
         let (slot, hash) = place.spot();
         let entry = self.log.entry(old);
@@ -240,7 +244,7 @@ impl Shard {
         Some(copy)
     }
 
-    /// Gives a key a value that stands outside the pages. `record` tells the rest.
+    /// Stores an outside value under the key, version and expiry of `record`.
     pub(super) fn adopt(&mut self, slot: Slot, record: &RecordRef<'_>, kept: Kept) {
         let RecordRef { key, version, expires_at, body } = *record;
         let (place, kind) =
@@ -254,7 +258,8 @@ impl Shard {
         self.put_down(&place, kept, Head { kind, target, uses: 0, version, expires_at });
     }
 
-    /// Puts a value into the table that stands outside the pages.
+    /// Appends and indexes the entry of an outside value.
+    // RENAME put_down insert_outside
     fn put_down(&mut self, place: &KeyPlace, kept: Kept, head: Head) {
         let (slot, hash) = (place.slot(), place.hash());
         let Head { kind, target, uses, version, expires_at } = head;
@@ -277,8 +282,8 @@ impl Shard {
         self.charge();
     }
 
-    /// Where the head of an outside value goes that is edited, and the bytes that this adds to the
-    /// budget at most.
+    /// Returns the target for the head of an edited outside value, and an upper bound of the bytes
+    /// that the edit adds.
     fn plan_edit(
         &self,
         place: &KeyPlace,
@@ -287,16 +292,16 @@ impl Shard {
         length: usize,
     ) -> (Target, usize) {
         let record = RecordRef { expires_at: edit.expires_at, ..self.log.entry(old).record() };
-        // The longest that it may be: the version is not known yet.
+        // Assume the longest head, because the version is not known yet.
         let head = Shape::of(&record, 0, false);
         let target = Target::End(self.queue_at(place, Some(old), head));
-        // If it moves, its old place is freed under the same lock.
+        // If the value moves, its old extent is freed under the same lock.
         let freed = self.log.entry(old).outside().map_or(0, Outer::charged);
         let growth = large_values::charged(record.key.len(), length).saturating_sub(freed);
         (target, growth + self.page_for(target, head.len))
     }
 
-    /// Whether a change can be taken in, or need not be.
+    /// Returns whether a change can be applied, or is already obsolete.
     pub fn has_base(&self, slot: Slot, change: &ChangeRef<'_>) -> bool {
         let is_base = |entry: EntryRef<'_>| entry.version() == change.base && !entry.is_tombstone();
         let is_there = |entry: EntryRef<'_>| is_base(entry) || entry.version() >= change.version;
@@ -305,7 +310,7 @@ impl Shard {
             || self.is_arriving(change)
     }
 
-    /// Takes in a change from elsewhere: it is made to one version of the value and to no other.
+    /// Merges a change from elsewhere. It applies only to its exact base version.
     pub fn merge_change(&mut self, slot: Slot, change: &ChangeRef<'_>) -> Merged {
         let ChangeRef { key, base, version, expires_at, at, part } = *change;
         if version <= self.header(slot).floor(db_of(key)) {
@@ -335,8 +340,8 @@ impl Shard {
     }
 }
 
-/// Makes splices that came from elsewhere, in the blocks below `end`. `false` if they are damaged:
-/// a few bytes must not ask for any memory.
+/// Applies splices from elsewhere to the blocks below `end`. Returns `false` if they are invalid: a
+/// short message must not be able to allocate arbitrary amounts of memory.
 pub(super) fn apply(blocks: &mut dyn BlocksMut, splices: Splices<'_>, end: usize) -> bool {
     splices.iter().filter(|splice| !splice.is_ok_and(|it| it.block >= end)).all(|splice| {
         let sound = splice.ok().filter(|splice| {

@@ -1,4 +1,4 @@
-//! The resident form of a record, byte by byte, as it stands in a page.
+//! The byte layout of a record in a page.
 //!
 //! ```text
 //!   inside   flags 1 │ key length 1 │ type, value length 2 │ common │ key │ value
@@ -8,11 +8,12 @@
 //!   common   clock 6 │ stamp 2 or 6 │ expiry 0, 6 or 8
 //! ```
 //!
-//! The stamp is what the version has beside its clock, by its number in [`super::stamps`]; whole
-//! where it has none. The type stands in the upper three bits of the length, 0 for a string. A page
-//! is walked from its start: each entry says how long it is, a dead one too. What is large, or has
-//! a key of more than 255 bytes, stands in an allocation of its own ([`super::large_values`]), and its
-//! entry keeps the place in the order. Numbers are little-endian and unaligned.
+//! The stamp is the version without its clock. It is stored as its number in [`super::stamps`], or
+//! in full if it has no number. The type is in the upper three bits of the length, 0 for a string.
+//! A page is walked from its start, so every entry stores its length, even a dead one. A large
+//! value, or one with a key of more than 255 bytes, is stored *outside* in a separate allocation
+//! ([`super::large_values`]); its entry still holds its position in the eviction order. Integers
+//! are little-endian and unaligned.
 
 use crate::types::{BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis};
 
@@ -24,16 +25,18 @@ const USES: u8 = 0b110;
 const ONE_USE: u8 = 0b010;
 const OUTSIDE: u8 = 1 << 3;
 const TOMBSTONE: u8 = 1 << 4;
-/// An expiry that six bytes do not hold: after the year 10,000.
+/// The expiry does not fit in six bytes: it is after the year 10,000.
+// RENAME LATE WIDE_EXPIRY
 const LATE: u8 = 1 << 5;
-/// The stamp stands here whole.
+/// The stamp is stored in full, not by number.
+// RENAME STAMPED INLINE_STAMP
 const STAMPED: u8 = 1 << 6;
 const DEAD: u8 = 1 << 7;
 
 const KEY_LENGTH_AT: usize = 1;
 const VALUE_LENGTH_AT: usize = 2;
 const CLOCK_AT: usize = 4;
-/// Bits of the value's length; those above tell its type.
+/// Bits of the value's length; the bits above hold its type.
 const LENGTH_BITS: u32 = 13;
 const CLOCK_LEN: usize = 6;
 const STAMP_AT: usize = CLOCK_AT + CLOCK_LEN;
@@ -41,19 +44,19 @@ const STAMP_AT: usize = CLOCK_AT + CLOCK_LEN;
 const STAMP_NUMBER_LEN: usize = 2;
 /// Bytes of a stamp's term, before its origin.
 const TERM_LEN: usize = 2;
-/// Bytes of a whole stamp.
+/// Bytes of a full stamp.
 const STAMP_LEN: usize = TERM_LEN + 4;
-/// Bytes of the shortest dead stretch: it says how long it is.
+/// Bytes of the shortest dead range, which must hold its own length.
 const DEAD_LEN_MIN: usize = CLOCK_AT;
 /// Bytes of an outside value's number.
 const NUMBER_LEN: usize = 4;
-/// From this size on the allocator maps whole pages.
+/// The size from which the allocator maps whole pages.
 const MAPPED_FROM: usize = 128 * 1024;
-/// Uses that are counted.
+/// The value at which the use counter saturates.
 pub(super) const USES_MAX: u8 = 3;
 
-/// What an allocation of `bytes` takes from the system, as the C library counts: its header and its
-/// rounding to 16, and whole pages for large ones.
+/// Returns the real cost of allocating `bytes` from the C library: with its header, rounded up to
+/// 16 bytes, or to whole pages for a large allocation.
 pub(super) const fn charged_for(bytes: usize) -> usize {
     if bytes == 0 {
         0
@@ -65,7 +68,7 @@ pub(super) const fn charged_for(bytes: usize) -> usize {
     }
 }
 
-/// How a record stands in a page.
+/// The layout of a record in a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Shape {
     flags: u8,
@@ -75,22 +78,23 @@ pub(super) struct Shape {
     value: usize,
     /// Bytes in the page.
     pub(super) len: usize,
-    /// Bytes charged beside it.
+    /// Bytes charged outside the page.
     outside: usize,
 }
 
-/// The numbers by which an entry names what stands elsewhere.
+/// An entry's indexes into the [`SideTables`].
 #[derive(Clone, Copy, Debug, Default)]
+// RENAME Numbers SideNumbers
 pub(super) struct Numbers {
-    /// That of its stamp; without meaning where that stands in the entry.
+    /// The number of its stamp; ignored if the stamp is inline.
     pub(super) stamp: u16,
-    /// That of its outside value, if it has one.
+    /// The number of its outside value, if it has one.
     pub(super) outside: u32,
 }
 
 impl Shape {
-    /// The shape of a record where an entry has at most `inside_max` bytes; `numbered` says whether
-    /// its stamp has a number.
+    /// Computes the shape of a record, given that an entry in a page may have at most `inside_max`
+    /// bytes. `numbered` is whether its stamp has a number.
     #[inline]
     pub(super) fn of(record: &RecordRef<'_>, inside_max: usize, numbered: bool) -> Self {
         let mut flags = match record.body {
@@ -112,7 +116,7 @@ impl Shape {
         Self { flags, kind, key, value, len, outside }
     }
 
-    /// The same, where so many bytes are charged for what stands outside.
+    /// Sets the bytes charged for the outside value.
     pub(super) const fn with_outside(self, outside: usize) -> Self {
         Self { outside, ..self }
     }
@@ -129,12 +133,12 @@ impl Shape {
         self.flags & EXPIRES != 0
     }
 
-    /// Bytes charged beside the page.
+    /// Returns the bytes charged outside the page.
     pub(super) const fn outside_bytes(self) -> usize {
         self.outside
     }
 
-    /// Bytes in the page and beside it.
+    /// Returns the bytes charged inside and outside the page.
     pub(super) const fn charged(self) -> usize {
         self.len + self.outside_bytes()
     }
@@ -183,7 +187,7 @@ impl Shape {
     }
 }
 
-/// The head of what stands outside: it has neither key nor value.
+/// Returns the head of an outside value: a record with an empty key and value.
 pub(super) fn head(
     kind: Option<Kind>,
     version: Version,
@@ -206,12 +210,13 @@ const fn expiry_at(flags: u8) -> usize {
     STAMP_AT + if flags & STAMPED == 0 { STAMP_NUMBER_LEN } else { STAMP_LEN }
 }
 
-/// Bytes before the key, or before the number of what stands outside.
+/// Returns the offset of the key, or of the outside value's number.
 const fn head_len(flags: u8) -> usize {
     HEAD_LENS[flags as usize] as usize
 }
 
-/// The same for all flags: nearly every look at an entry needs it.
+/// The head length for every combination of flags, precomputed because nearly every access needs
+/// it.
 static HEAD_LENS: [u8; 256] = {
     let (mut lens, mut flags) = ([0; 256], u8::MAX);
     loop {
@@ -233,12 +238,12 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     *bytes[at..].first_chunk().expect("an entry is as long as its head says")
 }
 
-/// A number of six bytes. It is read as eight, with the two bytes before it.
+/// Reads a six-byte integer, by loading eight bytes and discarding the first two.
 fn six_bytes(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(array(bytes, at - 2)) >> u16::BITS
 }
 
-/// The bytes that an entry takes in its page, dead or not.
+/// Returns the length of a live or dead entry in its page.
 #[inline]
 pub(super) fn len(bytes: &[u8]) -> usize {
     let flags = bytes[0];
@@ -253,7 +258,7 @@ pub(super) fn len(bytes: &[u8]) -> usize {
     }
 }
 
-/// Bytes of the value of a live entry, as far as it stands in the page.
+/// Returns the length of a live entry's value; 0 if it is stored outside.
 fn value_len(bytes: &[u8]) -> usize {
     usize::from(u16::from_le_bytes(array(bytes, VALUE_LENGTH_AT))) & ((1 << LENGTH_BITS) - 1)
 }
@@ -264,7 +269,8 @@ pub(super) fn kill(bytes: &mut [u8]) {
     bury(bytes, length);
 }
 
-/// Makes a dead stretch of so many bytes, [`DEAD_LEN_MIN`] at least.
+/// Marks `length` bytes as dead. `length` must be at least [`DEAD_LEN_MIN`].
+// RENAME bury mark_dead
 pub(super) fn bury(bytes: &mut [u8], length: usize) {
     let length = u16::try_from(length).unwrap_or(u16::MAX);
     bytes[0] = DEAD;
@@ -275,20 +281,20 @@ pub(super) const fn is_dead(bytes: &[u8]) -> bool {
     bytes[0] & DEAD != 0
 }
 
-/// The number of the outside value, if the entry has one.
+/// Returns the number of the outside value, if the entry has one.
 pub(super) fn outside_number(bytes: &[u8]) -> Option<u32> {
     let flags = bytes[0];
     let outside = flags & (OUTSIDE | DEAD) == OUTSIDE;
     outside.then(|| u32::from_le_bytes(array(bytes, head_len(flags))))
 }
 
-/// The number of the stamp.
+/// Returns the number of the stamp, unless the stamp is inline or the entry is dead.
 pub(super) fn stamp_number(bytes: &[u8]) -> Option<u16> {
     let numbered = bytes[0] & (STAMPED | DEAD) == 0;
     numbered.then(|| u16::from_le_bytes(array(bytes, STAMP_AT)))
 }
 
-/// Uses since it was appended, up to three.
+/// Returns the use count, at most three.
 pub(super) const fn uses(bytes: &[u8]) -> u8 {
     (bytes[0] & USES) >> USES.trailing_zeros()
 }
@@ -305,8 +311,9 @@ pub(super) fn set_uses(bytes: &mut [u8], uses: u8) {
     bytes[0] = bytes[0] & !USES | uses.min(USES_MAX) << USES.trailing_zeros();
 }
 
-/// What the entries of a shard name by their [`Numbers`].
+/// The stamps and outside values that a shard's entries refer to by [`SideNumbers`].
 #[derive(Debug)]
+// RENAME Named SideTables
 pub(super) struct Named {
     pub(super) stamps: Stamps,
     pub(super) outside: Outside,
@@ -315,12 +322,14 @@ pub(super) struct Named {
 /// A stored entry, borrowed from its shard.
 #[derive(Clone, Copy)]
 pub struct EntryRef<'a> {
-    /// From its start on, at least to its end.
+    /// The page from the start of the entry; it may extend past the entry's end.
     bytes: &'a [u8],
+    // RENAME named side_tables
     named: &'a Named,
 }
 
 impl<'a> EntryRef<'a> {
+    // RENAME named side_tables
     pub(super) const fn new(bytes: &'a [u8], named: &'a Named) -> Self {
         Self { bytes, named }
     }
@@ -329,12 +338,12 @@ impl<'a> EntryRef<'a> {
         self.bytes[0] & flag != 0
     }
 
-    /// Whether its head has the same fields as that of this shape.
+    /// Returns whether the entry's head has the same fields as the shape's.
     pub(super) fn has_head(self, shape: Shape) -> bool {
         self.bytes[0] & !USES == shape.flags
     }
 
-    /// Whether it can be written over by a record of this shape.
+    /// Returns whether a record of this shape can overwrite the entry exactly.
     #[inline]
     pub(super) fn has_shape(self, shape: Shape) -> bool {
         self.has_head(shape)
@@ -343,7 +352,8 @@ impl<'a> EntryRef<'a> {
             && len(self.bytes) == shape.len
     }
 
-    /// Whether a record of this shape can take its place and leave a dead stretch behind.
+    /// Returns whether a record of this shape can replace the entry and leave a dead range after
+    /// it.
     pub(super) fn can_shrink_to(self, shape: Shape) -> bool {
         !self.has(OUTSIDE)
             && !shape.is_outside()
@@ -360,13 +370,13 @@ impl<'a> EntryRef<'a> {
         BlocksRef::One(&self.bytes[start..][..value_len(self.bytes)])
     }
 
-    /// The type of the value; `None` for a string and a tombstone.
+    /// Returns the type of the value; `None` for a string or a tombstone.
     #[inline]
     pub fn kind(self) -> Option<Kind> {
         Kind::numbered(self.bytes[VALUE_LENGTH_AT + 1] >> (LENGTH_BITS - u8::BITS))
     }
 
-    /// The stored key: database byte and name.
+    /// Returns the stored key: the database byte and the name.
     #[inline]
     pub fn key(self) -> &'a [u8] {
         if let Some(number) = outside_number(self.bytes) {
@@ -376,14 +386,14 @@ impl<'a> EntryRef<'a> {
         &self.bytes[start..start + usize::from(self.bytes[KEY_LENGTH_AT])]
     }
 
-    /// Everything as a record.
+    /// Returns the entry as a record.
     #[inline]
     pub fn record(self) -> RecordRef<'a> {
         let (key, body) = (self.key(), self.body());
         RecordRef { key, version: self.version(), expires_at: self.expires_at(), body }
     }
 
-    /// The value, or that it is a tombstone. It may have expired.
+    /// Returns the value or the tombstone. The value may have expired.
     #[inline]
     pub fn body(self) -> BodyRef<'a> {
         let blocks = self.blocks();
@@ -394,7 +404,7 @@ impl<'a> EntryRef<'a> {
         }
     }
 
-    /// How many bytes the value has.
+    /// Returns the length of the value in bytes.
     #[inline]
     pub fn value_len(self) -> usize {
         match self.outside() {
@@ -403,7 +413,7 @@ impl<'a> EntryRef<'a> {
         }
     }
 
-    /// The version.
+    /// Returns the version.
     #[inline]
     pub fn version(self) -> Version {
         self.stamp().at(six_bytes(self.bytes, CLOCK_AT))
@@ -420,7 +430,7 @@ impl<'a> EntryRef<'a> {
         )
     }
 
-    /// When the value stops being served; `None` for never and for a tombstone.
+    /// Returns the expiry; `None` for a persistent value or a tombstone.
     #[inline]
     pub fn expires_at(self) -> Option<WallMillis> {
         let at = expiry_at(self.bytes[0]);
@@ -431,7 +441,7 @@ impl<'a> EntryRef<'a> {
         }
     }
 
-    /// The string; `None` for a tombstone and for other types. It may have expired.
+    /// Returns the string, which may have expired; `None` for a tombstone or another type.
     pub fn value(self) -> Option<&'a [u8]> {
         match self.body() {
             BodyRef::String(value) => Some(value),
@@ -439,40 +449,40 @@ impl<'a> EntryRef<'a> {
         }
     }
 
-    /// Whether this is a tombstone.
+    /// Returns whether this is a tombstone.
     pub fn is_tombstone(self) -> bool {
         self.has(TOMBSTONE)
     }
 
-    /// Whether the value's time is over by `now`; never for a tombstone.
+    /// Returns whether the value has expired by `now`. A tombstone never expires.
     #[inline]
     pub fn is_expired(self, now: WallMillis) -> bool {
         self.expires_at().is_some_and(|expiry| expiry <= now)
     }
 
-    /// Whether there is a value whose time is not over by `now`.
+    /// Returns whether this is a value that has not expired by `now`.
     #[inline]
     pub fn is_live(self, now: WallMillis) -> bool {
         !self.is_tombstone() && !self.is_expired(now)
     }
 
-    /// Uses since it came or was last spared by the eviction, up to three.
+    /// Returns the use count, at most three. Eviction lowers it when it spares the entry.
     pub const fn uses(self) -> u8 {
         uses(self.bytes)
     }
 
-    /// What stands outside, if anything does.
+    /// Returns the outside value, if there is one.
     #[inline]
     pub(super) fn outside(self) -> Option<Outer<'a>> {
         outside_number(self.bytes).map(|number| self.named.outside.get(number))
     }
 
-    /// Bytes in its page.
+    /// Returns the length of the entry in its page.
     pub(super) fn len(self) -> usize {
         len(self.bytes)
     }
 
-    /// The bytes it takes, its place in the table not included.
+    /// Returns the bytes charged for the entry, excluding its table bucket.
     #[inline]
     pub fn charged(self) -> usize {
         len(self.bytes) + self.outside().map_or(0, Outer::charged)
@@ -485,6 +495,7 @@ mod tests {
     use crate::store::slabs::SlabPool;
     use proptest::prelude::*;
 
+    // RENAME named side_tables
     fn named(stamps: Stamps) -> Named {
         Named { stamps, outside: Outside::new(SlabPool::new(4096).into()) }
     }

@@ -1,15 +1,15 @@
 //! Eviction within one shard, in bounded steps, by the rules of S3-FIFO (Yang et al., "FIFO queues
 //! are all you need for cache eviction", SOSP 2023). [`super::order`] chooses the shard and queue.
 //!
-//! A segment of a page is emptied a few entries at a time. Entries that were used go on to the main
-//! queue. The others are dropped, and the ghost remembers those that were new. When its last entry
-//! is done the page is free. Where pages are hollow the hollowest one is *cleaned* instead: its
-//! live entries are gathered in a page that takes its place in the order.
+//! A segment of a page is emptied a few entries at a time. Used entries move to the main queue. The
+//! others are dropped, and the ghost remembers those that were new. After its last entry the page
+//! is freed. If pages are sparse, the sparsest one is *cleaned* instead: its live entries are
+//! compacted into a page that takes its position in the queue.
 //!
 //! Entries whose primary is another node are evicted when that node says so. An entry may be in the
-//! wrong queue, because its slot has another primary by now: where it is found, it is moved to the
-//! right one. Tombstones are never evicted: a deleted key would come back from a replica that
-//! missed the deletion.
+//! wrong queue because its slot's primary has changed; eviction then moves it to the right one.
+//! Tombstones are never evicted: a deleted key would come back from a replica that missed the
+//! deletion.
 
 use std::mem;
 use std::ops::AddAssign;
@@ -25,21 +25,24 @@ use super::queue::{Queue, Target};
 use super::removal::{Gone, OnGone, Remains};
 use super::shard::Shard;
 
-/// Pages are cleaned first while more than one part in this many of a shard's bytes is dead.
+/// Cleaning takes priority over eviction while more than 1/N of a shard's bytes are dead.
+// RENAME CLEAN_PART CLEAN_DIVISOR
 const CLEAN_PART: usize = 16;
-/// Pages are cleaned without pressure while one part in this many of a shard's bytes is dead.
+/// Pages are cleaned even without memory pressure while 1/N of a shard's bytes are dead.
+// RENAME TIDY_PART TIDY_DIVISOR
 const TIDY_PART: usize = 4;
-/// A page is worth cleaning while so many eighths of it live at most. A page that was filled and
-/// has no dead entry has more, because entries are smaller than an eighth.
+/// A page is worth cleaning if at most this many eighths of it are live. A filled page without dead
+/// entries is above this, because entries are smaller than an eighth.
+// RENAME HOLLOW_EIGHTHS SPARSE_EIGHTHS
 const HOLLOW_EIGHTHS: usize = 7;
-/// Uses that take an entry from the small queue to the main one.
+/// The use count that promotes an entry from the small queue to the main queue.
 const PROMOTING_USES: u8 = 2;
-/// Steps of one write in what was flushed, before it may pass the limit.
+/// Steps of garbage that a write frees before it may exceed the limit.
 const FLUSHED_STEPS: usize = 16;
-/// A change of this many dead bytes is published.
+/// The granularity at which changes in dead bytes are published.
 const DEAD_RESOLUTION: usize = 1024;
 
-/// What the eviction of a shard did since it was made.
+/// Cumulative eviction counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EvictionCounts {
     /// Bytes of entries that were evicted.
@@ -48,7 +51,7 @@ pub struct EvictionCounts {
     pub persistent: u64,
     /// Bytes of entries that were moved to another page.
     pub moved_bytes: u64,
-    /// Entries that were dropped although they had been used, because nothing else made room.
+    /// Entries that were evicted despite being used, because nothing else freed memory.
     pub forced: u64,
     /// Pages that were cleaned.
     pub cleaned: u64,
@@ -67,7 +70,7 @@ impl AddAssign for EvictionCounts {
     }
 }
 
-/// Where the eviction of a shard stands.
+/// The eviction state of a shard.
 #[derive(Debug)]
 pub(super) struct Eviction {
     victim: Option<Victim>,
@@ -75,15 +78,15 @@ pub(super) struct Eviction {
     has_replicas: Box<[bool]>,
     /// Pages at the front of the replica queue that may hold entries of primary slots.
     inherited_pages: usize,
-    /// Dead bytes that are known to lie in no hollow page.
+    /// Dead bytes that are known to be in no sparse page.
     scattered: usize,
-    /// The entries of primary slots when the victim was chosen. They size the ghost.
+    /// The number of entries of primary slots when the victim was chosen. It sizes the ghost.
     keys: usize,
     published: Revision,
     counts: EvictionCounts,
 }
 
-/// What tells whether a shard has changed enough to publish its summary again.
+/// The values that decide whether a shard has changed enough to publish its summary again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Revision {
     used: usize,
@@ -105,13 +108,14 @@ impl Eviction {
         }
     }
 
-    /// All pages are others.
+    /// Resets the state after all pages were discarded.
+    // RENAME start_over reset
     pub(super) fn start_over(&mut self) {
         let fresh = Self::new(self.has_replicas.len());
         *self = Self { counts: self.counts, published: self.published, ..fresh };
     }
 
-    /// The page that is being emptied.
+    /// Returns the page that is being emptied.
     pub(super) fn victim(&self) -> Option<u16> {
         self.victim.as_ref().map(|victim| victim.page)
     }
@@ -122,12 +126,12 @@ impl Eviction {
 struct Victim {
     page: u16,
     queue: Queue,
-    /// What is left of the segment.
+    /// The remainder of the segment.
     segment: Segment,
     cleans: bool,
 }
 
-/// The terms of one step, and the bytes that it has handled.
+/// The parameters of one step, and the bytes that it has handled.
 pub(super) struct Step<'a> {
     scope: Scope,
     pins: &'a Pins,
@@ -140,7 +144,7 @@ impl<'a> Step<'a> {
     }
 }
 
-/// What becomes of an entry.
+/// The decision for one entry of a victim page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Move { target: Target, uses: u8 },
@@ -151,8 +155,8 @@ impl Shard {
     /// Reserves `need` bytes if the budget has them. It evicts nothing: after `false` the caller
     /// unlocks the shard and calls [`super::Store::make_room`].
     ///
-    /// The reservation is used up by the next writes and given back with the guard. What is
-    /// reserved already counts.
+    /// The next writes consume the reservation, and dropping the guard releases the rest. Bytes
+    /// that are already reserved count towards `need`.
     pub fn reserve(&mut self, need: usize) -> bool {
         let missing = need.saturating_sub(self.reserved);
         missing == 0
@@ -160,15 +164,15 @@ impl Shard {
                 && (self.reserve_more(missing) || self.reserve_against_garbage(missing))
     }
 
-    /// Adds to what is reserved, if the budget has it.
+    /// Extends the reservation, if the budget allows.
     fn reserve_more(&mut self, bytes: usize) -> bool {
         let reserved = self.budget.reserve(bytes);
         self.reserved += if reserved { bytes } else { 0 };
         reserved
     }
 
-    /// Frees a part of what was flushed, and lets a small write pass the limit. The rest is as good
-    /// as gone, and there may be too much of it to wait for.
+    /// Frees some flushed data, and lets a small write exceed the limit if more remains. The rest
+    /// will be freed soon, and waiting for all of it could take too long.
     fn reserve_against_garbage(&mut self, bytes: usize) -> bool {
         if !self.is_freeing() || !self.budget.is_small(bytes) {
             return false;
@@ -181,13 +185,13 @@ impl Shard {
         true
     }
 
-    /// Whether anything that is gone waits to be freed.
+    /// Returns whether any removed data waits to be freed.
     fn is_freeing(&self) -> bool {
         self.garbage.waits() || self.log.is_freeing()
     }
 
-    /// Cleans a little where a quarter of the shard is dead, as after a mass expiry. Returns
-    /// whether there was something to do. It evicts nothing.
+    /// Takes a cleaning step if a quarter of the shard is dead, as after a mass expiry. Returns
+    /// whether there was work to do. It evicts nothing.
     pub fn tidy(&mut self) -> bool {
         if self.garbage.hides_entries() {
             return false;
@@ -205,13 +209,13 @@ impl Shard {
         true
     }
 
-    /// What the eviction did since the store was made.
+    /// Returns the eviction counters since the store was created.
     pub const fn eviction_counts(&self) -> EvictionCounts {
         EvictionCounts { ghost_hits: self.ghost.hits, ..self.eviction.counts }
     }
 
-    /// Goes over the next entries of the page that is being emptied, or begins `task` if there is
-    /// no such page. What was flushed is freed first.
+    /// Processes the next entries of the page that is being emptied, or begins `task` if there is
+    /// no such page. Garbage is freed first.
     pub(super) fn step(&mut self, task: Task, step: &mut Step<'_>, evicted: &mut OnGone<'_>) {
         if self.free_garbage() {
             return;
@@ -227,7 +231,7 @@ impl Shard {
         }
     }
 
-    /// Returns the task that frees a page of this shard, whatever the order of the whole store.
+    /// Returns a task that frees a page of this shard, ignoring the store-wide order.
     pub(super) fn local_task(&self, skipped: u64) -> Option<Task> {
         if self.eviction.victim.is_some() || self.is_freeing() {
             return Some(Task::Resume);
@@ -259,7 +263,8 @@ impl Shard {
         }
     }
 
-    /// Takes out the hollowest page, if cleaning it is worth its cost.
+    /// Takes the sparsest page out of its queue, if cleaning it is worth the cost.
+    // RENAME hollow take_sparsest
     fn hollow(&mut self) -> Option<Victim> {
         let live_max = self.budget.page_size() * HOLLOW_EIGHTHS / 8;
         let Some((page, _)) = self.log.hollowest().filter(|(_, live)| *live <= live_max) else {
@@ -272,7 +277,7 @@ impl Shard {
         Some(Victim { page, queue, segment, cleans: true })
     }
 
-    /// Passes over up to `limit` entries of the victim, and stops once a page's worth is evicted.
+    /// Processes up to `limit` entries of the victim, and stops once a page's worth is evicted.
     fn empty(
         &mut self,
         mut victim: Victim,
@@ -297,7 +302,7 @@ impl Shard {
         self.drop_empty_victim();
     }
 
-    /// What was left of the page that is being emptied is gone. Nothing may ever go on with it.
+    /// Frees the victim page if it has no live entries left, so that no later step resumes it.
     pub(super) fn drop_empty_victim(&mut self) {
         if let Some(page) = self.eviction.victim().filter(|page| self.log.live(*page) == 0) {
             self.eviction.victim = None;
@@ -305,7 +310,8 @@ impl Shard {
         }
     }
 
-    /// Decides on one entry of the victim, and does it.
+    /// Moves or drops one entry of the victim.
+    // RENAME pass process_entry
     fn pass(
         &mut self,
         victim: &Victim,
@@ -320,7 +326,7 @@ impl Shard {
         match self.fate(victim, handle, candidate, step) {
             Fate::Move { target, uses } => {
                 let length = entry.len();
-                // This may pass the limit by a page, until the victim is free.
+                // This may exceed the limit by a page, until the victim is freed.
                 if self.log.room(target) < length {
                     self.log.open(target, Some(victim.segment.position));
                 }
@@ -344,8 +350,8 @@ impl Shard {
                 if remembered {
                     self.remember(hash);
                 }
-                // Also of a replica: this node may be the slot's primary tomorrow, when another
-                // replica comes back with what it had before.
+                // Also on a replica: this node may be the slot's primary by the time another
+                // replica returns with its old data.
                 self.header_mut(slot).forget(clock);
                 self.part_with(slot, hash, handle, evicted);
             }
@@ -353,8 +359,8 @@ impl Shard {
     }
 
     fn remember(&mut self, hash: u64) {
-        // Where the budget has no room for all of it, it grows as pages become free; where it has
-        // none at all nothing is remembered.
+        // If the budget cannot hold the full ghost, it grows as pages become free. If the budget
+        // cannot hold any of it, nothing is remembered.
         let mut keys = self.eviction.keys;
         while keys > 0 {
             let growth = self.ghost.growth(keys);
@@ -382,7 +388,7 @@ impl Shard {
         if !is_primary && (step.scope != Scope::Replicas || victim.queue != Queue::Replica) {
             return move_to(Queue::Replica, uses);
         }
-        // A pass that drops replicas may have no way to tell other nodes of a victim.
+        // A pass that drops replicas may have no way to notify other nodes of an eviction.
         if is_primary && step.scope == Scope::Replicas {
             let queue = if victim.queue == Queue::Main { Queue::Main } else { Queue::Small };
             return move_to(queue, uses);
@@ -494,13 +500,15 @@ impl Shard {
         self.used().saturating_sub(weight + tables + self.ghost.bytes())
     }
 
-    /// Tells of an entry's going, and takes it away; a tombstone takes its place where that is
-    /// asked for.
+    /// Reports an entry to `on_removal` and removes it, leaving a tombstone if the callback asks
+    /// for one.
+    // RENAME part_with remove_and_report
     pub(super) fn part_with(
         &mut self,
         slot: Slot,
         hash: u64,
         handle: Handle,
+        // RENAME told on_removal
         told: &mut OnGone<'_>,
     ) {
         let record = self.log.entry(handle).record();

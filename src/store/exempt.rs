@@ -1,4 +1,4 @@
-//! Which entries may be evicted. [`Shard::exemption`] alone decides that.
+//! Exemptions from eviction. Only [`Shard::exemption`] decides them.
 
 use smallvec::SmallVec;
 
@@ -7,7 +7,7 @@ use crate::types::Slot;
 use super::shard::Shard;
 use super::{LEDGER_HASH, Policy};
 
-/// Why an entry is not evicted.
+/// The reason why an entry is not evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exemption {
     /// It holds until the entry is written again, so it may depend on the key and the expiry only.
@@ -17,7 +17,7 @@ pub(super) enum Exemption {
     Temporary,
 }
 
-/// A value, as far as its exemption depends on it.
+/// The properties of a value that determine its exemption.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate<'a> {
     pub(super) slot: Slot,
@@ -27,7 +27,7 @@ pub(super) struct Candidate<'a> {
     pub(super) expires: bool,
 }
 
-/// The keys of an operation, which are not evicted to make room for it.
+/// The keys of an operation. They are not evicted to free memory for that operation.
 #[derive(Clone, Debug, Default)]
 pub struct Pins {
     slot: Option<Slot>,
@@ -54,8 +54,9 @@ impl Pins {
 }
 
 impl Shard {
-    /// Returns why a value may not be evicted; `None` if it may. Writes ask, without `pins`, to
-    /// choose the value's queue. Eviction asks again for each victim, at primaries and replicas.
+    /// Returns why a value may not be evicted; `None` if it may. Writes call this without `pins`,
+    /// to choose the value's queue. Eviction calls it again for each victim, at primaries and
+    /// replicas.
     #[inline]
     pub(super) fn exemption(
         &self,
@@ -77,7 +78,7 @@ impl Shard {
         }
         let is_pinned =
             |pins: &Pins| pins.slot == Some(slot) && pins.hashes.binary_search(&hash).is_ok();
-        // An intent changes the version that it has found, at the primary or at its successor.
+        // An intent applies to the version that it read, at the primary or at its successor.
         let has_intents = || self.header(slot).has_ledger();
         pins.is_some_and(|pins| is_pinned(pins) || has_intents()).then_some(Exemption::Temporary)
     }

@@ -1,11 +1,12 @@
-//! What is due by `now`: expired values and old tombstones, found and removed in bounded steps.
+//! Finds and removes expired values and old tombstones, in bounded steps.
 //!
-//! Reads never serve an expired value, so this is about memory alone. Nothing is kept per entry. A
-//! page knows from when a look at it is worth its cost: when 1/32 of its bytes will have expired,
-//! as its last look found. Measured on a prototype: about 2 µs of CPU for each expiry where
-//! lifetimes are spread over an hour.
+//! Reads never serve an expired value, so this only reclaims memory. There is no index per entry.
+//! Instead each page records when it is next worth scanning: when, according to its last scan, 1/32
+//! of its expiring bytes will have expired. This costs about 2 µs of CPU per expiry when lifetimes
+//! are spread over an hour (measured on a prototype).
 //!
-//! Where clients want to hear what expires, each expiry is worth a look (`sweep_promptly`).
+//! If clients subscribe to expiry events, a single expiry is worth a scan
+//! ([`Shard::sweep_promptly`]).
 
 use crate::types::WallMillis;
 
@@ -14,34 +15,37 @@ use super::removal::OnGone;
 use super::shard::Shard;
 use super::table::NEVER;
 
-/// One part in this many of a page may have expired before the page is looked at.
+/// 1/N of a page's expiring bytes may expire before the page is scanned.
+// RENAME EXPIRY_LAG_PART EXPIRY_LAG_DIVISOR
 const EXPIRY_LAG_PART: usize = 32;
-/// Spans of remaining time that a look tells apart for each doubling.
+/// Histogram buckets (spans) for each doubling of the remaining time.
 const SPANS_PER_OCTAVE: u32 = 4;
 /// Spans of remaining time: enough for 2^48 milliseconds.
 const SPANS: usize = 48 * SPANS_PER_OCTAVE as usize;
 
-/// Where the sweep of a shard stands.
+/// The state of a shard's expiry sweep.
 #[derive(Debug)]
 pub(super) struct Sweep {
     /// Wall milliseconds before which no page has anything to sweep.
     from: u64,
     /// Pages that are due.
     due: Vec<u16>,
+    // RENAME look scan
     look: Option<Look>,
-    /// Whether a single expired entry is worth a look.
+    /// Whether a single expired entry is worth a scan.
     is_prompt: bool,
     /// Tombstones that were removed.
     reaped: u64,
 }
 
-/// A look at a page that is under way.
+/// A scan of one page that is in progress.
 #[derive(Debug)]
+// RENAME Look PageScan
 struct Look {
     page: u16,
     serial: u64,
     at: usize,
-    /// Bytes by remaining time.
+    /// A histogram of bytes by remaining time.
     remaining: Box<[u32; SPANS]>,
     bytes: usize,
 }
@@ -53,12 +57,13 @@ impl Default for Sweep {
 }
 
 impl Sweep {
-    /// All pages are others.
+    /// Resets the state, except for the count of removed tombstones.
+    // RENAME start_over reset
     pub(super) fn start_over(&mut self) {
         *self = Self { reaped: self.reaped, ..Self::default() };
     }
 
-    /// An entry comes, or comes to another page: the sweep must not pass over it.
+    /// Records the expiry of an entry that is written or moved, so that the sweep does not miss it.
     pub(super) fn note(&mut self, expires_at: Option<WallMillis>) {
         if let Some(expiry) = expires_at {
             self.from = self.from.min(expiry.0);
@@ -77,13 +82,13 @@ impl Look {
         self.bytes += bytes as usize;
     }
 
-    /// In how many milliseconds something may have expired; `None` if nothing will.
+    /// Returns the milliseconds until the first entry may have expired; `None` if none expires.
     fn first(&self) -> Option<u64> {
         let first = self.remaining.iter().position(|count| *count > 0)?;
         Some(first.checked_sub(1).map_or(1, end_of))
     }
 
-    /// In how many milliseconds enough will have expired; `None` if nothing will.
+    /// Returns the milliseconds until enough bytes have expired for a scan; `None` if none expires.
     fn next(&self) -> Option<u64> {
         let mut bytes = 0;
         let enough = self.bytes / EXPIRY_LAG_PART;
@@ -95,7 +100,7 @@ impl Look {
     }
 }
 
-/// The span of a remaining time: its octave, and the quarter of it.
+/// Returns the span of a remaining time, from its octave and its quarter within the octave.
 fn span(remaining: u64) -> usize {
     let remaining = remaining.max(1);
     let octave = remaining.ilog2();
@@ -104,14 +109,14 @@ fn span(remaining: u64) -> usize {
     (index as usize).min(SPANS - 1)
 }
 
-/// The end of a span, in milliseconds.
+/// Returns the end of a span, in milliseconds.
 fn end_of(span: usize) -> u64 {
     let (octave, within) = (span / 4, span % 4);
     ((within as u64 + 5) << octave) >> 2
 }
 
 impl Shard {
-    /// Whether expired entries go as soon as their time is over, however few they are.
+    /// Sets whether entries are removed as soon as they expire, however few they are.
     pub fn sweep_promptly(&mut self, is_prompt: bool) {
         if is_prompt && !self.sweep.is_prompt {
             self.sweep.start_over();
@@ -124,20 +129,22 @@ impl Shard {
         self.sweep.is_prompt = is_prompt;
     }
 
-    /// Removes values whose time is over by `now`, looking at up to `limit` entries, from where the
-    /// last call stopped. Returns how many values went. Nothing is looked at that is not due, and
-    /// if nothing in the shard is, the call ends at once.
+    /// Removes values that have expired by `now`, resuming where the last call stopped and
+    /// examining up to `limit` entries. Returns the number removed. Only pages that are due are
+    /// scanned, so the call returns at once if there are none.
     pub fn sweep(&mut self, now: WallMillis, limit: usize, expired: &mut OnGone<'_>) -> usize {
         self.drop_idle_arrivals(now);
         if self.garbage.hides_entries() || now.0 < self.sweep.from && self.sweep.look.is_none() {
             return 0;
         }
+        // RENAME looked examined
         let (mut looked, mut removed) = (0, 0);
         while looked < limit {
+            // RENAME look scan
             let Some(mut look) = self.sweep.look.take().or_else(|| self.next_look(now)) else {
                 break;
             };
-            // The page may have been emptied, and its number given to another one.
+            // The page may have been freed, and its number reused.
             if self.log.serial(look.page) != Some(look.serial) {
                 continue;
             }
@@ -157,7 +164,8 @@ impl Shard {
         removed
     }
 
-    /// Begins the look at the next page that is due; finds the due ones anew after the last.
+    /// Begins the scan of the next due page. Refills the list of due pages if it is empty.
+    // RENAME next_look next_scan
     fn next_look(&mut self, now: WallMillis) -> Option<Look> {
         if self.sweep.due.is_empty() {
             (self.sweep.due, self.sweep.from) = self.log.due(now, self.eviction.victim());
@@ -168,7 +176,7 @@ impl Shard {
             if self.log.scan_from(page) > now.0 {
                 continue;
             }
-            // What comes meanwhile lowers it again.
+            // Entries written during the scan lower it again.
             self.log.set_scan_from(page, NEVER);
             if let Some(serial) = self.log.serial(page) {
                 return Some(Look::new(page, serial));
@@ -176,10 +184,11 @@ impl Shard {
         }
     }
 
-    /// Removes an entry if its time is over; else takes its bytes into the measure.
+    /// Removes an entry if it has expired, and otherwise adds it to the scan's histogram.
     fn expire(
         &mut self,
         handle: Handle,
+        // RENAME look scan
         look: &mut Look,
         now: WallMillis,
         expired: &mut OnGone<'_>,
@@ -193,7 +202,7 @@ impl Shard {
         let key = entry.key();
         let (slot, hash) = (self.slot_of(key), self.key_hash(key));
         if self.header(slot).has_ledger() {
-            // An intent may have found the value before its expiry.
+            // An intent may have read the value before it expired.
             look.count(1, entry.len());
             return false;
         }
@@ -201,7 +210,8 @@ impl Shard {
         true
     }
 
-    /// Notes when the page is worth the next look.
+    /// Schedules the page's next scan.
+    // RENAME look scan
     fn finish(&mut self, look: &Look, now: WallMillis) {
         if self.log.serial(look.page) != Some(look.serial) {
             return;
@@ -214,13 +224,14 @@ impl Shard {
         }
     }
 
-    /// Removes tombstones whose clock is below `bound`, looking at about `limit` entries, at most
-    /// one page more. If they are `unseen` by a replica, the eviction watermarks of their slots
-    /// rise. Returns how many were removed.
+    /// Removes tombstones whose clock is below `bound`, examining `limit` entries plus at most one
+    /// page. If they are `unseen` by a replica, the eviction watermarks of their slots rise.
+    /// Returns the number removed.
     pub fn reap_tombstones(&mut self, bound: u64, limit: usize, unseen: bool) -> usize {
         if self.garbage.hides_entries() {
             return 0;
         }
+        // RENAME looked examined
         let (mut looked, mut removed) = (0, 0);
         for page in self.log.with_tombstones_below(bound) {
             if looked >= limit {
@@ -250,12 +261,12 @@ impl Shard {
         removed
     }
 
-    /// Tombstones that were removed since the store was made.
+    /// Returns the number of tombstones removed since the store was created.
     pub const fn reaped(&self) -> u64 {
         self.sweep.reaped
     }
 
-    /// For how long a look for expired values has been due, in milliseconds.
+    /// Returns the milliseconds for which the expiry sweep is overdue.
     pub const fn expiry_lag(&self, now: WallMillis) -> u64 {
         now.0.saturating_sub(self.sweep.from)
     }

@@ -1,8 +1,8 @@
-//! What a flush or the drop of a slot took away whole, freed in bounded steps.
+//! Data detached by a flush or by dropping a slot, freed in bounded steps.
 //!
-//! The entries of a table that waits here still stand in pages, where they count as live until a
-//! step kills them. Nothing walks pages meanwhile. If nothing else is left in the shard the pages
-//! go as they are.
+//! The entries of a detached table are still in the pages, where they count as live until a step
+//! marks them dead. Until then, nothing walks the pages. If the shard has no other entries, its
+//! pages are freed without being read.
 
 use std::mem;
 
@@ -14,36 +14,38 @@ use super::shard::Shard;
 use super::slabs::Extent;
 use super::table::SlotTable;
 
-/// Entries killed in one step.
+/// Entries marked dead in one step.
 const KILL_STEP: usize = 256;
-/// Blocks of collections freed in one step: some tenths of a millisecond.
+/// Blocks of collections freed in one step, which takes a few tenths of a millisecond.
 const BLOCKS_STEP: usize = 128;
 /// Allocations freed in one step.
 const FREE_STEP: usize = 16;
 
-/// What waits to be freed.
+/// The detached data of a shard that waits to be freed.
 #[derive(Default)]
 pub(super) struct Garbage {
-    /// Tables whose entries stand in pages.
+    /// Tables whose entries are still in the pages.
     tables: Vec<SlotTable>,
     /// The entries of the part that is being freed.
     handles: Vec<Handle>,
-    /// Tables whose entries are gone.
+    /// Tables whose pages have been discarded.
+    // RENAME husks dead_tables
     husks: Vec<SlotTable>,
     pages: Vec<Extent>,
     /// Outside values.
     values: Vec<Extent>,
-    /// Bytes charged for both.
+    /// Bytes charged for `pages` and `values`.
     allocated: usize,
 }
 
 impl Garbage {
-    /// Bytes charged for what waits, tables not included.
+    /// Returns the bytes charged for the garbage, excluding tables.
     pub(super) const fn bytes(&self) -> usize {
         self.allocated + charged_for(self.handles.capacity() * size_of::<Handle>())
     }
 
-    /// Whether there is something to be freed.
+    /// Returns whether anything waits to be freed.
+    // RENAME waits is_pending
     pub(super) fn waits(&self) -> bool {
         self.hides_entries()
             || !self.husks.is_empty()
@@ -51,20 +53,21 @@ impl Garbage {
             || !self.values.is_empty()
     }
 
-    /// Entries that stand in pages.
+    /// Returns the number of detached entries that are still in the pages.
     #[cfg(test)]
     pub(super) fn entries(&self) -> usize {
         self.handles.len() + self.tables.iter().map(SlotTable::len).sum::<usize>()
     }
 
-    /// Whether entries of pages are in no slot's table.
+    /// Returns whether the pages hold entries that are in no slot's table.
+    // RENAME hides_entries has_detached_entries
     pub(super) fn hides_entries(&self) -> bool {
         !self.tables.is_empty() || !self.handles.is_empty()
     }
 }
 
 impl Shard {
-    /// Takes in a table that was taken away whole, with all its entries.
+    /// Queues a detached table and all its entries to be freed.
     pub(super) fn discard(&mut self, table: SlotTable) {
         self.held -= table.len();
         if !table.is_empty() {
@@ -76,7 +79,7 @@ impl Shard {
         self.charge();
     }
 
-    /// No entry of this shard is in a table: no page is worth a look.
+    /// Discards all pages without reading them. No entry may be in a slot's table.
     fn discard_pages(&mut self) {
         let fresh = Log::new(&self.budget);
         let (pages, values) = mem::replace(&mut self.log, fresh).into_parts();
@@ -92,11 +95,11 @@ impl Shard {
         garbage.handles = Vec::new();
     }
 
-    /// Frees a part of what was taken away whole; `false` if nothing waits for it.
+    /// Frees one step of garbage. Returns `false` if there is none.
     pub fn free_garbage(&mut self) -> bool {
         let garbage = &mut self.garbage;
         if self.log.free_blocks(BLOCKS_STEP) {
-            // That was a step.
+            // Freeing those blocks was this call's step.
         } else if !garbage.handles.is_empty() {
             let rest = garbage.handles.len().saturating_sub(KILL_STEP);
             for handle in garbage.handles.split_off(rest) {

@@ -1,39 +1,40 @@
-//! The ghost of S3-FIFO: fingerprints of keys that were evicted lately without having been used.
+//! The ghost queue of S3-FIFO: fingerprints of keys recently evicted from the small queue.
 //!
-//! A key that comes back while its fingerprint is here goes to the main queue at once. Buckets of
-//! eight fingerprints, newest first; how many of the eight count follows from the number of
-//! entries, so that the ghost remembers about as many keys as the shard holds. It is made at the
-//! first eviction, and costs about two bytes an entry.
+//! A key that returns while its fingerprint is here goes straight to the main queue. A bucket has
+//! eight fingerprints, newest first. The number of them in use follows the number of entries, so
+//! that the ghost remembers about as many keys as the shard holds. It is allocated at the first
+//! eviction, and costs about two bytes per entry.
 
 use super::entry::charged_for;
 
-/// Fingerprints of a bucket.
+/// Fingerprints per bucket.
 const WAYS: usize = 8;
-/// So many tenths of the shard's entries are remembered.
+/// The ghost's capacity, in tenths of the shard's entries.
 const TENTHS: usize = 9;
-/// Bits of the key hash below those that choose the bucket.
+/// The lowest bit of the key hash that selects the bucket.
 const BUCKET_BITS_FROM: u32 = 24;
-/// Bits of the key hash below those of the fingerprint.
+/// The lowest bit of the key hash that forms the fingerprint.
 const FINGERPRINT_BITS_FROM: u32 = 8;
 
-/// Remembers keys that were evicted.
+/// An approximate set of recently evicted keys.
 #[derive(Debug, Default)]
 pub(super) struct Ghost {
-    /// A power of two of them, or none.
+    /// The buckets; their number is zero or a power of two.
     buckets: Vec<[u16; WAYS]>,
-    /// How many fingerprints of each bucket count.
+    /// The number of fingerprints in use per bucket.
     ways: usize,
-    /// How often a key came back.
+    /// The number of keys that returned.
     pub(super) hits: u64,
 }
 
-/// How many keys a shard that has so many entries remembers.
+/// Returns the number of keys to remember for a shard with `entries` entries.
+// RENAME wanted target_len
 const fn wanted(entries: usize) -> usize {
     let wanted = entries * TENTHS / 10;
     if wanted == 0 { 1 } else { wanted }
 }
 
-/// Never 0, which marks an empty place.
+/// Returns the fingerprint of a hash. It is never 0, which marks an empty position.
 fn fingerprint(hash: u64) -> u16 {
     let bits = (hash >> FINGERPRINT_BITS_FROM) & u64::from(u16::MAX);
     u16::try_from(bits).unwrap_or_default().max(1)
@@ -48,7 +49,7 @@ impl Ghost {
         (hash >> BUCKET_BITS_FROM) as usize & self.buckets.len().wrapping_sub(1)
     }
 
-    /// Remembers a key of a shard that has so many entries.
+    /// Remembers a key, after resizing for a shard with `entries` entries.
     pub(super) fn insert(&mut self, hash: u64, entries: usize) {
         self.fit(entries);
         let (index, ways) = (self.bucket(hash), self.ways);
@@ -62,7 +63,7 @@ impl Ghost {
         bucket.is_some_and(|bucket| bucket[..self.ways].contains(&fingerprint(hash)))
     }
 
-    /// Forgets a key; says whether it was there.
+    /// Removes a key. Returns whether it was present.
     pub(super) fn take(&mut self, hash: u64) -> bool {
         let (index, ways) = (self.bucket(hash), self.ways);
         let Some(bucket) = self.buckets.get_mut(index) else { return false };
@@ -76,15 +77,15 @@ impl Ghost {
         true
     }
 
-    /// Bytes by which remembering a key of a shard that has so many entries makes it grow.
+    /// Returns the bytes by which [`Ghost::insert`] would grow the ghost, given `entries`.
     pub(super) fn growth(&self, entries: usize) -> usize {
         let buckets = wanted(entries).div_ceil(WAYS).next_power_of_two();
         let grown = charged_for(buckets * size_of::<[u16; WAYS]>());
         if buckets > self.buckets.len() { grown - self.bytes() } else { 0 }
     }
 
-    /// Sizes it by the number of entries. Growing copies the buckets to both halves: a key is never
-    /// found in the wrong one, because its bits choose the other.
+    /// Resizes the ghost for `entries` entries. Growing copies the buckets to both halves. The
+    /// extra copy of a fingerprint is harmless, because the key's hash selects the other half.
     fn fit(&mut self, entries: usize) {
         let wanted = wanted(entries);
         if self.buckets.is_empty() {

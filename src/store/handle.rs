@@ -1,11 +1,11 @@
-//! The four bytes by which a table points at an entry.
+//! The four-byte reference from a table to an entry.
 
-/// Bits of a handle for the place within a page.
+/// Bits of a handle that hold the offset within a page.
 const OFFSET_BITS: u32 = 16;
-/// The most pages of a shard.
+/// The maximum number of pages in a shard.
 pub(super) const PAGES_MAX: usize = 1 << (u32::BITS - OFFSET_BITS);
 
-/// Names an entry of a shard: its page and its place there.
+/// The address of an entry within its shard: a page number and an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Handle(pub(super) u32);
 
@@ -14,12 +14,12 @@ impl Handle {
         Self(u32::from(page) << OFFSET_BITS | u32::try_from(offset).unwrap_or_default())
     }
 
-    /// The number of its page.
+    /// Returns the page number.
     pub(super) const fn page(self) -> u16 {
         (self.0 >> OFFSET_BITS) as u16
     }
 
-    /// Where it begins in its page.
+    /// Returns the offset within the page.
     pub(super) const fn offset(self) -> usize {
         (self.0 & ((1 << OFFSET_BITS) - 1)) as usize
     }

@@ -1,8 +1,8 @@
-//! The header of a slot: what a node knows about the slot itself.
+//! The header of a slot: a node's metadata about the slot.
 //!
-//! The first half are facts that the cluster layer keeps here because they must be read and changed
-//! under the same lock as the data: what the copy is, and which nodes follow. The second half are
-//! sums over the data (counts, digest) and floors, kept by the store alone.
+//! The public fields are cluster state, such as the role of the copy and its followers. They are
+//! kept here because they must be read and changed under the same lock as the data. The private
+//! fields are sums over the data (counts, digest) and floors, which only the store maintains.
 
 use smallvec::SmallVec;
 use thin_vec::ThinVec;
@@ -13,25 +13,25 @@ use super::Totals;
 use super::copy::SlotCopy;
 use super::digest::Share;
 
-/// Facts about one slot at one node, and sums over its data.
+/// The cluster state of one slot at one node, and sums over its data.
 ///
-/// A node has 16,384 of them, most with empty lists: a list takes eight bytes while it is empty.
+/// A node has 16,384 headers, most with empty lists. An empty `ThinVec` takes only eight bytes.
 #[derive(Clone, Debug, Default)]
 pub struct SlotHeader {
-    /// What the copy is: in sync or not, the primary's or a replica's.
+    /// The state of the copy: in sync or not, primary or replica.
     pub copy: SlotCopy,
-    /// Nodes that get every write though they may not be of the replica set: those that sync the
-    /// slot from here, and former replicas that have not dropped their copy.
+    /// Nodes that receive every write even if they are not in the replica set: those that sync the
+    /// slot from this node, and former replicas that have not dropped their copy.
     pub followers: ThinVec<NodeId>,
     /// The watermarks: for each other replica the clock up to which it was proved equal.
     pub watermarks: ThinVec<(NodeId, u64)>,
-    /// The eviction watermark: the highest clock of what was evicted here, and of tombstones that
-    /// were removed though a replica may not have seen them. What this copy lacks at or below it
-    /// may have been evicted or deleted.
+    /// The eviction watermark: the highest clock of the entries evicted here, and of tombstones
+    /// removed before every replica had seen them. A record at or below it that this copy lacks may
+    /// have been evicted or deleted.
     pub forgotten: u64,
     /// Whether any key of the slot is locked, or any request waits for one.
     pub has_locks: bool,
-    /// Entries that are a ledger: 0 or 1, and 2 while one replaces the other.
+    /// The number of ledger entries: 0 or 1, or 2 while one replaces the other.
     ledgers: u8,
     floors: Floors,
     sums: ThinVec<(Db, Sums)>,
@@ -53,12 +53,12 @@ struct Sums {
     digest: u64,
     /// Bytes of the values' entries.
     bytes: u64,
-    /// At least the highest version there is; removals do not lower it.
+    /// An upper bound of the stored versions; removals do not lower it.
     newest: Version,
 }
 
 impl SlotHeader {
-    /// Whether the slot has values or tombstones.
+    /// Returns whether the slot has values, tombstones or a ledger.
     pub fn has_entries(&self) -> bool {
         self.has_ledger() || self.sums.iter().any(|(_, sums)| sums.keys > 0 || sums.tombstones > 0)
     }
@@ -74,61 +74,63 @@ impl SlotHeader {
         self.has_locks || self.has_ledger()
     }
 
-    /// Something of this clock went without a trace.
+    /// Raises the eviction watermark to `clock`, for an entry removed without a tombstone.
     pub fn forget(&mut self, clock: u64) {
         self.forgotten = self.forgotten.max(clock);
     }
 
-    /// XOR over the hashes of all values, expired ones that were not removed yet included.
+    /// Returns the XOR of the hashes of all values, including expired ones not yet removed.
     pub fn digest(&self) -> u64 {
         self.sums.iter().fold(0, |digest, (_, sums)| digest ^ sums.digest)
     }
 
-    /// Values in all databases, expired ones that were not removed yet included.
+    /// Returns the number of values in all databases, including expired ones not yet removed.
     pub fn keys(&self) -> u32 {
         self.sums.iter().map(|(_, sums)| sums.keys).sum()
     }
 
-    /// Values in one database, expired ones that were not removed yet included.
+    /// Returns the number of values in one database, including expired ones not yet removed.
     pub fn keys_in(&self, db: Db) -> u32 {
         self.sums_of(db).keys
     }
 
-    /// Values with an expiry in one database.
+    /// Returns the number of values with an expiry in one database.
     pub fn expiring_in(&self, db: Db) -> u32 {
         self.sums_of(db).expiring
     }
 
-    /// Tombstones in all databases.
+    /// Returns the number of tombstones in all databases.
     pub fn tombstones(&self) -> u32 {
         self.sums.iter().map(|(_, sums)| sums.tombstones).sum()
     }
 
-    /// Bytes of all values with their keys and heads, tombstones and tables not included.
+    /// Returns the bytes of all values with their keys and heads, excluding tombstones and tables.
     pub fn bytes(&self) -> usize {
         let bytes: u64 = self.sums.iter().map(|(_, sums)| sums.bytes).sum();
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
-    /// The version at or below which no key of `db` exists.
+    /// Returns the version at or below which no key of `db` exists.
     #[inline]
     pub fn floor(&self, db: Db) -> Version {
         let own = self.floors.dbs.iter().find(|(of, _)| *of == db);
         own.map_or(self.floors.all, |(_, floor)| self.floors.all.max(*floor))
     }
 
-    /// Every floor that was set: that of all databases as `None`, then by database.
+    /// Iterates over the floors that are set: first the one for all databases (`None`), then those
+    /// of single databases.
     pub fn floors(&self) -> impl Iterator<Item = (Option<Db>, Version)> + '_ {
         let all = (self.floors.all > Version::ZERO).then_some((None, self.floors.all));
         all.into_iter().chain(self.floors.dbs.iter().map(|(db, floor)| (Some(*db), *floor)))
     }
 
-    /// Reads a little of what every operation looks at.
+    /// Prefetches the fields that every operation reads.
     pub(super) fn warm(&self) -> u8 {
         u8::from(self.copy.is_primary()) ^ u8::from(self.copy.term().counter == 0) ^ self.ledgers
     }
 
-    /// Reads a little of what writes look at besides. The length of a list lies with its items.
+    /// Prefetches the additional fields that writes read. A `ThinVec` stores its length with its
+    /// items, so reading the length loads them.
     pub(super) fn warm_sums(&self) -> u8 {
         let is_unused = |(_, sums): &(Db, Sums)| (sums.keys == 0) ^ (sums.digest == 0);
         u8::from(self.sums.first().is_some_and(is_unused))
@@ -138,7 +140,7 @@ impl SlotHeader {
             ^ u8::from(self.followers.is_empty())
     }
 
-    /// Lets a node follow the slot. Tells whether it did not before.
+    /// Adds a follower. Returns whether it is new.
     pub fn add_follower(&mut self, node: NodeId) -> bool {
         let is_new = !self.followers.contains(&node);
         if is_new {
@@ -158,7 +160,7 @@ impl SlotHeader {
         }
     }
 
-    /// Raises a floor; `false` if it is as high already.
+    /// Raises a floor. Returns `false` if it is already that high.
     pub(super) fn raise_floor(&mut self, db: Option<Db>, floor: Version) -> bool {
         let Some(db) = db else {
             let raised = floor > self.floors.all;
@@ -176,7 +178,7 @@ impl SlotHeader {
         true
     }
 
-    /// Takes an entry of so many bytes into the sums.
+    /// Adds an entry of `bytes` bytes to the sums.
     #[inline]
     pub(super) fn add(&mut self, share: &Share, bytes: usize) {
         let sums = self.sums_mut(share.db);
@@ -193,7 +195,7 @@ impl SlotHeader {
         }
     }
 
-    /// Takes an entry of so many bytes out of the sums.
+    /// Subtracts an entry of `bytes` bytes from the sums.
     #[inline]
     pub(super) fn subtract(&mut self, share: &Share, bytes: usize) {
         let sums = self.sums_mut(share.db);
@@ -209,36 +211,38 @@ impl SlotHeader {
         }
     }
 
-    /// Whether nothing of `db` is above `floor`.
+    /// Returns whether all entries of `db` are known to be at or below `floor`.
     pub(super) fn is_covered(&self, db: Db, floor: Version) -> bool {
         self.sums_of(db).newest <= floor
     }
 
-    /// Whether nothing came to a database, or to any, since the last floor.
+    /// Returns whether a database (`None`: every database) has had no write above its floor.
     pub fn is_flushed(&self, db: Option<Db>) -> bool {
         let of_db = self.sums.iter().filter(|(of, _)| db.is_none_or(|db| db == *of));
         of_db.into_iter().all(|(of, sums)| sums.newest <= self.floor(*of))
     }
 
-    /// A term counter at least as high as that of any entry. One that was taken in after a split
-    /// may be above the terms that this copy followed.
+    /// Returns an upper bound of the entries' term counters. An entry merged after a network
+    /// partition may be above the terms that this copy followed.
     pub fn newest_term(&self) -> u16 {
         self.sums.iter().map(|(_, sums)| sums.newest.term).max().unwrap_or_default()
     }
 
-    /// The clock of the last write that the copy knows of: an entry, a flush, or what it forgot.
+    /// Returns the clock of the latest write known to the copy: an entry, a flush, or the eviction
+    /// watermark.
     pub fn newest_clock(&self) -> u64 {
         let newest = self.sums.iter().map(|(_, sums)| sums.newest);
         let versions = newest.chain(self.floors().map(|(_, floor)| floor));
         versions.map(|version| version.clock).fold(self.forgotten, u64::max)
     }
 
-    /// The databases that have or had entries since the slot was last empty.
+    /// Returns the databases that have had entries since they were last cleared.
     pub(super) fn dbs(&self) -> SmallVec<[Db; 16]> {
         self.sums.iter().map(|(db, _)| *db).collect()
     }
 
-    /// All entries of one database are gone.
+    /// Resets the sums of one database after all its entries were removed.
+    // RENAME forget_db reset_db
     pub(super) fn forget_db(&mut self, db: Db) {
         self.sums.retain(|(of, _)| *of != db);
         if db == Db::default() {
@@ -246,7 +250,8 @@ impl SlotHeader {
         }
     }
 
-    /// All entries and floors are gone.
+    /// Resets the sums, the floors and the eviction watermark after all entries were removed.
+    // RENAME forget_data reset_data
     pub(super) fn forget_data(&mut self) {
         self.forgotten = 0;
         self.ledgers = 0;

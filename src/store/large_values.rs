@@ -1,6 +1,6 @@
-//! Values outside the pages: those that are large, and those with long keys. Each is charged with
-//! what it takes, and is named by a number that its entry keeps. Those that are one piece are an
-//! extent of a slab; large collections have several ([`super::blocks`]).
+//! Outside values: large values and values with long keys, which are stored outside the pages. Each
+//! is charged at its allocated size, and its entry refers to it by number. A contiguous value is
+//! one extent of a slab; a large collection has several ([`super::blocks`]).
 //!
 //! ```text
 //!   key length 4 │ value length 4 │ key │ value │ up to the extent's length
@@ -14,29 +14,31 @@ use super::arrival::Arrival;
 use super::blocks::{self, Collection, Editing};
 use super::slabs::{Extent, SlabPool, extent_len};
 
-/// Bytes of a length before key and value.
+/// Bytes of each of the two length fields.
 const LENGTH_LEN: usize = 4;
 /// Bytes before key and value.
 const HEAD_LEN: usize = 2 * LENGTH_LEN;
 
-/// A value that stands outside.
+/// A borrowed outside value with its key.
 #[derive(Clone, Copy, Debug)]
+// RENAME Outer OutsideRef
 pub(super) enum Outer<'a> {
-    /// In one piece.
+    /// The key and the value, in one extent.
     Whole(&'a [u8], &'a [u8]),
-    /// In several blocks.
+    /// A collection of several blocks.
     Blocks(&'a Collection),
 }
 
-/// The memory of such a value.
+/// The owned memory of an outside value.
 #[derive(Debug)]
+// RENAME Kept OutsideValue
 pub(super) enum Kept {
     Whole(Extent),
     Blocks(Box<Collection>),
 }
 
 impl<'a> Outer<'a> {
-    /// Key and value.
+    /// Returns the key and the value.
     pub(super) fn parts(self) -> (&'a [u8], BlocksRef<'a>) {
         match self {
             Self::Whole(key, value) => (key, BlocksRef::One(value)),
@@ -44,7 +46,7 @@ impl<'a> Outer<'a> {
         }
     }
 
-    /// Bytes of the value.
+    /// Returns the length of the value in bytes.
     pub(super) fn value_len(self) -> usize {
         match self {
             Self::Whole(_, value) => value.len(),
@@ -52,7 +54,7 @@ impl<'a> Outer<'a> {
         }
     }
 
-    /// Bytes charged for it.
+    /// Returns the bytes charged for the value.
     pub(super) fn charged(self) -> usize {
         match self {
             Self::Whole(key, value) => charged(key.len(), value.len()),
@@ -68,7 +70,7 @@ impl Default for Kept {
 }
 
 impl Kept {
-    /// Bytes charged for it.
+    /// Returns the bytes charged for the value.
     pub(super) fn charged(&self) -> usize {
         match self {
             Self::Whole(extent) => charged_extent(extent.len()),
@@ -77,10 +79,11 @@ impl Kept {
     }
 }
 
-/// Bytes of a value's place in the list.
+/// Bytes of bookkeeping per value in [`OutsideValues`].
+// RENAME LISTED LIST_OVERHEAD
 const LISTED: usize = size_of::<Kept>() + size_of::<u32>();
 
-/// Bytes charged for a record that stands outside.
+/// Returns the bytes charged for storing a record outside.
 pub(super) fn charged_for(record: &RecordRef<'_>) -> usize {
     match (record.body.whole(), record.body) {
         (None, BodyRef::Collection(_, blocks)) => {
@@ -90,12 +93,12 @@ pub(super) fn charged_for(record: &RecordRef<'_>) -> usize {
     }
 }
 
-/// Bytes charged for an outside value: its extent, and its place in the list.
+/// Returns the bytes charged for a contiguous value: its extent and its bookkeeping.
 pub(super) const fn charged(key: usize, value: usize) -> usize {
     charged_extent(extent_len(HEAD_LEN + key + value))
 }
 
-/// Bytes charged for an extent of this length.
+/// Returns the bytes charged for an extent of this length.
 pub(super) const fn charged_extent(length: usize) -> usize {
     length + LISTED
 }
@@ -104,7 +107,7 @@ fn length_bytes(length: usize) -> [u8; LENGTH_LEN] {
     u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes()
 }
 
-/// Key and value of an extent.
+/// Returns the key and the value stored in an extent.
 pub(super) fn parts(extent: &Extent) -> (&[u8], &[u8]) {
     let (head, rest) = extent.split_at(HEAD_LEN);
     let length = |at: usize| {
@@ -116,7 +119,8 @@ pub(super) fn parts(extent: &Extent) -> (&[u8], &[u8]) {
     (key, &rest[..length(LENGTH_LEN)])
 }
 
-/// Key and value of a record in an extent.
+/// Copies the key and the value of a record into a new extent.
+// RENAME of copy_to_extent
 pub(super) fn of(pool: &SlabPool, record: &RecordRef<'_>) -> Extent {
     let (key, value) = (record.key, record.body.whole().unwrap_or_default());
     let mut extent = pool.take(HEAD_LEN + key.len() + value.len());
@@ -129,8 +133,8 @@ pub(super) fn of(pool: &SlabPool, record: &RecordRef<'_>) -> Extent {
     extent
 }
 
-/// Makes a value as long as is wanted, with zeros behind it, and writes `part` over it. It moves
-/// where it has not the room.
+/// Extends a value to `length` bytes, writes `part` at offset `at`, and fills any gap with zeros.
+/// Moves the value if its extent is too short.
 pub(super) fn edit(
     pool: &SlabPool,
     mut extent: Extent,
@@ -158,17 +162,19 @@ pub(super) fn edit(
 
 /// The outside values of a shard.
 #[derive(Debug)]
+// RENAME Outside OutsideValues
 pub(super) struct Outside {
     pool: Arc<SlabPool>,
     values: Vec<Kept>,
-    /// Numbers whose value is gone.
+    /// Numbers that are not in use.
     vacant: Vec<u32>,
-    /// Collections that are gone, and whose blocks go back a few at a time.
+    /// Removed collections, whose blocks are freed a few at a time.
+    // RENAME going freeing
     going: Vec<Collection>,
-    /// Those of the values that arrive in parts, and have no entry yet.
+    /// The values that are still arriving in parts and have no entry yet.
     pub(super) arrivals: Vec<Arrival>,
     bytes: usize,
-    /// What the largest value takes, and its number; `None` while that must be looked up.
+    /// The size and number of the largest value; `None` if it must be recomputed.
     largest: Option<(usize, u32)>,
 }
 
@@ -185,7 +191,7 @@ impl Outside {
         }
     }
 
-    /// Bytes charged for the largest value, and its key; `None` if there are no values.
+    /// Returns the bytes charged for the largest value, and its key; `None` if there are no values.
     pub(super) fn largest(&mut self) -> Option<(usize, &[u8])> {
         if self.largest.is_none() {
             let charged = self.values.iter().map(Kept::charged).zip(0..);
@@ -195,12 +201,12 @@ impl Outside {
         Some((bytes, self.key(number)))
     }
 
-    /// Bytes charged for all of them.
+    /// Returns the bytes charged for all values.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Puts key and value of a record outside. Gives the number.
+    /// Copies the key and the value of a record, and returns the new value's number.
     pub(super) fn add(&mut self, record: &RecordRef<'_>) -> u32 {
         let kept = match (record.body.whole(), record.body) {
             (None, BodyRef::Collection(_, blocks)) => {
@@ -211,7 +217,7 @@ impl Outside {
         self.put(kept)
     }
 
-    /// Takes a value in, and gives its number.
+    /// Takes ownership of a value, and returns its number.
     pub(super) fn put(&mut self, kept: Kept) -> u32 {
         let charged = kept.charged();
         self.bytes += charged;
@@ -226,7 +232,7 @@ impl Outside {
         number
     }
 
-    /// The value of a number.
+    /// Returns the value with this number.
     pub(super) fn get(&self, number: u32) -> Outer<'_> {
         match &self.values[number as usize] {
             Kept::Whole(extent) => {
@@ -237,13 +243,14 @@ impl Outside {
         }
     }
 
-    /// The key of a number.
+    /// Returns the key of the value with this number.
     #[inline(never)]
     pub(super) fn key(&self, number: u32) -> &[u8] {
         self.get(number).parts().0
     }
 
-    /// Changes the collection of a number. Gives what `change` says; `false` for another value.
+    /// Calls `change` on the collection with this number, and returns its result. Returns `false`
+    /// if the value is not a multi-block collection.
     pub(super) fn change(
         &mut self,
         number: u32,
@@ -262,7 +269,7 @@ impl Outside {
         is_changed
     }
 
-    /// Takes a value out: it is the caller's, who gives its bytes back.
+    /// Removes a value. The caller must free it or store it again.
     pub(super) fn take(&mut self, number: u32) -> Kept {
         let kept = std::mem::take(&mut self.values[number as usize]);
         self.bytes -= kept.charged();
@@ -271,7 +278,9 @@ impl Outside {
         kept
     }
 
-    /// Frees a value that was taken out. The blocks of a collection wait for [`Outside::free`].
+    /// Frees a removed value. The blocks of a collection are freed later, by
+    /// [`OutsideValues::free`].
+    // RENAME give_back deallocate
     pub(super) fn give_back(&mut self, kept: Kept) {
         match kept {
             Kept::Whole(extent) => self.pool.give_back(extent),
@@ -282,12 +291,12 @@ impl Outside {
         }
     }
 
-    /// Whether collections wait to be freed.
+    /// Returns whether collections wait to be freed.
     pub(super) const fn is_freeing(&self) -> bool {
         !self.going.is_empty()
     }
 
-    /// Frees up to so many blocks of collections that are gone; `false` if there are none.
+    /// Frees up to `blocks` blocks of removed collections. Returns `false` if there are none.
     pub(super) fn free(&mut self, blocks: usize) -> bool {
         let Some(collection) = self.going.last_mut() else { return false };
         let before = collection.charged();
@@ -301,7 +310,7 @@ impl Outside {
         true
     }
 
-    /// The extents of all values, to be moved.
+    /// Iterates over the extents of all values, so that they can be moved.
     pub(super) fn extents_mut(&mut self) -> impl Iterator<Item = &mut Extent> {
         self.values.iter_mut().flat_map(|kept| {
             let (whole, collection) = match kept {
@@ -312,13 +321,13 @@ impl Outside {
         })
     }
 
-    /// The number of values.
+    /// Returns the number of values that have an entry.
     #[cfg(test)]
     pub(super) const fn count(&self) -> usize {
         self.values.len() - self.vacant.len() - self.arrivals.len()
     }
 
-    /// All of their extents, to be given back one by one.
+    /// Returns all extents, for the caller to free in steps.
     pub(super) fn into_extents(self) -> Vec<Extent> {
         let going = self.going.into_iter().map(|gone| Kept::Blocks(gone.into()));
         let all = self.values.into_iter().chain(going);

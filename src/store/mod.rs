@@ -1,23 +1,36 @@
-//! The local store: what one node holds, in memory and under a byte budget.
+//! The local store: the data of one node, in memory and under a byte budget.
 //!
 //! ```text
-//!   Store ─┬─ shard 0   one lock ─┬─ slot 0    header │ table: where the entry of each key is
+//!   Store ─┬─ shard 0   one lock ─┬─ slot 0    header │ table: the handle of each key's entry
 //!          ├─ shard 1             ├─ slot 64   header │ table
 //!          ⋮                      ⋮
-//!          │                      └─ pages     the entries, in the order of the eviction
-//!          └─ budget    one number of bytes, and one order of eviction, for all shards
+//!          │                      └─ pages     the entries, in eviction order
+//!          └─ budget    one number of bytes, and one eviction order, for all shards
 //! ```
 //!
 //! A slot belongs to the shard with its number modulo the number of shards. A reader or writer
-//! locks the shard, does one thing, and lets go: nothing here waits, calls a peer or reads a clock
-//! (`now` is an argument). The store keeps *entries*; *records*, with their versions and
-//! tombstones, go in and out. Whether a write is allowed is the cluster layer's business, which
-//! keeps its facts about a slot in the slot's header, under the same lock.
+//! locks the shard, performs one operation and unlocks: nothing here waits, calls a peer or reads a
+//! clock (`now` is an argument). The store keeps *entries*; callers pass in and get back *records*,
+//! with their versions and tombstones. The cluster layer decides whether a write is allowed. It
+//! keeps its state for a slot in the slot's header, under the same lock.
 //!
-//! Invariants, checked against a model by the tests: the header's sums (keys, tombstones, digest)
-//! are those of the entries; every byte that grows with the data is charged; the bytes charged
-//! never pass the limit as long as room is asked for before a write, but for a page that takes the
-//! survivors of an eviction, and a page of a write while flushed entries wait to be freed.
+//! The tests check these invariants against a model:
+//!
+//! - The header's sums (keys, tombstones, digest) match the entries.
+//! - Every byte that grows with the data is charged to the budget.
+//! - The charged bytes never exceed the limit, provided that writes reserve memory first. There are
+//!   two exceptions: a page that receives the survivors of an eviction, and a page for a write
+//!   while flushed entries wait to be freed.
+//!
+//! The files, in reading order:
+//!
+//! | subject | files |
+//! |---|---|
+//! | slots and lookups | `shard`, `header`, `copy`, `place`, `table`, `digest`, `cursor`, `prefetch` |
+//! | memory layout | `entry`, `handle`, `stamps`, `pages`, `queue`, `large_values`, `blocks`, `slabs` |
+//! | writes | `put`, `edit`, `arrival` |
+//! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost`, `balance` |
+//! | other removals | `removal`, `expire`, `garbage` |
 
 mod arrival;
 mod balance;
@@ -74,40 +87,43 @@ pub(crate) use removal::OnGone;
 pub use removal::{EvictionSink, Gone, Remains};
 pub use shard::{Merged, Reads, Shard};
 
-/// Bytes that one shard moves under one lock to leave a slab, if they are not of one value.
+/// Bytes that a shard moves out of a slab while it holds its lock once. A single value may exceed
+/// this.
+// RENAME LEAVE_STEP EVACUATION_STEP
 const LEAVE_STEP: usize = 512 * 1024;
 
-/// What a store is told when it is made.
+/// The settings of a new store.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreOptions {
-    /// Number of shards: a power of two up to 64; anything else is rounded up or cut. With less
-    /// than a mebibyte for each there are fewer.
+    /// Number of shards, rounded up to a power of two and capped at 64. It is reduced further if a
+    /// shard would get less than a mebibyte.
     pub shards: usize,
     /// The byte budget.
     pub limit: ByteSize,
-    /// What happens when it is used up.
+    /// The behaviour when the budget is exhausted.
     pub policy: Policy,
     /// Seed of the digests; equal on all nodes of a cluster.
     pub digest_seed: u64,
     /// Seed of the key hashes; equal on all nodes of a cluster.
     pub hash_seed: u64,
-    /// The slot of a key's name.
+    /// The function that maps a key's name to its slot.
     pub slot_of: fn(&[u8]) -> Slot,
 }
 
-/// What happens to a write when the byte budget is used up.
+/// The behaviour of a write when the byte budget is exhausted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// Other entries make room.
+    /// Other entries are evicted.
     Evict,
-    /// Entries with an expiry make room.
+    /// Only entries with an expiry are evicted.
     EvictVolatile,
-    /// There is no room.
+    /// Nothing is evicted, and the write is refused.
     Refuse,
 }
 
-/// Which slots a shard has.
+/// The mapping between a shard's slots and their indexes within the shard.
 #[derive(Clone, Copy, Debug)]
+// RENAME ShardPlace ShardLayout
 struct ShardPlace {
     index: usize,
     /// Binary logarithm of the number of shards.
@@ -140,14 +156,15 @@ pub struct Store {
     seeds: Seeds,
     slot_of: fn(&[u8]) -> Slot,
     policy: Policy,
-    /// The most bytes that were charged, as [`Store::totals`] saw it.
+    /// The highest number of charged bytes that [`Store::totals`] has observed.
     peak: AtomicU64,
     /// The sum of the queues' clocks when [`Store::balance`] last counted the keys.
     balanced_at: AtomicU64,
 }
 
 impl Store {
-    /// An empty store: no slot is in sync, and this node is the primary of none. Takes about 3 MiB.
+    /// Creates an empty store, which takes about 3 MiB. No slot is in sync, and this node is the
+    /// primary of none.
     pub fn new(options: StoreOptions) -> Self {
         let affordable = options.limit.0 / STORE_SHARD_MIN;
         let affordable = usize::try_from(affordable).unwrap_or(usize::MAX).max(1);
@@ -157,6 +174,7 @@ impl Store {
         let seeds = Seeds { hash: options.hash_seed, digest: options.digest_seed };
         let shift = count.trailing_zeros();
         let shard = |index| {
+            // RENAME place layout
             let place = ShardPlace { index, shift, slot_of: options.slot_of };
             Mutex::new(Shard::new(place, seeds, options.policy, Arc::clone(&budget)))
         };
@@ -181,17 +199,17 @@ impl Store {
         self
     }
 
-    /// The number of shards.
+    /// Returns the number of shards.
     pub const fn shards(&self) -> usize {
         self.shards.len()
     }
 
-    /// The shard of a slot.
+    /// Returns the index of a slot's shard.
     pub const fn shard_index(&self, slot: Slot) -> usize {
         slot.index() & (self.shards.len() - 1)
     }
 
-    /// Slots by the shard that has them.
+    /// Groups slots by shard.
     pub fn by_shard(&self, slots: &SlotSet) -> Vec<Vec<Slot>> {
         let mut by_shard = vec![Vec::new(); self.shards()];
         slots.iter().for_each(|slot| by_shard[self.shard_index(slot)].push(slot));
@@ -204,11 +222,11 @@ impl Store {
         self.lock_shard(self.shard_index(slot))
     }
 
-    /// Locks the shard of this number, taken modulo the number of shards.
+    /// Locks the shard with this index, modulo the number of shards.
     #[inline]
     pub fn lock_shard(&self, index: usize) -> ShardGuard<'_> {
         let shard = self.shards[index & (self.shards.len() - 1)].lock();
-        // A panic ends the process, but in a test that expects one the store must go on.
+        // A panic ends the process, but the store must stay usable in a test that expects one.
         ShardGuard(shard.unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -219,7 +237,7 @@ impl Store {
         }
     }
 
-    /// The slots whose headers pass a test. Takes every shard lock in turn.
+    /// Returns the slots whose headers satisfy `test`. Takes every shard lock in turn.
     pub fn slots_where(&self, test: impl Fn(&SlotHeader) -> bool) -> SlotSet {
         let mut slots = SlotSet::new();
         self.each_header(|slot, header| {
@@ -230,36 +248,36 @@ impl Store {
         slots
     }
 
-    /// Where a key of a database has its entry.
+    /// Computes the location of a key in a database.
     #[inline]
     pub fn place(&self, db: Db, name: &[u8]) -> KeyPlace {
         self.place_in((self.slot_of)(name), db, name)
     }
 
-    /// The same for a key whose slot is known.
+    /// Like [`Store::place`], for a key whose slot is already known.
     #[inline]
     pub fn place_in(&self, slot: Slot, db: Db, name: &[u8]) -> KeyPlace {
         KeyPlace::new(self.seeds, slot, db, name)
     }
 
-    /// The hash by which a stored key is found and ordered: the same at every node. The number of
-    /// the database is in the upper four bits.
+    /// Returns the hash by which a stored key is looked up and ordered. It is the same on every
+    /// node. The upper four bits are the database number.
     pub fn key_hash(&self, stored_key: &[u8]) -> u64 {
         self.seeds.key_hash(stored_key)
     }
 
-    /// The seed of hashes: the same at every node.
+    /// Returns the seed of the key hashes, which is the same on every node.
     pub const fn hash_seed(&self) -> u64 {
         self.seeds.hash
     }
 
-    /// The range of key hashes of a database, both ends included.
+    /// Returns the inclusive range of a database's key hashes.
     pub const fn hashes_of(db: Db) -> (u64, u64) {
         digest::hashes_of(db)
     }
 
-    /// Returns by how many bytes the store must shrink: those above the soft limit, and those for
-    /// which writes are making room.
+    /// Returns the number of bytes by which the store must shrink: the excess over the soft limit,
+    /// including the bytes that waiting writes have claimed.
     #[inline]
     pub fn pressure(&self) -> u64 {
         self.budget.pressure()
@@ -271,23 +289,23 @@ impl Store {
         self.budget.used().saturating_add(bytes) <= self.limit() / 10 * 9
     }
 
-    /// Whether entries make room for others.
+    /// Returns whether the policy allows eviction.
     pub const fn evicts(&self) -> bool {
         !matches!(self.policy, Policy::Refuse)
     }
 
-    /// By how many bytes more is used than should be.
+    /// Returns the number of used bytes above the soft limit.
     pub fn excess(&self) -> u64 {
         self.budget.excess()
     }
 
-    /// Takes and gives back every lock once: where one is never given back this does not return.
+    /// Acquires and releases every shard lock once. Never returns if a lock is stuck.
     pub fn pass_locks(&self) {
         (0..self.shards()).for_each(|index| drop(self.lock_shard(index)));
     }
 
-    /// Gives memory that no shard has a use for back to the system, some megabytes of it at each
-    /// call. To be called some times a second, and without a lock: it may take milliseconds.
+    /// Returns unused memory to the system, a few megabytes per call. Call it a few times a second
+    /// and without holding a lock: it may take milliseconds.
     pub fn release_memory(&self) {
         let pool = self.budget.pool();
         if let Some(slab) = pool.leaving() {
@@ -298,23 +316,24 @@ impl Store {
         pool.release();
     }
 
-    /// Bytes of tombstones, their places in tables not included.
+    /// Returns the bytes used by tombstones, excluding their table buckets.
     pub fn tombstone_bytes(&self) -> u64 {
         self.budget.tombstones()
     }
 
-    /// Whether a key that is not there may leave a tombstone: they have a part of the budget,
-    /// because they are not evicted.
+    /// Returns whether deleting an absent key may leave a tombstone. Tombstones are never evicted,
+    /// so they are limited to a fraction of the budget.
     pub fn has_room_for_tombstones(&self) -> bool {
         self.budget.tombstones() < self.limit() / TOMBSTONES_MAX_PART
     }
 
-    /// The byte budget.
+    /// Returns the byte budget.
     pub fn limit(&self) -> u64 {
         self.budget.limit()
     }
 
-    /// The stored key of the largest value, and the bytes that it takes; `None` if all are small.
+    /// Returns the stored key of the largest value and its size in bytes; `None` if all values are
+    /// small.
     pub fn largest(&self) -> Option<(Vec<u8>, u64)> {
         let of_shards = (0..self.shards()).filter_map(|index| {
             let mut shard = self.lock_shard(index);
@@ -323,7 +342,7 @@ impl Store {
         of_shards.max_by_key(|(_, bytes)| *bytes)
     }
 
-    /// Sums over all shards as of `now`, each locked for a moment.
+    /// Returns the sums over all shards as of `now`. Locks each shard briefly.
     pub fn totals(&self, now: WallMillis) -> Totals {
         let mut totals = Totals { limit_bytes: self.budget.limit(), ..Totals::default() };
         for index in 0..self.shards() {
@@ -370,49 +389,49 @@ impl Drop for ShardGuard<'_> {
     }
 }
 
-/// What a store holds.
+/// Statistics of a whole store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Values, expired ones that were not removed yet included.
+    /// Values, including expired ones that have not been removed yet.
     pub keys: u64,
     /// Tombstones.
     pub tombstones: u64,
     /// Bytes charged.
     pub used_bytes: u64,
-    /// The most that was charged at any look since the store was made.
+    /// The highest `used_bytes` observed since the store was created.
     pub peak_bytes: u64,
-    /// What they are made of.
+    /// The breakdown of `used_bytes`.
     pub memory: MemoryKinds,
-    /// Bytes that the largest value takes; 0 if all are small.
+    /// Size of the largest value in bytes; 0 if all values are small.
     pub largest: u64,
-    /// What the eviction did since the store was made.
+    /// Eviction counters since the store was created.
     pub eviction: EvictionCounts,
-    /// Tombstones that were removed since the store was made.
+    /// Tombstones removed since the store was created.
     pub reaped: u64,
-    /// For how long a look for expired values has been due at most, in milliseconds.
+    /// The longest time for which a shard's expiry sweep is overdue, in milliseconds.
     pub expiry_lag: u64,
     /// The budget.
     pub limit_bytes: u64,
-    /// Reads since the store was made.
+    /// Reads since the store was created.
     pub reads: Reads,
-    /// By database.
+    /// Counts per database.
     pub dbs: [DbTotals; Db::COUNT as usize],
 }
 
-/// What the bytes of a store are made of.
+/// A store's charged bytes, by purpose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryKinds {
-    /// Keys and values with their heads, in pages and outside.
+    /// Keys and values with their entry headers, inside and outside the pages.
     pub entries: u64,
     /// Tombstones.
     pub tombstones: u64,
-    /// What is dead or not written yet in pages.
+    /// Dead or not yet written bytes in pages.
     pub holes: u64,
-    /// Tables.
+    /// Hash tables.
     pub tables: u64,
     /// Fingerprints of evicted keys.
     pub ghost: u64,
-    /// What was flushed and is not freed yet.
+    /// Flushed data that has not been freed yet.
     pub garbage: u64,
 }
 
@@ -427,10 +446,10 @@ impl AddAssign for MemoryKinds {
     }
 }
 
-/// What a store holds in one database.
+/// The key counts of one database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DbTotals {
-    /// Values, expired ones that were not removed yet included.
+    /// Values, including expired ones that have not been removed yet.
     pub keys: u64,
     /// Values with an expiry.
     pub expiring: u64,

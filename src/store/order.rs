@@ -5,8 +5,8 @@
 //! next victim is found without a lock: S3-FIFO picks the queue by the sums of the weights, and the
 //! lowest ticket picks the shard.
 //!
-//! What a shard has published may be about a page out of date. It only guides the choice, which the
-//! shard checks under its lock. So all atomics are relaxed.
+//! A shard's published summary may be about a page out of date. It only guides the choice, which
+//! the shard checks under its lock. So all atomics are relaxed.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -15,9 +15,11 @@ use crate::limits::STORE_SHARDS_MAX;
 
 use super::queue::Queue;
 
-/// The small queue has one part in this many of the evictable bytes of primary slots.
+/// The small queue holds 1/N of the evictable bytes of primary slots.
+// RENAME SMALL_PART SMALL_DIVISOR
 const SMALL_PART: u64 = 10;
-/// The small queue shrinks to one part in this many while the main queue yields no victim.
+/// The small queue shrinks to 1/N while the main queue yields no victim.
+// RENAME SMALL_PART_MIN SMALL_DIVISOR_IN_DEBT
 const SMALL_PART_MIN: u64 = 100;
 /// Bytes of used entries that may be moved for each evicted byte without running up a debt.
 const MOVES_PER_EVICTION: u64 = 32;
@@ -44,12 +46,12 @@ pub(super) enum Scope {
     LastResort,
 }
 
-/// What a shard does to free memory.
+/// The work that a shard does to free memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Task {
-    /// Goes on with what it has started.
+    /// Continues the work in progress.
     Resume,
-    /// Gathers the live entries of its hollowest page.
+    /// Compacts the live entries of its sparsest page.
     Clean,
     /// Empties the oldest segment of a queue.
     Evict(Queue),
@@ -64,11 +66,11 @@ pub(super) struct Tally {
     pub(super) skipped: usize,
     /// The weight of the entries that stay because they were used.
     pub(super) spared: usize,
-    /// What these take in their pages.
+    /// The bytes that the spared entries take in their pages.
     pub(super) copied: usize,
 }
 
-/// How much cleaning would free in a shard.
+/// The amount of memory that cleaning would free in a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Holes {
     None,
@@ -78,7 +80,7 @@ pub(super) enum Holes {
     Many,
 }
 
-/// What a shard publishes. The arrays follow [`Queue::EVICTABLE`].
+/// The eviction state that a shard publishes. The arrays follow [`Queue::EVICTABLE`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Summary {
     pub(super) tickets: [Option<u64>; 3],
@@ -93,6 +95,7 @@ pub(super) struct Summary {
 /// A [`Summary`] in a cache line of its own.
 #[derive(Debug, Default)]
 #[repr(align(64))]
+// RENAME Published PublishedSummary
 struct Published {
     tickets: [AtomicU64; 3],
     weights: [AtomicU64; 3],
@@ -188,7 +191,7 @@ pub(super) struct Order {
     shards: Box<[Published]>,
     /// One bit for each shard that is emptying a page or has garbage to free.
     started: AtomicU64,
-    /// The weight of spared entries. It turns the eviction to the small queue.
+    /// The weight of spared entries. It shifts eviction to the small queue.
     spared: Debt,
     /// The bytes that were copied to spare them. They bound the search for a victim.
     copied: Debt,
@@ -260,8 +263,8 @@ impl Order {
         self.copied.settle(tally.copied, tally.evicted);
     }
 
-    /// Returns how many uses do not spare an entry. This bounds the search for a victim when all
-    /// entries are in use.
+    /// Returns the use count up to which an entry is not spared. This bounds the search for a
+    /// victim when all entries are in use.
     pub(super) fn disregarded_uses(&self) -> u64 {
         self.copied.get() / self.debt_per_use
     }
@@ -289,7 +292,7 @@ impl Order {
     }
 
     /// Chooses the next task and its shard; `None` if nothing is left to free. `skipped` is the
-    /// weight of the pinned entries that the caller has met since its last eviction.
+    /// weight of the pinned entries that the caller has encountered since its last eviction.
     pub(super) fn choose(&self, scope: Scope, skipped: u64) -> Option<(usize, Task)> {
         /// Rounds of a queue after which every entry that is not pinned has run out of uses.
         const ROUNDS: u64 = 5;

@@ -1,11 +1,11 @@
-//! Where a key has its entry.
+//! The location of a key in the store.
 
 use crate::types::{Db, Slot, ledger_key};
 
 use super::digest::{LEDGER_HASH, Seeds};
 
-/// A key with its place in the store. Made once for a command, and used wherever the key is looked
-/// for.
+/// A stored key with its slot and hash. It is computed once per command and reused for every
+/// lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPlace {
     slot: Slot,
@@ -13,11 +13,12 @@ pub struct KeyPlace {
     stored: Stored,
 }
 
-/// Bytes of a stored key that needs no allocation.
+/// The maximum length of a stored key that needs no allocation.
 const SHORT_MAX: usize = 62;
 
-/// The number of the database and the name.
+/// The database number followed by the name.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// RENAME Stored StoredKey
 enum Stored {
     Short { length: u8, bytes: [u8; SHORT_MAX] },
     Long(Box<[u8]>),
@@ -40,29 +41,29 @@ impl KeyPlace {
         Self { slot, hash, stored }
     }
 
-    /// Returns the place of a slot's ledger.
+    /// Returns the location of a slot's ledger.
     pub fn of_ledger(slot: Slot) -> Self {
         let mut bytes = [0; SHORT_MAX];
         bytes[..3].copy_from_slice(&ledger_key(slot));
         Self { slot, hash: LEDGER_HASH, stored: Stored::Short { length: 3, bytes } }
     }
 
-    /// The key's slot.
+    /// Returns the key's slot.
     pub const fn slot(&self) -> Slot {
         self.slot
     }
 
-    /// The hash by which the key is found and ordered.
+    /// Returns the hash by which the key is looked up and ordered.
     pub const fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// Slot and hash: enough to fetch the key's memory.
+    /// Returns the slot and the hash, which suffice to prefetch the key's entry.
     pub const fn spot(&self) -> (Slot, u64) {
         (self.slot, self.hash)
     }
 
-    /// The stored key: database byte and name.
+    /// Returns the stored key: the database byte and the name.
     #[inline]
     pub fn stored(&self) -> &[u8] {
         match &self.stored {
@@ -71,7 +72,7 @@ impl KeyPlace {
         }
     }
 
-    /// Whether it is the place of this name in this database.
+    /// Returns whether this is the location of `name` in `db`.
     #[inline]
     pub fn is_of(&self, db: Db, name: &[u8]) -> bool {
         self.stored().split_first() == Some((&db.get(), name))

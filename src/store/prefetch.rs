@@ -1,14 +1,13 @@
-//! Fetches the memory of several keys together, before their operations run.
+//! Prefetches the memory of several keys together, before their operations run.
 //!
-//! The way to an entry leads over three places, and each tells where the next one is:
+//! A lookup makes three dependent memory accesses:
 //!
 //! ```text
 //!   slot ──► bucket of its table ──► entry in a page
 //! ```
 //!
-//! Hardly any of them is in the processor's caches. So each step is made for all keys before the
-//! next one begins. The loops are short and do not branch on what they read: only then does the
-//! processor wait for many reads at a time.
+//! These rarely hit the CPU caches, so each step runs for all keys before the next step begins. The
+//! loops are short and do not branch on the loaded data: only then does the CPU overlap many loads.
 
 use std::hint::black_box;
 
@@ -20,12 +19,12 @@ use crate::types::{CACHE_LINE, Slot};
 use super::shard::{Shard, SlotData};
 use super::{Store, entry};
 
-/// Lines of an entry that are read before its length is known.
+/// Cache lines of an entry that are read before its length is known.
 const FIRST_LINES: usize = 3;
-/// Bytes of an entry that are read at most. The processor finds the rest of a long one by itself.
+/// The maximum bytes read of an entry. The hardware prefetcher loads the rest of a long one.
 const BYTES_MAX: usize = 8 * CACHE_LINE;
 
-/// What the operations on some keys will do.
+/// The kind of access that a batch of operations makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// All of them only read.
@@ -35,7 +34,7 @@ pub enum Access {
 }
 
 impl Access {
-    /// The access of operations of which some write, or none.
+    /// Returns the access of a batch, given whether any of its operations writes.
     pub const fn of(writes: bool) -> Self {
         if writes { Self::Write } else { Self::Read }
     }
@@ -43,6 +42,7 @@ impl Access {
 
 /// A key whose shard is locked.
 #[derive(Clone, Copy)]
+// RENAME Wanted LockedKey
 struct Wanted<'s> {
     shard: &'s Shard,
     data: &'s SlotData,
@@ -50,11 +50,11 @@ struct Wanted<'s> {
 }
 
 impl Store {
-    /// Reads what operations on some keys will read. The keys are given by slot and hash; the
-    /// first [`READ_AHEAD_MAX`] count.
+    /// Prefetches the memory that operations on `keys` will read. Keys are given by slot and hash;
+    /// only the first [`READ_AHEAD_MAX`] are used.
     ///
-    /// All locks are taken first, because a lock waits for the reads before it. A lock that another
-    /// thread holds is passed over: nothing waits here, so nothing can wait in a circle.
+    /// All locks are taken first, because taking a lock waits for earlier loads. A shard that
+    /// another thread has locked is skipped, so this cannot deadlock.
     pub fn warm(&self, keys: impl Iterator<Item = (Slot, u64)>, access: Access) {
         let mut guards = [const { None }; READ_AHEAD_MAX];
         let mut locked: [Option<&Shard>; STORE_SHARDS_MAX] = [None; STORE_SHARDS_MAX];
@@ -101,7 +101,7 @@ fn fetch(wanted: &[Wanted<'_>], access: Access) {
     });
 }
 
-/// Reads a byte for each of `all`. The bytes mean nothing, but without a use they are not read.
+/// Reads a byte for each item. `black_box` keeps the compiler from removing the reads.
 fn read<T>(all: &[T], byte: impl Fn(&T) -> u8) {
     black_box(all.iter().fold(0, |read, one| read ^ byte(one)));
 }

@@ -1,8 +1,8 @@
-//! Puts a record into a shard: over the entry of its key if it fits there, else at the end of a
+//! Stores a record in a shard: over the key's existing entry if it fits, otherwise at the end of a
 //! queue.
 //!
-//! Where it goes is worked out once, as a [`Plan`]. The plan tells how many bytes that takes, and
-//! holds until the shard's entries change.
+//! The destination is computed once, as a [`Plan`]. A plan determines the bytes needed, and is
+//! valid until the shard's entries change.
 
 use crate::types::{RecordRef, Slot, Version};
 
@@ -14,26 +14,31 @@ use super::place::KeyPlace;
 use super::queue::{Queue, Target};
 use super::shard::Shard;
 
-/// Where a record goes.
+/// The destination and shape of a record.
 pub(super) struct Plan {
     slot: Slot,
     hash: u64,
     shape: Shape,
+    // RENAME way mode
     way: Way,
 }
 
 #[derive(Clone, Copy)]
+// RENAME Way WriteMode
 enum Way {
-    /// Over an entry of the same shape.
+    /// Overwrites an entry of the same shape.
+    // RENAME Over Overwrite
     Over(Handle),
-    /// Over a longer entry, whose rest is dead then.
+    /// Overwrites a longer entry, whose remainder becomes dead.
+    // RENAME Shrunk Shrink
     Shrunk(Handle),
-    /// To the end of a queue. The entry that the key had is dead then.
+    /// Appends to a queue. The key's previous entry, if any, becomes dead.
+    // RENAME Appended Append
     Appended(Queue, Option<Handle>),
 }
 
 impl Shard {
-    /// Where a record goes whose key has the entry `old`.
+    /// Plans the write of a record whose key has the entry `old`.
     #[inline]
     pub(super) fn plan(
         &self,
@@ -57,8 +62,9 @@ impl Shard {
         Plan { slot, hash, shape, way }
     }
 
-    /// Bytes that a plan adds to the budget at most.
+    /// Returns an upper bound of the bytes that a plan adds.
     #[inline]
+    // RENAME need bytes_needed
     pub(super) fn need(&self, plan: &Plan) -> usize {
         let Way::Appended(queue, _) = plan.way else { return 0 };
         self.table(plan.slot).growth(plan.hash)
@@ -106,8 +112,8 @@ impl Shard {
         }
     }
 
-    /// The queue of a record: an overwritten entry keeps its queue, and a key that comes back soon
-    /// after its eviction is not new.
+    /// Chooses the queue of a record. An overwritten entry keeps its queue, and a key that returns
+    /// soon after its eviction goes to the main queue.
     #[inline]
     pub(super) fn queue_for(
         &self,
@@ -131,14 +137,14 @@ impl Shard {
         }
     }
 
-    /// The same for the key of a place.
+    /// Like [`Shard::queue_for`], given a key's location.
     pub(super) fn queue_at(&self, place: &KeyPlace, old: Option<Handle>, shape: Shape) -> Queue {
         let (slot, hash) = place.spot();
         let candidate = Candidate { slot, key: place.stored(), hash, expires: shape.expires() };
         self.queue_for(candidate, old, shape)
     }
 
-    /// The version of a write: above that of what is there, and above the floors.
+    /// Calls `stamp` for the version of a write, which must be above `stored` and above the floors.
     pub(super) fn stamp_at(
         &mut self,
         place: &KeyPlace,

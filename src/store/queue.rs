@@ -1,17 +1,17 @@
-//! The queues of pages: in which order entries go, and where new ones come.
+//! The queues of pages, which determine the eviction order and where entries are appended.
 
-/// The order in which pages are emptied.
+/// A FIFO queue of pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Queue {
-    /// Entries that came lately, in slots whose primary is this node: S3-FIFO's small queue.
+    /// Recently added entries of slots whose primary is this node: S3-FIFO's small queue.
     Small,
-    /// Entries that were used or came back, in slots whose primary is this node: its main queue.
+    /// Used or returning entries of slots whose primary is this node: S3-FIFO's main queue.
     Main,
-    /// Entries of slots whose primary is another node. They go when it says so.
+    /// Entries of slots whose primary is another node, which decides their eviction.
     Replica,
     /// Entries that are exempt from eviction, at primaries and replicas.
     Retained,
-    /// Tombstones. They go when every replica has seen them.
+    /// Tombstones. They are removed once every replica has seen them.
     Tombstones,
 }
 
@@ -27,13 +27,14 @@ impl Queue {
     }
 }
 
-/// Where an entry is appended.
+/// The page that an entry is appended to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     /// The end of a queue.
     End(Queue),
-    /// The page in which the cleaner gathers what is left of a queue's hollow pages. It stands
-    /// where the first of these stood.
+    /// The page into which cleaning compacts the live entries of a queue's sparse pages. It takes
+    /// the queue position of the first of them.
+    // RENAME Gathered Compacted
     Gathered(Queue),
 }
 

@@ -1,4 +1,4 @@
-//! Frees memory across all shards, in the order that [`super::order`] gives.
+//! Frees memory across all shards, in the order that [`super::order`] determines.
 //!
 //! The caller holds no shard lock. A step locks one shard, passes over a few entries and unlocks.
 //! So nothing is evicted while a command runs, and the keys of the command that needs the memory
@@ -15,9 +15,10 @@ use super::queue::Queue;
 use super::removal::EvictionSink;
 use super::{ShardGuard, Store};
 
-/// Bytes of a write for which it takes one more step: about what a step frees at least.
+/// A write takes one more step for this many bytes: about the least that a step frees.
 const BYTES_PER_STEP: usize = 256;
-/// A store drops replicas by itself when it is over its soft limit by this part of the budget.
+/// A store drops replicas on its own when it exceeds its soft limit by 1/N of the budget.
+// RENAME FAR_OVER_PART FAR_OVER_DIVISOR
 const FAR_OVER_PART: u64 = 20;
 
 /// A sequence of steps on behalf of one caller.
@@ -26,7 +27,7 @@ struct Pass<'a> {
     scope: Scope,
     pins: &'a Pins,
     sink: &'a mut dyn EvictionSink,
-    /// The weight of the pinned entries that were met since the last eviction.
+    /// The weight of the pinned entries encountered since the last eviction.
     skipped: u64,
 }
 
@@ -85,8 +86,8 @@ impl Store {
         }
     }
 
-    /// Takes a write's share of the steps back to the soft limit, so that no write takes all of
-    /// them. To be called before a write of `bytes` while there is [`Store::pressure`].
+    /// Takes one write's share of the steps back to the soft limit, so that no write pays for all
+    /// of them. Call it before a write of `bytes` while there is [`Store::pressure`].
     pub fn evict_ahead(&self, bytes: usize, pins: &Pins, sink: &mut dyn EvictionSink) {
         let pages = self.pressure() / self.budget.page_size() as u64;
         let behind = usize::try_from(pages).unwrap_or(usize::MAX).clamp(1, STORE_EVICT_STEPS);
@@ -107,12 +108,13 @@ impl Store {
     /// Frees memory until `need` bytes can be reserved for the operation on `pins`. Replicas are
     /// dropped only if the write would be refused otherwise.
     ///
-    /// Returns `false` if the bytes cannot be had. If that is known beforehand, nothing is evicted.
+    /// Returns `false` if the bytes cannot be freed. If that is known in advance, nothing is
+    /// evicted.
     pub fn make_room(&self, need: usize, pins: &Pins, sink: &mut dyn EvictionSink) -> bool {
         if !self.could_fit_beside(need, pins) || !self.free_page_numbers(pins, sink) {
             return false;
         }
-        // Other writers evict for themselves meanwhile, and leave this room alone.
+        // The claim makes other writers evict for themselves instead of taking these bytes.
         let _claim = self.budget.claim(need);
         Pass::new(self, Scope::Primary, pins, sink).run(|| self.budget.fits_soft(need))
             || [Scope::Replicas, Scope::LastResort]
@@ -120,7 +122,7 @@ impl Store {
                 .any(|scope| Pass::new(self, scope, pins, sink).run(|| self.budget.fits(need)))
     }
 
-    /// Evicts from the shard of `pins` while it has as many pages as handles can name.
+    /// Evicts from the shard of `pins` while it is at the page limit that handles can address.
     fn free_page_numbers(&self, pins: &Pins, sink: &mut dyn EvictionSink) -> bool {
         let Some(slot) = pins.slot() else { return true };
         let mut pass = Pass::new(self, Scope::LastResort, pins, sink);
@@ -141,19 +143,19 @@ impl Store {
     }
 
     /// Drops replicas while the store is far over its budget, unless it can evict entries of its
-    /// own instead. A node with less memory than its peers fills up with what they send.
+    /// own instead. A node with less memory than its peers fills up with their writes.
     pub fn shed_replicas(&self, pins: &Pins, sink: &mut dyn EvictionSink) {
         if !self.budget.order().survey().has_primary_victims() {
             Pass::new(self, Scope::Replicas, pins, sink).run(|| !self.is_far_over());
         }
     }
 
-    /// Returns whether more is used than the budget.
+    /// Returns whether the used bytes exceed the budget.
     pub fn is_over_limit(&self) -> bool {
         !self.budget.fits(0)
     }
 
-    /// Returns whether so much more is used than the budget that replicas are dropped.
+    /// Returns whether the store is so far over its budget that it drops replicas.
     pub fn is_far_over(&self) -> bool {
         self.excess() > self.limit() / FAR_OVER_PART
     }
@@ -163,7 +165,7 @@ impl Store {
         self.budget.order().survey().evictable() > 0
     }
 
-    /// Returns whether eviction could make room for `need` bytes, by an estimate. It takes no lock.
+    /// Estimates whether eviction could free `need` bytes. It takes no lock.
     pub fn could_fit(&self, need: usize) -> bool {
         self.budget.is_small(need) || self.would_fit(need as u64)
     }

@@ -1,12 +1,13 @@
-//! Entries that go without a client's word, by eviction or expiry: who is told, and what remains.
+//! Callbacks for entries that the store removes on its own, by eviction or expiry.
 
 use crate::types::{Slot, Version, WallMillis};
 
 use super::header::SlotHeader;
 use super::shard::Shard;
 
-/// An entry that is going.
+/// An entry that is about to be removed.
 #[derive(Clone, Copy, Debug)]
+// RENAME Gone RemovedEntry
 pub struct Gone<'a> {
     /// Its slot.
     pub slot: Slot,
@@ -14,13 +15,13 @@ pub struct Gone<'a> {
     pub header: &'a SlotHeader,
     /// The stored key.
     pub key: &'a [u8],
-    /// The version that goes.
+    /// The version that is removed.
     pub version: Version,
     /// Its expiry, if it has one.
     pub expires_at: Option<WallMillis>,
 }
 
-/// What remains of an entry that goes.
+/// The trace that a removed entry leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remains {
     /// Nothing: no replica can bring the version back.
@@ -29,19 +30,21 @@ pub enum Remains {
     Tombstone,
 }
 
-/// Is told of an entry that is going, under the shard lock, and says what shall remain of it.
+/// A callback that runs under the shard lock before an entry is removed, and chooses the trace that
+/// it leaves.
+// RENAME OnGone OnRemoval
 pub(crate) type OnGone<'f> = dyn FnMut(&Gone<'_>) -> Remains + 'f;
 
 /// The receiver of evicted entries. Both methods run under the lock of the entries' shard.
 pub trait EvictionSink {
-    /// Takes note of an entry that is being evicted, and says what shall remain of it.
+    /// Records an entry that is being evicted, and returns the trace that it should leave.
     fn evicted(&mut self, gone: &Gone<'_>) -> Remains;
 
     /// Ends a step of the eviction, before its shard is unlocked.
     fn flush(&mut self, _shard: &Shard) {}
 }
 
-/// Tells nobody, for a store without a cluster.
+/// Ignores evictions, for a store without a cluster.
 impl EvictionSink for () {
     fn evicted(&mut self, _: &Gone<'_>) -> Remains {
         Remains::Nothing

@@ -1,9 +1,9 @@
 //! A shard: one lock, the slots whose number is its own modulo the number of shards, their headers
 //! and tables, the pages that hold their entries, and one hybrid clock.
 //!
-//! Every change goes through here, so that the sums in the headers, the bytes charged and the
-//! entries are always in step. Nothing here blocks, and no call but those that say so walks more
-//! than one part of a slot.
+//! Every change goes through here, so that the sums in the headers, the charged bytes and the
+//! entries always agree. Nothing here blocks. Unless documented otherwise, a call walks at most one
+//! part of a slot's table.
 
 use std::mem;
 use std::sync::Arc;
@@ -27,25 +27,26 @@ use super::queue::{Queue, Target};
 use super::table::{Keys, SlotTable};
 use super::{MemoryKinds, Policy, ShardPlace};
 
-/// What [`Shard::merge`] did with a record.
+/// The outcome of [`Shard::merge`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Merged MergeOutcome
 pub enum Merged {
-    /// It was new and is stored.
+    /// The record was newer and has been stored.
     Applied,
-    /// The same version of the same kind was there.
+    /// The same version was already stored, and both or neither are tombstones.
     Equal,
-    /// A newer one was there, or a tombstone of the same version, or it is at or below a floor.
+    /// The record lost to a newer version, to a tombstone of the same version, or to a floor.
     Older,
-    /// It is a change, and the version that it changes was not there.
+    /// The record is a change whose base version is missing.
     Lacks,
 }
 
-/// Reads by outcome.
+/// Read counts by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reads {
-    /// Found a live value.
+    /// Reads that found a live value.
     pub hits: u64,
-    /// Found nothing live.
+    /// Reads that found no live value.
     pub misses: u64,
 }
 
@@ -56,8 +57,9 @@ pub(super) struct SlotData {
     pub(super) table: SlotTable,
 }
 
-/// One shard of the store; reached through its lock.
+/// One shard of the store, accessed through its lock.
 pub struct Shard {
+    // RENAME place layout
     pub(super) place: ShardPlace,
     pub(super) seeds: Seeds,
     pub(super) policy: Policy,
@@ -69,25 +71,27 @@ pub struct Shard {
     clock: Hlc,
     reads: Reads,
     pub(super) budget: Arc<Budget>,
-    /// Bytes of the tables, those that wait to be freed included.
+    /// Bytes of the tables, including those that wait to be freed.
     pub(super) table_bytes: usize,
-    /// Entries in the tables of slots.
+    /// The number of entries in the slots' tables.
+    // RENAME held entry_count
     pub(super) held: usize,
     /// Bytes charged for this shard.
     used: usize,
-    /// Bytes of tombstones that the budget knows of.
+    /// Bytes of tombstones last reported to the budget.
     tombstones: usize,
     /// Bytes reserved in the budget for the next writes.
     pub(super) reserved: usize,
     pub(super) garbage: Garbage,
     pub(super) eviction: Eviction,
     pub(super) sweep: Sweep,
-    /// Where a small collection is changed. Its memory is used again for the next one.
+    /// A reusable scratch buffer for changing small collections.
     pub(super) draft: OwnBlocks,
 }
 
 impl Shard {
     pub(super) fn new(
+        // RENAME place layout
         place: ShardPlace,
         seeds: Seeds,
         policy: Policy,
@@ -116,52 +120,55 @@ impl Shard {
         }
     }
 
-    /// The hybrid clock that stamps the writes of this shard's slots.
+    /// Returns the hybrid clock that stamps the writes to this shard's slots.
     pub const fn clock_mut(&mut self) -> &mut Hlc {
         &mut self.clock
     }
 
-    /// About the present, by the last stamp.
+    /// Returns the approximate wall time, taken from the latest stamp.
+    // RENAME present approximate_now
     pub(super) const fn present(&self) -> WallMillis {
         hlc::wall_of(self.clock.newest())
     }
 
-    /// Bytes charged for the entries and tables of this shard.
+    /// Returns the bytes charged for the entries and tables of this shard.
     pub const fn used(&self) -> usize {
         self.used
     }
 
-    /// The slots of this shard with their headers, in ascending order.
+    /// Iterates over this shard's slots and their headers, in ascending order.
     pub fn headers(&self) -> impl Iterator<Item = (Slot, &SlotHeader)> + '_ {
         (0..).zip(&self.slots).map(|(local, data)| (self.place.slot(local), &data.header))
     }
 
-    /// The same, to change the facts in them.
+    /// Like [`Shard::headers`], with mutable headers.
     pub(super) fn headers_mut(&mut self) -> impl Iterator<Item = (Slot, &mut SlotHeader)> {
         (0..).zip(&mut self.slots).map(|(local, data)| (self.place.slot(local), &mut data.header))
     }
 
-    /// The header of a slot.
+    /// Returns the header of a slot.
     pub fn header(&self, slot: Slot) -> &SlotHeader {
         &self.data(slot).header
     }
 
-    /// The header of a slot, to change the facts in it.
+    /// Returns the header of a slot, mutably.
     pub fn header_mut(&mut self, slot: Slot) -> &mut SlotHeader {
         &mut self.data_mut(slot).header
     }
 
-    /// The hash by which a stored key is found and ordered; equal on all nodes.
+    /// Returns the hash by which a stored key is looked up and ordered. It is the same on every
+    /// node.
     pub fn key_hash(&self, stored_key: &[u8]) -> u64 {
         self.seeds.key_hash(stored_key)
     }
 
-    /// Where a key of a slot has its entry.
+    /// Computes the location of a key in a slot.
     pub fn place(&self, slot: Slot, db: Db, name: &[u8]) -> KeyPlace {
         KeyPlace::new(self.seeds, slot, db, name)
     }
 
-    /// The live value of a key, and counts the use for the eviction and the read for the metrics.
+    /// Returns the live value of a key. Counts a use for eviction, and a hit or miss for the
+    /// metrics.
     #[inline]
     pub fn get(&mut self, place: &KeyPlace, now: WallMillis) -> Option<EntryRef<'_>> {
         let found = self.find_at(place);
@@ -174,7 +181,7 @@ impl Shard {
         Some(self.log.entry(handle))
     }
 
-    /// Whatever is stored at a place: a tombstone or an expired value too. Not counted as a use.
+    /// Returns the entry of a key, even a tombstone or an expired value. Does not count as a use.
     #[inline]
     pub fn look(&self, place: &KeyPlace) -> Option<EntryRef<'_>> {
         self.find_at(place).map(|handle| self.log.entry(handle))
@@ -184,21 +191,22 @@ impl Shard {
         self.data(place.slot()).table.find(&self.log, place.hash(), place.stored())
     }
 
-    /// Reads since the store was made.
+    /// Returns the read counts since the store was created.
     pub const fn reads(&self) -> Reads {
         self.reads
     }
 
-    /// Whatever is stored under a key: a tombstone or an expired value too. Not counted as a use.
+    /// Like [`Shard::look`], for a stored key whose location has not been computed.
     pub fn find(&self, slot: Slot, stored_key: &[u8]) -> Option<EntryRef<'_>> {
         let hash = self.key_hash(stored_key);
         let handle = self.data(slot).table.find(&self.log, hash, stored_key)?;
         Some(self.log.entry(handle))
     }
 
-    /// Stores a value or a tombstone in the place of whatever the key has, which is looked up once.
-    /// If that takes more bytes, `reserve` is asked for them. `stamp` gives the version: above that
-    /// of what is there, of which it is told, and above the floors.
+    /// Replaces the entry of a key with a value or a tombstone, using a single lookup.
+    ///
+    /// Calls `reserve` with the additional bytes, if any are needed. `stamp` receives the stored
+    /// version and must return one that is above it and above the floors.
     pub fn write(
         &mut self,
         place: &KeyPlace,
@@ -220,8 +228,8 @@ impl Shard {
         record.version
     }
 
-    /// Takes in a record from elsewhere: the higher version wins, and at equal versions a
-    /// tombstone. Commutative, associative and idempotent, together with floors.
+    /// Merges a record from elsewhere. The higher version wins; at equal versions a tombstone wins.
+    /// Merging records and floors is commutative, associative and idempotent.
     pub fn merge(&mut self, slot: Slot, record: RecordRef<'_>) -> Merged {
         if record.version <= self.header(slot).floor(db_of(record.key)) {
             return Merged::Older;
@@ -235,7 +243,7 @@ impl Shard {
         merged
     }
 
-    /// Puts a handle into its slot's table.
+    /// Inserts a handle into its slot's table.
     pub(super) fn insert(&mut self, slot: Slot, hash: u64, handle: Handle) {
         let keys = Keys { log: &self.log, seeds: self.seeds };
         let table = &mut self.slots[self.place.local(slot)].table;
@@ -245,14 +253,15 @@ impl Shard {
         self.held += 1;
     }
 
-    /// Takes an entry out of its slot's table and sums, and kills it.
+    /// Removes an entry from its slot's table and sums, and marks it dead.
+    // RENAME take_away remove_entry
     pub(super) fn take_away(&mut self, slot: Slot, hash: u64, handle: Handle) {
         if let Some(value) = self.take_value(slot, hash, handle) {
             self.log.give_back(value);
         }
     }
 
-    /// As [`Shard::take_away`], but what the entry had outside the pages is the caller's.
+    /// Like [`Shard::remove_entry`], but returns the entry's outside value instead of freeing it.
     pub(super) fn take_value(&mut self, slot: Slot, hash: u64, handle: Handle) -> Option<Kept> {
         let keys = Keys { log: &self.log, seeds: self.seeds };
         let SlotData { header, table } = &mut self.slots[self.place.local(slot)];
@@ -265,23 +274,23 @@ impl Shard {
         self.log.take_value(handle)
     }
 
-    /// Opens a page where the next entry does not fit the last one. It is taken from what was
-    /// reserved, and from beyond it if that was not enough.
+    /// Opens a page if the next entry does not fit the current one. The page is charged to the
+    /// reservation, and directly to the budget if that is too small.
     pub(super) fn open_for(&mut self, target: Target, length: usize) {
         if self.log.room(target) < length {
             self.log.open(target, None);
         }
     }
 
-    /// Bytes that putting this record adds to the budget at most: what [`Shard::reserve`] should
-    /// be asked for before.
+    /// Returns an upper bound of the bytes that storing this record adds. Pass it to
+    /// [`Shard::reserve`] first.
     pub fn room_for(&self, slot: Slot, record: &RecordRef<'_>) -> usize {
         let hash = self.key_hash(record.key);
         let old = self.data(slot).table.find(&self.log, hash, record.key);
         self.need(&self.plan(slot, hash, old, record))
     }
 
-    /// Bytes that writes of so many bytes of records add to the budget at most.
+    /// Returns an upper bound of the bytes that writing `bytes` bytes of records adds.
     pub fn room_for_bytes(&self, bytes: usize) -> usize {
         let queues = [Queue::Tombstones, Queue::Main, Queue::Small];
         let retains = self.policy != Policy::Evict || !self.protected.is_empty();
@@ -296,7 +305,7 @@ impl Shard {
         }
     }
 
-    /// Bytes that the table of a slot grows by at most if a key is new.
+    /// Returns an upper bound of the bytes by which a new key grows its slot's table.
     pub fn table_growth(&self, place: &KeyPlace) -> usize {
         self.data(place.slot()).table.growth(place.hash())
     }
@@ -305,8 +314,8 @@ impl Shard {
         if self.log.room(target) < bytes { self.log.page_cost() } else { 0 }
     }
 
-    /// Drops what is stored under a key if its version is `up_to` or below, and leaves no
-    /// tombstone: another node's eviction is followed. Says whether something went.
+    /// Removes the entry of a key if its version is at most `up_to`, without leaving a tombstone.
+    /// This mirrors an eviction on another node. Returns whether an entry was removed.
     pub fn remove(&mut self, slot: Slot, stored_key: &[u8], up_to: Version) -> bool {
         let hash = self.key_hash(stored_key);
         let found = self.data(slot).table.find(&self.log, hash, stored_key);
@@ -318,11 +327,11 @@ impl Shard {
         true
     }
 
-    /// Everything of a database (of all databases: `None`) at or below `floor` is gone at once and
-    /// can never come back. `false` if the floor was as high already.
+    /// Removes all entries of a database (`None`: all databases) at or below `floor`, and prevents
+    /// their return. Returns `false` if the floor was already that high.
     ///
-    /// Where the floor is above all that is stored, as that of a flush stamped here is, tables
-    /// are taken away whole and freed in steps; else the entries concerned are walked.
+    /// If the floor is above all stored versions, as it is for a flush stamped here, whole tables
+    /// are detached and freed in steps. Otherwise the affected entries are walked.
     pub fn set_floor(&mut self, slot: Slot, db: Option<Db>, floor: Version) -> bool {
         if !self.data_mut(slot).header.raise_floor(db, floor) {
             return false;
@@ -354,9 +363,10 @@ impl Shard {
         true
     }
 
-    /// Removes what a database has at or below a floor, one by one.
+    /// Removes a database's entries at or below a floor, one by one.
     fn drop_below(&mut self, slot: Slot, db: Db, floor: Version) {
         let (first, last) = hashes_of(db);
+        // RENAME going covered
         let mut going = Vec::new();
         let table = &self.data(slot).table;
         let mut index = table.part_index(first);
@@ -373,7 +383,7 @@ impl Shard {
         }
     }
 
-    /// Drops all data of a slot and its sums and floors. The facts in its header stay.
+    /// Drops all entries, sums and floors of a slot. The cluster state in its header remains.
     pub fn clear_slot(&mut self, slot: Slot) {
         let data = self.data_mut(slot);
         let table = mem::take(&mut data.table);
@@ -381,7 +391,8 @@ impl Shard {
         self.discard(table);
     }
 
-    /// Ends a reservation that was not used up.
+    /// Returns the unused part of the reservation to the budget.
+    // RENAME give_back_reservation release_reservation
     pub(super) fn give_back_reservation(&mut self) {
         let unused = mem::take(&mut self.reserved);
         if unused > 0 {
@@ -389,7 +400,7 @@ impl Shard {
         }
     }
 
-    /// Charges what has changed, out of the reservation first.
+    /// Updates the budget after a change. Growth is taken from the reservation first.
     pub(super) fn charge(&mut self) {
         let tombstones = self.log.weight(Queue::Tombstones);
         self.budget.note_tombstones(self.tombstones, tombstones);
@@ -410,7 +421,7 @@ impl Shard {
         self.publish_if_changed();
     }
 
-    /// What the bytes charged are made of.
+    /// Returns the breakdown of the charged bytes.
     pub(super) fn memory(&self) -> MemoryKinds {
         let entries = Queue::VALUES.map(|queue| self.log.weight(queue)).iter().sum::<usize>();
         let tombstones = self.log.weight(Queue::Tombstones);
@@ -424,7 +435,7 @@ impl Shard {
         }
     }
 
-    /// Bytes that the largest value takes, and its stored key; `None` if all are small.
+    /// Returns the size and stored key of the largest value; `None` if all values are small.
     pub(super) fn largest(&mut self) -> Option<(usize, &[u8])> {
         self.log.largest()
     }
@@ -433,7 +444,7 @@ impl Shard {
         self.log.bytes() + self.table_bytes + self.ghost.bytes() + self.garbage.bytes()
     }
 
-    /// Bytes of a slot's table for each of its entries.
+    /// Returns the bytes of a slot's table per entry.
     pub fn table_share(&self, slot: Slot) -> usize {
         let table = self.table(slot);
         table.bytes().div_ceil(table.len().max(1))
@@ -443,7 +454,7 @@ impl Shard {
         &self.data(slot).table
     }
 
-    /// The slot of a stored key, which must be one of this shard's.
+    /// Returns the slot of a stored key, which must belong to this shard.
     pub(super) fn slot_of(&self, stored_key: &[u8]) -> Slot {
         ledger_slot(stored_key)
             .unwrap_or_else(|| (self.place.slot_of)(stored_key.get(1..).unwrap_or_default()))

@@ -1,21 +1,21 @@
-//! Where pages and large values come from: extents of slabs, each of which the allocator maps by
-//! itself.
+//! The allocator for pages and large values. It hands out extents of slabs, which are large enough
+//! for the system allocator to map them individually.
 //!
 //! ```text
 //!   slab 0   ▓▓▓▓░░▓▓▓░▓▓▓▓▓▓▓▓░░░▓▓      ▓ extents in use   ░ blocks of free bytes
 //!   slab 1   ▓▓▓▓▓▓░░░░░░░░░░░░░░░░░
 //! ```
 //!
-//! Allocations that come and go among others leave holes that nothing else can use. With requests
-//! of 100 KB on their way a process had a third more than its budget, and twice as much after a
-//! load of large values was followed by one of small ones. Here the shortest block that is long
-//! enough is taken, and free neighbours become one. Where much is free in all slabs, a slab is
-//! *left*: its contents move to blocks of others, or to a fresh slab where they are packed, and its
-//! memory goes back to the system. Memory that was never written takes none.
+//! A general allocator fragments when long-lived and short-lived allocations mix: with requests of
+//! 100 KB in flight a process uses a third more than its budget, and twice its budget when small
+//! values follow large ones. This allocator takes the shortest free block that fits, and merges
+//! adjacent free blocks. When the slabs have much free space in total, one is *evacuated*: its
+//! contents move to other slabs, or are packed into a new one, and its memory returns to the
+//! system. Memory that was never written costs nothing.
 //!
-//! A value larger than a sixteenth of a slab has an allocation of its own, because a move of it
-//! would hold a lock too long. That allocation is at least as large as a slab, so that the
-//! allocator maps it by itself too.
+//! A value larger than a sixteenth of a slab gets a standalone allocation, because moving it would
+//! hold a lock too long. That allocation is at least as large as a slab, so that it is mapped
+//! individually too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -27,29 +27,34 @@ use crate::limits::STORE_SLAB;
 
 /// Lengths are multiples of this.
 const UNIT: usize = 32;
-/// What takes more than one part in this many of a slab stands alone.
+/// An extent larger than 1/N of a slab gets a standalone allocation.
+// RENAME ALONE_PART STANDALONE_DIVISOR
 const ALONE_PART: usize = 16;
-/// The slab of what stands alone.
+/// The slab number of a standalone extent.
+// RENAME ALONE STANDALONE
 const ALONE: u32 = u32::MAX;
-/// Bytes of a page of the system.
+/// The size of an operating system page.
 const SYSTEM_PAGE: usize = 4096;
-/// A slab is left where so many quarters of one are free…
+/// Free space that is tolerated before a slab is evacuated, in quarters of a slab.
+// RENAME LEAVING_QUARTERS SLACK_QUARTERS
 const LEAVING_QUARTERS: usize = 5;
-/// … and one part in so many of all slabs besides.
+/// Additional free space that is tolerated: 1/N of all slabs.
+// RENAME LEAVING_PART SLACK_DIVISOR
 const LEAVING_PART: usize = 16;
-/// Slabs that are looked at for one that can be left.
+/// The number of slabs considered for evacuation.
 const CANDIDATES: usize = 4;
 
-/// The bytes that an extent for `bytes` takes from the system.
+/// Returns the length of the extent that is allocated for `bytes`.
 pub(super) const fn extent_len(bytes: usize) -> usize {
     bytes.next_multiple_of(if stands_alone(bytes) { SYSTEM_PAGE } else { UNIT })
 }
 
+// RENAME stands_alone is_standalone
 const fn stands_alone(bytes: usize) -> bool {
     bytes > STORE_SLAB / ALONE_PART
 }
 
-/// Some bytes of a slab; of none if it is empty.
+/// A range of bytes in a slab. An empty extent belongs to no slab.
 #[derive(Debug, Default)]
 pub(super) struct Extent {
     bytes: BytesMut,
@@ -58,13 +63,13 @@ pub(super) struct Extent {
 }
 
 impl Extent {
-    /// Whether it is of this slab.
+    /// Returns whether the extent is in this slab.
     pub(super) fn is_of(&self, slab: u32) -> bool {
         self.slab == slab && !self.bytes.is_empty()
     }
 
-    /// Whether it is all zeros if nobody has written to it. To write them again would have the
-    /// system find memory for each of its pages: 50 ms for 60 MB, under the lock of a shard.
+    /// Returns whether the extent was all zeros when it was allocated. Zeroing it again would fault
+    /// in every page: 50 ms for 60 MB, under a shard lock.
     pub(super) const fn is_zeroed(&self) -> bool {
         self.slab == ALONE
     }
@@ -84,39 +89,41 @@ impl DerefMut for Extent {
     }
 }
 
-/// One large allocation, as far as nobody has it.
+/// The free blocks and usage counts of one slab.
 #[derive(Debug, Default)]
 struct Slab {
-    /// Blocks by where they stand; no two of them touch.
+    /// Free blocks by offset. No two are adjacent.
     free: BTreeMap<u32, BytesMut>,
-    /// Extents in use, and their bytes.
+    /// The number of extents in use; `taken` is their total length.
     extents: usize,
     taken: usize,
 }
 
 impl Slab {
-    /// Whether there is a slab at all.
+    /// Returns whether the slab is allocated, rather than a vacant number.
     fn has_memory(&self) -> bool {
         self.extents > 0 || !self.free.is_empty()
     }
 
-    /// Whether the free bytes lie about. What moves to a fresh slab stands close there.
+    /// Returns whether the free space is fragmented, so that moving the contents to a new slab
+    /// would compact them.
     fn is_scattered(&self) -> bool {
         let longest = self.free.values().map(BytesMut::len).max().unwrap_or(0);
         longest < (STORE_SLAB - self.taken) / 2
     }
 }
 
-/// A block of free bytes: its length, slab and place.
+/// A free block: its length, slab and offset.
 type Block = (usize, u32, u32);
 
 /// All slabs.
 #[derive(Debug, Default)]
 struct Slabs {
     all: Vec<Slab>,
-    /// The blocks that may be taken, shortest first.
+    /// The free blocks available for allocation, shortest first.
     blocks: BTreeSet<Block>,
-    /// The slab that is being left: no block of it is taken.
+    /// The slab that is being evacuated. Nothing is allocated from it.
+    // RENAME leaving evacuating
     leaving: Option<u32>,
 }
 
@@ -125,7 +132,7 @@ impl Slabs {
         &mut self.all[index as usize]
     }
 
-    /// One slab more.
+    /// Allocates a new slab and returns it as one free block.
     fn add(&mut self) -> Block {
         let vacant = self.all.iter().position(|slab| !slab.has_memory()).unwrap_or_else(|| {
             self.all.push(Slab::default());
@@ -135,6 +142,7 @@ impl Slabs {
         (STORE_SLAB, narrow(vacant), 0)
     }
 
+    // RENAME take allocate
     fn take(&mut self, length: usize) -> Extent {
         let fitting = self.blocks.range((length, 0, 0)..).next().copied();
         let block = fitting.unwrap_or_else(|| self.add());
@@ -153,6 +161,7 @@ impl Slabs {
         Extent { bytes, slab: index, at }
     }
 
+    // RENAME give_back deallocate
     fn give_back(&mut self, extent: Extent) {
         let Extent { mut bytes, slab: index, mut at } = extent;
         let Self { all, blocks, leaving } = self;
@@ -179,7 +188,7 @@ impl Slabs {
         slab.free.insert(at, bytes);
     }
 
-    /// Chooses a slab to be left, if enough is free for it to be worth it.
+    /// Chooses a slab to evacuate, if there is enough free space to make that worthwhile.
     fn choose(&mut self) {
         let slabs = self.all.iter().filter(|slab| slab.has_memory()).count();
         let taken: usize = self.all.iter().map(|slab| slab.taken).sum();
@@ -201,12 +210,14 @@ impl Slabs {
         self.leaving = Some(index);
     }
 
-    /// Whether others have the room for what is in a slab, or there is something to win without it.
+    /// Returns whether evacuating a slab frees memory: it is fragmented, or its contents fit into
+    /// the other slabs.
+    // RENAME can_leave can_evacuate
     fn can_leave(&self, index: u32, slab: &Slab) -> bool {
         if slab.is_scattered() {
             return true;
         }
-        // Of what is as long as an extent and a bit a part remains in each block.
+        // Count only whole extents of the mean length: the remainder of each block is unusable.
         let mean = slab.taken / slab.extents;
         let blocks = self.blocks.iter().rev().take_while(|(length, ..)| *length >= mean);
         let mut elsewhere = 0;
@@ -216,7 +227,7 @@ impl Slabs {
         })
     }
 
-    /// Takes out what no extent is of.
+    /// Removes and returns the slabs that have no extent in use.
     fn take_empty(&mut self) -> Vec<Slab> {
         let Self { all, blocks, leaving } = self;
         let mut empty = Vec::new();
@@ -231,12 +242,12 @@ impl Slabs {
     }
 }
 
-/// A place or a number of slabs in four bytes.
+/// Converts an offset or a slab number to 32 bits.
 fn narrow(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-/// Where all shards of a store take memory from.
+/// The allocator that all shards of a store share.
 #[derive(Debug)]
 pub(super) struct SlabPool {
     page_size: usize,
@@ -248,17 +259,19 @@ impl SlabPool {
         Self { page_size, slabs: Mutex::default() }
     }
 
-    /// Bytes of a page.
+    /// Returns the size of a page in bytes.
     pub(super) const fn page_size(&self) -> usize {
         self.page_size
     }
 
-    /// A page; what it holds is of no meaning.
+    /// Allocates a page with unspecified contents.
+    // RENAME take_page allocate_page
     pub(super) fn take_page(&self) -> Extent {
         self.take(self.page_size)
     }
 
-    /// An extent of [`extent_len`] bytes; what it holds is of no meaning.
+    /// Allocates an extent of [`extent_len`] bytes with unspecified contents.
+    // RENAME take allocate
     pub(super) fn take(&self, bytes: usize) -> Extent {
         let length = extent_len(bytes);
         if stands_alone(bytes) {
@@ -268,13 +281,15 @@ impl SlabPool {
         self.lock().take(length)
     }
 
+    // RENAME give_back deallocate
     pub(super) fn give_back(&self, extent: Extent) {
         if extent.slab != ALONE && !extent.bytes.is_empty() {
             self.lock().give_back(extent);
         }
     }
 
-    /// The slab that shards leave, if there is one that is worth it.
+    /// Returns the slab that shards should evacuate, choosing one if that is worthwhile.
+    // RENAME leaving slab_to_evacuate
     pub(super) fn leaving(&self) -> Option<u32> {
         let mut slabs = self.lock();
         if slabs.leaving.is_none() {
@@ -283,14 +298,14 @@ impl SlabPool {
         slabs.leaving
     }
 
-    /// Gives slabs of which nobody has an extent back to the system. It takes milliseconds for
-    /// each: no other lock may be held.
+    /// Returns unused slabs to the system. Each takes milliseconds, so the caller must hold no
+    /// lock.
     pub(super) fn release(&self) {
         let empty = self.lock().take_empty();
         drop(empty);
     }
 
-    /// How many slabs have memory.
+    /// Returns the number of allocated slabs.
     #[cfg(test)]
     pub(super) fn slabs(&self) -> usize {
         self.lock().all.iter().filter(|slab| slab.has_memory()).count()
@@ -310,7 +325,7 @@ mod tests {
     const PAGE: usize = 64 * 1024;
 
     impl SlabPool {
-        /// Recounts everything, and gives what is taken.
+        /// Verifies all counts, and returns the bytes in use.
         fn check(&self) -> usize {
             let slabs = self.lock();
             let mut blocks = BTreeSet::new();
@@ -326,7 +341,8 @@ mod tests {
             slabs.all.iter().map(|slab| slab.taken).sum()
         }
 
-        /// Leaves slabs as shards do, as long as that is worth it. Gives how many were left.
+        /// Evacuates slabs as shards do, for as long as that is worthwhile. Returns how many.
+        // RENAME leave evacuate
         fn leave(&self, extents: &mut [Extent]) -> usize {
             let mut left = 0;
             while let Some(slab) = self.leaving() {
@@ -423,7 +439,7 @@ mod tests {
         assert_eq!(pool.slabs(), 0);
     }
 
-    /// Every second extent goes, and nothing that is longer fits where it was.
+    /// Frees every second extent, which leaves holes too small for longer ones.
     #[test]
     fn scattered_slabs_become_dense_ones() {
         let pool = SlabPool::new(PAGE);

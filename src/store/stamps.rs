@@ -1,18 +1,18 @@
-//! What the versions of many entries have in common: the writes of one node under one term differ
-//! only in their clock.
+//! Interning of stamps: the (term, origin) pairs of versions. The writes of one node under one term
+//! differ only in their clock.
 //!
-//! Each such pair has a number of two bytes for as long as an entry has it, and an entry keeps the
-//! number. A shard usually knows a few dozen pairs. If it knew thousands, further entries would
-//! keep their pairs whole.
+//! A stamp has a two-byte number for as long as any entry uses it, and entries store that number. A
+//! shard usually has a few dozen stamps. Beyond a few thousand, further entries store their stamps
+//! inline.
 
 use hashbrown::HashTable;
 
 use crate::types::Version;
 
-/// Stamps that have a number at once; few in tests, so that they see more of them.
+/// The maximum number of interned stamps. It is low in tests, so that they exceed it.
 const NUMBERED_MAX: usize = if cfg!(test) { 16 } else { 4096 };
 
-/// A version but for its clock.
+/// A version without its clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stamp {
     pub(super) term: u16,
@@ -28,7 +28,8 @@ impl Stamp {
         Version { term: self.term, clock, origin: self.origin }
     }
 
-    /// A Fibonacci hash (Knuth, The Art of Computer Programming, volume 3, 6.4), its best bits low.
+    /// Returns a Fibonacci hash (Knuth, The Art of Computer Programming, volume 3, 6.4), rotated so
+    /// that its best bits are low.
     const fn hash(self) -> u64 {
         let both = (self.origin as u64) << u16::BITS | self.term as u64;
         both.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(u32::BITS)
@@ -40,18 +41,18 @@ impl Stamp {
 pub(super) struct Stamps {
     /// By number: the stamp, and how many entries have it.
     numbered: Vec<(Stamp, u32)>,
-    /// Numbers whose stamp no entry has.
+    /// Numbers that no entry uses.
     vacant: Vec<u16>,
     numbers: HashTable<u16>,
 }
 
 impl Stamps {
-    /// The stamp of a number that was taken.
+    /// Returns the stamp of a number that is in use.
     pub(super) fn get(&self, number: u16) -> Stamp {
         self.numbered[usize::from(number)].0
     }
 
-    /// Whether [`Stamps::take`] would give a number.
+    /// Returns whether [`Stamps::take`] would return a number.
     pub(super) fn fits(&self, stamp: Stamp) -> bool {
         !self.vacant.is_empty()
             || self.numbered.len() < NUMBERED_MAX
@@ -63,7 +64,7 @@ impl Stamps {
         self.numbers.find(stamp.hash(), same).copied()
     }
 
-    /// The number for one more entry of this stamp; `None` if too many others have one.
+    /// Adds a reference to a stamp and returns its number; `None` if all numbers are in use.
     pub(super) fn take(&mut self, stamp: Stamp) -> Option<u16> {
         if let Some(number) = self.number_of(stamp) {
             self.numbered[usize::from(number)].1 += 1;
@@ -83,7 +84,8 @@ impl Stamps {
         Some(number)
     }
 
-    /// An entry that had this number is gone.
+    /// Drops one reference to a number.
+    // RENAME give_back release
     pub(super) fn give_back(&mut self, number: u16) {
         let (stamp, entries) = &mut self.numbered[usize::from(number)];
         *entries -= 1;
@@ -96,7 +98,7 @@ impl Stamps {
         }
     }
 
-    /// How many entries have each number.
+    /// Iterates over the numbers and their reference counts.
     #[cfg(test)]
     pub(super) fn counts(&self) -> impl Iterator<Item = (u16, u32)> + '_ {
         (0..).zip(&self.numbered).map(|(number, (_, entries))| (number, *entries))

@@ -5,11 +5,11 @@
 //!         part 0   │    part 1    │  part 2          each a hash table of at most 896 handles
 //! ```
 //!
-//! A slot starts without any part and without an allocation. A part that is full is split at the
-//! median of its hashes instead of growing, so that no step (growth, a page of a scan, a flush)
-//! ever touches more than one part, whether a slot holds sixty keys or, under one hash tag,
-//! millions. The parts are in ascending order, each the home of all hashes from its start to the
-//! next one's start; the first starts at 0. No part is empty.
+//! A slot starts with no part and no allocation. A part that is full at its maximum size is split
+//! at the median of its hashes. So no step (growth, a page of a scan, a flush) touches more than
+//! one part, whether a slot holds sixty keys or, under one hash tag, millions. The parts are in
+//! ascending order. Each covers the hashes from its start to the next part's start, and the first
+//! starts at 0. No part is empty.
 //!
 //! A table holds handles, four bytes an entry; keys and hashes are read from the pages.
 
@@ -23,14 +23,17 @@ use super::entry::charged_for;
 use super::handle::Handle;
 use super::pages::Log;
 
-/// A table whose entries are one part in this many fewer than it could hold is not made larger.
+/// A full hash table is rebuilt rather than grown if deletion marks take at least 1/N of its
+/// capacity.
+// RENAME MARKS_PART MARKS_DIVISOR
 const MARKS_PART: usize = 16;
 
-/// Later than anything: nothing to do.
+/// A time or clock later than any other, meaning that nothing is due.
 pub(super) const NEVER: u64 = u64::MAX;
 
-/// Where the keys of handles are read.
+/// Access to the keys and key hashes behind handles.
 #[derive(Clone, Copy)]
+// RENAME Keys KeyReader
 pub(super) struct Keys<'a> {
     pub(super) log: &'a Log,
     pub(super) seeds: Seeds,
@@ -69,24 +72,25 @@ impl Part {
         self.handles.len() == self.handles.capacity()
     }
 
-    /// Entries that the buckets are enough for. Removals leave marks in buckets, so that the
-    /// capacity alone does not tell.
+    /// Returns the number of entries that the buckets can hold. `HashTable::capacity` is lower
+    /// after removals, which leave deletion marks in the buckets.
+    // RENAME most max_entries
     fn most(&self) -> usize {
         self.handles.num_buckets() * 7 / 8
     }
 
-    /// Whether the table has the buckets for [`STORE_PART_MAX`] entries.
+    /// Returns whether the table has enough buckets for [`STORE_PART_MAX`] entries.
     fn is_at_largest(&self) -> bool {
         self.most() >= STORE_PART_MAX
     }
 
-    /// Whether it is marks that fill the table. It would grow though its buckets are enough, and
-    /// stay so large as long as entries come and go: twice the bytes for nothing.
+    /// Returns whether the table is full only because of deletion marks. It would then grow
+    /// although it has enough buckets, and stay twice as large as needed while entries come and go.
     fn is_full_of_marks(&self) -> bool {
         self.is_full() && self.handles.len() * MARKS_PART <= self.most() * (MARKS_PART - 1)
     }
 
-    /// Takes the marks away: all handles go to another table of the same size.
+    /// Clears the deletion marks by moving all handles to a new table of the same size.
     fn clear_marks(&mut self, keys: Keys<'_>) {
         let fresh = HashTable::with_capacity(self.most());
         for handle in std::mem::replace(&mut self.handles, fresh) {
@@ -94,19 +98,19 @@ impl Part {
         }
     }
 
-    /// The handles, with the hashes of their keys.
+    /// Iterates over the handles with their key hashes.
     pub(super) fn hashed<'a>(&'a self, keys: Keys<'a>) -> impl Iterator<Item = (u64, Handle)> + 'a {
         self.handles.iter().map(move |handle| (keys.key_hash(*handle), *handle))
     }
 
-    /// The handles, in no order.
+    /// Returns the handles in arbitrary order.
     pub(super) fn into_handles(self) -> Vec<Handle> {
         self.handles.into_iter().collect()
     }
 }
 
-/// The hash that tables use: they look at the upper and lower ends, which within a part are the
-/// same for all (the upper bits of the key hash) or free (the lower ones).
+/// Derives the hash used within a part. The hash table relies on the highest and lowest bits, but
+/// the highest bits of the key hash are the same throughout a part.
 const fn table_hash(key_hash: u64) -> u64 {
     key_hash.rotate_left(32)
 }
@@ -119,7 +123,7 @@ pub(super) struct SlotTable {
 }
 
 impl SlotTable {
-    /// Bytes charged: tables, and the list of parts where it is an allocation.
+    /// Returns the bytes charged: the hash tables, and the list of parts if it is on the heap.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -132,36 +136,36 @@ impl SlotTable {
         &self.parts
     }
 
-    /// The number of entries.
+    /// Returns the number of entries.
     pub(super) fn len(&self) -> usize {
         self.parts.iter().map(|part| part.handles.len()).sum()
     }
 
-    /// The entry of a key, whatever it is.
+    /// Looks up the entry of a key, which may be a tombstone or expired.
     pub(super) fn find(&self, log: &Log, hash: u64, key: &[u8]) -> Option<Handle> {
         let part = self.parts.get(self.part_index(hash))?;
         part.handles.find(table_hash(hash), |handle| log.entry(*handle).key() == key).copied()
     }
 
-    /// Reads where the buckets are.
+    /// Prefetches the pointer to the buckets.
     pub(super) fn warm(&self) -> u8 {
         u8::from(self.parts.first().is_some_and(|part| part.handles.is_empty()))
     }
 
-    /// Reads the bucket at which the search for a hash begins.
+    /// Prefetches the first bucket probed for a hash.
     pub(super) fn warm_bucket(&self, hash: u64) -> u8 {
         let Some(Part { handles, .. }) = self.parts.get(self.part_index(hash)) else { return 0 };
         let bucket = table_hash(hash) & (handles.num_buckets() as u64).saturating_sub(1);
         u8::from(handles.get_bucket(usize::try_from(bucket).unwrap_or(0)).is_some())
     }
 
-    /// The entry that a hash probably means: no key is compared.
+    /// Returns the entry that probably has this hash, without comparing keys.
     pub(super) fn probable(&self, hash: u64) -> Option<Handle> {
         let part = self.parts.get(self.part_index(hash))?;
         part.handles.find(table_hash(hash), |_| true).copied()
     }
 
-    /// The entry of this key hash has moved.
+    /// Replaces the handle of an entry that has moved.
     pub(super) fn replace(&mut self, hash: u64, old: Handle, new: Handle) {
         let index = self.part_index(hash);
         let part = self.parts.get_mut(index);
@@ -170,7 +174,7 @@ impl SlotTable {
         *found.expect("an entry of a page is in its slot's table") = new;
     }
 
-    /// Takes a handle out; its entry may still be read.
+    /// Removes a handle. Its entry remains readable.
     pub(super) fn remove(&mut self, keys: Keys<'_>, hash: u64, handle: Handle) {
         let index = self.part_index(hash);
         let part = self.parts.get_mut(index);
@@ -180,7 +184,7 @@ impl SlotTable {
         self.tidy(keys, index);
     }
 
-    /// Bytes that inserting a new key adds at most, besides its entry.
+    /// Returns an upper bound of the bytes by which a new key grows the table.
     pub(super) fn growth(&self, hash: u64) -> usize {
         let Some(part) = self.parts.get(self.part_index(hash)) else {
             return charged_for(4 * (size_of::<Handle>() + 1) + 16);
@@ -192,8 +196,8 @@ impl SlotTable {
         part.bytes() + charged_for(2 * (self.list_bytes() + 2 * size_of::<Part>())) + 64
     }
 
-    /// Takes out everything whose hash is in `first..=last`: whole parts go to the returned table
-    /// unseen, handles of parts that reach beyond are picked.
+    /// Removes and returns all handles whose hash is in `first..=last`. Parts entirely in the range
+    /// are moved without being read; the others are filtered.
     pub(super) fn cut(&mut self, keys: Keys<'_>, first: u64, last: u64) -> Self {
         let mut out = Self::default();
         let mut index = self.part_index(first);
@@ -219,7 +223,7 @@ impl SlotTable {
                 }
                 self.tidy(keys, index);
             }
-            // A part that became empty has made room for the next at the same index.
+            // If the part was removed, the next one now has the same index.
             index += usize::from(self.parts.len() == parts);
         }
         out
@@ -232,7 +236,7 @@ impl SlotTable {
         self.bytes = self.bytes + self.list_bytes() - before;
     }
 
-    /// Takes out the last part.
+    /// Removes and returns the last part.
     pub(super) fn pop_part(&mut self) -> Option<Part> {
         let before = self.list_bytes();
         let part = self.parts.pop()?;
@@ -244,7 +248,7 @@ impl SlotTable {
         Some(part)
     }
 
-    /// The index of the part in whose range the hash is.
+    /// Returns the index of the part whose range contains the hash.
     #[inline]
     pub(super) fn part_index(&self, hash: u64) -> usize {
         if self.parts.len() <= 1 {
@@ -253,12 +257,12 @@ impl SlotTable {
         self.parts.partition_point(|part| part.start <= hash).saturating_sub(1)
     }
 
-    /// The first hash of a part's range; `None` past the last part.
+    /// Returns the first hash of a part's range; `None` past the last part.
     pub(super) fn start_of(&self, part: usize) -> Option<u64> {
         Some(self.parts.get(part)?.start)
     }
 
-    /// Puts in the handle of a key that is not there.
+    /// Inserts the handle of a key that is not in the table.
     pub(super) fn insert(&mut self, keys: Keys<'_>, hash: u64, handle: Handle) {
         let mut index = self.part_index(hash);
         if self.parts.is_empty() {
@@ -277,8 +281,8 @@ impl SlotTable {
         self.bytes = self.bytes + part.bytes() - before;
     }
 
-    /// Splits a part at its median if its table has reached the largest size; `false` if it may
-    /// still grow or if all its hashes are the same.
+    /// Splits a part at its median if it has reached the maximum size. Returns `false` if it may
+    /// still grow or if all its hashes are equal.
     fn split(&mut self, keys: Keys<'_>, index: usize) -> bool {
         let part = &self.parts[index];
         if !part.is_at_largest() {
@@ -312,8 +316,8 @@ impl SlotTable {
         true
     }
 
-    /// After removals: drops the part if it is empty, shrinks its table if it is nearly so. The
-    /// bytes of its table may have changed meanwhile.
+    /// Drops a part that removals have emptied, or shrinks one that is nearly empty.
+    // RENAME tidy shrink_part
     fn tidy(&mut self, keys: Keys<'_>, index: usize) {
         let part = &mut self.parts[index];
         let (entries, buckets) = (part.handles.len(), part.handles.num_buckets());
@@ -329,8 +333,8 @@ impl SlotTable {
         }
     }
 
-    /// Takes a part out; its range falls to the one before, or to the next if it was the first.
-    /// What the part is charged is for the caller to take off.
+    /// Removes a part. Its range passes to the previous part, or to the next if it was the first.
+    /// The caller subtracts the part's own bytes.
     fn take_part(&mut self, index: usize) -> Part {
         let before = self.list_bytes();
         let part = self.parts.remove(index);
@@ -349,7 +353,7 @@ impl SlotTable {
         if spilled { charged_for(self.parts.capacity() * size_of::<Part>()) } else { 0 }
     }
 
-    /// Fails if a part is empty, out of order, or holds what is not its own.
+    /// Panics if a part is empty, is out of order, or holds a hash outside its range.
     #[cfg(test)]
     pub(super) fn check(&self, keys: Keys<'_>) {
         let tables: usize = self.parts.iter().map(Part::bytes).sum();

@@ -1,17 +1,19 @@
-//! Where entries live: pages of one size, each a log that entries are appended to.
+//! The storage of entries: pages of one size, each an append-only log.
 //!
 //! ```text
-//!   small       ▢▢▢▢▣      entries as primary that came lately     the last page of a queue is
-//!   main        ▢▢▢▢▢▢▢▣   entries as primary that were used       open: it takes what comes next
+//!   small       ▢▢▢▢▣      new entries of primary slots        the last page of a queue is
+//!   main        ▢▢▢▢▢▢▢▣   used entries of primary slots       open: entries are appended to it
 //!   replica     ▢▢▢▢▢▣     entries whose primary is another node
 //!   retained    ▢▢▣        entries that are exempt from eviction
 //!   tombstones  ▢▣         never evicted
 //! ```
 //!
-//! An entry is named by its page and offset, and nothing but its slot's table points at it, so that
-//! any entry may be moved by changing one number. Where an entry dies a dead stretch remains until
-//! its page is freed: because all in it are dead, or because the eviction or the cleaner walked it
-//! and moved what is to stay.
+//! An entry is addressed by its page and offset. Only its slot's table points at it, so any entry
+//! can be moved by changing one handle. A removed entry leaves a dead range until its page is
+//! freed. That happens when all entries in the page are dead, or when eviction or cleaning has
+//! moved the survivors.
+//!
+//! `segments` tracks the age of the entries within a page.
 
 mod segments;
 
@@ -33,29 +35,30 @@ use segments::{Position, Segments};
 
 pub(super) use segments::Segment;
 
-/// An entry takes at most this part of its page; what is larger stands outside.
+/// An entry takes at most 1/N of its page; a larger value is stored outside.
+// RENAME INSIDE_PART INSIDE_DIVISOR
 const INSIDE_PART: usize = 8;
-/// Pages kept for what is to stay of others and for what other nodes send.
+/// Page numbers held back for the survivors of evictions and for records from other nodes.
 const PAGES_MARGIN: usize = 4096;
 
-/// A page and what is known of it.
+/// A page and its metadata.
 #[derive(Debug)]
 struct Page {
-    /// Empty where the number is vacant.
+    /// The contents; empty if the page number is vacant.
     bytes: Extent,
     queue: Queue,
     /// Whether entries are still appended.
     is_open: bool,
-    /// Bytes that entries were appended to.
+    /// The offset at which the next entry is appended.
     used: usize,
     /// Bytes of live entries.
     live: usize,
-    /// Wall milliseconds from which a look for expired entries is worth its cost.
+    /// The wall time, in milliseconds, from which a scan for expired entries is worth its cost.
     scan_from: u64,
-    /// At most the lowest clock of a tombstone here.
+    /// A lower bound of the clocks of the tombstones in this page.
     oldest: u64,
     segments: Segments,
-    /// Another one for each page that was ever opened.
+    /// A number that is unique among all pages that this log has opened.
     serial: u64,
 }
 
@@ -69,8 +72,9 @@ pub(super) struct Log {
     vacant: Vec<u16>,
     queues: [VecDeque<u16>; Queue::COUNT],
     open: [Option<u16>; Queue::COUNT],
+    // RENAME gathered compacted
     gathered: [Option<u16>; Queue::COUNT],
-    /// Bytes of live entries by queue, those outside included.
+    /// Bytes of live entries by queue, including their outside values.
     weight: [usize; Queue::COUNT],
     /// Live entries by queue.
     entries: [usize; Queue::COUNT],
@@ -80,6 +84,7 @@ pub(super) struct Log {
     dead: usize,
     in_use: usize,
     opened: u64,
+    // RENAME named side_tables
     named: Named,
 }
 
@@ -105,69 +110,70 @@ impl Log {
         }
     }
 
-    /// Bytes charged for a page.
+    /// Returns the bytes charged for a page.
     pub(super) fn page_cost(&self) -> usize {
         self.pool.page_size() + size_of::<Page>()
     }
 
-    /// Bytes charged: pages, and what stands outside.
+    /// Returns the bytes charged for pages and outside values.
     pub(super) fn bytes(&self) -> usize {
         self.in_use * self.page_cost() + self.named.outside.bytes()
     }
 
-    /// Bytes of dead entries and of unused ends in pages that are not open.
+    /// Returns the bytes of dead entries and unused tails in closed pages.
     pub(super) const fn dead(&self) -> usize {
         self.dead
     }
 
-    /// The number of pages that were ever opened.
+    /// Returns the number of pages that were ever opened.
     pub(super) const fn opened(&self) -> u64 {
         self.opened
     }
 
-    /// The number of live entries in a queue.
+    /// Returns the number of live entries in a queue.
     pub(super) const fn entries(&self, queue: Queue) -> usize {
         self.entries[queue.index()]
     }
 
-    /// Bytes of live entries in a queue, those outside included.
+    /// Returns the bytes of live entries in a queue, including their outside values.
     pub(super) const fn weight(&self, queue: Queue) -> usize {
         self.weight[queue.index()]
     }
 
-    /// Bytes charged for the largest value outside, and its key.
+    /// Returns the bytes charged for the largest outside value, and its key.
     pub(super) fn largest(&mut self) -> Option<(usize, &[u8])> {
         self.named.outside.largest()
     }
 
-    /// The pages of a queue.
+    /// Returns the number of pages in a queue.
     pub(super) fn pages_of(&self, queue: Queue) -> usize {
         self.queues[queue.index()].len()
     }
 
-    /// Whether entries of so many bytes stand in pages.
+    /// Returns whether an entry of `bytes` bytes is small enough to be stored in a page.
     pub(super) fn is_inside(&self, bytes: usize) -> bool {
         bytes <= self.pool.page_size() / INSIDE_PART
     }
 
-    /// Whether a value stands outside whatever its head is.
+    /// Returns whether a key and a value of these lengths are stored outside, whatever the size of
+    /// the head.
     pub(super) fn is_outside(&self, key: usize, value: usize) -> bool {
         key > usize::from(u8::MAX) || !self.is_inside(key + value)
     }
 
-    /// Whether the shard may have no more pages: an entry is named by four bytes.
+    /// Returns whether the shard is at its page limit, which follows from four-byte handles.
     pub(super) const fn is_full(&self) -> bool {
         self.in_use + PAGES_MARGIN >= PAGES_MAX
     }
 
-    /// The shape of a record in pages of this size.
+    /// Returns the shape of a record in pages of this size.
     #[inline]
     pub(super) fn shape(&self, record: &RecordRef<'_>) -> Shape {
         let numbered = self.named.stamps.fits(Stamp::of(record.version));
         Shape::of(record, self.pool.page_size() / INSIDE_PART, numbered)
     }
 
-    /// The shape of the head of what stands outside, where so many bytes are charged for that.
+    /// Returns the shape of the head of an outside value, for which `outside` bytes are charged.
     pub(super) fn head_shape(
         &self,
         kind: Option<Kind>,
@@ -178,13 +184,13 @@ impl Log {
         Shape::of(&head, 0, self.named.stamps.fits(Stamp::of(version))).with_outside(outside)
     }
 
-    /// The entry of a handle.
+    /// Returns the entry of a handle.
     #[inline]
     pub(super) fn entry(&self, handle: Handle) -> EntryRef<'_> {
         EntryRef::new(self.bytes_from(handle), &self.named)
     }
 
-    /// The bytes of a page from an entry on.
+    /// Returns the bytes from the start of an entry to the end of its page.
     #[inline]
     pub(super) fn bytes_from(&self, handle: Handle) -> &[u8] {
         &self.pages[usize::from(handle.page())].bytes[handle.offset()..]
@@ -194,12 +200,12 @@ impl Log {
         &mut self.pages[usize::from(handle.page())].bytes[handle.offset()..]
     }
 
-    /// The queue in which an entry stands.
+    /// Returns the queue of an entry.
     pub(super) fn queue_of(&self, handle: Handle) -> Queue {
         self.queue_of_page(handle.page())
     }
 
-    /// The queue of a page.
+    /// Returns the queue of a page.
     pub(super) fn queue_of_page(&self, number: u16) -> Queue {
         self.pages[usize::from(number)].queue
     }
@@ -209,7 +215,7 @@ impl Log {
         entry::touch(self.bytes_mut(handle));
     }
 
-    /// Writes another record that is no longer over an entry, and counts a use.
+    /// Overwrites an entry with a record that is not longer, and counts a use.
     pub(super) fn overwrite(&mut self, handle: Handle, record: &RecordRef<'_>, shape: Shape) {
         self.note(handle.page(), record.expires_at, record.version.clock);
         let old = entry::stamp_number(self.bytes_mut(handle));
@@ -224,17 +230,17 @@ impl Log {
         }
     }
 
-    /// The values outside the pages.
+    /// Returns the outside values.
     pub(super) const fn outside(&self) -> &Outside {
         &self.named.outside
     }
 
-    /// The same, for a value that has no entry.
+    /// Returns the outside values mutably, for changing one that has no entry.
     pub(super) const fn outside_mut(&mut self) -> &mut Outside {
         &mut self.named.outside
     }
 
-    /// Changes the blocks that an entry has outside. Gives what `change` says.
+    /// Calls `change` on the blocks of an entry's outside value, and returns its result.
     pub(super) fn change_outside(
         &mut self,
         handle: Handle,
@@ -247,7 +253,7 @@ impl Log {
         is_changed
     }
 
-    /// Writes a shorter record over an entry, and counts a use. What it takes less is dead.
+    /// Overwrites an entry with a shorter record, and counts a use. The remainder becomes dead.
     pub(super) fn shrink(&mut self, handle: Handle, record: &RecordRef<'_>, shape: Shape) {
         let left = entry::len(self.bytes_mut(handle)) - shape.len;
         self.overwrite(handle, record, shape);
@@ -256,13 +262,15 @@ impl Log {
         self.lose(handle.page(), left);
     }
 
-    /// The number of a stamp for one more entry of this shape; 0 if it needs none.
+    /// Adds a reference to a stamp and returns its number; 0 if the shape stores the stamp inline.
+    // RENAME number intern_stamp
     fn number(&mut self, stamp: Stamp, shape: Shape) -> u16 {
         let number = if shape.is_numbered() { self.named.stamps.take(stamp) } else { Some(0) };
         number.expect("BUG: a shape has a number that no stamp has")
     }
 
-    /// Lowers what a page tells the sweeps, so that they do not pass over an entry.
+    /// Lowers a page's expiry and tombstone bounds, so that the sweeps do not miss an entry.
+    // RENAME note lower_sweep_bounds
     fn note(&mut self, page: u16, expires_at: Option<WallMillis>, clock: u64) {
         let page = &mut self.pages[usize::from(page)];
         if let Some(WallMillis(expiry)) = expires_at {
@@ -280,13 +288,14 @@ impl Log {
         }
     }
 
-    /// Bytes that can be appended before a page must be opened.
+    /// Returns the bytes that can be appended before a new page must be opened.
+    // RENAME room remaining
     pub(super) fn room(&self, target: Target) -> usize {
         self.open_page(target)
             .map_or(0, |page| self.pool.page_size() - self.pages[usize::from(page)].used)
     }
 
-    /// Opens a page, in the place of the one that was. A gathered one takes `position` in its
+    /// Closes the target's open page and opens a new one. A compacted page takes `position` in its
     /// queue.
     pub(super) fn open(&mut self, target: Target, position: Option<Position>) {
         if let Some(closed) = self.close(target) {
@@ -330,7 +339,7 @@ impl Log {
         }
     }
 
-    /// Takes no more entries in at a target; gives the page that was open.
+    /// Closes the target's open page, and returns its number.
     fn close(&mut self, target: Target) -> Option<u16> {
         let number = match target {
             Target::End(queue) => self.open[queue.index()].take(),
@@ -342,7 +351,7 @@ impl Log {
         Some(number)
     }
 
-    /// Appends a record. There must be room.
+    /// Appends a record, which must fit into the target's open page.
     pub(super) fn append(
         &mut self,
         target: Target,
@@ -354,7 +363,7 @@ impl Log {
         self.append_with(target, record, shape, uses, outside)
     }
 
-    /// Appends the head of a value that stands outside the pages. There must be room.
+    /// Appends the head of an outside value, which must fit into the target's open page.
     pub(super) fn append_value(
         &mut self,
         target: Target,
@@ -382,7 +391,7 @@ impl Log {
         handle
     }
 
-    /// Takes the next bytes of the open page of a target, for an entry of this weight.
+    /// Allocates `length` bytes in the target's open page, for an entry of this weight.
     fn extend(&mut self, target: Target, length: usize, weight: usize) -> Handle {
         let number = self.open_page(target).expect("there is room: a page is open");
         let page = &mut self.pages[usize::from(number)];
@@ -395,7 +404,7 @@ impl Log {
         handle
     }
 
-    /// Moves an entry to another page. There must be room; its old place is dead.
+    /// Moves an entry to the target's open page, where it must fit. Its old bytes become dead.
     pub(super) fn relocate(&mut self, from: Handle, target: Target, uses: u8) -> Handle {
         let (length, weight) = (self.entry(from).len(), self.entry(from).charged());
         self.weight[self.queue_of(from).index()] -= weight;
@@ -418,29 +427,30 @@ impl Log {
         to
     }
 
-    /// An entry is dead: its bytes are lost until its page goes.
+    /// Marks an entry dead. Its bytes are unusable until its page is freed.
     pub(super) fn kill(&mut self, handle: Handle) {
         if let Some(value) = self.take_value(handle) {
             self.give_back(value);
         }
     }
 
-    /// Frees an outside value that was taken out.
+    /// Frees an outside value that was removed.
+    // RENAME give_back free_value
     pub(super) fn give_back(&mut self, value: Kept) {
         self.named.outside.give_back(value);
     }
 
-    /// Whether collections that are gone wait to be freed.
+    /// Returns whether removed collections wait to be freed.
     pub(super) const fn is_freeing(&self) -> bool {
         self.named.outside.is_freeing()
     }
 
-    /// Frees up to so many blocks of them; `false` if there are none.
+    /// Frees up to `blocks` blocks of removed collections. Returns `false` if there are none.
     pub(super) fn free_blocks(&mut self, blocks: usize) -> bool {
         self.named.outside.free(blocks)
     }
 
-    /// As [`Log::kill`], but what the entry had outside is the caller's.
+    /// Like [`Log::kill`], but returns the entry's outside value instead of freeing it.
     pub(super) fn take_value(&mut self, handle: Handle) -> Option<Kept> {
         self.weight[self.queue_of(handle).index()] -= self.entry(handle).charged();
         self.entries[self.queue_of(handle).index()] -= 1;
@@ -455,6 +465,7 @@ impl Log {
         outside.map(|number| self.named.outside.take(number))
     }
 
+    // RENAME lose subtract_live
     fn lose(&mut self, number: u16, length: usize) {
         let page = &mut self.pages[usize::from(number)];
         page.live -= length;
@@ -464,8 +475,8 @@ impl Log {
         self.free_if_empty(number);
     }
 
-    /// Frees a page that is not open and has no live entry. One that is being emptied is freed by
-    /// whoever empties it: it is in no queue any more.
+    /// Frees a closed page that has no live entry. A victim page is in no queue, and is left for
+    /// eviction to free.
     fn free_if_empty(&mut self, number: u16) {
         let page = &self.pages[usize::from(number)];
         if page.is_open || page.live > 0 {
@@ -496,7 +507,8 @@ impl Log {
         self.pool.give_back(bytes);
     }
 
-    /// Moves pages and what stands outside, about so many bytes, out of a slab that is to be left.
+    /// Moves about `limit` bytes of pages and outside values out of a slab.
+    // RENAME leave_slab evacuate_slab
     pub(super) fn leave_slab(&mut self, slab: u32, limit: usize) {
         let pages = self.pages.iter_mut().map(|page| &mut page.bytes);
         let leaving =
@@ -513,12 +525,12 @@ impl Log {
         }
     }
 
-    /// Bytes of live entries of a page.
+    /// Returns the bytes of live entries in a page.
     pub(super) fn live(&self, number: u16) -> usize {
         self.pages[usize::from(number)].live
     }
 
-    /// The next live entry of a page from a place on; the place moves behind it.
+    /// Returns the next live entry of a page from offset `at`, and advances `at` past it.
     pub(super) fn next_entry(&self, number: u16, at: &mut usize) -> Option<Handle> {
         let page = &self.pages[usize::from(number)];
         while *at < page.used {
@@ -532,8 +544,8 @@ impl Log {
         None
     }
 
-    /// The numbers of the pages that may have expired entries, and when the next will have some.
-    /// The one that was taken out of its queue is among them.
+    /// Returns the pages that are due for an expiry scan, and the time when the next one is due.
+    /// The victim page `taken_out` is considered too.
     pub(super) fn due(&self, now: WallMillis, taken_out: Option<u16>) -> (Vec<u16>, u64) {
         let (mut due, mut next) = (Vec::new(), NEVER);
         for number in self.queues.iter().flatten().chain(&taken_out) {
@@ -547,23 +559,24 @@ impl Log {
         (due, next)
     }
 
-    /// What tells a page from others of the same number.
+    /// Returns the serial that distinguishes a page from earlier ones with its number; `None` if
+    /// the number is vacant.
     pub(super) fn serial(&self, number: u16) -> Option<u64> {
         let page = self.pages.get(usize::from(number)).filter(|page| !page.bytes.is_empty());
         page.map(|page| page.serial)
     }
 
-    /// Sets from when a look for expired entries is worth its cost.
+    /// Sets the time at which a page is due for an expiry scan.
     pub(super) fn set_scan_from(&mut self, number: u16, scan_from: u64) {
         self.pages[usize::from(number)].scan_from = scan_from;
     }
 
-    /// When a look for expired entries is due.
+    /// Returns the time at which a page is due for an expiry scan.
     pub(super) fn scan_from(&self, number: u16) -> u64 {
         self.pages.get(usize::from(number)).map_or(NEVER, |page| page.scan_from)
     }
 
-    /// The pages of tombstones of which one may have a clock below `bound`.
+    /// Returns the pages that may have a tombstone with a clock below `bound`.
     pub(super) fn with_tombstones_below(&self, bound: u64) -> Vec<u16> {
         let order = &self.queues[Queue::Tombstones.index()];
         let old = |number: &&u16| self.pages[usize::from(**number)].oldest < bound;
@@ -577,7 +590,7 @@ impl Log {
         }
     }
 
-    /// All pages, to be given back, and all outside values, to be freed, one by one.
+    /// Returns the extents of all pages and of all outside values, for the caller to free in steps.
     pub(super) fn into_parts(self) -> (Vec<Extent>, Vec<Extent>) {
         let pages = self.pages.into_iter().map(|page| page.bytes).filter(|page| !page.is_empty());
         (pages.collect(), self.named.outside.into_extents())
@@ -591,7 +604,7 @@ mod tests {
     use super::*;
 
     impl Log {
-        /// Recounts every sum, and gives the number of live entries.
+        /// Verifies every sum, and returns the number of live entries.
         pub(in super::super) fn check(&self, taken_out: Option<u16>) -> usize {
             let (mut weight, mut dead, mut entries, mut outside) = ([0; Queue::COUNT], 0, 0, 0);
             let mut stamped = BTreeMap::<_, u32>::new();

@@ -36,7 +36,7 @@ impl Segments {
     }
 }
 
-/// A place in a queue.
+/// A position in a queue.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Position {
     pub(super) index: usize,
@@ -46,7 +46,7 @@ pub(in crate::store) struct Position {
 /// The oldest segment of a page that was taken out of its queue.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Segment {
-    /// The place that the page had.
+    /// The position that the page had.
     pub(in crate::store) position: Position,
     /// The offset of the first entry.
     pub(in crate::store) start: usize,
@@ -56,6 +56,7 @@ pub(in crate::store) struct Segment {
 
 impl Log {
     /// Records the age of an entry of `weight` bytes that was just appended.
+    // RENAME date record_age
     pub(super) fn date(&mut self, handle: Handle, target: Target, weight: usize) {
         let Target::End(queue @ (Queue::Small | Queue::Main | Queue::Replica)) = target else {
             return;
@@ -83,8 +84,9 @@ impl Log {
         self.oldest(queue).map(|page| self.pages[usize::from(page)].segments.first.ticket)
     }
 
-    /// Returns the closed page with the fewest live bytes, and those bytes. A page that eviction
-    /// has begun is left out: it is the next to be freed anyway.
+    /// Returns the closed page with the fewest live bytes, and those bytes. A partly evicted page
+    /// is skipped: it is the next to be freed anyway.
+    // RENAME hollowest sparsest
     pub(in crate::store) fn hollowest(&self) -> Option<(u16, usize)> {
         let numbers = self.queues.iter().flatten();
         numbers

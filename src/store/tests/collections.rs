@@ -1,4 +1,4 @@
-//! Values that are no strings: small ones in pages, large ones in blocks of their own.
+//! Collections: small ones in pages, large ones in separate blocks.
 
 use crate::collections::HashMut;
 use crate::types::{
@@ -7,7 +7,8 @@ use crate::types::{
 
 use super::*;
 
-/// Notes how blocks are changed.
+/// Records the splices applied to blocks.
+// RENAME Noted SpliceRecorder
 struct Noted<'n> {
     blocks: &'n mut dyn BlocksMut,
     splices: Vec<u8>,
@@ -34,7 +35,7 @@ fn blocks(shard: &Shard, of: Slot, key: &Key) -> OwnBlocks {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// One copy is changed by commands, another one hears of the changes: both are as a model says.
+    /// One copy is changed directly, and another merges the changes. Both match the model.
     #[test]
     fn a_collection_is_the_same_at_every_copy(
         steps in proptest::collection::vec((0u32..400, 0usize..200, any::<bool>()), 1..700),
@@ -125,7 +126,7 @@ fn a_large_collection_is_freed_in_steps() {
     assert!(steps > 10);
     check(&store, of);
     assert!(store.totals(WallMillis(0)).used_bytes < 300_000);
-    // A flush takes it with everything else.
+    // A flush frees it too.
     store.lock(of).put(of, record.as_ref());
     assert!(store.lock(of).set_floor(of, None, version(5)));
     while store.lock(of).free_garbage() {}
@@ -169,7 +170,7 @@ fn damaged_changes_take_no_memory() {
     }
 }
 
-/// Gives a shard the part of a hash that has one block, of these bytes.
+/// Merges a part of a hash that consists of one block.
 fn merge_part(shard: &mut Shard, clock: u64, (first, is_last): (u32, bool), block: &[u8]) -> bool {
     let body = BodyRef::Collection(Kind::Hash, BlocksRef::One(block));
     let record = RecordRef { key: b"\0k", version: version(clock), expires_at: None, body };

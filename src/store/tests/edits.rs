@@ -1,10 +1,10 @@
-//! Values that are changed in part.
+//! Partial changes of values.
 
 use crate::types::ChangeRef;
 
 use super::*;
 
-/// Bytes of a value that changes; around what a page takes in, and beyond.
+/// Generates value lengths below, around and far above the limit for storage in a page.
 fn a_length() -> impl Strategy<Value = usize> {
     prop_oneof![0..40usize, 180..300usize, 1_000..70_000usize]
 }
@@ -12,7 +12,7 @@ fn a_length() -> impl Strategy<Value = usize> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// One copy edits, another one takes the changes in: both are as a model says.
+    /// One copy is edited, and another merges the changes. Both match the model.
     #[test]
     fn edits_are_as_those_of_a_whole_value(
         length in a_length(),
@@ -20,7 +20,7 @@ proptest! {
         edits in proptest::collection::vec(
             (0..=120usize, a_length(), proptest::option::of(1..1u64 << 50), any::<bool>()), 1..8),
     ) {
-        // Pages of 2 KiB: what is longer than 256 bytes stands outside.
+        // With pages of 2 KiB, entries longer than 256 bytes are stored outside.
         let stores = [0, 1].map(|_| store(1, 4 << 20, Policy::Evict));
         let (of, key) = (slot(77), key(0, &"k".repeat(name)));
         let mut model = vec![1; length];
@@ -95,7 +95,7 @@ fn a_change_is_made_to_its_base_only() {
     check(&store, of);
 }
 
-/// The value takes most of the memory, and is the first to go when there must be room.
+/// The value takes most of the memory, and would be the first to be evicted.
 #[test]
 fn room_for_a_longer_value_does_not_take_the_value() {
     let store = store(1, 4 << 20, Policy::Evict);

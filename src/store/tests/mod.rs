@@ -1,4 +1,5 @@
-//! The store against a model, the laws of merging, and the budget.
+//! Tests of the store against a model, and of the properties of merging. The submodules cover
+//! collections, edits and eviction.
 
 mod collections;
 mod edits;
@@ -18,7 +19,7 @@ use super::table::Keys;
 use super::*;
 
 impl Shard {
-    /// Stores a record with the version that it has. The caller has made room.
+    /// Stores a record with its own version. The caller has reserved the memory.
     fn put(&mut self, slot: Slot, record: RecordRef<'_>) {
         let place = self.place_of(slot, record.key);
         let what = (record.body, record.expires_at);
@@ -48,14 +49,15 @@ fn store(shards: usize, limit: u64, policy: Policy) -> Store {
     store
 }
 
-/// Keys of tests say their slot: `{slot}…`. Others are at home in slot 77.
+/// Returns the slot that a test key names as `{slot}…`; 77 for any other key.
+// RENAME home test_slot_of
 fn home(name: &[u8]) -> Slot {
     let number = name.strip_prefix(b"{").and_then(|rest| rest.split(|byte| *byte == b'}').next());
     let number = number.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
     number.and_then(Slot::new).unwrap_or_else(|| slot(77))
 }
 
-/// A key of database 0 in a slot.
+/// Returns a key of database 0 in a slot.
 fn key_in(slot: Slot, name: u64) -> Key {
     key(0, &format!("{{{}}}{name}", slot.get()))
 }
@@ -68,7 +70,7 @@ fn version(clock: u64) -> Version {
     Version { term: 1, clock, origin: 1 }
 }
 
-/// A version of one of many nodes, more than have a number.
+/// Returns a version from one of many origins, more than can be interned.
 fn stamped(clock: u64) -> Version {
     Version { origin: u32::try_from(clock % 23).unwrap(), ..version(clock) }
 }
@@ -78,7 +80,7 @@ fn key(db: u8, name: &str) -> Key {
 }
 
 fn value(key: &Key, version: Version, expires_at: Option<u64>) -> Record {
-    // At one version there is one value, as where one node stamps it.
+    // The version determines the value, as it does in a real cluster.
     let byte = u8::try_from(version.clock % 251).unwrap();
     let length = usize::try_from(version.clock % 50).unwrap();
     Record {
@@ -114,7 +116,7 @@ fn dump(shard: &Shard, slot: Slot) -> Vec<Record> {
     records
 }
 
-/// Recounts every sum of a slot and the bytes of its shard.
+/// Verifies every sum of a slot and the bytes of its shard.
 fn check(store: &Store, of: Slot) {
     let mut shard = store.lock(of);
     let records = dump(&shard, of);
@@ -176,7 +178,7 @@ fn a_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a slot should hold.
+/// The expected contents of a slot.
 #[derive(Default)]
 struct Model {
     records: BTreeMap<Key, Record>,
@@ -301,7 +303,7 @@ proptest! {
         }
         let used = store.totals(WallMillis(0)).used_bytes;
         prop_assert_eq!(store.budget.used(), used);
-        // A sweep may be late by a part of the time that was left, never for good.
+        // A sweep may be late by a fraction of the remaining time, but not indefinitely.
         let mut shard = store.lock(of);
         shard.sweep(WallMillis(1_500), usize::MAX, &mut |_| Remains::Nothing);
         prop_assert!(Db::all().all(|db| shard.header(of).expiring_in(db) == 0));
@@ -325,7 +327,7 @@ proptest! {
                 let (key, version) = (small_key(*number), version(*clock));
                 let mut shard = store.lock(of);
                 if let Some(db) = floor {
-                    // The fifth stands for all databases.
+                    // Database 4 means all databases.
                     shard.set_floor(of, Db::new(*db).filter(|_| *db < 4), version);
                 } else if *deletes {
                     shard.merge(of, tombstone(&key, version).as_ref());
@@ -341,7 +343,7 @@ proptest! {
     }
 }
 
-/// A slot of many parts: every law again where tables are split, cut and merged.
+/// Checks the invariants again in a slot of many parts, where tables are split and cut.
 #[test]
 fn a_slot_of_many_keys_is_split_and_keeps_its_sums() {
     let store = store(64, 1 << 30, Policy::Evict);
@@ -356,7 +358,7 @@ fn a_slot_of_many_keys_is_split_and_keeps_its_sums() {
     assert_eq!(store.lock(of).header(of).keys_in(Db::default()), 10_000);
     assert!(store.lock(of).table(of).parts().len() >= 9);
 
-    // Half of the parts' entries go one by one, an old floor takes some, a flush a database.
+    // Remove half of the entries one by one, some more by an old floor, and a database by a flush.
     for number in (0..30_000u32).step_by(2) {
         assert!(store.lock(of).remove(of, name(number).stored(), version(1 << 40)));
     }
@@ -371,7 +373,7 @@ fn a_slot_of_many_keys_is_split_and_keeps_its_sums() {
     assert!(store.totals(WallMillis(0)).used_bytes < before.used_bytes);
     assert_eq!(store.lock(of).header(of).keys_in(Db::default()), 5_000);
 
-    // Swept in steps: no step looks at much more than a part.
+    // Sweep in steps, none of which examines much more than a part.
     let now = WallMillis(30_000);
     let mut swept = 0;
     for _ in 0..100 {
@@ -419,7 +421,7 @@ fn a_scan_visits_what_stays_exactly_once_while_others_write() {
     assert!(seen.values().all(|count| *count == 1));
 }
 
-/// A step that ended between two of them gave the same cursor again, for ever.
+/// A step that ended between two such keys would return the same cursor forever.
 #[test]
 fn a_walk_by_cursors_passes_keys_that_no_cursor_tells_apart() {
     let store = store(8, 1 << 30, Policy::Evict);
@@ -479,8 +481,8 @@ fn the_facts_in_a_header_outlive_its_data() {
     assert_eq!(shard.headers().nth(1).unwrap().0, of);
 }
 
-/// Removals leave marks in a hash table. It doubled when they had filled it, and stayed so: under
-/// churn a slot's table took twice the bytes, an entry in twenty of a full store.
+/// Removals leave deletion marks in a hash table. If it doubled when they fill it, a slot's table
+/// would take twice the bytes under churn: about 5% of a full store.
 #[test]
 fn a_table_does_not_grow_because_entries_come_and_go() {
     for entries in [80, 700] {
@@ -504,7 +506,7 @@ fn a_table_does_not_grow_because_entries_come_and_go() {
     }
 }
 
-/// Its stamp was kept in the entry while more origins were about than have a number.
+/// The old tombstone has an inline stamp, because there were more origins than can be interned.
 #[test]
 fn a_tombstone_that_becomes_shorter_is_counted_so() {
     let (store, of) = (store(1, 4 << 20, Policy::Evict), slot(9));
@@ -520,7 +522,7 @@ fn a_tombstone_that_becomes_shorter_is_counted_so() {
     check(&store, of);
 }
 
-/// What goes without a trace is noted in its slot: an old copy of it must not come back.
+/// A removal without a tombstone is recorded in its slot, so that an old copy cannot bring it back.
 #[test]
 fn a_slot_says_up_to_which_clock_something_was_evicted_or_forgotten() {
     let (store, of) = (store(1, 256 << 10, Policy::Evict), slot(9));

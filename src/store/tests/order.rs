@@ -1,4 +1,4 @@
-//! The shards evict as one queue, and never the keys of the write that needs the room.
+//! The shards evict as one queue, and never evict the keys of the write that needs the memory.
 
 use super::room::{mixed, put_with_room};
 use super::*;
@@ -143,7 +143,8 @@ fn a_value_in_use_may_take_more_than_the_main_queues_part() {
     }
 }
 
-/// Removes at the replica what the primary evicts.
+/// Mirrors the primary's evictions at the replica.
+// RENAME Notices ReplicaSink
 struct Notices<'a>(&'a Store);
 
 impl EvictionSink for Notices<'_> {

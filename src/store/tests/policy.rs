@@ -1,9 +1,9 @@
-//! The eviction against S3-FIFO as published, where each entry counts alike and nothing is lost to
-//! pages: a store of the same number of bytes must find nearly as much.
+//! Compares eviction with S3-FIFO as published, where all entries have the same size and pages
+//! waste nothing. A store with the same number of bytes must reach nearly the same hit ratio.
 //!
 //! `CHICKADEE_TRACES` may name a folder of traces (`NAME.csv`): a first line that ends with
-//! `cols=key`, then one key a line; each is replayed at a hundredth and a tenth of its keys, and
-//! the figures are printed. Others are left out.
+//! `cols=key`, then one key per line. Each is replayed with capacities of a hundredth and a tenth
+//! of its keys, and the figures are printed. Files with other columns are skipped.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::Write as _;
@@ -13,10 +13,11 @@ use super::*;
 
 /// Bytes of every value.
 const VALUE: usize = 200;
-/// What an entry costs beside key and value, table and ghost included.
+/// The overhead of an entry beyond its key and value, including table and ghost.
+// RENAME BESIDE ENTRY_OVERHEAD
 const BESIDE: usize = 30;
-/// By how much the hit ratio may be lower, in hundredths of a percent: three pages are always
-/// on their way from one thing to another, which of few pages is much.
+/// Returns the tolerated loss of hit ratio, in hundredths of a percent. Three pages are always
+/// partly filled or partly emptied, which matters more in a store of few pages.
 fn loss_max(capacity: usize) -> i64 {
     if capacity < 1_800 { 150 } else { 60 }
 }
@@ -27,7 +28,7 @@ struct Reference {
     small: VecDeque<u64>,
     main: VecDeque<u64>,
     ghost: VecDeque<(u64, u64)>,
-    /// When each key of the ghost was evicted last.
+    /// The time of the last eviction of each key in the ghost.
     remembered: HashMap<u64, u64>,
     evicted: u64,
     uses: HashMap<u64, u8>,
@@ -46,7 +47,7 @@ impl Reference {
         }
     }
 
-    /// Asks for a key, and takes it in where it is not there.
+    /// Requests a key, and inserts it on a miss. Returns whether it was a hit.
     fn hits(&mut self, key: u64) -> bool {
         if let Some(uses) = self.uses.get_mut(&key) {
             *uses = (*uses + 1).min(3);
@@ -97,8 +98,8 @@ impl Reference {
     }
 }
 
-/// Hit ratios of the store at the bytes of so many entries, and of the reference, in hundredths of
-/// a percent.
+/// Returns the hit ratios of a store sized for `capacity` entries and of the reference, in
+/// hundredths of a percent.
 fn ratios(trace: &[u64], capacity: usize, of_reference: usize) -> (i64, i64) {
     let beside = BESIDE + key_in(slot(10), 50_000).stored().len();
     let limit = (capacity * (VALUE + beside)) as u64;
@@ -119,8 +120,8 @@ fn ratios(trace: &[u64], capacity: usize, of_reference: usize) -> (i64, i64) {
     (share(ours), share(theirs))
 }
 
-/// Half the requests go to keys of which few are asked for often, a fifth are scans, the rest walks
-/// a working set that moves on.
+/// Generates a trace: half the requests follow a skewed distribution, a fifth are scans, and the
+/// rest go to a moving working set.
 fn mixed_trace(length: u64) -> Vec<u64> {
     let of = |number: u64| {
         let random = mixed(number);
@@ -133,7 +134,7 @@ fn mixed_trace(length: u64) -> Vec<u64> {
     (0..length).map(of).collect()
 }
 
-/// What a store has not for entries are the pages that are on their way from one thing to another.
+/// The reference gets a tenth less capacity, to allow for the store's partly filled pages.
 #[test]
 fn the_store_finds_nearly_as_much_as_the_published_policy_with_a_tenth_less() {
     for capacity in [1_500, 6_000] {

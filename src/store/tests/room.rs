@@ -1,4 +1,4 @@
-//! Room: budget, eviction, expiry and flushes while others write.
+//! Memory management: the budget, eviction, expiry and flushes under concurrent writes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -23,7 +23,7 @@ fn write(store: &Store, of: Slot, record: &Record) -> bool {
     }
 }
 
-/// The same, and checks the limit.
+/// Like [`write`], and checks the limit.
 pub(super) fn put_with_room(store: &Store, of: Slot, record: &Record) -> bool {
     let fits = write(store, of, record);
     let (used, limit) = (store.budget.used(), store.budget.limit());
@@ -31,12 +31,12 @@ pub(super) fn put_with_room(store: &Store, of: Slot, record: &Record) -> bool {
     fits
 }
 
-/// Returns the bytes by which pages for the survivors of an eviction may pass the limit.
+/// Returns the bytes by which pages for the survivors of an eviction may exceed the limit.
 fn survivors(store: &Store) -> u64 {
     (store.shards() * store.lock_shard(0).log.page_cost()) as u64
 }
 
-/// Random bits, the same in every run.
+/// Returns deterministic pseudo-random bits.
 pub(super) fn mixed(number: u64) -> u64 {
     xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes())
 }
@@ -121,15 +121,15 @@ fn a_huge_value_gets_room_when_every_shard_gives() {
     assert!(put_with_room(&store, of, &huge));
     assert_eq!(store.pressure(), 0);
     let keys = store.totals(WallMillis(0)).keys;
-    // What can never fit is refused and does not press on the others.
+    // A value that can never fit is refused without evicting anything.
     let more = sized(&key_in(of, 0), 2 << 40, 5 << 20);
     assert!(!put_with_room(&store, of, &more));
     assert_eq!((store.pressure(), store.totals(WallMillis(0)).keys), (0, keys));
     check(&store, of);
 }
 
-/// Eight of these fill a page but for a little more than a tenth: pages were cleaned again and
-/// again that had nothing dead.
+/// Eight of these leave a little more than a tenth of a page unused. Such a page has no dead entry,
+/// so cleaning it would never end.
 #[test]
 fn pages_with_a_wide_end_are_not_hollow() {
     let store = store(1, 16 << 20, Policy::Evict);
@@ -158,7 +158,7 @@ fn a_quiet_shard_can_write_beside_one_that_holds_everything() {
     assert_eq!(store.lock(quiet).header(quiet).keys(), 2_000);
 }
 
-/// One slot under one hash tag takes most of the writes: its shard is given most of the memory.
+/// One slot under one hash tag takes most of the writes, so its shard gets most of the memory.
 #[test]
 fn memory_moves_to_the_shard_that_needs_it() {
     let store = store(4, 8 << 20, Policy::Evict);
@@ -230,6 +230,7 @@ fn what_is_used_outlives_what_is_not() {
 }
 
 /// Leaves a tombstone of every victim, all of which must be of one primary slot.
+// RENAME Burying TombstoneSink
 struct Burying {
     slot: Slot,
     victims: u32,
@@ -266,11 +267,13 @@ fn an_eviction_names_its_victim_and_leaves_what_is_asked_for() {
     check(&store, taken);
 }
 
-/// The slots change their primary after the entries came. Entries whose primary is this node by now
-/// are found among the replicas', and those whose primary it is not any more are left alone.
+/// The slots change their primary after the entries were written. Entries of the slot that this
+/// node gained are found in the replica queue, and those of the slot that it lost are left alone.
 #[test]
 fn entries_are_evicted_by_their_present_primary() {
     let store = store(1, 1 << 20, Policy::Evict);
+    // RENAME came gained
+    // RENAME went lost
     let (came, went) = (slot(1), slot(2));
     store.lock(came).header_mut(came).copy = SlotCopy::IN_SYNC;
     let put = |of, number| {
@@ -295,12 +298,12 @@ fn entries_are_evicted_by_their_present_primary() {
     assert!(shard.header(came).keys() > 2_000);
     drop(shard);
     check(&store, came);
-    // Only where that does not suffice replicas go.
+    // Replicas are dropped only if that does not suffice.
     assert!(store.make_room(900 << 10, &Pins::default(), &mut ()));
     assert!(store.lock(went).header(went).keys() < 3_000);
 }
 
-/// The first write after a flush once freed all of it under one lock.
+/// The first write after a flush must not free all of it under one lock.
 #[test]
 fn a_write_frees_a_part_of_what_was_flushed() {
     let limit = 32 << 20;
@@ -383,7 +386,7 @@ fn memory_goes_back_to_the_system_when_most_is_gone() {
     }
 }
 
-/// Nothing may ever empty that page any more.
+/// Eviction may never resume that page, so the sweep must cover it.
 #[test]
 fn what_expires_in_a_page_that_is_being_emptied_goes() {
     let store = store(1, 2 << 20, Policy::Evict);
@@ -429,7 +432,7 @@ fn a_flush_frees_in_steps_and_what_comes_meanwhile_stays() {
     assert_eq!(store.lock(of).header(of).keys(), 25_000 + u32::try_from(steps).unwrap());
     while store.lock(of).tidy() {}
     assert!(store.totals(WallMillis(0)).used_bytes < before * 3 / 4);
-    // Where nothing is left pages go as they are.
+    // If no entry is left, the pages are freed without being read.
     store.lock(of).set_floor(of, None, version(1 << 40));
     assert!(store.lock(of).garbage.bytes() > 0);
     while store.lock(of).free_garbage() {}
@@ -441,8 +444,8 @@ fn a_flush_frees_in_steps_and_what_comes_meanwhile_stays() {
     );
 }
 
-/// Records of other nodes come without asking for room: what is given back then has no room even to
-/// be remembered, which was tried for ever.
+/// Records from other nodes are merged without a reservation. Eviction must then make progress
+/// although the budget has no capacity even for the ghost.
 #[test]
 fn what_is_past_the_limit_is_brought_back() {
     let store = store(1, 256 << 10, Policy::Evict);
@@ -465,7 +468,7 @@ fn a_store_that_refuses_keeps_what_it_has_and_reclaims_what_was_overwritten() {
         .count() as u64;
     assert!((1_300..2_000).contains(&accepted), "{accepted}");
     assert_eq!(store.totals(WallMillis(0)).keys, accepted);
-    // What is deleted leaves holes, which are room for others.
+    // Deletions leave holes that other entries can reuse.
     for number in (0..accepted).step_by(2) {
         assert!(store.lock(of).remove(of, key_in(of, number).stored(), version(1 << 40)));
     }
@@ -524,7 +527,7 @@ fn an_overwrite_of_the_same_length_is_charged_nothing() {
     assert!((70_000..=room).contains(&(shard.used() - before)), "{room}");
 }
 
-/// PERSIST of every key took a full store that evicts nothing past its limit.
+/// Otherwise `PERSIST` on every key would take a full store that evicts nothing past its limit.
 #[test]
 fn a_shorter_record_takes_the_place_of_the_one_before() {
     let store = store(1, 256 << 10, Policy::Refuse);
@@ -550,7 +553,7 @@ fn a_shorter_record_takes_the_place_of_the_one_before() {
         let found = shard.find(of, key_in(of, number).stored()).map(EntryRef::record);
         assert_eq!(found, Some(sized(&key_in(of, number), number + 100_000, 0).as_ref()));
     }
-    // One byte less leaves no room for a dead stretch: the record goes elsewhere.
+    // One byte is too short for a dead range, so the record is written elsewhere.
     shard.put(of, sized(&key_in(of, 0), 200_000, 10).as_ref());
     let shorter = sized(&key_in(of, 0), 200_001, 9);
     let shape = shard.log.shape(&shorter.as_ref());
