@@ -1,7 +1,7 @@
-//! Commands that wait until there is something for them to take: `BLPOP` and its like.
+//! Argument handling for blocking commands, such as `BLPOP` and `XREAD BLOCK`.
 //!
-//! At the slot of their keys they take what is there, or answer null; the cluster has them wait and
-//! try again.
+//! At the slot of their keys these commands never block: they return the available data, or null.
+//! The cluster then makes the client wait, and retries the command.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -18,10 +18,11 @@ use crate::command::table::parse::{keys, streams};
 use crate::command::table::spec::{Flags, Group, Row};
 use crate::types::{BlocksRef, Kind};
 
-/// How a mark begins that names a group of consumers. The others are ids.
+/// The first byte of a wait marker that names a consumer group. Other markers are entry ids.
 const GROUP: u8 = b'g';
 
-/// The type of what a command waits for; `None` if it does not wait.
+/// Returns the type of value that a command waits for, or `None` if it does not block.
+// RENAME awaited awaited_kind
 pub(crate) fn awaited(row: &Row) -> Option<Kind> {
     let kind = match row.group {
         Group::SortedSet => Kind::Sorted,
@@ -31,25 +32,27 @@ pub(crate) fn awaited(row: &Row) -> Option<Kind> {
     row.flags.has(Flags::BLOCKING).then_some(kind)
 }
 
-/// What is awaited under a key, if that is more than a value: entries behind an id, or those that a
-/// group of consumers was not given.
+/// Returns the wait marker for a stream key: either the id after which entries are awaited, or the
+/// consumer group whose undelivered entries are awaited.
+// RENAME mark wait_marker
 pub(crate) fn mark<'a>(row: &Row, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {
     let member = Reads::parse(row, args).ok().and_then(|reads| reads.member);
     match (member, id) {
         (Some(member), _) => [&[GROUP], member.group].concat(),
-        // There was no last one.
+        // The stream had no last entry.
         (None, b"+") => b"0-0".to_vec(),
         (None, id) => id.to_vec(),
     }
 }
 
-/// The group of consumers that a mark names; nothing if it names none.
+/// Returns the consumer group that a wait marker names, or an empty slice if it names none.
 pub(crate) fn group_of(mark: &[u8]) -> &[u8] {
     mark.strip_prefix(&[GROUP]).unwrap_or_default()
 }
 
-/// Whether there is what is awaited under a key with this value, or a client is to hear that it
-/// will not come: its group is gone.
+/// Returns whether a client that waits on a key with the value `found` should wake up. It should if
+/// the awaited data is present, or if its consumer group no longer exists.
+// RENAME is_there is_ready
 pub(crate) fn is_there(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &[u8]) -> bool {
     let blocks = match found {
         Some((of, blocks)) if of == kind => blocks,
@@ -66,8 +69,7 @@ pub(crate) fn is_there(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &
     last.is_none_or(|last| behind(stream, last).next().is_some())
 }
 
-/// The ids of a command that stand for the last one of their stream: the places of the arguments,
-/// and the keys.
+/// Returns the argument position and the key for each `$` id of an `XREAD`.
 pub(crate) fn last_ids<'a>(row: &Row, args: Args<'a>) -> Vec<(usize, &'a [u8])> {
     let Some((keys, ids)) = streams(row, args).filter(|_| row.id == Id::XRead) else {
         return Vec::new();
@@ -77,13 +79,14 @@ pub(crate) fn last_ids<'a>(row: &Row, args: Args<'a>) -> Vec<(usize, &'a [u8])> 
     named.filter(|(_, (id, _))| **id == b"$").map(|(at, (_, key))| (at, *key)).collect()
 }
 
-/// How long a command that waits is to do so; `None` for as long as it takes.
+/// Returns the timeout of a blocking command, or `None` if it waits indefinitely.
 ///
 /// # Errors
-/// It is not a number of seconds.
+/// The timeout is not a valid number of seconds.
+// RENAME patience timeout
 pub(crate) fn patience(row: &Row, args: Args<'_>) -> Result<Option<Duration>, CommandError> {
     if row.group == Group::Stream {
-        // What else is wrong with it is told where it runs.
+        // A parse error is reported when the command runs at its slot.
         let patience = Reads::parse(row, args).map(|reads| reads.patience);
         return Ok(patience.unwrap_or(Some(Duration::ZERO)));
     }
@@ -91,13 +94,14 @@ pub(crate) fn patience(row: &Row, args: Args<'_>) -> Result<Option<Duration>, Co
     parse_timeout(timeout.copied().unwrap_or_default())
 }
 
-/// Whether it may run for one of its keys after the other. The others move an element from one key
-/// to another.
+/// Returns whether the command can be tried on one key at a time. `BLMOVE` and `BRPOPLPUSH` cannot,
+/// because they move an element between two keys.
 pub(crate) fn may_split(row: &Row) -> bool {
     !matches!(row.id, Id::BLMove | Id::BRPopLPush)
 }
 
-/// The same command for each of its keys alone.
+/// Splits a command into one single-key command for each of its keys.
+// RENAME of_keys split_by_key
 pub(crate) fn of_keys<'a>(row: &Row, args: Args<'a>) -> Vec<Vec<&'a [u8]>> {
     let Some((names, ids)) = streams(row, args) else {
         return keys(row, args).map(|key| of_key(row, args, key)).collect();
@@ -126,7 +130,7 @@ fn has_timeout_first(row: &Row) -> bool {
     matches!(row.id, Id::BLMPop | Id::BZMPop)
 }
 
-/// Reads a timeout: seconds, 0 for none.
+/// Parses a timeout in seconds. 0 means no timeout.
 pub(super) fn parse_timeout(text: &[u8]) -> Result<Option<Duration>, CommandError> {
     let refused = CommandError::Refused;
     let seconds =
@@ -134,7 +138,7 @@ pub(super) fn parse_timeout(text: &[u8]) -> Result<Option<Duration>, CommandErro
     if seconds < 0.0 {
         return Err(refused("ERR timeout is negative"));
     }
-    // What is too long for a clock is refused: milliseconds are counted in 63 bits.
+    // The timeout in milliseconds must fit in 63 bits.
     let longest = Duration::from_millis(i64::MAX.unsigned_abs());
     let timeout = Duration::try_from_secs_f64(seconds).ok().filter(|timeout| *timeout < longest);
     match timeout {

@@ -1,18 +1,18 @@
-//! Why a command was refused. The texts are those of Redis, to the byte.
+//! Command errors. Where Redis has the same error, the text matches it byte for byte.
 
 use thiserror::Error;
 
 use crate::limits::{CHANNEL_MAX, PATTERN_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
 use crate::resp::{Encoder, errors};
 
-/// Why a command was refused; answered as an error reply. Nothing was changed.
+/// The reason that a command was refused, sent as an error reply. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CommandError {
-    /// There is no such command or subcommand; the whole reply, which quotes the client's bytes.
+    /// The command or subcommand does not exist. Holds the whole reply, which quotes the client.
     #[error("{}", String::from_utf8_lossy(.0))]
     Unknown(Vec<u8>),
-    /// The number of arguments is not what the command takes; its full name.
+    /// The number of arguments is wrong. Holds the full name of the command.
     #[error("ERR wrong number of arguments for '{0}' command")]
     WrongArity(&'static str),
     /// Options contradict each other, are unknown, or lack their argument.
@@ -24,28 +24,28 @@ pub enum CommandError {
     /// An argument or a value is not a floating-point number.
     #[error("ERR value is not a valid float")]
     NotAFloat,
-    /// The value has another type than the command is for.
+    /// The value has the wrong type for the command.
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
     WrongType,
-    /// One of the texts that belong to a single family of commands.
+    /// An error specific to one command family. Holds the whole reply.
     #[error("{0}")]
     Refused(&'static str),
-    /// The sum does not fit 64 bits.
+    /// The sum does not fit in 64 bits.
     #[error("ERR increment or decrement would overflow")]
     Overflow,
-    /// The number to subtract has no negative in 64 bits.
+    /// The decrement cannot be negated in 64 bits.
     #[error("ERR decrement would overflow")]
     DecrementOverflow,
-    /// The sum is not a number.
+    /// The sum is NaN or infinite.
     #[error("ERR increment would produce NaN or Infinity")]
     NotFinite,
-    /// The expiry is not a time to come, or does not fit; the command's name.
+    /// The expiry time is out of range. Holds the name of the command.
     #[error("ERR invalid expire time in '{0}' command")]
     InvalidExpire(&'static str),
-    /// A position before the start of a string.
+    /// The offset into a string is negative.
     #[error("ERR offset is out of range")]
     Offset,
-    /// The value would be longer than this node takes.
+    /// The value would exceed `client.max_value_size`.
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     TooLong,
     /// `NX` with another condition.
@@ -54,26 +54,27 @@ pub enum CommandError {
     /// `GT` with `LT`.
     #[error("ERR GT and LT options at the same time are not compatible")]
     GtWithLt,
-    /// Something that quotes what the client sent; the whole reply.
+    /// An error that quotes the client's input. Holds the whole reply.
     #[error("{}", String::from_utf8_lossy(.0))]
     Quoting(Vec<u8>),
-    /// Not a cursor.
+    /// The argument is not a valid cursor.
     #[error("ERR invalid cursor")]
     Cursor,
-    /// A pattern, or all patterns of a command together, are longer than any that is of use. Redis
-    /// accepts them, and serves no other client while it matches.
+    /// A pattern, or all patterns of a command together, exceed the length limit. Redis accepts
+    /// such patterns, and serves no other client while it matches them.
     #[error("ERR pattern is too long: it may have {PATTERN_MAX} bytes")]
     PatternTooLong,
-    /// The name of a channel is longer than any that is of use: it is compared with every pattern.
+    /// A channel name exceeds the length limit, which bounds the cost of matching it against every
+    /// pattern.
     #[error("ERR name of a channel is too long: it may have {CHANNEL_MAX} bytes")]
     ChannelTooLong,
-    /// The client listens to as many channels as one may.
+    /// The client has reached its limit of subscriptions.
     #[error(
         "ERR a client may listen to {SUBSCRIPTIONS_MAX} channels and patterns: use another one"
     )]
     TooManyChannels,
-    /// The patterns to which the client listens are too long together: each message is compared
-    /// with all.
+    /// The client's patterns together exceed the length limit, which bounds the cost of matching
+    /// each message against all of them.
     #[error(
         "ERR the patterns of a client may have {PATTERNS_MAX} bytes together: use another client"
     )]
@@ -84,39 +85,40 @@ pub enum CommandError {
     /// `COMMAND GETKEYS` of a command without keys.
     #[error("ERR The command has no key arguments")]
     NoKeys,
-    /// `COMMAND GETKEYS` of what is no command.
+    /// `COMMAND GETKEYS` of an unknown command.
     #[error("ERR Invalid command specified")]
     InvalidCommand,
     /// `COMMAND GETKEYS` with too few or too many arguments.
     #[error("ERR Invalid number of arguments specified for command")]
     InvalidArity,
-    /// `OBJECT IDLETIME`: uses are counted, their times are not kept. As Redis with such a policy.
+    /// `OBJECT IDLETIME`: a node tracks access counts, not access times, like Redis under an LFU
+    /// policy.
     #[error(
         "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when \
          switching between policies at runtime LRU and LFU data will take some time to adjust."
     )]
     NoIdleTimes,
-    /// The memory budget is used up and nothing may be evicted. Redis refuses fewer commands for
-    /// it.
+    /// The memory budget is exhausted and nothing can be evicted. Redis refuses fewer commands in
+    /// this state.
     #[error("{}", errors::OOM)]
     OutOfMemory,
-    /// The key is not there, and its delete would have to be remembered beside more than there is
-    /// room for. Redis has none such: it does not remember deletes.
+    /// Deleting a missing key would exceed the capacity for tombstones. Redis has no such error,
+    /// because it keeps no tombstones.
     #[error(
         "OOM too many deletes are remembered: this one, of a key that is not there, is refused until \
          older ones are forgotten, a minute after them"
     )]
     TooManyTombstones,
-    /// The reply is more than the client may still be sent. Redis closes the connection for it.
+    /// The reply exceeds the client's remaining output limit. Redis closes the connection instead.
     #[error("{}", errors::REPLY_TOO_LONG)]
     ReplyTooLong,
-    /// A row that does not run at a slot was executed there: a peer sent what it must not.
+    /// A command that does not run at a slot was executed at one: a peer sent an invalid request.
     #[error("ERR this command does not run at a slot")]
     NotAtASlot,
 }
 
 impl CommandError {
-    /// Answers with this error.
+    /// Writes this error as a reply.
     pub fn encode(&self, reply: &mut Encoder<'_>) {
         match self {
             Self::Unknown(text) | Self::Quoting(text) => reply.error(text),

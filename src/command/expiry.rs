@@ -1,4 +1,4 @@
-//! Times in arguments: `EX`, `PX`, `EXAT`, `PXAT`, and what EXPIRE and its kin take.
+//! Expiry arguments: `EX`, `PX`, `EXAT`, `PXAT`, and those of the `EXPIRE` family.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -6,7 +6,7 @@ use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 use crate::types::WallMillis;
 
-/// How a number gives an expiry.
+/// The unit and origin of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expiry {
     /// Seconds from now.
@@ -20,7 +20,7 @@ pub(super) enum Expiry {
 }
 
 impl Expiry {
-    /// The option of this name in SET and GETEX.
+    /// Returns the unit for an option of `SET` or `GETEX`.
     pub(super) fn named(option: &[u8]) -> Option<Self> {
         [
             ("EX", Self::Seconds),
@@ -36,7 +36,7 @@ impl Expiry {
         matches!(self, Self::Seconds | Self::SecondsAt)
     }
 
-    /// What the number counts from, in milliseconds.
+    /// Returns the origin that the number counts from, in Unix milliseconds.
     fn base(self, now: WallMillis) -> i64 {
         match self {
             Self::Seconds | Self::Millis => i64::try_from(now.0).unwrap_or(i64::MAX),
@@ -44,29 +44,29 @@ impl Expiry {
         }
     }
 
-    /// The instant that a number gives, in milliseconds of either sign; `None` if it does not fit.
+    /// Converts a number to Unix milliseconds, which may be negative. Returns `None` on overflow.
     pub(super) fn instant(self, number: i64, now: WallMillis) -> Option<i64> {
         let millis = if self.in_seconds() { number.checked_mul(1000)? } else { number };
         millis.checked_add(self.base(now))
     }
 }
 
-/// An expiry as SET, SETEX and GETEX take it, not yet judged.
+/// An unvalidated expiry argument of `SET`, `SETEX` or `GETEX`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ExpiryArgument<'a> {
-    /// What the number means.
+    /// The unit of the number.
     pub(super) unit: Expiry,
-    /// The number.
+    /// The number, unparsed.
     pub(super) text: &'a [u8],
 }
 
 impl ExpiryArgument<'_> {
-    /// Whether it is a time at any time of the next thousand years.
+    /// Returns whether the argument is valid at any time in the next thousand years.
     pub(super) fn is_valid(self) -> bool {
         self.instant("", WallMillis(1 << 45)).is_ok()
     }
 
-    /// The instant; zero and negative numbers are refused. `command` is named in the error.
+    /// Returns the expiry time. Zero and negative numbers are refused. The error names `command`.
     pub(super) fn instant(
         self,
         command: &'static str,

@@ -1,22 +1,22 @@
-//! Patterns of KEYS, SCAN, CONFIG GET and ACL rules: `*`, `?`, `[a-z]`, `[^a]` and `\x`, as Redis
-//! reads them.
+//! Glob patterns of `KEYS`, `SCAN`, `CONFIG GET` and ACL rules: `*`, `?`, `[a-z]`, `[^a]` and `\x`,
+//! as in Redis.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 use crate::command::CommandError;
 use crate::limits::PATTERN_MAX;
 
-/// Refuses patterns that are too long together: what comparing costs grows with them.
+/// Refuses patterns whose total length exceeds the limit. The cost of matching grows with it.
 pub(crate) fn check_length(patterns: &[&[u8]]) -> Result<(), CommandError> {
     let lengths = patterns.iter().map(|pattern| pattern.len().saturating_add(1));
     let total = lengths.fold(0, usize::saturating_add);
     if total > PATTERN_MAX.saturating_add(1) { Err(CommandError::PatternTooLong) } else { Ok(()) }
 }
 
-/// Whether `text` matches `pattern`.
+/// Returns whether `text` matches `pattern`.
 ///
-/// The time is at most the product of both lengths: whoever takes a client's pattern and compares
-/// it with keys, which may be long, uses [`Search`].
+/// The worst-case time is the product of both lengths. To match a client's pattern against keys,
+/// which may be long, use [`GlobMatcher`].
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let mut search = Search::new(pattern, text);
     loop {
@@ -26,31 +26,33 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// A match that can be interrupted.
+/// A pattern match that can be paused and resumed.
 ///
-/// On a mismatch only the last `*` takes in one more byte; trying every way, as a plain recursion
-/// does, never ends on `a*a*a*b`.
+/// On a mismatch, only the last `*` consumes one more byte. Full backtracking, as in a naive
+/// recursion, takes exponential time on `a*a*a*b`.
 ///
-/// Oddities are kept: an unclosed `[` ends with the pattern, and an empty text is matched by the
-/// empty pattern and by `*` only.
+/// The quirks of Redis are kept: an unclosed `[` extends to the end of the pattern, and an empty
+/// text matches only the empty pattern and `*`.
 #[derive(Clone, Copy, Debug)]
+// RENAME Search GlobMatcher
 pub(crate) struct Search<'a> {
     pattern: &'a [u8],
     text: &'a [u8],
-    /// What comes next in the pattern and in the text.
+    /// The next positions to compare.
     at: (usize, usize),
-    /// Behind the last `*` seen, and where its stretch of the text ends.
+    /// The position after the last `*` seen, and the end of the text that it has consumed.
     star: Option<(usize, usize)>,
 }
 
 impl<'a> Search<'a> {
-    /// Nothing is compared yet.
+    /// Creates a matcher that has not compared anything yet.
     pub(crate) const fn new(pattern: &'a [u8], text: &'a [u8]) -> Self {
         Self { pattern, text, at: (0, 0), star: None }
     }
 
-    /// Compares bytes, and takes each from `steps`; `None` if they are used up and it is not
-    /// decided.
+    /// Continues matching, and subtracts the work done from `steps`. Returns `None` if `steps` runs
+    /// out before the result is known.
+    // RENAME go_on resume
     pub(crate) fn go_on(&mut self, steps: &mut usize) -> Option<bool> {
         if self.text.is_empty() {
             return Some(matches!(self.pattern, b"" | b"*"));
@@ -83,8 +85,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Matches one byte against the start of `pattern`, which is no `*`; says how much of the pattern
-/// was looked at, which is what a match takes.
+/// Matches one byte against the first token of `pattern`, which is not `*`. Returns the result and
+/// the length of the token.
 fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
     match pattern {
         [] => (false, 0),
@@ -98,7 +100,8 @@ fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
     }
 }
 
-/// Whether `byte` is in the class that begins behind `[`, and the length of the class with its `]`.
+/// Returns whether `byte` is in the class that starts after `[`, and the length of the class
+/// including its `]`.
 fn in_class(class: &[u8], byte: u8) -> (bool, usize) {
     let negated = class.first() == Some(&b'^');
     let mut rest = if negated { class.get(1..).unwrap_or_default() } else { class };

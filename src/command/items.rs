@@ -1,5 +1,4 @@
-//! What hashes, sets and sorted sets have in common: some of their items are drawn, or a client
-//! walks over all of them.
+//! Random selection and cursor scans, shared by hashes, sets and sorted sets.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -13,24 +12,24 @@ use crate::command::key::scan::Scan;
 use crate::command::sampling::{Chances, Wanted, parts};
 use crate::resp::{Encoder, Proto, double_text};
 
-/// A value whose items have names, and mostly something that belongs to each.
+/// A collection of named items, each with an optional payload.
 pub(super) trait Items<'a>: Copy {
-    /// What belongs to an item.
+    /// The payload of an item: the value of a field, a score, or `()` in a set.
     type Other;
 
-    /// How many there are.
+    /// Returns the number of items.
     fn count(self) -> usize;
 
-    /// Those at some positions, in their order.
+    /// Returns the items at `positions`, in that order.
     fn some(self, positions: Vec<usize>) -> Vec<(&'a [u8], Self::Other)>;
 
-    /// A step through them, from a cursor on.
+    /// Returns one page of a scan, starting at `cursor`.
     fn step(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], Self::Other)>;
 
-    /// Answers what belongs to an item.
+    /// Writes the payload of an item to the reply.
     fn answer(other: Self::Other, reply: &mut Encoder<'_>);
 
-    /// The same as text; `None` if nothing does.
+    /// Returns the payload as text, or `None` if items have no payload.
     fn text(other: Self::Other) -> Option<Cow<'a, [u8]>>;
 }
 
@@ -105,17 +104,17 @@ impl<'a> Items<'a> for SortedRef<'a> {
     }
 }
 
-/// What HRANDFIELD, SRANDMEMBER or ZRANDMEMBER are asked for.
+/// The options of `HRANDFIELD`, `SRANDMEMBER` and `ZRANDMEMBER`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Draw {
-    /// How many; `None` for one, which is no list.
+    /// The number of items. `None` requests a single item, which is not wrapped in an array.
     wanted: Option<Wanted>,
-    /// Whether with what belongs to them.
+    /// Whether the reply includes the payloads.
     is_whole: bool,
 }
 
 impl Draw {
-    /// Reads the options; `with` is the one that asks for what belongs to the items.
+    /// Parses the options. `with` is the name of the option that requests payloads.
     pub(super) fn parse(options: Args<'_>, with: Option<&str>) -> Result<Self, CommandError> {
         let is_with =
             |option: &[u8]| with.is_some_and(|with| option.eq_ignore_ascii_case(with.as_bytes()));
@@ -129,7 +128,7 @@ impl Draw {
         }
     }
 
-    /// Draws items and answers them.
+    /// Selects random items and writes them to the reply.
     pub(super) fn answer<'a, I: Items<'a>>(self, items: I, random: u64, reply: &mut Encoder<'_>) {
         let (mut chances, length) = (Chances::new(random), items.count());
         let (count, distinct) = match self.wanted {
@@ -146,7 +145,7 @@ impl Draw {
         let nests = self.is_whole && reply.proto() == Proto::Resp3;
         reply.array(count.saturating_mul(if self.is_whole && !nests { 2 } else { 1 }));
         let mut distinct = distinct.into_iter();
-        // A part at a time: the reply has a bound.
+        // Work in batches, to stop early if the reply exceeds its limit.
         for part in parts(count) {
             let position = |_| distinct.next().unwrap_or_else(|| chances.below(length));
             for (name, other) in items.some((0..part).map(position).collect()) {
@@ -165,7 +164,7 @@ impl Draw {
     }
 }
 
-/// Answers a step of HSCAN, SSCAN or ZSCAN. `may_omit` says that the client may want names only.
+/// Writes one page of `HSCAN`, `SSCAN` or `ZSCAN`. `may_omit` allows the `NOVALUES` option.
 pub(super) fn scan<'a, I: Items<'a>>(
     items: I,
     cursor: u64,

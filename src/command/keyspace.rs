@@ -1,4 +1,4 @@
-//! What commands run against: one slot of one database.
+//! The interface through which commands read and write data.
 
 use crate::collections::{
     HashMut, HashRef, ListMut, ListRef, SetMut, SetRef, SortedMut, SortedRef, StreamMut, StreamRef,
@@ -8,15 +8,15 @@ use crate::command::table::Id;
 use crate::command::transaction::Seen;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, WallMillis};
 
-/// One slot of one database under its shard lock.
+/// The data that a command runs against: usually one slot of one database, under its shard lock.
 ///
-/// Live means: neither expired at [`Keyspace::now`], nor deleted. Implementations stamp versions,
-/// queue replication and charge the memory budget; a command knows nothing of them.
+/// An entry is *live* if it is neither deleted nor expired at [`Keyspace::now`]. Implementations
+/// assign versions, queue replication and charge the memory budget, so commands do not have to.
 pub trait Keyspace {
-    /// The time at which the command runs; the same for all its calls.
+    /// Returns the time at which the command runs. It is constant during the command.
     fn now(&self) -> WallMillis;
 
-    /// The longest value that may be stored, in bytes.
+    /// Returns the maximum size of a value, in bytes.
     fn max_value_size(&self) -> usize;
 
     /// Returns whether a command may read keys that it does not name, of any slot.
@@ -24,45 +24,45 @@ pub trait Keyspace {
         false
     }
 
-    /// Returns the milliseconds since a transaction over several slots last changed the slot;
-    /// `None` if none did lately.
+    /// Returns the milliseconds since a transaction over several slots last changed the slot, or
+    /// `None` if none did so recently.
     fn ledger_age(&self) -> Option<u64> {
         None
     }
 
-    /// This command runs now. Only who tells clients what happens to keys needs to know.
+    /// Announces the command that is about to run. Only keyspace notifications need this.
     fn begins(&mut self, _command: Id) {}
 
-    /// The commands that follow are about this database.
+    /// Selects the database for subsequent calls.
     fn select(&mut self, db: Db);
 
-    /// The database that commands are about.
+    /// Returns the selected database.
     fn db(&self) -> Db;
 
-    /// What is there under a key, without counting.
+    /// Returns the state of a key for `WATCH`, without counting an access.
     fn seen(&self, name: &[u8]) -> Seen;
 
-    /// Whether the commands so far have written as much as one operation may.
+    /// Returns whether the commands so far have reached the write limit of one operation.
     fn is_full(&self) -> bool {
         false
     }
 
-    /// The live entry. Counts as a use, and as a hit or a miss.
+    /// Returns the live entry. Counts as an access, and as a hit or a miss.
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>>;
 
-    /// The live entry, without counting.
+    /// Returns the live entry, without counting an access.
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>>;
 
-    /// How the live entry is kept, without counting.
+    /// Returns the statistics of the live entry, without counting an access.
     fn kept(&mut self, name: &[u8]) -> Option<Kept>;
 
-    /// Stores a string in the place of whatever is there. `expires_at` lies after `now`.
+    /// Stores a string, replacing any existing value. `expires_at` must be after `now`.
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>);
 
-    /// Stores a value of another type, which is not empty, in the place of whatever is there.
+    /// Stores a non-empty collection, replacing any existing value.
     ///
     /// # Errors
-    /// There is no room for it. Nothing is changed then.
+    /// There is not enough memory. Nothing is changed.
     fn put(
         &mut self,
         name: &[u8],
@@ -70,10 +70,11 @@ pub trait Keyspace {
         expires_at: Option<WallMillis>,
     ) -> Result<(), CommandError>;
 
-    /// Changes the live value of this type, or a new one. If it is empty then, the key is removed.
+    /// Modifies the live collection of type `kind`, or a new one if there is none. Removes the key
+    /// if the collection ends up empty.
     ///
     /// # Errors
-    /// The value has another type, or there is no room. Nothing is changed then.
+    /// The value has another type, or there is not enough memory. Nothing is changed.
     fn change(
         &mut self,
         name: &[u8],
@@ -81,20 +82,20 @@ pub trait Keyspace {
         change: &mut dyn FnMut(&mut dyn BlocksMut),
     ) -> Result<(), CommandError>;
 
-    /// A part of this value ends at this time.
+    /// Records that a field of this hash expires at the given time.
     fn ends_in_part(&mut self, _name: &[u8], _at: WallMillis) {}
 
-    /// The seed of the hashes by which items of large values are found: that of the cluster.
+    /// Returns the cluster-wide seed for hashing the items of large collections.
     fn seed(&self) -> u64;
 
-    /// A number that nobody expects, for commands that choose.
+    /// Returns an unpredictable number, for commands that select items at random.
     fn random(&mut self) -> u64;
 
-    /// Writes some bytes over the live value from a place on, and gives it this expiry. Zeros lie
-    /// between its end and them. Where there is no live value, the bytes begin one.
+    /// Writes bytes into the live string at an offset, and sets its expiry. A gap between the end
+    /// of the string and the offset is filled with zeros. Creates the string if there is none.
     ///
     /// # Errors
-    /// There is no room for it. Nothing is changed then.
+    /// There is not enough memory. Nothing is changed.
     fn overwrite(
         &mut self,
         name: &[u8],
@@ -102,42 +103,43 @@ pub trait Keyspace {
         expires_at: Option<WallMillis>,
     ) -> Result<(), CommandError>;
 
-    /// Gives a live entry another expiry and keeps its value; `false` if there is none.
+    /// Sets the expiry of a live entry and keeps its value. Returns `false` if there is no entry.
     ///
     /// # Errors
-    /// There is no room for the expiry. Nothing is changed then.
+    /// There is not enough memory for the expiry. Nothing is changed.
     fn expire(&mut self, name: &[u8], expires_at: Option<WallMillis>)
     -> Result<bool, CommandError>;
 
-    /// Removes a live entry; `false` if there is none.
+    /// Removes a live entry. Returns `false` if there is none.
     ///
     /// # Errors
-    /// There is none, and no room to remember that.
+    /// There is no entry, and no capacity for another tombstone.
     fn remove(&mut self, name: &[u8]) -> Result<bool, CommandError>;
 }
 
-/// How an entry is kept.
+/// The access count and memory usage of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Kept EntryStats
 pub struct Kept {
-    /// Uses that the eviction has counted lately, 0 to 3.
+    /// The recent accesses counted by the eviction policy, from 0 to 3.
     pub uses: u8,
-    /// Bytes that it takes, with its key and its part of the tables.
+    /// The size in bytes, including the key and the entry's share of the tables.
     pub bytes: usize,
 }
 
-/// A live entry, whatever its type.
+/// A live entry of any type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryView<'a> {
     /// The value.
     pub value: Value<'a>,
-    /// When it expires; `None` = never.
+    /// The expiry time, or `None` if the entry does not expire.
     pub expires_at: Option<WallMillis>,
 }
 
-/// A value by its type.
+/// A borrowed value of any type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
-    /// Bytes.
+    /// A string.
     String(&'a [u8]),
     /// Any other type.
     Collection(Kind, BlocksRef<'a>),
@@ -148,12 +150,12 @@ pub enum Value<'a> {
 pub struct StringView<'a> {
     /// The value.
     pub value: &'a [u8],
-    /// When it expires; `None` = never.
+    /// The expiry time, or `None` if the string does not expire.
     pub expires_at: Option<WallMillis>,
 }
 
 impl Value<'_> {
-    /// The name of the type, as `TYPE` gives it.
+    /// Returns the name of the type, as reported by `TYPE`.
     pub const fn kind(self) -> &'static str {
         match self {
             Self::String(_) => "string",
@@ -163,7 +165,7 @@ impl Value<'_> {
 }
 
 impl<'a> EntryView<'a> {
-    /// The entry as commands on strings see it.
+    /// Returns the entry as a string.
     ///
     /// # Errors
     /// The value has another type.
@@ -175,9 +177,9 @@ impl<'a> EntryView<'a> {
     }
 }
 
-/// What commands on one type of value call.
+/// Typed accessors, for commands that work on one type of value.
 impl dyn Keyspace + '_ {
-    /// The live string. Counts as a use, and as a hit or a miss.
+    /// Returns the live string. Counts as an access, and as a hit or a miss.
     ///
     /// # Errors
     /// The value has another type.
@@ -185,7 +187,7 @@ impl dyn Keyspace + '_ {
         self.get(name).map(EntryView::string).transpose()
     }
 
-    /// The live string, without counting.
+    /// Returns the live string, without counting an access.
     ///
     /// # Errors
     /// The value has another type.
@@ -193,8 +195,8 @@ impl dyn Keyspace + '_ {
         self.peek(name).map(EntryView::string).transpose()
     }
 
-    /// The blocks of a live value of this type; an empty one where there is none. Counts as a use,
-    /// and as a hit or a miss.
+    /// Returns the blocks of the live collection of type `kind`, or empty blocks if the key is
+    /// missing. Counts as an access, and as a hit or a miss.
     fn blocks(&mut self, name: &[u8], kind: Kind) -> Result<BlocksRef<'_>, CommandError> {
         match self.get(name).map(|entry| entry.value) {
             None => Ok(BlocksRef::One(&[])),
@@ -203,7 +205,7 @@ impl dyn Keyspace + '_ {
         }
     }
 
-    /// The live hash; an empty one where there is none.
+    /// Returns the live hash, or an empty one if the key is missing.
     ///
     /// # Errors
     /// The value has another type.
@@ -212,7 +214,7 @@ impl dyn Keyspace + '_ {
         self.blocks(name, Kind::Hash).map(|blocks| HashRef::new(blocks, seed, now))
     }
 
-    /// The live set; an empty one where there is none.
+    /// Returns the live set, or an empty one if the key is missing.
     ///
     /// # Errors
     /// The value has another type.
@@ -221,7 +223,7 @@ impl dyn Keyspace + '_ {
         self.blocks(name, Kind::Set).map(|blocks| SetRef::new(blocks, seed))
     }
 
-    /// The live sorted set; an empty one where there is none.
+    /// Returns the live sorted set, or an empty one if the key is missing.
     ///
     /// # Errors
     /// The value has another type.
@@ -230,7 +232,7 @@ impl dyn Keyspace + '_ {
         self.blocks(name, Kind::Sorted).map(|blocks| SortedRef::new(blocks, seed))
     }
 
-    /// The live list; an empty one where there is none.
+    /// Returns the live list, or an empty one if the key is missing.
     ///
     /// # Errors
     /// The value has another type.
@@ -238,7 +240,7 @@ impl dyn Keyspace + '_ {
         self.blocks(name, Kind::List).map(ListRef::new)
     }
 
-    /// The live stream; an empty one where there is none.
+    /// Returns the live stream, or an empty one if the key is missing.
     ///
     /// # Errors
     /// The value has another type.
@@ -246,7 +248,7 @@ impl dyn Keyspace + '_ {
         self.blocks(name, Kind::Stream).map(StreamRef::new)
     }
 
-    /// Changes a stream, or begins one.
+    /// Modifies a stream, creating it if necessary.
     ///
     /// # Errors
     /// As for [`Keyspace::change`].
@@ -258,7 +260,7 @@ impl dyn Keyspace + '_ {
         self.changed(name, Kind::Stream, |blocks| change(&mut StreamMut::new(blocks)))
     }
 
-    /// Changes a hash, or begins one.
+    /// Modifies a hash, creating it if necessary.
     ///
     /// # Errors
     /// As for [`Keyspace::change`].
@@ -271,7 +273,7 @@ impl dyn Keyspace + '_ {
         self.changed(name, Kind::Hash, |blocks| change(&mut HashMut::new(blocks, seed, now)))
     }
 
-    /// Changes a set, or begins one.
+    /// Modifies a set, creating it if necessary.
     ///
     /// # Errors
     /// As for [`Keyspace::change`].
@@ -284,7 +286,7 @@ impl dyn Keyspace + '_ {
         self.changed(name, Kind::Set, |blocks| change(&mut SetMut::new(blocks, seed)))
     }
 
-    /// Changes a sorted set, or begins one.
+    /// Modifies a sorted set, creating it if necessary.
     ///
     /// # Errors
     /// As for [`Keyspace::change`].
@@ -297,7 +299,7 @@ impl dyn Keyspace + '_ {
         self.changed(name, Kind::Sorted, |blocks| change(&mut SortedMut::new(blocks, seed)))
     }
 
-    /// Changes a list, or begins one.
+    /// Modifies a list, creating it if necessary.
     ///
     /// # Errors
     /// As for [`Keyspace::change`].

@@ -1,8 +1,8 @@
-//! The parts of `MGET` and `EXISTS` over several slots.
+//! Internal variants of `MGET` and `EXISTS`, for the parts of a request over several slots.
 //!
-//! A part has the usual reply behind one more integer: the age of its slot's ledger in milliseconds,
-//! or -1. The coordinator needs it to tell whether the parts have seen half of a transaction. No name
-//! leads to these rows.
+//! The reply of a part is an integer followed by the usual reply. The integer is the age of the
+//! slot's ledger in milliseconds, or -1. The coordinator uses it to detect that the parts may have
+//! seen half of a transaction. Clients cannot invoke these variants by name.
 
 use bytes::Bytes;
 
@@ -23,7 +23,7 @@ fn run(call: &mut Call<'_, '_>) -> Done {
     if call.row.id == Id::MGetAged { string::mget(call) } else { key::exists(call) }
 }
 
-/// Returns the row for the parts of a command; `None` if they have its own row.
+/// Returns the spec for the parts of a command, or `None` if they use the command's own spec.
 pub(crate) fn row_for(whole: &Row) -> Option<&'static Row> {
     match whole.id {
         Id::MGet => Some(&ROWS[0]),
@@ -32,7 +32,7 @@ pub(crate) fn row_for(whole: &Row) -> Option<&'static Row> {
     }
 }
 
-/// Returns the row with this number.
+/// Returns the spec with this command number.
 pub(crate) fn by_number(number: u16) -> Option<&'static Row> {
     ROWS.iter().find(|row| row.id.wire() == number)
 }

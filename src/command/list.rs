@@ -45,7 +45,7 @@ impl End {
         }
     }
 
-    /// So many elements from this end on.
+    /// Returns up to `count` elements from this end.
     fn elements(self, list: ListRef<'_>, count: usize) -> Vec<Vec<u8>> {
         match self {
             Self::Left => list.from(0).take(count).map(<[u8]>::to_vec).collect(),
@@ -62,7 +62,7 @@ impl End {
     }
 }
 
-/// The positions that two arguments mean: negative ones count from the end.
+/// Converts inclusive start and end indexes to a range. Negative indexes count from the end.
 pub(super) fn range(start: i64, end: i64, length: usize) -> Range<usize> {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     let place = |at: i64| if at < 0 { length.saturating_add(at) } else { at };
@@ -71,14 +71,14 @@ pub(super) fn range(start: i64, end: i64, length: usize) -> Range<usize> {
     position(start)..position(end).max(position(start))
 }
 
-/// The position that an argument means, if there is one.
+/// Converts an index to a position, or returns `None` if it is out of range.
 fn position(at: i64, length: usize) -> Option<usize> {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     let at = if at < 0 { length.checked_add(at)? } else { at };
     usize::try_from(at).ok().filter(|_| at < length)
 }
 
-/// LPUSH, RPUSH, and those that need a list.
+/// Runs `LPUSH`, `RPUSH`, `LPUSHX` and `RPUSHX`.
 pub(super) fn push(call: &mut Call<'_, '_>) -> Done {
     let ([key], elements) = call.first()?;
     let needs_list = matches!(call.row.id, Id::LPushX | Id::RPushX);
@@ -127,13 +127,13 @@ pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
     take(call, key, end, &elements)
 }
 
-/// Takes an element that is so short that its reply always has room: it is looked for once.
+/// Pops an element if it is short enough to fit any reply. This fast path needs only one lookup.
 fn pop_short(call: &mut Call<'_, '_>, key: &[u8], end: End) -> Result<Popped, CommandError> {
     const SHORT: usize = REPLY_ROOM_MIN / 2;
     call.keyspace.change_list(key, |list| list.pop(end == End::Left, SHORT))
 }
 
-/// Answers elements and removes them from an end.
+/// Writes `elements` to the reply and removes them from the given end.
 fn take(call: &mut Call<'_, '_>, key: &[u8], end: End, elements: &[Vec<u8>]) -> Done {
     for element in elements {
         call.reply.bulk(element);
@@ -219,7 +219,7 @@ pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
     };
     let list = call.keyspace.list(key)?;
     let matching = |(_, other): &(usize, &[u8])| *other == element;
-    // From the end on, so that those before keep their positions.
+    // Positions are in descending order, so that a removal does not shift the remaining ones.
     let gone: Vec<usize> = if count < 0 {
         let behind = list.before(list.len()).enumerate().filter(matching).take(most);
         let last = list.len().saturating_sub(1);
@@ -324,7 +324,7 @@ pub(super) fn pos(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// LMOVE, RPOPLPUSH, and those that wait for an element.
+/// Runs `LMOVE`, `RPOPLPUSH` and their blocking variants.
 pub(super) fn transfer(call: &mut Call<'_, '_>) -> Done {
     let ([source, target], ends) = call.first()?;
     let (from, to) = match ends {
@@ -351,7 +351,7 @@ pub(super) fn transfer(call: &mut Call<'_, '_>) -> Done {
     call.keyspace.change_list(source, |list| from.remove(list, 1))
 }
 
-/// LMPOP and BLMPOP: `keys` are those behind the timeout, if there is one.
+/// Runs `LMPOP` and `BLMPOP`. `args` starts at the number of keys.
 fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> Done {
     let (keys, options) = counted_keys(args)?;
     let Some((end, options)) = options.split_first() else { return Err(CommandError::Syntax) };
@@ -389,8 +389,8 @@ pub(super) fn waiting_mpop(call: &mut Call<'_, '_>) -> Done {
     pop_first(call, args)
 }
 
-/// BLPOP and BRPOP: the first list that has an element gives it. Without one the reply is null, and
-/// who asked waits.
+/// Runs `BLPOP` and `BRPOP`: pops from the first non-empty list. If all are empty, the reply is
+/// null, and the cluster makes the client wait.
 pub(super) fn waiting_pop(call: &mut Call<'_, '_>) -> Done {
     let ([], args) = call.first()?;
     let Some((timeout, keys)) = args.split_last() else {

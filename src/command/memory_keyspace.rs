@@ -1,4 +1,4 @@
-//! Values in memory, for keyspaces that are maps: the draft of a script, and those of tests.
+//! Owned values, and a keyspace backed by a map. Drafts and tests use them.
 
 use std::collections::BTreeMap;
 
@@ -8,34 +8,36 @@ use crate::command::keyspace::{EntryView, Kept, Keyspace, Value};
 use crate::command::transaction::Seen;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, OwnBlocks, Splice, Version, WallMillis};
 
-/// A value of any type, and when it expires.
+/// An owned value of any type, with its expiry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// RENAME Held OwnedEntry
 pub struct Held {
-    /// Its type; `None` for a string, which is one block.
+    /// The collection type, or `None` for a string, which is a single block.
     pub kind: Option<Kind>,
-    /// Its bytes.
+    /// The encoded value.
     pub blocks: OwnBlocks,
-    /// When it expires; `None` for never.
+    /// The expiry time, or `None` if the value does not expire.
     pub expires_at: Option<WallMillis>,
 }
 
 impl Held {
-    /// A string.
+    /// Creates a string.
     pub fn string(value: &[u8], expires_at: Option<WallMillis>) -> Self {
         Self { kind: None, blocks: OwnBlocks(vec![value.to_vec()]), expires_at }
     }
 
-    /// A value of another type without items.
+    /// Creates an empty collection.
+    // RENAME none empty_collection
     pub fn none(kind: Kind) -> Self {
         Self { kind: Some(kind), ..Self::default() }
     }
 
-    /// A value of another type.
+    /// Creates a collection by copying its blocks.
     pub fn collection(kind: Kind, blocks: BlocksRef<'_>, expires_at: Option<WallMillis>) -> Self {
         Self { kind: Some(kind), blocks: blocks.into(), expires_at }
     }
 
-    /// As commands see it.
+    /// Returns a borrowed view of the entry.
     pub fn view(&self) -> EntryView<'_> {
         let blocks = self.blocks.view();
         let value = match self.kind {
@@ -45,32 +47,32 @@ impl Held {
         EntryView { value, expires_at: self.expires_at }
     }
 
-    /// Whether it is there for clients.
+    /// Returns whether the entry is visible to clients.
     fn is_live(&self, now: WallMillis) -> bool {
         let has_ended =
             self.kind == Some(Kind::Hash) && collections::has_ended(self.blocks.view(), now);
         self.expires_at.is_none_or(|at| at > now) && !has_ended
     }
 
-    /// Bytes of the value.
+    /// Returns the size of the value in bytes.
     pub fn len(&self) -> usize {
         self.blocks.view().bytes()
     }
 
-    /// Whether it is gone: no type but a string may be empty.
+    /// Returns whether this is an empty collection, which counts as deleted. A string never is.
     pub fn is_empty(&self) -> bool {
         self.kind.is_some() && collections::is_empty(self.blocks.view())
     }
 
-    /// Writes some bytes over a string from a place on, with zeros between its end and them.
+    /// Writes bytes into a string at an offset. A gap after the old end is filled with zeros.
     pub fn overwrite(&mut self, (at, part): (usize, &[u8])) {
         self.blocks.splice(Splice { block: 0, at, removed: part.len(), part });
     }
 
-    /// Changes a value of this type.
+    /// Modifies a collection of type `kind`.
     ///
     /// # Errors
-    /// It has another type.
+    /// The value has another type.
     pub fn change(
         &mut self,
         kind: Kind,
@@ -93,11 +95,13 @@ impl From<EntryView<'_>> for Held {
     }
 }
 
-/// Every value of a node by its database and key.
+/// Entries by database and key.
+// RENAME HeldByKey OwnedEntries
 pub type HeldByKey = BTreeMap<(Db, Vec<u8>), Held>;
 
-/// One database of a map, as commands see it.
+/// A [`Keyspace`] backed by a map.
 #[derive(Debug)]
+// RENAME HeldKeyspace MemoryKeyspace
 pub struct HeldKeyspace<'m> {
     /// All values.
     pub entries: &'m mut HeldByKey,
@@ -107,7 +111,7 @@ pub struct HeldKeyspace<'m> {
     pub now: WallMillis,
     /// The longest string that may be stored, in bytes.
     pub max_value_size: usize,
-    /// The seed of the hashes by which items are found: one that clients cannot know.
+    /// The seed for hashing the items of collections. Clients must not be able to learn it.
     pub seed: u64,
 }
 

@@ -1,10 +1,47 @@
-//! What commands mean. No I/O: a command is a function of its arguments and one slot.
+//! The command table, and the implementation of each command on data. This module does no I/O.
 //!
-//! `table` says what there is, `parse` finds the row and the keys of a request, and [`execute`]
-//! runs it against a [`Keyspace`]. The cluster implements that under the shard lock of the slot's
-//! primary. Commands that are split by slot run the same way at each part.
+//! A command is a function of its arguments and a [`Keyspace`]. `table::parse` finds the
+//! [`CommandSpec`] and the keys of a request. The cluster routes the request by its keys and calls
+//! [`execute`]: on the slot's primary under the shard lock, or on the draft of a script or
+//! transaction. A command that is split by slot runs the same way for each part.
 //!
-//! Replies and errors are those of Redis 7.0.15 to the byte; `tests/nodes/oracle` asks both.
+//! Replies and errors match Redis byte for byte, apart from the differences in
+//! [`manual::commands`](crate::manual::commands). `tests/nodes/oracle` compares them with Redis
+//! 7.0.15.
+//!
+//! # Adding a command
+//!
+//! These steps are for a command on keys. `STRLEN` is a short example to follow.
+//!
+//! 1. Write a `fn(&mut Call) -> CommandResult` in the module of its family, such as `string` or
+//!    `list`. Take the arguments with `Call::all` or `Call::first`, access the data through
+//!    `call.keyspace`, and write the reply to `call.reply`. Validate everything before the first
+//!    write, because an error rolls nothing back. If the command returns data that it then changes,
+//!    call `Call::ensure_reply_fits` in between.
+//! 2. Add a row to `commands!` in `table/mod.rs`, which explains the columns. Routing, ACL checks,
+//!    `COMMAND` and the manual all read that row. Replication needs no code: it sends the resulting
+//!    changes, not the command.
+//! 3. Give the row an unused number in the range of the cluster level that introduces it, and add
+//!    the number to the test `the_numbers_of_commands_that_travel_stay`. `NUMBERS` in
+//!    `table/lookup.rs` must stay above every number in the table.
+//! 4. If the command writes, check its keyspace notification: see `Id::event`.
+//! 5. Test it in `tests.rs`, and against Redis in `tests/nodes/oracle`.
+//! 6. If it differs from Redis, add a note to `tests/checks/commands_page.rs`. Regenerate the
+//!    manual page with `UPDATE=1 cargo test --test checks commands_page`.
+//!
+//! A command about the connection or the node has a row without a function, with `Connection` or
+//! `Node` as its route. Its implementation goes in `server/commands`.
+//!
+//! # Files
+//!
+//! - `table/`: the command table, and the lookup of commands and their keys.
+//! - `call`, `keyspace`, `error`: the input of a command, its view of the data, and its errors.
+//! - `string/`, `key/`, `hash/`, `list`, `set`, `sorted_set/`, `stream/`: the command families.
+//! - `expiry`, `number`, `glob`, `items`, `sampling`: parsing and algorithms that families share.
+//! - `blocking`, `pubsub`, `transaction`: the parts of those features that need no cluster state.
+//! - `rights`, `restricted_script`: ACL permissions, and how they travel with a script.
+//! - `ledger_age`: internal variants of `MGET` and `EXISTS` for requests over several slots.
+//! - `memory_keyspace`: owned values, and a [`Keyspace`] backed by a map.
 
 pub(crate) mod blocking;
 mod call;
@@ -33,7 +70,6 @@ pub mod transaction;
 pub use call::Call;
 pub(crate) use call::{Args, Done, Function};
 pub use error::CommandError;
-// Released paths of modules that have moved.
 pub(crate) use hash::field_expiry::DROP_ENDED;
 pub use key::scan::KeyspaceCommand;
 pub use keyspace::{EntryView, Kept, Keyspace, Value};
@@ -46,15 +82,15 @@ pub use {pubsub as channel, table::spec as row};
 
 use crate::resp::Encoder;
 
-/// The version of Redis whose behaviour clients may expect; several read nothing but this.
+/// The Redis version reported to clients. Several client libraries choose features by it alone.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
 /// Runs a command against the slot of its keys and appends its reply.
 ///
-/// `args` begins with the command's name and holds only keys of the slot. Arguments that a peer
-/// sent are not trusted: what does not fit the row is answered with an error. So is a reply that is
-/// longer than the encoder takes; a command that answers a value and changes it looks at that
-/// first. An error takes the place of what was answered before.
+/// `args` begins with the command name and contains only keys of that slot. Arguments from a peer
+/// are not trusted: if they do not match the spec, the reply is an error. A reply that exceeds the
+/// encoder's limit also becomes an error; a command that both returns and changes a value checks
+/// for this before it writes. An error replaces any partial reply.
 pub fn execute(row: &Row, args: &[&[u8]], keyspace: &mut dyn Keyspace, reply: &mut Encoder<'_>) {
     let done = match row.function {
         // The arguments of a transaction are its commands.

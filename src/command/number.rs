@@ -1,4 +1,4 @@
-//! Integers as Redis reads and writes them.
+//! Parsing of integers, counts and cursors, by the rules of Redis.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -7,23 +7,24 @@ use std::collections::BTreeMap;
 use crate::command::call::Args;
 use crate::command::error::CommandError;
 
-/// How often a command may name one key whose value it reads as a whole.
+/// The maximum number of times that a command may name a key whose whole value it reads.
 const REPEATS_MAX: usize = 16;
 
-/// Reads an integer: digits with at most a `-` before them, no leading zero, no space, 64 bits.
+/// Parses a 64-bit integer: digits with an optional `-`, and no leading zero or space.
 ///
-/// A string is an integer exactly if it is what [`itoa`] writes for one.
+/// A string is an integer exactly if [`itoa`] would write it.
 pub(crate) fn parse_integer(text: &[u8]) -> Result<i64, CommandError> {
     integer(text).ok_or(CommandError::NotAnInteger)
 }
 
-/// Reads how many items a client wants: none or more.
+/// Parses a non-negative count of items.
 pub(super) fn parse_count(text: &[u8]) -> Result<usize, CommandError> {
     let count = parse_integer(text).ok().and_then(|count| usize::try_from(count).ok());
     count.ok_or(CommandError::Refused("ERR value is out of range, must be positive"))
 }
 
-/// Refuses a command that names one key many times: it would read it as often, and others wait.
+/// Refuses a command that names one key too often. It would read the value each time, and block
+/// other clients meanwhile.
 pub(super) fn refuse_repeats(keys: Args<'_>) -> Result<(), CommandError> {
     let mut counts = BTreeMap::new();
     let is_often = keys.len() > REPEATS_MAX
@@ -35,7 +36,7 @@ pub(super) fn refuse_repeats(keys: Args<'_>) -> Result<(), CommandError> {
     if is_often { Err(CommandError::Refused("ERR a key is named too often")) } else { Ok(()) }
 }
 
-/// The keys behind their number, and what follows them.
+/// Splits `numkeys key... rest...` into the keys and the rest.
 pub(super) fn counted_keys(args: Args<'_>) -> Result<(Args<'_>, Args<'_>), CommandError> {
     let (count, rest) = args.split_first().ok_or(CommandError::Syntax)?;
     let count = parse_integer(count).ok().and_then(|count| usize::try_from(count).ok());
@@ -66,8 +67,7 @@ fn integer(text: &[u8]) -> Option<i64> {
     Some(value)
 }
 
-/// Reads a cursor as C's `strtoul` does: digits after an optional sign, nothing behind them; the
-/// empty string is 0.
+/// Parses a cursor like C's `strtoul`: an optional sign, then only digits. The empty string is 0.
 pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, CommandError> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),

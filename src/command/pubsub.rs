@@ -1,4 +1,4 @@
-//! Commands about channels that ask or tell all nodes: `PUBLISH`, `SPUBLISH` and `PUBSUB`.
+//! Parsing of the pub/sub commands that involve all nodes: `PUBLISH`, `SPUBLISH` and `PUBSUB`.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -10,38 +10,38 @@ use crate::limits::CHANNEL_MAX;
 use crate::resp::errors;
 use crate::types::channel::ChannelKind;
 
-/// A command about channels, read from its arguments.
+/// A parsed pub/sub command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelCommand<'s, 'a> {
-    /// Tell a message to everyone who listens.
+    /// Sends a message to all subscribers.
     Publish {
-        /// What the channel is.
+        /// The kind of channel.
         kind: ChannelKind,
-        /// Its name.
+        /// The channel name.
         channel: &'a [u8],
         /// The message.
         message: &'a [u8],
     },
-    /// The names to which somebody listens.
+    /// Lists the channels that have subscribers.
     Names {
-        /// Those of this kind.
+        /// The kind of channel.
         kind: ChannelKind,
-        /// Which of them; `None` for all.
+        /// The pattern that names must match, or `None` for all.
         pattern: Option<&'a [u8]>,
     },
-    /// How many clients listen to each of these names.
+    /// Counts the subscribers of each channel.
     Listeners {
-        /// What the names are.
+        /// The kind of channel.
         kind: ChannelKind,
-        /// The names.
+        /// The channel names.
         names: &'s [&'a [u8]],
     },
-    /// How many patterns there are.
+    /// Counts the subscribed patterns.
     PatternCount,
 }
 
 impl<'s, 'a> ChannelCommand<'s, 'a> {
-    /// Reads the arguments of a row that runs at all nodes.
+    /// Parses the arguments of a pub/sub command that runs on all nodes.
     pub fn parse(row: &Row, args: &'s [&'a [u8]]) -> Result<Self, CommandError> {
         use ChannelKind::{Plain, Shard};
         match (row.id, args) {
@@ -75,7 +75,7 @@ impl<'s, 'a> ChannelCommand<'s, 'a> {
 }
 
 impl ChannelCommand<'_, '_> {
-    /// Whether what is compared is as short as [`ChannelCommand::parse`] lets it be.
+    /// Returns whether the channel or pattern is within the limits of [`ChannelCommand::parse`].
     pub fn is_bounded(&self) -> bool {
         match self {
             Self::Publish { channel, .. } => check_name(channel).is_ok(),
@@ -85,12 +85,12 @@ impl ChannelCommand<'_, '_> {
     }
 }
 
-/// Refuses names that are too long: each is compared with all patterns.
+/// Refuses a channel name that is too long. Each name is matched against all patterns.
 pub(crate) fn check_name(channel: &[u8]) -> Result<(), CommandError> {
     if channel.len() > CHANNEL_MAX { Err(CommandError::ChannelTooLong) } else { Ok(()) }
 }
 
-/// The channels of a request to which its user needs a right, and whether they are patterns.
+/// Returns the channels of a request that need an ACL check, and whether they are patterns.
 pub(crate) fn channels<'s, 'a>(row: &Row, args: &'s [&'a [u8]]) -> (&'s [&'a [u8]], bool) {
     let names = match row.id {
         Id::Subscribe | Id::SSubscribe | Id::PSubscribe => args.get(1..),

@@ -1,14 +1,14 @@
-//! The scripts of users with limited rights.
+//! Internal variants of the script commands, for users with limited rights.
 //!
 //! A script runs at the primary of its keys, which does not know the client. So the front end sends
-//! it under another command number, with the user's encoded rights in place of the command's name.
-//! A release that would ignore the rights does not know the number, and refuses the request. No
-//! name leads to these rows, so a client cannot supply rights of its own.
+//! it under another command number, with the user's encoded rights in place of the command name. A
+//! release that would ignore the rights does not know that number, and refuses the request. Clients
+//! cannot invoke these variants by name, so they cannot supply rights of their own.
 
 use crate::command::table::spec::{Row, level_of};
 use crate::command::table::{Id, TABLE};
 
-/// The rows: `EVAL`, `EVALSHA`, `EVAL_RO` and `EVALSHA_RO`.
+/// The restricted variants of `EVAL`, `EVALSHA`, `EVAL_RO` and `EVALSHA_RO`.
 static ROWS: [Row; 4] = [
     like(Id::Eval, Id::EvalLimited),
     like(Id::EvalSha, Id::EvalShaLimited),
@@ -16,7 +16,7 @@ static ROWS: [Row; 4] = [
     like(Id::EvalShaRo, Id::EvalShaRoLimited),
 ];
 
-/// Returns the row of `plain` under another number.
+/// Returns a copy of the spec of `plain` under another number.
 pub(super) const fn like(plain: Id, id: Id) -> Row {
     let mut place = 0;
     while TABLE[place].id.wire() != plain.wire() {
@@ -26,17 +26,17 @@ pub(super) const fn like(plain: Id, id: Id) -> Row {
     Row { id, level: level_of(id.wire(), row.runs), ..*row }
 }
 
-/// Returns the row that runs a command with limited rights; `None` if the command runs no script.
+/// Returns the restricted variant of a command, or `None` if the command runs no script.
 pub(crate) fn row_for(plain: &Row) -> Option<&'static Row> {
     ROWS.iter().find(|row| row.name == plain.name)
 }
 
-/// Returns the row with this number.
+/// Returns the spec with this command number.
 pub(crate) fn by_number(number: u16) -> Option<&'static Row> {
     ROWS.iter().find(|row| row.id.wire() == number)
 }
 
-/// Returns the encoded rights of a script; `None` if it may do everything.
+/// Returns the encoded rights of a script, or `None` if it is unrestricted.
 pub(crate) fn rights<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     by_number(row.id.wire()).map(|_| args.first().copied().unwrap_or_default())
 }

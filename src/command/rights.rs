@@ -1,19 +1,20 @@
-//! What a user may do: which commands, on which keys and channels.
+//! A user's permissions for commands, keys and channels.
 //!
-//! The front end checks a client's requests against these rights. They also travel with a script
-//! ([`limited`](super::restricted_script)), so their encoding is part of the protocol between nodes.
+//! The front end checks each request against these rights. They also travel with a script (see
+//! [`restricted_script`](super::restricted_script)), so their encoding is part of the protocol
+//! between nodes.
 
 use serde::{Deserialize, Serialize};
 
 use crate::command::table::{self, parse};
 use crate::command::{Row, glob, pubsub};
 
-/// A set of commands and subcommands: one bit for each number.
+/// A set of commands and subcommands, with one bit for each command number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CommandSet(Vec<u64>);
 
 impl CommandSet {
-    /// Every command that there is.
+    /// Returns the set of all commands.
     pub(crate) fn all() -> Self {
         let mut set = Self::default();
         for row in table::ROWS {
@@ -22,7 +23,7 @@ impl CommandSet {
         set
     }
 
-    /// Adds or takes away a command with its subcommands, or one subcommand.
+    /// Adds or removes a command with its subcommands, or a single subcommand.
     pub(crate) fn put(&mut self, row: &Row, allowed: bool) {
         for row in std::iter::once(row).chain(row.subcommands) {
             let number = usize::from(row.id.wire());
@@ -51,7 +52,7 @@ pub(crate) struct KeyPattern {
 }
 
 impl KeyPattern {
-    /// The pattern as a rule of an ACL file.
+    /// Formats the pattern as a rule of an ACL file.
     pub(crate) fn rule(&self) -> String {
         let access = match (self.read, self.write) {
             (true, false) => "%R~",
@@ -62,18 +63,19 @@ impl KeyPattern {
     }
 }
 
-/// Why a user may not run a command.
+/// The reason that a user may not run a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Denied AclDenial
 pub(crate) enum Denied {
-    /// The command is none of the user's.
+    /// The user may not run the command.
     Command,
-    /// One of the keys is not.
+    /// The user may not access one of the keys.
     Key,
-    /// One of the channels is not.
+    /// The user may not access one of the channels.
     Channel,
 }
 
-/// What a user may do; by default nothing.
+/// A user's permissions. The default allows nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rights {
     pub(crate) commands: CommandSet,
@@ -84,12 +86,14 @@ pub(crate) struct Rights {
 }
 
 impl Rights {
-    /// Returns the rights to everything.
+    /// Returns rights that allow everything.
+    // RENAME whole unrestricted
     pub(crate) fn whole() -> Self {
         Self { commands: CommandSet::all(), all_keys: true, all_channels: true, ..Self::default() }
     }
 
-    /// Whether there is nothing to be checked.
+    /// Returns whether the rights allow everything, so that no check is needed.
+    // RENAME are_whole are_unrestricted
     pub(crate) fn are_whole(&self) -> bool {
         self.all_keys && self.all_channels && self.commands == CommandSet::all()
     }
@@ -99,14 +103,15 @@ impl Rights {
         postcard::to_stdvec(self).expect("plain values can be written to a vector")
     }
 
-    /// Reads what [`Self::encode`] wrote. Bytes behind it could be a restriction that this release
-    /// does not know, so they are refused.
+    /// Decodes the output of [`Self::encode`]. Trailing bytes are refused: they could hold a
+    /// restriction that this release does not know.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (rights, rest) = postcard::take_from_bytes(bytes).ok()?;
         rest.is_empty().then_some(rights)
     }
 
-    /// Whether a request may run. What may run before a login needs no right.
+    /// Checks the command, keys and channels of a request. Commands that may run before a login
+    /// need no right, so the caller does not check them.
     pub(crate) fn check(&self, row: &Row, args: &[&[u8]]) -> Result<(), Denied> {
         if !self.commands.has(row) {
             return Err(Denied::Command);
@@ -141,8 +146,8 @@ impl Rights {
         }
     }
 
-    /// Returns whether one pattern allows everything that happens to a key. A command that neither
-    /// reads nor changes a value, such as EXISTS, needs a pattern of any kind.
+    /// Returns whether a single pattern allows every access to a key. A command that neither reads
+    /// nor changes a value, such as `EXISTS`, needs a pattern of any kind.
     fn allows_key(&self, key: &[u8], access: &[&str]) -> bool {
         let reads = access.contains(&"access");
         let writes = ["update", "insert", "delete"].iter().any(|word| access.contains(word));
@@ -174,7 +179,7 @@ mod tests {
         assert_eq!(check("*", "sort_ro own get secret*"), Ok(()));
     }
 
-    /// Nodes of different releases exchange these bytes: they never change.
+    /// Nodes of different releases exchange these bytes, so they must never change.
     #[test]
     fn rights_travel_as_these_bytes() {
         let mut rights = Rights::default();

@@ -1,4 +1,4 @@
-//! Chooses items by their positions: `SPOP`, `SRANDMEMBER` and their kin.
+//! Random selection of items by position, for `SPOP`, `SRANDMEMBER` and similar commands.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 
-/// Numbers that look random: `SplitMix64` (Steele and others, 2014).
+/// A pseudo-random generator of positions: `SplitMix64` (Steele and others, 2014).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Chances(u64);
 
@@ -16,7 +16,7 @@ impl Chances {
         Self(seed)
     }
 
-    /// The numbers that follow from some bytes: always the same.
+    /// Creates a generator whose seed is a deterministic hash of `parts`.
     pub(super) fn of(parts: &[&[u8]]) -> Self {
         let bytes = parts.iter().flat_map(|part| part.iter());
         Self(bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
@@ -24,7 +24,7 @@ impl Chances {
         }))
     }
 
-    /// A position below `len`; 0 if that is 0.
+    /// Returns a position below `len`, or 0 if `len` is 0.
     pub(super) fn below(&mut self, len: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -35,12 +35,13 @@ impl Chances {
         usize::try_from(scaled).unwrap_or_default()
     }
 
-    /// So many different positions below `len`, ascending; all if there are no more.
+    /// Returns `count` distinct positions below `len` in ascending order, or all if there are
+    /// fewer.
     pub(super) fn distinct(&mut self, len: usize, count: usize) -> Vec<usize> {
         if count >= len {
             return (0..len).collect();
         }
-        // Floyd's way: each is drawn once.
+        // Floyd's algorithm: one draw for each position.
         let mut chosen = BTreeSet::new();
         for top in len.saturating_sub(count)..len {
             let drawn = self.below(top.saturating_add(1));
@@ -52,22 +53,23 @@ impl Chances {
     }
 }
 
-/// So many items in parts: who chooses a part looks once where all of them are.
+/// Splits `count` items into batch sizes. The caller looks up each batch in one pass.
 pub(super) fn parts(count: usize) -> impl Iterator<Item = usize> {
     const PART: usize = 10_000;
     let whole = count / PART;
     std::iter::repeat_n(PART, whole).chain([count % PART].into_iter().filter(|rest| *rest > 0))
 }
 
-/// Items of which the same may come again that one command draws: others wait as long.
+/// The maximum number of items that one command draws with repetition. It blocks other clients
+/// meanwhile.
 const ANY_MAX: usize = 200_000;
 
-/// How many items a client wants.
+/// The number of items that a client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// Different ones, at most so many.
+    /// At most this many distinct items.
     Distinct(usize),
-    /// So many, and the same may come again.
+    /// Exactly this many items, with repetition.
     Any(usize),
 }
 

@@ -59,7 +59,8 @@ pub(super) fn members(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// Which members go follows from the set and the time: a script that runs again must see the same.
+/// Runs `SPOP`. The choice depends only on the key, the set and the time, because a script that
+/// runs again must pop the same members.
 pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
     let ([key], options) = call.first()?;
     let count = match options {
@@ -129,7 +130,7 @@ pub(super) fn transfer(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// How several sets become one.
+/// The operation that combines several sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum How {
     Inter,
@@ -147,7 +148,7 @@ impl How {
     }
 }
 
-/// What several sets have together. Each member is there once.
+/// Returns the intersection, union or difference of sets, without duplicates.
 fn combined(
     call: &mut Call<'_, '_>,
     keys: Args<'_>,
@@ -171,7 +172,7 @@ fn combined(
         }
         return Ok(owned(crate::collections::SetRef::new(all.view(), call.keyspace.seed())));
     }
-    // The shortest first: no more members than it has are left.
+    // An intersection starts from the smallest set, which bounds the size of the result.
     let shortest = (0..keys.len()).min_by_key(|at| lengths.get(*at).copied()).unwrap_or(0);
     let first = if how == How::Inter { shortest } else { 0 };
     let Some(key) = keys.get(first) else { return Ok(Vec::new()) };
@@ -199,7 +200,7 @@ pub(super) fn combine(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// The same, which store what comes of it.
+/// Runs `SINTERSTORE`, `SUNIONSTORE` and `SDIFFSTORE`.
 pub(super) fn combine_store(call: &mut Call<'_, '_>) -> Done {
     let ([target], keys) = call.first()?;
     let members = combined(call, keys, How::of(call.row.id))?;
@@ -232,7 +233,7 @@ pub(super) fn inter_card(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// The option of SINTERCARD and ZINTERCARD; 0 is none.
+/// Parses the `LIMIT` option of `SINTERCARD` and `ZINTERCARD`. 0 means no limit.
 pub(super) fn limit_of(options: Args<'_>) -> Result<usize, CommandError> {
     match options {
         [] => Ok(0),

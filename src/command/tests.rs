@@ -1,4 +1,4 @@
-//! Commands against a slot in memory, with a clock that the test sets.
+//! Tests of commands against a slot in memory, with a clock that the test sets.
 
 use crate::limits::REPLY_ROOM_MIN;
 use crate::resp::Proto;
@@ -121,7 +121,7 @@ impl Memory {
         Self { now: WallMillis(millis), ..Self::default() }
     }
 
-    /// Runs a request of words and gives the reply as one line, `~` for a line break.
+    /// Runs a request and returns the reply as one line, with `~` for each line break.
     fn run(&mut self, text: &str) -> String {
         let args: Vec<&[u8]> =
             text.split(' ').map(|word| if word == "''" { b"" } else { word.as_bytes() }).collect();
@@ -215,7 +215,7 @@ fn a_delete_that_cannot_be_remembered_is_refused_and_changes_nothing() {
         assert_eq!(memory.run(request), format!("-{refusal}"), "{request}");
         assert_eq!(memory.run("GET a"), "$1~1", "{request}");
     }
-    // What is there leaves its place to its tombstone.
+    // The tombstone of an existing key replaces its entry, so it needs no extra capacity.
     memory.script(
         "DEL a => :1
          SET a 1 => +OK

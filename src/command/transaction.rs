@@ -1,8 +1,8 @@
-//! The part of a transaction that runs at one slot: its commands as the arguments of one operation.
+//! The part of a transaction that runs at one slot, encoded as the arguments of one operation.
 //!
-//! An operation of `EXEC` has the name first. Then each command follows as a head, which tells the
-//! row, the database and the number of arguments, and the arguments. Watched keys stand before the
-//! commands, as `WATCH` with the key and what was [`Seen`] of it.
+//! The first argument is `exec`. Each command follows as a header and its own arguments. The header
+//! holds the command number, the database and the argument count. Watched keys come before the
+//! commands, each as a `WATCH` with the key and its [`WatchedState`].
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -19,13 +19,14 @@ use crate::command::table::{self, Id};
 use crate::resp::{Reply, errors};
 use crate::types::{Db, Version};
 
-/// Bytes of a head: the row's number, the database, the number of arguments.
+/// The size of a header in bytes: command number, database and argument count.
 const HEAD: usize = 7;
 
-/// What is there under a key: a later write, removal or expiry makes another of it.
+/// The state of a key as `WATCH` compares it. A write, removal or expiry changes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// RENAME Seen WatchedState
 pub struct Seen {
-    /// The version of what is stored, of a tombstone too; [`Version::ZERO`] if there is nothing.
+    /// The version of the entry or tombstone, or [`Version::ZERO`] if there is neither.
     pub version: Version,
     /// Whether there is a live value.
     pub is_live: bool,
@@ -34,7 +35,7 @@ pub struct Seen {
 /// One command of an operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Step<'s, 'a> {
-    /// Its row.
+    /// The command's spec.
     pub row: &'s Row,
     /// The database of its keys.
     pub db: Db,
@@ -43,7 +44,8 @@ pub(crate) struct Step<'s, 'a> {
 }
 
 impl<'a> Step<'_, 'a> {
-    /// The key that has to be what it was, and what that is. `WATCH` without the latter answers it.
+    /// Returns the key and its expected state, if this step is a `WATCH` comparison. A `WATCH`
+    /// without an expected state replies with the current one instead.
     pub(crate) fn compared(&self) -> Option<(&'a [u8], &'a [u8])> {
         match self.args {
             [_, name, seen] if self.row.id == Id::Watch => Some((name, seen)),
@@ -53,10 +55,10 @@ impl<'a> Step<'_, 'a> {
 }
 
 impl Seen {
-    /// The bytes of an encoded one.
+    /// The encoded size in bytes.
     pub const BYTES: usize = Version::BYTES + 1;
 
-    /// The version, then whether there is a live value.
+    /// Encodes the version, followed by whether there is a live value.
     #[must_use]
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let mut bytes = [u8::from(self.is_live); Self::BYTES];
@@ -66,7 +68,7 @@ impl Seen {
         bytes
     }
 
-    /// Reads what [`Seen::to_bytes`] wrote; `None` if `bytes` is anything else.
+    /// Decodes the output of [`WatchedState::to_bytes`]. Returns `None` for any other input.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (version, rest) = bytes.split_first_chunk()?;
@@ -78,7 +80,7 @@ impl Seen {
         Some(Self { version: Version::from_bytes(*version), is_live })
     }
 
-    /// Reads the reply to `WATCH` at a slot; `None` if it is an error.
+    /// Decodes the reply to `WATCH` at a slot. Returns `None` if it is an error.
     #[must_use]
     pub fn from_reply(reply: &[u8]) -> Option<Self> {
         let Ok(Some((Reply::Bulk(seen), _))) = Reply::decode(reply) else { return None };
@@ -86,12 +88,13 @@ impl Seen {
     }
 }
 
-/// The arguments of an operation that has no command yet.
+/// Returns the arguments of an operation that has no commands yet.
 pub(crate) fn begin() -> Vec<Bytes> {
     vec![Bytes::from_static(b"exec")]
 }
 
-/// Appends a step that compares a key with `seen`. Without that it answers what is there.
+/// Appends a step that compares a key with `seen`. Without `seen`, the step replies with the key's
+/// current state.
 pub(crate) fn put_watch(out: &mut Vec<Bytes>, db: Db, key: Bytes, seen: Option<Seen>) {
     let mut step = vec![Bytes::from_static(b"watch"), key];
     step.extend(seen.map(|seen| Bytes::copy_from_slice(&seen.to_bytes())));
@@ -111,8 +114,8 @@ pub(crate) fn put(
     out.extend(args);
 }
 
-/// The commands of an operation: itself, or those of its transaction. It ends at the first that is
-/// not one.
+/// Returns the commands of an operation: the operation itself, or the commands of its transaction.
+/// Stops at the first malformed one.
 pub(crate) fn steps<'s, 'a>(
     row: &'s Row,
     db: Db,
@@ -130,7 +133,7 @@ pub(crate) fn steps<'s, 'a>(
     })
 }
 
-/// A command with this head, and what follows it.
+/// Decodes the command with this header. Returns it and the remaining arguments.
 fn step<'s, 'a>(head: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'s [&'a [u8]])> {
     let [row_low, row_high, db, count @ ..] = *<&[u8; HEAD]>::try_from(head).ok()?;
     let row = table::by_wire(u16::from_le_bytes([row_low, row_high]))?;
@@ -141,15 +144,15 @@ fn step<'s, 'a>(head: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'s 
     Some((Step { row, db: Db::new(db).filter(|_| runs_here)?, args }, rest))
 }
 
-/// WATCH at the slot of its key: answers what EXEC is to compare.
+/// Runs `WATCH` at the slot of its key: replies with the state that `EXEC` will compare.
 pub(super) fn watch(call: &mut Call<'_, '_>) -> Done {
     let [key] = call.all()?;
     call.reply.bulk(call.keyspace.seen(key).to_bytes());
     Ok(())
 }
 
-/// EXEC at a slot: runs the commands one after the other, unless a watched key is not what it was.
-/// Then it runs none.
+/// Runs `EXEC` at a slot: executes the commands in order, or none of them if a watched key has
+/// changed.
 pub(super) fn exec(call: &mut Call<'_, '_>) -> Done {
     let commands = || steps(call.row, Db::default(), call.args);
     let (mut count, mut taken) = (0_usize, 1_usize);
@@ -180,12 +183,12 @@ pub(super) fn exec(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// Whether any command of an operation changes data, or may.
+/// Returns whether any command of an operation may change data.
 pub(crate) fn writes(row: &Row, args: &[&[u8]]) -> bool {
     steps(row, Db::default(), args).any(|step| step.row.is_write())
 }
 
-/// Whether an operation is a script, or a transaction with one.
+/// Returns whether an operation is a script, or a transaction that contains one.
 #[inline]
 pub(crate) fn has_script(row: &Row, args: &[&[u8]]) -> bool {
     let is_script = |row: &Row| row.runs == Runs::Script;
@@ -193,8 +196,9 @@ pub(crate) fn has_script(row: &Row, args: &[&[u8]]) -> bool {
         || row.id == Id::Exec && steps(row, Db::default(), args).any(|it| is_script(it.row))
 }
 
-/// Whether a transaction may be sent once more when it was not answered: all of it reads, or
-/// whatever it does to a key begins with setting it. Then a second run ends as the first did.
+/// Returns whether an unanswered transaction may be sent again. It may if it only reads, or if it
+/// overwrites each key before any other use of it. A second run then has the same result as the
+/// first.
 pub(super) fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
     let steps = || steps(row, Db::default(), args);
     if !steps().any(|step| step.row.is_write()) {

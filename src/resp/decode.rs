@@ -1,11 +1,12 @@
-//! Finds requests in a buffer, in place: multibulk requests and inline ones.
+//! Parses multibulk and inline requests in place.
 //!
-//! The caller keeps the unparsed bytes at the start of its buffer, appends what arrives and asks
-//! [`RequestParser::next`] until it says [`Parsed::Incomplete`]. A parser remembers how far it came
-//! in a partial request, so that a request which arrives in many pieces is read once: between two
-//! calls the bytes already shown must stay, and after a request its bytes must be taken away.
+//! The caller keeps the unparsed bytes at the start of its buffer, appends new input, and calls
+//! [`RequestParser::next`] until it returns [`ParseOutcome::Incomplete`]. The parser remembers its
+//! position in a partial request, so a request that arrives in many pieces is scanned only once.
+//! Between calls the caller must keep the bytes of a partial request unchanged, and must remove
+//! those of a complete one.
 //!
-//! As in Redis, the two bytes behind an argument are skipped unseen.
+//! As in Redis, the two bytes after an argument are skipped without being checked.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -18,24 +19,24 @@ use thiserror::Error;
 use crate::limits;
 use crate::resp::inline;
 
-/// What a request may measure. Two sets: before a client has authenticated, and after.
+/// The size limits of a request. Stricter limits apply before a client has authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestLimits {
-    /// The most arguments.
+    /// The maximum number of arguments.
     pub args_max: usize,
-    /// The longest argument in bytes.
+    /// The maximum length of an argument, in bytes.
     pub bulk_max: usize,
-    /// Whether the limits are those of a client that has not authenticated; picks the error text.
+    /// Whether these are the limits before authentication. This selects the error text.
     pub before_auth: bool,
 }
 
 impl RequestLimits {
-    /// The limits of a client that may do everything.
+    /// Returns the limits for an authenticated client.
     pub const fn trusted(max_value_size: usize) -> Self {
         Self { args_max: limits::REQUEST_ARGS_MAX, bulk_max: max_value_size, before_auth: false }
     }
 
-    /// The limits of a client that has yet to authenticate.
+    /// Returns the limits for a client that has not authenticated yet.
     pub const fn before_auth() -> Self {
         Self {
             args_max: limits::REQUEST_ARGS_MAX_BEFORE_AUTH,
@@ -45,47 +46,47 @@ impl RequestLimits {
     }
 }
 
-/// Why the bytes are not a request. The connection is answered with the text and closed: what
-/// follows in the buffer has no meaning. Nothing of the request was executed.
+/// A malformed request. The caller sends the error and closes the connection, because the rest of
+/// the buffer cannot be parsed. No part of the request was executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ProtocolError {
-    /// `*` is not followed by a number of arguments, or by too large a one.
+    /// The argument count after `*` is invalid or too large.
     #[error("ERR Protocol error: invalid multibulk length")]
     MultibulkLength,
     /// More arguments than a client may send before it has authenticated.
     #[error("ERR Protocol error: unauthenticated multibulk length")]
     UnauthenticatedMultibulkLength,
-    /// `$` is not followed by a length, or by too large a one.
+    /// The length after `$` is invalid or too large.
     #[error("ERR Protocol error: invalid bulk length")]
     BulkLength,
     /// A longer argument than a client may send before it has authenticated.
     #[error("ERR Protocol error: unauthenticated bulk length")]
     UnauthenticatedBulkLength,
-    /// Another byte stands where an argument must begin.
+    /// An argument does not start with `$`.
     #[error("ERR Protocol error: expected '$', got '{}'", char::from(*.0))]
     ExpectedBulk(u8),
-    /// The line with the number of arguments has no end.
+    /// The line with the argument count is too long.
     #[error("ERR Protocol error: too big mbulk count string")]
     MultibulkLine,
-    /// The line with the length of an argument has no end.
+    /// The line with the length of an argument is too long.
     #[error("ERR Protocol error: too big bulk count string")]
     BulkLine,
-    /// An inline request has no end.
+    /// An inline request is too long.
     #[error("ERR Protocol error: too big inline request")]
     InlineTooBig,
-    /// The quotes of an inline request do not pair.
+    /// An inline request has unbalanced quotes.
     #[error("ERR Protocol error: unbalanced quotes in request")]
     UnbalancedQuotes,
-    /// All arguments together are more than a node takes in.
+    /// The request as a whole exceeds the size limit.
     #[error("ERR Protocol error: too big request")]
     TooBig,
 }
 
-/// Where an argument lies: `start..end` in the buffer that the request was found in.
+/// The position of an argument: `start..end` in the buffer of the request.
 type Span = (u32, u32);
 
-/// A complete request: where its arguments are, and how many bytes it took.
+/// A complete request: the positions of its arguments, and its encoded length.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
     spans: SmallVec<[Span; 8]>,
@@ -98,34 +99,34 @@ pub struct Request {
 pub(crate) type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
 impl Request {
-    /// The bytes of the buffer that the request took.
+    /// Returns the number of buffer bytes that the request occupies.
     pub const fn consumed(&self) -> usize {
         self.consumed
     }
 
-    /// How many arguments there are, the command's name included. At least one.
+    /// Returns the number of arguments, including the command name. It is at least 1.
     pub fn len(&self) -> usize {
         self.spans.len()
     }
 
-    /// Never true: empty requests are skipped.
+    /// Returns `false` for every parsed request, because empty requests are skipped.
     pub fn is_empty(&self) -> bool {
         self.spans.is_empty()
     }
 
-    /// The argument with this number, 0 being the command's name.
+    /// Returns the argument at `index`. Index 0 is the command name.
     #[inline]
     pub fn arg<'a>(&'a self, buf: &'a [u8], index: usize) -> Option<&'a [u8]> {
         self.unquoted.as_deref().unwrap_or(buf).get(range(*self.spans.get(index)?))
     }
 
-    /// The arguments, as slices of the buffer that the request was found in.
+    /// Returns the arguments as slices of `buf`, the buffer that the request was parsed from.
     #[inline]
     pub fn args<'a>(&'a self, buf: &'a [u8]) -> Args<'a> {
         self.each_arg(buf).collect()
     }
 
-    /// The same, one by one.
+    /// Returns an iterator over the arguments.
     #[inline]
     pub fn each_arg<'a>(&'a self, buf: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         let source = self.unquoted.as_deref().unwrap_or(buf);
@@ -133,64 +134,66 @@ impl Request {
     }
 }
 
-/// What [`RequestParser::next`] found.
+/// The result of [`RequestParser::next`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+// RENAME Parsed ParseOutcome
 pub enum Parsed {
     /// A request with at least one argument.
     Request(Request),
-    /// Bytes without meaning (an empty line, an array of nothing): take them away and go on.
+    /// An empty line or an empty array. The caller removes this many bytes and continues.
     Skip(usize),
-    /// The request is not complete before the buffer holds this many bytes, or more.
+    /// A partial request. The buffer must hold at least this many bytes to complete it.
     Incomplete(usize),
 }
 
-/// Finds requests; one per connection. See the module's text for how to feed it.
+/// An incremental request parser, one per connection. The module documentation explains its use.
 #[derive(Clone, Debug)]
 pub struct RequestParser {
     limits: RequestLimits,
     partial: Partial,
 }
 
-/// How far a partial request was read. All positions count from the start of the buffer.
+/// The progress in a partial request. All positions count from the start of the buffer.
 #[derive(Clone, Debug, Default)]
 enum Partial {
     #[default]
     Nothing,
-    /// No end of the first line before this position.
+    /// The first line does not end before this position.
     Line(usize),
     /// A multibulk request whose first line was read.
     Multibulk(Multibulk),
 }
 
-/// A multibulk request in the making.
+/// A partially parsed multibulk request.
 #[derive(Clone, Debug)]
 struct Multibulk {
     spans: SmallVec<[Span; 8]>,
-    /// Arguments still to come.
+    /// The number of arguments still to parse.
     remaining: usize,
-    /// Where the next line or argument begins.
+    /// The start of the next line or argument.
     at: usize,
     /// The length of the argument at `at`, if its line was read.
     bulk: Option<usize>,
 }
 
 impl RequestParser {
-    /// A parser at the start of a request.
+    /// Creates a parser at the start of a request.
     pub const fn new(limits: RequestLimits) -> Self {
         Self { limits, partial: Partial::Nothing }
     }
 
-    /// Changes what requests may measure from the next length on.
+    /// Changes the limits. They apply from the next length that is parsed.
     pub const fn set_limits(&mut self, limits: RequestLimits) {
         self.limits = limits;
     }
 
-    /// Forgets how far it came in a partial request: the buffer begins with another one now.
+    /// Discards the progress in a partial request, because the buffer now starts with another one.
+    // RENAME start_over reset
     pub fn start_over(&mut self) {
         self.partial = Partial::Nothing;
     }
 
-    /// Reads the request at the start of `buf`.
+    /// Parses the request at the start of `buf`.
     pub fn next(&mut self, buf: &[u8]) -> Result<Parsed, ProtocolError> {
         match buf.first() {
             None => Ok(Parsed::Incomplete(1)),
@@ -205,10 +208,13 @@ impl RequestParser {
         }
     }
 
-    /// Reads a request of few arguments that is there as a whole, and has no fault: nearly all
-    /// are such. It is read into its place, which must be empty: to move it costs as much again.
-    /// Gives `None` for any other request, which [`RequestParser::next`] reads.
+    /// Parses a complete, valid request with few arguments. This fast path covers nearly all
+    /// requests.
+    ///
+    /// The result is written into `request`, which must be empty, because moving a `Request` costs
+    /// as much as parsing it. Returns `None` for any other input; use [`RequestParser::next`] then.
     #[inline]
+    // RENAME usual parse_fast
     pub fn usual(&self, buf: &[u8], request: &mut Request) -> Option<()> {
         let (count, mut at) = usual_line(buf, 0, b'*')?;
         let most = self.limits.args_max.min(request.spans.inline_size());
@@ -235,7 +241,7 @@ impl RequestParser {
             return Ok(Parsed::Incomplete(buf.len().saturating_add(1)));
         };
         self.partial = Partial::Nothing;
-        // However much of the line came at once.
+        // The limit also applies to a line that arrived in one piece.
         if end > limits::REQUEST_LINE_MAX {
             return Err(ProtocolError::InlineTooBig);
         }
@@ -296,7 +302,7 @@ impl RequestParser {
         Ok(Parsed::Request(Request { spans, unquoted: None, consumed: at }))
     }
 
-    /// Reads the line `*<count>`, which has no end before `seen`.
+    /// Parses the line `*<count>`, which is known not to end before `seen`.
     fn count(&mut self, buf: &[u8], seen: usize) -> Result<Header, ProtocolError> {
         let Some(end) = line_end(buf, seen.max(1), 0, ProtocolError::MultibulkLine)? else {
             // The last byte may be the `\r` whose `\n` is still to come.
@@ -318,7 +324,7 @@ impl RequestParser {
         }
     }
 
-    /// Reads the line `$<length>` at `at`; `None` if it has no end yet.
+    /// Parses the line `$<length>` at `at`. Returns `None` if the line is incomplete.
     fn bulk_length(&self, buf: &[u8], at: usize) -> Result<Option<(usize, usize)>, ProtocolError> {
         let Some(end) = line_end(buf, at, at, ProtocolError::BulkLine)? else { return Ok(None) };
         match buf.get(at) {
@@ -350,7 +356,7 @@ fn range((start, end): Span) -> Range<usize> {
     start as usize..end as usize
 }
 
-/// Refuses what lies beyond the bound of a request, which fits the span.
+/// Converts a range to a span. Every request within the size limit fits.
 pub(super) fn span(at: Range<usize>) -> Result<Span, ProtocolError> {
     match (u32::try_from(at.start), u32::try_from(at.end)) {
         (Ok(start), Ok(end)) => Ok((start, end)),
@@ -358,8 +364,8 @@ pub(super) fn span(at: Range<usize>) -> Result<Span, ProtocolError> {
     }
 }
 
-/// The number from 1 to 99,999 of the line at `at` that begins with `mark`, and where the next
-/// line begins.
+/// Parses the line at `at` if it is `mark` and a number from 1 to 99,999. Returns the number and
+/// the start of the next line.
 #[inline]
 fn usual_line(buf: &[u8], at: usize, mark: u8) -> Option<(usize, usize)> {
     let [first, digit @ b'1'..=b'9', rest @ ..] = buf.get(at..)?.first_chunk::<7>()? else {
@@ -379,8 +385,9 @@ fn find(buf: &[u8], from: usize, byte: u8) -> Option<usize> {
     memchr(byte, buf.get(from..)?).and_then(|at| at.checked_add(from))
 }
 
-/// The position of the `\r` that ends the line from `start` on, once the byte behind it is there
-/// too. There is none before `seen`. A line is too long however much of it came at once.
+/// Returns the position of the `\r` that ends the line at `start`, once the byte after it has
+/// arrived too. There is no `\r` before `seen`. The length limit also applies to a line that
+/// arrived in one piece.
 fn line_end(
     buf: &[u8],
     seen: usize,
@@ -394,7 +401,7 @@ fn line_end(
     Ok(found.filter(|end| buf.len().saturating_sub(*end) >= 2))
 }
 
-/// A length as Redis reads it: digits without a sign but `-`, no leading zero, no space.
+/// Parses a length like Redis: digits with an optional `-`, and no leading zero or space.
 fn parse_length(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text.strip_prefix(b"-") {
         Some(rest) => (true, rest),
@@ -426,7 +433,7 @@ mod tests {
 
     const TRUSTED: RequestLimits = RequestLimits::trusted(1024 * 1024);
 
-    /// Every request of `bytes`, given in pieces of at most `step`, and how it ended.
+    /// Feeds `bytes` in pieces of at most `step`. Returns the requests and the error, if any.
     fn parse_all(bytes: &[u8], step: usize) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {
         let mut parser = RequestParser::new(TRUSTED);
         let (mut buf, mut found) = (Vec::new(), Vec::new());

@@ -1,10 +1,11 @@
 //! Appends replies to a buffer, in RESP2 or RESP3.
 //!
-//! What RESP2 has no type for becomes what Redis makes of it: a map a flat array, a set and a push
-//! an array, a double a bulk string, a boolean an integer.
+//! Types that RESP2 lacks are converted as in Redis: a map becomes a flat array, a set or a push an
+//! array, a double a bulk string, and a boolean an integer.
 //!
-//! An encoder may have a bound. It is looked at before a value is copied: what does not fit is left
-//! out with all behind it, and whoever began the reply answers with an error instead.
+//! An encoder may have a size limit, which is checked before each value is copied. A value that
+//! does not fit is omitted, along with everything after it. The code that started the reply must
+//! then replace it with an error.
 
 use std::mem;
 
@@ -17,12 +18,12 @@ pub enum Proto {
     /// The version every connection begins with.
     #[default]
     Resp2,
-    /// The version with maps, sets, pushes and a null of its own; asked for by `HELLO 3`.
+    /// The version with maps, sets, pushes and a null type. A client requests it with `HELLO 3`.
     Resp3,
 }
 
 impl Proto {
-    /// The protocol of this number; `None` if there is none.
+    /// Returns the protocol with this version number, if there is one.
     pub const fn new(number: u8) -> Option<Self> {
         match number {
             2 => Some(Self::Resp2),
@@ -31,7 +32,7 @@ impl Proto {
         }
     }
 
-    /// Its number, as `HELLO` gives it.
+    /// Returns the version number, as reported by `HELLO`.
     pub const fn number(self) -> u8 {
         match self {
             Self::Resp2 => 2,
@@ -40,37 +41,38 @@ impl Proto {
     }
 }
 
-/// Bytes around a value: its kind, its length, and two line breaks.
+/// The framing overhead of a value in bytes: its type, its length and two line breaks.
 const FRAME: usize = 16;
-/// Bytes of the longest line with a number.
+/// The length of the longest line that holds a number.
 const NUMBER_LINE_MAX: usize = 23;
 
-/// Says whether a reply may become longer by so many bytes.
+/// A callback that decides whether a reply may grow by the given number of bytes.
+// RENAME Grows GrowthCheck
 pub(crate) type Grows<'a> = &'a mut (dyn FnMut(usize) -> bool + Send);
 
-/// Appends replies to `out`. Aggregates are written as their head; their parts follow.
+/// A writer of replies. An aggregate is written as its header, followed by its elements.
 pub struct Encoder<'a> {
     out: &'a mut Vec<u8>,
     proto: Proto,
-    /// Where the reply begins in `out`.
+    /// The start of the current reply in `out`.
     start: usize,
-    /// How long `out` may become.
+    /// The maximum length of `out`.
     end: usize,
-    /// How long it may become before `grows` is asked.
+    /// The length up to which `out` may grow without calling `grows`.
     granted: usize,
     grows: Option<Grows<'a>>,
-    /// Whether something did not fit.
+    /// Whether a value did not fit.
     is_over: bool,
 }
 
 impl<'a> Encoder<'a> {
-    /// An encoder that appends to `out`.
+    /// Creates an encoder that appends to `out` without a limit.
     pub const fn new(out: &'a mut Vec<u8>, proto: Proto) -> Self {
         Self::within(out, proto, usize::MAX)
     }
 
-    /// An encoder that appends at most `room` bytes to `out`, but for errors. A short reply, up to
-    /// [`REPLY_ROOM_MIN`], always fits.
+    /// Creates an encoder that appends at most `room` bytes to `out`, not counting errors. A reply
+    /// of up to [`REPLY_ROOM_MIN`] bytes always fits.
     pub const fn within(out: &'a mut Vec<u8>, proto: Proto, room: usize) -> Self {
         let start = out.len();
         let room = if room > REPLY_ROOM_MIN { room } else { REPLY_ROOM_MIN };
@@ -78,7 +80,7 @@ impl<'a> Encoder<'a> {
         Self { out, proto, start, end, granted: end, grows: None, is_over: false }
     }
 
-    /// As this one, but a reply that is long is made longer only as far as `grows` lets it.
+    /// Returns this encoder, changed so that a long reply grows only with the approval of `grows`.
     #[must_use]
     pub fn asking(mut self, grows: Grows<'a>) -> Self {
         self.granted = self.end.min(self.start.saturating_add(LANE_PAYLOAD_MAX));
@@ -86,23 +88,23 @@ impl<'a> Encoder<'a> {
         self
     }
 
-    /// Makes room for parts of so many bytes together.
+    /// Reserves capacity for elements with this total size.
     pub fn reserve(&mut self, bytes: usize) {
         self.out.reserve_exact(bytes.saturating_add(FRAME));
     }
 
-    /// Bytes that still fit.
+    /// Returns the number of bytes that still fit.
     pub const fn room(&self) -> usize {
         self.end.saturating_sub(self.out.len())
     }
 
-    /// Whether something did not fit: then the reply is not whole.
+    /// Returns whether a value did not fit, which leaves the reply incomplete.
     pub const fn is_over(&self) -> bool {
         self.is_over
     }
 
-    /// Takes back what was written, if that is not the whole reply; whether it did. An error is to
-    /// follow.
+    /// Discards the reply if it is incomplete, and returns whether it did. The caller must then
+    /// write an error.
     pub fn take_back(&mut self) -> bool {
         if self.is_over {
             self.out.truncate(self.start);
@@ -111,13 +113,13 @@ impl<'a> Encoder<'a> {
         mem::take(&mut self.is_over)
     }
 
-    /// Takes back what was written.
+    /// Discards the reply.
     pub fn clear(&mut self) {
         self.out.truncate(self.start);
     }
 
-    /// Writes one of several replies that follow each other: [`Encoder::take_back`] takes back no
-    /// more than this one.
+    /// Writes one of several consecutive replies. Within `write`, [`Encoder::take_back`] discards
+    /// only that reply.
     pub fn part<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
         let start = mem::replace(&mut self.start, self.out.len());
         let written = write(self);
@@ -125,23 +127,23 @@ impl<'a> Encoder<'a> {
         written
     }
 
-    /// The version that is written.
+    /// Returns the protocol version.
     pub const fn proto(&self) -> Proto {
         self.proto
     }
 
-    /// A status such as `OK`. It must not hold a line break.
+    /// Writes a status such as `OK`. It must not contain a line break.
     pub fn simple(&mut self, text: &str) {
         self.line(b'+', text.as_bytes());
     }
 
-    /// The status `OK`.
+    /// Writes the status `OK`.
     pub fn ok(&mut self) {
         self.encoded(b"+OK\r\n");
     }
 
-    /// An error: its prefix, a space, its text. Line breaks become spaces, since the text may
-    /// quote what a client sent.
+    /// Writes an error: a prefix, a space and a message. Line breaks become spaces, because the
+    /// message may quote the client's input.
     pub fn error(&mut self, text: impl AsRef<[u8]>) {
         self.out.push(b'-');
         let text = text.as_ref();
@@ -150,17 +152,17 @@ impl<'a> Encoder<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// An integer.
+    /// Writes an integer.
     pub fn integer(&mut self, value: i64) {
         self.number(b':', value);
     }
 
-    /// A count, as an integer; held at the largest integer.
+    /// Writes a count as an integer, saturating at `i64::MAX`.
     pub fn count(&mut self, value: usize) {
         self.integer(i64::try_from(value).unwrap_or(i64::MAX));
     }
 
-    /// A bulk string.
+    /// Writes a bulk string.
     pub fn bulk(&mut self, value: impl AsRef<[u8]>) {
         let value = value.as_ref();
         let length = value.len().saturating_add(FRAME);
@@ -172,7 +174,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// A bulk string, or null.
+    /// Writes a bulk string, or null.
     pub fn optional(&mut self, value: Option<&[u8]>) {
         match value {
             Some(value) => self.bulk(value),
@@ -180,7 +182,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Nothing, where a string would stand.
+    /// Writes a null in place of a string.
     pub fn null(&mut self) {
         self.encoded(match self.proto {
             Proto::Resp2 => b"$-1\r\n",
@@ -188,7 +190,7 @@ impl<'a> Encoder<'a> {
         });
     }
 
-    /// Nothing, where an array would stand.
+    /// Writes a null in place of an array.
     pub fn null_array(&mut self) {
         self.encoded(match self.proto {
             Proto::Resp2 => b"*-1\r\n",
@@ -196,12 +198,12 @@ impl<'a> Encoder<'a> {
         });
     }
 
-    /// The head of an array; `len` parts follow.
+    /// Writes the header of an array. `len` elements must follow.
     pub fn array(&mut self, len: usize) {
         self.length(b'*', len);
     }
 
-    /// The head of a map; `len` times a key and a value follow.
+    /// Writes the header of a map. `len` pairs of key and value must follow.
     pub fn map(&mut self, len: usize) {
         match self.proto {
             Proto::Resp2 => self.length(b'*', len.saturating_mul(2)),
@@ -209,22 +211,22 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// The head of a set; `len` parts follow.
+    /// Writes the header of a set. `len` elements must follow.
     pub fn set(&mut self, len: usize) {
         self.by_proto(b'*', b'~', len);
     }
 
-    /// The head of a message that answers no request; `len` parts follow.
+    /// Writes the header of a push message. `len` elements must follow.
     pub fn push(&mut self, len: usize) {
         self.by_proto(b'*', b'>', len);
     }
 
-    /// A floating-point number.
+    /// Writes a floating-point number.
     pub fn double(&mut self, value: f64) {
         self.decimal(&double_text(value));
     }
 
-    /// The same, with digits of the caller's choice.
+    /// Writes a floating-point number that the caller has formatted.
     pub fn decimal(&mut self, text: &str) {
         match self.proto {
             Proto::Resp2 => self.bulk(text),
@@ -232,7 +234,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// A truth value.
+    /// Writes a boolean.
     pub fn boolean(&mut self, value: bool) {
         match self.proto {
             Proto::Resp2 => self.integer(i64::from(value)),
@@ -240,7 +242,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// An integer of any size, as its digits.
+    /// Writes an integer of any size, given as digits.
     pub fn big_number(&mut self, digits: &str) {
         match self.proto {
             Proto::Resp2 => self.bulk(digits),
@@ -248,7 +250,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Text for people, with its format in three letters: `txt` or `mkd`.
+    /// Writes human-readable text with its three-letter format: `txt` or `mkd`.
     pub fn verbatim(&mut self, format: [u8; 3], text: impl AsRef<[u8]>) {
         let text = text.as_ref();
         match self.proto {
@@ -263,7 +265,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// A whole reply.
+    /// Writes a whole reply.
     pub fn reply(&mut self, reply: &Reply) {
         match reply {
             Reply::Simple(text) => self.line(b'+', text),
@@ -298,7 +300,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Bytes that are a reply in this protocol already.
+    /// Writes bytes that are already encoded in this protocol version.
     #[inline]
     pub fn encoded(&mut self, bytes: &[u8]) {
         if self.has_room(bytes.len()) {
@@ -306,7 +308,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Whether so many more bytes fit. Once something did not, nothing does.
+    /// Returns whether `more` bytes fit. After one failure, nothing fits.
     #[inline]
     fn has_room(&mut self, more: usize) -> bool {
         let length = self.out.len().saturating_add(more);
@@ -363,7 +365,8 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Most numbers are short: their lines are written in one piece of a known length.
+    /// Writes a line with a number. Most numbers are short, so those are written as fixed-size
+    /// arrays.
     #[inline]
     fn put_number(&mut self, kind: u8, value: impl itoa::Integer + TryInto<u16>) {
         let digit = |value: u16| b'0' + (value % 10) as u8;
@@ -381,12 +384,12 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// Digits in front of the point up to which a number has no exponent.
+/// The number of trailing zeros up to which a large number is written without an exponent.
 const ZEROS_MAX: i32 = 7;
-/// Digits behind it.
+/// The corresponding limit for decimal places.
 const PLACES_MAX: i32 = 7;
 
-/// The shortest digits that read back as `value`, written as Redis does since 7.2.
+/// Returns the shortest text that parses back to `value`, formatted as in Redis 7.2 and later.
 pub(crate) fn double_text(value: f64) -> String {
     if value.is_nan() {
         return "nan".to_owned();

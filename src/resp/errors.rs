@@ -1,5 +1,5 @@
-//! The error texts by which client libraries decide what to do: they match on the first word, and
-//! some on more. Changing one is a change of protocol.
+//! Error texts that client libraries act on. They match on the first word, and some on more, so
+//! changing a text changes the protocol.
 
 use std::net::SocketAddr;
 
@@ -12,10 +12,10 @@ pub(crate) const WRONGTYPE: &str =
 pub(crate) const NOAUTH: &str = "NOAUTH Authentication required.";
 /// The password or the user is wrong.
 pub(crate) const WRONGPASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
-/// A key is none of the user's.
+/// The user may not access a key.
 pub(crate) const NOPERM_KEY: &str =
     "NOPERM this user has no permissions to access one of the keys used as arguments";
-/// A channel is none of the user's.
+/// The user may not access a channel.
 pub(crate) const NOPERM_CHANNEL: &str =
     "NOPERM this user has no permissions to access one of the channels used as arguments";
 /// A user with limited rights sent a script, and the cluster is at level 1.
@@ -34,46 +34,46 @@ pub(crate) const NOPROTO: &str = "NOPROTO unsupported protocol version";
 pub(crate) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 /// Keys of a command that must be atomic lie in several slots.
 pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
-/// The memory budget is used up and nothing may be evicted.
+/// The memory budget is exhausted and nothing can be evicted.
 pub(crate) const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
-/// The reply is more than the client may still be sent. Nothing was changed.
+/// The reply exceeds the client's remaining output limit. Nothing was changed.
 pub(crate) const REPLY_TOO_LONG: &str = "ERR the reply is longer than a node makes at once, or than \
 client.output_buffer_limit leaves room for: ask for less at a time, or read the replies before";
-/// Too few copies for the acknowledgements asked for.
+/// There are too few replicas for the required acknowledgements.
 pub(crate) const NOREPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
-/// A transaction was given up because one of its commands was refused.
+/// A transaction was aborted because one of its commands was refused.
 pub(crate) const EXECABORT: &str = "EXECABORT Transaction discarded because of previous errors.";
-/// `MULTI` within a transaction. The transaction goes on.
+/// `MULTI` within a transaction. The transaction continues.
 pub(crate) const NESTED_MULTI: &str = "ERR MULTI calls can not be nested";
-/// `WATCH` within a transaction. The transaction goes on.
+/// `WATCH` within a transaction. The transaction continues.
 pub(crate) const WATCH_IN_MULTI: &str = "ERR WATCH inside MULTI is not allowed";
 /// `EXEC` without a transaction.
 pub(crate) const EXEC_WITHOUT_MULTI: &str = "ERR EXEC without MULTI";
 /// `DISCARD` without a transaction.
 pub(crate) const DISCARD_WITHOUT_MULTI: &str = "ERR DISCARD without MULTI";
-/// A transaction of more commands than `limits::TRANSACTION_MAX`. Redis has no such limit, and
-/// stands still while it runs them.
+/// A transaction has more commands than `limits::TRANSACTION_MAX`. Redis has no such limit, and
+/// blocks all clients while it runs them.
 pub(crate) const TRANSACTION_TOO_LONG: &str = "ERR the transaction has too many commands: end it with EXEC \
 or DISCARD, and send the rest in another one";
-/// A write of a transaction whose writes before it fill the memory that commands have on their way.
+/// A write was skipped, because the earlier writes of its transaction fill the memory for commands
+/// in flight.
 pub(crate) const TRANSACTION_TOO_LARGE: &str = "ERR the writes of this transaction are too large: this one \
 did not run";
 /// The commands of a transaction over several slots do not fit the memory for commands in flight.
 pub(crate) const TRANSACTION_NEEDS_MEMORY: &str =
     "ERR the transaction needs too much memory; nothing that it wrote was stored";
-/// A part of a transaction over several slots that did not run. Redis has no such transactions on
-/// several nodes.
+/// A part of a transaction over several slots did not run. Redis has no transactions across nodes.
 pub(crate) const WATCHED_CHANGED: &str = "ERR a watched key was changed after the first slots of this \
 transaction had run: this command did not run";
 /// The connection limit is reached.
 pub(crate) const MAX_CLIENTS: &str = "ERR max number of clients reached";
-/// A connection that needs a login had none for too long, and is closed with this.
+/// A connection did not log in within the timeout, and is closed with this error.
 pub(crate) const LOGIN_TIMEOUT: &str = "NOAUTH Authentication required: no login came in time";
-/// The node is not part of a cluster yet, and knows nobody to pass a command to.
+/// The node has not joined a cluster yet, and knows no node to proxy a command to.
 pub(crate) const LOADING: &str = "LOADING this node is not part of a cluster yet";
 /// Options that contradict each other, or are unknown.
 pub(crate) const SYNTAX: &str = "ERR syntax error";
-/// An argument that must be an integer is none.
+/// An argument is not an integer.
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 /// A transaction over several slots has watched keys and a script.
 pub(crate) const SCRIPT_WITH_WATCH: &str = "ERR while keys are watched, a transaction with a script must \
@@ -88,21 +88,21 @@ pub(crate) const NOTBUSY: &str = "NOTBUSY No scripts in execution right now.";
 /// A script ran longer than scripts may.
 pub(crate) const SCRIPT_TOOK_TOO_LONG: &str = "ERR the script took longer than `script.time_limit` and was \
                                         stopped; nothing that it wrote was stored";
-/// A script took more memory, or more steps at the end, than it may.
+/// A script exceeded its limit on memory, keys, changes or messages.
 pub(crate) const SCRIPT_TOO_LARGE: &str = "ERR the script took too much memory, or read, wrote or published \
                                     too much, and was stopped; nothing that it wrote was stored";
-/// Somebody stopped a script.
+/// `SCRIPT KILL` stopped a script.
 pub(crate) const SCRIPT_KILLED: &str = "ERR Script killed by user with SCRIPT KILL";
 
-/// The longest part of a client's own bytes that an error quotes; as in Redis.
+/// The maximum number of the client's bytes that an error quotes, as in Redis.
 const QUOTED_MAX: usize = 128;
 
-/// The command, or the subcommand by its whole name, is none of the user's.
+/// Returns the error for a command that the user may not run. A subcommand has its full name.
 pub(crate) fn no_permission(command: &str) -> String {
     format!("NOPERM this user has no permissions to run the '{command}' command")
 }
 
-/// A command needs a higher level than the cluster has.
+/// Returns the error for a command that needs a higher cluster level.
 pub(crate) fn needs_level(command: &str, needed: u16, level: u16) -> String {
     format!(
         "ERR '{command}' needs cluster level {needed}, and the cluster is at level {level}: upgrade \
@@ -110,7 +110,8 @@ pub(crate) fn needs_level(command: &str, needed: u16, level: u16) -> String {
     )
 }
 
-/// A client of RESP2 listens to channels, and sent another command.
+/// Returns the error for a command that a subscribed RESP2 client may not send.
+// RENAME only_listens not_allowed_while_subscribed
 pub(crate) fn only_listens(command: &str) -> String {
     format!(
         "ERR Can't execute '{command}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
@@ -118,19 +119,21 @@ pub(crate) fn only_listens(command: &str) -> String {
     )
 }
 
-/// Another node is the primary of the key's slot.
+/// Returns the redirect to the primary of a slot.
 pub(crate) fn moved(slot: Slot, to: SocketAddr) -> String {
-    // Without brackets around an address of IPv6, as Redis writes it.
+    // Redis writes IPv6 addresses without brackets.
     format!("MOVED {slot} {}:{}", to.ip(), to.port())
 }
 
-/// Certainly not executed, try again: client libraries repeat it by themselves.
+/// Returns the error for a command that was certainly not executed. Client libraries retry it
+/// automatically.
 pub(crate) fn try_again(why: &str) -> String {
     format!("TRYAGAIN {why}")
 }
 
-/// The node stood still since the connection was made, which is closed with this: what comes over
-/// it may be from before.
+/// The node has stalled since the connection was opened. The connection is closed with this error,
+/// because its requests may predate the stall.
+// RENAME STOOD_STILL NODE_STALLED
 pub(crate) const STOOD_STILL: &str = "TRYAGAIN this node stood still for a while: connect anew";
 
 /// Returns the error for a script or `MULTI` that fails after a part of it was committed. It is
@@ -142,20 +145,20 @@ pub(crate) fn after_writes(error: &str) -> String {
     format!("{code} {}; the writes of an earlier part are stored", cause.trim_end_matches('.'))
 }
 
-/// The write may have been executed or not.
+/// Returns the error for a write that may or may not have been executed.
 pub(crate) fn outcome_unknown(why: &str) -> String {
     format!("ERR outcome unknown: {why}")
 }
 
-/// Whether an encoded reply is that error.
+/// Returns whether an encoded reply is an [`outcome_unknown`] error.
 pub(crate) fn is_outcome_unknown(reply: &[u8]) -> bool {
     reply.starts_with(b"-ERR outcome unknown")
 }
 
-/// Commands about functions, which there are none of.
+/// The commands for Redis functions, which are not supported.
 const FUNCTIONS: [&[u8]; 3] = [b"function", b"fcall", b"fcall_ro"];
 
-/// There is no such command. The bytes that the client sent are quoted as they are.
+/// Returns the error for an unknown command. It quotes the client's bytes unchanged.
 pub(crate) fn unknown_command(args: &[&[u8]]) -> Vec<u8> {
     let name = quoted(args.first().copied().unwrap_or_default(), QUOTED_MAX);
     if FUNCTIONS.iter().any(|function| name.eq_ignore_ascii_case(function)) {
@@ -175,14 +178,14 @@ pub(crate) fn unknown_command(args: &[&[u8]]) -> Vec<u8> {
     [b"ERR unknown command '", name, b"', with args beginning with: ", &listed].concat()
 }
 
-/// The command has no such subcommand. `container` is the command's name.
+/// Returns the error for an unknown subcommand of `container`.
 pub(crate) fn unknown_subcommand(container: &str, subcommand: &[u8]) -> Vec<u8> {
     let container = container.to_ascii_uppercase();
     let name = quoted(subcommand, QUOTED_MAX);
     [b"ERR unknown subcommand '", name, b"'. Try ", container.as_bytes(), b" HELP."].concat()
 }
 
-/// The subcommand does not take such arguments. `container` is the command's name.
+/// Returns the error for invalid arguments to a subcommand of `container`.
 pub(crate) fn wrong_subcommand_arguments(container: &str, subcommand: &[u8]) -> Vec<u8> {
     let container = container.to_ascii_uppercase();
     let name = quoted(subcommand, QUOTED_MAX);
@@ -190,7 +193,7 @@ pub(crate) fn wrong_subcommand_arguments(container: &str, subcommand: &[u8]) -> 
     [what, name, b"'. Try ", container.as_bytes(), b" HELP."].concat()
 }
 
-/// The start of what a client sent, up to the first zero byte.
+/// Truncates the client's input at `max` bytes or at the first zero byte.
 fn quoted(bytes: &[u8], max: usize) -> &[u8] {
     let bytes = bytes.get(..max).unwrap_or(bytes);
     let end = memchr::memchr(0, bytes).unwrap_or(bytes.len());

@@ -1,8 +1,8 @@
 //! Splits an inline request into words by the quoting rules of `redis-cli`.
 //!
-//! Words are separated by white space. Inside double quotes `\n \r \t \b \a` and `\xHH` stand for a
-//! byte and a backslash keeps any other one; inside single quotes only `\'` is special. A closing
-//! quote must be followed by white space or by the end.
+//! Words are separated by white space. Inside double quotes, `\n \r \t \b \a` and `\xHH` stand for
+//! a byte, and a backslash escapes any other character. Inside single quotes only `\'` is special.
+//! A closing quote must be followed by white space or the end of the line.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -11,7 +11,7 @@ use std::slice::Iter;
 
 use smallvec::SmallVec;
 
-/// The words of a line, end to end in one buffer.
+/// The words of a line, concatenated in one buffer.
 #[derive(Debug, Default)]
 pub(super) struct Words {
     pub(super) bytes: Vec<u8>,
@@ -20,7 +20,7 @@ pub(super) struct Words {
 
 type Bytes<'a> = Peekable<Iter<'a, u8>>;
 
-/// The words of `line`; `None` if its quotes do not pair.
+/// Splits `line` into words. Returns `None` if its quotes are unbalanced.
 pub(super) fn split(line: &[u8]) -> Option<Words> {
     let mut words = Words::default();
     let mut rest = line.iter().peekable();
@@ -35,7 +35,7 @@ pub(super) fn split(line: &[u8]) -> Option<Words> {
     }
 }
 
-/// Reads one word up to the white space behind it.
+/// Reads one word, up to the white space after it.
 fn word(rest: &mut Bytes<'_>, out: &mut Vec<u8>) -> Option<()> {
     while let Some(byte) = rest.next() {
         match byte {
@@ -58,8 +58,8 @@ fn double_quoted(rest: &mut Bytes<'_>, out: &mut Vec<u8>) -> Option<()> {
     }
 }
 
-/// The byte that stands behind a backslash; at the end of the line the backslash itself, and the
-/// missing quote is noticed next.
+/// Reads the escape sequence after a backslash. At the end of the line it returns the backslash
+/// itself, and the caller then detects the missing quote.
 fn escaped(rest: &mut Bytes<'_>) -> u8 {
     let Some(byte) = rest.next() else { return b'\\' };
     match byte {

@@ -1,13 +1,14 @@
-//! The protocol of Redis clients, both directions, without a socket.
+//! Encoding and decoding of RESP, the protocol of Redis clients. This module does no I/O.
 //!
-//! [`RequestParser`] finds the requests in a buffer of bytes and points at their arguments in
-//! place; [`Encoder`] appends replies to a buffer in RESP2 or RESP3; [`Reply`] is a reply as a
-//! tree, which is decoded by this project's own clients; [`elements`] finds the pieces of one that
-//! is merged with others. `errors` holds the error texts by which client libraries decide what to
-//! do.
+//! - `decode`: [`RequestParser`] finds requests in a buffer, without copying their arguments.
+//! - `inline`: splits inline requests into words.
+//! - `encode`: [`Encoder`] appends replies to a buffer, in RESP2 or RESP3.
+//! - `reply`: [`Reply`] is a decoded reply, for this project's own clients. [`elements`] splits an
+//!   encoded array so that replies can be merged.
+//! - `errors`: the error texts that client libraries match on.
 //!
-//! Everything here may meet arbitrary bytes: no input panics, and nothing is reserved for a length
-//! that was only announced.
+//! Input is untrusted: no input causes a panic, and an announced length alone never causes a large
+//! allocation.
 
 pub mod decode;
 pub mod encode;

@@ -1,4 +1,4 @@
-//! A reply as a tree, and how it is read from bytes.
+//! The decoded form of a reply, and its decoder.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -21,25 +21,25 @@ pub enum Reply {
     Integer(i64),
     /// A string.
     Bulk(Vec<u8>),
-    /// Nothing, where a string would stand.
+    /// A null in place of a string.
     Null,
-    /// Nothing, where an array would stand; RESP3 has one null for both.
+    /// A null in place of an array. RESP3 has a single null for both.
     NullArray,
     /// An array.
     Array(Vec<Self>),
-    /// Pairs, in the order in which they were given.
+    /// A map, with its pairs in wire order.
     Map(Vec<(Self, Self)>),
-    /// A set, in the order in which it was given.
+    /// A set, with its elements in wire order.
     Set(Vec<Self>),
-    /// A message that answers no request.
+    /// A push message, which does not answer a request.
     Push(Vec<Self>),
     /// A floating-point number.
     Double(f64),
-    /// A truth value.
+    /// A boolean.
     Boolean(bool),
     /// An integer of any size, as its digits.
     BigNumber(String),
-    /// Text for people and the three letters of its format.
+    /// Human-readable text with its three-letter format.
     Verbatim {
         /// `txt` or `mkd`.
         format: [u8; 3],
@@ -48,7 +48,7 @@ pub enum Reply {
     },
 }
 
-/// Why bytes are not a reply: whoever sent them does not speak the protocol; close the connection.
+/// A malformed reply. The sender does not speak RESP, so the caller should close the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum DecodeError {
@@ -67,22 +67,22 @@ pub enum DecodeError {
 }
 
 impl Reply {
-    /// The status `OK`.
+    /// Returns the status `OK`.
     pub fn ok() -> Self {
         Self::Simple(b"OK".to_vec())
     }
 
-    /// An error of this text, prefix included.
+    /// Creates an error from its text, including the prefix.
     pub fn error(text: impl Into<Vec<u8>>) -> Self {
         Self::Error(text.into())
     }
 
-    /// A bulk string.
+    /// Creates a bulk string.
     pub fn bulk(value: impl Into<Vec<u8>>) -> Self {
         Self::Bulk(value.into())
     }
 
-    /// The text of an error; `None` for everything else.
+    /// Returns the text of an error, or `None` for any other reply.
     pub fn as_error(&self) -> Option<Cow<'_, str>> {
         match self {
             Self::Error(text) => Some(String::from_utf8_lossy(text)),
@@ -90,8 +90,8 @@ impl Reply {
         }
     }
 
-    /// Reads the reply at the start of `bytes` and says how many of them it took; `None` if it is
-    /// not all there. Attributes of RESP3 are read and dropped.
+    /// Decodes the reply at the start of `bytes`, and returns it with its encoded length. Returns
+    /// `None` if it is incomplete. RESP3 attributes are skipped.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Self, usize)>, DecodeError> {
         let mut reader = Reader { bytes, at: 0 };
         let reply = reader.reply(limits::REPLY_DEPTH_MAX)?;
@@ -99,13 +99,12 @@ impl Reply {
     }
 }
 
-/// Whether an encoded reply is null, in any form.
+/// Returns whether an encoded reply is a null of any form.
 pub(crate) fn is_null(reply: &[u8]) -> bool {
     matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
 }
 
-/// The elements of an array, each as the piece of `reply` that it is encoded in; `None` if `reply`
-/// is anything else.
+/// Splits an encoded array into its encoded elements. Returns `None` if `reply` is not an array.
 pub(crate) fn elements(reply: &Bytes) -> Option<Vec<Bytes>> {
     let mut reader = Reader { bytes: reply, at: 0 };
     let count = some_length(reader.line()?.strip_prefix(b"*")?).ok()?;
@@ -129,7 +128,7 @@ pub(crate) fn elements(reply: &Bytes) -> Option<Vec<Bytes>> {
     (reader.at == reply.len()).then_some(found)
 }
 
-/// Reads replies from `at` on. `None` everywhere means that more bytes are needed.
+/// A cursor over encoded replies. Its methods return `None` if they need more bytes.
 struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -137,7 +136,7 @@ struct Reader<'a> {
 
 type Read<T> = Result<Option<T>, DecodeError>;
 
-/// Takes the value out of a [`Read`], or returns that more bytes are needed.
+/// Unwraps an `Option`, or returns `Ok(None)` to ask for more bytes.
 macro_rules! needed {
     ($read:expr) => {
         match $read {
@@ -188,7 +187,7 @@ impl<'a> Reader<'a> {
         }))
     }
 
-    /// The next line without its end.
+    /// Reads the next line, without its line break.
     fn line(&mut self) -> Option<&'a [u8]> {
         let rest = self.bytes.get(self.at..)?;
         let end = memchr(b'\n', rest)?;
@@ -197,7 +196,7 @@ impl<'a> Reader<'a> {
         Some(line.strip_suffix(b"\r").unwrap_or(line))
     }
 
-    /// The next `length` bytes, and the line break behind them.
+    /// Reads the next `length` bytes, and the line break after them.
     fn string(&mut self, length: usize) -> Read<&'a [u8]> {
         let end = self.at.checked_add(length).ok_or(DecodeError::Number)?;
         let after = end.checked_add(2).ok_or(DecodeError::Number)?;
@@ -238,8 +237,8 @@ impl<'a> Reader<'a> {
         Ok(Some(pairs))
     }
 
-    /// The most replies that the rest of the bytes can hold, and few at that: an announced length
-    /// reserves no more.
+    /// Returns the number of elements to preallocate at most: no more than the remaining bytes can
+    /// hold, and no more than a small constant, whatever length was announced.
     fn room(&self) -> usize {
         const AT_ONCE: usize = 1024;
         (self.bytes.len().saturating_sub(self.at) / 3).min(AT_ONCE)
@@ -250,7 +249,7 @@ fn parse<T: std::str::FromStr>(text: &[u8]) -> Result<T, DecodeError> {
     str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or(DecodeError::Number)
 }
 
-/// A length; `None` for the -1 of a null.
+/// Parses a length. Returns `None` for the -1 of a null.
 fn length(text: &[u8]) -> Result<Option<usize>, DecodeError> {
     if text == b"-1" { Ok(None) } else { parse(text).map(Some) }
 }

@@ -1,4 +1,4 @@
-//! Fields of hashes that end at a time: `HEXPIRE` and its kin.
+//! Expiry of hash fields: the `HEXPIRE` family.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -14,25 +14,25 @@ use crate::command::table::spec::{Flags, Group, Keys, Row, Runs};
 use crate::types::WallMillis;
 use crate::types::level::FIRST_LEVEL;
 
-/// There is no such field.
+/// Reply code: the field does not exist.
 const NO_FIELD: i64 = -2;
-/// The field has no time.
+/// Reply code: the field has no expiry.
 const STAYS: i64 = -1;
-/// The time of a field was not changed.
+/// Reply code: the condition was not met.
 const NOT_MET: i64 = 0;
-/// The field has its time.
+/// Reply code: the expiry was set or removed.
 const SET: i64 = 1;
-/// The time was over: the field is gone.
+/// Reply code: the time has passed, so the field was deleted.
 const GONE: i64 = 2;
 
-/// Times above this are refused, in milliseconds, as by Redis.
+/// The latest expiry in Unix milliseconds, as in Redis.
 const LATEST: i64 = (1 << 46) - 1;
 
 const fn refused<T>(text: &'static str) -> Result<T, CommandError> {
     Err(CommandError::Refused(text))
 }
 
-/// Reads `FIELDS`, how many there are, and their names.
+/// Parses `FIELDS numfields field...` and returns the fields.
 fn fields<'a>(args: Args<'a>, too_few: &'static str) -> Result<Args<'a>, CommandError> {
     let fields = match args {
         [word, count, fields @ ..] if word.eq_ignore_ascii_case(b"FIELDS") => Some((count, fields)),
@@ -48,17 +48,17 @@ fn fields<'a>(args: Args<'a>, too_few: &'static str) -> Result<Args<'a>, Command
     }
 }
 
-/// When a field is given another time.
+/// The condition for changing the expiry of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {
     Always,
-    /// If it has none.
+    /// The field has no expiry.
     Nx,
-    /// If it has one.
+    /// The field has an expiry.
     Xx,
-    /// If the new one is later. Who has none stays longer than any.
+    /// The new expiry is later. No expiry counts as later than any time.
     Gt,
-    /// If the new one is earlier.
+    /// The new expiry is earlier.
     Lt,
 }
 
@@ -113,7 +113,7 @@ pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> Done {
     });
     let sets_some = outcomes.contains(&SET);
     if !sets_some {
-        // Fields go at most: clients hear no more than that.
+        // The only possible change is the removal of fields, so notify clients of an `HDEL`.
         call.keyspace.begins(Id::HDel);
     }
     call.keyspace.change_hash(key, |hash| {
@@ -132,8 +132,10 @@ pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// What becomes of each field that is there. It may be named several times: `decide` is told when
-/// it ends, and gives with the outcome when it ends then, or that it is gone.
+/// Returns the reply code for each field.
+///
+/// `decide` receives the current expiry of an existing field. It returns the reply code and the new
+/// expiry, or `None` if the field is deleted. A field that is named again sees that new state.
 fn outcomes_of(
     hash: HashRef<'_>,
     fields: Args<'_>,
@@ -158,7 +160,9 @@ fn answer(call: &mut Call<'_, '_>, numbers: &[i64]) {
     }
 }
 
-/// A node removes from a hash what has ended and lies where these fields do. No client sends this.
+/// The internal command that removes expired fields from the blocks that hold the given fields.
+/// Clients cannot send it.
+// RENAME DROP_ENDED DROP_EXPIRED_FIELDS
 pub(crate) static DROP_ENDED: Row = Row {
     id: Id::HDel,
     name: "hdel",
@@ -178,7 +182,7 @@ pub(crate) static DROP_ENDED: Row = Row {
 fn drop_ended(call: &mut Call<'_, '_>) -> Done {
     let ([key], fields) = call.first()?;
     if call.keyspace.peek(key).is_none() {
-        // All of them have ended.
+        // All fields have expired.
         return call.keyspace.remove(key).map(drop);
     }
     call.keyspace.change_hash(key, |hash| {

@@ -1,4 +1,4 @@
-//! Commands on hashes.
+//! Commands on hashes. `field_expiry` has the `HEXPIRE` family.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 

@@ -1,4 +1,8 @@
 //! Commands on keys of any type.
+//!
+//! This file has deletion, `EXISTS`, `TYPE` and expiry. `transfer` renames, copies, dumps and
+//! restores values. `scan` parses the commands over the whole keyspace. `object` has `OBJECT` and
+//! `MEMORY USAGE`, and `sort` has `SORT`.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -16,7 +20,7 @@ use crate::types::WallMillis;
 /// DEL and UNLINK.
 pub(super) fn del(call: &mut Call<'_, '_>) -> Done {
     let ([], keys) = call.first()?;
-    // A delete of what is not there may be refused: before anything is deleted.
+    // Deleting a missing key can fail, so do that before any existing key is deleted.
     for key in keys.iter().filter(|_| keys.len() > 1) {
         if call.keyspace.peek(key).is_none() {
             call.keyspace.remove(key)?;
@@ -66,12 +70,12 @@ pub(super) fn pexpire_time(call: &mut Call<'_, '_>) -> Done {
     answer_expiry(call, |at, _| at.0)
 }
 
-/// Whole seconds, rounded as Redis does.
+/// Converts milliseconds to seconds, rounding to nearest as Redis does.
 const fn seconds(millis: u64) -> u64 {
     millis.saturating_add(500) / 1000
 }
 
-/// Answers when a key expires, as `tell` puts it for that time and now.
+/// Replies with the expiry of a key. `convert` receives the expiry time and the current time.
 fn answer_expiry(call: &mut Call<'_, '_>, tell: fn(WallMillis, WallMillis) -> u64) -> Done {
     let [key] = call.all()?;
     let now = call.keyspace.now();
@@ -83,7 +87,7 @@ fn answer_expiry(call: &mut Call<'_, '_>, tell: fn(WallMillis, WallMillis) -> u6
     Ok(())
 }
 
-/// The conditions of EXPIRE and its kin.
+/// The `NX`, `XX`, `GT` and `LT` options of the `EXPIRE` family.
 #[derive(Clone, Copy, Debug, Default)]
 struct Conditions {
     absent: bool,
@@ -119,8 +123,8 @@ impl Conditions {
         Ok(found)
     }
 
-    /// Whether an entry that expires at `present` may be made to expire at `instant`. Never is
-    /// later than every instant.
+    /// Returns whether the expiry may change from `present` to `instant`. No expiry counts as later
+    /// than any time.
     fn allow(self, present: Option<WallMillis>, instant: i64) -> bool {
         let present = present.map(|at| i64::try_from(at.0).unwrap_or(i64::MAX));
         !(self.absent && present.is_some()
@@ -146,7 +150,7 @@ pub(super) fn pexpire_at(call: &mut Call<'_, '_>) -> Done {
     change_expiry(call, Expiry::MillisAt)
 }
 
-/// An instant that is not to come deletes.
+/// Sets the expiry of a key. A time that is not in the future deletes the key.
 fn change_expiry(call: &mut Call<'_, '_>, unit: Expiry) -> Done {
     let ([key, number], options) = call.first()?;
     let conditions = Conditions::parse(options)?;

@@ -1,4 +1,4 @@
-//! Commands on how a key's entry is kept: `OBJECT` and `MEMORY USAGE`.
+//! Introspection of stored entries: `OBJECT` and `MEMORY USAGE`.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -12,14 +12,14 @@ use crate::types::{BlocksRef, Kind, WallMillis};
 /// Strings up to this length are `embstr` in Redis, longer ones `raw`.
 const EMBEDDED_MAX: usize = 44;
 
-/// Redis keeps a small collection in one piece while it has no more items, and none is longer.
+/// The limits on item count and item length up to which Redis uses a compact encoding.
 const HASH_MAX: usize = 512;
 const ITEMS_MAX: usize = 128;
 const ITEM_MAX: usize = 64;
-/// Bytes of a list in one piece.
+/// The size in bytes up to which Redis stores a list as one listpack.
 const LIST_MAX: usize = 8 * 1024;
 
-/// The encoding that Redis would give a value like this.
+/// Returns the encoding that Redis would use for this collection.
 fn encoding_of(kind: Kind, blocks: BlocksRef<'_>, seed: u64, now: WallMillis) -> &'static [u8] {
     let is_short = |text: &[u8]| text.len() <= ITEM_MAX;
     match kind {
@@ -55,7 +55,8 @@ fn encoding_of(kind: Kind, blocks: BlocksRef<'_>, seed: u64, now: WallMillis) ->
     }
 }
 
-/// The encoding is the one that Redis gives a value like this when it is made anew.
+/// Runs `OBJECT ENCODING`: reports the encoding that Redis would choose for a newly created value
+/// with the same contents.
 pub(in crate::command) fn encoding(call: &mut Call<'_, '_>) -> Done {
     let [_subcommand, key] = call.all()?;
     let (seed, now) = (call.keyspace.seed(), call.keyspace.now());
@@ -90,7 +91,7 @@ fn answer_kept(call: &mut Call<'_, '_>, tell: fn(Kept) -> Result<i64, CommandErr
     Ok(())
 }
 
-/// `MEMORY USAGE key [SAMPLES count]`; strings have nothing to sample.
+/// Runs `MEMORY USAGE key [SAMPLES count]`. `SAMPLES` is validated and ignored.
 pub(in crate::command) fn memory_usage(call: &mut Call<'_, '_>) -> Done {
     let ([_subcommand, key], options) = call.first()?;
     match options {

@@ -1,7 +1,7 @@
-//! Commands over the whole keyspace: their arguments and their replies.
+//! Arguments and replies of the commands over the whole keyspace.
 //!
-//! What a cursor means is the cluster's business; to a client it is an opaque number, 0 at the
-//! beginning and at the end.
+//! The cluster defines the meaning of a cursor. To a client it is an opaque number that is 0 at the
+//! start and at the end of a scan.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -13,20 +13,20 @@ use crate::command::table::spec::Row;
 use crate::resp::Encoder;
 use crate::types::Kind;
 
-/// A command over the whole keyspace, read from its arguments.
+/// A parsed command over the whole keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyspaceCommand<'a> {
-    /// One step through the keys of a database.
+    /// One page of the keys of a database.
     Scan(Scan<'a>),
     /// All keys of a database that match a pattern.
     Keys(&'a [u8]),
-    /// How many keys a database has.
+    /// The number of keys in a database.
     DbSize,
-    /// Any key of a database.
+    /// A random key of a database.
     RandomKey,
-    /// Remove all keys of one database, or of all.
+    /// The removal of all keys.
     Flush {
-        /// Of every database.
+        /// Whether to flush every database, not only the selected one.
         all: bool,
     },
 }
@@ -34,21 +34,21 @@ pub enum KeyspaceCommand<'a> {
 /// The arguments of SCAN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scan<'a> {
-    /// Where to go on.
+    /// The position at which to continue.
     pub cursor: u64,
-    /// About how many keys to look at; at least 1.
+    /// The approximate number of keys to examine; at least 1.
     pub count: u64,
-    /// Which keys to answer; `None` = all.
+    /// The pattern that keys must match, or `None` for all.
     pub pattern: Option<&'a [u8]>,
-    /// Which type of values to answer; `None` = all.
+    /// The type that values must have, or `None` for all.
     pub kind: Option<&'a [u8]>,
 }
 
-/// What SCAN looks at when it is not told.
+/// The default `COUNT` of `SCAN`.
 const COUNT_DEFAULT: u64 = 10;
 
 impl<'a> KeyspaceCommand<'a> {
-    /// Reads the arguments of a row that runs over the keyspace.
+    /// Parses the arguments of a command that runs over the keyspace.
     pub fn parse(row: &Row, args: &[&'a [u8]]) -> Result<Self, CommandError> {
         match (row.id, args) {
             (Id::Scan, [_, cursor, options @ ..]) => Scan::parse(cursor, options).map(Self::Scan),
@@ -75,7 +75,7 @@ impl<'a> KeyspaceCommand<'a> {
 }
 
 impl<'a> Scan<'a> {
-    /// Reads the arguments.
+    /// Parses the cursor and the options.
     pub(in crate::command) fn parse(
         cursor: &[u8],
         options: &[&'a [u8]],
@@ -102,13 +102,13 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// Whether a key that was looked at is answered, whose value has this type.
+    /// Returns whether a key with a value of type `kind` passes the filters.
     pub fn takes(&self, key: &[u8], kind: &str) -> bool {
         self.kind.is_none_or(|wanted| wanted.eq_ignore_ascii_case(kind.as_bytes()))
             && self.pattern.is_none_or(|pattern| glob::matches(pattern, key))
     }
 
-    /// The number of the type that is wanted: 0 for strings, [`u8::MAX`] for one that there is not.
+    /// Returns the number of the requested type: 0 for strings, [`u8::MAX`] for an unknown type.
     pub fn kind_number(&self) -> Option<u8> {
         let is = |name: &str, wanted: &[u8]| wanted.eq_ignore_ascii_case(name.as_bytes());
         let number = |wanted| match Kind::ALL.into_iter().find(|kind| is(kind.name(), wanted)) {

@@ -26,7 +26,7 @@ const GET_DENIED: CommandError =
 /// The pattern of `GET` that stands for the element itself.
 const ITSELF: &[u8] = b"#";
 
-/// The options.
+/// The options of `SORT`.
 #[derive(Default)]
 struct SortOptions<'a> {
     descends: bool,
@@ -81,7 +81,7 @@ impl<'a> SortOptions<'a> {
         Ok(parsed)
     }
 
-    /// The part of so many elements that is wanted.
+    /// Returns the start and the count that `LIMIT` selects from `length` elements.
     fn part(&self, length: usize) -> (usize, usize) {
         let (start, count) = self.limit.unwrap_or((0, -1));
         let start = usize::try_from(start).unwrap_or(0).min(length);
@@ -132,8 +132,8 @@ pub(in crate::command) fn has_patterns(id: Id, args: &[&[u8]]) -> bool {
     matches!(parsed, Err(error) if error == BY_DENIED || error == GET_DENIED)
 }
 
-/// Returns the string that a pattern names for an element. The element replaces the first `*`, and
-/// `->` behind that introduces the field of a hash.
+/// Returns the string that a pattern names for an element. The element replaces the first `*`. A
+/// later `->` introduces the field of a hash.
 fn look_up(keyspace: &mut dyn Keyspace, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
     if pattern == ITSELF {
         return Some(element.to_vec());
@@ -216,7 +216,7 @@ pub(in crate::command) fn sort(call: &mut Call<'_, '_>) -> Done {
     let mut list = ListMut::new(&mut blocks);
     for (pattern, element) in cells {
         let value = look_up(call.keyspace, pattern, element).unwrap_or_default();
-        // Patterns can name one long value for every element.
+        // Patterns can name the same long value for every element, so bound the total size.
         bytes = bytes.saturating_add(value.len()).saturating_add(1);
         if !options.columns.is_empty() && bytes > SLOT_REPLY_MAX {
             return Err(CommandError::Refused(errors::TRANSACTION_TOO_LARGE));

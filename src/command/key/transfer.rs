@@ -1,9 +1,10 @@
-//! Commands on whole values of any type: other names, copies, and values as text to keep elsewhere.
+//! Commands on whole values of any type: `RENAME`, `MOVE`, `COPY`, `DUMP` and `RESTORE`.
 //!
-//! A dump holds the items of a value, not its blocks: those depend on the cluster.
+//! A dump holds the items of a value, not its blocks, because the block layout depends on the
+//! cluster. Its format, with sizes in bytes:
 //!
 //! ```text
-//!   version 1 │ type 1 │ items, each behind its length 4 │ hash of all before 8
+//! version (1) │ type (1) │ items, each after its length (4) │ hash of the preceding bytes (8)
 //! ```
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
@@ -28,9 +29,9 @@ const SAME_OBJECT: CommandError =
 const DAMAGED: CommandError =
     CommandError::Refused("ERR DUMP payload version or checksum are wrong");
 
-/// The version of dumps.
+/// The version of the dump format.
 const VERSION: u8 = 1;
-/// Added to the type of a hash whose fields are followed by times.
+/// The flag in the type byte of a hash whose fields are followed by expiry times.
 const TIMED: u8 = 0x80;
 
 /// Stores a value of any type.
@@ -44,7 +45,7 @@ fn store(keyspace: &mut dyn Keyspace, name: &[u8], held: &Held) -> Done {
             keyspace.put(name, (kind, blocks), held.expires_at)?;
             let now = keyspace.now();
             if kind == Kind::Hash && HashRef::new(blocks, keyspace.seed(), now).is_timed() {
-                // Somebody is to look when.
+                // Schedule an immediate check, which finds the fields' actual expiry times.
                 keyspace.ends_in_part(name, now);
             }
             Ok(())
@@ -130,7 +131,7 @@ pub(in crate::command) fn copy(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// The items of a value, each behind its length.
+/// Appends the items of a collection to `out`, each prefixed with its length.
 fn items(kind: Kind, blocks: BlocksRef<'_>, (seed, now): (u64, WallMillis), out: &mut Vec<u8>) {
     match kind {
         Kind::Hash => {
@@ -146,7 +147,7 @@ fn items(kind: Kind, blocks: BlocksRef<'_>, (seed, now): (u64, WallMillis), out:
             }
         }
         Kind::Set => SetRef::new(blocks, seed).iter().for_each(|member| put_block(out, member)),
-        // A stream is a list of elements that say more.
+        // A stream is stored as a list of encoded elements.
         Kind::List | Kind::Stream => {
             ListRef::new(blocks).from(0).for_each(|element| put_block(out, element));
         }
@@ -157,7 +158,7 @@ fn items(kind: Kind, blocks: BlocksRef<'_>, (seed, now): (u64, WallMillis), out:
     }
 }
 
-/// A value of these items.
+/// Rebuilds a collection from its dumped items. Returns `None` if they are malformed or empty.
 fn value_of(
     (kind, is_timed): (Kind, bool),
     items: &[u8],
@@ -212,7 +213,7 @@ pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// Reads what DUMP wrote.
+/// Decodes the output of `DUMP`.
 fn read(dump: &[u8], (seed, now): (u64, WallMillis)) -> Option<Held> {
     let (body, sum) = dump.split_last_chunk()?;
     let [VERSION, kind, items @ ..] = body else { return None };
@@ -236,7 +237,7 @@ pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> Done {
         match (option.to_ascii_lowercase().as_slice(), rest) {
             (b"replace", _) => replaces = true,
             (b"absttl", _) => is_instant = true,
-            // How often and when it was used is not kept in this way.
+            // Accepted and ignored: Redis's access times and frequencies have no equivalent here.
             (b"idletime" | b"freq", [number, behind @ ..]) => {
                 parse_integer(number)?;
                 rest = behind;

@@ -1,4 +1,4 @@
-//! Commands that make one sorted set of several.
+//! Union, intersection and difference of sorted sets.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -17,7 +17,7 @@ use crate::command::table::Id;
 use crate::resp::Proto;
 use crate::types::Kind;
 
-/// How several sorted sets become one.
+/// The operation that combines several sorted sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum How {
     Inter,
@@ -25,7 +25,7 @@ enum How {
     Diff,
 }
 
-/// What becomes of several scores of a member.
+/// The `AGGREGATE` option: the function that combines the scores of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Aggregate {
     Sum,
@@ -33,7 +33,7 @@ enum Aggregate {
     Max,
 }
 
-/// What is asked for.
+/// The parsed keys and options.
 struct Asked<'a> {
     keys: Args<'a>,
     weights: Vec<f64>,
@@ -58,7 +58,7 @@ impl Aggregate {
             Self::Min => one.min(other),
             Self::Max => one.max(other),
         };
-        // Both infinities together.
+        // The sum of opposite infinities is NaN, which counts as 0.
         if joined.is_nan() { 0.0 } else { joined }
     }
 }
@@ -110,7 +110,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// The members of a sorted set, or of a set, whose members have the score 1.
+/// Returns the members and scores at a key. The members of a plain set have the score 1.
 fn scored(call: &mut Call<'_, '_>, key: &[u8]) -> Result<BTreeMap<Vec<u8>, f64>, CommandError> {
     let seed = call.keyspace.seed();
     match call.keyspace.get(key).map(|entry| entry.value) {
@@ -127,7 +127,7 @@ fn scored(call: &mut Call<'_, '_>, key: &[u8]) -> Result<BTreeMap<Vec<u8>, f64>,
     }
 }
 
-/// What several sorted sets have together, in the order of the scores.
+/// Returns the combined members, ordered by score.
 fn combined(
     call: &mut Call<'_, '_>,
     asked: &Asked<'_>,
@@ -182,7 +182,7 @@ pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// The same, which store what comes of it.
+/// Runs `ZUNIONSTORE`, `ZINTERSTORE` and `ZDIFFSTORE`.
 pub(in crate::command) fn combine_store(call: &mut Call<'_, '_>) -> Done {
     let ([target], args) = call.first()?;
     let asked = Asked::parse(call.row.id, args)?;

@@ -1,7 +1,7 @@
-//! Places on earth in sorted sets: the score of a member is the geohash of its place.
+//! Geospatial commands. A position is stored in a sorted set, with its geohash as the score.
 //!
-//! A geohash of 52 bits halves longitude and latitude in turns, 26 times each. It is exact as a
-//! double, and neighbouring scores are neighbouring places.
+//! A 52-bit geohash halves longitude and latitude alternately, 26 times each. A double represents
+//! it exactly, and close scores are usually close positions.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -12,10 +12,10 @@ use crate::command::sorted_set::score::parse_score;
 use crate::command::table::Id;
 use crate::resp::Encoder;
 
-/// How often each axis is halved.
+/// The number of times that each axis is halved.
 pub(in crate::command) const STEPS: u32 = 26;
 const LONGITUDES: (f64, f64) = (-180.0, 180.0);
-/// Where the Mercator projection ends that web maps use.
+/// The latitude limits of the Web Mercator projection.
 const LATITUDES: (f64, f64) = (-85.051_128_78, 85.051_128_78);
 /// In metres.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
@@ -23,14 +23,14 @@ const EARTH_RADIUS: f64 = 6_372_797.560_856;
 const NO_UNIT: CommandError =
     CommandError::Refused("ERR unsupported unit provided. please use M, KM, FT, MI");
 
-/// A place in degrees.
+/// A position in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(in crate::command) struct Point {
     pub(in crate::command) longitude: f64,
     pub(in crate::command) latitude: f64,
 }
 
-/// The cell of an axis that a value is in, where it is halved so often.
+/// Returns the cell that contains `value`, on an axis that is halved `steps` times.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is in range")]
 fn cell(value: f64, (lowest, highest): (f64, f64), steps: u32) -> u64 {
     let cells = 2_f64.powi(i32::try_from(steps).unwrap_or(0));
@@ -38,7 +38,7 @@ fn cell(value: f64, (lowest, highest): (f64, f64), steps: u32) -> u64 {
     ((value - lowest) / (highest - lowest) * cells) as u64
 }
 
-/// The middle of a cell.
+/// Returns the midpoint of a cell.
 #[expect(clippy::cast_precision_loss, reason = "cells have 26 bits")]
 fn middle(cell: u64, (lowest, highest): (f64, f64)) -> f64 {
     let cells = 2_f64.powi(i32::try_from(STEPS).unwrap_or(0));
@@ -46,7 +46,7 @@ fn middle(cell: u64, (lowest, highest): (f64, f64)) -> f64 {
     f64::midpoint(edge(cell), edge(cell.saturating_add(1))).clamp(lowest, highest)
 }
 
-/// Puts the bits of one number between those of the other, the lower ones first.
+/// Interleaves the bits of two numbers. `even` supplies the lowest bit.
 pub(in crate::command) fn interleave(even: u64, odd: u64) -> u64 {
     (0..=STEPS).fold(0, |all, bit| {
         let pair = even >> bit & 1 | (odd >> bit & 1) << 1;
@@ -59,7 +59,7 @@ fn every_other(bits: u64) -> u64 {
 }
 
 impl Point {
-    /// Reads longitude and latitude.
+    /// Parses a longitude and a latitude.
     pub(in crate::command) fn parse(
         longitude: &[u8],
         latitude: &[u8],
@@ -73,19 +73,19 @@ impl Point {
         Ok(Self { longitude, latitude })
     }
 
-    /// The cells of latitude and longitude, where each is halved so often.
+    /// Returns the latitude and longitude cells, on axes that are halved `steps` times.
     pub(in crate::command) fn cells(self, steps: u32) -> (u64, u64) {
         (cell(self.latitude, LATITUDES, steps), cell(self.longitude, LONGITUDES, steps))
     }
 
-    /// Its score.
+    /// Returns the geohash as a score.
     #[expect(clippy::cast_precision_loss, reason = "it has 52 bits")]
     fn score(self) -> f64 {
         let (latitude, longitude) = self.cells(STEPS);
         interleave(latitude, longitude) as f64
     }
 
-    /// The place of a score: the middle of its cell.
+    /// Returns the position of a score: the midpoint of its cell.
     pub(in crate::command) fn of_score(score: f64) -> Self {
         let bits = hash_of(score);
         Self {
@@ -94,7 +94,7 @@ impl Point {
         }
     }
 
-    /// Metres to another place on a sphere.
+    /// Returns the great-circle distance to `other`, in metres.
     pub(in crate::command) fn distance(self, other: Self) -> f64 {
         let v = ((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();
         let (own, others) = (self.latitude.to_radians(), other.latitude.to_radians());
@@ -117,13 +117,13 @@ impl Point {
     }
 }
 
-/// The geohash that a score is.
+/// Converts a score to its geohash.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "others are no places")]
 pub(in crate::command) fn hash_of(score: f64) -> u64 {
     score as u64
 }
 
-/// Metres in a unit.
+/// Parses a unit and returns its length in metres.
 pub(in crate::command) fn unit(name: &[u8]) -> Result<f64, CommandError> {
     match name.to_ascii_lowercase().as_slice() {
         b"m" => Ok(1.0),
@@ -134,7 +134,7 @@ pub(in crate::command) fn unit(name: &[u8]) -> Result<f64, CommandError> {
     }
 }
 
-/// GEOADD: ZADD with places for scores.
+/// Runs `GEOADD` as a `ZADD` with geohashes as scores.
 pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> Done {
     let ([key], args) = call.first()?;
     let is_option = |arg: &&&[u8]| {
@@ -189,7 +189,7 @@ pub(in crate::command) fn positions(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// GEOHASH: the text by which other services know a place. There latitudes go to the poles.
+/// Runs `GEOHASH`: replies with standard geohash strings, whose latitudes extend to the poles.
 pub(in crate::command) fn hashes(call: &mut Call<'_, '_>) -> Done {
     const LETTERS: &[u8] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     let ([key], members) = call.first()?;
@@ -200,7 +200,7 @@ pub(in crate::command) fn hashes(call: &mut Call<'_, '_>) -> Done {
             let Point { longitude, latitude } = Point::of_score(score);
             let latitude = cell(latitude, (-90.0, 90.0), STEPS);
             let bits = interleave(latitude, cell(longitude, LONGITUDES, STEPS));
-            // The last letter would have two bits: it says nothing.
+            // Only two bits remain for the last letter, so it is always `0`.
             let letter =
                 |shift: u32| LETTERS.get(usize::try_from(bits >> shift & 31).ok()?).copied();
             let letters = (2..48).rev().step_by(5).filter_map(letter);

@@ -1,4 +1,4 @@
-//! Which places are near: GEOSEARCH, and the older GEORADIUS.
+//! Searches by area: `GEOSEARCH`, and the older `GEORADIUS`.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -11,7 +11,7 @@ use crate::command::sorted_set::range::store;
 use crate::command::sorted_set::score::parse_score;
 use crate::command::table::Id;
 
-/// Metres of one degree of latitude.
+/// The length of one degree of latitude, in metres.
 const DEGREE: f64 = 111_226.3;
 
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,7 @@ enum Center<'a> {
     At(Point),
 }
 
-/// What places may lie in, in metres.
+/// The shape to search, in metres.
 #[derive(Clone, Copy, Debug)]
 enum Area {
     Circle(f64),
@@ -35,12 +35,12 @@ enum Order {
     Farthest,
 }
 
-/// What is asked for.
+/// The parsed options of a search.
 #[derive(Clone, Copy, Debug)]
 struct Asked<'a> {
     center: Option<Center<'a>>,
     area: Option<Area>,
-    /// Metres in its unit.
+    /// The length of the request's unit, in metres.
     unit: f64,
     order: Order,
     most: Option<usize>,
@@ -48,12 +48,12 @@ struct Asked<'a> {
     with_distance: bool,
     with_hash: bool,
     with_place: bool,
-    /// Where to store what was found.
+    /// The key at which to store the result.
     target: Option<&'a [u8]>,
     stores_distance: bool,
 }
 
-/// A member that was found.
+/// A member within the search area.
 #[derive(Clone, Debug)]
 struct Found {
     member: Vec<u8>,
@@ -73,7 +73,7 @@ fn length(text: &[u8], error: &'static str) -> Result<f64, CommandError> {
 }
 
 impl<'a> Asked<'a> {
-    /// Reads what stands before the options, and gives the key and the rest.
+    /// Parses the positional arguments. Returns the source key and the remaining options.
     fn begin(&mut self, id: Id, args: Args<'a>) -> Result<(&'a [u8], Args<'a>), CommandError> {
         match (id, args) {
             (Id::GeoRadius | Id::GeoRadiusRo, [key, x, y, text, name, rest @ ..]) => {
@@ -206,7 +206,7 @@ impl<'a> Asked<'a> {
 }
 
 impl Area {
-    /// Metres from the center, if a place lies in it.
+    /// Returns the distance from the center in metres, if `point` lies within the area.
     fn distance(self, center: Point, place: Point) -> Option<f64> {
         match self {
             Self::Circle(radius) => {
@@ -222,14 +222,14 @@ impl Area {
         }
     }
 
-    /// Ranges of geohashes that have all of it: those of the cells in which its corners lie.
+    /// Returns geohash ranges that cover the area: the cells that contain its corners.
     fn ranges(self, center: Point) -> Vec<(u64, u64)> {
         let (width, height) = match self {
             Self::Circle(radius) => (radius, radius),
             Self::Box(width, height) => (width / 2.0, height / 2.0),
         };
         let latitude = height / DEGREE;
-        // Meridians are nearest to each other where it is farthest from the equator.
+        // Meridians are closest together at the edge that is farthest from the equator.
         let farthest = (center.latitude.abs() + latitude).min(89.0).to_radians();
         let longitude = width / DEGREE / farthest.cos();
         let all = (0, 1_u64 << STEPS.saturating_mul(2));
@@ -240,7 +240,7 @@ impl Area {
             return vec![all];
         }
         let (south, north) = edges(center.latitude, latitude, 85.05);
-        // It may go on at the other side of the 180th meridian.
+        // The area may wrap around the 180th meridian.
         let wrap = |at: f64| if at.abs() > 180.0 { at - 360.0 * at.signum() } else { at };
         let (west, east) = (wrap(center.longitude - longitude), wrap(center.longitude + longitude));
         let corner = |longitude, latitude, steps: u32| {
@@ -286,7 +286,7 @@ impl Area {
     }
 }
 
-/// GEOSEARCH, GEOSEARCHSTORE, GEORADIUS, GEORADIUSBYMEMBER and those of them that only read.
+/// Runs `GEOSEARCH`, `GEOSEARCHSTORE`, `GEORADIUS`, `GEORADIUSBYMEMBER` and their `_RO` variants.
 pub(in crate::command) fn search(call: &mut Call<'_, '_>) -> Done {
     let ([], args) = call.first()?;
     let (key, asked) = Asked::parse(call.row.id, args)?;

@@ -1,4 +1,8 @@
-//! Commands on sorted sets: members, scores and ranks.
+//! Commands on sorted sets.
+//!
+//! This file has the commands on single members, and the pops. `score` parses scores and bounds,
+//! `range` selects ranges, and `combine` has unions, intersections and differences. `geo` and
+//! `geo_search` have the geospatial commands, which store positions in sorted sets.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -65,7 +69,7 @@ impl Options {
         Ok((options, rest))
     }
 
-    /// Whether a member that has a score may get another one.
+    /// Returns whether the options allow a member's score to change from `old` to `new`.
     fn allow(self, old: Option<f64>, new: f64) -> bool {
         match old {
             None => !self.present,
@@ -192,7 +196,7 @@ pub(super) fn rank(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// Writes members with their scores: in RESP3 each pair by itself, if they are `nested`.
+/// Writes members with their scores. If `nested`, each pair is an array of its own.
 pub(super) fn answer_pairs<'m>(
     pairs: impl Iterator<Item = (&'m [u8], f64)>,
     nested: bool,
@@ -207,7 +211,7 @@ pub(super) fn answer_pairs<'m>(
     }
 }
 
-/// Takes members from an end of a sorted set.
+/// Returns up to `count` members with the lowest or highest scores.
 fn ends(sorted: SortedRef<'_>, count: usize, highest: bool) -> Vec<(Vec<u8>, f64)> {
     let owned = |(member, score): (&[u8], f64)| (member.to_vec(), score);
     if highest {
@@ -292,8 +296,8 @@ pub(super) fn waiting_mpop(call: &mut Call<'_, '_>) -> Done {
     pop_first(call, args)
 }
 
-/// BZPOPMIN and BZPOPMAX: the first sorted set that has a member gives it. Without one the reply is
-/// null, and who asked waits.
+/// Runs `BZPOPMIN` and `BZPOPMAX`: pops from the first non-empty sorted set. If all are empty, the
+/// reply is null, and the cluster makes the client wait.
 pub(super) fn waiting_pop(call: &mut Call<'_, '_>) -> Done {
     let ([], args) = call.first()?;
     let Some((timeout, keys)) = args.split_last() else {

@@ -15,10 +15,10 @@ use crate::command::table::Id;
 use crate::resp::Proto;
 use crate::types::{BlocksMut, Kind, OwnBlocks};
 
-/// Members for which room is taken before they are found: a damaged value may claim billions.
+/// The maximum number of members to preallocate. A corrupt value may claim to have billions.
 const RESERVED_MAX: usize = 1024;
 
-/// By what members are chosen.
+/// The property by which members are selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
     Rank,
@@ -26,7 +26,7 @@ enum By {
     Member,
 }
 
-/// Which members are wanted.
+/// The two ends of a range.
 #[derive(Clone, Copy, Debug)]
 enum Ends<'a> {
     Ranks(i64, i64),
@@ -52,7 +52,7 @@ impl<'a> Ends<'a> {
         })
     }
 
-    /// The positions of the members; ranks count from the other end if they are `reversed`.
+    /// Returns the positions of the members in the range. If `reversed`, ranks count from the end.
     fn positions(self, sorted: SortedRef<'_>, reversed: bool) -> Range<usize> {
         let length = sorted.len();
         match self {
@@ -72,8 +72,8 @@ impl<'a> Ends<'a> {
 }
 
 impl<'a> Asked<'a> {
-    /// Reads the arguments behind the key. The older commands say by their names what ZRANGE says
-    /// by options.
+    /// Parses the arguments after the key. The names of the older commands imply the options that
+    /// `ZRANGE` takes explicitly.
     fn parse(id: Id, arguments: &[&'a [u8]]) -> Result<Self, CommandError> {
         let [first, second, options @ ..] = arguments else { return Err(CommandError::Syntax) };
         let (mut by, mut reversed, is_new) = match id {
@@ -110,14 +110,14 @@ impl<'a> Asked<'a> {
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
             ));
         }
-        // Backwards the higher end is named first.
+        // A reversed range names its upper bound first.
         let swapped = reversed && by != By::Rank;
         let (lower, upper) = if swapped { (second, first) } else { (first, second) };
         let (skipped, most) = limit.unwrap_or((0, -1));
         Ok(Self { ends: Ends::parse(by, lower, upper)?, reversed, with_scores, skipped, most })
     }
 
-    /// The members that are wanted, in their order.
+    /// Returns the selected members, in reply order.
     fn choose<'s>(&self, sorted: SortedRef<'s>) -> Vec<(&'s [u8], f64)> {
         let range = self.ends.positions(sorted, self.reversed);
         let Ok(skipped) = usize::try_from(self.skipped) else { return Vec::new() };
@@ -151,7 +151,8 @@ pub(in crate::command) fn get(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// Stores members with their scores in the place of whatever the key has, or removes it.
+/// Replaces the value of `target` with a sorted set of `members`, or removes the key if there are
+/// none. Returns the number of members.
 pub(in crate::command) fn store<'m>(
     call: &mut Call<'_, '_>,
     target: &[u8],

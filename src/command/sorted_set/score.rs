@@ -1,4 +1,4 @@
-//! Scores and ranges of scores as clients write them.
+//! Parsing of scores and range bounds.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -9,7 +9,7 @@ const NOT_A_SCORE: CommandError = CommandError::Refused("ERR min or max is not a
 const NOT_A_TEXT: CommandError =
     CommandError::Refused("ERR min or max not valid string range item");
 
-/// Reads a number as C's `strtod` does, but no space, no `nan`, and nothing out of range.
+/// Parses a number like C's `strtod`, but refuses spaces, `nan` and numbers that are out of range.
 pub(in crate::command) fn parse_score(text: &[u8]) -> Result<f64, CommandError> {
     score(text).ok_or(CommandError::NotAFloat)
 }
@@ -36,7 +36,7 @@ fn score(text: &[u8]) -> Option<f64> {
     is_sound.then_some(sign * number)
 }
 
-/// An end of a range of scores: `(` before it leaves out the score itself.
+/// Parses a bound of a score range. A leading `(` makes it exclusive.
 pub(in crate::command) fn score_bound(
     text: &[u8],
     is_lower: bool,
@@ -49,7 +49,7 @@ pub(in crate::command) fn score_bound(
     Ok(if is_open == is_lower { Bound::BehindScore(score) } else { Bound::Score(score) })
 }
 
-/// An end of a range of members that have the same score.
+/// Parses a bound of a lexicographic range, for members that have equal scores.
 pub(in crate::command) fn text_bound(
     text: &[u8],
     is_lower: bool,

@@ -1,4 +1,4 @@
-//! Groups of consumers: making them, and what is pending there.
+//! Consumer groups: `XGROUP`, `XACK`, `XPENDING`, `XCLAIM` and `XAUTOCLAIM`.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -11,29 +11,29 @@ use crate::command::stream::{answer_one, parse_end, parse_id, text_of};
 use crate::command::table::Id;
 use crate::resp::errors;
 
-/// Entries that XAUTOCLAIM looks at for each that it may claim.
+/// The number of entries that `XAUTOCLAIM` examines for each entry that it may claim.
 const LOOKED_AT: usize = 10;
 
-/// There is no such key or group.
+/// Returns the error for a missing key or group.
 fn nothing_there(key: &[u8], group: &[u8]) -> CommandError {
     let text = [&b"NOGROUP No such key '"[..], key, b"' or consumer group '", group, b"'"];
     CommandError::Quoting(text.concat())
 }
 
-/// There is no such group under the key.
+/// Returns the error for a missing group of an existing stream.
 pub(in crate::command) fn no_group(key: &[u8], group: &[u8]) -> CommandError {
     let text = [&b"NOGROUP No such consumer group '"[..], group, b"' for key name '", key, b"'"];
     CommandError::Quoting(text.concat())
 }
 
-/// The subcommand does not take such arguments.
+/// Returns the error for invalid arguments of a subcommand.
 pub(in crate::command) fn wrong_arguments(call: &Call<'_, '_>) -> CommandError {
     let container = call.row.name.split('|').next().unwrap_or_default();
     let subcommand = call.args.get(1).copied().unwrap_or_default();
     CommandError::Quoting(errors::wrong_subcommand_arguments(container, subcommand))
 }
 
-/// How many entries a group has read, as `ENTRIESREAD` says.
+/// Parses the argument of `ENTRIESREAD`: the number of entries that a group has read.
 fn parse_read(text: &[u8]) -> Result<Option<u64>, CommandError> {
     match parse_integer(text)? {
         -1 => Ok(None),
@@ -79,7 +79,7 @@ pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> Done {
         return Err(CommandError::Refused("BUSYGROUP Consumer Group name already exists"));
     }
     call.keyspace.change_stream(key, |stream| {
-        // One that is made now has nothing but this.
+        // Write the head, so that a newly created stream is not empty.
         stream.set_head(stream.view().head());
         match found {
             Some(group) => stream.set_group(name, Group { last: id, read, ..group }),
@@ -90,7 +90,7 @@ pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// Refuses a command for which the key must be there.
+/// Fails if the key does not exist.
 fn is_there(call: &mut Call<'_, '_>, key: &[u8]) -> Done {
     if call.keyspace.peek(key).is_some() {
         return Ok(());
@@ -149,7 +149,7 @@ pub(in crate::command) fn ack(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// What XPENDING is asked for beside its summary.
+/// The filter of the extended form of `XPENDING`.
 struct Filter<'a> {
     idle: u64,
     start: EntryId,
@@ -178,7 +178,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// The names of a group's consumers by their numbers.
+/// Returns the names of a group's consumers, by consumer number.
 fn names(stream: StreamRef<'_>, group: u32) -> std::collections::BTreeMap<u32, &[u8]> {
     stream.consumers(group).map(|(name, consumer)| (consumer.number, name)).collect()
 }
@@ -232,39 +232,39 @@ pub(in crate::command) fn pending(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// How XCLAIM and XAUTOCLAIM give entries to a consumer.
+/// The options of `XCLAIM` and `XAUTOCLAIM`.
 #[derive(Clone, Copy, Debug, Default)]
 struct Claim {
-    /// Milliseconds since an entry was delivered, at least.
+    /// The minimum time since an entry was delivered, in milliseconds.
     idle: u64,
-    /// When it counts as delivered; `None` for now.
+    /// The delivery time to record, or `None` for the current time.
     since: Option<u64>,
-    /// How often it counts as delivered; `None` for once more.
+    /// The delivery count to record, or `None` to increment it.
     count: Option<u32>,
-    /// Whether entries are claimed that nobody has.
+    /// Whether to claim entries that are not pending.
     forces: bool,
-    /// Whether only ids are answered; then the entries are not delivered once more.
+    /// Whether to reply with ids only. The delivery count is then not incremented.
     only_ids: bool,
-    /// The last entry that the group has read, at least.
+    /// The id to which the group's last delivered id is raised.
     last: EntryId,
 }
 
-/// What became of the entries that a consumer claims.
+/// The result of a claim.
 #[derive(Debug, Default)]
 struct Claimed {
     ids: Vec<(EntryId, u32)>,
-    /// Pending, and not in the stream any more.
+    /// Pending entries that are no longer in the stream.
     gone: Vec<EntryId>,
 }
 
 impl Claim {
-    /// Reads how long an entry must have been pending.
+    /// Parses the minimum idle time.
     fn parse_idle(text: &[u8], error: &'static str) -> Result<u64, CommandError> {
         let idle = parse_integer(text).map_err(|_| CommandError::Refused(error))?;
         Ok(u64::try_from(idle).unwrap_or(0))
     }
 
-    /// Reads the options of XCLAIM.
+    /// Parses the options of `XCLAIM`.
     fn options(mut self, mut options: Args<'_>, now: u64) -> Result<Self, CommandError> {
         let number =
             |text: &[u8], error| parse_integer(text).map_err(|_| CommandError::Refused(error));
@@ -303,7 +303,8 @@ impl Claim {
         Ok(self)
     }
 
-    /// Looks whether an entry is to be claimed; `false` if nothing becomes of it.
+    /// Adds an entry to `claimed` if it can be claimed or was deleted. Returns `false` if the entry
+    /// is skipped.
     fn look(
         &self,
         stream: StreamRef<'_>,
@@ -327,7 +328,7 @@ impl Claim {
         true
     }
 
-    /// Answers what was claimed.
+    /// Replies with the claimed entries.
     fn answer(&self, call: &mut Call<'_, '_>, key: &[u8], claimed: &Claimed) -> Done {
         let stream = call.keyspace.stream(key)?;
         call.reply.array(claimed.ids.len());
@@ -341,7 +342,7 @@ impl Claim {
         call.answered()
     }
 
-    /// Notes who has the entries.
+    /// Assigns the claimed entries to the consumer, and drops deleted ones from the pending list.
     fn note(
         &self,
         call: &mut Call<'_, '_>,

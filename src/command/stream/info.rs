@@ -1,4 +1,4 @@
-//! What is known of a stream: `XINFO`, and `XSETID`.
+//! Stream metadata: `XINFO` and `XSETID`.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -12,7 +12,7 @@ use crate::command::stream::group::{no_group, wrong_arguments};
 use crate::command::stream::{answer, answer_one, parse_id, text_of};
 use crate::resp::Encoder;
 
-/// Entries, and pending ones of each group, that are shown without a `COUNT`.
+/// The default `COUNT` of `XINFO STREAM FULL`, for entries and for each group's pending entries.
 const SHOWN: usize = 10;
 
 const NO_KEY: CommandError = CommandError::Refused("ERR no such key");
@@ -21,7 +21,7 @@ fn refused<T>(text: &'static str) -> Result<T, CommandError> {
     Err(CommandError::Refused(text))
 }
 
-/// The entries with their ids as clients see them.
+/// Writes an entry with its id, or null.
 fn optional_entry(entry: Option<(EntryId, &[u8])>, reply: &mut Encoder<'_>) {
     match entry {
         Some((id, entry)) => answer_one(id, Some(entry), reply),
@@ -36,12 +36,12 @@ fn optional_number(number: Option<i64>, reply: &mut Encoder<'_>) {
     }
 }
 
-/// The groups of a stream in the order of their names.
+/// Returns the groups of a stream, ordered by name.
 fn groups(stream: StreamRef<'_>) -> BTreeMap<&[u8], Group> {
     stream.groups().collect()
 }
 
-/// How far a group is.
+/// Writes a group's last delivered id, read count and lag.
 fn progress_of(group: &Group, progress: &Progress, reply: &mut Encoder<'_>) {
     reply.bulk("last-delivered-id");
     reply.bulk(text_of(group.last));
@@ -73,7 +73,7 @@ pub(in crate::command) fn stream(call: &mut Call<'_, '_>) -> Done {
     reply.map(if shown.is_some() { 9 } else { 10 });
     for (name, number) in [
         ("length", length),
-        // What Redis keeps in trees lies in blocks here.
+        // Streams are stored in blocks here, so report those in place of radix tree nodes.
         ("radix-tree-keys", leaves),
         ("radix-tree-nodes", leaves.saturating_add(1)),
     ] {
@@ -104,7 +104,7 @@ pub(in crate::command) fn stream(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// All groups, with some of what is pending there.
+/// Writes all groups, each with up to `shown` pending entries.
 fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
     let (groups, progress) = (groups(stream), stream.progress());
     reply.array(groups.len());
@@ -139,7 +139,7 @@ fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
             reply.map(5);
             reply.bulk("name");
             reply.bulk(name);
-            // A consumer is seen when it is given something.
+            // Only the time of the last delivery is tracked, so both fields report it.
             for name in ["seen-time", "active-time"] {
                 reply.bulk(name);
                 reply.integer(consumer.seen.cast_signed());
@@ -201,7 +201,7 @@ pub(in crate::command) fn consumers(call: &mut Call<'_, '_>) -> Done {
         call.reply.bulk(name);
         call.reply.bulk("pending");
         call.reply.count(counts.get(&consumer.number).copied().unwrap_or(0));
-        // A consumer is seen when it is given something.
+        // Only the time of the last delivery is tracked, so both fields report it.
         for name in ["idle", "inactive"] {
             call.reply.bulk(name);
             call.reply.integer(idle);

@@ -1,4 +1,7 @@
-//! Commands on the entries of a stream.
+//! Commands on streams.
+//!
+//! This file adds, lists, deletes and trims entries. `read` has `XREAD` and `XREADGROUP`, `group`
+//! has the other commands on consumer groups, and `info` has `XINFO` and `XSETID`.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -19,37 +22,37 @@ const TOO_LOW: CommandError = CommandError::Refused(
     "ERR The ID specified in XADD is equal or smaller than the target stream top item",
 );
 
-/// The id that a new entry is to have.
+/// The id argument of `XADD`.
 #[derive(Clone, Copy, Debug)]
 enum NewId {
-    /// The time.
+    /// `*`: an id from the current time.
     Now,
-    /// The next one of this time.
+    /// `<millis>-*`: the next sequence number for this time.
     Of(u64),
     Exactly(EntryId),
 }
 
-/// Entries that Redis keeps in one node of a stream at most: `stream-node-max-entries`.
+/// The maximum number of entries in a stream node of Redis: `stream-node-max-entries`.
 const NODE_ENTRIES: usize = 100;
-/// Bytes at which Redis begins another node: `stream-node-max-bytes`.
+/// The size in bytes at which Redis starts a new node: `stream-node-max-bytes`.
 const NODE_BYTES: usize = 4096;
-/// The `LIMIT` of a trim with `~` that names none, as in Redis.
+/// The default `LIMIT` of a trim with `~`, as in Redis.
 const DEFAULT_LIMIT: usize = 100 * NODE_ENTRIES;
 
 /// A removal of entries from the beginning of a stream.
 #[derive(Clone, Copy, Debug)]
 struct Trim {
     threshold: Threshold,
-    /// The most entries that may go.
+    /// The maximum number of entries to remove.
     limit: usize,
 }
 
-/// Which entries go.
+/// The criterion of a trim.
 #[derive(Clone, Copy, Debug)]
 enum Threshold {
-    /// The first ones above so many.
+    /// `MAXLEN`: remove the oldest entries beyond this length.
     Above(usize),
-    /// Those before an id.
+    /// `MINID`: remove the entries before this id.
     Before(EntryId),
 }
 
@@ -58,7 +61,7 @@ fn parse_number(text: &[u8]) -> Result<u64, CommandError> {
     text.and_then(|text| text.parse().ok()).ok_or(NO_ID)
 }
 
-/// Reads an id. `number` is for one that is a time only.
+/// Parses an id. `number` is the sequence number for an id that has only a time.
 pub(super) fn parse_id(text: &[u8], number: u64) -> Result<EntryId, CommandError> {
     match text.iter().position(|byte| *byte == b'-') {
         Some(at) => {
@@ -86,7 +89,7 @@ impl NewId {
         Ok(Self::Exactly(id))
     }
 
-    /// The id, which is above the last one.
+    /// Returns the id for a new entry, which must be greater than `last`.
     fn behind(self, last: EntryId, now: u64) -> Result<EntryId, CommandError> {
         let full = CommandError::Refused(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
@@ -105,7 +108,7 @@ impl NewId {
 }
 
 impl Trim {
-    /// Reads `MAXLEN` or `MINID` with what belongs to it.
+    /// Parses the arguments of `MAXLEN` or `MINID`. Returns the trim and the remaining arguments.
     fn parse<'a>(name: &[u8], args: Args<'a>) -> Result<(Self, Args<'a>), CommandError> {
         let (is_about, args) = match args {
             [b"~", rest @ ..] => (true, rest),
@@ -136,7 +139,7 @@ impl Trim {
         Ok((Self { threshold, limit }, rest))
     }
 
-    /// How many entries go from the beginning.
+    /// Returns the number of entries to remove from the start.
     fn count(self, stream: StreamRef<'_>) -> usize {
         let due = match self.threshold {
             Threshold::Above(most) => stream.len().saturating_sub(most),
@@ -214,7 +217,7 @@ pub(super) fn len(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// An end of a range; the other way round `(` leaves out the id itself.
+/// Parses a bound of a range. A leading `(` makes it exclusive.
 pub(super) fn parse_end(text: &[u8], is_lower: bool) -> Result<EntryId, CommandError> {
     let number = if is_lower { 0 } else { u64::MAX };
     match text {
@@ -233,7 +236,7 @@ pub(super) fn parse_end(text: &[u8], is_lower: bool) -> Result<EntryId, CommandE
     }
 }
 
-/// Answers these entries.
+/// Writes an array of entries.
 pub(super) fn answer<'e>(
     entries: impl Iterator<Item = (EntryId, &'e [u8])>,
     reply: &mut Encoder<'_>,
@@ -248,7 +251,7 @@ pub(super) fn answer<'e>(
     }
 }
 
-/// Answers an entry, or that there is none of this id any more.
+/// Writes an entry. A deleted entry has null in place of its fields.
 pub(super) fn answer_one(id: EntryId, entry: Option<&[u8]>, reply: &mut Encoder<'_>) {
     reply.array(2);
     reply.bulk(text_of(id));

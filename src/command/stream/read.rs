@@ -1,5 +1,5 @@
-//! `XREAD` and `XREADGROUP`: what came to streams behind an id, or what a group of consumers has
-//! not been given yet.
+//! `XREAD` and `XREADGROUP`: reading the entries after an id, or those not yet delivered to a
+//! consumer group.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -15,10 +15,11 @@ use crate::command::table::parse::streams;
 use crate::command::table::spec::Row;
 use crate::resp::Proto;
 
-/// Entries that one command delivers to a consumer: others wait meanwhile.
+/// The maximum number of entries that one command delivers to a consumer from each stream. It
+/// blocks other clients meanwhile.
 pub(in crate::command) const DELIVERED_MAX: usize = 10_000;
 
-/// Milliseconds that a client may wait: some ten thousand years.
+/// The maximum timeout in milliseconds: about nine thousand years.
 const LONGEST: u64 = 1 << 48;
 
 const fn refused<T>(text: &'static str) -> Result<T, CommandError> {
@@ -27,24 +28,24 @@ const fn refused<T>(text: &'static str) -> Result<T, CommandError> {
 
 /// The arguments of XREAD and XREADGROUP.
 pub(in crate::command) struct Reads<'a> {
-    /// How long it waits if there is nothing; `None` for as long as it takes.
+    /// The time to wait for entries, or `None` to wait indefinitely.
     pub(in crate::command) patience: Option<Duration>,
-    /// How many entries of each stream it wants.
+    /// The maximum number of entries from each stream.
     count: usize,
     /// The group and its consumer.
     pub(in crate::command) member: Option<Member<'a>>,
-    /// Whether what is delivered is done at once.
+    /// Whether delivered entries count as acknowledged at once: `NOACK`.
     is_done: bool,
     pub(in crate::command) keys: Args<'a>,
     pub(in crate::command) ids: Args<'a>,
 }
 
-/// Which entries of a stream are wanted.
+/// The entries to read from a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wanted {
-    /// Those behind an id: with a group, of those that its consumer has.
+    /// The entries after an id. With a group, only those pending for the consumer.
     Behind(EntryId),
-    /// Those that nobody of the group has.
+    /// The entries that were never delivered to the group.
     New,
 }
 
@@ -73,7 +74,8 @@ impl<'a> Reads<'a> {
                     behind
                 }
                 (b"streams", [_, ..]) => {
-                    // The same ones by which the node knows where it runs, and who may.
+                    // Use the same function as routing and ACL checks, so that all see the same
+                    // keys.
                     let Some((keys, ids)) = streams(row, args) else {
                         return refused(
                             "ERR Unbalanced XREAD list of streams: for each stream key an ID or \
@@ -112,12 +114,12 @@ impl<'a> Reads<'a> {
         Ok(reads)
     }
 
-    /// Reads which entries of a stream are wanted.
+    /// Parses the id argument for one stream.
     fn wanted(&self, id: &[u8], stream: StreamRef<'_>) -> Result<Wanted, CommandError> {
         match (id, self.member) {
             (b"$", None) => Ok(Wanted::Behind(stream.head().last)),
             (b"+", None) => {
-                // The last one, of those that are there.
+                // Start at the last entry that still exists.
                 let last = stream.up_to(EntryId::LAST).next().and_then(|(id, _)| id.previous());
                 Ok(Wanted::Behind(last.unwrap_or_default()))
             }
@@ -136,21 +138,21 @@ impl<'a> Reads<'a> {
     }
 }
 
-/// Reads a time in milliseconds; 0 is as long as it takes.
+/// Parses a timeout in milliseconds. 0 means no timeout.
 fn parse_millis(text: &[u8]) -> Result<Option<Duration>, CommandError> {
     let Ok(millis) = parse_integer(text) else {
         return refused("ERR timeout is not an integer or out of range");
     };
     match u64::try_from(millis) {
         Ok(0) => Ok(None),
-        // No clock shows a time so late.
+        // A deadline this late could overflow the clock.
         Ok(millis) if millis > LONGEST => refused("ERR timeout is out of range"),
         Ok(millis) => Ok(Some(Duration::from_millis(millis))),
         Err(_) => refused("ERR timeout is negative"),
     }
 }
 
-/// The entries behind an id.
+/// Returns the entries after an id.
 pub(in crate::command) fn behind(
     stream: StreamRef<'_>,
     id: EntryId,
@@ -165,7 +167,7 @@ pub(in crate::command) struct Member<'a> {
     pub(in crate::command) name: &'a [u8],
 }
 
-/// A stream, and what is wanted of it.
+/// A read of one stream.
 struct Asked<'a> {
     key: &'a [u8],
     wanted: Wanted,
@@ -174,7 +176,7 @@ struct Asked<'a> {
 }
 
 impl<'a> Asked<'a> {
-    /// The stream of a key, if it has anything that is wanted.
+    /// Prepares the read of one stream. Returns `None` if there is nothing to reply with.
     fn of(
         call: &mut Call<'_, '_>,
         reads: &Reads<'a>,
@@ -192,7 +194,7 @@ impl<'a> Asked<'a> {
         };
         let wanted = reads.wanted(id, stream)?;
         let last = match (wanted, &group) {
-            // What a consumer has is always told.
+            // A read of a consumer's pending entries always replies, even if there are none.
             (Wanted::Behind(_), Some(_)) => None,
             (Wanted::Behind(id), None) => Some(id),
             (Wanted::New, group) => group.as_ref().map(|(group, _)| group.last),
@@ -201,7 +203,7 @@ impl<'a> Asked<'a> {
         Ok(has_some.then_some(Self { key, wanted, group }))
     }
 
-    /// Answers what is wanted. Gives what a consumer gets by it.
+    /// Writes the requested entries. For a group read, returns the delivery to record.
     fn answer(
         &self,
         call: &mut Call<'_, '_>,
@@ -234,7 +236,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// There is no such key or group.
+/// Returns the error for a missing key or group.
 fn no_group(key: &[u8], group: &[u8]) -> CommandError {
     let text = [&b"NOGROUP No such key '"[..], key, b"' or consumer group '", group];
     let text = [&text.concat()[..], b"' in XREADGROUP with GROUP option"];
@@ -247,7 +249,7 @@ pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> Done {
     let mut asked = Vec::new();
     for (key, id) in reads.keys.iter().zip(reads.ids) {
         let found = Asked::of(call, &reads, key, id)?;
-        // What is new is given once.
+        // Deliver new entries only once, even if the request names the stream twice.
         let is_given = |found: &Asked<'_>| {
             let is_same = |one: &Asked<'_>| one.key == found.key && one.wanted == found.wanted;
             found.wanted == Wanted::New && asked.iter().any(is_same)
@@ -276,19 +278,19 @@ pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> Done {
     given.iter().try_for_each(|given| given.note(call, reads.is_done))
 }
 
-/// What a consumer is given of a stream.
+/// The entries of one stream that are delivered to a consumer.
 struct Given<'a> {
     key: &'a [u8],
     group: Group,
     member: Member<'a>,
-    /// Entries that nobody of the group had.
+    /// Entries delivered to the group for the first time.
     new: Vec<EntryId>,
-    /// Entries that it had, and is given again.
+    /// Pending entries that are delivered to the consumer again.
     had: Vec<(EntryId, Pending)>,
 }
 
 impl Given<'_> {
-    /// Notes in the stream who has what.
+    /// Records the delivery in the group's state and pending list.
     fn note(&self, call: &mut Call<'_, '_>, is_done: bool) -> Done {
         let (now, Self { key, member, new, had, .. }) = (call.keyspace.now().0, self);
         let mut group = self.group;

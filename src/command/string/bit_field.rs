@@ -1,4 +1,4 @@
-//! BITFIELD: integers of any width in the bits of a string.
+//! `BITFIELD`: integers of arbitrary width within a string.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -15,19 +15,19 @@ const NO_OVERFLOW: CommandError = CommandError::Refused("ERR Invalid OVERFLOW ty
 const ONLY_GET: CommandError =
     CommandError::Refused("ERR BITFIELD_RO only supports the GET subcommand");
 
-/// Bytes within which all fields of a command are written at once.
+/// The span in bytes up to which all fields of a command are written in one write.
 const WINDOW: usize = 64 * 1024;
-/// Fields that may lie farther apart: each is a write.
+/// The maximum number of fields in a command with a wider span, where each needs its own write.
 const APART_MAX: usize = 64;
 
-/// What happens to a number that does not fit.
+/// The handling of a number that does not fit its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Overflow {
-    /// Its lowest bits stay.
+    /// Keep the lowest bits.
     Wrap,
-    /// The nearest that fits takes its place.
+    /// Store the nearest number that fits.
     Saturate,
-    /// Nothing is stored.
+    /// Store nothing.
     Fail,
 }
 
@@ -68,18 +68,18 @@ impl Field {
         Ok(Self { is_signed, width, at })
     }
 
-    /// The bytes that it touches.
+    /// Returns the start and the exclusive end of the bytes that the field touches.
     fn bytes(self) -> (usize, usize) {
         (self.at / 8, self.at.saturating_add(self.width as usize).div_ceil(8))
     }
 
-    /// The bits of the last byte behind it.
+    /// Returns the number of bits after the field in its last byte.
     fn behind(self) -> u32 {
         let end = self.at.saturating_add(self.width as usize) % 8;
         8_u32.saturating_sub(u32::try_from(end).unwrap_or(0)) % 8
     }
 
-    /// All bytes that it touches as one number: nine at most.
+    /// Returns the bytes that the field touches, at most nine, as one number.
     fn window(self, value: &[u8]) -> u128 {
         let (start, end) = self.bytes();
         (start..end)
@@ -100,7 +100,7 @@ impl Field {
         self.number(self.window(value) >> self.behind())
     }
 
-    /// The bytes that it touches, with another number in them.
+    /// Returns the bytes that the field touches, with the field set to `number`.
     fn put(self, value: &[u8], number: i128) -> Vec<u8> {
         let (start, end) = self.bytes();
         let mask = self.mask() << self.behind();
@@ -111,7 +111,7 @@ impl Field {
         bytes.get(bytes.len().saturating_sub(length)..).unwrap_or_default().to_vec()
     }
 
-    /// The number as it can be stored; `None` if it is not to be.
+    /// Applies the overflow rule. Returns `None` if the number must not be stored.
     fn fit(self, number: i128, overflow: Overflow) -> Option<i128> {
         let (lowest, highest) = if self.is_signed {
             let half = 1_i128 << self.width.saturating_sub(1);
@@ -131,13 +131,13 @@ impl Field {
 }
 
 impl Operation {
-    /// The number to store, if any, and the answer.
+    /// Returns the number to store, if any, and the number to reply with.
     fn apply(self, field: Field, value: &[u8]) -> (Option<i128>, Option<i128>) {
         let old = field.get(value);
         match self {
             Self::Get => (None, Some(old)),
             Self::Set(number, overflow) => {
-                // A negative one is a large one without a sign.
+                // In an unsigned field, a negative number is reinterpreted as a large one.
                 let is_large = !field.is_signed && number < 0;
                 let number = if is_large { number.saturating_add(1 << 64) } else { number };
                 let new = field.fit(number, overflow);
@@ -193,7 +193,7 @@ pub(in crate::command) fn only_reads(args: &[&[u8]]) -> bool {
     parse(args.get(2..).unwrap_or_default(), usize::MAX).is_ok_and(|all| all.iter().all(is_get))
 }
 
-/// BITFIELD, and the one that only reads.
+/// Runs `BITFIELD` and `BITFIELD_RO`.
 pub(in crate::command) fn run(call: &mut Call<'_, '_>) -> Done {
     let ([key], args) = call.first()?;
     let operations = parse(args, call.keyspace.max_value_size())?;
@@ -226,7 +226,7 @@ pub(in crate::command) fn run(call: &mut Call<'_, '_>) -> Done {
         }
         reply(call, answer);
     }
-    // One write for all of them.
+    // Write all changed fields at once.
     if let Some(part) = window.get(first..behind) {
         call.keyspace.overwrite(key, (start.saturating_add(first), part), expires_at)?;
     }

@@ -12,7 +12,7 @@ const NOT_AN_OFFSET: CommandError =
     CommandError::Refused("ERR bit offset is not an integer or out of range");
 const NOT_A_BIT: CommandError = CommandError::Refused("ERR bit is not an integer or out of range");
 
-/// Reads the position of a bit in a string of at most so many bytes.
+/// Parses a bit offset within a string of at most `max` bytes.
 pub(in crate::command) fn bit_offset(text: &[u8], most: usize) -> Result<usize, CommandError> {
     let offset = parse_integer(text).ok().and_then(|offset| usize::try_from(offset).ok());
     offset.filter(|offset| offset / 8 < most).ok_or(NOT_AN_OFFSET)
@@ -45,7 +45,7 @@ pub(in crate::command) fn get_bit(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// Whether positions are those of bits.
+/// Parses the `BIT` or `BYTE` option. Returns `true` for `BIT`.
 fn counts_bits(unit: &[u8]) -> Result<bool, CommandError> {
     match unit.to_ascii_lowercase().as_slice() {
         b"bit" => Ok(true),
@@ -54,7 +54,8 @@ fn counts_bits(unit: &[u8]) -> Result<bool, CommandError> {
     }
 }
 
-/// The bits from one position to another, both included; negative ones count from the end.
+/// Converts inclusive start and end indexes to a range of bits. Negative indexes count from the
+/// end.
 fn span(start: i64, end: i64, is_bits: bool, bytes: usize) -> Range<usize> {
     let (unit, of_byte) = if is_bits { (1, 8) } else { (8, 1) };
     let total = i64::try_from(bytes.saturating_mul(of_byte)).unwrap_or(i64::MAX);
@@ -68,7 +69,7 @@ fn span(start: i64, end: i64, is_bits: bool, bytes: usize) -> Range<usize> {
     bits(start)..bits(end)
 }
 
-/// The bits of a range that are in the byte at `at`.
+/// Returns the mask of the bits in the byte at `at` that lie within the range.
 fn mask(bits: &Range<usize>, at: usize) -> u8 {
     let first = at.saturating_mul(8);
     let before = bits.start.saturating_sub(first).min(8);
@@ -92,7 +93,7 @@ fn count(value: &[u8], bits: &Range<usize>) -> usize {
     ones.chain([edges]).map(|ones| ones as usize).sum()
 }
 
-/// The first bit of a range that is set, or is not.
+/// Returns the position of the first bit in a range that equals `is_set`.
 fn find(value: &[u8], bits: &Range<usize>, is_set: bool) -> Option<usize> {
     let start = bits.start / 8;
     let bytes = value.get(start..bits.end.div_ceil(8)).unwrap_or_default();
@@ -139,7 +140,7 @@ pub(in crate::command) fn bit_pos(call: &mut Call<'_, '_>) -> Done {
         1 => true,
         _ => return Err(CommandError::Refused("ERR The bit argument must be 1 or 0.")),
     };
-    // What is not there is zeros without end.
+    // A missing key counts as an infinite string of zeros.
     let Some(value) = call.keyspace.string(key)?.map(|string| string.value) else {
         call.reply.integer(if is_set { -1 } else { 0 });
         return Ok(());
@@ -166,7 +167,7 @@ pub(in crate::command) fn bit_pos(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// BITOP: a string is made of others, bit by bit. Short ones end in zeros.
+/// Runs `BITOP`. Shorter strings are padded with zeros.
 pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
     let ([operation, target], sources) = call.first()?;
     refuse_repeats(sources)?;
@@ -201,7 +202,7 @@ pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// Stores a string in the place of whatever is there, or nothing if it is empty.
+/// Replaces the value of a key with a string, or removes the key if the string is empty.
 fn replace(call: &mut Call<'_, '_>, key: &[u8], value: &[u8]) -> Done {
     if value.is_empty() {
         if call.keyspace.peek(key).is_some() {

@@ -1,9 +1,10 @@
 //! The floating-point arithmetic of INCRBYFLOAT: the 80-bit numbers of x86, in software.
 //!
-//! Redis reads, adds and prints with C's `long double`. Its results show it: 10.5 + 0.1 is 10.6
-//! there, and 10.59999999999999964 with 64 bits. So the same format is kept here (a mantissa of 64
-//! bits, exponents of 15), rounded to nearest even as the processor does, and printed as `%.17Lf`
-//! without trailing zeros, the same on every machine.
+//! Redis parses, adds and prints with C's `long double`, and this is visible in its results: 10.5 +
+//! 0.1 is 10.6 there, but 10.59999999999999964 with a 64-bit float. So this module uses the same
+//! format, with a 64-bit mantissa and a 15-bit exponent. It rounds to nearest even like the
+//! processor, and prints like `%.17Lf` without trailing zeros. The results are the same on every
+//! machine.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -12,15 +13,15 @@ use std::fmt::Write as _;
 
 use crate::command::error::CommandError;
 
-/// The longest text that is read; longer than any printed number.
+/// The length limit of the input. It is longer than any printed number.
 const TEXT_MAX: usize = 5 * 1024;
-/// Exponents of the leading bit.
+/// The range of the exponent of the leading bit.
 const EXPONENT_MAX: i32 = 16_383;
 const EXPONENT_MIN: i32 = -16_445;
 /// Beyond these powers of ten every number is infinite, or zero.
 const DECIMAL_MAX: i64 = 4_940;
 const DECIMAL_MIN: i64 = -5_000;
-/// Digits printed behind the point.
+/// The number of digits printed after the decimal point.
 const PLACES: u32 = 17;
 
 /// A number: zero, or `mantissa × 2^exponent` with the highest bit of the mantissa set.
@@ -31,18 +32,18 @@ pub(crate) struct Extended {
     exponent: i32,
 }
 
-/// A number that was read.
+/// A parsed number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Number {
-    /// A finite one.
+    /// A finite number.
     Finite(Extended),
-    /// `inf`, of either sign: readable, but nothing can be added to it.
+    /// `inf` of either sign. It parses, but any addition to it fails.
     Infinite,
 }
 
 impl Number {
-    /// Reads a number as C's `strtold` does: decimal, hexadecimal or `inf`; no space, and no
-    /// number out of range.
+    /// Parses a number like C's `strtold`: decimal, hexadecimal or `inf`. Refuses spaces and
+    /// numbers that are out of range.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, CommandError> {
         if text.len() >= TEXT_MAX {
             return Err(CommandError::NotAFloat);
@@ -63,7 +64,7 @@ impl Number {
         Ok(Self::Finite(Extended { negative, ..magnitude }))
     }
 
-    /// The sum; an error unless it is finite.
+    /// Returns the sum, or an error if it is not finite.
     pub(crate) fn plus(self, other: Self) -> Result<Extended, CommandError> {
         match (self, other) {
             (Self::Finite(a), Self::Finite(b)) => a.plus(b).ok_or(CommandError::NotFinite),
@@ -75,8 +76,8 @@ impl Number {
 impl Extended {
     const ZERO: Self = Self { negative: false, mantissa: 0, exponent: 0 };
 
-    /// `bits × 2^exponent` rounded to 64 bits; `sticky` says that something lies below `bits`,
-    /// which then has more than 64 of them. `None` if it is out of range.
+    /// Rounds `bits × 2^exponent` to 64 bits. `sticky` means that nonzero bits were discarded below
+    /// `bits`, which then has more than 64 bits. Returns `None` if the result is out of range.
     fn round(bits: u128, exponent: i32, sticky: bool) -> Option<Self> {
         if bits == 0 {
             return Some(Self::ZERO);
@@ -108,7 +109,7 @@ impl Extended {
         in_range.then_some(Self { negative: false, mantissa, exponent })
     }
 
-    /// The sum; `None` if it is infinite.
+    /// Returns the sum, or `None` if it is infinite.
     fn plus(self, other: Self) -> Option<Self> {
         if self.mantissa == 0 {
             return Some(other);
@@ -129,14 +130,14 @@ impl Extended {
         let bits = if large.negative == small.negative {
             high.checked_add(low)?
         } else {
-            // What was shifted out is taken away too: one less, and something above it.
+            // Subtract the shifted-out bits too: borrow one, and let `sticky` stand for the rest.
             high.checked_sub(low)?.checked_sub(u128::from(sticky))?
         };
         let magnitude = Self::round(bits, large.exponent.checked_sub(63)?, sticky)?;
         Some(Self { negative: large.negative && magnitude.mantissa != 0, ..magnitude })
     }
 
-    /// The number with at most 17 places behind the point and no trailing zero.
+    /// Formats the number with at most 17 decimal places and no trailing zeros.
     pub(crate) fn to_text(self) -> String {
         let mut text = match u32::try_from(self.exponent) {
             Ok(shift) => Natural::from(u128::from(self.mantissa)).shifted(shift).into_decimal(),
@@ -149,7 +150,7 @@ impl Extended {
     }
 }
 
-/// `mantissa / 2^shift` with 17 places, rounded to nearest even, without trailing zeros.
+/// Formats `mantissa / 2^shift` with 17 places, rounded to nearest even, without trailing zeros.
 fn fixed(mantissa: u64, shift: u32) -> String {
     const UNIT: u128 = 10_u128.pow(PLACES);
     let scaled = u128::from(mantissa).saturating_mul(UNIT);
@@ -167,7 +168,7 @@ fn fixed(mantissa: u64, shift: u32) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Reads digits with an optional point and an optional exponent.
+/// Parses digits with an optional point and an optional exponent.
 fn decimal(text: &[u8]) -> Option<Extended> {
     let (digits, exponent) = split_exponent(text, b'e');
     let exponent = exponent?;
@@ -205,7 +206,7 @@ fn decimal(text: &[u8]) -> Option<Extended> {
     Extended::round(bits, power, sticky).filter(|number| number.mantissa != 0)
 }
 
-/// Reads what follows `0x`: hexadecimal digits with an optional point, and a power of two.
+/// Parses the text after `0x`: hexadecimal digits with an optional point, and a power of two.
 fn hexadecimal(text: &[u8]) -> Option<Extended> {
     let (digits, exponent) = split_exponent(text, b'p');
     let mut exponent = exponent?;
@@ -234,8 +235,8 @@ fn hexadecimal(text: &[u8]) -> Option<Extended> {
     Extended::round(bits, i32::try_from(exponent).ok()?, sticky)
 }
 
-/// Splits off the exponent behind `mark`; `None` in its place if it is malformed. An exponent
-/// that does not fit is held at the largest.
+/// Splits off the exponent that follows `mark`. The exponent is `None` if it is malformed, and
+/// saturates on overflow.
 fn split_exponent(text: &[u8], mark: u8) -> (&[u8], Option<i64>) {
     let Some(at) = text.iter().position(|byte| byte.eq_ignore_ascii_case(&mark)) else {
         return (text, Some(0));
@@ -255,7 +256,7 @@ fn split_exponent(text: &[u8], mark: u8) -> (&[u8], Option<i64>) {
     (digits, Some(if negative { value.saturating_neg() } else { value }))
 }
 
-/// A natural number of any size: 32 bits each, the lowest first, no zero at the end.
+/// An unsigned integer of any size: 32-bit words, least significant first, without leading zeros.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Natural(Vec<u32>);
 
@@ -293,7 +294,7 @@ impl Natural {
         }
     }
 
-    /// How many bits it has.
+    /// Returns the length in bits.
     fn length(&self) -> u32 {
         let Some(last) = self.0.last() else { return 0 };
         let words = u32::try_from(self.0.len()).unwrap_or(u32::MAX);
@@ -342,7 +343,7 @@ impl Natural {
         self.0.len().cmp(&other.0.len()).then_with(by_words)
     }
 
-    /// The quotient as bits (65 or 66 of them) and a power of two, and whether a rest is left.
+    /// Returns the quotient as 65 or 66 bits and a power of two, and whether there is a remainder.
     fn divide(self, divisor: Self) -> Option<(u128, i32, bool)> {
         let (above, below) = (self.length(), divisor.length());
         let mut rest = self.shifted(below.saturating_sub(above));

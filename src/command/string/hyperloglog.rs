@@ -1,9 +1,9 @@
-//! PFADD, PFCOUNT and PFMERGE: how many different elements there were, about.
+//! `PFADD`, `PFCOUNT` and `PFMERGE`: estimates of the number of distinct elements.
 //!
-//! The value is the string that Redis keeps: `HYLL`, the encoding (0 dense, 1 sparse), 11 bytes
-//! that are not used here, and 16,384 registers. Dense ones have 6 bits each; sparse ones are runs.
-//! The count is that of Otmar Ertl, "New cardinality estimation algorithms for `HyperLogLog`
-//! sketches", <https://arxiv.org/abs/1702.01284>.
+//! The value is the same string as in Redis: `HYLL`, the encoding (0 dense, 1 sparse), 11 bytes
+//! that are not used here, and 16,384 registers. Dense registers have 6 bits each; sparse ones are
+//! run-length encoded. The estimator is from Otmar Ertl, "New cardinality estimation algorithms for
+//! `HyperLogLog` sketches", <https://arxiv.org/abs/1702.01284>.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -16,7 +16,7 @@ const INVALID: CommandError =
 const CORRUPTED: CommandError = CommandError::Refused("INVALIDOBJ Corrupted HLL object detected");
 
 const MAGIC: &[u8] = b"HYLL";
-/// Bytes before the registers.
+/// The size of the header in bytes.
 const HEAD: usize = 16;
 /// The bits of a hash that choose the register.
 const INDEX_BITS: u32 = 14;
@@ -24,7 +24,7 @@ const REGISTERS: usize = 1 << INDEX_BITS;
 /// The other bits.
 const RANK_BITS: u32 = 64 - INDEX_BITS;
 const DENSE: usize = HEAD + REGISTERS * 6 / 8;
-/// Bytes up to which registers are kept as runs, and the highest value in one.
+/// The limits of the sparse encoding: its size in bytes, and the highest register value.
 const SPARSE_MAX: usize = 3_000;
 const RUN_VALUE_MAX: u8 = 32;
 /// The factor of the estimate: 1 / (2 ln 2).
@@ -53,7 +53,7 @@ fn hash(element: &[u8]) -> u64 {
     hash ^ hash >> 47
 }
 
-/// The register of an element, and its rank there: 1 to 51.
+/// Returns the register index of an element, and its rank from 1 to 51.
 fn place(element: &[u8]) -> (usize, u8) {
     let hash = hash(element);
     let index = usize::try_from(hash & (REGISTERS as u64).saturating_sub(1)).unwrap_or(0);
@@ -107,7 +107,7 @@ impl Registers {
         (registers.len() == REGISTERS).then_some(Self(registers))
     }
 
-    /// Notes an element; `false` if that changes nothing.
+    /// Adds an element. Returns whether a register changed.
     fn add(&mut self, element: &[u8]) -> bool {
         let (index, rank) = place(element);
         let Some(register) = self.0.get_mut(index).filter(|register| **register < rank) else {
@@ -123,7 +123,7 @@ impl Registers {
         }
     }
 
-    /// As runs, if those are short.
+    /// Returns the sparse encoding, or `None` if the registers exceed its limits.
     fn runs(&self) -> Option<Vec<u8>> {
         let mut out = Vec::new();
         for run in self.0.chunk_by(|a, b| a == b) {
@@ -149,7 +149,7 @@ impl Registers {
     fn value(&self) -> Vec<u8> {
         let (runs, mut out) = (self.runs(), MAGIC.to_vec());
         out.resize(HEAD, 0);
-        // The count that Redis keeps here is out of date.
+        // Mark the cardinality that Redis caches in the header as invalid.
         if let Some(byte) = out.last_mut() {
             *byte = 0x80;
         }
@@ -219,13 +219,13 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-/// The registers under a key, and whether there are any.
+/// Returns the registers stored at a key, or `None` if the key is missing.
 fn registers(call: &mut Call<'_, '_>, key: &[u8]) -> Result<Option<Registers>, CommandError> {
     let string = call.keyspace.string(key)?;
     string.map(|string| Registers::read(string.value)).transpose()
 }
 
-/// The byte of a dense register, and its lowest bit there.
+/// Returns the byte offset of a dense register, and the position of its lowest bit in that byte.
 fn dense_place(index: usize) -> (usize, u32) {
     let bit = index.saturating_mul(6);
     (HEAD.saturating_add(bit / 8), u32::try_from(bit % 8).unwrap_or(0))
@@ -270,7 +270,7 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> Done {
         }
         (first, end) = (first.min(at), end.max(next.saturating_add(1)));
     }
-    // One write for all of them.
+    // Write all changed registers at once.
     if let Some(part) = value.get(first..end.min(value.len())) {
         call.keyspace.overwrite(key, (first, part), expires_at)?;
     }

@@ -1,4 +1,4 @@
-//! LCS: the longest text that two strings have in common, with gaps.
+//! `LCS`: the longest common subsequence of two strings.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -6,10 +6,10 @@ use crate::command::call::{Call, Done};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 
-/// Pairs of bytes that are compared at most, while others wait for the slot: some milliseconds.
+/// The maximum number of byte pairs to compare. This blocks the slot for a few milliseconds.
 const PAIRS_MAX: usize = 4 * 1024 * 1024;
 
-/// A piece that both strings have: where it begins in each, and its length.
+/// A common substring: its start in each string, and its length.
 type Match = (usize, usize, usize);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,7 +44,7 @@ impl Options {
     }
 }
 
-/// How long the longest common text is of the first bytes of both: of each number of them.
+/// The length of the longest common subsequence for each pair of prefixes.
 struct Table {
     lengths: Vec<u32>,
     width: usize,
@@ -74,7 +74,7 @@ impl Table {
         self.lengths.get(place).copied().unwrap_or(0)
     }
 
-    /// The common text, and the pieces of which it is made, the last one first.
+    /// Returns the common subsequence, and the substrings that it consists of, last one first.
     fn walk(&self, a: &[u8], b: &[u8]) -> (Vec<u8>, Vec<Match>) {
         let (mut i, mut j) = (a.len(), b.len());
         let (mut text, mut pieces): (_, Vec<Match>) = (Vec::new(), Vec::new());

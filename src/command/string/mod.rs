@@ -1,4 +1,7 @@
 //! Commands on strings.
+//!
+//! This file has the `GET`, `SET` and `INCR` families. `float` has the arithmetic of `INCRBYFLOAT`.
+//! `bits`, `bit_field`, `hyperloglog` and `lcs` have the other commands whose values are strings.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -15,7 +18,7 @@ use crate::command::number::parse_integer;
 use crate::command::string::float::Number;
 use crate::types::WallMillis;
 
-/// The options of SET, in a consistent set; times are not yet judged.
+/// A consistent combination of `SET` options. The expiry is not validated yet.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SetOptions<'a> {
     condition: Option<Condition>,
@@ -31,7 +34,7 @@ enum Condition {
 }
 
 impl<'a> SetOptions<'a> {
-    /// Reads the options of a whole SET request.
+    /// Parses the options of a whole `SET` request.
     pub(super) fn parse(args: &[&'a [u8]]) -> Result<Self, CommandError> {
         let mut options = Self::default();
         let mut rest = args.get(3..).unwrap_or_default().iter();
@@ -58,30 +61,30 @@ impl<'a> SetOptions<'a> {
         Ok(options)
     }
 
-    /// Whether the reply is the value before.
+    /// Returns whether the reply is the previous value.
     pub(super) const fn answers_old(&self) -> bool {
         self.answer_old
     }
 
-    /// Whether it sets the key whatever was there, and leaves nothing of that.
+    /// Returns whether the command is certain to replace both the value and the expiry of the key.
     pub(super) fn sets_anew(&self) -> bool {
         self.is_plain() && !self.keep_ttl && self.expiry.is_none_or(ExpiryArgument::is_valid)
     }
 
-    /// Whether neither outcome nor reply depend on what is stored.
+    /// Returns whether the command has neither a condition nor the `GET` option.
     pub(super) const fn is_plain(&self) -> bool {
         self.condition.is_none() && !self.answer_old
     }
 }
 
 impl Call<'_, '_> {
-    /// Answers the string of a key, which counts as a use.
+    /// Replies with the string at a key. Counts as an access.
     fn answer(&mut self, key: &[u8]) -> Done {
         self.reply.optional(self.keyspace.string(key)?.map(|string| string.value));
         Ok(())
     }
 
-    /// Stores a value; one that is expired already leaves nothing behind.
+    /// Stores a string, or removes the key if the expiry has already passed.
     fn store(&mut self, key: &[u8], value: &[u8], expires_at: Option<WallMillis>) -> Done {
         if expires_at.is_some_and(|at| at <= self.keyspace.now()) {
             self.keyspace.remove(key)?;
@@ -216,7 +219,7 @@ pub(super) fn mget(call: &mut Call<'_, '_>) -> Done {
     let ([], keys) = call.first()?;
     call.reply.array(keys.len());
     for key in keys {
-        // A value of another type is none here.
+        // A value of another type counts as missing.
         let string = call.keyspace.get(key).and_then(|entry| entry.string().ok());
         call.reply.optional(string.map(|string| string.value));
     }
@@ -229,7 +232,7 @@ pub(super) fn mset(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// All or nothing: the keys share a slot, and with it the lock under which this runs.
+/// Runs `MSETNX`. It is atomic, because the keyspace holds the locks of all its keys.
 pub(super) fn mset_nx(call: &mut Call<'_, '_>) -> Done {
     let ([], pairs) = call.first()?;
     let absent = pairs.iter().step_by(2).all(|key| call.keyspace.peek(key).is_none());
@@ -279,7 +282,7 @@ pub(super) fn get_range(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-/// The bytes from `start` to `end`, both included; negative positions count from the end.
+/// Returns the bytes from `start` to `end`, inclusive. Negative positions count from the end.
 fn part(value: &[u8], start: i64, end: i64) -> Option<&[u8]> {
     if start < 0 && end < 0 && start > end {
         return None;

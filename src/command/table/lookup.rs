@@ -1,17 +1,17 @@
-//! Finds rows of the table: by the names that clients send, and by their numbers.
+//! Lookup of commands by name and by number.
 
 use crate::command::table::spec::{Row, Runs};
 use crate::command::table::{Id, ROWS, TABLE};
 use crate::command::{ledger_age, restricted_script};
 use crate::types::Event;
 
-/// Where a name's place in [`INDEX`] begins; 4 times as many places as rows keep runs short.
+/// The number of buckets in [`INDEX`]. Four times as many buckets as rows keep probe runs short.
 const PLACES: usize = 1024;
 
-/// Bytes of a name that fit into its [`ending`].
+/// The number of bytes of a name that fit into its [`suffix`].
 const ENDING_LEN: usize = 8;
 
-/// The last bytes of a name in lower case, as one number. Most names have no more.
+/// Packs the last bytes of a name, in lower case, into one number. Most names fit entirely.
 const fn ending(mut name: &[u8]) -> u64 {
     let mut ending = 0;
     while let [byte, rest @ ..] = name {
@@ -20,12 +20,13 @@ const fn ending(mut name: &[u8]) -> u64 {
     ending
 }
 
-/// The best ten bits of a Fibonacci hash (Knuth, The Art of Computer Programming, volume 3, 6.4).
+/// Returns the top ten bits of a Fibonacci hash (Knuth, The Art of Computer Programming, volume 3,
+/// 6.4).
 const fn hash(ending: u64) -> usize {
     (ending.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54) as usize % PLACES
 }
 
-/// The endings of the names, by row.
+/// The suffix of each row's name.
 static ENDINGS: [u64; COUNT] = {
     let mut endings = [0; COUNT];
     let mut row = 0;
@@ -36,7 +37,7 @@ static ENDINGS: [u64; COUNT] = {
     endings
 };
 
-/// Row number + 1 by hash of the name, with the next place taken on a collision; 0 is empty.
+/// Row index + 1 by hash of the name, with linear probing. 0 marks an empty bucket.
 static INDEX: [u8; PLACES] = {
     let mut index = [0; PLACES];
     let mut row = 0;
@@ -55,10 +56,10 @@ static INDEX: [u8; PLACES] = {
 
 const _: () = assert!(TABLE.len() < PLACES / 4 && TABLE.len() < 255);
 
-/// The longest name; a longer one needs no look.
+/// The length of the longest command name. Longer names are rejected without a lookup.
 const NAME_MAX: usize = 20;
 
-/// The row of the command of this name, in any case of letters.
+/// Returns the spec of the command with this name, ignoring case.
 pub(crate) fn lookup(name: &[u8]) -> Option<&'static Row> {
     if name.len() > NAME_MAX {
         return None;
@@ -78,13 +79,13 @@ pub(crate) fn lookup(name: &[u8]) -> Option<&'static Row> {
     }
 }
 
-/// How many commands there are; subcommands are not counted apart.
+/// The number of commands, not counting subcommands.
 pub(crate) const COUNT: usize = TABLE.len();
 
-/// Above every number of a row of the table.
+/// An exclusive upper bound on the command numbers in the table.
 pub(crate) const NUMBERS: usize = 1005;
 
-/// Row number + 1 by wire number; a subcommand's is its container's, 0 is none.
+/// Row index + 1 by command number, or 0 if unused. A subcommand maps to its container.
 static PLACE: [u8; NUMBERS] = {
     let mut places = [0; NUMBERS];
     let mut row = 0;
@@ -102,17 +103,19 @@ static PLACE: [u8; NUMBERS] = {
     places
 };
 
-/// The position of a row in [`ROWS`]; a subcommand's is its container's.
+/// Returns the index of a spec in [`ROWS`]. A subcommand has the index of its container.
+// RENAME place row_index
 pub(crate) fn place(row: &Row) -> Option<usize> {
     usize::from(*PLACE.get(usize::from(row.id.wire()))?).checked_sub(1)
 }
 
-/// The row of the command with this number; subcommands that never travel have none.
+/// Returns the spec for a command number from a peer. Subcommands that never travel between nodes
+/// are not found.
 pub(crate) fn by_wire(wire: u16) -> Option<&'static Row> {
     by_number(wire).filter(|row| row.runs == Runs::Slot || !row.name.contains('|'))
 }
 
-/// The row of the command or subcommand with this number.
+/// Returns the spec of the command or subcommand with this number.
 pub(crate) fn by_number(number: u16) -> Option<&'static Row> {
     let place = PLACE.get(usize::from(number)).and_then(|place| usize::from(*place).checked_sub(1));
     let Some(place) = place else {
@@ -124,19 +127,19 @@ pub(crate) fn by_number(number: u16) -> Option<&'static Row> {
 }
 
 impl Id {
-    /// Its row. The table makes both from one line.
+    /// Returns the command's spec. The table generates the id and the spec from the same row.
     pub(crate) fn row(self) -> &'static Row {
         by_number(self.wire()).expect("BUG: a command without a row")
     }
 
-    /// What clients are told of a key whose value the command writes: most events have the name of
-    /// their command.
+    /// Returns the keyspace notification for a key that the command writes. Most events are named
+    /// after their command; the fallback is `set`.
     pub fn event(self) -> Event {
         Event::named(self.row().name).unwrap_or(Event::Set)
     }
 }
 
-/// The row of a subcommand by the name that a client sends, in any case of letters.
+/// Returns the spec of the subcommand with this name, ignoring case.
 pub(crate) fn lookup_subcommand(container: &'static Row, name: &[u8]) -> Option<&'static Row> {
     container.subcommands.iter().find(|row| row.last_name().as_bytes().eq_ignore_ascii_case(name))
 }

@@ -1,9 +1,32 @@
-//! The table of commands: the only place that names one.
+//! The command table: the only place that names a command. Each row is a [`CommandSpec`].
 //!
-//! Names, arities, flags and key positions are those of Redis 7.0 (checked against it side by
-//! side), so that client libraries which ask `COMMAND` route as they do there. The number of a row
-//! travels between nodes: it never changes. A new command takes a new one in the range of its
-//! cluster level, which begins at 1000 for level 2.
+//! Names, arities, flags and key positions are those of Redis 7.0, and tests compare them with it.
+//! Client libraries that route by `COMMAND` therefore behave as they do with Redis.
+//!
+//! A command's number travels between nodes, so it never changes. A new command takes an unused
+//! number in the range of its cluster level, which begins at 1000 for level 2. The internal
+//! commands at the end of [`Id`] have numbers too.
+//!
+//! # The columns of a row
+//!
+//! ```text
+//! 10 StrLen "strlen" 2, Slot(string::strlen), one RO, READONLY | FAST | STRING,
+//!     String "2.2.0" "Get the length of the value stored in a key";
+//! ```
+//!
+//! | example | column |
+//! |---|---|
+//! | `10 StrLen "strlen"` | number, variant of [`Id`], and name |
+//! | `2` | arity, including the name; a negative number is a minimum |
+//! | `Slot(string::strlen)` | route and function: a variant of [`Runs`], or of [`Merge`] for a fan-out |
+//! | `one RO` | key positions, as a constructor of [`Keys`], and the access to the keys |
+//! | `READONLY`, … | [`Flags`] |
+//! | `String "2.2.0" "Get …"` | [`Group`], first Redis version, and summary |
+//!
+//! Optional tips for clients follow in `[…]`, and subcommands in `{…}`.
+//!
+//! `spec` defines the types of a row, `lookup` finds a row by name or number, and `parse` finds the
+//! keys of a request.
 
 pub(super) mod lookup;
 pub mod parse;
@@ -34,10 +57,10 @@ const RW_ACCESS_DELETE: &[&str] = &["RW", "access", "delete"];
 const RW_DELETE: &[&str] = &["RW", "delete"];
 const RM_DELETE: &[&str] = &["RM", "delete"];
 
-/// The arguments are no keys, but lie in a slot as they do.
+/// Arguments that are not keys, but hash to a slot like keys.
 const NOT_KEY: &[&str] = &["not_key"];
 
-/// Flags that stand together in many rows.
+/// Combinations of flags that many rows share.
 impl Flags {
     const ANYTIME: Self = Self::NOSCRIPT.with(Self::LOADING).with(Self::STALE);
     const SCRIPT: Self = Self::NOSCRIPT
@@ -121,12 +144,12 @@ macro_rules! commands {
         #[repr(u16)]
         pub enum Id {
             $($id = $wire, $($($sub_id = $sub_wire,)+)?)+
-            // The rows of these are in `limited`.
+            // The specs of these are in `restricted_script`.
             EvalLimited = 1000,
             EvalShaLimited = 1001,
             EvalRoLimited = 1002,
             EvalShaRoLimited = 1003,
-            // The rows of these are in `aged`.
+            // The specs of these are in `ledger_age`.
             MGetAged = 1005,
             ExistsAged = 1006,
         }
@@ -917,11 +940,11 @@ commands! {
     };
 }
 
-/// Every row of a command, in the order of the reference; subcommands are in their container.
+/// The specs of all commands, in table order. Subcommands are nested in their container.
 pub static ROWS: &[Row] = TABLE;
 
 impl Id {
-    /// The number that travels between nodes.
+    /// Returns the number that identifies the command between nodes.
     pub const fn wire(self) -> u16 {
         self as u16
     }
@@ -980,8 +1003,8 @@ mod tests {
         assert_eq!(numbers.len(), rows().count());
     }
 
-    /// The numbers travel between nodes of different versions: a line here may be added, never
-    /// changed.
+    /// The numbers travel between nodes of different versions. Add entries here, but never change
+    /// one.
     #[test]
     fn the_numbers_of_commands_that_travel_stay() {
         let travels = |row: &&Row| match row.runs {

@@ -1,4 +1,4 @@
-//! From arguments to a row, and from a row to the keys among the arguments.
+//! Resolves a request to its command spec, and finds the keys among its arguments.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -13,14 +13,14 @@ use crate::command::table::{self, Id, OW_UPDATE, RO_ACCESS};
 use crate::command::transaction;
 use crate::resp::errors;
 
-/// The row of a request, whose number of arguments it accepts. `args` begins with the name.
+/// Returns the spec of a request, after checking its arity. `args` begins with the name.
 pub(crate) fn resolve(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
     let row = find(args)?;
     if takes(row, args.len()) { Ok(row) } else { Err(CommandError::WrongArity(row.name)) }
 }
 
-/// The row of a request by its first two arguments and their number; `None` if there is none, or
-/// not for so many.
+/// Returns the spec for a request's first two arguments and its argument count. Returns `None` if
+/// the command is unknown or the arity is wrong.
 pub(crate) fn look_up(name: &[u8], second: Option<&[u8]>, args: usize) -> Option<&'static Row> {
     let row = table::lookup(name)?;
     let row = match second.filter(|_| !row.subcommands.is_empty()) {
@@ -30,7 +30,7 @@ pub(crate) fn look_up(name: &[u8], second: Option<&[u8]>, args: usize) -> Option
     takes(row, args).then_some(row)
 }
 
-/// The row that the first argument, or the first two, name.
+/// Returns the spec that the first one or two arguments name, without checking the arity.
 pub(crate) fn find(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
     let name = args.first().copied().unwrap_or_default();
     let row =
@@ -42,7 +42,8 @@ pub(crate) fn find(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
     }
 }
 
-/// Whether `row` takes this many arguments, its name included, keys and values in pairs.
+/// Returns whether `row` accepts this many arguments, including its name. Also checks that keys and
+/// values come in pairs.
 pub(crate) fn takes(row: &Row, args: usize) -> bool {
     let step = usize::from(row.keys.step).max(1);
     let first = usize::from(row.keys.first);
@@ -50,9 +51,9 @@ pub(crate) fn takes(row: &Row, args: usize) -> bool {
     row.accepts(args) && paired
 }
 
-/// The keys of a request with what belongs to each (for MSET its value), in their order.
+/// Returns each key of a request with its associated arguments (for `MSET`, its value), in order.
 ///
-/// A fan-out is split by giving each part the name and the groups of its slot.
+/// Each part of a fan-out consists of the command name and the groups of one slot.
 pub(crate) fn key_groups<'s, 'a>(
     row: &Row,
     args: &'s [&'a [u8]],
@@ -71,7 +72,7 @@ pub(crate) fn key_groups<'s, 'a>(
     span.unwrap_or_default().chunks(usize::from(row.keys.step).max(1))
 }
 
-/// The keys of a request that says how many there are.
+/// Returns the keys of a request that has a `numkeys` argument.
 fn counted<'s, 'a>(row: &Row, args: &'s [&'a [u8]]) -> &'s [&'a [u8]] {
     let behind = args.get(usize::from(row.keys.counted_at)..).unwrap_or_default();
     let Some((count, rest)) = behind.split_first() else { return &[] };
@@ -79,10 +80,10 @@ fn counted<'s, 'a>(row: &Row, args: &'s [&'a [u8]]) -> &'s [&'a [u8]] {
     count.and_then(|count| rest.get(..count)).unwrap_or_default()
 }
 
-/// Some arguments of a request.
+/// A slice of a request's arguments.
 type Part<'s, 'a> = &'s [&'a [u8]];
 
-/// The streams that a request names behind the word `STREAMS`, and an id for each.
+/// Returns the stream keys that follow the word `STREAMS`, and their ids.
 pub(crate) fn streams<'s, 'a>(
     row: &Row,
     args: Part<'s, 'a>,
@@ -104,7 +105,7 @@ pub(crate) fn streams<'s, 'a>(
     (keys.len() == ids.len()).then_some((keys, ids))
 }
 
-/// Where the options begin, if one of them may name a key under which the result is stored.
+/// Returns the position of the first option, for commands with a `STORE` option.
 const fn store_options_at(row: &Row) -> Option<usize> {
     match row.id {
         Id::Sort => Some(2),
@@ -114,7 +115,7 @@ const fn store_options_at(row: &Row) -> Option<usize> {
     }
 }
 
-/// Where SORT or GEORADIUS stores what comes of it, if it does.
+/// Returns the destination key of `SORT` or `GEORADIUS`, if the request has one.
 fn stored_at<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     let mut options = args.get(store_options_at(row)?..)?;
     let mut target = None;
@@ -136,31 +137,31 @@ pub(crate) fn reads_other_keys(row: &Row, args: &[&[u8]]) -> bool {
     matches!(row.id, Id::Sort | Id::SortRo) && sort::has_patterns(row.id, args)
 }
 
-/// The keys of a request in their order; none for commands without keys.
+/// Returns the keys of a request, in order.
 pub(crate) fn keys<'s, 'a>(
     row: &Row,
     args: &'s [&'a [u8]],
 ) -> impl Iterator<Item = &'a [u8]> + use<'s, 'a> {
     let named = key_groups(row, args).filter_map(|group| group.first().copied());
-    // Some have a key before those that are counted, or where they store what comes of it.
+    // Some commands have a destination key before the counted keys, or in a `STORE` option.
     let has_target = row.keys.counted_at > 0 && row.keys.first > 0;
     let counted = if has_target { counted(row, args) } else { &[] };
     named.chain(counted.iter().copied()).chain(stored_at(row, args))
 }
 
-/// The key of a request whose command never has another one.
+/// Returns the key of a request whose command always has exactly one, as its first argument.
 pub(crate) fn only_key<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     let Keys { first: 1, last: 1, counted_at: 0, .. } = row.keys else { return None };
     args.get(1).copied().filter(|_| store_options_at(row).is_none())
 }
 
-/// The first key of a request.
+/// Returns the first key of a request, if the command has it at a fixed position.
 pub fn first_key<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     let first = usize::from(row.keys.first);
     if first == 0 { None } else { args.get(first).copied() }
 }
 
-/// The row and the keys of a request that another command quotes: `COMMAND GETKEYS`.
+/// Returns the spec and the keys of the request inside a `COMMAND GETKEYS`.
 pub(crate) fn quoted_keys<'a>(
     args: &[&'a [u8]],
 ) -> Result<(&'static Row, Vec<&'a [u8]>), CommandError> {
@@ -174,14 +175,14 @@ pub(crate) fn quoted_keys<'a>(
     Ok((row, keys(row, args).collect()))
 }
 
-/// Returns what happens to each of the [`keys`] of a request, in the words of `COMMAND`. The
-/// iterator has no end.
+/// Returns the access flags for each of the [`keys`] of a request, as `COMMAND` names them. The
+/// iterator is infinite.
 pub(crate) fn accesses(
     row: &Row,
     args: &[&[u8]],
 ) -> impl Iterator<Item = &'static [&'static str]> + use<> {
     let first = match row.id {
-        // A SET reads only if it is asked for the value before it.
+        // `SET` reads the key only with the `GET` option.
         Id::Set if SetOptions::parse(args).is_ok_and(|options| !options.answers_old()) => OW_UPDATE,
         Id::BitField if bit_field::only_reads(args) => RO_ACCESS,
         _ => row.keys.access,
@@ -190,11 +191,11 @@ pub(crate) fn accesses(
     std::iter::once(first).chain(std::iter::repeat(others.unwrap_or(first)))
 }
 
-/// Whether a request may be sent once more, to another node, when it was sent and not answered:
-/// reads, and writes whose outcome and reply are the same when they run twice.
+/// Returns whether an unanswered request may be sent again, to another node. This holds for reads,
+/// and for writes whose effect and reply are the same when they run twice.
 ///
-/// A SET with a condition, or one that answers the value before it, is not: the second run would
-/// see what the first one did.
+/// A `SET` with a condition or with `GET` is not repeatable: the second run would see the effect of
+/// the first.
 pub(crate) fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
     match row.id {
         Id::Set => return SetOptions::parse(args).is_ok_and(|options| options.is_plain()),
@@ -204,15 +205,15 @@ pub(crate) fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
     row.flags.has(Flags::READONLY) || row.flags.has(Flags::REPEATABLE)
 }
 
-/// The byte from which SETRANGE writes: its value is at least so long afterwards. 0 for other
-/// commands, and for an offset that will be refused.
+/// Returns the offset of a `SETRANGE`, which is a lower bound for the length of the resulting
+/// value. Returns 0 for other commands, and for an invalid offset.
 pub(crate) fn offset(row: &Row, args: &[&[u8]]) -> usize {
     let offset = args.get(2).filter(|_| row.id == Id::SetRange);
     offset.and_then(|offset| usize::try_from(parse_integer(offset).ok()?).ok()).unwrap_or(0)
 }
 
-/// Whether a command certainly gives its keys other values, whatever they had, unless it is refused
-/// for want of memory.
+/// Returns whether a command replaces the values of its keys regardless of their previous state,
+/// unless it is refused for lack of memory.
 pub(in crate::command) fn sets_anew(row: &Row, args: &[&[u8]]) -> bool {
     match (row.id, args) {
         (Id::MSet, _) => true,

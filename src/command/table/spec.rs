@@ -1,46 +1,48 @@
-//! What is known of a command before it runs: one [`Row`] of the table.
+//! The static description of a command: [`CommandSpec`] and the types of its fields.
 
 use crate::command::call::Function;
 use crate::command::table::Id;
 use crate::resp::errors;
 use crate::types::level::FIRST_LEVEL;
 
-/// One command, or one subcommand of a container.
+/// The description of a command or subcommand: one row of the command table.
 #[derive(Debug)]
+// RENAME Row CommandSpec
 pub struct Row {
-    /// Which one it is.
+    /// The command's identifier.
     pub id: Id,
-    /// The name in lower case; a subcommand's is `container|subcommand`.
+    /// The name in lower case. A subcommand is named `container|subcommand`.
     pub name: &'static str,
-    /// How many arguments it takes, its name included (a subcommand's: both names); a negative
-    /// number is the least.
+    /// The number of arguments, including the name (both names for a subcommand). A negative number
+    /// is a minimum.
     pub arity: i8,
-    /// What it does and when it may run.
+    /// The command's properties and ACL categories.
     pub flags: Flags,
-    /// Which of its arguments are keys.
+    /// The positions of its keys.
     pub keys: Keys,
-    /// Where it runs.
+    /// The route: where the command runs.
     pub runs: Runs,
-    /// What it does there, if that is at the slot of its keys.
+    /// The implementation, for a command that runs at the slot of its keys.
     pub function: Option<Function>,
     /// The lowest cluster level at which it may run.
     pub level: u16,
-    /// The version of Redis that has it first.
+    /// The Redis version that introduced the command.
     pub since: &'static str,
     /// The group in which the reference lists it.
     pub group: Group,
-    /// One sentence.
+    /// A one-sentence description, for `COMMAND DOCS`.
     pub summary: &'static str,
     /// Hints for clients that split commands themselves.
     pub tips: &'static [&'static str],
-    /// The rows of its subcommands; empty if it is no container.
+    /// The subcommands. Empty unless the command is a container.
     pub subcommands: &'static [Self],
 }
 
-/// Command numbers of each cluster level: a command that level 2 adds is numbered from 1000.
+/// The size of each cluster level's range of command numbers. Level 2 starts at 1000.
 const NUMBERS_PER_LEVEL: u16 = 1000;
 
-/// Returns the cluster level that a command needs. One that involves no other node needs none.
+/// Returns the cluster level that a command needs. A command that involves no other node runs at
+/// every level.
 pub(in crate::command) const fn level_of(number: u16, runs: Runs) -> u16 {
     match runs {
         Runs::Connection | Runs::Node => FIRST_LEVEL,
@@ -60,49 +62,50 @@ impl Row {
         }
     }
 
-    /// Whether it takes this many arguments, its name included.
+    /// Returns whether the command accepts this many arguments, including its name.
     pub fn accepts(&self, args: usize) -> bool {
         let least = usize::from(self.arity.unsigned_abs());
         if self.arity < 0 { args >= least } else { args == least }
     }
 
-    /// Whether it changes data, or may.
+    /// Returns whether the command may change data.
     pub const fn is_write(&self) -> bool {
         self.flags.has(Flags::WRITE)
             || matches!(self.id, Id::Exec)
             || matches!(self.runs, Runs::Script)
     }
 
-    /// Whether it leaves something of a value that is there.
+    /// Returns whether the command modifies an existing value instead of replacing it.
     pub fn edits(&self) -> bool {
         let access = self.keys.access;
         self.is_write() && access.contains(&"RW") && !access.contains(&"DELETE")
     }
 
-    /// Whether it may take much longer than its request lets one expect: it copies a value where
-    /// that has no room to grow.
+    /// Returns whether the command may take much longer than its request size suggests, because it
+    /// copies a value that has no spare capacity.
     pub const fn lengthens(&self) -> bool {
         matches!(self.id, Id::Append | Id::SetRange)
     }
 
-    /// Whether it looks at more than the slots of its keys: it waits for the commands before it,
-    /// and those behind it wait.
+    /// Returns whether the command may access more than the slots of its keys. In a pipeline it
+    /// waits for earlier commands, and later ones wait for it.
     pub const fn is_wide(&self) -> bool {
         matches!(self.runs, Runs::Keyspace | Runs::Nodes | Runs::Script)
             || matches!(self.id, Id::Sort | Id::SortRo)
     }
 
-    /// Whether it must be refused when the memory budget is used up and nothing may be evicted.
+    /// Returns whether the command must be refused when the memory budget is exhausted and nothing
+    /// can be evicted.
     pub const fn needs_memory(&self) -> bool {
         self.flags.has(Flags::DENYOOM)
     }
 
-    /// The part of the name that a client sends last: `id` of `client|id`.
+    /// Returns the last part of the name: `id` for `client|id`.
     pub fn last_name(&self) -> &'static str {
         self.name.rsplit('|').next().unwrap_or(self.name)
     }
 
-    /// The ACL categories, without the `@`, in the order in which Redis lists them.
+    /// Returns the ACL categories, without the `@`, in the order in which Redis lists them.
     pub fn categories(&self) -> impl Iterator<Item = &'static str> {
         let (flags, runs_script) = (self.flags, self.runs == Runs::Script);
         [
@@ -146,7 +149,7 @@ impl PartialEq for Row {
 
 impl Eq for Row {}
 
-/// What a command does and when it may run: a set of bits.
+/// The properties of a command, as a bit set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags(u32);
 
@@ -157,7 +160,7 @@ macro_rules! flags {
             pub const NONE: Self = Self(0);
             $($(#[$doc])* pub const $name: Self = Self(1 << $bit);)+
 
-            /// The words by which `COMMAND` names the flags, in the order in which Redis does.
+            /// Returns the names that `COMMAND` reports for the flags, in the order of Redis.
             pub fn words(self) -> impl Iterator<Item = &'static str> {
                 [$((Self::$name, $word)),+]
                     .into_iter()
@@ -176,39 +179,39 @@ flags! {
     2 DENYOOM Some("denyoom");
     /// For administration.
     3 ADMIN Some("admin");
-    /// About channels.
+    /// Relates to pub/sub.
     20 PUBSUB Some("pubsub");
-    /// Not from scripts.
+    /// Not allowed in scripts.
     4 NOSCRIPT Some("noscript");
-    /// May wait until there is something to answer.
+    /// May block until data is available.
     24 BLOCKING Some("blocking");
-    /// Also while a node is loading.
+    /// Allowed while a node is loading.
     5 LOADING Some("loading");
-    /// Also while a node's data may be stale.
+    /// Allowed while a node's data may be stale.
     6 STALE Some("stale");
-    /// Not shown to who watches all commands.
+    /// Not shown by `MONITOR`.
     21 SKIP_MONITOR Some("skip_monitor");
-    /// Not in the log of slow commands.
+    /// Not recorded in the slow log.
     17 SKIP_SLOWLOG Some("skip_slowlog");
-    /// Takes a short time whatever the data.
+    /// Takes a short time, regardless of the data.
     7 FAST Some("fast");
-    /// Also before authentication.
+    /// Allowed before authentication.
     8 NO_AUTH Some("no_auth");
     /// May have no key.
     22 NO_MANDATORY_KEYS Some("no_mandatory_keys");
-    /// Not while a node is loading in the background.
+    /// Not allowed while a node is loading in the background.
     9 NO_ASYNC_LOADING Some("no_async_loading");
-    /// Where its keys are depends on its arguments.
+    /// Has key positions that depend on the arguments.
     23 MOVABLE_KEYS Some("movablekeys");
-    /// Also while a script is running.
+    /// Allowed while a script is running.
     10 ALLOW_BUSY Some("allow_busy");
-    /// A write that may be repeated at another node when it was sent and not answered: neither its
-    /// reply nor what it leaves depends on what was there. Reads always may; see
+    /// A write that may be sent again to another node if it was not answered: neither its reply nor
+    /// its effect depends on the previous value. Reads are always repeatable; see
     /// `parse::is_repeatable`.
     11 REPEATABLE None;
-    /// Also while a client of RESP2 listens to channels.
+    /// Allowed while a RESP2 client is subscribed to channels.
     19 WHILE_LISTENING None;
-    /// Its replies are messages, which come even where no replies are wanted.
+    /// Replies with pub/sub messages, which are sent even if the client has turned replies off.
     18 MESSAGES None;
     /// ACL category `string`.
     12 STRING None;
@@ -224,42 +227,43 @@ flags! {
     28 LIST None;
     /// ACL category `connection`.
     14 CONNECTION None;
-    /// ACL category `dangerous` without being for administration.
+    /// ACL category `dangerous`, for a command without `ADMIN`.
     15 DANGEROUS None;
-    /// ACL categories `admin` and `dangerous` without the flag.
+    /// ACL categories `admin` and `dangerous`, without the `admin` flag.
     16 ADMIN_CATEGORY None;
 }
 
 impl Flags {
-    /// The flags of both.
+    /// Returns the union of both sets.
     #[must_use]
     pub const fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// Whether all flags of `other` are set.
+    /// Returns whether all flags of `other` are set.
     pub const fn has(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
 }
 
-/// Which arguments are keys: from `first` to `last` in steps. No key if `first` is 0.
+/// The positions of a command's keys. Fixed keys run from `first` to `last` in increments of
+/// `step`; there are none if `first` is 0. Position 0 is the command name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keys {
     /// Position of the first key.
     pub first: u8,
     /// Position of the last key; -1 is the last argument, -2 the one before it.
     pub last: i8,
-    /// From one key to the next.
+    /// The distance from one key to the next.
     pub step: u8,
-    /// The argument that says how many keys follow it; 0 if none does.
+    /// The position of the `numkeys` argument, or 0 if there is none.
     pub counted_at: u8,
-    /// The first argument that may be the word `STREAMS`, behind which as many keys stand as ids
-    /// behind them; 0 if there is none.
+    /// The first position at which the word `STREAMS` may appear, or 0 if it cannot. The keys
+    /// follow that word, and then one id for each key.
     pub streams_from: u8,
-    /// What happens to the first key, in the words of `COMMAND`.
+    /// The access flags of the first key, as `COMMAND` names them.
     pub access: &'static [&'static str],
-    /// What happens to the other keys; `None` if it is the same.
+    /// The access flags of the other keys, or `None` if they are the same.
     pub others: Option<&'static [&'static str]>,
 }
 
@@ -275,107 +279,108 @@ impl Keys {
         others: None,
     };
 
-    /// Returns the same keys, with another access to all but the first.
+    /// Returns the same positions, with different access flags for all keys but the first.
     #[must_use]
     pub const fn then(self, others: &'static [&'static str]) -> Self {
         Self { others: Some(others), ..self }
     }
 
-    /// Behind the word `STREAMS`, with ids behind them.
+    /// Describes keys that follow the word `STREAMS`, as in `XREAD`.
     pub const fn streams(access: &'static [&'static str]) -> Self {
         Self { streams_from: 1, access, ..Self::NONE }
     }
 
-    /// The same, behind a group of consumers and one of them.
+    /// Describes keys that follow a consumer group and the word `STREAMS`, as in `XREADGROUP`.
     pub const fn group_streams(access: &'static [&'static str]) -> Self {
         Self { streams_from: 4, access, ..Self::NONE }
     }
 
-    /// Whether the command has no key.
+    /// Returns whether the command has no keys.
     pub const fn are_none(&self) -> bool {
         self.first == 0 && self.counted_at == 0 && self.streams_from == 0
     }
 
-    /// The first argument.
+    /// Describes one key as the first argument, as in `GET`.
     pub const fn one(access: &'static [&'static str]) -> Self {
         Self { first: 1, last: 1, step: 1, access, ..Self::NONE }
     }
 
-    /// The argument behind a subcommand's name.
+    /// Describes one key after a subcommand name, as in `OBJECT FREQ`.
     pub const fn second(access: &'static [&'static str]) -> Self {
         Self { first: 2, last: 2, step: 1, access, ..Self::NONE }
     }
 
-    /// All arguments.
+    /// Describes keys in all arguments, as in `DEL`.
     pub const fn all(access: &'static [&'static str]) -> Self {
         Self { first: 1, last: -1, step: 1, access, ..Self::NONE }
     }
 
-    /// The first two arguments.
+    /// Describes keys in the first two arguments, as in `RENAME`.
     pub const fn two(access: &'static [&'static str]) -> Self {
         Self { first: 1, last: 2, step: 1, access, ..Self::NONE }
     }
 
-    /// All arguments but the last.
+    /// Describes keys in all arguments but the last, as in `BLPOP`.
     pub const fn but_last(access: &'static [&'static str]) -> Self {
         Self { first: 1, last: -2, step: 1, access, ..Self::NONE }
     }
 
-    /// So many as the second argument says, behind it.
+    /// Describes keys that follow a count in the first argument, as in `ZUNION`.
     pub const fn counted_first(access: &'static [&'static str]) -> Self {
         Self { counted_at: 1, access, ..Self::NONE }
     }
 
-    /// The first argument, and so many as the next one says, behind that.
+    /// Describes a destination key, then a count and that many keys, as in `ZUNIONSTORE`.
     pub const fn target_counted(access: &'static [&'static str]) -> Self {
         Self { first: 1, last: 1, step: 1, counted_at: 2, access, ..Self::NONE }
     }
 
-    /// So many as the third argument says, behind it.
+    /// Describes keys that follow a count in the second argument, as in `EVAL`.
     pub const fn counted(access: &'static [&'static str]) -> Self {
         Self { counted_at: 2, access, ..Self::NONE }
     }
 
-    /// The second argument, and all behind it.
+    /// Describes keys in all arguments but the first, as in `BITOP`.
     pub const fn behind_first(access: &'static [&'static str]) -> Self {
         Self { first: 2, last: -1, step: 1, access, ..Self::NONE }
     }
 
-    /// Every other argument; values between them.
+    /// Describes alternating keys and values, as in `MSET`.
     pub const fn pairs(access: &'static [&'static str]) -> Self {
         Self { first: 1, last: -1, step: 2, access, ..Self::NONE }
     }
 }
 
-/// Where a command runs.
+/// The route of a command: where it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Runs {
-    /// At the connection: it is about the connection itself.
+    /// On the connection, whose state it reads or changes.
     Connection,
-    /// At the node that was asked: it is about the node or the cluster.
+    /// On the node that received it. The command is about the node or the cluster.
     Node,
-    /// At the primary of the one slot that its keys have.
+    /// On the primary of its keys' slot. On the client port, keys of several slots make it a
+    /// transaction.
     Slot,
-    /// Split by slot, run at each, and the replies merged.
+    /// On the primary of each key's slot. The replies are merged.
     FanOut(Merge),
-    /// Over all slots: of the cluster, or on the cluster port of this node.
+    /// Over all slots of the cluster or, on the cluster port, over those of this node.
     Keyspace,
-    /// At all nodes: it is about messages and who hears them, or about scripts.
+    /// On all nodes. The command is about pub/sub or the script cache.
     Nodes,
-    /// At the primary of its keys, like a command on them; but it runs other commands.
+    /// On the primary of its keys, like `Slot`, but the command runs other commands.
     Script,
-    /// At the connection, which keeps the commands of a transaction until it is executed.
+    /// On the connection, which queues the commands of a transaction until `EXEC`.
     Transaction,
 }
 
-/// How the replies of the parts become one.
+/// The way in which the replies of a fan-out are merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Merge {
     /// Integers are added.
     Sum,
-    /// Arrays: each element takes the place of its key.
+    /// Array elements are put in the order of their keys.
     Array,
-    /// All are `OK`.
+    /// The reply is `OK` if all parts are `OK`.
     Ok,
 }
 
@@ -394,9 +399,9 @@ pub enum Group {
     List,
     /// Commands on the bits of strings.
     Bitmap,
-    /// Commands that count different elements.
+    /// Commands that estimate the number of distinct elements.
     HyperLogLog,
-    /// Commands on places.
+    /// Commands on geographic positions.
     Geo,
     /// Commands on streams.
     Stream,
@@ -417,7 +422,7 @@ pub enum Group {
 }
 
 impl Group {
-    /// The group's name as `COMMAND DOCS` gives it.
+    /// Returns the group's name, as reported by `COMMAND DOCS`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::String => "string",
