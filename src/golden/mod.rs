@@ -14,7 +14,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// The lines of one file that are not checked yet, and the faults found so far.
+/// The unchecked lines of one golden file, and the failures found so far.
 pub(crate) struct Golden {
     unchecked: BTreeMap<String, Vec<u8>>,
     faults: Vec<String>,
@@ -72,7 +72,7 @@ impl Golden {
     }
 }
 
-/// Names samples by their variants: `Request.Run`, then `Request.Run.2`.
+/// A generator of sample names from variant names: `Request.Run`, then `Request.Run.2`.
 pub(crate) struct SampleNames {
     prefix: String,
     counts: BTreeMap<String, usize>,
@@ -93,8 +93,8 @@ impl SampleNames {
     }
 }
 
-/// Fails unless every variant of the enum `T` is among the encoded samples. The decoder is asked
-/// which variants exist, so a new one cannot be overlooked.
+/// Fails unless every variant of the enum `T` is among the encoded samples. The variants are found
+/// by probing the decoder, so a new one cannot be overlooked.
 pub(crate) fn assert_all_variants<'de, T: Deserialize<'de>>(samples: &[Vec<u8>]) {
     static INDEXES: [[u8; 1]; 128] = {
         let mut indexes = [[0]; 128];

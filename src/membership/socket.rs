@@ -1,6 +1,4 @@
-//! The gossip socket: UDP behind the membership service.
-//!
-//! It sends and receives datagrams and understands none of them.
+//! The UDP socket of the membership service. It treats datagrams as opaque bytes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,19 +7,19 @@ use crate::membership::service::Datagrams;
 use crate::runtime::net::UdpSocket;
 use crate::runtime::tasks::BoxFuture;
 
-/// A bound UDP socket as the membership service uses it.
+/// A bound UDP socket that implements [`Datagrams`].
 #[derive(Debug)]
 pub(crate) struct GossipSocket {
     socket: UdpSocket,
 }
 
 impl GossipSocket {
-    /// The service's view of a bound socket.
+    /// Wraps a bound socket.
     pub(crate) const fn new(socket: UdpSocket) -> Self {
         Self { socket }
     }
 
-    /// The address it is bound to, with the real port.
+    /// Returns the bound address, with the actual port.
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
@@ -54,6 +52,7 @@ mod tests {
     use crate::runtime::net::Net;
 
     #[tokio::test]
+    // RENAME datagrams_pass_and_too_long_ones_are_seen_to_be datagrams_pass_and_oversized_ones_are_detectable
     async fn datagrams_pass_and_too_long_ones_are_seen_to_be() {
         let bind = || {
             let any = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -64,7 +63,7 @@ mod tests {
         let mut buffer = vec![0; GOSSIP_DATAGRAM_MAX + 1];
         assert_eq!(b.try_receive(&mut buffer).unwrap_err().kind(), io::ErrorKind::WouldBlock);
         for (sent, seen) in [(5, 5), (GOSSIP_DATAGRAM_MAX + 500, GOSSIP_DATAGRAM_MAX + 1)] {
-            // A socket that was just bound is not writable before the runtime has looked at it.
+            // A newly bound socket is not writable until the runtime has polled it.
             let bytes = vec![7; sent];
             let send = async {
                 while a.send(to, &bytes).is_err() {

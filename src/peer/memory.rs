@@ -1,9 +1,9 @@
-//! Peers without a network: nodes of one process that call each other through channels.
+//! An in-memory transport: nodes in one process call each other through channels.
 //!
-//! Tests of everything above the transport run on it. It keeps the promises of [`Peers`]; links
-//! can be cut and healed, nodes can vanish and come back. Over a cut link nothing arrives: calls
-//! end with their budget, bulk streams end as cut off. With a vanished node calls end at once. On
-//! one single-threaded runtime a run repeats itself.
+//! The tests of all layers above the transport use it. It gives the guarantees of [`Peers`]. Links
+//! can be cut and healed, and nodes can be removed and restarted. Over a cut link, calls time out
+//! and bulk streams are aborted. Calls to a removed node fail at once. On a single-threaded
+//! runtime, a run is deterministic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,32 +20,34 @@ use crate::types::{Generation, NodeId};
 
 use super::{Answer, BulkMessage, BulkStream, Call, CallError, Caller, Peers, Serve, Served};
 
-/// The first port of the made-up addresses: node after node in the order of joining.
+/// The first port of the fake addresses, which nodes get in the order of joining.
 const FIRST_PORT: u16 = 7401;
 
-/// A network in memory. Clones are the same network.
+/// An in-memory network. Clones share the same network.
 #[derive(Clone, Default)]
 pub struct MemoryNetwork {
     shared: Arc<Shared>,
 }
 
 #[derive(Default)]
+// RENAME Shared NetworkInner
 struct Shared {
     state: Mutex<State>,
-    /// Told whenever a link or a member changes.
+    /// Notified whenever a link or a member changes.
     changed: watch::Sender<u64>,
 }
 
 #[derive(Default)]
 struct State {
     members: BTreeMap<NodeId, Member>,
-    /// Address and last generation of everyone who was ever here.
+    /// The address and last generation of every node that ever joined.
     known: BTreeMap<NodeId, (SocketAddr, Generation)>,
     cut: BTreeSet<(NodeId, NodeId)>,
     lanes: BTreeMap<(Start, Start), Lane>,
 }
 
-/// One start of a node, as a key.
+/// One generation of a node, as a map key.
+// RENAME Start NodeGeneration
 type Start = (NodeId, Generation);
 
 struct Member {
@@ -60,7 +62,7 @@ struct Request {
     in_flight: OwnedSemaphorePermit,
 }
 
-/// The queue from one node to another, and what bounds the calls that wait for an answer.
+/// The queue from one node to another, and the limit on its calls in flight.
 #[derive(Clone)]
 struct Lane {
     requests: mpsc::Sender<Request>,
@@ -68,12 +70,12 @@ struct Lane {
 }
 
 impl MemoryNetwork {
-    /// A network without nodes.
+    /// Creates a network without nodes.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a node, or starts it again with a higher generation; `serve` answers its peers.
+    /// Adds a node, or restarts it with a higher generation. `serve` answers its peers.
     pub fn join(&self, node: NodeId, serve: Arc<dyn Serve>) -> Arc<dyn Peers> {
         let mut state = self.shared.lock();
         let next_port = u16::try_from(state.known.len()).unwrap_or(u16::MAX);
@@ -87,18 +89,18 @@ impl MemoryNetwork {
         Arc::new(MemoryPeers { shared: Arc::clone(&self.shared), own: Caller { node, generation } })
     }
 
-    /// The address under which a node is called by `call_address`; `None` if it never joined.
+    /// Returns a node's address for `call_address`; `None` if it never joined.
     pub fn address(&self, node: NodeId) -> Option<SocketAddr> {
         self.shared.lock().known.get(&node).map(|(address, _)| *address)
     }
 
-    /// A node vanishes: what is in flight to it is lost, and it is not reachable any more.
+    /// Removes a node. Calls in flight to it are lost, and it becomes unreachable.
     pub fn remove(&self, node: NodeId) {
         self.shared.lock().members.remove(&node);
         self.shared.tell();
     }
 
-    /// Gives the address of a node that has vanished to one that has not joined yet.
+    /// Assigns the address of a removed node to one that has not joined yet.
     pub fn pass_address(&self, from: NodeId, to: NodeId) {
         let mut state = self.shared.lock();
         if let Some((address, _)) = state.known.remove(&from) {
@@ -106,13 +108,13 @@ impl MemoryNetwork {
         }
     }
 
-    /// Nothing passes between two nodes from now on, in either direction.
+    /// Blocks all traffic between two nodes, in both directions.
     pub fn cut(&self, a: NodeId, b: NodeId) {
         self.shared.lock().cut.insert(pair(a, b));
         self.shared.tell();
     }
 
-    /// Opens a link that was cut.
+    /// Restores a link that was cut.
     pub fn heal(&self, a: NodeId, b: NodeId) {
         self.shared.lock().cut.remove(&pair(a, b));
         self.shared.tell();
@@ -123,7 +125,7 @@ fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
     (a.min(b), a.max(b))
 }
 
-/// What stands between two starts of nodes.
+/// The state of the link between two node generations.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Link {
     Open,
@@ -136,6 +138,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    // RENAME tell notify_changed
     fn tell(&self) {
         self.changed.send_modify(|count| *count += 1);
     }
@@ -173,7 +176,8 @@ impl Shared {
         Some((caller, Arc::clone(&member.serve)))
     }
 
-    /// The lane between two nodes; the first call makes it, with a task that delivers in order.
+    /// Returns the lane between two nodes. The first call creates it, with a task that delivers in
+    /// order.
     fn lane(self: &Arc<Self>, from: Caller, to: Caller, serve: Arc<dyn Serve>) -> Lane {
         let key = ((from.node, from.generation), (to.node, to.generation));
         let mut state = self.lock();
@@ -299,7 +303,7 @@ impl Peers for MemoryPeers {
     }
 }
 
-/// One direction of a bulk stream over the link between two nodes.
+/// Creates one direction of a bulk stream between two nodes.
 fn half(
     shared: &Arc<Shared>,
     from: Caller,
@@ -341,7 +345,7 @@ mod tests {
             Served::Now(Bytes::copy_from_slice(request))
         }
 
-        /// Holds the stream until it is cut off.
+        /// Holds the stream until it is aborted.
         fn serve_bulk(&self, _: Caller, mut stream: BulkStream) {
             tasks::spawn("held", async move { while stream.incoming.recv().await.is_some() {} });
         }

@@ -1,16 +1,19 @@
-//! How nodes talk to each other about data, without a socket: calls, bulk streams, and serving
-//! them.
+//! Communication between nodes: calls, bulk streams, and the traits that send and serve them.
 //!
-//! A call carries opaque bytes (`wire` gives them meaning) and is answered by opaque bytes. What
-//! the implementations promise, and their contract suite tests:
+//! This file defines the interface. `wire` defines the messages, `quic` implements the interface
+//! over the network, and `memory` implements it within one process, for tests.
 //!
-//! - Calls of one thread to one peer arrive in the order in which they were started, as long as
-//!   their payload is at most [`crate::limits::LANE_PAYLOAD_MAX`]; larger ones travel beside the
-//!   lane and may be overtaken.
-//! - A call ends at its budget at the latest, and a little later if many wait before it. For large
-//!   payloads the budget counts from when the request has arrived until the answer begins, and a
-//!   transfer is given up when it stalls for [`crate::limits::TRANSFER_STALL`].
-//! - [`CallError::is_certain`] says that the peer did certainly not execute it.
+//! A call's request and answer are opaque bytes. Small calls from one thread to one peer share an
+//! ordered connection, called a *lane*. A call's *budget* is its timeout. Both implementations give
+//! these guarantees, which a common test suite checks:
+//!
+//! - Calls from one thread to one peer arrive in the order in which they were started, if their
+//!   payload is at most [`crate::limits::LANE_PAYLOAD_MAX`]. Larger calls use a separate stream and
+//!   may be overtaken.
+//! - A call ends when its budget runs out, or a little later if many calls are queued before it.
+//!   For a large payload, the budget covers the time from the arrival of the request to the start
+//!   of the answer. The transfer itself fails if it stalls for [`crate::limits::TRANSFER_STALL`].
+//! - If [`CallError::is_not_executed`] is true, the peer did not execute the call.
 
 pub mod memory;
 pub mod quic;
@@ -29,23 +32,23 @@ use tokio::sync::{mpsc, oneshot};
 use crate::runtime::tasks::BoxFuture;
 use crate::types::{Generation, Instant, NodeId};
 
-/// Why a call has no answer.
+/// The reason why a call has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CallError {
     /// The lane is full; nothing was sent. Reads try the next replica, writes are shed.
     #[error("peer is busy")]
     Busy,
-    /// No connection and no way to make one within the budget; nothing was sent.
+    /// No connection could be made within the budget; nothing was sent.
     #[error("peer is not reachable: {0}")]
     Unreachable(String),
-    /// Sent, and not answered within the budget: it may have been executed.
+    /// The call was sent and not answered within the budget. It may have been executed.
     #[error("peer did not answer in time")]
     TimedOut,
-    /// Sent, and the connection was lost before the answer: it may have been executed.
+    /// The call was sent and the connection was lost before the answer. It may have been executed.
     #[error("connection to peer was lost")]
     Lost,
-    /// The peer refused the connection for good, with its reason (another secret, another cluster).
+    /// The peer rejected the connection, for example for a different secret or cluster name.
     #[error("peer refused: {0}")]
     Refused(String),
     /// The releases of the two nodes cannot work together; nothing was sent.
@@ -57,12 +60,13 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// The peer answered with something else than was asked for.
+    /// Returns the error for an answer that does not match the request.
     pub fn not_understood() -> Self {
         Self::Refused("the answer was not understood".to_owned())
     }
 
-    /// Whether the call was certainly not executed by the peer.
+    /// Returns whether the peer certainly did not execute the call.
+    // RENAME is_certain is_not_executed
     pub const fn is_certain(&self) -> bool {
         match self {
             Self::Busy
@@ -75,20 +79,21 @@ impl CallError {
     }
 }
 
-/// The answer of a call.
+/// The result of a call.
 pub(crate) type Answer = Result<Bytes, CallError>;
 
-/// A started call: await it for the answer. Dropping it gives the answer up, not the call.
+/// A future for the answer of a started call. Dropping it discards the answer, but does not cancel
+/// the call.
 #[derive(Debug)]
 pub struct Call(oneshot::Receiver<Answer>);
 
 impl Call {
-    /// A call that `receiver` will answer; a dropped sender reads as [`CallError::Lost`].
+    /// Creates a call that `receiver` completes. A dropped sender yields [`CallError::Lost`].
     pub const fn new(receiver: oneshot::Receiver<Answer>) -> Self {
         Self(receiver)
     }
 
-    /// A call that is answered already.
+    /// Creates a call that is already complete.
     pub fn ready(answer: Answer) -> Self {
         let (sender, receiver) = oneshot::channel();
         let _receiver_is_held_below = sender.send(answer);
@@ -104,11 +109,11 @@ impl Future for Call {
     }
 }
 
-/// A stream of messages to and from one peer, on a connection of its own: syncs and repair.
+/// A two-way message stream with one peer, on a dedicated connection. Used by sync and repair.
 ///
-/// Both directions are bounded; a message is at most [`crate::limits::BULK_MESSAGE_MAX`].
-/// Dropping the sender ends the stream in order; `None` from the receiver is its end, and an error
-/// says that it was cut off.
+/// Both directions are bounded, and a message is at most [`crate::limits::BULK_MESSAGE_MAX`].
+/// Dropping the sender ends the stream cleanly. The receiver yields `None` at a clean end, and an
+/// error if the stream was aborted.
 #[derive(Debug)]
 pub struct BulkStream {
     /// Messages to the peer.
@@ -117,40 +122,43 @@ pub struct BulkStream {
     pub incoming: mpsc::Receiver<Answer>,
 }
 
-/// A message on its way into a bulk stream.
+/// An outgoing message of a bulk stream.
 #[derive(Clone, Debug)]
 pub struct BulkMessage {
-    /// When its sender read what it says. A node that stood still since then sends it all the same,
-    /// and its peer cuts off a stream whose message is [`crate::limits::BULK_STALE`] old.
+    /// The time at which the sender read the content. A node that has stalled since then still
+    /// sends the message, so the peer aborts the stream if a message is
+    /// [`crate::limits::BULK_STALE`] old.
     pub read_at: Instant,
-    /// At most [`crate::limits::BULK_MESSAGE_MAX`].
+    /// The content, at most [`crate::limits::BULK_MESSAGE_MAX`] bytes.
     pub bytes: Bytes,
 }
 
-/// Who called: proved by its certificate where there is a secret, by its word otherwise.
+/// The identity of a peer. Its certificate proves the node id if it is derived from the cluster
+/// secret; otherwise the peer's hello is trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// The peer's node id.
     pub node: NodeId,
-    /// The number of its present start.
+    /// The peer's current generation.
     pub generation: Generation,
 }
 
-/// Where the transport finds a node: the member table, as a port.
+/// The transport's view of the member table.
 pub(crate) trait Directory: Send + Sync + 'static {
-    /// The peer address of a member; `None` if it is not known or is dead.
+    /// Returns the peer address of a member; `None` if it is unknown or dead.
     fn locate(&self, node: NodeId) -> Option<SocketAddr>;
 
     /// Returns the cluster's level; 0 if there is none yet.
     fn level(&self) -> u16;
 }
 
-/// Calls peers. One per shard thread: lanes belong to the thread that dials them.
+/// The client side of the transport. Each shard thread has its own, because a lane belongs to the
+/// thread that dials it.
 pub trait Peers: Send + Sync + 'static {
     /// Starts a call. It is enqueued before this returns.
     fn call(&self, to: NodeId, request: Bytes, budget: Duration) -> Call;
 
-    /// Calls whoever answers at a peer address: how a seed is asked, whose node id is not known.
+    /// Calls the node at a peer address. Used for seeds, whose node id is not known.
     fn call_address(
         &self,
         to: SocketAddr,
@@ -166,11 +174,12 @@ pub trait Peers: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<BulkStream, CallError>>;
 }
 
-/// How a request is answered.
+/// The answer to a request, immediate or deferred.
+// RENAME Served PendingAnswer
 pub enum Served {
-    /// At once.
+    /// An answer that is ready.
     Now(Bytes),
-    /// When the future is done; later requests of the lane do not wait for it. It is polled at
+    /// A deferred answer. Later requests on the lane do not wait for it. The future is polled at
     /// least once a second.
     Later(BoxFuture<'static, Bytes>),
 }
@@ -185,16 +194,17 @@ impl Served {
     }
 }
 
-/// Answers peers. Called on the thread that the lane was handed to; must not block.
+/// The server side of the transport. Its methods run on the thread that accepted the lane, and must
+/// not block.
 pub trait Serve: Send + Sync + 'static {
-    /// Answers one request. `request` lives in the lane's buffer; `budget` is what is left of the
-    /// caller's patience.
+    /// Answers one request. `request` borrows from the lane's buffer; `budget` is the time left
+    /// until the caller's timeout.
     fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> Served;
 
-    /// Called before requests are answered that arrived together.
+    /// Prepares for a batch of requests that arrived together. Called before they are served.
     fn wake(&self, _now: Instant) {}
 
-    /// Told of the next requests, so that the memory that they will read is fetched together.
+    /// Prefetches the memory that the next requests will read, in one batch.
     fn prepare(&self, _requests: &mut dyn Iterator<Item = &[u8]>) {}
 
     /// Serves a bulk stream that a peer opened.

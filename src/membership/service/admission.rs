@@ -1,4 +1,4 @@
-//! Whether a node that asks to join is let in.
+//! The checks that decide whether a node may join.
 
 use crate::membership::service::level::LevelState;
 use crate::membership::service::push_pull::Metas;
@@ -7,8 +7,8 @@ use crate::membership::swim::{Member, Membership};
 use crate::peer::wire::member::{Join, Levels, Refusal};
 use crate::types::{ClusterFacts, Identity, MemberState, NodeId, NodeMeta, Phase};
 
-/// Checks what a starter can check as well: that both mean the same cluster, at a level that all
-/// nodes support.
+/// Checks that both sides name the same cluster, at a level that all nodes support. A starter can
+/// make this check too.
 pub(super) fn same_cluster(
     join: &Join,
     facts: &ClusterFacts,
@@ -21,7 +21,7 @@ pub(super) fn same_cluster(
         });
     }
     match LevelState::check_join(ours, &levels_of_join(join)) {
-        // A release that names no levels knows no other refusal for them.
+        // A release that sends no levels cannot decode the newer refusals.
         Err(_) if join.levels.0.is_none() => {
             let oldest = ours.supports.iter().map(|support| support.levels.oldest);
             Err(Refusal::OtherProtocol {
@@ -33,8 +33,8 @@ pub(super) fn same_cluster(
     }
 }
 
-/// Checks the join of another node against the members; says which dead member of the same name it
-/// replaces.
+/// Checks a join against the current members. Returns the dead member with the same name that the
+/// joiner replaces, if any.
 pub(super) fn admit(
     join: &Join,
     core: &Membership,
@@ -42,8 +42,8 @@ pub(super) fn admit(
     metas: &Metas,
 ) -> Result<Option<NodeId>, Refusal> {
     let joiner = &join.identity;
-    // A member that paused said that it stops; whoever comes back under its id with a later
-    // generation is that node after its restart, wherever its sockets are now.
+    // A paused member has announced that it stops. A node with its id and a later generation is
+    // that member after a restart, even at another address.
     let restarted =
         |member: &Identity| member.phase == Phase::Paused && member.generation < joiner.generation;
     let same_id =

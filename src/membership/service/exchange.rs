@@ -1,4 +1,4 @@
-//! A member's calls and rounds: push-pull of states, pings, notices.
+//! A member's calls and periodic rounds: push-pull, pings and notices.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::membership::swim::{Member, Pong};
 use crate::peer::wire::member::{ClusterState, MemberAnswer, MemberRequest};
 use crate::types::{ClusterFacts, Instant, MemberState, NodeId, NodeMeta};
 
-/// How soon metadata that is missing is asked for; doubled at each try up to the second.
+/// The first delay before missing metadata is fetched. It doubles on each try, up to
+/// [`FETCH_LAST`].
 pub(super) const FETCH_FIRST: Duration = Duration::from_millis(50);
 const FETCH_LAST: Duration = Duration::from_secs(5);
 
@@ -89,6 +90,7 @@ impl Task {
         self.metas.get(node).map(|meta| Target::At(node, meta.peer))
     }
 
+    // RENAME tell notify
     pub(super) fn tell(&mut self, node: NodeId, request: MemberRequest) {
         if let Some(target) = self.target(node).filter(|_| self.in_flight < MEMBER_CALLS_MAX) {
             let call = self.line.clone().call(target, request, CALL_BUDGET);
@@ -126,7 +128,7 @@ impl Task {
         }
     }
 
-    /// Members that can be called, in random order.
+    /// Returns the callable members that match `wanted`, in random order.
     pub(super) fn shuffled(&self, wanted: impl Fn(&Member) -> bool) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self
             .core
@@ -160,6 +162,7 @@ impl Task {
         round.min(core).min(self.socket_pause.unwrap_or(round))
     }
 
+    // RENAME keep_time handle_timers
     pub(super) fn keep_time(&mut self) {
         let now = self.now();
         if self.socket_pause.is_some_and(|until| until <= now) {
@@ -207,14 +210,13 @@ impl Task {
         }
     }
 
-    /// Whether this node knows nothing of a living member beside its identity, or only what an
-    /// earlier generation said.
+    /// Returns whether this node lacks the metadata of a live member's current generation.
     pub(super) fn lacks_meta(&self, member: &Member) -> bool {
         let meta = self.metas.get(member.identity.node);
         !member.is_gone() && meta.is_none_or(|meta| meta.generation < member.identity.generation)
     }
 
-    /// Asks a member for the metadata that this node lacks of others.
+    /// Starts a push-pull with a random member, if any metadata is missing.
     pub(super) fn fetch_missing(&mut self, now: Instant) {
         self.rounds.fetch = None;
         let missing = self.core.members().any(|member| self.lacks_meta(member));

@@ -1,4 +1,4 @@
-//! The cluster facts: one versioned record that all members come to agree on.
+//! The cluster facts: cluster-wide settings in one versioned record, on which all members converge.
 
 use std::time::Duration;
 
@@ -6,13 +6,13 @@ use thiserror::Error;
 
 use crate::types::{ClusterFacts, NodeId};
 
-/// The most copies of a slot.
+/// The maximum number of copies of a slot.
 const REPLICAS_MAX: u8 = 8;
 
 /// The range of virtual nodes per unit of weight.
 const VIRTUAL_NODES: std::ops::RangeInclusive<u16> = 16..=4096;
 
-/// Why the facts were not changed. Nothing happened.
+/// An error in changing the facts. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub(crate) enum FactsError {
@@ -25,7 +25,7 @@ pub(crate) enum FactsError {
     /// `tombstone_grace` must be longer than `ring_grace`.
     #[error("tombstone_grace must be longer than ring_grace")]
     Graces,
-    /// There is no cluster yet whose facts could be changed.
+    /// This node is not in a cluster yet.
     #[error("this node is in no cluster yet")]
     NotFormed,
     /// The member service is stopping.
@@ -33,21 +33,21 @@ pub(crate) enum FactsError {
     Stopping,
 }
 
-/// A change of the facts; `None` leaves a fact as it is. The name never changes.
+/// A change of the facts. `None` leaves a fact unchanged. The name never changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FactsChange {
     /// Copies of each slot, 1 to 8.
     pub replicas: Option<u8>,
     /// Virtual nodes per unit of weight, 16 to 4096.
     pub virtual_nodes: Option<u16>,
-    /// How long a dead member keeps its place.
+    /// The time for which a dead member stays on the ring.
     pub ring_grace: Option<Duration>,
-    /// How long a tombstone is kept at most while a replica is absent.
+    /// The maximum time for which a tombstone is kept while a replica is absent.
     pub tombstone_grace: Option<Duration>,
 }
 
 impl FactsChange {
-    /// The facts after this change, made by `origin`.
+    /// Returns the facts after `origin` has made this change.
     pub(super) fn apply(
         self,
         facts: &ClusterFacts,
@@ -76,8 +76,8 @@ impl FactsChange {
     }
 }
 
-/// The facts of a cluster that is formed now: those kept from before, or the settings' as the first
-/// revision.
+/// Returns the facts of a newly formed cluster: the stored ones, or else the configured ones as
+/// revision 1.
 pub(super) fn founding(facts: &ClusterFacts, origin: NodeId) -> ClusterFacts {
     if facts.revision > 0 {
         return facts.clone();
@@ -102,6 +102,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_change_supersedes_what_it_changed a_change_supersedes_the_previous_facts
     fn a_change_supersedes_what_it_changed() {
         let before = founding(&facts(), NodeId(1));
         let change = FactsChange { replicas: Some(3), ..FactsChange::default() };

@@ -1,23 +1,24 @@
-//! Which node forms the cluster when there is none yet.
+//! The rules that choose the node that forms a new cluster.
 //!
-//! A node that was given seeds asks them all, for ever, and joins the first member that answers.
-//! Nodes that are still looking answer as *starters*. Exactly one of them may form the cluster:
+//! A node with seeds keeps asking all of them, and joins the first member that answers. Nodes that
+//! are still looking for a cluster answer as *starters*. Exactly one starter may form the cluster:
 //!
-//! 1. a node without seeds, at once;
-//! 2. the node whose own address is first in its list, after five seconds without a member; if
-//!    lists differ and several such nodes hear each other, the one with the lowest id;
-//! 3. else, where no first is heard, the lowest id among starters that reach more than half of the
-//!    seeds, after five seconds;
-//! 4. else a node that was told to (`serve --form` once all seeds were asked, `chickadee form` at
-//!    once).
+//! 1. A node without seeds, at once.
+//! 2. The node whose own address is first in its seed list, after five seconds without finding a
+//!    member. If the lists differ and several such nodes reach each other, the one with the lowest
+//!    id.
+//! 3. If no such node is reachable, the starter with the lowest id among those that reach more than
+//!    half of the seeds, after five seconds.
+//! 4. A node that the operator tells to: `serve --form` once all seeds were asked, or `chickadee
+//!    form` at once.
 //!
-//! No node forms a cluster beside one that it found, whatever the rules above say. A node that a
-//! member refused waits until it is let in. It goes on waiting if the member does not answer any
-//! more, but not if the member looks for a cluster itself. A node of an incompatible release counts
-//! as such a member.
+//! These rules never let a node form a cluster next to one that it has found. A node that a member
+//! has refused waits until it is admitted. It keeps waiting if that member stops answering, but not
+//! if the member becomes a starter itself. A node of an incompatible release counts as such a
+//! member.
 //!
-//! Every other node waits, and says which nodes it waits for. Two clusters that form in spite of
-//! this (a split during the first start) merge when they meet.
+//! Every other node waits, and reports the nodes that it waits for. If two clusters form anyway,
+//! because of a network split during the first start, they merge when they meet.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,93 +27,101 @@ use std::time::Duration;
 use crate::limits::STARTERS_MAX;
 use crate::types::{Instant, NodeId};
 
-/// How long a node looks for a member before it may form a cluster, and how long it waits for one
-/// who answered and did not say whether it is a member.
+/// The time for which a node looks for a member before it may form a cluster. It also waits this
+/// long for a responder that may or may not be a member.
+// RENAME PATIENCE FORM_DELAY
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A starter that was not heard for this long counts no more: it asks its seeds twice a second.
+/// The time after which a silent starter is forgotten. A starter asks its seeds twice a second.
+// RENAME FRESH STARTER_TIMEOUT
 const FRESH: Duration = Duration::from_secs(3);
 
-/// What a seed answered last.
+/// The result of the last request to a seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SeedState {
     /// Not asked yet.
     Unasked,
-    /// It is this node.
+    /// The seed is this node.
     Myself,
-    /// It looks for a cluster as well.
+    /// The seed is also looking for a cluster.
     Starter,
-    /// It did not let this node in, or did not answer, and why.
+    /// The seed refused this node or did not answer, with the reason.
     Failed(String),
 }
 
-/// What it means that somebody answered and did not let this node in.
+/// The kind of node that answered without admitting this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Sign RefuserKind
 pub(super) enum Sign {
-    /// It is a member: there is a cluster until it says itself that it looks for one.
+    /// A member. Its cluster is assumed to exist until it reports itself as a starter.
     Member,
-    /// It may be a member: it is leaving, or had no time to say.
+    /// Possibly a member: it is leaving, or was too busy to answer.
     Unclear,
-    /// One of the two has another secret or cluster. If another starter trusts this node, the fault
-    /// is the stranger's, which must not hold up all others.
+    /// A node with a different secret or cluster name. If another starter trusts this node, the
+    /// stranger is the misconfigured one, and must not block the others.
     Stranger,
 }
 
-/// Whether this node forms the cluster.
+/// The decision whether this node forms the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     /// Form it now.
     Form,
-    /// Wait. The text says for which nodes, in words for people.
+    /// Wait, with a human-readable reason.
     Wait(String),
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Starter {
     first: bool,
+    // RENAME heard last_seen
     heard: Instant,
 }
 
-/// Somebody who answered and did not let this node in.
+/// An answer that did not admit this node.
 #[derive(Clone, Debug)]
+// RENAME Closed Rejection
 struct Closed {
-    /// Who it is, if that was proved.
+    /// The responder, if it was authenticated.
     node: Option<NodeId>,
     sign: Sign,
     why: String,
+    // RENAME heard last_seen
     heard: Instant,
 }
 
-/// What a node that looks for a cluster knows.
+/// The state of a node that is looking for a cluster.
 #[derive(Debug)]
+// RENAME Forming ClusterSearch
 pub(super) struct Forming {
     me: NodeId,
     since: Instant,
-    /// Told to form once every seed was asked and none was a member.
+    /// Whether the operator asked to form a cluster once all seeds were asked and none is a member.
     form_when_asked: bool,
     seeds: Vec<(String, SeedState)>,
     starters: BTreeMap<NodeId, Starter>,
-    /// By their addresses.
+    /// The rejections, by the responder's address.
+    // RENAME closed rejections
     closed: BTreeMap<SocketAddr, Closed>,
 }
 
 impl Forming {
-    /// A node that begins to look.
+    /// Starts the search.
     pub(super) fn new(me: NodeId, seeds: Vec<String>, form_when_asked: bool, now: Instant) -> Self {
         let seeds = seeds.into_iter().map(|seed| (seed, SeedState::Unasked)).collect();
         let (starters, closed) = (BTreeMap::new(), BTreeMap::new());
         Self { me, since: now, form_when_asked, seeds, starters, closed }
     }
 
-    /// Notes what a seed answered.
+    /// Records the result of a request to a seed.
     pub(super) fn note_seed(&mut self, index: usize, state: SeedState) {
         if let Some((_, known)) = self.seeds.get_mut(index) {
             *known = state;
         }
     }
 
-    /// Notes that another node, reached at `at`, looks for a cluster, whether it was asked or asked
-    /// this node.
+    /// Records that the node at `at` is a starter, whether this node asked it or it asked this
+    /// node.
     pub(super) fn note_starter(&mut self, now: Instant, at: SocketAddr, node: NodeId, first: bool) {
         if node == self.me {
             return;
@@ -124,7 +133,8 @@ impl Forming {
         self.starters.insert(node, Starter { first, heard: now });
     }
 
-    /// Notes that somebody at `at` answered and did not let this node in, and why.
+    /// Records that the node at `at` answered without admitting this node.
+    // RENAME note_closed note_rejection
     pub(super) fn note_closed(
         &mut self,
         now: Instant,
@@ -137,25 +147,25 @@ impl Forming {
         }
     }
 
-    /// The member that refused this node a moment ago, and why: then not even an operator's word
-    /// makes it form a cluster.
+    /// Describes a member that recently refused this node. While there is one, not even the
+    /// operator can make this node form a cluster.
     pub(super) fn refused_by(&self, now: Instant) -> Option<String> {
         let mut members = self.closed.iter().filter(|(_, closed)| closed.sign == Sign::Member);
         let just_now = |closed: &Closed| now.saturating_since(closed.heard) < PATIENCE;
         members.find(|(_, closed)| just_now(closed)).map(told)
     }
 
-    /// How long this node has been looking.
+    /// Returns the duration of the search so far.
     pub(super) fn waited(&self, now: Instant) -> Duration {
         now.saturating_since(self.since)
     }
 
-    /// Whether this node's own address stands first in its list of seeds.
+    /// Returns whether this node's own address is first in its seed list.
     pub(super) fn is_first(&self) -> bool {
         matches!(self.seeds.first(), Some((_, SeedState::Myself)))
     }
 
-    /// Whether to form the cluster, by what is known now.
+    /// Decides whether to form the cluster now.
     pub(super) fn decide(&mut self, now: Instant) -> Decision {
         if self.seeds.is_empty() {
             return Decision::Form;
@@ -311,8 +321,8 @@ mod tests {
         assert_eq!(told.decide(at(9)), Decision::Form);
     }
 
-    /// The first seed, back with an empty folder, was refused and formed a second cluster, which
-    /// acknowledged writes.
+    /// Otherwise a first seed that returns with an empty data folder would form a second cluster,
+    /// which acknowledges writes.
     #[test]
     fn a_node_refused_by_a_member_forms_no_cluster() {
         for told in [false, true] {
@@ -325,7 +335,7 @@ mod tests {
             assert_eq!(why, "not let in by 10.0.0.1:1 (the name is taken)");
             assert!(first.refused_by(at(2)).is_some(), "it answers");
             assert!(first.refused_by(at(9999)).is_none(), "an operator knows that it is gone");
-            // It comes back and has no cluster either.
+            // The member returns as a starter.
             first.note_starter(at(9999), peer(9), NodeId(7), false);
             assert_eq!(first.decide(at(9999)), Decision::Form);
         }
@@ -341,6 +351,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_stranger_holds_up_only_those_whom_nobody_trusts a_stranger_blocks_only_nodes_that_no_starter_trusts
     fn a_stranger_holds_up_only_those_whom_nobody_trusts() {
         let mut first = forming(1, &[SeedState::Myself, failed(), SeedState::Starter]);
         refused(&mut first, 8, Sign::Stranger);

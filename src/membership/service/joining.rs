@@ -1,4 +1,4 @@
-//! Finding the cluster: asking seeds, answering other nodes that ask, joining and forming.
+//! Joining or forming a cluster: asking seeds, and answering the join requests of other nodes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,13 +17,16 @@ use crate::peer::Caller;
 use crate::peer::wire::member::{ClusterState, Join, MemberAnswer, MemberRequest, Refusal};
 use crate::types::{Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
 
-/// How often a node that looks for a cluster asks its seeds.
+/// The interval at which a starter asks its seeds.
+// RENAME LOOKING SEARCH_INTERVAL
 const LOOKING: Duration = Duration::from_millis(500);
 
-/// How long a node looks before it says so: seeds that are there have answered by then.
+/// The delay before a starter logs that it is waiting. Running seeds have answered by then.
+// RENAME QUIET WAITING_LOG_DELAY
 const QUIET: Duration = Duration::from_secs(2);
 
 impl Task {
+    // RENAME look search_for_cluster
     pub(super) fn look(&mut self, now: Instant) {
         if self.rounds.look <= now {
             self.rounds.look = now + LOOKING;
@@ -43,6 +46,7 @@ impl Task {
     }
 
     /// Logs which nodes this node waits for, once its seeds had time to answer.
+    // RENAME say_waiting log_waiting
     fn say_waiting(&mut self, now: Instant) {
         let settled = self.forming.as_ref().is_some_and(|forming| forming.waited(now) >= QUIET);
         if settled
@@ -54,6 +58,7 @@ impl Task {
         }
     }
 
+    // RENAME ask send_join
     pub(super) fn ask(&mut self, seed: Option<usize>, address: String) {
         if self.in_flight >= MEMBER_CALLS_MAX {
             return;
@@ -72,7 +77,7 @@ impl Task {
             levels: Trailer(Some(self.levels())),
         };
         let request = (self.line.codec.encode)(MemberRequest::Join(Box::new(join)));
-        // A member asks only where nobody is known; a node that looks asks everywhere.
+        // A member skips the addresses of known live members. A starter asks all addresses.
         let alive = if self.is_formed() { self.alive_addresses() } else { Arc::default() };
         let asking = self.line.clone().ask_seed(address, request, alive);
         self.spawn(async move { Outcome::Asked { seed, asked: asking.await } });
@@ -83,6 +88,7 @@ impl Task {
         alive.filter_map(|m| self.metas.get(m.identity.node).map(|meta| meta.peer)).collect()
     }
 
+    // RENAME handle_asked handle_seed_report
     pub(super) fn handle_asked(&mut self, now: Instant, index: Option<usize>, asked: Asked) {
         let Asked { myself, answers, strangers, incompatible, failure } = asked;
         let mut state = SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
@@ -90,7 +96,7 @@ impl Task {
             self.note_closed(now, at, None, (Sign::Stranger, why));
         }
         for (at, why) in incompatible {
-            // It may be a member, and cannot say so.
+            // It may be a member that cannot say so.
             self.note_mismatch(now, at, &why);
             self.note_closed(now, at, None, (Sign::Member, why));
         }
@@ -109,7 +115,7 @@ impl Task {
         }
     }
 
-    /// Takes in what one node answered to the question whether this one may join.
+    /// Handles one node's answer to this node's join request.
     fn handle_answer(
         &mut self,
         now: Instant,
@@ -161,7 +167,8 @@ impl Task {
         }
     }
 
-    /// Takes in the cluster that a seed is a member of, or says why it cannot.
+    /// Joins or merges with the cluster of a seed. The error is the reason why its answer is
+    /// unusable.
     fn handle_joined(
         &mut self,
         now: Instant,
@@ -182,6 +189,7 @@ impl Task {
         self.parts.metrics.joins.increment(1);
         let me = self.own.node;
         let before = cluster.records.iter().find(|record| record.identity.node == me);
+        // RENAME keeps_place stays_on_ring
         let keeps_place = before.is_some_and(|record| {
             record.identity.phase.on_ring() && record.state != MemberState::Left && !record.removed
         });
@@ -213,7 +221,8 @@ impl Task {
         self.former.until = now + self.facts.ring_grace;
     }
 
-    /// Forms a cluster by an operator's word, but never beside one whose members answer.
+    /// Forms a cluster on the operator's command, unless members of an existing one answer.
+    // RENAME form_as_told form_on_command
     pub(super) fn form_as_told(&mut self, now: Instant) -> Result<(), FormError> {
         let forming = self.forming.as_ref().ok_or(FormError::Formed)?;
         if let Some(by) = forming.refused_by(now) {
@@ -233,8 +242,8 @@ impl Task {
         tracing::info!(cluster = %self.facts.name, level = self.level.current(), "formed the cluster");
     }
 
-    /// Asks every seed that is not being asked. A member resolves all names again, because a name
-    /// may have gained the address of another cluster, or of a node that was parted from this one.
+    /// Asks every seed that has no request in flight. A member resolves all names again, because a
+    /// name may now include the address of another cluster, or of a node behind a healed partition.
     pub(super) fn ask_seeds(&mut self) {
         for index in 0..self.seeds.len() {
             if let Some(seed) = self.seeds.get(index).filter(|seed| !seed.asking) {
@@ -266,7 +275,7 @@ impl Task {
         if let Some(forming) = &mut self.forming {
             let (me, first) = (self.own.node, forming.is_first());
             if join.formed {
-                // A member looks for its absent seed, which is this node: it is asked at once.
+                // A member is looking for its absent seed, which is this node. Ask it back at once.
                 let sign = (Sign::Member, "a member that looks for this node".to_owned());
                 forming.note_closed(now, join.meta.peer, Some(node), sign);
                 self.ask(None, join.meta.peer.to_string());
@@ -303,23 +312,24 @@ impl Task {
         }
     }
 
-    /// Answers a question under this node's own id: it is its own, or that of a copy of its data
-    /// folder.
+    /// Answers a join under this node's own id. It comes from this node itself, or from a node with
+    /// a copy of its data folder.
+    // RENAME serve_namesake serve_own_id
     fn serve_namesake(&mut self, now: Instant, from: Caller, join: &Join) -> MemberAnswer {
         let (holder, yours) = (self.core.identity().gossip, join.identity.gossip);
         if from.generation == self.first_generation && holder == yours {
             return MemberAnswer::Done;
         }
         if self.core.identity().phase == Phase::Paused {
-            // It is this node after its restart, elsewhere.
+            // The joiner is this node, restarted elsewhere.
             return MemberAnswer::Busy;
         }
         self.refuse(now, join, Refusal::IdInUse { node: self.own.node, holder, yours })
     }
 
-    /// A node may ask from the address of a living member. That member may be dead without the
-    /// others knowing: the node that answers at the address now is asked. It is settled when the
-    /// node asks again.
+    /// Checks whether the joiner has taken over the address of a live member, which would then be
+    /// dead without the others knowing. It pings that address, so the result is known by the
+    /// joiner's next request.
     fn look_for_predecessor(&mut self, join: &Join) {
         let (node, at) = (join.identity.node, join.meta.peer);
         if self.in_flight < MEMBER_CALLS_MAX && self.others_at(at, node).next().is_some() {
@@ -331,15 +341,15 @@ impl Task {
         }
     }
 
-    /// The living members but `node` whose peer address is `at`.
+    /// Iterates over the live members other than `node` whose peer address is `at`.
     fn others_at(&self, at: SocketAddr, node: NodeId) -> impl Iterator<Item = NodeId> {
         let alive = self.core.members().filter(|member| !member.is_gone());
         let others = alive.map(|member| member.identity.node).filter(move |other| *other != node);
         others.filter(move |other| self.metas.get(*other).is_some_and(|meta| meta.peer == at))
     }
 
-    /// Another node answers at the address of a member: that member is dead, whatever gossip says
-    /// yet.
+    /// Declares the members at `at` dead, ahead of gossip, because another node answers at their
+    /// address.
     pub(super) fn handle_successor(&mut self, now: Instant, at: SocketAddr, node: NodeId) {
         for dead in self.others_at(at, node).collect::<Vec<_>>() {
             tracing::info!(node = %dead, successor = %node, %at, "another node answers at its address");

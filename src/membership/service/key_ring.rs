@@ -1,8 +1,8 @@
-//! The key ring of gossip as a record of the cluster: changed at one node, adopted by all.
+//! The gossip key ring as a cluster-wide record: one node changes it, and all adopt it.
 //!
-//! A change goes to every member over QUIC at once; a member that misses it gets it with the next
-//! join or push-pull. A key begins to seal, or is removed, only when every living member has said
-//! that it has the ring as it is: before, a packet could be sent that some member cannot open.
+//! A change is sent to every member over QUIC at once. A member that misses it gets it with the
+//! next join or push-pull. A key starts sealing, or is removed, only after every live member has
+//! confirmed the current ring. Otherwise a packet could be sent that some member cannot open.
 
 use thiserror::Error;
 use tokio::sync::oneshot;
@@ -16,21 +16,20 @@ use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::runtime::tasks::Latch;
 use crate::types::{ClusterName, NodeId};
 
-/// Why the key ring was not changed.
+/// An error in changing the key ring.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub(crate) enum KeysError {
-    /// The ring does not allow it.
+    /// The change is invalid for the current ring.
     #[error(transparent)]
     Ring(#[from] KeyRingError),
-    /// These living members did not say that they hold the ring as it is here; try again when they
-    /// answer, or when they are dead.
+    /// These live members did not confirm this node's ring. Retry when they answer or are dead.
     #[error("not every member has this node's key ring yet")]
     Unconfirmed(Vec<NodeId>),
-    /// The ring was changed elsewhere meanwhile.
+    /// The ring was changed concurrently.
     #[error("the key ring was changed meanwhile: look at it again")]
     Changed,
-    /// There is no cluster yet whose ring could be changed.
+    /// This node is not in a cluster yet.
     #[error("this node is in no cluster yet")]
     NotFormed,
     /// The member service is stopping.
@@ -41,39 +40,39 @@ pub(crate) enum KeysError {
 /// A change of the key ring.
 #[derive(Clone, Debug)]
 pub(crate) enum KeyChange {
-    /// Another key opens.
+    /// Adds a key for opening packets.
     Add(GossipKey),
-    /// Another key seals.
+    /// Selects the key that seals packets.
     Use(u8),
-    /// A key opens no more.
+    /// Removes a key.
     Remove(u8),
 }
 
-/// A key ring and its place among the versions of the cluster's.
+/// A key ring with its cluster-wide version.
 #[derive(Clone, Debug)]
 pub(crate) struct VersionedKeys {
     /// The keys.
     pub ring: KeyRing,
-    /// Order among changes: the higher wins. 0 is the ring that the secret gives.
+    /// The revision; the higher one wins. Revision 0 is the ring derived from the secret.
     pub revision: u64,
-    /// Tag of the node that made this revision; settles equal revisions.
+    /// The tag of the node that made this revision. Breaks ties between equal revisions.
     pub origin: u32,
 }
 
 impl VersionedKeys {
-    /// The ring that a cluster has before anyone changed it.
+    /// Creates the initial version of a cluster's ring.
     pub(crate) const fn first(ring: KeyRing) -> Self {
         Self { ring, revision: 0, origin: 0 }
     }
 
-    /// The ring of a record; `None` if it is none.
+    /// Converts a record; `None` if it is not a valid ring.
     pub(crate) fn of_record(cluster: ClusterName, record: &KeyRingRecord) -> Option<Self> {
         let keys = record.keys.iter().map(|(id, key)| (*id, GossipKey::new(key.0)));
         let ring = KeyRing::of(cluster, keys, record.primary)?;
         Some(Self { ring, revision: record.revision, origin: record.origin })
     }
 
-    /// The ring as it travels, and as it is kept.
+    /// Returns the form in which the ring is sent and stored.
     pub(crate) fn to_record(&self) -> KeyRingRecord {
         let keys = self.ring.keys().map(|(id, key)| (id, KeyBytes(*key.bytes())));
         KeyRingRecord {
@@ -84,7 +83,7 @@ impl VersionedKeys {
         }
     }
 
-    /// The ring after a change made by `origin`, and the id of the key that it is about.
+    /// Returns the ring after `origin` has made a change, and the id of the affected key.
     fn changed(&self, change: KeyChange, origin: NodeId) -> Result<(Self, u8), KeyRingError> {
         let mut ring = self.ring.clone();
         let id = match change {
@@ -97,16 +96,18 @@ impl VersionedKeys {
     }
 }
 
-/// What a change came to.
+/// The result of a key ring change.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// RENAME KeysChanged KeyChangeOutcome
 pub(crate) struct KeysChanged {
-    /// The id of the key that it was about.
+    /// The id of the affected key.
     pub id: u8,
-    /// Living members that did not say that they have it; they get it with a later push-pull.
+    /// The live members that did not confirm the change. They get it with a later push-pull.
     pub late: Vec<NodeId>,
 }
 
-/// Tells a ring to members; those who do not hold the same afterwards.
+/// The calls in flight that send a key ring to the members.
+// RENAME Telling KeyBroadcast
 pub(super) struct Telling {
     ring: KeyRingRecord,
     calls: Vec<(NodeId, Call)>,
@@ -114,7 +115,7 @@ pub(super) struct Telling {
 }
 
 impl Telling {
-    /// The members that did not confirm the ring.
+    /// Waits for the answers, and returns the members that did not confirm the ring.
     pub(super) async fn unconfirmed(self) -> Vec<NodeId> {
         let mut late = Vec::new();
         for (node, call) in self.calls {
@@ -129,7 +130,8 @@ impl Telling {
 }
 
 impl Task {
-    /// Tells every living member the ring; the calls are under way when this returns.
+    /// Sends the ring to every live member. The calls are in flight when this returns.
+    // RENAME tell_keys broadcast_keys
     pub(super) fn tell_keys(&self) -> Telling {
         let ring = self.keys.to_record();
         let request = (self.line.codec.encode)(MemberRequest::Keys(Box::new(ring.clone())));
@@ -150,7 +152,7 @@ impl Task {
         }
     }
 
-    /// Takes a ring over if it is later than this node's.
+    /// Adopts a ring if it is newer than this node's.
     pub(super) fn merge_keys(&mut self, theirs: &KeyRingRecord) {
         if theirs.order() <= (self.keys.revision, self.keys.origin) {
             return;
@@ -180,7 +182,8 @@ impl Task {
         self.keys = keys;
     }
 
-    /// Gives an answer that says that this node has the key ring, once that is on disk.
+    /// Sends an answer that confirms the key ring, once the ring is on disk.
+    // RENAME answer_when_kept answer_when_persisted
     pub(super) fn answer_when_kept<T: Send + 'static>(&self, to: oneshot::Sender<T>, answer: T) {
         if self.keys_kept.is_open() {
             let _caller_may_have_gone = to.send(answer);
@@ -193,7 +196,7 @@ impl Task {
         });
     }
 
-    /// Changes the ring, if it still is the one of `revision`.
+    /// Changes the ring, if it is still at `revision`.
     pub(super) fn change_keys(
         &mut self,
         revision: u64,

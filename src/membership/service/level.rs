@@ -18,8 +18,8 @@ use crate::peer::wire::member::{Levels, Refusal, Support};
 use crate::types::level::FIRST_LEVEL;
 use crate::types::{Generation, Identity, Instant, NodeId};
 
-/// How long after forming a new cluster a node may step down to the level of an older one. Members
-/// ask an absent seed at least every 30 seconds.
+/// The time after forming a new cluster within which a node may step down to the level of an older
+/// one. Members ask an absent seed at least every 30 seconds.
 const STEP_DOWN_WITHIN: Duration = Duration::from_secs(75);
 
 /// The cluster level and its support among the members.
@@ -32,7 +32,7 @@ pub(super) struct LevelState {
     supports: BTreeMap<NodeId, Support>,
     /// The lowest level that a node asked for while this node looked for a cluster.
     founding: u16,
-    /// When this node formed a new cluster, if it did.
+    /// The time at which this node formed a new cluster, if it did.
     founded_at: Option<Instant>,
     /// The level that all members support, and since when.
     candidate: Option<(u16, Instant)>,
@@ -46,7 +46,7 @@ pub(super) fn levels_of_first_release(sender: &Identity, level: u16) -> Levels {
 }
 
 impl LevelState {
-    /// Creates the state of a node that supports `own` and was last at level `kept`, or 0.
+    /// Creates the state of a node that supports `own`. `stored` is its last level, or 0.
     pub(super) const fn new(kept: u16, own: Protocols, grace: Duration) -> Self {
         let supports = BTreeMap::new();
         Self {
@@ -71,6 +71,7 @@ impl LevelState {
     }
 
     /// Returns the level at which this node asks to join.
+    // RENAME spoken join_level
     pub(super) fn spoken(&self) -> u16 {
         self.current.max(self.own.oldest)
     }
@@ -80,13 +81,14 @@ impl LevelState {
         self.current != 0 && self.current < self.own.newest
     }
 
-    /// Returns what is sent to peers: the level, and the ranges of the nodes that `include` names.
+    /// Returns the form sent to peers: the level, and the ranges of the nodes that `include`
+    /// accepts.
     pub(super) fn to_levels(&self, include: impl Fn(NodeId) -> bool) -> Levels {
         let supports = self.supports.values().filter(|support| include(support.node));
         Levels { level: self.current, supports: supports.copied().collect() }
     }
 
-    /// Returns the range of a member; `None` if it is not known for its present generation.
+    /// Returns the range of a member; `None` if it is not known for its current generation.
     pub(super) fn support_of(&self, member: &Identity) -> Option<Protocols> {
         let support = self.supports.get(&member.node)?;
         (support.generation >= member.generation).then_some(support.levels)
@@ -97,8 +99,9 @@ impl LevelState {
         self.supports.insert(node, Support { node, generation, levels: self.own });
     }
 
-    /// Records the range of a node. Returns whether it was news.
+    /// Records the range of a node. Returns whether it was new.
     pub(super) fn note(&mut self, support: Support) -> bool {
+        // RENAME has_room has_capacity
         let has_room = self.supports.len() < MEMBERS_MAX;
         let known = self.supports.get(&support.node);
         let is_news = known.map_or(has_room, |known| support.generation > known.generation);
@@ -123,8 +126,8 @@ impl LevelState {
         adopts
     }
 
-    /// Records a node that looks for a cluster too. A cluster that this node forms must admit it,
-    /// and must not take the rollback away from it.
+    /// Records the levels of another starter. A cluster that this node forms must admit it, and
+    /// must not prevent its rollback.
     pub(super) fn note_starter(&mut self, theirs: &Levels) {
         let newest = theirs.supports.iter().map(|support| support.levels.newest).min();
         let wanted = if theirs.level == 0 { newest.unwrap_or(FIRST_LEVEL) } else { theirs.level };
@@ -143,7 +146,7 @@ impl LevelState {
     /// has no other member. Returns whether it did.
     ///
     /// A seed that returns with an empty folder and no seeds of its own forms a cluster at once. At
-    /// a higher level it would refuse its cluster, or take the rollback away from it.
+    /// a higher level it would refuse its old cluster, or prevent that cluster's rollback.
     pub(super) fn step_down(&mut self, now: Instant, level: u16) -> bool {
         let is_new = self.founded_at.is_some_and(|at| now.saturating_since(at) < STEP_DOWN_WITHIN);
         let steps_down = is_new && level < self.current && self.own.speak(level);

@@ -1,4 +1,4 @@
-//! The membership service: owns the core, finds the cluster, and publishes who is in it.
+//! The membership service: drives SWIM, joins or forms a cluster, and publishes the member table.
 //!
 //! ```text
 //!            Datagrams (UDP)          Peers (QUIC)
@@ -8,14 +8,22 @@
 //!   (handle)
 //! ```
 //!
-//! One task owns all state and never waits for a peer: calls run as tasks of their own and hand in
-//! their outcome. Everyone else holds a [`Members`] handle or reads the published [`MemberTable`].
+//! One task owns all state and never waits for a peer. Each call runs in its own task and reports
+//! its outcome. Other code holds a [`Members`] handle or reads the published [`MemberTable`].
 //!
 //! Invariants:
-//! - No call, queue or answer of a peer holds the task up; each is bounded.
+//! - No call, queue or answer of a peer blocks the task, and each is bounded.
 //! - The table is sorted by node id, contains this node, and is replaced as a whole.
-//! - The cluster facts a node publishes are those of its cluster once it is `formed`, and only the
-//!   settings' wish before.
+//! - Once a node is `formed`, it publishes the facts of its cluster. Until then it publishes its
+//!   own stored or configured ones.
+//!
+//! The files, in reading order:
+//!
+//! - `task`, `peer_calls`: the task's state and event loop, and its calls to peers.
+//! - `joining`, `forming`, `admission`: joining a cluster, forming one, and admitting other nodes.
+//! - `exchange`, `push_pull`: the periodic rounds, and the state that they exchange.
+//! - `facts`, `key_ring`: the cluster-wide settings, and the gossip keys.
+//! - `level`, `upgrade`: the rules of the cluster level, and their use in the task.
 
 mod admission;
 mod exchange;
@@ -60,112 +68,113 @@ pub(crate) use key_ring::{KeyChange, KeysChanged, KeysError, VersionedKeys};
 pub(crate) use task::MemberService;
 pub(crate) use upgrade::UpgradeError;
 
-/// Gossip datagrams, without a socket. They may be lost, doubled and reordered; what arrives may
-/// have been sent by anyone.
+/// An abstract gossip socket. Datagrams may be lost, duplicated and reordered, and their senders
+/// are not authenticated.
 pub(crate) trait Datagrams: Send + Sync + 'static {
-    /// Sends a datagram if there is room; otherwise it counts as lost.
+    /// Sends a datagram without blocking. If the buffer is full, the datagram is lost.
     fn send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()>;
 
-    /// Waits for a datagram; its length and where it came from.
+    /// Waits for a datagram. Returns its length and source.
     fn receive<'a>(
         &'a self,
         buffer: &'a mut [u8],
     ) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>>;
 
-    /// Takes a datagram that is there; `WouldBlock` if there is none.
+    /// Receives a datagram without blocking. Fails with `WouldBlock` if there is none.
     fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)>;
 }
 
-/// Finds the addresses of a seed. Asked anew at each try.
+/// A resolver for seed names. It is called again for each attempt.
 pub(crate) trait Resolve: Send + Sync + 'static {
-    /// The addresses of `host:port`.
+    /// Resolves `host:port` to its addresses.
     fn resolve(&self, host_port: String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
 }
 
-/// How member messages become the opaque bytes of a call, and back.
+/// The conversion between membership messages and the opaque bytes of a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemberCodec {
-    /// The bytes of a request.
+    /// Encodes a request.
     pub encode: fn(MemberRequest) -> Bytes,
-    /// The answer in these bytes; `None` if there is none.
+    /// Decodes an answer; `None` if the bytes are not a membership answer.
     pub decode: fn(&[u8]) -> Option<MemberAnswer>,
 }
 
-/// Keeps something on disk; it is there when the future is done.
+/// A callback that writes a value to disk. The value is durable when the future completes.
+// RENAME Keep PersistFn
 pub(crate) type Keep<T> = Box<dyn Fn(T) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// What the service is told at its start.
+/// The options of the membership service.
 pub(crate) struct MembersOptions {
-    /// Who this node is. Its phase is `Returning` where it was a member before, else `Joining`;
-    /// the cluster's word corrects it.
+    /// This node's identity. Its phase is `Returning` if it was a member before, otherwise
+    /// `Joining`. The join corrects the phase if the cluster disagrees.
     pub identity: Identity,
-    /// The rest about this node.
+    /// This node's metadata.
     pub meta: NodeMeta,
     /// The set of gossip timings.
     pub profile: GossipProfile,
-    /// How often a member is probed; `None` = the profile's.
+    /// The probe interval; `None` for the profile's default.
     pub probe_interval: Option<Duration>,
-    /// The keys of gossip, as they were kept or as the secret gives them.
+    /// The gossip keys, stored or derived from the secret.
     pub keys: VersionedKeys,
-    /// The facts kept from before, or the settings' with revision 0.
+    /// The stored facts, or the configured ones with revision 0.
     pub facts: ClusterFacts,
-    /// The cluster level kept from before; 0 if there is none.
+    /// The stored cluster level; 0 if there is none.
     pub level: u16,
     /// The cluster levels that this node supports.
     pub levels: Protocols,
-    /// How long all members must have supported a higher level before it is raised.
+    /// The time for which all members must have supported a higher level before it is raised.
     pub upgrade_grace: Duration,
     /// Peer addresses of seeds as `host:port`; the order matters for forming.
     pub seeds: Vec<String>,
     /// The last known members and their peer addresses, which count as seeds.
     pub last_known: Vec<(NodeId, SocketAddr)>,
-    /// Form a cluster once all seeds were asked and none is a member.
+    /// Whether to form a cluster once all seeds were asked and none is a member.
     pub form: bool,
-    /// How messages become bytes.
+    /// The message codec.
     pub codec: MemberCodec,
-    /// Keeps a later generation of this node; nothing is sent under it before that is done.
+    /// Persists a new generation of this node. No datagram is sent under it until that is done.
     pub on_generation: Keep<Generation>,
-    /// Keeps a later key ring; nobody is told that this node has it before that is done.
+    /// Persists a new key ring. This node does not confirm the ring until that is done.
     pub on_keys: Keep<KeyRingRecord>,
 }
 
-/// What the service works with.
+/// The dependencies of the membership service.
 pub(crate) struct MembersParts {
-    /// The time.
+    /// The node's clock.
     pub clock: SharedClock,
     /// The node's randomness.
     pub randomness: Randomness,
     /// The gossip socket.
     pub datagrams: Arc<dyn Datagrams>,
-    /// Calls to peers.
+    /// The client for calls to peers.
     pub peers: Arc<dyn Peers>,
-    /// Finds seeds.
+    /// The resolver for seed names.
     pub resolver: Arc<dyn Resolve>,
-    /// Metrics of gossip.
+    /// The gossip metrics.
     pub metrics: GossipMetrics,
-    /// Owns the service's tasks.
+    /// The group in which the service's tasks run.
     pub tasks: TaskGroup,
 }
 
-/// One member as it is published.
+/// One entry of the member table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberInfo {
     /// Its gossiped identity.
     pub identity: Identity,
-    /// How it fares.
+    /// Its state: alive, suspect, dead or left.
     pub state: MemberState,
-    /// When it came into this state, as this node saw it.
+    /// The time at which this node saw it enter this state.
     pub since: WallMillis,
-    /// Whether its place on the ring was given up.
+    /// Whether it was removed from the ring.
     pub removed: bool,
-    /// The rest about it; `None` for the moment between gossip and push-pull.
+    /// Its metadata; `None` from its first gossip until the next push-pull.
     pub meta: Option<Arc<NodeMeta>>,
     /// The newest cluster level that it supports, once known.
     pub newest_level: Option<u16>,
 }
 
 impl MemberInfo {
-    /// Its name for people; the first digits of its id until the name is known.
+    /// Returns its node name, or the first digits of its id if the name is not known yet.
     pub fn name(&self) -> String {
         match &self.meta {
             Some(meta) => meta.name.to_string(),
@@ -173,46 +182,47 @@ impl MemberInfo {
         }
     }
 
-    /// Whether placement counts it: on the ring by its phase, and neither left nor removed.
+    /// Returns whether placement includes it: its phase is on the ring, and it has neither left nor
+    /// been removed.
     pub fn is_placed(&self) -> bool {
         self.identity.phase.on_ring() && self.state != MemberState::Left && !self.removed
     }
 
-    /// Whether it is dead or left.
+    /// Returns whether it is dead or has left.
     pub const fn is_gone(&self) -> bool {
         matches!(self.state, MemberState::Dead | MemberState::Left)
     }
 }
 
-/// Who is in the cluster, as this node sees it.
+/// The members of the cluster, as this node sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberTable {
     /// This node.
     pub me: NodeId,
     /// All members, this node included, by node id.
     pub members: Vec<MemberInfo>,
-    /// What the cluster agrees on; before `formed`, what the settings wish for.
+    /// The cluster-wide settings. Until `formed`, this node's own stored or configured ones.
     pub facts: ClusterFacts,
     /// The cluster level, and the progress of an upgrade.
     pub level: LevelReport,
-    /// How often this node refuted a suspicion of itself, or came back under a higher generation
-    /// because it had been taken for dead.
+    /// The number of times this node refuted a suspicion, or took a new generation because it was
+    /// declared dead.
     pub refutations: u64,
     /// Whether this node is in a cluster.
     pub formed: bool,
-    /// What a node that is in none waits for, in words for people; empty otherwise.
+    /// The reason why this node is not in a cluster yet, for operators. Empty once it is.
     pub waiting_for: String,
 }
 
 impl MemberTable {
-    /// A member, this node included.
+    /// Returns a member, which may be this node.
     pub fn get(&self, node: NodeId) -> Option<&MemberInfo> {
         let at = self.members.binary_search_by_key(&node, |member| member.identity.node).ok()?;
         self.members.get(at)
     }
 
-    /// The other members that are not known to have left, with their peer addresses: to be kept in
-    /// the node file and handed back in [`MembersOptions::last_known`].
+    /// Iterates over the other members that have not left, with their peer addresses. They are
+    /// stored in the node file, and passed to `MembersOptions::last_known` at the next start.
     pub fn last_known(&self) -> impl Iterator<Item = (NodeId, SocketAddr)> {
         self.members
             .iter()
@@ -221,15 +231,15 @@ impl MemberTable {
     }
 }
 
-/// Why no cluster was formed by an operator's word. Nothing happened.
+/// The reason why the operator's command did not form a cluster. Nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub(crate) enum FormError {
-    /// There is nothing to form.
+    /// This node is already in a cluster.
     #[error("this node is in a cluster already")]
     Formed,
-    /// It would be a second cluster beside the first: mend what the error says, or stop the nodes
-    /// of the first.
+    /// A cluster exists and refuses this node. Fix the cause that the text names, or stop the nodes
+    /// of that cluster.
     #[error("there is a cluster, and it refuses this node: {0}")]
     Refused(String),
     /// The member service is stopping.
@@ -237,7 +247,7 @@ pub(crate) enum FormError {
     Stopping,
 }
 
-/// What others ask of the service's task.
+/// A command for the service's task.
 enum Command {
     Serve(Caller, MemberRequest, oneshot::Sender<MemberAnswer>),
     SetPhase(Phase),
@@ -251,12 +261,11 @@ enum Command {
     Leave(oneshot::Sender<()>),
     Form(oneshot::Sender<Result<(), FormError>>),
     Forget(NodeId, oneshot::Sender<bool>),
+    // RENAME Pulse CheckLiveness
     Pulse(oneshot::Sender<()>),
 }
 
-/// A handle on the membership service. Clones are the same service.
-///
-/// Commands wait while the service's queue is full; after the service has stopped they do nothing.
+/// A handle to the membership service. Clones share the same service.
 #[derive(Clone, Debug)]
 pub(crate) struct Members {
     commands: mpsc::Sender<Command>,
@@ -264,8 +273,8 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// The handle, and the service to be started with its parts. The handle is good at once, so
-    /// that a transport can be built on it: its table holds this node alone until then.
+    /// Creates the handle and the unstarted service. The handle is usable at once, so that a
+    /// transport can be built on it. Until the service starts, its table holds only this node.
     pub(crate) fn prepare(options: MembersOptions) -> (Self, MemberService) {
         let (commands, receiver) = mpsc::channel(MEMBER_COMMANDS_MAX);
         let me = MemberInfo {
@@ -290,12 +299,12 @@ impl Members {
         (Self { commands, table }, service)
     }
 
-    /// The present table.
+    /// Returns the current table.
     pub(crate) fn table(&self) -> Arc<MemberTable> {
         Arc::clone(&self.table.borrow())
     }
 
-    /// The table and its changes.
+    /// Subscribes to changes of the table.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<MemberTable>> {
         self.table.clone()
     }
@@ -316,6 +325,7 @@ impl Members {
         })
     }
 
+    // RENAME tell send
     async fn tell(&self, command: Command) {
         let _a_stopped_service_does_nothing = self.commands.send(command).await;
     }
@@ -326,23 +336,22 @@ impl Members {
         receiver.await.ok()
     }
 
-    /// Announces another phase of this node's life.
+    /// Announces a new phase of this node.
     pub(crate) async fn set_phase(&self, phase: Phase) {
         self.tell(Command::SetPhase(phase)).await;
     }
 
-    /// Announces another weight or zone tag of this node.
+    /// Announces a new weight or zone tag of this node.
     pub(crate) async fn set_weight_zone(&self, weight: Weight, zone: u32) {
         self.tell(Command::SetWeightZone(weight, zone)).await;
     }
 
-    /// Changes what is known about this node beside its identity; generation and revision are set
-    /// by the service.
+    /// Replaces this node's metadata. The service sets the generation and the revision.
     pub(crate) async fn set_meta(&self, meta: NodeMeta) {
         self.tell(Command::SetMeta(Box::new(meta))).await;
     }
 
-    /// Changes cluster facts; returns them as they are afterwards.
+    /// Changes the cluster facts, and returns the new ones.
     pub(crate) async fn set_facts(&self, change: FactsChange) -> Result<ClusterFacts, FactsError> {
         self.ask(|answer| Command::SetFacts(change, answer))
             .await
@@ -358,7 +367,7 @@ impl Members {
         published.map(|_| level).map_err(|_| UpgradeError::Stopping)
     }
 
-    /// The key ring of gossip; `None` if the service has stopped.
+    /// Returns the gossip key ring; `None` if the service has stopped.
     pub(crate) async fn keys(&self) -> Option<VersionedKeys> {
         self.ask(Command::Keys).await
     }
@@ -366,7 +375,7 @@ impl Members {
     /// Changes the key ring of the whole cluster.
     pub(crate) async fn change_keys(&self, change: KeyChange) -> Result<KeysChanged, KeysError> {
         let before = self.keys().await.ok_or(KeysError::Stopping)?;
-        // A key that is only added is used by nobody yet.
+        // Adding a key needs no confirmation, because no node seals with it yet.
         if !matches!(change, KeyChange::Add(_)) {
             let late = self.ask(Command::ConfirmKeys).await.ok_or(KeysError::Stopping)?;
             if !late.is_empty() {
@@ -379,7 +388,8 @@ impl Members {
         Ok(KeysChanged { id, late })
     }
 
-    /// Leaves the cluster for good; returns when the goodbye is said (within a second).
+    /// Leaves the cluster permanently. Returns when the announcement has been sent, within a
+    /// second.
     pub(crate) async fn leave(&self) {
         self.ask(Command::Leave).await;
     }
@@ -389,12 +399,13 @@ impl Members {
         self.ask(Command::Form).await.unwrap_or(Err(FormError::Stopping))
     }
 
-    /// Returns once the service has gone through its loop; `false` if it has stopped.
+    /// Waits for one iteration of the service's loop. Returns `false` if the service has stopped.
+    // RENAME pulse check_liveness
     pub(crate) async fn pulse(&self) -> bool {
         self.ask(Command::Pulse).await.is_some()
     }
 
-    /// Declares a dead member left, in the whole cluster; `false` if it is not known or not dead.
+    /// Marks a dead member as left, cluster-wide. Returns `false` if it is unknown or not dead.
     pub(crate) async fn forget(&self, node: NodeId) -> bool {
         self.ask(|answer| Command::Forget(node, answer)).await.unwrap_or(false)
     }

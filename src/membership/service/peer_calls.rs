@@ -1,4 +1,4 @@
-//! Calls to peers, each as a task of its own that hands in an outcome.
+//! Calls to peers. Each runs in its own task and reports an [`Outcome`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,54 +15,59 @@ use crate::peer::{CallError, Caller, Peers};
 use crate::runtime::rng::Randomness;
 use crate::types::NodeId;
 
-/// How long a seed or a member may take to answer.
+/// The timeout of a call to a seed or a member.
 pub(super) const CALL_BUDGET: Duration = Duration::from_secs(1);
 
-/// How long a fallback ping may take: it must be answered before the probe ends.
+/// The timeout of a fallback ping, which must be answered before the probe ends.
 pub(super) const PING_BUDGET: Duration = Duration::from_millis(450);
 
-/// What a call came to.
+/// The result of a call task.
 pub(super) enum Outcome {
-    /// A seed was asked; `None` stands for an address that is no seed.
+    /// A join request. `seed` is `None` for an address that is not in the seed list.
+    // RENAME Asked Join
+    // RENAME asked report
     Asked { seed: Option<usize>, asked: Asked },
     /// A push-pull with a member.
     PushPull { with: NodeId, answer: Result<MemberAnswer, CallError> },
     /// A fallback ping.
     Pinged { token: u64, pong: Option<Pong> },
-    /// A node that asked to join answers at an address that is known for a member's.
+    /// A joiner answers at the address of an existing member.
     Successor { at: SocketAddr, node: NodeId },
-    /// Rings were exchanged with a member.
+    /// A key ring exchange with a member.
     Keys(Result<MemberAnswer, CallError>),
-    /// Something was told; nothing follows.
+    /// A call that needs no follow-up.
+    // RENAME Told Done
     Told,
 }
 
-/// What came of asking all addresses of a seed.
+/// The results of sending a join request to all addresses of a seed.
 #[derive(Default)]
+// RENAME Asked SeedReport
 pub(super) struct Asked {
-    /// One of the addresses is this node's.
+    /// Whether one of the addresses is this node's.
     pub(super) myself: bool,
-    /// Who answered what, and where.
+    /// The answers, each with the responder's address and id.
     pub(super) answers: Vec<(SocketAddr, NodeId, MemberAnswer)>,
-    /// Where the connection was refused for good, and why.
+    /// The addresses that rejected the connection, with the reasons.
     pub(super) strangers: Vec<(SocketAddr, String)>,
-    /// Where a node of the cluster runs an incompatible release, and how that showed.
+    /// The addresses of nodes with an incompatible release, with the reasons.
     pub(super) incompatible: Vec<(SocketAddr, String)>,
-    /// Why the last of the others did not answer.
+    /// The last error of any address.
     pub(super) failure: Option<String>,
 }
 
-/// Where a call goes.
+/// The destination of a call.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Target {
-    /// To a member, over the lanes.
+    /// A live member, reached over a lane.
     Member(NodeId),
-    /// To a node that the transport does not look for, being dead, at its last address.
+    /// A dead node, which the transport does not locate, at its last known address.
     At(NodeId, SocketAddr),
 }
 
-/// What calls are made with.
+/// The client for membership calls.
 #[derive(Clone)]
+// RENAME Line MemberClient
 pub(super) struct Line {
     pub(super) peers: Arc<dyn Peers>,
     pub(super) resolver: Arc<dyn Resolve>,
@@ -103,6 +108,7 @@ impl Line {
         request: Bytes,
         alive: Arc<[SocketAddr]>,
     ) -> Asked {
+        // RENAME asked report
         let mut asked = Asked::default();
         let addresses = match self.resolver.resolve(seed).await {
             Ok(addresses) => addresses,
@@ -114,7 +120,7 @@ impl Line {
         asked.myself = addresses.contains(&self.own_peer);
         let mut unknown = addresses;
         unknown.retain(|address| *address != self.own_peer && !alive.contains(address));
-        // Each try begins elsewhere in a long list, so that every address has its turn.
+        // Start at a random position in a long list, so that every address is tried eventually.
         if unknown.len() > SEED_ADDRESSES_MAX {
             let first = self.randomness.below(unknown.len() as u64);
             unknown.rotate_left(usize::try_from(first).unwrap_or_default());
@@ -133,11 +139,13 @@ impl Line {
         &self,
         address: SocketAddr,
         answer: Result<(Caller, Bytes), CallError>,
+        // RENAME asked report
         asked: &mut Asked,
     ) {
         match answer {
             Ok((who, bytes)) => match (self.codec.decode)(&bytes) {
-                // Under its own id only a copy of this node refuses it.
+                // A responder with this node's id is this node, unless it refuses: then it is a
+                // copy.
                 Some(answer)
                     if who.node != self.own || matches!(answer, MemberAnswer::Refused(_)) =>
                 {
@@ -150,7 +158,7 @@ impl Line {
                     asked.failure = Some(why);
                 }
             },
-            // This host by its own name, and this node's port, which listens on another address.
+            // The host's own name resolved to loopback, but this node listens on another address.
             Err(CallError::Unreachable(_))
                 if address.ip().is_loopback() && address.port() == self.own_peer.port() =>
             {
@@ -164,7 +172,7 @@ impl Line {
                 }
                 let own = self.own_peer.port();
                 asked.failure = Some(match error {
-                    // Often the port for clients or for gossip was named.
+                    // A common mistake is to give the client port or the gossip port.
                     CallError::Unreachable(why) if address.port() != own => {
                         format!("{why}; a seed is named by its peer port, which is {own} here")
                     }
@@ -174,7 +182,8 @@ impl Line {
         }
     }
 
-    /// The node that answers at an address; `None` if none does.
+    /// Returns the node that answers at an address, if any.
+    // RENAME who_answers node_at
     pub(super) async fn who_answers(self, at: SocketAddr) -> Option<NodeId> {
         let ping = (self.codec.encode)(MemberRequest::Ping { suspected: None });
         let answered = self.peers.call_address(at, ping, CALL_BUDGET).await;

@@ -1,8 +1,8 @@
-//! The full state of the cluster as two members exchange it, and the metadata in it.
+//! The membership state that two members exchange in a push-pull, and the node metadata in it.
 //!
-//! A push-pull begins with a fingerprint. The state itself travels only when the fingerprints
-//! differ, and travels back only when the other's state lacked something. Suspicions and
-//! incarnations are no part of the fingerprint: they come and go by gossip.
+//! A push-pull begins with a fingerprint. The state is pulled only if the fingerprints differ, and
+//! pushed back only if the pulled state was incomplete. The fingerprint excludes suspicions and
+//! incarnations, because they change often and spread by gossip.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +16,13 @@ use crate::types::{ClusterFacts, MemberRecord, MemberState, NodeId, NodeMeta, Tr
 
 /// The metadata of nodes, last writer wins.
 #[derive(Debug, Default)]
+// RENAME Metas MetadataTable
 pub(super) struct Metas {
     by_node: BTreeMap<NodeId, Arc<NodeMeta>>,
 }
 
 impl Metas {
-    /// Adopts metadata if it is newer; says whether it was.
+    /// Adopts metadata if it is newer. Returns whether it was.
     pub(super) fn merge(&mut self, meta: NodeMeta) -> bool {
         let order = |meta: &NodeMeta| (meta.generation, meta.revision);
         let known = self.by_node.get(&meta.node);
@@ -33,18 +34,18 @@ impl Metas {
         newer
     }
 
-    /// The metadata of a node.
+    /// Returns the metadata of a node.
     pub(super) fn get(&self, node: NodeId) -> Option<&Arc<NodeMeta>> {
         self.by_node.get(&node)
     }
 
-    /// Forgets the nodes that are no members any more.
+    /// Removes the nodes that are no longer members.
     pub(super) fn keep_only(&mut self, is_member: impl Fn(NodeId) -> bool) {
         self.by_node.retain(|node, _| is_member(*node));
     }
 }
 
-/// What this node knows, to be sent.
+/// Builds the state to send to a peer.
 pub(super) fn state_of(
     core: &Membership,
     metas: &Metas,
@@ -58,7 +59,7 @@ pub(super) fn state_of(
     ClusterState { records, facts: facts.clone(), levels: Trailer(Some(levels)) }
 }
 
-/// A number that two nodes share when their states are equal.
+/// Returns a hash that is equal for equal states.
 pub(super) fn fingerprint(state: &ClusterState) -> u64 {
     let mut records: Vec<&MemberRecord> = state.records.iter().collect();
     records.sort_unstable_by_key(|record| record.identity.node);

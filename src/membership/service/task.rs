@@ -28,19 +28,23 @@ use crate::types::{
     ClusterFacts, Generation, Instant, MemberState, NodeId, NodeMeta, Phase, WallMillis,
 };
 
-/// How often a member exchanges states with a random member.
+/// The interval of push-pulls with a random live member.
+// RENAME PUSH_PULL PUSH_PULL_INTERVAL
 pub(super) const PUSH_PULL: Duration = Duration::from_secs(30);
 
-/// How often a member tries a random dead member or absent seed.
+/// The interval of push-pulls with a random dead member.
+// RENAME LOST DEAD_RETRY_INTERVAL
 pub(super) const LOST: Duration = Duration::from_secs(10);
 
-/// How often a member resolves its seeds again, and asks the addresses at which it knows no member.
+/// The interval at which a member resolves its seeds again, and asks the addresses of no live
+/// member.
+// RENAME ABSENT SEED_RETRY_INTERVAL
 pub(super) const ABSENT: Duration = Duration::from_secs(15);
 
-/// After an error of the gossip socket it is left alone for this long.
+/// The pause in receiving after an error of the gossip socket.
 const SOCKET_PAUSE: Duration = Duration::from_millis(100);
 
-/// Outcomes and commands that are taken in for each batch of datagrams.
+/// The maximum number of outcomes and of commands handled per batch of datagrams.
 const INPUT_BATCH: usize = 64;
 
 /// A prepared service, to be started with its parts.
@@ -63,15 +67,18 @@ impl MemberService {
 
 pub(super) struct Seed {
     pub(super) address: String,
-    /// A call is under way.
+    /// Whether a call to the seed is in flight.
     pub(super) asking: bool,
 }
 
-/// When the rounds of a member are due next.
+/// The times at which the periodic rounds are next due.
 pub(super) struct Rounds {
+    // RENAME look search
     pub(super) look: Instant,
     pub(super) push_pull: Instant,
+    // RENAME lost dead_retry
     pub(super) lost: Instant,
+    // RENAME absent seed_retry
     pub(super) absent: Instant,
     pub(super) fetch: Option<Instant>,
     pub(super) fetch_pause: Duration,
@@ -95,20 +102,23 @@ impl Rounds {
     }
 }
 
-/// Log lines that a node which asks again and again would repeat.
+/// The throttles of log lines that repeated join requests would cause.
 #[derive(Default)]
+// RENAME Lines LogThrottles
 pub(super) struct Lines {
     pub(super) waiting: Seldom,
-    /// The nodes that this node waited for when that was logged last.
+    /// The reason for waiting that was logged last.
+    // RENAME waiting_said last_waiting_reason
     pub(super) waiting_said: String,
-    /// This node was refused.
+    /// For refusals of this node.
     pub(super) refused: Seldom,
-    /// This node refused another one.
+    /// For this node's refusals of others.
     pub(super) refusing: Seldom,
-    /// The releases of this node and another one do not fit.
+    /// For version mismatches.
     pub(super) mismatch: Seldom,
 }
 
+// RENAME Task MembershipTask
 pub(super) struct Task {
     pub(super) core: Membership,
     pub(super) metas: Metas,
@@ -121,9 +131,11 @@ pub(super) struct Task {
     /// `None` once this node is in a cluster.
     pub(super) forming: Option<Forming>,
     pub(super) waiting_for: String,
+    // RENAME lines throttles
     pub(super) lines: Lines,
     pub(super) seeds: Vec<Seed>,
     pub(super) rounds: Rounds,
+    // RENAME line client
     pub(super) line: Line,
     pub(super) in_flight: usize,
     pub(super) outcomes: mpsc::Sender<Outcome>,
@@ -131,13 +143,14 @@ pub(super) struct Task {
     pub(super) has_left: bool,
     on_generation: Keep<Generation>,
     pub(super) on_keys: Keep<KeyRingRecord>,
-    /// Open when the key ring is on disk.
+    /// Open once the key ring is on disk.
+    // RENAME keys_kept keys_persisted
     pub(super) keys_kept: Latch,
     pub(super) publisher: watch::Sender<Arc<MemberTable>>,
     pub(super) changed: bool,
-    /// When this node began to be a member of itself.
+    /// The start time of this task.
     pub(super) started: Instant,
-    /// The number of this start; a renewed generation is above it.
+    /// The generation at startup. A renewed generation is higher.
     pub(super) first_generation: Generation,
     /// The wall clock at the origin of the monotonic one.
     pub(super) wall_origin: WallMillis,
@@ -149,7 +162,7 @@ fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The seeds that were named, and the members last known where they are not among these.
+/// Returns the configured seeds, followed by the last known members that are not among them.
 fn all_seeds(options: &MembersOptions) -> Vec<String> {
     let mut addresses = options.seeds.clone();
     for (_, known) in options.last_known.iter().filter(|(_, at)| *at != options.meta.peer) {
@@ -192,6 +205,7 @@ impl Task {
         let nodes = options.last_known.iter().map(|(node, _)| *node).collect();
         let forming = Forming::new(me, addresses.clone(), options.form, now);
         let seeds = addresses.into_iter().map(|address| Seed { address, asking: false }).collect();
+        // RENAME line client
         let line = Line {
             peers: Arc::clone(&parts.peers),
             resolver: Arc::clone(&parts.resolver),
@@ -262,8 +276,7 @@ impl Task {
                 Some(command) = commands.recv() => self.handle_command(command),
                 () = sleep_until(&*clock, wake) => {}
             }
-            // The order above lets a flood of datagrams come first for ever; the others get their
-            // share here.
+            // With the priorities above, a flood of datagrams could starve outcomes and commands.
             for _ in 0..INPUT_BATCH {
                 let outcome = outcomes.try_recv().map(|outcome| self.handle_outcome(outcome));
                 let command = commands.try_recv().map(|command| self.handle_command(command));
@@ -282,8 +295,8 @@ impl Task {
         self.forming.is_none()
     }
 
-    /// Takes in a datagram and those that wait behind it: what is here already counts before any
-    /// timer does.
+    /// Handles a datagram and those queued behind it, so that received packets count before any
+    /// timer fires.
     pub(super) fn handle_datagrams(
         &mut self,
         first: io::Result<(usize, SocketAddr)>,
@@ -340,7 +353,7 @@ impl Task {
             }
             Outcome::Successor { at, node } => self.handle_successor(now, at, node),
             Outcome::Keys(Ok(MemberAnswer::Keys(theirs))) => self.merge_keys(&theirs),
-            // An older program does not know the question; the next push-pull asks again.
+            // An older release does not know the request. The next push-pull tries again.
             Outcome::Keys(Ok(_) | Err(_)) | Outcome::Told => {}
         }
     }
@@ -369,6 +382,7 @@ impl Task {
                 let _caller_may_have_gone = answer.send(self.keys.clone());
             }
             Command::ConfirmKeys(answer) => {
+                // RENAME telling broadcast
                 let telling = self.tell_keys();
                 self.spawn(async move {
                     let _caller_may_have_gone = answer.send(telling.unconfirmed().await);
@@ -435,8 +449,9 @@ impl Task {
         }
     }
 
-    /// Drains the core and publishes what changed. A later generation is on disk before the first
-    /// datagram under it. Until then this node is dead to the others, so it need not send anything.
+    /// Drains the core and publishes any changes. A new generation is persisted before the first
+    /// datagram under it. Until then the others consider this node dead, so it need not send
+    /// anything.
     async fn drain_core(&mut self) {
         loop {
             while let Some(event) = self.core.poll_event() {
@@ -492,7 +507,7 @@ impl Task {
         }
     }
 
-    /// A member's name, for logs; its id until the name is known.
+    /// Returns a member's name for logs, or its id if the name is not known yet.
     pub(super) fn name(&self, node: NodeId) -> String {
         self.metas.get(node).map_or_else(|| node.to_string(), |meta| meta.name.to_string())
     }
@@ -504,7 +519,7 @@ impl Task {
         let (generation, incarnation) = (member.identity.generation.0, member.incarnation);
         if before != Some(state) {
             let node = self.name(node);
-            // One that stopped for a restart is expected back.
+            // A member that paused for a restart is expected back.
             if state == MemberState::Dead && phase != Phase::Paused {
                 tracing::warn!(%node, %phase, generation, incarnation, "member died");
             } else {
@@ -517,7 +532,7 @@ impl Task {
         }
     }
 
-    /// Returns the time of day at an instant.
+    /// Converts an instant to wall time.
     pub(super) fn wall_at(&self, at: Instant) -> WallMillis {
         self.wall_origin.saturating_add(millis(at.since_origin()))
     }

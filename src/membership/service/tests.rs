@@ -1,4 +1,4 @@
-//! Whole services over memory networks, in the runtime's paused time.
+//! Tests of whole services on in-memory networks, with the runtime's clock paused.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -15,13 +15,14 @@ use super::*;
 
 type Datagram = (SocketAddr, Vec<u8>);
 
-/// Gossip sockets in memory; parted ones do not hear each other.
+/// An in-memory network of gossip sockets, which can be partitioned.
 #[derive(Clone, Default)]
 struct Ether(Arc<Mutex<EtherState>>);
 
 #[derive(Default)]
 struct EtherState {
     sockets: BTreeMap<SocketAddr, mpsc::Sender<Datagram>>,
+    // RENAME parted partitioned
     parted: Vec<SocketAddr>,
 }
 
@@ -38,6 +39,7 @@ impl Ether {
         EtherSocket { own, ether: self.clone(), inbox: Mutex::new(inbox) }
     }
 
+    // RENAME part partition
     fn part(&self, sockets: &[SocketAddr]) {
         self.0.lock().unwrap().parted = sockets.to_vec();
     }
@@ -77,7 +79,7 @@ impl Datagrams for EtherSocket {
     }
 }
 
-/// Answers calls through a service that is made later.
+/// A server that forwards calls to a service created later.
 #[derive(Default)]
 struct Front(OnceLock<Members>);
 
@@ -91,7 +93,7 @@ impl Serve for Front {
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
 }
 
-/// The name that [`Names`] resolves beside literal addresses.
+/// The host name that [`Names`] resolves, in addition to literal addresses.
 const NAME: &str = "cache.test:7401";
 
 /// Resolves literal addresses, and [`NAME`] to a list that a test may change.
@@ -120,7 +122,7 @@ struct Node {
     gossip: SocketAddr,
 }
 
-/// What a node of a test is started with.
+/// The options of a test node.
 #[derive(Clone)]
 struct Setup {
     id: u128,
@@ -254,7 +256,7 @@ impl World {
         self.ether.0.lock().unwrap().sockets.remove(&node.gossip);
     }
 
-    /// Waits in virtual time until `holds`; how long it took.
+    /// Waits in virtual time until `holds` is true. Returns the elapsed time.
     async fn until(&self, seconds: u64, what: &str, holds: impl Fn() -> bool) -> Duration {
         let start = self.clock.now();
         loop {
@@ -267,7 +269,7 @@ impl World {
         }
     }
 
-    /// Three nodes that formed a cluster.
+    /// Starts three nodes, and waits until they are one cluster.
     async fn three(&self) -> [Node; 3] {
         let nodes = [1, 2, 3].map(|id| self.start(Setup::new(id, &SEEDS)));
         self.until(20, "three nodes are one cluster", || whole(&nodes)).await;
@@ -279,7 +281,8 @@ fn state(at: &Node, of: &Node) -> Option<MemberState> {
     at.members.table().get(of.id).map(|member| member.state)
 }
 
-/// Whether each sees all of them alive, with metadata, in one cluster with equal facts.
+/// Returns whether all nodes see each other alive, with metadata, in one cluster with equal facts.
+// RENAME whole converged
 fn whole(nodes: &[Node]) -> bool {
     let facts = nodes[0].members.table().facts.clone();
     nodes.iter().all(|node| {
@@ -339,6 +342,7 @@ async fn a_node_without_seeds_forms_at_once_and_others_join_it() {
 }
 
 #[tokio::test(start_paused = true)]
+// RENAME a_node_alone_among_three_seeds_waits_and_says_for_whom a_node_alone_among_three_seeds_waits_and_reports_the_reason
 async fn a_node_alone_among_three_seeds_waits_and_says_for_whom() {
     let world = World::new();
     let node = world.start(Setup::new(1, &[SEEDS[1], SEEDS[0], SEEDS[2]]));
@@ -392,7 +396,7 @@ async fn a_name_belongs_to_one_alive_member_and_a_dead_one_loses_it() {
         .await;
 }
 
-/// It was refused, its name being taken, and formed a second cluster after five seconds.
+/// The node is refused while its name is taken. It must not form a second cluster meanwhile.
 #[tokio::test(start_paused = true)]
 async fn a_first_seed_with_an_empty_folder_takes_its_old_name_over_and_forms_nothing() {
     for (profile, in_place) in [GossipProfile::Lan, GossipProfile::Wan]
@@ -410,6 +414,7 @@ async fn a_first_seed_with_an_empty_folder_takes_its_old_name_over_and_forms_not
         } else {
             seeds[0] = "127.0.0.1:7404";
         }
+        // RENAME anew replacement
         let anew = Setup { name: "n1".to_owned(), profile, ..Setup::new(9, &seeds) };
         let [_, second, third] = nodes;
         let nodes = [world.start(anew), second, third];
@@ -420,6 +425,7 @@ async fn a_first_seed_with_an_empty_folder_takes_its_old_name_over_and_forms_not
             let told = nodes[0].members.form().await;
             assert!(matches!(told, Err(FormError::Refused(_))), "{told:?}");
         }
+        // RENAME patience timeout
         let patience = if in_place { 2 } else { 120 };
         let formed = || nodes[0].members.table().formed;
         let after = world.until(patience, "it is in a cluster", formed).await;
@@ -429,8 +435,9 @@ async fn a_first_seed_with_an_empty_folder_takes_its_old_name_over_and_forms_not
     }
 }
 
-/// Three nodes that were started from one folder took each other for themselves.
+/// Nodes that start from copies of one data folder must not mistake each other for themselves.
 #[tokio::test(start_paused = true)]
+// RENAME a_copy_of_a_node_is_told_so_by_one_that_looks_for_a_cluster_too a_starter_refuses_a_copy_of_itself
 async fn a_copy_of_a_node_is_told_so_by_one_that_looks_for_a_cluster_too() {
     let world = World::new();
     let node = world.start(Setup::new(1, &SEEDS));
@@ -485,6 +492,7 @@ async fn a_node_id_at_a_second_address_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+// RENAME changed_facts_are_everybodys_facts changed_facts_reach_every_node
 async fn changed_facts_are_everybodys_facts() {
     let world = World::new();
     let nodes = world.three().await;
@@ -499,6 +507,7 @@ async fn changed_facts_are_everybodys_facts() {
 }
 
 #[tokio::test(start_paused = true)]
+// RENAME a_death_is_published_and_a_restart_keeps_the_place a_death_is_published_and_a_restarted_node_stays_on_the_ring
 async fn a_death_is_published_and_a_restart_keeps_the_place() {
     let world = World::new();
     let [a, b, c] = world.three().await;
@@ -521,6 +530,7 @@ async fn a_death_is_published_and_a_restart_keeps_the_place() {
     world.until(5, "whole", || whole(&nodes)).await;
     world.crash(&nodes[2]);
     world.until(60, "removed", || nodes[0].members.table().get(nodes[2].id).unwrap().removed).await;
+    // RENAME anew rejoined
     let anew = world.start(Setup { phase: Phase::Returning, ..Setup::new(3, &SEEDS) });
     world
         .until(5, "whose place is gone joins anew", || {
@@ -556,6 +566,7 @@ async fn a_forgotten_member_has_left_for_all() {
 }
 
 #[tokio::test(start_paused = true)]
+// RENAME a_parted_node_is_found_again a_partitioned_node_is_found_again
 async fn a_parted_node_is_found_again() {
     let world = World::new();
     let nodes = world.three().await;
@@ -606,7 +617,7 @@ async fn two_clusters_of_one_name_merge_when_they_meet() {
     assert_eq!(nodes[0].members.table().facts.replicas, 3);
 }
 
-/// The keys of a node by id, and the one that seals.
+/// Returns the ids of a node's keys, and the id of the key that seals.
 async fn keys(node: &Node) -> (Vec<u8>, u8) {
     let keys = node.members.keys().await.unwrap().ring;
     (keys.keys().map(|(id, _)| id).collect(), keys.primary())
@@ -632,7 +643,7 @@ async fn a_key_is_added_used_and_removed_at_any_nodes_and_joiners_get_the_ring()
     for node in &nodes {
         assert_eq!(keys(node).await, (vec![2], 2));
     }
-    // Its own key, from the secret, opens nothing that the others send.
+    // The joiner's own key, derived from the secret, cannot open the others' packets.
     let [a, b, c] = nodes;
     let all = [a, b, c, world.start(Setup::new(4, &SEEDS))];
     world.until(5, "a joiner hears and is heard", || whole(&all)).await;
@@ -663,7 +674,7 @@ async fn a_change_elsewhere_meanwhile_is_noticed_and_the_later_ring_wins_everywh
         change(&nodes[1], KeyChange::Add(GossipKey::new([9; 32]))),
     );
     assert!(one.is_ok() || other.is_ok());
-    // A round of push-pull and a half.
+    // Wait for one and a half push-pull intervals.
     tokio::time::sleep(Duration::from_secs(45)).await;
     let first = nodes[0].members.keys().await.unwrap().to_record();
     for node in &nodes {
@@ -673,7 +684,7 @@ async fn a_change_elsewhere_meanwhile_is_noticed_and_the_later_ring_wins_everywh
 
 const FIRST_RELEASE: Protocols = Protocols { oldest: 1, newest: 1 };
 
-/// Three nodes at level 1. The third supports `third`, the others support level 2.
+/// Starts three nodes at level 1. The third supports `third`, the others support level 2.
 async fn at_first_level(world: &World, third: Protocols) -> [Node; 3] {
     let setup = |id, levels| Setup { level: 1, levels, ..Setup::new(id, &SEEDS) };
     let setups = [setup(1, Protocols::OWN), setup(2, Protocols::OWN), setup(3, third)];
@@ -768,7 +779,7 @@ async fn clusters_that_formed_under_one_seed_name_merge_when_it_lists_them_all()
     };
     let nodes: Vec<Node> = (1..).zip(&names).map(start).collect();
     world.until(10, "each forms", || nodes.iter().all(|it| it.members.table().formed)).await;
-    // More dead addresses come first than are asked at a time.
+    // The list starts with more dead addresses than are asked at a time.
     let dead = (0..20).map(|port| SocketAddr::from(([127, 0, 0, 2], 9000 + port)));
     for names in &names {
         *names.0.lock().unwrap() = dead.clone().chain(addresses).collect();

@@ -1,5 +1,5 @@
-//! The cluster level in the membership task: learning what members support, raising the level, and
-//! reporting its progress. The rules are in [`level`](super::level).
+//! The cluster level in the membership task: collecting the members' ranges, raising the level, and
+//! reporting progress. The rules are in [`level`](super::level).
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -15,13 +15,13 @@ use crate::peer::wire::member::{ClusterState, Join, Levels};
 use crate::types::level::FIRST_LEVEL;
 use crate::types::{Identity, Instant, LevelReport, MemberState, NodeId};
 
-/// How often a pending upgrade is checked.
+/// The interval at which a pending upgrade is checked.
 pub(super) const LEVEL_TICK: Duration = Duration::from_secs(1);
 
-/// How long a version mismatch is reported. A node that is refused asks again well within this.
+/// The time for which a version mismatch is reported. A refused node asks again well within it.
 const MISMATCH_SHOWN: Duration = Duration::from_secs(45);
 
-/// Why the level was not raised. Nothing changed.
+/// An error in raising the level. Nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub(crate) enum UpgradeError {
@@ -49,7 +49,7 @@ pub(crate) enum UpgradeError {
 #[derive(Debug)]
 pub(super) struct FormerMembers {
     pub(super) nodes: BTreeSet<NodeId>,
-    /// When they stop counting as members.
+    /// The time at which they stop counting as members.
     pub(super) until: Instant,
 }
 
@@ -59,7 +59,7 @@ pub(super) struct Mismatch {
     /// The other node's peer address.
     pub(super) peer: SocketAddr,
     text: String,
-    /// When it stops being reported, unless it happens again.
+    /// The time at which it stops being reported, unless it happens again.
     until: Instant,
 }
 
@@ -84,7 +84,7 @@ impl Task {
         })
     }
 
-    /// Takes in what a peer knows of the level.
+    /// Merges a peer's level and ranges.
     pub(super) fn merge_levels(&mut self, theirs: &Levels) {
         for support in theirs.supports.iter().filter(|support| support.node != self.own.node) {
             self.changed |= self.level.note(*support);
@@ -133,7 +133,7 @@ impl Task {
         if !is_pending {
             return;
         }
-        // Members of the first release do not pass on what others support.
+        // Members of the first release do not forward the ranges of other members.
         let unknown =
             self.shuffled(|it| !it.is_gone() && self.level.support_of(&it.identity).is_none());
         for node in unknown.into_iter().take(PUSH_PULL_FANOUT) {
@@ -173,7 +173,7 @@ impl Task {
         }
     }
 
-    /// Returns the names of the members that hold up a pending upgrade.
+    /// Returns the names of the members that block a pending upgrade.
     fn waiting_for_level(&self) -> Vec<String> {
         if !self.level.is_pending() {
             return Vec::new();
@@ -206,7 +206,7 @@ impl Task {
     }
 }
 
-/// Returns the other members that have not left: the paused and the dead may return.
+/// Returns the other members that have not left. Paused and dead members may return.
 fn identities(core: &Membership) -> Vec<&Identity> {
     let staying = core.members().filter(|member| member.state != MemberState::Left);
     staying.map(|member| &member.identity).collect()

@@ -1,7 +1,7 @@
-//! What foca's codec and broadcast handler tell the engine.
+//! The state through which foca's codec and broadcast handler report to the engine.
 //!
-//! foca owns both and lends nothing back, so they share this record with the engine. The lock is
-//! never contended: one owner drives foca and the engine by turns.
+//! foca owns both and gives no access to them, so they share this record with the engine. The lock
+//! is never contended, because one owner drives both foca and the engine.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,10 +12,11 @@ use crate::limits::REMOVED_NOTICES_MAX;
 use crate::membership::swim::codec::ShortName;
 use crate::types::{Generation, Identity, NodeId};
 
-/// How a probe was answered.
+/// The way in which a probe was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Answered ProbeAnswer
 pub(super) enum Answered {
-    /// By the member, or through another member.
+    /// By gossip, directly or through another member.
     Gossip,
     /// Over QUIC.
     Fallback,
@@ -23,10 +24,10 @@ pub(super) enum Answered {
     Never,
 }
 
-/// The probe under way.
+/// The probe in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Probe {
-    /// Counts all probes: foca's own number has eight bits only.
+    /// A unique probe counter. foca's own number has only eight bits.
     pub(super) serial: u64,
     pub(super) target: Identity,
     /// foca's number of the probe.
@@ -39,26 +40,26 @@ pub(super) struct Probe {
 pub(super) struct Backchannel {
     own: Identity,
     own_name: ShortName,
-    /// The incarnation under which this node last sent; foca does not tell it otherwise.
+    /// The incarnation of this node's last packet. foca does not expose it otherwise.
     incarnation: u16,
     dirty: bool,
     probe: Option<Probe>,
     probes: u64,
     finished: Option<Answered>,
-    /// The generation up to which a node's place was given up, as far as this node has heard.
+    /// The highest generation of each node that is known to be removed from the ring.
     removed: BTreeMap<NodeId, Generation>,
     heard: Vec<(NodeId, Generation)>,
-    /// Who sent the packet that foca read last.
+    /// The sender of the last packet that foca read.
     sender: Option<(NodeId, Generation)>,
 }
 
 impl Backchannel {
-    /// This node's identity and the short name that packets call it by.
+    /// Returns this node's identity and its short name in packets.
     pub(super) fn own(&self) -> (Identity, ShortName) {
         (self.own.clone(), self.own_name)
     }
 
-    /// Called for every packet that foca writes.
+    /// Records a packet that foca writes.
     pub(super) fn sending(&mut self, header: &Header<Identity>) {
         self.incarnation = header.src_incarnation;
         if let Message::Ping(number) = header.message {
@@ -75,7 +76,7 @@ impl Backchannel {
         }
     }
 
-    /// Called for every packet that foca reads, before foca judges it.
+    /// Records a packet that foca reads, before foca validates it.
     pub(super) fn received(&mut self, header: &Header<Identity>) {
         self.sender = Some((header.src.node, header.src.generation));
         let Some(probe) = &mut self.probe else { return };
@@ -97,32 +98,33 @@ impl Backchannel {
         }
     }
 
-    /// Called whenever foca writes a member: it does so after every change it applied.
+    /// Marks the members as changed. Called whenever foca encodes a member, which it does after
+    /// every change that it applies.
     pub(super) fn changed(&mut self) {
         self.dirty = true;
     }
 
-    /// Whether a member may have changed since the last call.
+    /// Returns whether a member may have changed since the last call.
     pub(super) fn take_dirty(&mut self) -> bool {
         std::mem::take(&mut self.dirty)
     }
 
-    /// Who sent the packet that foca read since the last call.
+    /// Returns the sender of the last packet, if foca has read one since the last call.
     pub(super) fn take_sender(&mut self) -> Option<(NodeId, Generation)> {
         self.sender.take()
     }
 
-    /// How the last finished probe was answered.
+    /// Takes the result of the last finished probe.
     pub(super) fn take_finished(&mut self) -> Option<Answered> {
         self.finished.take()
     }
 
-    /// The probe under way.
+    /// Returns the probe in flight.
     pub(super) const fn probe(&self) -> Option<&Probe> {
         self.probe.as_ref()
     }
 
-    /// Notes that the probe under way was answered over QUIC.
+    /// Records that the probe in flight was answered over QUIC.
     pub(super) fn answer_by_fallback(&mut self) {
         if let Some(probe) = &mut self.probe
             && probe.answered == Answered::Never
@@ -131,12 +133,12 @@ impl Backchannel {
         }
     }
 
-    /// The incarnation under which this node last sent.
+    /// Returns the incarnation of this node's last packet.
     pub(super) const fn incarnation(&self) -> u16 {
         self.incarnation
     }
 
-    /// The node has a new identity: its incarnations start anew, and no probe is under way.
+    /// Sets a new identity, which resets the incarnation and cancels the probe in flight.
     pub(super) fn set_own(&mut self, own: Identity) {
         self.own_name = ShortName::of(&own);
         self.own = own;
@@ -144,7 +146,7 @@ impl Backchannel {
         self.probe = None;
     }
 
-    /// Notes that the place of `node` was given up at `generation`; whether that is news.
+    /// Records that `node` was removed from the ring at `generation`. Returns whether that is new.
     pub(super) fn note_removed(&mut self, node: NodeId, generation: Generation) -> bool {
         if self.removed.get(&node).is_some_and(|known| *known >= generation) {
             return false;
@@ -156,7 +158,8 @@ impl Backchannel {
         true
     }
 
-    /// Notes a removal that was heard by gossip; whether that is news, to be gossiped on.
+    /// Records a removal received by gossip. Returns whether it is new and must be gossiped
+    /// further.
     pub(super) fn hear_removed(&mut self, node: NodeId, generation: Generation) -> bool {
         let news = self.note_removed(node, generation);
         if news {
@@ -165,18 +168,18 @@ impl Backchannel {
         news
     }
 
-    /// Whether the place of `node` at `generation` was given up.
+    /// Returns whether `node` at `generation` was removed from the ring.
     pub(super) fn is_removed(&self, node: NodeId, generation: Generation) -> bool {
         self.removed.get(&node).is_some_and(|removed| *removed >= generation)
     }
 
-    /// The removals heard since the last call.
+    /// Takes the removals received since the last call.
     pub(super) fn take_heard(&mut self) -> Vec<(NodeId, Generation)> {
         std::mem::take(&mut self.heard)
     }
 }
 
-/// A [`Backchannel`] in the hands of the engine, the codec and the broadcast handler.
+/// A [`Backchannel`] shared by the engine, the codec and the broadcast handler.
 #[derive(Clone, Debug)]
 pub(super) struct SharedBackchannel(Arc<Mutex<Backchannel>>);
 

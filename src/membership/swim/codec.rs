@@ -1,8 +1,8 @@
 //! The bytes of a gossip packet, before it is sealed.
 //!
-//! Two thirds of the packets of a quiet cluster are a bare header, so the header is kept small:
-//! the receiver is named by eight bytes (the tag of its node id and a digest of the identity it is
-//! meant for), because it knows itself. Layouts, integers little-endian, `v` = LEB128:
+//! Two thirds of the packets of an idle cluster are a bare header, so the header is kept small. The
+//! receiver knows its own identity, so eight bytes identify it: the tag of its node id, and a
+//! digest of the intended identity. In the layouts, integers are little-endian and `v` is LEB128:
 //!
 //! ```text
 //! identity  flags u8 (phase 3 bits | v6 8 | zone 16), node 16 B, ip 4 or 16 B, port u16,
@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::membership::swim::backchannel::{Backchannel, SharedBackchannel};
 use crate::types::{Generation, Identity, NodeId, Phase, Weight};
 
-/// Why packet bytes were not written or not understood. Nothing changed.
+/// An error in encoding or decoding a packet. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(super) enum CodecError {
     /// The packet is full; foca sends the rest with the next one.
@@ -34,19 +34,19 @@ pub(super) enum CodecError {
     /// The bytes end within an item.
     #[error("the packet ends within an item")]
     Short,
-    /// A field has a value that nobody sends.
+    /// A field has an invalid value.
     #[error("a field has an impossible value: {0}")]
     Field(&'static str),
 }
 
-/// Room for the largest item, a header with a third party on IPv6.
+/// A buffer for the largest item, a header with a third party on IPv6.
 type Scratch = SmallVec<[u8; 128]>;
 
 const PHASE_MASK: u8 = 7;
 const V6: u8 = 8;
 const ZONE: u8 = 16;
 
-/// How a packet names its receiver: (tag of the node id, digest of the identity).
+/// The receiver's name in a packet: the tag of its node id, and a digest of its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ShortName {
     tag: u32,
@@ -54,7 +54,7 @@ pub(super) struct ShortName {
 }
 
 impl ShortName {
-    /// The short name of an identity.
+    /// Returns the short name of an identity.
     pub(super) fn of(identity: &Identity) -> Self {
         let mut bytes = Scratch::new();
         put_identity(&mut bytes, identity);
@@ -62,8 +62,8 @@ impl ShortName {
         Self { tag: identity.node.tag(), digest: u32::from_le_bytes([a, b, c, d]) }
     }
 
-    /// The identity meant, as far as `own` can tell: itself, another identity of its node, or a
-    /// stranger.
+    /// Returns `own` if this is its name. Otherwise returns a placeholder: a different identity of
+    /// the same node if the tag matches, or that of a different node.
     fn resolve(self, own: &Identity, own_name: Self) -> Identity {
         if self == own_name {
             own.clone()
@@ -75,7 +75,7 @@ impl ShortName {
     }
 }
 
-/// foca's codec. Tells the engine through the back channel what passed.
+/// foca's codec. It reports the packets to the engine through the backchannel.
 #[derive(Debug)]
 pub(super) struct PacketCodec {
     back: SharedBackchannel,
@@ -143,7 +143,7 @@ impl Codec<Identity> for PacketCodec {
     }
 }
 
-/// A header's bytes, for the engine's own injected acknowledgements.
+/// Encodes a header, for the acknowledgements that the engine injects.
 pub(super) fn header_bytes(header: &Header<Identity>) -> Vec<u8> {
     let mut bytes = Scratch::new();
     put_header(&mut bytes, header);
@@ -219,7 +219,7 @@ fn put_header(out: &mut Scratch, header: &Header<Identity>) {
     }
 }
 
-/// Runs a reader over the front of `bytes`; also says how many it took.
+/// Runs a reader on the start of `bytes`. Returns its value and the number of bytes consumed.
 fn read<T>(
     bytes: &[u8],
     reader: impl FnOnce(&mut &[u8]) -> Result<T, CodecError>,

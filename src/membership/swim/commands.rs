@@ -1,4 +1,4 @@
-//! What the owner of a [`Membership`] may ask of it, and what it may read.
+//! The commands and getters of [`Membership`].
 
 use std::time::Duration;
 
@@ -18,18 +18,20 @@ use crate::types::{
     Generation, Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Weight,
 };
 
-/// A node renews at most this often: two processes under one node id would otherwise renew against
-/// each other without end.
+/// The minimum interval between renewals. Without it, two processes with the same node id would
+/// outbid each other in a tight loop.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A member is told to renew at most this often for one generation. Measured: without a limit the
-/// healing of 300 nodes takes 155,000 notices.
+/// The minimum interval between renew notices for one generation of a member. Without it, healing a
+/// partition of 300 nodes takes 155,000 notices.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The leave gossip is said this often ...
+/// The number of times a leave is announced.
+// RENAME GOODBYES LEAVE_REPEATS
 const GOODBYES: u8 = 5;
 
-/// ... in this rhythm.
+/// The interval between leave announcements.
+// RENAME GOODBYE_INTERVAL LEAVE_INTERVAL
 const GOODBYE_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Membership {
@@ -40,10 +42,10 @@ impl Membership {
         }
     }
 
-    /// Merges what another node knows: the push-pull of full states.
+    /// Merges the member records of another node's push-pull.
     ///
-    /// What is unknown or newer is adopted. One side may hold a member for dead that the other
-    /// holds for alive at the same generation. Then nothing is adopted: the member is told to renew
+    /// Unknown and newer records are adopted. If one side considers a generation dead and the other
+    /// alive, the record is not adopted. The member is told to renew instead
     /// ([`Event::RenewNotice`]), and if it is this node, it renews.
     pub fn apply_records(&mut self, now: Instant, records: &[MemberRecord]) {
         if self.life != Life::Member {
@@ -52,6 +54,7 @@ impl Membership {
         let own = self.swim.identity().clone();
         let mut updates = Vec::new();
         let mut own_above = None;
+        // RENAME room capacity
         let mut room = MEMBERS_MAX.saturating_sub(self.table.iter().count());
         for record in records {
             let (node, generation) = (record.identity.node, record.identity.generation);
@@ -80,7 +83,8 @@ impl Membership {
                 Verdict::Ignore => {}
             }
         }
-        // A joining node hears what all others know already; it must not gossip it all over again.
+        // A joining node receives records that all others already have, and must not gossip them
+        // again.
         let news = self.table.iter().next().is_some();
         if !updates.is_empty() {
             self.back.with(Backchannel::changed);
@@ -97,8 +101,9 @@ impl Membership {
         }
     }
 
-    /// This node and others disagree whether a member is dead: it settles that itself.
+    /// Asks a member to renew, because nodes disagree on whether it is dead.
     pub(super) fn dispute(&mut self, now: Instant, node: NodeId, generation: Generation) {
+        // RENAME told recently_notified
         let told = self.notices.get(&node).is_some_and(|(last, at)| {
             *last == generation && now.saturating_since(*at) < NOTICE_INTERVAL
         });
@@ -108,7 +113,8 @@ impl Membership {
         }
     }
 
-    /// Everything this node knows of members, itself first, then by node id. Without metadata.
+    /// Returns the records of all members, without metadata: this node first, then the others by
+    /// node id.
     pub fn records(&self) -> Vec<MemberRecord> {
         let own = MemberRecord {
             identity: self.swim.identity().clone(),
@@ -130,7 +136,7 @@ impl Membership {
         std::iter::once(own).chain(others).collect()
     }
 
-    /// Announces another phase of this node's life.
+    /// Announces a new phase of this node.
     pub fn set_phase(&mut self, now: Instant, phase: Phase) {
         let own = self.swim.identity();
         if self.life == Life::Member && own.phase != phase {
@@ -139,7 +145,7 @@ impl Membership {
         }
     }
 
-    /// Announces another weight or zone tag of this node.
+    /// Announces a new weight or zone tag of this node.
     pub fn set_weight_zone(&mut self, now: Instant, weight: Weight, zone: u32) {
         let own = self.swim.identity();
         if self.life == Life::Member && (own.weight, own.zone) != (weight, zone) {
@@ -148,8 +154,8 @@ impl Membership {
         }
     }
 
-    /// Takes a generation above `above`, which some members hold for dead: death is final. Nothing
-    /// happens when this node's generation is above already. At most once a second.
+    /// Takes a new generation above `above`, because some members consider that one dead and death
+    /// is final. Does nothing if the generation is already higher. Renews at most once a second.
     pub fn renew(&mut self, now: Instant, above: Generation) {
         if self.life != Life::Member || self.swim.identity().generation > above {
             return;
@@ -173,8 +179,8 @@ impl Membership {
             return;
         }
         self.last_renewal = Some(now);
-        // Generations are wall milliseconds at the start; going on with them keeps a generation
-        // that was lost with the disk below the next start's.
+        // A generation is the wall time at startup, in milliseconds. Following the clock keeps a
+        // renewed generation below that of the next start, even if the disk is lost.
         let passed = now.saturating_since(self.started).as_millis();
         let by_clock =
             self.first_generation.0.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX));
@@ -190,7 +196,8 @@ impl Membership {
         self.events.push_back(Event::Refuted);
     }
 
-    /// How often this node refuted a suspicion, or renewed because it was taken for dead.
+    /// Returns the number of times this node refuted a suspicion, or renewed after it was declared
+    /// dead.
     pub const fn refutations(&self) -> u64 {
         self.refutations
     }
@@ -200,13 +207,13 @@ impl Membership {
         self.events.push_back(Event::Identity(next.clone()));
         self.drive(now, |swim, outbox| {
             swim.change_identity(next, &mut *outbox)?;
-            // foca would pause until it next hears from somebody; this makes it look at once.
+            // foca would stay idle until its next packet. An empty update wakes it at once.
             swim.apply_many(std::iter::empty(), false, outbox)
         });
     }
 
-    /// Goes for good: says so five times over 800 ms, hears and answers nothing any more, and ends
-    /// with [`Event::Left`].
+    /// Leaves the cluster permanently. Announces it five times over 800 ms, ignores all packets,
+    /// and ends with [`Event::Left`].
     pub fn leave(&mut self, now: Instant) {
         if self.life != Life::Member {
             return;
@@ -217,6 +224,7 @@ impl Membership {
         self.say_goodbye(now);
     }
 
+    // RENAME say_goodbye announce_leave
     pub(super) fn say_goodbye(&mut self, now: Instant) {
         let Life::Leaving(left) = self.life else { return };
         let left = left.saturating_sub(1);
@@ -231,7 +239,7 @@ impl Membership {
         }
     }
 
-    /// Answers a ping over QUIC. One that says that this node is suspected makes it refute.
+    /// Answers a ping over QUIC. If the ping carries a suspicion of this node, refutes it.
     pub fn handle_ping(&mut self, now: Instant, suspected: Option<(Generation, u16)>) -> Pong {
         let own = self.swim.identity().clone();
         if let Some((generation, incarnation)) = suspected
@@ -246,7 +254,7 @@ impl Membership {
         Pong { generation: own.generation, incarnation: self.back.with(|back| back.incarnation()) }
     }
 
-    /// Takes in the answer to an [`Event::FallbackPing`]; one that comes too late changes nothing.
+    /// Handles the answer to an [`Event::FallbackPing`]. A late answer is ignored.
     pub fn handle_ping_answer(&mut self, now: Instant, token: u64, pong: Pong) {
         let probe = self.back.with(|back| {
             back.probe()
@@ -267,7 +275,7 @@ impl Membership {
         self.drive(now, |swim, outbox| swim.handle_data(&ack, outbox));
     }
 
-    /// Declares a member dead, everywhere: the caller knows more than gossip does yet.
+    /// Declares a member dead, cluster-wide, on evidence from outside of gossip.
     pub fn declare_dead(&mut self, now: Instant, node: NodeId) {
         if let Some(member) = self.table.get(node).filter(|member| !member.is_gone()) {
             let dead = foca::Member::new(member.identity.clone(), member.incarnation, State::Down);
@@ -275,8 +283,8 @@ impl Membership {
         }
     }
 
-    /// Declares a dead member left, everywhere: it loses its place and its name at once. Whether
-    /// the member was known and dead.
+    /// Marks a dead member as left, cluster-wide, which frees its ring position and its name at
+    /// once. Returns whether the member was known and dead.
     pub fn forget(&mut self, now: Instant, node: NodeId) -> bool {
         let Some(member) = self.table.get(node).filter(|m| m.state == MemberState::Dead) else {
             return false;
@@ -287,7 +295,7 @@ impl Membership {
         true
     }
 
-    /// Changes how long dead members keep their place; counts for those that are dead already.
+    /// Changes how long dead members stay on the ring. Also applies to those that are already dead.
     pub fn set_ring_grace(&mut self, now: Instant, ring_grace: Duration) {
         self.ring_grace = ring_grace;
         let dead: Vec<(Instant, NodeId, Generation)> = self
@@ -304,23 +312,23 @@ impl Membership {
         }
     }
 
-    /// Puts another key ring in place; packets sealed with its keys open from now on.
+    /// Replaces the key ring.
     pub fn set_key_ring(&mut self, ring: KeyRing) {
         self.metrics.keys.set(level(ring.keys().count()));
         self.sealer.set_ring(ring);
     }
 
-    /// This node's present identity.
+    /// Returns this node's current identity.
     pub fn identity(&self) -> &Identity {
         self.swim.identity()
     }
 
-    /// All known members but this node, by node id.
+    /// Iterates over all known members except this node, by node id.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.table.iter()
     }
 
-    /// A member other than this node.
+    /// Returns a member other than this node.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         self.table.get(node)
     }

@@ -24,32 +24,34 @@ use crate::membership::swim::timers::{Due, Timers};
 use crate::metrics::{GossipMetrics, level};
 use crate::types::{Generation, Identity, Instant, MemberState, NodeId};
 
-/// How often a node looks after what foca gives up, and announces itself while it is alone.
+/// The interval of housekeeping, which forgets old members and announces this node while it is
+/// alone.
 const HOUSEKEEPING: Duration = Duration::from_secs(5);
 
-/// How long a dead or left member is remembered.
+/// The time for which a dead or left member is remembered.
 const REMEMBERED: Duration = Duration::from_hours(24);
 
-/// The removals of one member by all others are spread over this span by rank, so that the first
-/// word reaches the rest before they say the same.
+/// The span over which the members stagger their removal of a dead member, by rank. The first
+/// notice then reaches the others before they send their own.
 const REMOVAL_SPREAD: Duration = Duration::from_secs(2);
 
-/// A suspicion heard of is decided by the hearer after this many times its span, so that the word
-/// of the accuser or the refutation has had its time.
+/// The multiple of the suspicion timeout after which a node decides a suspicion that it learned by
+/// gossip. This leaves time for the accuser's verdict or the refutation to arrive.
+// RENAME SECOND_JUDGE SECONDHAND_SUSPICION_FACTOR
 const SECOND_JUDGE: u32 = 2;
 
-/// What a [`Membership`] is told at its start.
+/// The options of a [`Membership`].
 #[derive(Clone, Debug)]
 pub struct MembershipOptions {
-    /// Who this node is; its generation must be higher than at every start before.
+    /// This node's identity. Its generation must be higher than at every earlier start.
     pub identity: Identity,
     /// The set of timings.
     pub profile: GossipProfile,
-    /// How often one member is probed; `None` = the profile's (1 s in a LAN). What depends on it
-    /// (probe timeout, suspicion, gossip) is scaled alike: half the interval finds a death in half
-    /// the time, for twice the load.
+    /// The probe interval; `None` for the profile's default (1 s in a LAN). The probe timeout, the
+    /// suspicion timeout and the gossip interval scale with it. Half the interval detects a death
+    /// in half the time, at twice the load.
     pub probe_interval: Option<Duration>,
-    /// How long a dead member keeps its place on the ring.
+    /// The time for which a dead member stays on the ring.
     pub ring_grace: Duration,
 }
 
@@ -62,41 +64,42 @@ pub struct Transmit {
     pub bytes: Vec<u8>,
 }
 
-/// What the owner of a [`Membership`] must know or do.
+/// A notification or a task for the owner of a [`Membership`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A member is new, or its state or identity changed: read it from [`Membership::member`].
     Member {
         /// The member.
         node: NodeId,
-        /// Its state before; `None` if it was not known.
+        /// Its previous state; `None` if it was not known.
         before: Option<MemberState>,
     },
-    /// The place of a dead member was given up; every ring changes.
+    /// A dead member was removed from the ring, on every node.
     Removed {
         /// The member.
         node: NodeId,
         /// The generation that died.
         generation: Generation,
     },
-    /// This node's own identity changed: keep its generation, the next start must be above it.
+    /// This node's identity changed. Persist its generation, because the next start must be above
+    /// it.
     Identity(Identity),
-    /// This node refuted a suspicion of itself, or is back under a higher generation because it was
-    /// taken for dead. Others may have taken its primary roles.
+    /// This node refuted a suspicion, or took a new generation because it was declared dead. Others
+    /// may have taken over its primary roles.
     Refuted,
-    /// A probe had no answer by gossip: ask the member over QUIC and hand its answer to
+    /// A probe got no answer by gossip. Ping the member over QUIC, and pass its answer to
     /// [`Membership::handle_ping_answer`].
     FallbackPing {
         /// The member.
         node: NodeId,
-        /// To be handed back with the answer.
+        /// The token to pass back with the answer.
         token: u64,
-        /// The generation and incarnation under which this node suspects it, if it does; the
-        /// member refutes when it hears of it.
+        /// The generation and incarnation under which this node suspects the member, if it does.
+        /// The member refutes the suspicion on receipt.
         suspected: Option<(Generation, u16)>,
     },
-    /// A packet came from a member that this node suspects: tell it over QUIC, so that it refutes
-    /// at once and not when gossip gets there, which may be never.
+    /// A packet came from a suspected member. Tell it over QUIC so that it refutes at once, because
+    /// the suspicion may never reach it by gossip.
     Accuse {
         /// The member.
         node: NodeId,
@@ -105,21 +108,21 @@ pub enum Event {
         /// The incarnation under which it is suspected.
         incarnation: u16,
     },
-    /// This node and another disagree whether the member is dead: tell it over QUIC to renew.
+    /// This node and another disagree on whether the member is dead. Tell it over QUIC to renew.
     RenewNotice {
         /// The member.
         node: NodeId,
         /// It must choose a generation above this one.
         above: Generation,
     },
-    /// The last leave gossip is out; nothing more will come.
+    /// The last leave announcement was sent. No more events follow.
     Left,
 }
 
-/// What a member answers to a ping over QUIC.
+/// A member's answer to a ping over QUIC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pong {
-    /// The generation that answers.
+    /// The member's generation.
     pub generation: Generation,
     /// Its incarnation.
     pub incarnation: u16,
@@ -128,7 +131,7 @@ pub struct Pong {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Life {
     Member,
-    /// Saying goodbye this many more times.
+    /// Leaving, with the number of announcements still to send.
     Leaving(u8),
     Left,
 }
@@ -167,12 +170,12 @@ pub(super) type Swim = Foca<Identity, PacketCodec, StdRng, NoticeHandler>;
 
 /// The membership protocol of one node.
 ///
-/// Three kinds of methods: *inputs* (`handle_*`), *commands* (plain verbs) and *outputs*
-/// (`poll_*`). After every input or command drain [`poll_event`](Self::poll_event), then
-/// [`poll_transmit`](Self::poll_transmit), then arm one timer for
-/// [`poll_timeout`](Self::poll_timeout) and call [`handle_timeout`](Self::handle_timeout) when it
-/// runs out. An owner that was held up hands in the waiting packets before the timeout: answers
-/// that are there already must count.
+/// It has three kinds of methods: *inputs* (`handle_*`), *commands* (plain verbs) and *outputs*
+/// (`poll_*`). After every input or command, drain [`poll_event`](Self::poll_event), then
+/// [`poll_transmit`](Self::poll_transmit). Then arm one timer for
+/// [`poll_timeout`](Self::poll_timeout), and call [`handle_timeout`](Self::handle_timeout) when it
+/// fires. After a stall, pass in the queued packets before the timeout, so that answers that have
+/// already arrived count.
 pub struct Membership {
     pub(super) swim: Swim,
     pub(super) back: SharedBackchannel,
@@ -185,18 +188,21 @@ pub struct Membership {
     pub(super) started: Instant,
     pub(super) first_generation: Generation,
     pub(super) last_renewal: Option<Instant>,
-    /// A renewal that waits for its turn must be above this.
+    /// The generation that a postponed renewal must exceed.
     pub(super) renewal_above: Option<Generation>,
     pub(super) notices: BTreeMap<NodeId, (Generation, Instant)>,
     transmits: VecDeque<Transmit>,
     health: Health,
     incarnation: u16,
     pub(super) refutations: u64,
+    // RENAME refused rejected
     refused: Refused,
-    /// Packets that opened, and how many of them before the probe under way.
+    /// The number of packets that opened.
+    // RENAME heard packets_opened
     heard: u64,
-    /// When suspects were told so.
+    /// The time at which each suspect was last notified.
     pub(super) accused: BTreeMap<NodeId, Instant>,
+    // RENAME heard_at_probe packets_opened_at_probe
     heard_at_probe: u64,
     pub(super) sized_for: usize,
     pub(super) profile: GossipProfile,
@@ -206,8 +212,8 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// A node that knows nobody. The seed must be different at every start: the key that seals
-    /// packets is derived with it.
+    /// Creates a node that knows no other member. `seed` must differ at every start, because the
+    /// key that seals packets is derived with it.
     pub fn new(
         options: MembershipOptions,
         key_ring: KeyRing,
@@ -227,7 +233,7 @@ impl Membership {
             NoticeHandler::new(back.clone()),
         );
         let mut timers = Timers::default();
-        // Two nodes that lost each other at the same instant must not call at the same instant.
+        // Random phase, so that two nodes that lost each other do not announce at the same instant.
         let phase = Duration::from_millis(rng.random_range(0..1000));
         timers.arm(now + HOUSEKEEPING + phase, Due::Housekeeping);
         Self {
@@ -260,7 +266,7 @@ impl Membership {
         }
     }
 
-    /// Takes in a datagram. What does not open or is not understood is counted and dropped.
+    /// Handles a datagram. One that cannot be opened or decoded is counted and dropped.
     pub fn handle_packet(&mut self, now: Instant, from: SocketAddr, datagram: &mut [u8]) {
         if self.life != Life::Member {
             return;
@@ -277,7 +283,7 @@ impl Membership {
         }
     }
 
-    /// Takes in what a member had sealed.
+    /// Handles a decrypted packet.
     fn handle_opened(&mut self, now: Instant, from: SocketAddr, packet: &[u8]) {
         let mut outbox = Outbox::default();
         let understood = self.swim.handle_data(packet, &mut outbox);
@@ -290,7 +296,7 @@ impl Membership {
         self.accuse_sender(now);
     }
 
-    /// Takes in a packet as one of the cluster could seal it.
+    /// Handles a packet as if a member had sealed it, for fuzzing.
     #[cfg(fuzzing)]
     pub fn handle_insider(&mut self, now: Instant, from: SocketAddr, packet: &[u8]) {
         if self.life == Life::Member && packet.len() + super::SEAL_OVERHEAD <= GOSSIP_DATAGRAM_MAX {
@@ -298,10 +304,10 @@ impl Membership {
         }
     }
 
-    /// Does what is due by `now`.
+    /// Fires the timers that are due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
-        // The first is the latest: so long has this node stood still. What became due on the way
-        // is not to be judged any sooner.
+        // The earliest timer shows how long this node has stalled. That delay applies to all due
+        // timers, including those that became due late in the stall.
         let late = self.timers.next().map_or(Duration::ZERO, |at| now.saturating_since(at));
         if late > LATE {
             self.health.worse();
@@ -320,22 +326,22 @@ impl Membership {
         }
     }
 
-    /// When [`handle_timeout`](Self::handle_timeout) is to be called next.
+    /// Returns the time at which to call [`handle_timeout`](Self::handle_timeout) next.
     pub fn poll_timeout(&self) -> Option<Instant> {
         self.timers.next()
     }
 
-    /// The next datagram to be sent.
+    /// Returns the next datagram to send.
     pub fn poll_transmit(&mut self) -> Option<Transmit> {
         self.transmits.pop_front()
     }
 
-    /// The next event.
+    /// Returns the next event.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// Runs foca and takes in its output. An error means that foca found nothing to do.
+    /// Runs foca and processes its output. An error only means that foca had nothing to do.
     pub(super) fn drive(
         &mut self,
         now: Instant,
@@ -385,7 +391,7 @@ impl Membership {
         }
     }
 
-    /// Draws the health score from how the last probe ended and from suspicions of this node.
+    /// Updates the health score from the result of the last probe and from suspicions of this node.
     fn watch_health(&mut self) {
         let (finished, incarnation) =
             self.back.with(|back| (back.take_finished(), back.incarnation()));
@@ -417,7 +423,7 @@ impl Membership {
         self.incarnation = incarnation;
     }
 
-    /// Compares foca's members with the table: foca tells nothing of suspicions and refutations.
+    /// Updates the table from foca's members. foca does not report suspicions and refutations.
     fn scan(&mut self, now: Instant) {
         let own = self.swim.identity().clone();
         let mut changes = Vec::new();
@@ -439,7 +445,7 @@ impl Membership {
             self.swim.set_config(config).expect("only numbers that foca lets change are changed");
         }
         if let Some(ahead) = ahead {
-            // The cluster knows a later generation of this node than it knows itself.
+            // The cluster knows a later identity of this node than the node itself.
             self.renew(now, ahead);
         }
     }
@@ -449,7 +455,7 @@ impl Membership {
         self.events.push_back(Event::Member { node, before });
         let Some(member) = self.table.get(node) else { return };
         let generation = member.identity.generation;
-        // Of a member that was gone before this node heard of it nothing has changed.
+        // A member that was already gone when this node learned of it made no transition.
         if before.map_or_else(|| !member.is_gone(), |before| before != member.state) {
             self.metrics.transitions(member.state).increment(1);
         }
@@ -466,14 +472,14 @@ impl Membership {
             }
         }
         if revived {
-            // It was taken for dead here, and where it was not it went on to a later revision,
-            // which foca takes for another member: its place is gone until it has a later
+            // This node considered the member dead, while elsewhere it moved to a later revision,
+            // which foca treats as a new identity. It stays off the ring until it has a later
             // generation.
             self.dispute(now, node, generation);
         }
     }
 
-    /// How long this node waits before it gives up the place of a dead member.
+    /// Returns how long this node waits before it removes a dead member from the ring.
     pub(super) fn grace_of(&self, node: NodeId) -> Duration {
         let own = self.swim.identity().node;
         let mut rank = 0_u32;
@@ -488,8 +494,8 @@ impl Membership {
         self.ring_grace.saturating_add(spread)
     }
 
-    /// Gives up the place of a member that has been dead for long enough. The time in which this
-    /// node stood still does not count: the member may be back, and this node has not heard it yet.
+    /// Removes a member from the ring once it has been dead for the grace period. After a stall the
+    /// period restarts, because the member may be back without this node having heard from it.
     fn remove_if_due(
         &mut self,
         now: Instant,
@@ -511,7 +517,7 @@ impl Membership {
         }
     }
 
-    /// Gives up the place of a dead member at once and gossips it.
+    /// Removes a dead member from the ring at once, and gossips the removal.
     pub fn note_removed(&mut self, node: NodeId, generation: Generation) {
         if self.back.with(|back| back.note_removed(node, generation)) {
             self.swim
@@ -521,6 +527,7 @@ impl Membership {
         self.give_up_place(node, generation);
     }
 
+    // RENAME give_up_place remove_from_ring
     pub(super) fn give_up_place(&mut self, node: NodeId, generation: Generation) {
         let concerns = |member: &Member| {
             member.state == MemberState::Dead && member.identity.generation <= generation
@@ -530,6 +537,7 @@ impl Membership {
         }
     }
 
+    // RENAME keep_house run_housekeeping
     fn keep_house(&mut self, now: Instant) {
         self.timers.arm(now + HOUSEKEEPING, Due::Housekeeping);
         self.refused.tell(now);
@@ -539,7 +547,8 @@ impl Membership {
             .filter(|member| member.is_gone() && now.saturating_since(member.since) > REMEMBERED)
             .map(|member| member.identity.clone())
             .collect();
-        // One that came back without a place, and was told so in vain.
+        // These members are alive but off the ring, and have not acted on their renew notice.
+        // RENAME homeless off_ring
         let homeless: Vec<_> = self
             .table
             .iter()
@@ -555,13 +564,14 @@ impl Membership {
             self.accused.remove(&identity.node);
             self.drive(now, |swim, outbox| swim.handle_timer(Timer::RemoveDown(identity), outbox));
         }
-        // foca stops every timer of its own when nobody is left, and would stay alone for ever.
+        // foca stops all its timers when no member is left, and would stay alone forever.
         if self.swim.num_members() == 0 {
             self.announce_to_lost(now);
         }
     }
 
-    /// Announces this node to some of the members that it holds for dead.
+    /// Announces this node to some of the members that it considers dead.
+    // RENAME announce_to_lost announce_to_dead
     pub(super) fn announce_to_lost(&mut self, now: Instant) {
         let mut lost: Vec<Identity> = self
             .table

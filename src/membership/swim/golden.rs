@@ -16,7 +16,7 @@ use super::notice::{NoticeHandler, removed_bytes};
 use super::seal::Sealer;
 use super::{GossipKey, KeyRing, profile};
 
-/// An identity whose fields all depend on `number`. Even ones have IPv6 and a zone.
+/// Returns an identity whose fields all depend on `number`. Even numbers get IPv6 and a zone.
 fn identity(number: u8, phase: Phase) -> Identity {
     let is_even = number.is_multiple_of(2);
     let host = if is_even { format!("[2001:db8::{number}]") } else { format!("10.1.2.{number}") };
@@ -104,7 +104,7 @@ fn swim(own: Identity) -> (Swim, SharedBackchannel) {
     (swim, back)
 }
 
-/// foca lays out what follows the header, so an update of foca could change it.
+/// foca defines the layout after the header, so an update of foca could change it.
 #[test]
 fn a_whole_packet_keeps_its_bytes_plain_and_sealed() {
     let mut golden = Golden::open("packets");

@@ -1,24 +1,24 @@
-//! The gossiped identity as foca reads it.
+//! The gossiped identity as foca sees it.
 //!
-//! A node id has one living identity: of two, the one with the higher generation wins, then the one
-//! with the higher revision. What is left is compared only so that every member settles a broken
-//! cluster (one node id started twice) the same way.
+//! A node id has one live identity: the higher generation wins, then the higher revision. The
+//! remaining fields are compared only so that all members pick the same winner if one node id was
+//! started twice.
 
 use std::cmp::Ordering;
 
 use crate::types::{Generation, Identity, NodeId, Phase};
 
-/// Which of two identities of one node is the later one.
+/// Orders two identities of one node by age.
 pub(super) fn order(a: &Identity, b: &Identity) -> Ordering {
     (a.generation, a.revision).cmp(&(b.generation, b.revision))
 }
 
-/// The identity with another phase, one revision later.
+/// Returns the next revision of the identity, with a new phase.
 pub(super) fn with_phase(identity: &Identity, phase: Phase) -> Identity {
     Identity { phase, revision: identity.revision.saturating_add(1), ..identity.clone() }
 }
 
-/// The identity at a later generation, where revisions start anew.
+/// Returns the identity at a later generation, where revisions restart at 0.
 pub(super) fn renewed(identity: &Identity, generation: Generation) -> Identity {
     Identity { generation, revision: 0, ..identity.clone() }
 }
@@ -26,7 +26,7 @@ pub(super) fn renewed(identity: &Identity, generation: Generation) -> Identity {
 impl foca::Identity for Identity {
     type Addr = NodeId;
 
-    /// Always `None`: the engine renews by itself, at a bounded rate and never while leaving.
+    /// Returns `None`: the engine renews by itself, at a bounded rate and never while leaving.
     fn renew(&self) -> Option<Self> {
         None
     }

@@ -1,4 +1,4 @@
-//! The member table: foca's members, with what foca does not tell: *left*, *removed* and *since*.
+//! The member table: foca's members, extended by *left*, *removed* and *since*.
 
 use std::collections::BTreeMap;
 
@@ -13,32 +13,33 @@ pub struct Member {
     pub identity: Identity,
     /// SWIM's counter that only the member itself raises.
     pub incarnation: u16,
-    /// How it fares.
+    /// Its state: alive, suspect, dead or left.
     pub state: MemberState,
-    /// When it came into this state, on this node's clock.
+    /// The time at which it entered this state, on this node's clock.
     pub since: Instant,
-    /// Whether its place on the ring was given up at this generation.
+    /// Whether this generation was removed from the ring.
     pub removed: bool,
 }
 
 impl Member {
-    /// Whether it is dead or left.
+    /// Returns whether it is dead or has left.
     pub const fn is_gone(&self) -> bool {
         matches!(self.state, MemberState::Dead | MemberState::Left)
     }
 }
 
-/// What a scan found to have changed.
+/// A change of one member, found by a scan.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change {
     pub(super) node: NodeId,
-    /// The state before; `None` for a member that was not known.
+    /// The previous state; `None` for a member that was not known.
     pub(super) before: Option<MemberState>,
-    /// Whether it had died under this very generation.
+    /// Whether it is back after it was gone in this same generation.
     pub(super) revived: bool,
 }
 
-/// The state as this project names it: foca's *down* is *left* for a member that said it goes.
+/// Converts foca's state. *Down* means *left* for a member that announced its leave, and *dead*
+/// otherwise.
 pub(super) const fn state_of(member: &foca::Member<Identity>) -> MemberState {
     match (member.state(), member.id().phase) {
         (State::Alive, _) => MemberState::Alive,
@@ -57,7 +58,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// Adopts one of foca's members; says what changed.
+    /// Adopts one of foca's members. Returns the change, if any.
     pub(super) fn adopt(
         &mut self,
         now: Instant,
@@ -93,12 +94,12 @@ impl Table {
         Some(Change { node, before: Some(before), revived })
     }
 
-    /// A member.
+    /// Returns a member.
     pub(super) fn get(&self, node: NodeId) -> Option<&Member> {
         self.members.get(&node)
     }
 
-    /// Notes that a member's place was given up; whether that is news.
+    /// Marks a member as removed from the ring. Returns whether that is new.
     pub(super) fn set_removed(&mut self, node: NodeId) -> bool {
         self.members
             .get_mut(&node)
@@ -110,7 +111,7 @@ impl Table {
         self.members.remove(&node);
     }
 
-    /// All members, by node id.
+    /// Iterates over all members, by node id.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Member> {
         self.members.values()
     }

@@ -1,9 +1,9 @@
-//! What a member record from another node's push-pull changes here.
+//! The rule for merging a member record from another node's push-pull.
 //!
-//! The rule exists for healed partitions. Each half holds the other for dead, and adopting the
-//! other's dead would kill both. So the member itself settles a *dead* and an *alive* of the same
-//! generation: it is told to renew. Only what is newer, unknown, or said by the member itself
-//! (*left*) is adopted.
+//! When a partition heals, each half considers the other dead, so adopting the other's dead would
+//! kill both. The member itself therefore resolves a conflict between *dead* and *alive* in one
+//! generation: it is told to renew. A record is adopted only if it is unknown, newer, or announced
+//! by the member itself (*left*).
 
 use std::cmp::Ordering;
 
@@ -11,22 +11,22 @@ use crate::membership::swim::identity::order;
 use crate::membership::swim::member::Member;
 use crate::types::{MemberRecord, MemberState};
 
-/// What to do with a record.
+/// The action to take for a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Hand it to foca.
+    /// Pass it to foca.
     Apply,
-    /// One side holds the member for dead, the other for alive: tell it to renew.
+    /// One side considers the member dead, the other alive. Tell it to renew.
     Dispute,
     /// Nothing new.
     Ignore,
 }
 
-/// Judges a record about a member that is not this node.
+/// Compares a record with this node's entry for the same member, which is not this node.
 pub(super) fn compare(ours: Option<&Member>, theirs: &MemberRecord) -> Verdict {
     let Some(ours) = ours else { return Verdict::Apply };
     let theirs_gone = matches!(theirs.state, MemberState::Dead | MemberState::Left);
-    // At one incarnation a suspicion outweighs the older word that the member is alive.
+    // Within one incarnation, a suspicion overrides *alive*.
     let later = theirs.incarnation > ours.incarnation
         || (theirs.incarnation == ours.incarnation
             && (ours.state, theirs.state) == (MemberState::Alive, MemberState::Suspect));
@@ -82,6 +82,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME what_is_known_already_is_no_news only_a_newer_state_of_the_same_identity_is_applied
     fn what_is_known_already_is_no_news() {
         let (ours, theirs) = (member(identity(1, 5), Alive), record(identity(1, 5), Alive));
         assert_eq!(compare(Some(&ours), &theirs), Verdict::Ignore);
@@ -92,6 +93,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME left_is_the_members_own_word left_overrides_alive
     fn left_is_the_members_own_word() {
         let leaving = Identity { phase: Phase::Leaving, ..identity(1, 5) };
         let ours = member(leaving.clone(), Alive);

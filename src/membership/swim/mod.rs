@@ -1,9 +1,9 @@
 //! The members and their states: SWIM as a pure state machine.
 //!
-//! [`Membership`] wraps `foca` and adds what it lacks. It has no socket, no clock and no thread:
-//! datagrams, due timers and commands go in, each with `now`; datagrams, events and the next due
-//! time come out. One task drives it for real (`members`), and `net_sim` drives a thousand of them
-//! in virtual time.
+//! [`Membership`] wraps the `foca` crate and adds the features that it lacks. It has no socket, no
+//! clock and no thread. Datagrams, timeouts and commands go in, each with `now`; datagrams, events
+//! and the next timeout come out. The task in `membership::service` drives it in production, and
+//! `net_sim` drives up to a thousand instances in virtual time.
 //!
 //! ```text
 //!   handle_packet ──► seal: open ──► foca ──► outbox ──► seal ──► poll_transmit
@@ -12,11 +12,19 @@
 //! ```
 //!
 //! Invariants:
-//! - What does not open with a key of the ring is counted and dropped, never answered.
-//! - A member's state changes only through foca; the table is a copy that adds *left*, *removed*
+//! - A packet that no key of the ring opens is counted and dropped, never answered.
+//! - A member's state changes only through foca. The table is a copy that adds *left*, *removed*
 //!   and *since*.
-//! - A node answers for itself alone: nobody else declares a living generation of it dead by
-//!   push-pull, and only the node itself chooses its next generation.
+//! - A push-pull never makes a live generation of a node dead, and only the node itself chooses its
+//!   next generation.
+//!
+//! The files, in reading order:
+//!
+//! - `engine`, `commands`: the inputs and outputs of [`Membership`], and its commands.
+//! - `member`, `identity`, `merge`: the member table, and the rules for conflicting records.
+//! - `suspicion`, `health`, `timers`, `profile`: failure detection and its timing.
+//! - `codec`, `notice`, `backchannel`: the hooks into foca.
+//! - `seal`, `rejected_packets`: packet encryption, and the accounting of rejected packets.
 
 mod backchannel;
 mod codec;

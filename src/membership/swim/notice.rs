@@ -1,5 +1,5 @@
-//! `Removed{node, generation}`, gossiped beside foca's updates. A message gives up the place of a
-//! dead member, so that every ring changes on the same word and not by N private timers.
+//! The removal notice, gossiped with foca's updates. It removes a dead member from the ring, so
+//! that all nodes change their rings on the same message instead of on independent timers.
 //!
 //! Layout: kind u8 = 1, node id 16 bytes, generation u64, little-endian.
 
@@ -13,7 +13,7 @@ use crate::types::{Generation, Identity, NodeId};
 
 const KIND_REMOVED: u8 = 1;
 
-/// The bytes of a removal notice.
+/// Encodes a removal notice.
 pub(super) fn removed_bytes(node: NodeId, generation: Generation) -> Vec<u8> {
     let mut bytes = vec![KIND_REMOVED];
     bytes.extend_from_slice(&node.0.to_le_bytes());
@@ -29,12 +29,13 @@ fn parse(bytes: &[u8]) -> Option<(NodeId, Generation)> {
     (*kind == KIND_REMOVED && rest.is_empty()).then_some(removal)
 }
 
-/// A notice of a kind that this version does not know: dropped, and the packet counts as malformed.
+/// A notice of a kind that this release does not know. It is dropped, and the packet counts as
+/// malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("not a notice of a known kind")]
 pub(super) struct UnknownNotice;
 
-/// Which notice replaces which: the later one about the same node.
+/// The key of a notice. A notice replaces those for the same node up to its generation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NoticeKey(NodeId, Generation);
 

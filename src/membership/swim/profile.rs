@@ -1,7 +1,8 @@
 //! foca's timings for a profile, a probe interval and a number of members.
 //!
-//! Numbers that grow with the logarithm of the cluster's size (how often an update is repeated, how
-//! long a suspicion lasts) are set anew as members come and go.
+//! Some values grow with the logarithm of the cluster size: the number of times an update is
+//! repeated, and the duration of a suspicion. They are recomputed when the number of members
+//! changes.
 
 use std::num::{NonZeroU8, NonZeroU32, NonZeroUsize};
 use std::time::Duration;
@@ -12,14 +13,15 @@ use crate::config::GossipProfile;
 use crate::limits::GOSSIP_DATAGRAM_MAX;
 use crate::membership::swim::seal::SEAL_OVERHEAD;
 
-/// Fewer repetitions than this let updates die out in small clusters that lose packets: measured,
-/// three nodes at 20 % loss declare each other dead with foca's 2 and never with 10.
+/// The minimum number of times an update is repeated. With fewer, updates die out in small clusters
+/// that lose packets. At 20 % loss, three nodes declare each other dead with foca's default of 2,
+/// and never with 10.
 const TRANSMISSIONS_MIN: u8 = 10;
 
 /// The largest packet before it is sealed.
 const PACKET_MAX: usize = GOSSIP_DATAGRAM_MAX - SEAL_OVERHEAD;
 
-/// foca's configuration for a cluster of `nodes` (this one included).
+/// Returns foca's configuration for a cluster of `nodes`, including this one.
 pub(super) fn config_for(
     profile: GossipProfile,
     probe_interval: Option<Duration>,
@@ -33,8 +35,9 @@ pub(super) fn config_for(
     config.max_packet_size = NonZeroUsize::new(PACKET_MAX).unwrap_or(NonZeroUsize::MIN);
     config.max_transmissions =
         config.max_transmissions.max(NonZeroU8::new(TRANSMISSIONS_MIN).unwrap_or(NonZeroU8::MIN));
-    // Push-pull brings the full state, and the engine's own housekeeping reaps the dead: foca's
-    // feeds of a full packet each would cost a tenth of the quiet load, its reaping a timer each.
+    // Push-pull delivers the full state, and the engine's housekeeping forgets dead members. foca's
+    // periodic feeds would add a tenth to the idle traffic, and its cleanup a timer per dead
+    // member.
     config.periodic_announce = None;
     config.remove_down_after = None;
     if let Some(interval) = probe_interval.filter(|interval| !interval.is_zero()) {
@@ -62,6 +65,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_probe_interval_scales_what_depends_on_it a_probe_interval_scales_the_dependent_timings
     fn a_probe_interval_scales_what_depends_on_it() {
         let half = Some(Duration::from_millis(500));
         let config = config_for(GossipProfile::Lan, half, 10);

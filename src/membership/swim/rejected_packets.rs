@@ -1,4 +1,4 @@
-//! What is done with a packet that does not open: counted, and named in the log once in a while.
+//! Metrics and rate-limited logging for packets that cannot be opened.
 
 use std::net::SocketAddr;
 
@@ -7,21 +7,24 @@ use crate::membership::swim::seal::Rejected;
 use crate::metrics::GossipMetrics;
 use crate::types::Instant;
 
-/// Packets that no key of the ring opens.
+/// The log state for packets that no key of the ring opens.
 #[derive(Debug, Default)]
+// RENAME Refused RejectedPackets
 pub(super) struct Refused {
+    // RENAME line throttle
     line: Seldom,
 }
 
 impl Refused {
-    /// Logs how many there were since the last line, where none came that would tell it.
+    /// Logs the number of suppressed rejections, if no later line has reported it.
+    // RENAME tell log_suppressed
     pub(super) fn tell(&mut self, now: Instant) {
         if let Some(count) = self.line.left_out(now) {
             tracing::warn!(target: audit::TARGET, count, "more gossip packets were refused");
         }
     }
 
-    /// Notes one. It is never answered: its sender may be anyone.
+    /// Records a rejected packet. It is never answered, because its sender is not authenticated.
     pub(super) fn note(
         &mut self,
         now: Instant,

@@ -5,11 +5,12 @@
 //! └────────────── authenticated together with the cluster name ──────┘
 //! ```
 //!
-//! Each process draws a boot salt and seals with a key of its own, derived from the ring's key and
-//! that salt; the counter is the nonce, so no nonce is ever used twice under one key. A receiver
-//! keeps a window of counters for each salt and takes no packet twice. After a restart of the
-//! *receiver* an old packet may be taken once more, which SWIM's order of incarnations makes
-//! harmless. What does not open is counted and dropped, never answered: no oracle, no amplifier.
+//! Each process picks a random boot salt, and seals with its own key, derived from the ring's key
+//! and that salt. The counter is the nonce, so no nonce is used twice under one key. A receiver
+//! keeps a window of counters for each salt, and accepts no packet twice. After a restart of the
+//! *receiver*, an old packet may be accepted once more, which SWIM's incarnation order makes
+//! harmless. A packet that does not open is counted and dropped, never answered, so a node is
+//! neither an oracle nor an amplifier.
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::arithmetic_side_effects))]
 
@@ -31,10 +32,10 @@ const HEADER: usize = 18;
 const TAG: usize = 16;
 const SALT: usize = 8;
 
-/// Bytes that sealing adds to a packet.
+/// The number of bytes that sealing adds to a packet.
 pub(crate) const SEAL_OVERHEAD: usize = HEADER + TAG;
 
-/// Counters behind the highest one that are still told apart.
+/// The size of the replay window, in 64-bit words.
 const WINDOW_WORDS: usize = 16;
 const WINDOW: u64 = 64 * WINDOW_WORDS as u64;
 
@@ -43,17 +44,17 @@ const WINDOW: u64 = 64 * WINDOW_WORDS as u64;
 pub struct GossipKey([u8; 32]);
 
 impl GossipKey {
-    /// A key of these bytes; they must have the strength of 256 random bits.
+    /// Creates a key. The bytes must have 256 bits of entropy.
     pub const fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The bytes, to be told to a member or kept.
+    /// Returns the bytes, for sending to a member or for storage.
     pub const fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// Eight hex digits by which people tell keys apart. They say nothing of the key.
+    /// Returns eight hex digits that identify the key to operators without revealing it.
     pub fn fingerprint(&self) -> String {
         let mut hash = Context::new(&SHA256);
         hash.update(b"chickadee gossip key fingerprint");
@@ -83,7 +84,7 @@ impl fmt::Debug for GossipKey {
     }
 }
 
-/// Why the key ring was not changed.
+/// An error in changing the key ring. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum KeyRingError {
@@ -101,7 +102,7 @@ pub enum KeyRingError {
     Full,
 }
 
-/// The keys of a cluster's gossip: any of them opens, one seals.
+/// The gossip keys of a cluster. Any of them opens packets, and the primary key seals them.
 #[derive(Clone, Debug)]
 pub struct KeyRing {
     cluster: ClusterName,
@@ -110,13 +111,13 @@ pub struct KeyRing {
 }
 
 impl KeyRing {
-    /// A ring of one key, which seals.
+    /// Creates a ring of one key, which is the primary.
     pub fn new(cluster: ClusterName, id: u8, key: GossipKey) -> Self {
         Self { cluster, keys: BTreeMap::from([(id, key)]), primary: id }
     }
 
-    /// A ring of these keys; `None` if there are none or too many, an id is there twice, or the one
-    /// that is to seal is not among them.
+    /// Creates a ring of these keys. Returns `None` if there are none or too many, an id is
+    /// duplicated, or `primary` is not among them.
     pub fn of(
         cluster: ClusterName,
         keys: impl IntoIterator<Item = (u8, GossipKey)>,
@@ -131,7 +132,7 @@ impl KeyRing {
         ring.keys.contains_key(&primary).then_some(ring)
     }
 
-    /// Adds a key that opens under the next free id, which it returns. A key that is there already
+    /// Adds a key under the next free id, and returns that id. A key that is already in the ring
     /// keeps its id.
     pub fn add_next(&mut self, key: GossipKey) -> Result<u8, KeyRingError> {
         if let Some((id, _)) = self.keys.iter().find(|(_, known)| known.0 == key.0) {
@@ -144,17 +145,17 @@ impl KeyRing {
         self.add(id, key).map(|()| id)
     }
 
-    /// The keys by id, ascending.
+    /// Iterates over the keys by ascending id.
     pub fn keys(&self) -> impl Iterator<Item = (u8, &GossipKey)> {
         self.keys.iter().map(|(id, key)| (*id, key))
     }
 
-    /// The id of the key that seals.
+    /// Returns the id of the key that seals.
     pub const fn primary(&self) -> u8 {
         self.primary
     }
 
-    /// Adds a key that opens.
+    /// Adds a key for opening packets.
     pub fn add(&mut self, id: u8, key: GossipKey) -> Result<(), KeyRingError> {
         if let Some(known) = self.keys.get(&id) {
             return if known.0 == key.0 { Ok(()) } else { Err(KeyRingError::Taken(id)) };
@@ -184,10 +185,11 @@ impl KeyRing {
     }
 }
 
-/// Why a datagram was dropped.
+/// The reason for dropping a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Rejected RejectReason
 pub(super) enum Rejected {
-    /// Of a version that this program does not know, or too short to have one.
+    /// It has an unknown version, or is too short for a header.
     Version,
     /// No key of the ring opens it.
     Sealed,
@@ -195,7 +197,7 @@ pub(super) enum Rejected {
     Replay,
 }
 
-/// The counters of one sender that were seen.
+/// The replay window of one sender: the counters already seen.
 #[derive(Debug, Default)]
 struct Window {
     highest: u64,
@@ -203,7 +205,7 @@ struct Window {
 }
 
 impl Window {
-    /// Whether this counter was not seen yet; notes it.
+    /// Records a counter. Returns whether it is new.
     fn admit(&mut self, counter: u64) -> bool {
         if counter > self.highest {
             let ahead = counter.saturating_sub(self.highest);
@@ -228,13 +230,14 @@ impl Window {
         fresh
     }
 
+    // RENAME place bit_position
     fn place(counter: u64) -> (usize, u64) {
         let at = counter % WINDOW;
         (usize::try_from(at / 64).unwrap_or(0), 1 << (at % 64))
     }
 }
 
-/// Another process that sealed packets which opened.
+/// The state for another process whose packets have opened.
 struct Sender {
     keys: SmallVec<[(u8, LessSafeKey); 1]>,
     window: Window,
@@ -276,14 +279,14 @@ fn associated(header: &[u8], cluster: &ClusterName) -> SmallVec<[u8; 96]> {
 }
 
 impl Sealer {
-    /// A sealer under `ring`. The salt must differ from that of every other process of the cluster.
+    /// Creates a sealer. The salt must differ from that of every other process in the cluster.
     pub(super) fn new(ring: KeyRing, salt: u64) -> Self {
         let salt = salt.to_le_bytes();
         let key = primary_key(&ring, salt);
         Self { ring, salt, key, counter: 0, senders: BTreeMap::new(), opened: 0 }
     }
 
-    /// Puts another ring in place. The counter goes on, so a key that seals again stays safe.
+    /// Replaces the ring. The counter continues, so returning to an earlier key reuses no nonce.
     pub(super) fn set_ring(&mut self, ring: KeyRing) {
         self.key = primary_key(&ring, self.salt);
         self.ring = ring;
@@ -292,7 +295,7 @@ impl Sealer {
         }
     }
 
-    /// The sealed datagram of a packet.
+    /// Seals a packet and returns the datagram.
     pub(super) fn seal(&mut self, packet: &[u8]) -> Vec<u8> {
         self.counter = self.counter.checked_add(1).expect("2^64 packets are never sent");
         let mut out = Vec::with_capacity(packet.len().saturating_add(SEAL_OVERHEAD));
@@ -310,7 +313,7 @@ impl Sealer {
         out
     }
 
-    /// Opens a datagram in place; the packet lies within it.
+    /// Opens a datagram in place, and returns the packet within it.
     pub(super) fn open<'a>(&mut self, datagram: &'a mut [u8]) -> Result<&'a [u8], Rejected> {
         let (header, body) = datagram.split_at_mut_checked(HEADER).ok_or(Rejected::Version)?;
         let (&[version, key_id], rest) =
@@ -341,8 +344,8 @@ impl Sealer {
         if self.admit(*salt, key_id, counter) { Ok(opened) } else { Err(Rejected::Replay) }
     }
 
-    /// Notes a packet that opened; whether it is new. Only here does a sender get a place, so that
-    /// packets made up by an outsider push nobody out.
+    /// Records a packet that opened, and returns whether it is new. A sender gets an entry only
+    /// here, so that forged packets cannot evict one.
     fn admit(&mut self, salt: [u8; SALT], key_id: u8, counter: u64) -> bool {
         self.opened = self.opened.saturating_add(1);
         if !self.senders.contains_key(&salt) {
@@ -429,6 +432,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME made_up_packets_take_no_place forged_packets_create_no_sender_entry
     fn made_up_packets_take_no_place() {
         let (mut a, mut b) = pair();
         let mut sealed = a.seal(b"hello");

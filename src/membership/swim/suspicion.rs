@@ -1,5 +1,4 @@
-//! Suspicions: which of foca's verdicts stand, what is asked over QUIC before one, and what a
-//! suspect is told.
+//! Suspicions: filtering foca's verdicts, fallback pings over QUIC, and notifying suspects.
 
 use std::time::Duration;
 
@@ -11,19 +10,22 @@ use crate::membership::swim::profile::config_for;
 use crate::membership::swim::timers::Due;
 use crate::types::{Identity, Instant, MemberState};
 
-/// How often a suspect that is heard of is told that it is suspected.
+/// The minimum interval between notifications to a suspect that sends packets.
+// RENAME ACCUSE_AGAIN ACCUSE_INTERVAL
 const ACCUSE_AGAIN: Duration = Duration::from_secs(1);
 
-/// A node held up for longer than this judges nobody by what it knew before.
+/// The timer delay from which this node counts as stalled. It then postpones deaths and removals,
+/// because its knowledge is out of date.
+// RENAME HELD_UP STALL_THRESHOLD
 pub(super) const HELD_UP: Duration = Duration::from_secs(1);
 
 impl Membership {
-    /// Hands foca a timer of its own, unless the timer is out of date.
+    /// Passes one of foca's timers to foca, unless it is out of date.
     pub(super) fn fire(&mut self, now: Instant, late: Duration, timer: Timer<Identity>) {
         match &timer {
-            // foca sends "you are dead" when this timer runs out even if the suspicion was refuted
-            // in the meantime, and the member then renews for nothing. Measured: at 5 % loss every
-            // wrong suspicion did so. Hence foca only sees timers of suspicions that still stand.
+            // When this timer fires, foca tells the member that it is dead, even if the suspicion
+            // was refuted. The member would renew needlessly after every false suspicion. So foca
+            // sees only the timers of suspicions that are still open.
             Timer::ChangeSuspectToDown { member_id, incarnation, .. } => {
                 if !self.suspicion_stands(member_id, *incarnation) {
                     return;
@@ -51,13 +53,14 @@ impl Membership {
         })
     }
 
+    // RENAME suspicion_span suspicion_timeout
     pub(super) fn suspicion_span(&self) -> Duration {
         config_for(self.profile, self.probe_interval, self.sized_for).suspect_to_down_after
     }
 
-    /// Decides a suspicion that was heard of. In foca only the node whose probe failed does; one
-    /// that misses its word would hold the dead for suspect until it comes to probe it itself, a
-    /// minute later in a cluster of a hundred.
+    /// Decides a suspicion that was learned by gossip. In foca only the node whose probe failed
+    /// decides. A node that misses its verdict would keep the dead member as suspect until its own
+    /// probe, a minute later in a cluster of a hundred.
     pub(super) fn decide_suspicion(
         &mut self,
         now: Instant,
@@ -93,16 +96,18 @@ impl Membership {
         }
     }
 
-    /// Tells the sender of the last packet if it is suspected; the same suspicion once a second.
+    /// Notifies the sender of the last packet if it is suspected, at most once a second.
     ///
-    /// A node that was cut off has suspected others where nobody heard of it, and foca gossips each
-    /// suspicion a few times only. Without this it declares them dead when it is back among them.
+    /// The suspicions of a partitioned node reach no other node, and foca gossips each one only a
+    /// few times. Without this notification, the node would declare its suspects dead after the
+    /// partition heals.
     pub(super) fn accuse_sender(&mut self, now: Instant) {
         let Some((node, generation)) = self.back.with(Backchannel::take_sender) else { return };
         let suspect = self.table.get(node).filter(|member| {
             member.state == MemberState::Suspect && member.identity.generation == generation
         });
         let Some(incarnation) = suspect.map(|member| member.incarnation) else { return };
+        // RENAME told last_notified
         let told = self.accused.get(&node).copied();
         if told.is_none_or(|at| now.saturating_since(at) >= ACCUSE_AGAIN) {
             self.accused.insert(node, now);

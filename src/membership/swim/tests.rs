@@ -1,4 +1,4 @@
-//! What is proved of the core without a network; `net_sim` proves the rest.
+//! Tests of the state machine that need no network. The others are in `net_sim`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::types::{
 
 use super::*;
 
-/// The identity of node `node` at `generation`, active, at the address that `net_sim` gives it.
+/// Returns an active identity of `node` at `generation`, with its address in `net_sim`.
 pub(super) fn identity(node: u16, generation: u64) -> Identity {
     let [high, low] = node.to_be_bytes();
     Identity {
@@ -50,9 +50,9 @@ pub(super) fn core(identity: Identity, seed: u64, now: Instant) -> Membership {
     Membership::new(options, key_ring(), seed, GossipMetrics::unregistered(), now)
 }
 
-/// foca 2.0.0 tells a member that it is dead when the timer of a suspicion runs out that the member
-/// has refuted long since. The engine keeps such timers from foca; when this test fails, foca was
-/// mended and the guard may go.
+/// foca 2.0.0 tells a member that it is dead when a suspicion timer fires, even if the member has
+/// refuted the suspicion. The engine withholds such timers from foca. If this test fails, foca was
+/// fixed and that guard can be removed.
 #[test]
 fn foca_alone_declares_a_refuted_member_dead() {
     let back = backchannel::SharedBackchannel::new(identity(1, 1));
@@ -112,8 +112,9 @@ fn a_forgotten_member_has_left() {
     assert_eq!(node.member(identity(2, 5).node).unwrap().state, MemberState::Left);
 }
 
-/// A node that was cut off has suspected others where nobody heard it, and gossips that no more.
+/// The suspicions of a partitioned node reached no other node, and are no longer gossiped.
 #[test]
+// RENAME a_suspect_that_is_heard_of_is_told_so a_suspect_that_sends_a_packet_is_notified
 fn a_suspect_that_is_heard_of_is_told_so() {
     let (mut node, now) = (core(identity(1, 5), 1, Instant::ORIGIN), Instant::ORIGIN);
     let mut suspect = core(identity(2, 5), 2, now);
@@ -132,9 +133,9 @@ fn a_suspect_that_is_heard_of_is_told_so() {
     assert_eq!(accused(&mut node, now + Duration::from_secs(1)), 1);
 }
 
-/// A node stood still while another one turned active among the others. It took that other for dead
-/// and off the ring. The later revision made the member alive again, but gave it no place on the
-/// ring: placements differed for good.
+/// A stalled node may remove a member from the ring while that member moves to a later revision.
+/// The revision makes the member alive again, but does not put it back on the ring. Without a
+/// renewal, the placements would differ permanently.
 #[test]
 fn a_dead_member_is_told_to_renew_when_it_comes_back_under_a_later_revision() {
     let (mut node, now) = (core(identity(1, 5), 1, Instant::ORIGIN), Instant::ORIGIN);
@@ -168,9 +169,10 @@ fn a_dead_member_is_told_to_renew_when_it_comes_back_under_a_later_revision() {
     assert_eq!(renewals(later, 6, 0), (Vec::new(), MemberState::Alive, false));
 }
 
-/// A node was cut off and then stood still. Back among the others, it declared one of them dead and
-/// took another off the ring before it had heard either, and the others believed it.
+/// A node that resumes after a partition and a stall has overdue timers. If it acted on them before
+/// hearing from the others, it would spread false deaths and removals.
 #[test]
+// RENAME a_node_that_stood_still_hears_the_others_before_it_gives_them_up a_stalled_node_waits_again_before_it_declares_deaths_and_removals
 fn a_node_that_stood_still_hears_the_others_before_it_gives_them_up() {
     let (dead, suspect) = (identity(2, 5), identity(3, 5));
     let moment = Duration::from_millis(10);
@@ -185,6 +187,7 @@ fn a_node_that_stood_still_hears_the_others_before_it_gives_them_up() {
     };
     let span = started().suspicion_span();
     let grace = started().grace_of(dead.node);
+    // RENAME patience timeout
     for (due, patience) in [(span * 2, span), (grace, grace)] {
         let mut node = started();
         let woken = Instant::ORIGIN + due + moment;

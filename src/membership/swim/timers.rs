@@ -1,7 +1,7 @@
-//! What is due when, in order.
+//! The timer queue.
 //!
-//! Of what is due at the same instant, the indirect probes come before the next probe and
-//! everything else after: foca takes the reverse order for a broken probe cycle.
+//! Among timers that are due at the same instant, indirect probes fire first, then the next probe,
+//! then all others. foca treats the reverse order as a broken probe cycle.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,20 @@ use foca::Timer;
 
 use crate::types::{Generation, Identity, Instant, NodeId};
 
-/// What happens when a timer runs out.
+/// The action of a timer.
 #[derive(Clone, Debug)]
+// RENAME Due TimerAction
 pub(super) enum Due {
-    /// One of foca's own.
+    /// One of foca's own timers.
     Foca(Timer<Identity>),
-    /// Look after members that foca gives up: announce to them while alone, reap the long dead.
+    /// Announce to dead members while this node is alone, and forget those that are long gone.
     Housekeeping,
-    /// A suspicion that was heard of and that nobody decided.
+    /// Decide a suspicion that was learned by gossip and is still open.
+    // RENAME Judge DecideSuspicion
     Judge(Identity, u16),
-    /// The place of a dead member is to be given up.
+    /// Remove a dead member from the ring.
     Remove(NodeId, Generation),
-    /// A renewal that was put off may happen now.
+    /// Perform a postponed renewal.
     Renew,
     /// Repeat the leave gossip.
     Leave,
@@ -53,19 +55,19 @@ impl Timers {
         self.queue.insert((at, due.rank(), self.armed), due);
     }
 
-    /// When the next timer runs out.
+    /// Returns the time of the next timer.
     pub(super) fn next(&self) -> Option<Instant> {
         self.queue.first_key_value().map(|((at, ..), _)| *at)
     }
 
-    /// The next timer that has run out by `now`.
+    /// Removes and returns the next timer that is due at `now`.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<Due> {
         let entry = self.queue.first_entry()?;
         let (at, ..) = *entry.key();
         (at <= now).then(|| entry.remove())
     }
 
-    /// Disarms everything.
+    /// Disarms all timers.
     pub(super) fn clear(&mut self) {
         self.queue.clear();
     }

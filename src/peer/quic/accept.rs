@@ -1,4 +1,4 @@
-//! Accepting peers: connections are handed to threads before their handshake, in turn.
+//! Incoming connections, distributed round-robin to the threads before their handshake.
 //!
 //! ```text
 //!  server endpoint ─► accept loop ─┬─► acceptor of thread 0 ─► handshake, hello ─► lane, bulk, …
@@ -30,17 +30,18 @@ use super::freshness::Freshness;
 use super::stream::{self, ReadError};
 use super::{Context, answer, bulk};
 
-/// How long a dialler may take from its first packet to the end of its hello.
+/// The time limit from a dialler's first packet to the end of its hello.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long the side that answered last waits for the other one to close.
+/// The time that the side that answered last waits for the other side to close.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
 
-/// How long the one call of an address connection may take.
+/// The time limit for the single call of an address connection.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where incoming connections go.
+/// The distributor of incoming connections to the threads.
 #[derive(Default)]
+// RENAME Intake AcceptQueues
 pub(super) struct Intake {
     threads: Mutex<Threads>,
     handshakes: AtomicUsize,
@@ -54,22 +55,22 @@ struct Threads {
 }
 
 impl Intake {
-    /// Adds a thread.
+    /// Registers a thread and returns its acceptor.
     pub(super) fn acceptor(self: &Arc<Self>, context: Arc<Context>) -> Acceptor {
         let (sender, queue) = mpsc::channel(ACCEPT_QUEUE_MAX);
         self.lock().queues.push(sender);
         Acceptor { queue, intake: Arc::clone(self), context }
     }
 
-    /// Forgets every thread; their acceptors end.
+    /// Unregisters all threads, which ends their acceptors.
     pub(super) fn close(&self) {
         self.lock().queues.clear();
     }
 
-    /// Gives a connection to the next thread.
+    /// Passes a connection to the next thread.
     ///
-    /// A dialler that is ignored tries again by itself, soon; that is what happens before there is
-    /// a thread, and when all are busy with handshakes.
+    /// The connection is ignored if no thread is registered yet, or if all are busy with
+    /// handshakes. The dialler then retransmits shortly.
     pub(super) fn hand_over(&self, incoming: Incoming, open: usize) {
         let handshakes = self.handshakes.load(Ordering::Relaxed);
         if open >= PEER_CONNECTIONS_MAX {
@@ -85,7 +86,8 @@ impl Intake {
         }
     }
 
-    /// Logs a refused peer, with those since the last one that were not logged.
+    /// Logs a refused peer, rate-limited, with the number of refusals suppressed since the last
+    /// line.
     fn warn(&self, context: &Context, address: SocketAddr, reason: &str) {
         let now = context.clock.now();
         let may = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).may(now);
@@ -94,7 +96,8 @@ impl Intake {
         }
     }
 
-    /// Logs how many were refused since the last line, where none came that would tell it.
+    /// Logs the number of suppressed refusals, if no later line has reported it.
+    // RENAME tell_refused log_suppressed_refusals
     pub(super) fn tell_refused(&self, now: Instant) {
         let refused = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).left_out(now);
         if let Some(count) = refused {
@@ -115,7 +118,7 @@ impl Intake {
     }
 }
 
-/// Takes its share of the incoming connections on one thread.
+/// One thread's share of the incoming connections.
 pub(crate) struct Acceptor {
     queue: mpsc::Receiver<Incoming>,
     intake: Arc<Intake>,
@@ -123,8 +126,8 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Serves connections on the current runtime until the transport closes; what arrives on them
-    /// is answered by `serve`, on this thread.
+    /// Serves connections on the current runtime until the transport closes. `serve` answers their
+    /// requests on this thread.
     pub(crate) async fn run(mut self, serve: Arc<dyn Serve>) {
         while let Some(incoming) = self.queue.recv().await {
             let handshake = Counted::new(&self.intake);
@@ -153,7 +156,8 @@ impl Acceptor {
     }
 }
 
-/// One handshake under way.
+/// A guard that counts one handshake in progress.
+// RENAME Counted HandshakeGuard
 struct Counted(Arc<Intake>);
 
 impl Counted {
@@ -170,6 +174,7 @@ impl Drop for Counted {
 }
 
 /// A peer whose hello was accepted.
+// RENAME Arrived AcceptedPeer
 struct Arrived {
     registered: Registered,
     send: SendStream,
@@ -178,7 +183,8 @@ struct Arrived {
     purpose: Purpose,
 }
 
-/// Shakes hands; the error says why not.
+/// Performs the handshake. The error is the reason for the log.
+// RENAME arrive handshake
 async fn arrive(context: &Arc<Context>, incoming: Incoming) -> Result<Arrived, String> {
     let connecting = incoming.accept().map_err(|error| heard(&error))?;
     let reason = |error: quinn::ConnectionError| refusal(&error).unwrap_or_else(|| heard(&error));
@@ -223,6 +229,7 @@ fn check_hello(
     Ok((hello, protocol))
 }
 
+// RENAME serve_arrived serve_connection
 async fn serve_arrived(context: Arc<Context>, arrived: Arrived, serve: Arc<dyn Serve>) {
     let Arrived { registered, send, recv, from, purpose } = arrived;
     match purpose {
@@ -232,7 +239,7 @@ async fn serve_arrived(context: Arc<Context>, arrived: Arrived, serve: Arc<dyn S
         }
         Purpose::Address => {
             let connection = registered.connection();
-            // One request has nothing to be measured by.
+            // A single request has no baseline, so it always counts as fresh.
             let judged_by = (&*context.clock, &Freshness::new(REQUEST_STALE));
             let answered = answer::serve_stream(send, recv, from, &*serve, judged_by);
             if timeout(CALL_TIMEOUT, answered).await.is_ok() {

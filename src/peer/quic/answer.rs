@@ -1,9 +1,9 @@
-//! The answering side of lanes.
+//! The server side of a lane.
 //!
-//! Requests are decoded in the read buffer and executed inline; the answers of one read gather in
-//! one buffer and are written at once. What is answered later goes into the same buffer, by id,
-//! when it is there. While answers cannot be written the lane is not read, and QUIC's windows hold
-//! the caller back.
+//! Requests are decoded in the read buffer and executed inline. The answers to one read are
+//! collected in one buffer and written together. A deferred answer goes into the same buffer when
+//! it is ready. While answers cannot be written, the lane is not read, and QUIC's flow control
+//! slows the caller.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,16 +30,19 @@ use super::endpoint::close;
 use super::freshness::Freshness;
 use super::stream::{self, ReadError};
 
-/// Room that must be left in the read buffer, so that few reads split a frame.
+/// The minimum free space in the read buffer, so that few reads split a frame.
+// RENAME READ_ROOM READ_SPACE_MIN
 const READ_ROOM: usize = 16 * 1024;
 
-/// Requests between two looks at the clock within one read.
+/// The number of requests between two clock reads within one batch.
 const CLOCK_EVERY: usize = 4;
 
-/// Later answers that one task waits for: it looks at all of them when one has moved.
+/// The number of deferred answers that share a task. Each wake-up polls all of them.
+// RENAME LATER_TOGETHER DEFERRED_PER_TASK
 const LATER_TOGETHER: usize = 64;
 
-/// How often later answers are looked at that nothing has moved.
+/// The interval at which deferred answers are polled without a wake-up.
+// RENAME LATER_LOOK DEFERRED_POLL_INTERVAL
 const LATER_LOOK: Duration = Duration::from_secs(1);
 
 /// Serves a lane until its connection ends.
@@ -62,7 +65,8 @@ pub(super) async fn serve_lane(
         tracing::warn!(node = %from.node, reason, "peer broke the protocol");
         connection.close(close::PROTOCOL, reason.as_bytes());
     } else if matches!(error, ReadError::Stale) {
-        // What follows on it cannot be measured either; the next connection begins anew.
+        // The age of later requests cannot be measured either. A new connection gets a new
+        // baseline.
         tracing::info!(node = %from.node, "peer's lane is closed: its requests came too late");
         connection.close(close::DONE, b"stale");
     } else {
@@ -70,7 +74,7 @@ pub(super) async fn serve_lane(
     }
 }
 
-/// Answers the one request of a stream of its own, on that stream.
+/// Answers the single request of a dedicated stream, on that stream.
 pub(super) async fn serve_stream(
     mut send: SendStream,
     mut recv: RecvStream,
@@ -98,7 +102,8 @@ pub(super) async fn serve_stream(
     stream::write_frame(&mut send, header, answer).await
 }
 
-/// A lane as its answering side sees it.
+/// The server side of one lane.
+// RENAME Answering LaneServer
 struct Answering {
     context: Arc<Context>,
     connection: Connection,
@@ -108,23 +113,27 @@ struct Answering {
     freshness: Arc<Freshness>,
 }
 
-/// What is left of what was read.
+/// The content of the read buffer after a batch.
+// RENAME Rest BufferRemainder
 enum Rest {
-    /// The beginning of a request at most.
+    /// At most an incomplete request.
     Incomplete,
-    /// Whole requests.
+    /// Complete requests.
+    // RENAME Waits MoreRequests
     Waits,
 }
 
-/// Answers on their way out; outlives the lane while later ones are under way.
+/// The unsent answers. Outlives the lane while deferred answers are pending.
 #[derive(Default)]
 struct Outbox {
     answers: Mutex<BytesMut>,
-    /// There are answers to be written.
+    /// Notified when there are answers to write.
     filled: Notify,
-    /// Answers were written, or a later one is there.
+    /// Notified when capacity is freed: answers were written, or a deferred one completed.
+    // RENAME eased drained
     eased: Notify,
-    /// Requests that are answered later, and large answers under way.
+    /// The number of pending deferred answers and of large answers being sent.
+    // RENAME later pending
     later: AtomicUsize,
 }
 
@@ -163,7 +172,7 @@ impl Answering {
                 self.outbox.put(&mut answers);
                 match served {
                     Ok(Rest::Incomplete) => break,
-                    // Others have their turn on this thread.
+                    // Let the other tasks of this thread run.
                     Ok(Rest::Waits) => tokio::task::yield_now().await,
                     Err(error) => return error,
                 }
@@ -172,7 +181,7 @@ impl Answering {
         }
     }
 
-    /// Serves the whole requests in `buffer`, as many as the time of a turn allows.
+    /// Serves the complete requests in `buffer`, for at most [`BATCH_TIME`].
     fn serve_some(
         &self,
         buffer: &mut BytesMut,
@@ -205,7 +214,8 @@ impl Answering {
                     self.context.metrics.stale.increment(1);
                     return Err(ReadError::Stale);
                 };
-                // Who sent it has given it up, and may have been answered elsewhere since.
+                // An older request has timed out at the caller, which may have retried it
+                // elsewhere.
                 if age < header.budget {
                     let answer = self.serve.serve(self.from, payload, budget);
                     self.answer(header.id, answer, answers, later);
@@ -232,8 +242,8 @@ impl Answering {
         }
     }
 
-    /// Waits for answers, and sends each when it is there. Those of requests that came together
-    /// mostly come together too: one task waits for many.
+    /// Sends each deferred answer when it is ready. Requests that arrived together usually complete
+    /// together, so one task waits for many.
     fn answer_later(&self, mut later: Vec<Later>) {
         while !later.is_empty() {
             let mut together = later.split_off(later.len().saturating_sub(LATER_TOGETHER));
@@ -244,7 +254,7 @@ impl Answering {
                         together.retain_mut(|later| later.poll(&connection, context).is_pending());
                         if together.is_empty() { Poll::Ready(()) } else { Poll::Pending }
                     });
-                    // Those with a deadline have no timer of their own.
+                    // Answers with a deadline have no timer of their own, and rely on this polling.
                     let _they_are_looked_at_again = within(LATER_LOOK, all).await;
                 }
             });
@@ -269,7 +279,7 @@ impl Answering {
         }
     }
 
-    /// Serves requests that come on streams of their own; QUIC bounds how many at a time.
+    /// Serves requests that arrive on dedicated streams. QUIC limits their concurrency.
     async fn accept_large_requests(&self) -> ReadError {
         loop {
             let (send, recv) = match self.connection.accept_bi().await {
@@ -288,7 +298,7 @@ impl Answering {
     }
 }
 
-/// The payloads of the whole frames at the start of `buffer`.
+/// Iterates over the payloads of the complete frames at the start of `buffer`.
 fn payloads(buffer: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = buffer;
     std::iter::from_fn(move || {
@@ -299,7 +309,8 @@ fn payloads(buffer: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// An answer that is not there yet.
+/// An answer that is not ready yet.
+// RENAME Later DeferredAnswer
 struct Later {
     id: u64,
     answer: BoxFuture<'static, Bytes>,
@@ -307,7 +318,7 @@ struct Later {
 }
 
 impl Later {
-    /// Sends the answer if it is there.
+    /// Sends the answer if it is ready.
     fn poll(&mut self, connection: &Connection, context: &mut Polling<'_>) -> Poll<()> {
         let answer = ready!(self.answer.as_mut().poll(context));
         let outbox = &self.under_way.0;
@@ -320,8 +331,8 @@ impl Later {
     }
 }
 
-/// Sends an answer on a stream of its own. If that fails the connection is gone, or its caller
-/// gives up in time.
+/// Sends an answer on a dedicated stream. If that fails, the connection is lost or the caller times
+/// out.
 fn send_large(connection: Connection, id: u64, answer: Bytes, under_way: UnderWay) {
     tasks::spawn("large answer", async move {
         if let Ok(mut send) = connection.open_uni().await {
@@ -339,7 +350,7 @@ impl Outbox {
         self.answers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds answers, which are empty after.
+    /// Moves `answers` into the outbox, leaving the buffer empty.
     fn put(&self, answers: &mut BytesMut) {
         if answers.is_empty() {
             return;
@@ -361,12 +372,13 @@ impl Outbox {
         self.filled.notify_one();
     }
 
-    /// Moves what waits to `out`, which is empty.
+    /// Moves the unsent answers to `out`, which must be empty.
     fn take(&self, out: &mut BytesMut) {
         std::mem::swap(&mut *self.lock(), out);
     }
 
-    /// Waits until there is room for more answers, now and later.
+    /// Waits until both the unsent and the pending answers are below their limits.
+    // RENAME wait_for_room wait_for_capacity
     async fn wait_for_room(&self) {
         while self.lock().len() > LANE_ANSWERS_MAX
             || self.later.load(Ordering::Relaxed) >= SERVED_LATER_MAX
@@ -376,7 +388,8 @@ impl Outbox {
     }
 }
 
-/// A request that is answered later, or an answer that is sent beside the lane.
+/// A guard that counts one deferred answer, or one large answer being sent.
+// RENAME UnderWay PendingGuard
 struct UnderWay(Arc<Outbox>);
 
 impl UnderWay {

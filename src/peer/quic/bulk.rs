@@ -1,9 +1,9 @@
-//! Bulk streams: messages both ways on a connection of their own.
+//! Bulk streams: messages in both directions on a dedicated connection.
 //!
-//! Each message is a u32 LE length, the u32 LE milliseconds of its sender's clock when what it says
-//! was read, and its bytes. A side that has no more to say ends its half in order; a connection
-//! that is lost, or a half that is reset, cuts off, and the receiver can tell one from the other.
-//! Both directions are bounded by their channels and QUIC's windows.
+//! Each message has a u32 LE length, the sender's clock when it read the content (u32 LE
+//! milliseconds), and the content. A side that is done finishes its half cleanly. A lost connection
+//! or a reset half aborts the stream, and the receiver can distinguish the two cases. The channels
+//! and QUIC's flow control bound both directions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,10 +26,11 @@ use super::endpoint::{Dialer, Target, close};
 use super::freshness::{Freshness, stamp};
 use super::stream::{self, ReadError};
 
-/// Says that a half of a stream is given up.
+/// The error code for aborting a half of a stream.
+// RENAME GIVEN_UP ABORTED
 const GIVEN_UP: VarInt = VarInt::from_u32(1);
 
-/// Bytes of a message's length and clock.
+/// The size of a message's length and clock.
 const HEAD_LEN: usize = 8;
 
 /// Opens a bulk stream to a node.
@@ -48,7 +49,7 @@ pub(super) async fn open(
     Ok(stream)
 }
 
-/// The channels of a bulk stream, and the future that carries their messages.
+/// Returns a bulk stream, and the future that transfers its messages.
 pub(super) fn pump(
     context: &Arc<Context>,
     registered: Registered,
@@ -61,7 +62,7 @@ pub(super) fn pump(
     let pump = async move {
         let connection = registered.connection();
         tokio::join!(send_all(connection, send, source), receive_all(&context, recv, sink));
-        // What this side sent has arrived, and what the other sent was read: the dialler closes.
+        // Both directions are done. The dialler closes first.
         if direction == Direction::In {
             let _closed_or_late = timeout(LINGER, connection.closed()).await;
         }
@@ -70,7 +71,8 @@ pub(super) fn pump(
     (BulkStream { outgoing, incoming }, Box::pin(pump))
 }
 
-/// Sends what comes until the sender is dropped, then ends the half and waits until all arrived.
+/// Sends messages until the sender is dropped, then finishes the half and waits until the peer has
+/// received everything.
 async fn send_all(
     connection: &Connection,
     mut send: SendStream,
@@ -103,8 +105,8 @@ async fn send_all(
     }
 }
 
-/// Hands on what arrives until the peer ends its half, or is cut off: by itself, or here for a
-/// message from a paused past.
+/// Forwards received messages until the peer finishes or aborts its half. Aborts it on a stale
+/// message.
 async fn receive_all(context: &Context, mut recv: RecvStream, sink: mpsc::Sender<Answer>) {
     let freshness = Freshness::new(BULK_STALE);
     loop {
@@ -134,7 +136,7 @@ async fn receive_all(context: &Context, mut recv: RecvStream, sink: mpsc::Sender
     }
 }
 
-/// The next message with its sender's clock; `None` at the end of the half.
+/// Reads the next message and its sender's clock; `None` at the end of the half.
 async fn read_message(recv: &mut RecvStream) -> Result<Option<(u32, Bytes)>, ReadError> {
     let mut head = [0; HEAD_LEN];
     match recv.read_exact(&mut head).await {

@@ -1,4 +1,4 @@
-//! The list of open connections: for figures, and to close those of a dead member at once.
+//! The registry of open connections, used for statistics and to disconnect a dead member at once.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use crate::peer::Caller;
 use crate::types::{Generation, NodeId};
 
-/// Which side dialled.
+/// The side that dialled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
     /// The peer.
@@ -20,19 +20,21 @@ pub(super) enum Direction {
     Out,
 }
 
-/// Every connection whose hello is done.
+/// All connections that have completed the hello.
 #[derive(Default)]
 pub(super) struct Connections {
+    // RENAME listed registry
     listed: Arc<Mutex<Listed>>,
-    /// A peer's connection was listed.
+    /// Notified when an incoming connection is registered.
     arrived: Notify,
 }
 
 #[derive(Default)]
+// RENAME Listed Registry
 struct Listed {
     next: u64,
     open: BTreeMap<u64, Entry>,
-    /// What connections that are closed did since it was last collected.
+    /// The traffic of closed connections that has not been collected yet.
     by_closed: Traffic,
 }
 
@@ -44,7 +46,7 @@ struct Entry {
     collected: Traffic,
 }
 
-/// What connections did: sums that only grow.
+/// Cumulative traffic counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Traffic {
     pub(super) lost_packets: u64,
@@ -64,7 +66,8 @@ impl Traffic {
         }
     }
 
-    /// Adds what `now` has more than `before`. A change of the path begins its sums anew.
+    /// Adds the increase from `before` to `now`. It saturates, because a path change resets quinn's
+    /// counters.
     fn add(&mut self, now: Self, before: Self) {
         self.lost_packets += now.lost_packets.saturating_sub(before.lost_packets);
         self.congestion_events += now.congestion_events.saturating_sub(before.congestion_events);
@@ -73,7 +76,7 @@ impl Traffic {
     }
 }
 
-/// What the open connections with one peer say.
+/// The totals of the open connections with one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Summary {
     pub(super) connections: usize,
@@ -81,10 +84,12 @@ pub(super) struct Summary {
     pub(super) lost_packets: u64,
 }
 
-/// A listed connection; dropping it takes it off the list.
+/// A registered connection. Dropping it removes the connection from the registry.
+// RENAME Registered RegisteredConnection
 pub(super) struct Registered {
     number: u64,
     connection: Connection,
+    // RENAME listed registry
     listed: Arc<Mutex<Listed>>,
 }
 
@@ -116,17 +121,17 @@ impl Connections {
         Registered { number, connection, listed: Arc::clone(&self.listed) }
     }
 
-    /// The number of the next connection.
+    /// Returns the number that the next connection will get.
     pub(super) fn next(&self) -> u64 {
         lock(&self.listed).next
     }
 
-    /// Waits until `node` has dialled this one by a connection of number `first` or later.
+    /// Waits for an incoming connection from `node` that is numbered `first` or higher.
     pub(super) async fn arrival(&self, node: NodeId, first: u64) {
         let is_its = |entry: &Entry| entry.node == node && entry.direction == Direction::In;
         loop {
             let mut arrived = pin!(self.arrived.notified());
-            // From here on none is missed.
+            // Enable before the check, so that no notification is missed.
             arrived.as_mut().enable();
             if lock(&self.listed).open.range(first..).any(|(_, entry)| is_its(entry)) {
                 return;
@@ -135,19 +140,19 @@ impl Connections {
         }
     }
 
-    /// How many are open.
+    /// Returns the number of open connections.
     pub(super) fn len(&self) -> usize {
         lock(&self.listed).open.len()
     }
 
-    /// Closes those with `node`.
+    /// Closes the connections with `node`.
     pub(super) fn close(&self, node: NodeId, code: VarInt, reason: &[u8]) {
         for entry in lock(&self.listed).open.values().filter(|entry| entry.node == node) {
             entry.connection.close(code, reason);
         }
     }
 
-    /// Closes those with a start of `node` before this one.
+    /// Closes the connections with the generations of `node` before `generation`.
     pub(super) fn close_older(&self, node: NodeId, generation: Generation, code: VarInt) {
         let listed = lock(&self.listed);
         for entry in listed.open.values().filter(|e| e.node == node && e.generation < generation) {
@@ -156,7 +161,7 @@ impl Connections {
         }
     }
 
-    /// What they say, peer by peer. Round trips are those of connections this node dialled.
+    /// Returns the totals by peer. Round-trip times come from outgoing connections only.
     pub(super) fn summaries(&self) -> BTreeMap<NodeId, Summary> {
         let mut summaries: BTreeMap<NodeId, Summary> = BTreeMap::new();
         for entry in lock(&self.listed).open.values() {
@@ -171,7 +176,7 @@ impl Connections {
         summaries
     }
 
-    /// What was done since the last time this was asked.
+    /// Returns the traffic since the previous call.
     pub(super) fn collect(&self) -> Traffic {
         let mut listed = lock(&self.listed);
         let mut traffic = std::mem::take(&mut listed.by_closed);

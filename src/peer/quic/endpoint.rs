@@ -1,4 +1,4 @@
-//! QUIC as nodes speak it: settings, endpoints, and dialling up to the acknowledged hello.
+//! QUIC configuration, endpoints, and dialling up to the acknowledged hello.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,43 +28,43 @@ use super::connections::{Direction, Registered};
 use super::stream::{self, ReadError};
 use super::{Context, TransportError, TransportOptions};
 
-/// The largest path MTU that is ever used. Ten segments go out in one system call; above 65,507
-/// bytes in all the system refuses them, and every packet of the call is silently lost.
+/// The largest path MTU in use. One system call sends ten segments. If their total exceeds 65,507
+/// bytes, the kernel rejects the call and all its packets are silently lost.
 pub(super) const MTU_MAX: u16 = 6500;
 
 /// The smallest MTU that QUIC allows.
 const MTU_MIN: u16 = 1200;
 
-/// A connection without a sign of life for this long is gone. Membership is faster; this bounds
-/// what membership does not see.
+/// The QUIC idle timeout. Membership detects failures faster; this covers those that it does not
+/// see.
 const IDLE_TIMEOUT_MILLIS: u32 = 5_000;
 
-/// Both sides give a sign of life this often.
+/// The interval at which both sides send keep-alives.
 const KEEP_ALIVE: Duration = Duration::from_millis(1_500);
 
-/// What a round trip is taken for before the first one is measured.
+/// The round-trip time assumed before the first measurement.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
 
-/// How long dialling may take, up to the acknowledged hello.
+/// The time limit for dialling, up to the acknowledged hello.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// The wire's codes for closing a connection.
+/// The application error codes for closing a connection.
 pub(super) mod close {
     use quinn::VarInt;
 
-    /// It is not needed any more.
+    /// The connection is no longer needed.
     pub(in crate::peer::quic) const DONE: VarInt = VarInt::from_u32(0);
-    /// The node stops.
+    /// The node is stopping.
     pub(in crate::peer::quic) const STOPPING: VarInt = VarInt::from_u32(1);
     /// Membership says that the peer is dead.
     pub(in crate::peer::quic) const DEAD: VarInt = VarInt::from_u32(2);
-    /// The peer does not belong here; the reason says why.
+    /// The peer was refused. The close reason has the details.
     pub(in crate::peer::quic) const REFUSED: VarInt = VarInt::from_u32(3);
-    /// The peer broke the protocol; the reason says how.
+    /// The peer violated the protocol. The close reason has the details.
     pub(in crate::peer::quic) const PROTOCOL: VarInt = VarInt::from_u32(4);
 }
 
-/// Gives quinn the node's wall clock.
+/// The node's wall clock, as a time source for quinn.
 struct NodeTime(SharedClock);
 
 impl TimeSource for NodeTime {
@@ -73,7 +73,7 @@ impl TimeSource for NodeTime {
     }
 }
 
-/// The settings of every connection, both directions.
+/// Returns the settings for all connections, incoming and outgoing.
 pub(super) fn transport_config(max_mtu: u16, gso: bool) -> Result<TransportConfig, TransportError> {
     let mut config = TransportConfig::default();
     config
@@ -93,7 +93,8 @@ pub(super) fn transport_config(max_mtu: u16, gso: bool) -> Result<TransportConfi
             discovery.upper_bound(MTU_MAX);
             config.mtu_discovery_config(Some(discovery));
         }
-        // Discovery is off with a fixed MTU: it takes lost frames for a path that shrank.
+        // Discovery is off with a fixed MTU, because it mistakes packet loss for a smaller path
+        // MTU.
         MTU_MIN..=MTU_MAX => {
             config.initial_mtu(max_mtu).min_mtu(max_mtu).mtu_discovery_config(None);
         }
@@ -124,12 +125,13 @@ fn endpoint_config(
 }
 
 /// An endpoint and the size of its socket's receive buffer.
+// RENAME Bound BoundEndpoint
 pub(super) struct Bound {
     pub(super) endpoint: Endpoint,
     pub(super) receive_buffer: usize,
 }
 
-/// How peers are dialled.
+/// Returns the configuration for outgoing connections.
 pub(super) fn client_config(
     credentials: &Credentials,
     clock: &SharedClock,
@@ -140,7 +142,7 @@ pub(super) fn client_config(
     Ok(config)
 }
 
-/// How peers are received.
+/// Returns the configuration for incoming connections.
 pub(super) fn server_config(
     options: &TransportOptions,
     credentials: &Credentials,
@@ -162,8 +164,9 @@ pub(super) fn server_config(
     Ok(server)
 }
 
-/// Binds the node's port. Its reset and connection-id keys come from the secret, so that they
-/// outlive a restart and peers learn in milliseconds that their connections are gone.
+/// Binds the node's peer port. The keys for stateless resets and connection ids derive from the
+/// secret. They survive a restart, so peers learn within milliseconds that their connections are
+/// gone.
 pub(super) fn bind_server(
     options: &TransportOptions,
     server: ServerConfig,
@@ -192,12 +195,13 @@ pub(super) enum Target {
 }
 
 /// A connection that is up: the hello is acknowledged.
+// RENAME Dialled OutgoingConnection
 pub(super) struct Dialled {
-    /// Keeps the connection listed; dropped with it.
+    /// The connection's entry in the registry.
     pub(super) registered: Registered,
     pub(super) send: SendStream,
     pub(super) recv: RecvStream,
-    /// Who answered, by its certificate.
+    /// The authenticated peer.
     pub(super) peer: Caller,
 }
 
@@ -207,14 +211,14 @@ impl Dialled {
     }
 }
 
-/// Dials from an endpoint of its own, on the thread that made it.
+/// A client endpoint, which runs on the thread that created it.
 pub(super) struct Dialer {
     endpoint: Endpoint,
     context: Arc<Context>,
 }
 
 impl Dialer {
-    /// Makes the endpoint on the current runtime.
+    /// Creates the endpoint on the current runtime.
     pub(super) fn new(context: Arc<Context>) -> std::io::Result<Self> {
         let rng = &context.rng;
         let config = endpoint_config(
@@ -234,7 +238,8 @@ impl Dialer {
         self.endpoint.close(close::STOPPING, b"node stops");
     }
 
-    /// Dials until the hello is acknowledged, at most for `patience`.
+    /// Dials and waits for the acknowledgement of the hello, for at most `timeout` or
+    /// [`DIAL_TIMEOUT`], whichever is shorter.
     pub(super) async fn dial(
         &self,
         address: SocketAddr,
@@ -311,7 +316,7 @@ impl Dialer {
         if self.context.proved_node(&connection, ack.node) != Some(ack.node) {
             return Err(CallError::Refused("peer is not the node of its certificate".to_owned()));
         }
-        // Where certificates prove no node, its own word must do.
+        // If certificates do not name a node, the id in the acknowledgement has to be trusted.
         if matches!(target, Target::Node(node) if node != ack.node) {
             return Err(CallError::Refused("another node answers at this address".to_owned()));
         }
@@ -324,8 +329,9 @@ impl Dialer {
 impl Context {
     /// Returns the protocol versions that a connection may use.
     ///
-    /// Data travels only at the cluster's level. A call to an address may use any version: an older
-    /// node forms no second cluster only if a member refuses its join, and not just its hello.
+    /// Data is exchanged only at the cluster's level. A call to an address may use any version, so
+    /// that the join of an older node reaches a member. Only a refused join, and not a refused
+    /// hello, keeps that node from forming a second cluster.
     pub(super) fn protocols_for(&self, purpose: Purpose) -> Protocols {
         match purpose {
             Purpose::Address => self.protocols,
@@ -333,8 +339,8 @@ impl Context {
         }
     }
 
-    /// The node that a peer has proved to be, who says to be `claimed`; `None` if it is none of
-    /// this cluster.
+    /// Returns the node id that the peer's certificate proves, or `claimed` if certificates name no
+    /// nodes. Returns `None` if the peer does not belong to this cluster.
     pub(super) fn proved_node(&self, connection: &Connection, claimed: NodeId) -> Option<NodeId> {
         let identity = connection.peer_identity()?;
         let chain = identity.downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>().ok()?;
@@ -342,7 +348,7 @@ impl Context {
     }
 }
 
-/// What a connection that did not come up means to a caller: nothing was executed.
+/// Converts a failure to connect into a call error. The call was not executed.
 pub(super) fn unconnected(error: &ConnectionError) -> CallError {
     match refusal(error) {
         Some(reason) => refused(reason),
@@ -355,7 +361,7 @@ fn refused(reason: String) -> CallError {
     hello::version_mismatch(&reason).map_or(CallError::Refused(reason), CallError::Incompatible)
 }
 
-/// Why the peer refused the connection for good; `None` if it is merely lost.
+/// Returns the reason if the peer rejected the connection; `None` if it was only lost.
 pub(super) fn refusal(error: &ConnectionError) -> Option<String> {
     let code = match error {
         ConnectionError::TransportError(error) => error.code,
@@ -381,6 +387,7 @@ mod tests {
         for error_code in [close::REFUSED, close::PROTOCOL] {
             let reason = "no\n<3>ready\x1b[2J".into();
             let error = ConnectionError::ApplicationClosed(ApplicationClose { error_code, reason });
+            // RENAME told message
             let told = unconnected(&error).to_string();
             assert!(told.contains("no\\n<3>ready\\u{1b}[2J"), "{told}");
         }

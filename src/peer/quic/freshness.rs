@@ -1,46 +1,53 @@
-//! Drops messages that a pause of a process has made old.
+//! Detection of messages that became stale while a process was paused.
 //!
-//! Each request, and each message of a bulk stream, says when it was written, on its sender's own
-//! clock. The fastest message that came lately over the connection tells how long a fresh one
-//! takes, the difference of the clocks included. A message that took far longer lay somewhere while
-//! its sender or this node stood still. The measure is renewed every minute, because clocks drift.
+//! Each request and each bulk message carries a timestamp from its sender's clock. Its *delay* is
+//! the receiver's clock minus that timestamp, and so includes the offset between the clocks. The
+//! smallest recent delay on a connection is the *baseline*. A message whose delay is far above the
+//! baseline was buffered while its sender or this node stalled. The baseline is renewed every
+//! minute, because clocks drift.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::types::Instant;
 
-/// How often the measure is renewed.
+/// The interval at which the baseline is renewed.
 const RENEWED_EVERY: Duration = Duration::from_mins(1);
 
-/// What took so much longer than the shortest way has lain somewhere.
+/// The age from which a message counts as delayed.
+// RENAME LAIN DELAYED_AFTER
 const LAIN: Duration = Duration::from_millis(200);
-/// For how long everything may seem to have lain somewhere.
+/// The time after which the baseline counts as wrong, if all messages were delayed.
+// RENAME UNMEASURED BASELINE_TIMEOUT
 const UNMEASURED: Duration = Duration::from_secs(3);
 
-/// The milliseconds of a clock as frames carry them: they run over after seven weeks.
+/// Returns the timestamp for frames, in milliseconds. It wraps around after seven weeks.
 pub(super) fn stamp(now: Instant) -> u32 {
     (now.since_origin().as_millis() & u128::from(u32::MAX)).try_into().unwrap_or_default()
 }
 
-/// Judges what comes over one connection.
+/// The staleness check of one connection.
 #[derive(Debug)]
 pub(super) struct Freshness {
     stale: Duration,
+    // RENAME measure baseline
     measure: Mutex<Option<Measure>>,
 }
 
-/// The shortest ways, as differences of clocks that run over.
+/// The smallest recent delays, as wrapping differences between two clocks.
 #[derive(Clone, Copy, Debug)]
+// RENAME Measure Baseline
 struct Measure {
     last_minute: u32,
     this_minute: u32,
     renewed: Instant,
-    /// When something came last that had not lain anywhere.
+    /// The arrival time of the last message that was not delayed.
     fresh: Instant,
 }
 
-/// How much longer one way is than another.
+/// Returns the signed difference between two wrapping delays.
+// RENAME longer delay_difference
+// RENAME way delay
 const fn longer(way: u32, than: u32) -> i32 {
     way.wrapping_sub(than).cast_signed()
 }
@@ -50,22 +57,25 @@ fn shorter_of(one: u32, other: u32) -> u32 {
 }
 
 impl Freshness {
-    /// Takes nothing as fresh that is as old as `stale`.
+    /// Creates a check that rejects messages from the age `stale` on.
     pub(super) const fn new(stale: Duration) -> Self {
         Self { stale, measure: Mutex::new(None) }
     }
 
-    /// Whether what was written at `sent` and is read `now` is to be executed.
+    /// Returns whether a message that was written at `sent` and is read `now` may be executed.
     pub(super) fn is_fresh(&self, now: Instant, sent: u32) -> bool {
         self.age(now, sent).is_some()
     }
 
-    /// How long what was written at `sent` and is read `now` has lain somewhere. `None` if that is
-    /// too long, or if all that came lately seems to have: then it is the measure that is wrong,
-    /// because the sender's clock stood still.
+    /// Returns the age of a message: its delay above the baseline.
+    ///
+    /// Returns `None` if the message is stale, or if all recent messages were delayed. In the
+    /// second case the baseline is wrong, because the sender's clock has stopped for a while.
     pub(super) fn age(&self, now: Instant, sent: u32) -> Option<Duration> {
+        // RENAME way delay
         let way = stamp(now).wrapping_sub(sent);
         let mut known = self.measure.lock().unwrap_or_else(PoisonError::into_inner);
+        // RENAME measure baseline
         let measure = known.get_or_insert(Measure {
             last_minute: way,
             this_minute: way,
@@ -100,6 +110,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME what_lay_for_ten_seconds_is_refused_and_what_follows_is_not a_request_delayed_ten_seconds_is_stale_and_later_ones_are_fresh
     fn what_lay_for_ten_seconds_is_refused_and_what_follows_is_not() {
         let lane = Freshness::new(REQUEST_STALE);
         for (now, sent, fresh) in [
@@ -116,8 +127,10 @@ mod tests {
         }
     }
 
-    /// Who sent it has given it up by then: it must not come after what was acknowledged since.
+    /// A request older than its budget has timed out. It must not overwrite later acknowledged
+    /// writes.
     #[test]
+    // RENAME the_age_of_a_request_is_that_beyond_the_shortest_way the_age_of_a_request_is_its_delay_above_the_baseline
     fn the_age_of_a_request_is_that_beyond_the_shortest_way() {
         let lane = Freshness::new(REQUEST_STALE);
         assert_eq!(lane.age(at(1_000), 500_000), Some(Duration::ZERO));
@@ -128,11 +141,12 @@ mod tests {
     }
 
     #[test]
+    // RENAME clocks_may_drift_and_run_over clocks_may_drift_and_wrap_around
     fn clocks_may_drift_and_run_over() {
         let lane = Freshness::new(REQUEST_STALE);
         let start = u64::from(u32::MAX) - 100_000;
         for minute in 0..2_000u64 {
-            // Fifty milliseconds a minute apart: ten times what clocks do at most.
+            // A drift of 50 ms per minute is ten times the worst of real clocks.
             assert!(lane.is_fresh(at(start + minute * 60_050), stamp(at(minute * 60_000))));
         }
     }

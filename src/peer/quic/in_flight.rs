@@ -1,50 +1,55 @@
-//! The calls of a lane that wait for their answer, by id and by deadline.
+//! The calls of a lane that are waiting for an answer, by id and by deadline.
 //!
-//! An id is a place in a table and the number of its use, so that the answer to a call that was
-//! given up finds nobody, and the table never grows beyond the calls that may be in flight.
+//! An id combines a table index with the use count of that entry. A late answer to an abandoned
+//! call therefore matches no other call, and the table never grows beyond the number of calls in
+//! flight.
 
 use tokio::sync::oneshot;
 
 use crate::peer::Answer;
 use crate::types::Instant;
 
-/// Where an answer goes.
+/// The sender that completes a call.
 pub(super) type Waiter = oneshot::Sender<Answer>;
 
-/// The table. Its user bounds it by [`InFlight::len`].
+/// The table of calls. The owner limits its size by checking [`InFlight::len`].
 #[derive(Default)]
 pub(super) struct InFlight {
+    // RENAME places entries
     places: Vec<Place>,
     free: Vec<u32>,
 }
 
 #[derive(Default)]
+// RENAME Place CallEntry
 struct Place {
     uses: u32,
     call: Option<(Instant, Waiter)>,
 }
 
 impl InFlight {
-    /// How many calls wait.
+    /// Returns the number of calls in flight.
     pub(super) const fn len(&self) -> usize {
         self.places.len() - self.free.len()
     }
 
-    /// Adds a call; its id is not that of any call before it (but for 2³² uses of its place).
+    /// Adds a call and returns its id. An id repeats only after 2³² uses of its entry.
     pub(super) fn insert(&mut self, deadline: Instant, waiter: Waiter) -> u64 {
         let index = self.free.pop().unwrap_or_else(|| {
             self.places.push(Place::default());
             u32::try_from(self.places.len() - 1).expect("far fewer calls than 2^32 are in flight")
         });
+        // RENAME place entry
         let place = &mut self.places[index as usize];
         place.uses = place.uses.wrapping_add(1);
         place.call = Some((deadline, waiter));
         u64::from(place.uses) << 32 | u64::from(index)
     }
 
-    /// Takes the call of an id; `None` if it was answered or given up before.
+    /// Removes a call; `None` if it was already answered or abandoned.
     pub(super) fn remove(&mut self, id: u64) -> Option<Waiter> {
         let index = u32::try_from(id & u64::from(u32::MAX)).ok()?;
+        // RENAME place entry
         let place = self.places.get_mut(index as usize)?;
         if u64::from(place.uses) != id >> 32 {
             return None;
@@ -54,9 +59,10 @@ impl InFlight {
         Some(waiter)
     }
 
-    /// Moves the calls whose deadline is not after `now` to `expired`; the earliest deadline left.
+    /// Moves the calls that are due at `now` to `expired`. Returns the earliest remaining deadline.
     pub(super) fn expire(&mut self, now: Instant, expired: &mut Vec<Waiter>) -> Option<Instant> {
         let mut earliest: Option<Instant> = None;
+        // RENAME place entry
         for (index, place) in (0u32..).zip(&mut self.places) {
             match &place.call {
                 Some((deadline, _)) if *deadline <= now => {
@@ -72,9 +78,10 @@ impl InFlight {
         earliest
     }
 
-    /// Takes every call.
+    /// Removes all calls.
     pub(super) fn drain(&mut self) -> Vec<Waiter> {
         let mut all = Vec::new();
+        // RENAME place entry
         for (index, place) in (0u32..).zip(&mut self.places) {
             if let Some((_, waiter)) = place.call.take() {
                 all.push(waiter);
@@ -96,6 +103,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_late_answer_finds_nobody_though_its_place_is_used_again a_late_answer_does_not_match_a_reused_entry
     fn a_late_answer_finds_nobody_though_its_place_is_used_again() {
         let mut calls = InFlight::default();
         let first = calls.insert(at(1), oneshot::channel().0);

@@ -1,4 +1,4 @@
-//! QUIC between nodes: lanes for calls, bulk streams, and the port on which peers arrive.
+//! The QUIC transport: lanes for calls, bulk streams, and the port that accepts peers.
 //!
 //! ```text
 //!                    ┌ thread 0: Pool ── lane ──► peer a        (a connection each,
@@ -8,12 +8,20 @@
 //! ```
 //!
 //! - Each shard thread has a [`Pool`](pool) with its own endpoint, so that a proxied call never
-//!   changes thread; lanes are one-way, each side dials for its own calls.
-//! - A connection is up when the dialler has the acknowledgement of its hello, not before.
-//! - QUIC trouble is a local hint; only membership declares a peer dead
+//!   changes thread. Lanes are one-way: each side dials for its own calls.
+//! - A connection is up only when the dialler has the acknowledgement of its hello.
+//! - A QUIC failure is only a local hint. Membership alone declares a peer dead
 //!   ([`Transport::disconnect`]).
-//! - Connections from a node before its restart are ended by its stateless resets within
-//!   milliseconds, because the keys of resets and connection ids come from the secret.
+//! - After a restart, a node's stateless resets end its old connections within milliseconds,
+//!   because the keys for resets and connection ids derive from the secret.
+//!
+//! The files, in reading order:
+//!
+//! - `endpoint`, `connections`: configuration and dialling, and the registry of open connections.
+//! - `pool`, `lane`, `in_flight`: the client side of calls.
+//! - `accept`, `answer`: the server side of calls.
+//! - `bulk`: bulk streams.
+//! - `stream`, `freshness`: whole messages on a stream, and the detection of stale ones.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -52,93 +60,94 @@ use connections::Connections;
 use endpoint::close;
 use pool::Pool;
 
-/// Threads that dial one peer when the setting leaves it open.
+/// The default number of threads that dial each peer.
 const LANES_DEFAULT: usize = 4;
 
-/// How often connection figures are collected.
+/// The interval at which connection metrics are collected.
 const OBSERVE_EVERY: Duration = Duration::from_secs(1);
 
-/// How long closing waits for peers to hear of it.
+/// The time that closing waits for peers to be notified.
 const CLOSE_GRACE: Duration = Duration::from_secs(1);
 
-/// What a transport is made of.
+/// The options and dependencies of a transport.
 pub(crate) struct TransportOptions {
-    /// The network it lives in.
+    /// The network, real or simulated.
     pub net: Net,
-    /// Where peers arrive; port 0 takes any.
+    /// The address to listen on. Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// This node and the number of its start.
+    /// This node's id and generation.
     pub own: Caller,
-    /// The versions of the peer protocol that it speaks.
+    /// The supported versions of the peer protocol.
     pub protocols: Protocols,
-    /// The cluster that it belongs to.
+    /// The cluster name.
     pub cluster: ClusterName,
-    /// The secret: every peer must show that it has the same. The keys of resets and connection ids
-    /// follow from it as well.
+    /// The cluster secret, which every peer must prove to have. The keys for resets and connection
+    /// ids also derive from it.
     pub secret: Secret,
-    /// An operator's certificates; where there are none, those that follow from the secret.
+    /// The operator's certificates. If `None`, certificates are derived from the secret.
     pub credentials: Option<Credentials>,
-    /// Where peers are found.
+    /// The source of peer addresses.
     pub directory: Arc<dyn Directory>,
     /// The node's clock.
     pub clock: SharedClock,
-    /// The node's randomness; in a simulation it seeds QUIC too.
+    /// The node's randomness. In a simulation it also seeds QUIC.
     pub rng: Randomness,
     /// Counters and gauges.
     pub metrics: TransportMetrics,
-    /// The group in which its tasks run.
+    /// The group in which the transport's tasks run.
     pub tasks: TaskGroup,
-    /// Threads that dial one peer (`peer.lanes`); 0 = 4. Threads above it share their lanes.
+    /// The number of threads that dial each peer (`peer.lanes`); 0 means 4. Further threads share
+    /// their lanes.
     pub lanes: usize,
-    /// `peer.max_mtu`: 0 = discovered up to 6500; else fixed, 1200 to 6500.
+    /// `peer.max_mtu`: 0 for discovery up to 6500, or a fixed MTU from 1200 to 6500.
     pub max_mtu: u16,
-    /// `peer.disable_gso`: one datagram a system call, for hosts where batches fail.
+    /// `peer.disable_gso`: one datagram per system call, for hosts on which batches fail.
     pub disable_gso: bool,
 }
 
-/// Why the transport could not be made. The node must not start.
+/// An error in creating the transport. The node must not start.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum TransportError {
     /// A UDP port could not be bound.
     #[error("cannot bind the peer port {address}: {source}")]
     Bind {
-        /// The address that was asked for.
+        /// The requested address.
         address: SocketAddr,
-        /// What the system says.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// The fixed MTU is out of range.
     #[error("peer.max_mtu must be 0 or 1200 to {max}, not {0}", max = endpoint::MTU_MAX)]
     Mtu(u16),
-    /// No certificate.
+    /// The node's certificate could not be created.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// TLS refuses its configuration.
+    /// The TLS configuration is invalid.
     #[error(transparent)]
     Tls(#[from] ConfigError),
 }
 
-/// What is known of the connections with one peer.
+/// The statistics of the connections with one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerStats {
     /// The peer.
     pub node: NodeId,
     /// Whether any connection with it is up, in either direction.
     pub up: bool,
-    /// Connections with it, in both directions.
+    /// The number of connections with it, in both directions.
     pub connections: usize,
     /// The smallest smoothed round trip among the connections that this node dialled.
     pub rtt: Option<Duration>,
-    /// Packets lost on the connections that are open now.
+    /// The packets lost on the connections that are currently open.
     pub lost_packets: u64,
-    /// Calls that wait for its answer.
+    /// The number of calls waiting for its answer.
     pub in_flight: usize,
-    /// Bytes that wait to be written to it.
+    /// The bytes queued for it.
     pub queued_bytes: usize,
 }
 
-/// What all parts of a transport share.
+/// The state that all parts of a transport share.
 struct Context {
     net: Net,
     listen: SocketAddr,
@@ -150,35 +159,36 @@ struct Context {
     rng: Randomness,
     metrics: TransportMetrics,
     tasks: TaskGroup,
-    /// How this node dials.
+    /// The configuration for outgoing connections.
     client: ArcSwap<quinn::ClientConfig>,
-    /// What the certificates of peers prove.
+    /// The identity that peer certificates prove.
     proof: Proof,
-    /// Shows that this node has the secret, and that a peer has it.
+    /// The creator and verifier of proofs that a node has the secret.
     possession: Possession,
     connections: Connections,
     /// Open once the transport closes.
     closed: Latch,
 }
 
-/// A node's QUIC: its port, and the lanes of its threads.
+/// A node's QUIC transport: its peer port, and the lanes of its threads.
 pub(crate) struct Transport {
     context: Arc<Context>,
     server: quinn::Endpoint,
-    /// How peers are received.
+    /// The configuration for incoming connections.
+    // RENAME arriving server_config
     arriving: quinn::ServerConfig,
     certificate_end: Mutex<Option<WallMillis>>,
     local_address: SocketAddr,
     intake: Arc<Intake>,
     lanes: usize,
-    /// Told each time that [`Transport::run`] has collected figures.
+    /// Notified each time [`Transport::run`] has collected metrics.
     observed: Notify,
-    /// By thread, modulo the number of lanes.
+    /// The pools, by thread index modulo the number of lanes.
     pools: Mutex<Vec<(usize, Arc<Pool>)>>,
 }
 
 impl Transport {
-    /// Binds the port, on the current runtime: that one reads what peers send.
+    /// Binds the peer port. The current runtime will read its incoming packets.
     pub(crate) fn bind(mut options: TransportOptions) -> Result<Self, TransportError> {
         let credentials = if let Some(given) = options.credentials.take() {
             given
@@ -227,8 +237,8 @@ impl Transport {
         })
     }
 
-    /// Connections from now on are made with these credentials, which must prove the same as those
-    /// before; the others live on.
+    /// Uses these credentials for new connections. They must prove the same identity as the
+    /// previous ones. Open connections are not affected.
     pub(crate) fn renew(&self, credentials: &Credentials) -> Result<(), TransportError> {
         let mut arriving = self.arriving.clone();
         let clock = &self.context.clock;
@@ -240,23 +250,23 @@ impl Transport {
         Ok(())
     }
 
-    /// When the node's certificate ends; `None` if it outlives the process.
+    /// Returns the expiry time of the node's certificate; `None` if it outlives the process.
     pub(crate) fn certificate_end(&self) -> Option<WallMillis> {
         *self.certificate_end.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The versions of the peer protocol that this node speaks.
+    /// Returns the versions of the peer protocol that this node supports.
     pub(crate) fn protocols(&self) -> Protocols {
         self.context.protocols
     }
 
-    /// The address of the port, with its real number.
+    /// Returns the bound address, with the actual port.
     pub(crate) const fn local_addr(&self) -> SocketAddr {
         self.local_address
     }
 
-    /// The calls of a shard thread: to be asked for on that thread's runtime. Beyond the number of
-    /// lanes, threads share.
+    /// Returns the client for a shard thread. Must be called on that thread's runtime. Threads
+    /// beyond the number of lanes share a client.
     pub(crate) fn peers(&self, thread: usize) -> Result<Arc<dyn Peers>, TransportError> {
         let index = thread % self.lanes;
         let mut pools = self.lock();
@@ -270,18 +280,20 @@ impl Transport {
         Ok(pool)
     }
 
-    /// A thread's share of the peers that arrive: run it on that thread.
+    /// Returns an acceptor for one thread's share of the incoming connections. Run it on that
+    /// thread.
     pub(crate) fn acceptor(&self) -> Acceptor {
         self.intake.acceptor(Arc::clone(&self.context))
     }
 
-    /// Takes connections and hands them to the acceptors in turn, until the transport closes.
+    /// Accepts connections and distributes them round-robin to the acceptors, until the transport
+    /// closes.
     pub(crate) async fn run(&self) {
         let mut observe = tokio::time::interval(OBSERVE_EVERY);
         loop {
             tokio::select! {
                 biased;
-                // First, or a flood of connections would look like a standstill.
+                // This comes first, or a flood of connections would look like a stall.
                 _ = observe.tick() => self.observe(),
                 incoming = self.server.accept() => match incoming {
                     Some(incoming) => self.intake.hand_over(incoming, self.server.open_connections()),
@@ -291,13 +303,13 @@ impl Transport {
         }
     }
 
-    /// Returns once the task of the port has gone through its loop: within about a second where it
-    /// works.
+    /// Returns once the accept loop has completed an iteration, normally within about a second.
+    // RENAME pulse check_liveness
     pub(crate) async fn pulse(&self) {
         self.observed.notified().await;
     }
 
-    /// Membership says that a node is dead: its connections are closed and its calls fail, now.
+    /// Closes the connections and fails the calls to a node that membership has declared dead.
     pub(crate) fn disconnect(&self, node: NodeId) {
         self.context.connections.close(node, close::DEAD, b"declared dead");
         let pools = self.lock().clone();
@@ -306,12 +318,13 @@ impl Transport {
         }
     }
 
-    /// A member runs under this generation: what leads to an earlier start is closed, now.
+    /// Closes the connections to the generations of `node` before `generation`.
+    // RENAME started_again disconnect_older
     pub(crate) fn started_again(&self, node: NodeId, generation: crate::types::Generation) {
         self.context.connections.close_older(node, generation, close::DEAD);
     }
 
-    /// What is known of each peer with which there is a connection or a lane, by node id.
+    /// Returns the statistics of each peer that has a connection or a lane, sorted by node id.
     pub(crate) fn peer_stats(&self) -> Vec<PeerStats> {
         let mut stats: std::collections::BTreeMap<NodeId, PeerStats> = self
             .context
@@ -332,7 +345,7 @@ impl Transport {
         stats.into_values().collect()
     }
 
-    /// Ends every call and connection; peers are told. Nothing can be called after.
+    /// Fails all calls, closes all connections and notifies the peers. Later calls fail.
     pub(crate) async fn close(&self) {
         self.context.closed.open();
         self.intake.close();
@@ -344,7 +357,7 @@ impl Transport {
         let _told_or_late = tokio::time::timeout(CLOSE_GRACE, self.server.wait_idle()).await;
     }
 
-    /// Brings the gauges up to date.
+    /// Updates the metrics.
     fn observe(&self) {
         self.intake.tell_refused(self.context.clock.now());
         let metrics = &self.context.metrics;
@@ -385,7 +398,8 @@ impl PeerStats {
     }
 }
 
-/// The system clamps socket buffers silently; with small ones QUIC loses packets.
+/// Reports the size of the receive buffer. The kernel clamps it silently, and with a small buffer
+/// QUIC loses packets.
 fn report_buffer(granted: usize, metrics: &TransportMetrics) {
     metrics.receive_buffer.set(as_gauge(granted));
     if granted < crate::limits::UDP_BUFFER {

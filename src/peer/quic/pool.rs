@@ -1,7 +1,8 @@
-//! The lanes that one thread dials, and its way to call peers.
+//! One thread's implementation of [`Peers`], with the lanes that it dials.
 //!
-//! Lanes are made on first use. Bulk streams and calls to addresses dial a connection each; bulk
-//! from an endpoint of its own, so that its packets never wait in front of a lane's.
+//! Lanes are created on first use. Each bulk stream and each call to an address dials its own
+//! connection. Bulk streams use a separate endpoint, so that their packets never delay those of a
+//! lane.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,7 +22,7 @@ use super::freshness::stamp;
 use super::lane::{Lane, Load};
 use super::{Context, bulk, stream};
 
-/// One thread's lanes. Its endpoints live on the runtime that made it.
+/// One thread's lanes. Its endpoints run on the runtime that created it.
 pub(super) struct Pool {
     context: Arc<Context>,
     dialer: Arc<Dialer>,
@@ -36,7 +37,7 @@ impl Pool {
         Ok(Self { context, dialer, bulk, lanes: Mutex::default() })
     }
 
-    /// Ends the calls to a dead node and forgets its lane.
+    /// Fails the calls to a dead node, and removes its lane if it is idle.
     pub(super) fn abandon(&self, node: NodeId) {
         let lane = self.lock().get(&node).cloned();
         if let Some(lane) = lane {
@@ -47,7 +48,7 @@ impl Pool {
         }
     }
 
-    /// What the lanes hold, peer by peer.
+    /// Returns the load of each lane, by peer.
     pub(super) fn loads(&self) -> BTreeMap<NodeId, Load> {
         self.lock().iter().map(|(node, lane)| (*node, lane.load())).collect()
     }

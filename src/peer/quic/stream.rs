@@ -1,8 +1,8 @@
 //! Reading and writing whole messages on a QUIC stream.
 //!
-//! A length that a peer declares reserves nothing: memory grows with the bytes that came. What is
-//! longer than a lane's frame takes its time, so that no budget bounds it, but its progress: when
-//! no byte moves for [`TRANSFER_STALL`] it is given up.
+//! A length that a peer declares allocates nothing: memory grows with the bytes received. A payload
+//! that is larger than a lane's frame can take long, so no budget limits its transfer. It fails
+//! only if no byte moves for [`TRANSFER_STALL`].
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -19,10 +19,10 @@ use crate::peer::wire::frame::{FrameError, FrameHeader, HEADER_LEN};
 use crate::peer::wire::hello::{self, Refusal};
 use crate::types::text::heard;
 
-/// The most that is read from a stream at a time.
+/// The maximum size of one read from a stream.
 const CHUNK: usize = 64 * 1024;
 
-/// Why a message could not be read or written whole.
+/// An error in reading or writing a whole message.
 #[derive(Debug, Error)]
 pub(super) enum ReadError {
     /// The connection is gone.
@@ -34,13 +34,13 @@ pub(super) enum ReadError {
     /// No byte moved for [`TRANSFER_STALL`].
     #[error("transfer stalled")]
     Stalled,
-    /// The request was written long ago: its sender or this node stood still since.
+    /// The request is too old, because its sender or this node stalled.
     #[error("request is stale")]
     Stale,
-    /// The peer sent what is no frame.
+    /// The peer sent an invalid frame.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// The peer sent what is no hello.
+    /// The peer sent an invalid hello.
     #[error(transparent)]
     Hello(#[from] Refusal),
 }
@@ -86,7 +86,7 @@ pub(super) async fn read_hello(recv: &mut RecvStream) -> Result<Vec<u8>, ReadErr
     Ok(bytes)
 }
 
-/// Reads exactly `length` bytes, however long it takes as long as they come.
+/// Reads exactly `length` bytes. There is no time limit as long as bytes keep arriving.
 pub(super) async fn read_payload(recv: &mut RecvStream, length: usize) -> Result<Bytes, ReadError> {
     let mut payload = BytesMut::new();
     loop {
@@ -129,8 +129,8 @@ pub(super) async fn write_frame(
     Ok(())
 }
 
-/// One call on a stream of its own. `budget` is the time for its answer to begin once the request
-/// is there, `sent` this node's clock as frames carry it.
+/// Makes one call on a dedicated stream. `budget` limits the time from the arrival of the request
+/// to the start of the answer. `sent` is the timestamp for the frame.
 pub(super) async fn exchange(
     (send, recv): (&mut SendStream, &mut RecvStream),
     (budget, sent): (Duration, u32),
@@ -138,7 +138,7 @@ pub(super) async fn exchange(
 ) -> Result<Bytes, CallError> {
     let header = FrameHeader::request(0, budget, sent, request.len());
     write_frame(send, header, request).await?;
-    // Written is not arrived: up to a window is on its way yet.
+    // Up to a flow control window may still be in transit, so the budget starts after delivery.
     let late = async {
         let _arrived_or_lost = timeout(TRANSFER_STALL, send.stopped()).await;
         tokio::time::sleep(budget).await;
@@ -151,7 +151,7 @@ pub(super) async fn exchange(
     Ok(read_payload(recv, header.payload_len).await?)
 }
 
-/// How a call on a stream of its own fails whose request may have arrived.
+/// The error of a call on a dedicated stream, whose request may have arrived.
 impl From<ReadError> for CallError {
     fn from(error: ReadError) -> Self {
         match error {

@@ -1,5 +1,5 @@
-//! The contract of [`Peers`], run on QUIC over loopback and on the memory network, and what only
-//! QUIC can show: trust, restarts, the simulator.
+//! The contract tests of [`Peers`], run on QUIC over loopback and on the memory network, and the
+//! tests specific to QUIC: authentication, restarts and simulated networks.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -28,17 +28,19 @@ const CALLER: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
 const STRANGER: NodeId = NodeId(99);
 
-/// Long enough that only a fault ends a call by it.
+/// A budget so long that a call exceeds it only if something is broken.
+// RENAME PATIENCE LONG_BUDGET
 const PATIENCE: Duration = Duration::from_secs(20);
 
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// Where peers listen that will be started again: nothing else is given a port there meanwhile.
+/// The address of peers that will be restarted. No other socket can take their port meanwhile.
 const PEER_LOOPBACK: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2)), 0);
 
-/// Answers by the first byte of the request, and remembers what came.
+/// A server that chooses its answer by the first byte of the request, and records the requests.
 #[derive(Default)]
+// RENAME Scripted ScriptedServer
 struct Scripted {
     seen: Mutex<Vec<Vec<u8>>>,
 }
@@ -60,7 +62,7 @@ impl Serve for Scripted {
         }
     }
 
-    /// Sends every message back; ends when the caller does.
+    /// Echoes every message until the caller ends the stream.
     fn serve_bulk(&self, from: Caller, mut stream: BulkStream) {
         assert_eq!(from.node, CALLER);
         tasks::spawn("bulk echo", async move {
@@ -77,12 +79,12 @@ fn read_at(seconds: u64, bytes: Bytes) -> BulkMessage {
     BulkMessage { read_at: Instant::from_origin(Duration::from_secs(seconds)), bytes }
 }
 
-/// What the contract needs of a network.
+/// A network on which the contract tests run.
 trait Flock {
     fn caller(&self) -> Arc<dyn Peers>;
-    /// Starts the peer, or starts it again at its old address.
+    /// Starts the peer, or restarts it at its old address.
     fn start(&mut self, serve: Arc<dyn Serve>);
-    /// The peer vanishes without a word.
+    /// Stops the peer without closing its connections.
     fn crash(&mut self);
     fn address(&self) -> SocketAddr;
 }
@@ -157,8 +159,8 @@ fn options(node: NodeId, generation: u64, directory: &Arc<Addresses>) -> Transpo
     }
 }
 
-/// The caller lives on the test's runtime, the peer on a thread of its own, whose runtime is
-/// dropped for a crash: so that it says nothing more.
+/// A caller on the test's runtime, and a peer on its own thread. A crash drops the peer's runtime,
+/// so that it sends nothing more.
 struct QuicFlock {
     directory: Arc<Addresses>,
     caller: Transport,
@@ -166,6 +168,7 @@ struct QuicFlock {
     generation: u64,
 }
 
+// RENAME Running PeerThread
 struct Running {
     stop: oneshot::Sender<()>,
     thread: std::thread::JoinHandle<()>,
@@ -179,7 +182,7 @@ impl QuicFlock {
     }
 }
 
-/// Runs a transport on a thread until it is told to stop; its address.
+/// Runs a transport on a new thread until it is stopped. Returns its handle and address.
 fn run_on_thread(options: TransportOptions, serve: Arc<dyn Serve>) -> (Running, SocketAddr) {
     let (stop, stopped) = oneshot::channel();
     let (tell, told) = std::sync::mpsc::channel();
@@ -195,7 +198,7 @@ fn run_on_thread(options: TransportOptions, serve: Arc<dyn Serve>) -> (Running, 
                 _ = stopped => {}
                 () = transport.run() => {}
             }
-            // Leaked into the runtime's end, so that nothing closes in order.
+            // Keep the transport until the runtime ends, so that nothing closes cleanly.
             tasks::spawn("crashed", async move {
                 std::future::pending::<()>().await;
                 drop(transport);
@@ -359,7 +362,7 @@ async fn a_crashed_peer_fails_calls_and_is_found_again_at_its_port(flock: &mut d
     let found =
         async { while caller.call(PEER, Bytes::from_static(b"echo"), PATIENCE).await.is_err() {} };
     tokio::time::timeout(PATIENCE, found).await.unwrap();
-    // The idle time-out alone would take five seconds.
+    // The idle timeout alone would take five seconds.
     let took = clock.now().since_origin();
     assert!(took < Duration::from_secs(2), "{took:?}");
 }
@@ -395,8 +398,9 @@ async fn a_cut_bulk_stream_does_not_end_in_order(flock: &mut dyn Flock) {
     assert_eq!(cut, Some(Err(CallError::Lost)));
 }
 
-/// Only clocks tell, and the memory network has none.
+/// Runs on QUIC only: staleness needs clocks, and the memory network has none.
 #[tokio::test]
+// RENAME a_bulk_message_from_a_paused_past_cuts_the_stream_off a_stale_bulk_message_aborts_the_stream
 async fn a_bulk_message_from_a_paused_past_cuts_the_stream_off() {
     let mut flock = QuicFlock::new();
     flock.start(Arc::new(Scripted::default()));
@@ -420,7 +424,7 @@ async fn a_seed_is_called_by_its_address(flock: &mut dyn Flock) {
     assert!(flock.caller().call_address(flock.address(), Bytes::new(), PATIENCE).await.is_ok());
 }
 
-/// What a caller with other options is told by the peer.
+/// Returns the errors of a lane call and an address call from a caller with changed options.
 async fn refusal_of(change: impl FnOnce(&mut TransportOptions)) -> (CallError, CallError) {
     let mut flock = QuicFlock::new();
     flock.start(Arc::new(Scripted::default()));
@@ -435,6 +439,7 @@ async fn refusal_of(change: impl FnOnce(&mut TransportOptions)) -> (CallError, C
 }
 
 #[tokio::test]
+// RENAME another_secret_is_refused_with_words_that_name_it another_secret_is_refused_with_a_clear_message
 async fn another_secret_is_refused_with_words_that_name_it() {
     let (lane, seed) = refusal_of(|o| o.secret = Secret::from_random([4; 32])).await;
     for error in [lane, seed] {
@@ -443,7 +448,7 @@ async fn another_secret_is_refused_with_words_that_name_it() {
     }
 }
 
-/// Certificates that an operator made say nothing of the secret: a node with one of them came in.
+/// Certificates issued by an operator do not prove possession of the secret.
 #[tokio::test]
 async fn another_secret_is_refused_although_the_certificate_is_right() {
     let (lane, seed) = refusal_of(|o| {
@@ -459,6 +464,7 @@ async fn another_secret_is_refused_although_the_certificate_is_right() {
 }
 
 #[tokio::test]
+// RENAME another_cluster_is_refused_with_words_that_name_it another_cluster_is_refused_with_a_clear_message
 async fn another_cluster_is_refused_with_words_that_name_it() {
     let (lane, seed) = refusal_of(|o| o.cluster = "colony".parse().unwrap()).await;
     for error in [lane, seed] {
@@ -477,6 +483,7 @@ async fn another_node_at_the_address_is_refused() {
 }
 
 #[tokio::test]
+// RENAME a_dead_peer_is_disconnected_at_once_and_figures_show_it a_dead_peer_is_disconnected_at_once_and_stats_show_it
 async fn a_dead_peer_is_disconnected_at_once_and_figures_show_it() {
     let mut flock = QuicFlock::new();
     flock.start(Arc::new(Scripted::default()));
@@ -502,6 +509,7 @@ async fn a_dead_peer_is_disconnected_at_once_and_figures_show_it() {
 }
 
 #[tokio::test]
+// RENAME a_peer_that_is_away_fails_calls_by_their_budget_and_certainly calls_to_an_absent_peer_fail_as_not_executed_within_their_budget
 async fn a_peer_that_is_away_fails_calls_by_their_budget_and_certainly() {
     let mut flock = QuicFlock::new();
     flock.start(Arc::new(Scripted::default()));
@@ -543,6 +551,7 @@ async fn a_port_that_is_taken_and_an_mtu_out_of_range_are_named() {
 }
 
 #[tokio::test]
+// RENAME what_waits_for_a_connection_is_bounded_in_bytes calls_queued_for_a_connection_are_bounded_in_bytes
 async fn what_waits_for_a_connection_is_bounded_in_bytes() {
     let flock = QuicFlock::new();
     let nobody = Net::Os.bind_udp(PEER_LOOPBACK, 1 << 16).unwrap();
@@ -560,6 +569,7 @@ async fn what_waits_for_a_connection_is_bounded_in_bytes() {
 }
 
 #[tokio::test]
+// RENAME garbage_on_the_port_harms_nobody garbage_on_the_port_is_harmless
 async fn garbage_on_the_port_harms_nobody() {
     let mut flock = QuicFlock::new();
     flock.start(Arc::new(Scripted::default()));
@@ -600,7 +610,7 @@ async fn connections_are_handed_to_the_threads_in_turn() {
     peer.close().await;
 }
 
-/// A lane that rests after dials that failed waits for it: the way to the peer is open again.
+/// A lane in backoff waits for this signal that the peer is reachable again.
 #[tokio::test]
 async fn a_peer_that_dials_is_noticed() {
     let directory = Arc::new(Addresses::default());
@@ -638,7 +648,7 @@ mod simulated {
 
     type Error = Box<dyn std::error::Error>;
 
-    /// A transport of this host; `node` is its generation's seed too.
+    /// Binds a transport on this host. `generation` also seeds its randomness.
     fn bind(node: NodeId, generation: u64) -> Result<Transport, Error> {
         let directory = Arc::new(Addresses::default());
         directory.set(PEER, SocketAddr::new(turmoil::lookup("peer"), PEER_PORT));
@@ -657,7 +667,7 @@ mod simulated {
         Ok(())
     }
 
-    /// Calls until `count` calls were answered, one after the other; how many were not.
+    /// Makes sequential calls until `count` were answered. Returns the number of failed calls.
     async fn answered(peers: &dyn Peers, count: usize) -> usize {
         let budget = Duration::from_millis(250);
         let (mut done, mut failed) = (0, 0);
@@ -676,8 +686,8 @@ mod simulated {
         failed
     }
 
-    /// One run: the peer crashes between calls and comes back, datagrams are lost and doubled.
-    /// When, to where and how long each datagram was.
+    /// Runs one simulation in which the peer crashes and restarts, and datagrams are lost and
+    /// duplicated. Returns the time, destination and length of each datagram.
     fn run(seed: u64) -> Vec<(Duration, SocketAddr, usize)> {
         let trace = Rc::new(RefCell::new(Vec::new()));
         let rng = Randomness::from_seed(seed);
@@ -728,8 +738,8 @@ mod simulated {
         trace.take()
     }
 
-    /// A dial that began while the peer was away waited for its next repeat. Writes that waited
-    /// for the peer meanwhile ended with an unknown outcome.
+    /// A dial that began while the peer was down must not wait for its next retransmission, or
+    /// writes that wait for the peer end with an unknown outcome.
     #[test]
     fn a_peer_that_is_back_and_dials_is_reached_at_once() {
         for away in [400, 600, 800, 1_000].map(Duration::from_millis) {
@@ -781,8 +791,7 @@ mod simulated {
         sim.run().unwrap();
     }
 
-    /// A value of 5 MB was once read as nil: its transfers did not fit the budget of a call, so its
-    /// copy was missing, and the read fell through to it.
+    /// If the budget limited the transfer, a large value could never reach its replica.
     #[test]
     fn a_large_payload_may_take_longer_than_the_budget_of_a_call() {
         let mut sim = turmoil::Builder::new()
@@ -813,6 +822,7 @@ mod simulated {
     }
 
     #[test]
+    // RENAME lanes_survive_crashes_and_bad_networks_and_repeat_themselves lanes_survive_crashes_and_bad_networks_deterministically
     fn lanes_survive_crashes_and_bad_networks_and_repeat_themselves() {
         for seed in 1..=3 {
             let (first, second) = (run(seed), run(seed));

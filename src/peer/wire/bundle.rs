@@ -1,5 +1,6 @@
-//! Several operations in one request, and their answers in one response: parts, each behind its
-//! length.
+//! Bundles: several operations in one request, and their answers in one response.
+//!
+//! A bundle is a sequence of *parts*, each prefixed with its length.
 
 use bytes::{Buf, BufMut};
 use smallvec::SmallVec;
@@ -9,12 +10,12 @@ use crate::types::{Db, Slot};
 use super::message::{RUN_ALL, Run};
 use super::raw::{Args, Raw};
 
-/// Bytes of a part's length.
+/// The size of a part's length prefix.
 const HEAD: usize = 4;
-/// Bytes of an operation before its arguments.
+/// The size of an operation's fixed fields, which precede its arguments.
 const RUN_HEAD: usize = 16;
 
-/// Appends a part that `write` makes.
+/// Appends a part whose content `write` produces.
 pub(crate) fn put<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let head = out.len();
     out.extend_from_slice(&[0; HEAD]);
@@ -28,8 +29,8 @@ pub(crate) fn put<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -
 }
 
 impl<'a> Run<'a> {
-    /// Appends the operation, as the content of a part: `command u16 | db u8 | flags u8 | term u16
-    /// | slot u16 | room u64`, then each argument as a part.
+    /// Appends the operation as the content of a part: `command u16 | db u8 | flags u8 | term u16 |
+    /// slot u16 | reply_limit u64`, then each argument as a part.
     pub fn put(&self, out: &mut Vec<u8>) {
         out.put_u16_le(self.command);
         out.put_slice(&[self.db.get(), u8::from(self.resp3) | u8::from(self.failover) << 1]);
@@ -41,13 +42,13 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Bytes that the operation takes in a bundle.
+    /// Returns the size of the operation in a bundle.
     pub fn part_len(&self) -> usize {
         let add = |sum: usize, arg: &&[u8]| sum.saturating_add(HEAD).saturating_add(arg.len());
         self.args.iter().fold(HEAD + RUN_HEAD, add)
     }
 
-    /// Reads the operation that a part has; `None` if it is damaged.
+    /// Decodes the operation in a part; `None` if it is malformed.
     #[inline]
     pub fn read(part: &'a [u8]) -> Option<Self> {
         let (mut head, rest) = part.split_at_checked(RUN_HEAD)?;
@@ -64,7 +65,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The same as [`Run::first_key`], of a request that is a bundle of one operation.
+/// Like [`SlotOperation::first_key`], for a request that is a bundle of one operation.
 pub(crate) fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
     let ((RUN_ALL, Raw(bundle)), _) = postcard::take_from_bytes(request).ok()? else { return None };
     let mut parts = parts(bundle);
@@ -72,7 +73,7 @@ pub(crate) fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
     Some((run.slot, run.db, run.args.get(1)?))
 }
 
-/// The parts, up to the end or to where the bundle is damaged.
+/// Iterates over the parts. Stops early if the bundle is malformed.
 pub(crate) fn parts(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
@@ -89,6 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
+    // RENAME an_operation_comes_back_and_a_cut_argument_is_seen an_operation_round_trips_and_a_truncated_argument_is_rejected
     fn an_operation_comes_back_and_a_cut_argument_is_seen() {
         let (db, slot) = (Db::new(3).unwrap(), Slot::new(16_000).unwrap());
         let mut part = Vec::new();
@@ -103,6 +105,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME parts_come_back_as_they_were_put parts_round_trip
     fn parts_come_back_as_they_were_put() {
         let mut bytes = Vec::new();
         for part in [&b"one"[..], b"", b"three"] {

@@ -6,10 +6,10 @@
 //!    u32 LE      u64 LE         u8       u32 LE, ms    u32 LE, ms
 //! ```
 //!
-//! `len` counts what follows it. `id` is the caller's and comes back with the answer; answers come
-//! in any order. `budget` is what was left of the caller's patience when the frame was written,
-//! `sent` its monotonic clock then, which runs over; both are 0 in an answer. The same header
-//! stands before a payload that has a stream of its own.
+//! `len` counts the bytes that follow it. The caller chooses `id`, and the answer repeats it;
+//! answers may come in any order. `budget` is the time left until the caller's timeout when the
+//! frame was written, and `sent` is the caller's monotonic clock at that time, which wraps around.
+//! Both are 0 in an answer. The same header precedes a payload that has its own stream.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -18,52 +18,52 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 use thiserror::Error;
 
-/// Bytes of the header, its length field included.
+/// The size of the header, including its length field.
 pub const HEADER_LEN: usize = 21;
 
-/// Bytes of the length field, which does not count itself.
+/// The size of the length field, which does not count itself.
 const LENGTH_LEN: usize = 4;
 
-/// Bytes of the header that the length field counts.
+/// The number of header bytes that the length field counts.
 const COUNTED_LEN: usize = HEADER_LEN - LENGTH_LEN;
 
-/// What a frame is.
+/// The kind of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameKind {
-    /// Asks to be answered under its id within its budget.
+    /// A request, to be answered under its id within its budget.
     Request,
-    /// Answers the request of the same id.
+    /// The answer to the request with the same id.
     Answer,
 }
 
 /// The header of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
-    /// The caller's number of the request.
+    /// The request id, chosen by the caller.
     pub id: u64,
     /// Request or answer.
     pub kind: FrameKind,
-    /// What is left of the caller's patience, in whole milliseconds.
+    /// The time left until the caller's timeout, in whole milliseconds.
     pub budget: Duration,
     /// The caller's monotonic clock, in milliseconds modulo 2³².
     pub sent: u32,
-    /// Bytes of payload that follow.
+    /// The size of the payload that follows.
     pub payload_len: usize,
 }
 
-/// Why bytes are no frame. The stream cannot be understood any further; close the connection.
+/// An invalid frame. The rest of the stream cannot be decoded, so close the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum FrameError {
     /// The length is below that of a header.
     #[error("frame of {0} bytes is shorter than its header")]
     Short(u32),
-    /// The payload is longer than what may travel here.
+    /// The payload exceeds the limit of this stream.
     #[error("frame of {length} bytes where {limit} are allowed")]
     Long {
         /// The length that the frame declares.
         length: u32,
-        /// The largest payload here.
+        /// The largest allowed payload.
         limit: usize,
     },
     /// A kind that this version does not know.
@@ -72,20 +72,19 @@ pub enum FrameError {
 }
 
 impl FrameHeader {
-    /// The header of a request; `budget` is rounded up to whole milliseconds.
+    /// Creates the header of a request. `budget` is rounded up to whole milliseconds.
     pub fn request(id: u64, budget: Duration, sent: u32, payload_len: usize) -> Self {
         let millis = budget.as_nanos().div_ceil(1_000_000);
         let budget = Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX));
         Self { id, kind: FrameKind::Request, budget, sent, payload_len }
     }
 
-    /// The header of an answer.
+    /// Creates the header of an answer.
     pub const fn answer(id: u64, payload_len: usize) -> Self {
         Self { id, kind: FrameKind::Answer, budget: Duration::ZERO, sent: 0, payload_len }
     }
 
-    /// Appends the header. The payload must be at most 4 GiB less a header, which every limit of
-    /// payloads ensures.
+    /// Appends the header. The whole frame must be below 4 GiB, which every payload limit ensures.
     pub fn encode(&self, out: &mut BytesMut) {
         let length = u32::try_from(self.payload_len.saturating_add(COUNTED_LEN));
         out.put_u32_le(length.unwrap_or(u32::MAX));
@@ -98,9 +97,9 @@ impl FrameHeader {
         out.put_u32_le(self.sent);
     }
 
-    /// Reads a header at the start of `bytes`; `None` while it is not all there.
+    /// Decodes the header at the start of `bytes`; `None` if it is incomplete.
     ///
-    /// A length beyond `payload_max` is an error as soon as the length field is there.
+    /// A length above `payload_max` is an error as soon as the length field has arrived.
     pub fn decode(bytes: &[u8], payload_max: usize) -> Result<Option<Self>, FrameError> {
         let Some((length, rest)) = bytes.split_first_chunk::<LENGTH_LEN>() else {
             return Ok(None);
@@ -127,7 +126,7 @@ impl FrameHeader {
         Ok(Some(Self { id, kind, budget, sent, payload_len }))
     }
 
-    /// Bytes of the whole frame.
+    /// Returns the size of the whole frame.
     pub const fn frame_len(&self) -> usize {
         self.payload_len.saturating_add(HEADER_LEN)
     }
@@ -159,6 +158,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME lengths_are_judged_before_the_rest_is_there the_length_is_checked_before_the_header_is_complete
     fn lengths_are_judged_before_the_rest_is_there() {
         let long = 100u32.to_le_bytes();
         assert_eq!(

@@ -1,12 +1,13 @@
-//! The first words on a connection: who dials, what for, and which versions both speak.
+//! The handshake that follows TLS: the dialler's identity, the purpose of the connection, and the
+//! protocol version.
 //!
-//! TLS has proved by then that both are of the cluster. The hello shows that the dialler has the
-//! secret and names the rest, the acknowledgement shows it of the other side; a connection is up
-//! only when the dialler has the acknowledgement, because TLS 1.3 lets a refused client believe for
-//! a moment that it is connected. A refusal travels as the reason of the connection's close.
+//! TLS has already proved that both sides belong to the cluster. The hello proves that the dialler
+//! has the cluster secret, and the acknowledgement proves the same of the listener. A connection is
+//! up only when the dialler has the acknowledgement, because with TLS 1.3 a rejected client briefly
+//! appears connected. A refusal is sent as the close reason of the connection.
 //!
-//! On the wire: u16 LE length, one byte for the format of the hello itself, postcard. Fields are
-//! never appended: another shape is another format.
+//! Wire format: u16 LE length, one byte for the format of the hello, then postcard. Fields are
+//! never appended: a different layout needs a new format number.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -20,17 +21,17 @@ use crate::types::{ClusterName, Generation, NodeId};
 /// The versions of the peer protocol that a node speaks: the cluster levels that it supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Protocols {
-    /// The oldest of them.
+    /// The oldest supported version.
     pub oldest: u16,
-    /// The newest of them.
+    /// The newest supported version.
     pub newest: u16,
 }
 
 impl Protocols {
-    /// Those of this program.
+    /// The versions that this release supports.
     pub const OWN: Self = Self { oldest: 1, newest: 2 };
 
-    /// Whether a version is one of them.
+    /// Returns whether `version` is in the range.
     pub const fn speak(self, version: u16) -> bool {
         self.oldest <= version && version <= self.newest
     }
@@ -41,7 +42,7 @@ impl Protocols {
         Self { oldest: self.oldest.max(level).min(self.newest), ..self }
     }
 
-    /// The highest that both speak.
+    /// Returns the highest version in both ranges.
     fn common(self, other: Self) -> Option<u16> {
         let newest = self.newest.min(other.newest);
         (newest >= self.oldest.max(other.oldest)).then_some(newest)
@@ -54,72 +55,75 @@ impl fmt::Display for Protocols {
     }
 }
 
-/// Bytes of the length before a hello.
+/// The size of a hello's length prefix.
 pub const LENGTH_LEN: usize = 2;
 
-/// The longest hello, its length not counted: names are at most 63 bytes.
+/// The maximum size of a hello, without its length prefix. Names are at most 63 bytes.
 pub(crate) const HELLO_MAX: usize = 256;
 
-/// The shape of the hello.
+/// The format number of the hello.
 const FORMAT: u8 = 2;
 
-/// What a connection is for.
+/// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
-    /// Frames of small calls, and large ones beside them, until the dialler closes.
+    /// A lane: framed small calls, and large calls on separate streams, until the dialler closes
+    /// it.
     Lane,
     /// One bulk stream.
     Bulk,
-    /// One call to whoever answers at an address.
+    /// One call to an address, regardless of the node that listens there.
     Address,
 }
 
-/// What the dialler says first.
+/// The dialler's first message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// The protocol versions that it speaks.
+    /// The protocol versions that the dialler supports.
     pub protocols: Protocols,
-    /// Its cluster.
+    /// The dialler's cluster.
     pub cluster: ClusterName,
-    /// Its node id.
+    /// The dialler's node id.
     pub node: NodeId,
-    /// The number of its present start.
+    /// The dialler's current generation.
     pub generation: Generation,
-    /// What the connection is for.
+    /// The purpose of the connection.
     pub purpose: Purpose,
-    /// Shows that it has the secret, on this connection only.
+    /// The proof that the dialler has the secret, valid on this connection only.
     pub code: [u8; 32],
 }
 
-/// What the other side says when it agrees.
+/// The listener's reply to a hello that it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HelloAck {
-    /// The protocol version that both speak from now on.
+    /// The negotiated protocol version.
     pub protocol: u16,
-    /// Its node id.
+    /// The listener's node id.
     pub node: NodeId,
-    /// The number of its present start.
+    /// The listener's current generation.
     pub generation: Generation,
-    /// Shows that it has the secret, on this connection only.
+    /// The proof that the listener has the secret, valid on this connection only.
     pub code: [u8; 32],
 }
 
-/// Why a connection was refused. Its text is sent to the dialler, who logs it.
+/// The reason for refusing a connection. Its text is sent to the dialler, which logs it.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
+// RENAME Refusal HelloRefusal
 pub enum Refusal {
-    /// No version is spoken by both. Upgrade the older node.
+    /// The nodes have no version in common. Upgrade the older node.
     #[error(
         "{NO_COMMON_VERSION}: the dialling node speaks {theirs}, the answering node {ours}; upgrade \
          the older one"
     )]
     Protocol {
-        /// The peer's.
+        /// The peer's versions.
         theirs: Protocols,
-        /// This node's.
+        /// This node's versions.
         ours: Protocols,
     },
-    /// Another cluster; only seen where its name gives the same certificate names.
+    /// The peer belongs to another cluster. Occurs only if both cluster names lead to the same
+    /// certificate names.
     #[error("peer belongs to cluster {theirs:?}, this node to {ours:?}")]
     Cluster {
         /// The peer's cluster.
@@ -135,10 +139,10 @@ pub enum Refusal {
         /// The node id of the certificate.
         proved: NodeId,
     },
-    /// Its certificate is of the cluster, its secret is not.
+    /// The peer's certificate is valid for the cluster, but its secret differs.
     #[error("peer uses another cluster secret")]
     Secret,
-    /// The bytes are no hello.
+    /// The bytes are not a valid hello.
     #[error("the hello is damaged")]
     Malformed,
     /// The hello has the format of another release. Upgrade the older node.
@@ -152,7 +156,7 @@ pub enum Refusal {
     },
 }
 
-/// How the text of every refusal for a version begins, in all releases.
+/// The prefix of every version refusal, in all releases.
 const NO_COMMON_VERSION: &str = "no common protocol version";
 
 /// The text with which releases before 0.2.0 refuse a hello of another format.
@@ -170,8 +174,8 @@ pub(crate) fn version_mismatch(reason: &str) -> Option<String> {
 }
 
 impl Hello {
-    /// The highest version that both speak, if the dialler belongs here, to a node that speaks
-    /// `ours`; `proved` is the node id of its certificate.
+    /// Checks that the dialler belongs to `cluster`, and returns the highest version that it has in
+    /// common with `ours`. `proved` is the node id of its certificate.
     pub fn negotiate(
         &self,
         ours: Protocols,
@@ -191,7 +195,7 @@ impl Hello {
     }
 }
 
-/// The bytes of a [`Hello`] or [`HelloAck`], its length first.
+/// Encodes a [`Hello`] or [`HelloAck`] with its length prefix.
 pub fn encode(message: &impl Serialize) -> Vec<u8> {
     let mut bytes = vec![0, 0, FORMAT];
     bytes =
@@ -203,13 +207,13 @@ pub fn encode(message: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
-/// How many bytes follow a length; more than [`HELLO_MAX`] is malformed, in every format.
+/// Decodes a length prefix. A length above [`HELLO_MAX`] is malformed in every format.
 pub fn decode_length(length: [u8; LENGTH_LEN]) -> Result<usize, Refusal> {
     let length = usize::from(u16::from_le_bytes(length));
     if length > HELLO_MAX { Err(Refusal::Malformed) } else { Ok(length) }
 }
 
-/// Reads what [`encode`] wrote, without the length.
+/// Decodes the output of [`encode`], without its length prefix.
 pub fn decode<'a, M: Deserialize<'a>>(bytes: &'a [u8]) -> Result<M, Refusal> {
     match bytes.split_first() {
         Some((&FORMAT, rest)) => postcard::from_bytes(rest).map_err(|_| Refusal::Malformed),
@@ -259,6 +263,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_stranger_is_told_why a_refusal_states_its_reason
     fn a_stranger_is_told_why() {
         let (own, ours) = (FIRST, "flock".parse().unwrap());
         assert_eq!(hello().negotiate(own, &ours, NodeId(5)), Ok(1));

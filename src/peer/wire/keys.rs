@@ -1,4 +1,4 @@
-//! The key ring of gossip as it travels between members, over mutual TLS only.
+//! The wire form of the gossip key ring. It is sent over mutual TLS only.
 
 use std::fmt;
 
@@ -21,21 +21,21 @@ impl Drop for KeyBytes {
     }
 }
 
-/// A key ring, one versioned record of the cluster: last writer wins.
+/// A key ring as a versioned, cluster-wide record. The last writer wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRingRecord {
-    /// Order among changes: the higher wins. 0 is the ring that the secret gives.
+    /// The revision; the higher one wins. Revision 0 is the ring derived from the secret.
     pub revision: u64,
-    /// Tag of the node that made this revision; settles equal revisions.
+    /// The tag of the node that made this revision. Breaks ties between equal revisions.
     pub origin: u32,
-    /// The key that seals.
+    /// The id of the key that seals packets.
     pub primary: u8,
-    /// The keys that open, by their ids.
+    /// The keys that open packets, with their ids.
     pub keys: Vec<(u8, KeyBytes)>,
 }
 
 impl KeyRingRecord {
-    /// What orders rings.
+    /// Returns the sort key of the ring: the higher one wins.
     pub const fn order(&self) -> (u64, u32) {
         (self.revision, self.origin)
     }

@@ -1,13 +1,15 @@
-//! What nodes say to each other about membership over QUIC: join, push-pull, ping, renew.
+//! Membership messages over QUIC: join, push-pull, ping, key ring and renew.
+//!
+//! A *starter* is a node that is still looking for a cluster.
 //!
 //! | message | from | to | answer |
 //! |---|---|---|---|
 //! | `Join` | starter or member | any node at a seed's address | `Joined`, `Starter`, `Refused` |
 //! | `PushPull` | member | member | `Same` or `State` |
-//! | `Push` | member, when the other's state lacked something | the same member | `Done` |
+//! | `Push` | member, if the pulled state was incomplete | the same member | `Done` |
 //! | `Ping` | member whose UDP probe was not answered | the probed member | `Pong` |
-//! | `Keys` | member | member | `Keys`: the later of both rings |
-//! | `Renew` | member that disagrees with others on who is dead | the member in question | `Done` |
+//! | `Keys` | member | member | `Keys`: the newer of the two rings |
+//! | `Renew` | member that disagrees with others on a death | the disputed member | `Done` |
 //!
 //! postcard is positional: a message that changes is a new variant at the end, or grows by a
 //! [`Trailer`]; the tests pin the bytes.
@@ -25,14 +27,15 @@ use crate::types::{
 use super::hello::Protocols;
 use super::keys::KeyRingRecord;
 
-/// The cluster levels that one start of a node supports.
+/// The cluster levels that one generation of a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME Support LevelSupport
 pub struct Support {
     /// The node.
     pub node: NodeId,
-    /// The number of its start.
+    /// The node's generation.
     pub generation: Generation,
-    /// The levels.
+    /// The supported levels.
     pub levels: Protocols,
 }
 
@@ -45,60 +48,62 @@ pub struct Levels {
     pub supports: Vec<Support>,
 }
 
-/// A node introduces itself to a seed.
+/// A node's request to join the cluster of a seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Join {
     /// The level of the sender's cluster; without one, the oldest level that the sender supports.
     pub protocol: u16,
-    /// The cluster that it wants to be in.
+    /// The cluster that the sender wants to join.
     pub cluster: ClusterName,
-    /// Its identity.
+    /// The sender's identity.
     pub identity: Identity,
-    /// Its incarnation.
+    /// The sender's incarnation.
     pub incarnation: u16,
-    /// The rest about it.
+    /// The sender's metadata.
     pub meta: NodeMeta,
-    /// Whether it is a member of a formed cluster; otherwise it looks for one.
+    /// Whether the sender is a member of a formed cluster, rather than a starter.
     pub formed: bool,
-    /// Whether its own address stands first in its list of seeds.
+    /// Whether the sender's own address is first in its seed list.
     pub first: bool,
-    /// Its level, and the levels that it and its members support.
+    /// The sender's level, and the levels that it and its members support.
     pub levels: Trailer<Levels>,
 }
 
-/// All that a node knows of the cluster.
+/// One node's full view of the membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME ClusterState MembershipState
 pub struct ClusterState {
     /// The members, the sender first.
     pub records: Vec<MemberRecord>,
-    /// What the cluster agrees on.
+    /// The cluster-wide settings.
     pub facts: ClusterFacts,
     /// The level, and the levels that the members support.
     pub levels: Trailer<Levels>,
 }
 
-/// Why a join was refused. Nothing changed at the one who refused; the text tells the operator
-/// what to do.
+/// The reason for refusing a join. Nothing changed at the seed. The text tells the operator how to
+/// fix it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[non_exhaustive]
+// RENAME Refusal JoinRefusal
 pub enum Refusal {
     /// The seed belongs to another cluster.
     #[error("the seed belongs to cluster `{theirs}`, not `{yours}`: check cluster.name")]
     OtherCluster {
-        /// The cluster of the one who refuses.
+        /// The seed's cluster.
         theirs: ClusterName,
-        /// The cluster that was asked for.
+        /// The joiner's cluster.
         yours: ClusterName,
     },
-    /// The levels do not fit, and one of the two nodes supports only level 1.
+    /// The levels are incompatible, and one of the two nodes supports only level 1.
     #[error("the seed speaks member protocol {theirs}, this node {yours}: upgrade the older one")]
     OtherProtocol {
-        /// The version of the one who refuses.
+        /// The seed's version.
         theirs: u16,
-        /// The version of the refused.
+        /// The joiner's version.
         yours: u16,
     },
-    /// An alive member has this name.
+    /// A live member has this name.
     #[error(
         "the name `{name}` belongs to the member at {holder}: this node at {yours} gets it once that \
          one is dead, or needs another node.name"
@@ -106,12 +111,12 @@ pub enum Refusal {
     NameTaken {
         /// The name.
         name: NodeName,
-        /// Peer address of that member.
+        /// The peer address of that member.
         holder: SocketAddr,
-        /// Peer address of the refused.
+        /// The joiner's peer address.
         yours: SocketAddr,
     },
-    /// An alive member has this node id at another address.
+    /// A live member has this node id at another address.
     #[error(
         "node id {node} is alive at {holder}: the node at {yours} runs on a copy of its data folder and \
          needs an empty one, or that one is not yet known to be dead"
@@ -119,9 +124,9 @@ pub enum Refusal {
     IdInUse {
         /// The node id.
         node: NodeId,
-        /// Gossip address of the living node.
+        /// The gossip address of that member.
         holder: SocketAddr,
-        /// Gossip address of the refused.
+        /// The joiner's gossip address.
         yours: SocketAddr,
     },
     /// Two zone names have the same tag.
@@ -129,10 +134,10 @@ pub enum Refusal {
     ZoneClash {
         /// The zone that is in use.
         theirs: Zone,
-        /// The zone of the refused.
+        /// The joiner's zone.
         yours: Zone,
     },
-    /// The node that was asked is leaving.
+    /// The seed is leaving the cluster.
     #[error("the node that was asked is leaving the cluster")]
     Leaving,
     /// The join would put a node into a cluster above its newest level.
@@ -173,62 +178,63 @@ impl Refusal {
     }
 }
 
-/// A request of one node to another about membership.
+/// A membership request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberRequest {
-    /// May I join, or: are you with us?
+    /// Asks to join the receiver's cluster. Members also send it to discover and merge with other
+    /// nodes.
     Join(Box<Join>),
-    /// Is your state the one with this fingerprint? Otherwise send it.
+    /// Asks for the receiver's state, unless it has this fingerprint.
     PushPull {
-        /// Fingerprint of the sender's state.
+        /// The fingerprint of the sender's state.
         fingerprint: u64,
     },
-    /// My state.
+    /// Delivers the sender's state.
     Push(Box<ClusterState>),
-    /// Are you alive?
+    /// Checks that the receiver is alive.
     Ping {
         /// The generation and incarnation under which the sender suspects the receiver.
         suspected: Option<(Generation, u16)>,
     },
-    /// Choose a generation above this one, which some members hold for dead.
+    /// Asks the receiver to choose a new generation, because some members consider this one dead.
     Renew {
         /// The disputed generation.
         above: Generation,
     },
-    /// My key ring. Take it over if it is later than yours.
+    /// Delivers the sender's key ring. The receiver adopts it if it is newer than its own.
     Keys(Box<KeyRingRecord>),
 }
 
 /// The answer to a [`MemberRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberAnswer {
-    /// You are in; this is the cluster as it was before you came.
+    /// The join was accepted. Carries the state from before the join.
     Joined(Box<ClusterState>),
-    /// I look for a cluster myself.
+    /// The responder is also looking for a cluster.
     Starter {
-        /// Who says so.
+        /// The responder.
         node: NodeId,
-        /// Whether its own address stands first in its list of seeds.
+        /// Whether the responder's own address is first in its seed list.
         first: bool,
     },
-    /// You are not let in.
+    /// The join was refused.
     Refused(Refusal),
-    /// My state has the same fingerprint.
+    /// The responder's state has the same fingerprint.
     Same,
-    /// My state.
+    /// The responder's state.
     State(Box<ClusterState>),
-    /// I am alive.
+    /// The responder is alive.
     Pong {
-        /// The generation that answers.
+        /// The responder's generation.
         generation: Generation,
-        /// Its incarnation.
+        /// The responder's incarnation.
         incarnation: u16,
     },
-    /// Done.
+    /// The request was handled.
     Done,
     /// The member service is stopping or overloaded; nothing happened.
     Busy,
-    /// My key ring, after I saw yours.
+    /// The responder's key ring, after it has merged the sender's.
     Keys(Box<KeyRingRecord>),
 }
 

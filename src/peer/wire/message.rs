@@ -1,12 +1,13 @@
-//! The meaning of a call's payload: requests and responses between nodes.
+//! The requests and responses between nodes: the payloads of calls.
 //!
-//! postcard is positional: an appended field would be silently misread. A message that changes is a
-//! new variant at the end; an unknown one is answered [`Response::Unsupported`] and the connection
-//! lives.
+//! postcard is positional, so an appended field would be silently misread. A changed message
+//! becomes a new variant at the end. An unknown request is answered with [`Response::Unsupported`],
+//! and the connection stays open.
 //!
 //! | request | from → to | answered by |
 //! |---|---|---|
-//! | `Run` | coordinator → primary or replica | `Reply`, `ReplyUnder`, `NotPrimary`, `Crowded`, `Long`, `Parked` |
+//! | `Run` | coordinator → primary or replica | `Reply`, `ReplyUnder`, `NotPrimary`, `MemoryBusy`, `Long`, `Parked` |
+//! | `RunAll` | coordinator → primary | `All` |
 //! | `Replicate` | primary → replica | `Replicated` |
 //! | `SlotReport` | any → any | `SlotReport`, `Unchanged` |
 //! | `Handover` | next primary → primary | `HandedOver` |
@@ -20,11 +21,12 @@
 //! | `RunLong` | coordinator → primary | as `Run` |
 //! | `KeepScript`, `FlushScripts`, `KillScripts` | any → every node | `Present` |
 //! | `FindScript` | coordinator → every node | `Script` |
-//! | `Await` | coordinator → primary | `Present`, `NotPrimary`, `Crowded` |
+//! | `Events` | any → any | `Events` |
+//! | `Await` | coordinator → primary | `Present`, `NotPrimary`, `MemoryBusy` |
 //! | `Leave` | coordinator → primary | `Present` |
 //! | `Round` | coordinator → primary | `Round` |
-//! | `WaitForLock` | coordinator → primary | `Round`, `Parked`, `Crowded` |
-//! | `Collect` | coordinator → primary | as the request that waits |
+//! | `WaitForLock` | coordinator → primary | `Round`, `Parked`, `MemoryBusy` |
+//! | `Collect` | coordinator → primary | as the parked request |
 //! | `Failover` | coordinator → replica | `Present` |
 //! | `Present`, `Probe` | replica in a failover → the primary, a witness | `Present` |
 
@@ -43,22 +45,24 @@ use super::transaction::{LockRequest, Round, SlotResponse, TransactionId};
 
 /// An operation on one slot: a command as the client sent it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME Run SlotOperation
 pub struct Run<'a> {
     /// The command's stable number in the command table.
     pub command: u16,
     /// The database of the client's connection.
     pub db: Db,
-    /// Whether the reply is wanted in RESP3.
+    /// Whether to encode the reply in RESP3.
     pub resp3: bool,
-    /// The primary does not answer. A replica that is in sync may answer a read. It takes the
-    /// primary's role for a write if the primary does not answer it either.
+    /// Whether the primary is unresponsive. An in-sync replica may then answer a read. For a write,
+    /// it takes over as primary if it cannot reach the primary either.
     pub failover: bool,
-    /// The counter of the term under which the coordinator knows the asked node as the primary.
-    /// That node runs the operation under this term only. 0 if the coordinator does not know it.
+    /// The counter of the term under which the coordinator knows the receiver as the primary, or 0
+    /// if unknown. The receiver executes the operation under this term only.
     pub term: u16,
-    /// The slot of all its keys.
+    /// The slot of all the command's keys.
     pub slot: Slot,
-    /// Bytes that the reply may have: what the client may still be sent.
+    /// The size limit of the reply: the bytes that may still be queued for the client.
+    // RENAME room reply_limit
     pub room: u64,
     /// The command's name and arguments.
     #[serde(borrow)]
@@ -66,8 +70,8 @@ pub struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// The slot of an encoded request to run a command, its database and its first argument, which
-    /// is a key of most commands. `None` for any other request.
+    /// Extracts the slot, the database and the first argument from an encoded [`Request::Run`]. For
+    /// most commands that argument is a key. Returns `None` for any other request.
     pub fn first_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
         type Start<'s> = ((u8, u16, Db, bool), (bool, u16, Slot, u64), (u32, Raw<'s>, Raw<'s>));
         let (start, _): (Start<'_>, _) = postcard::take_from_bytes(request).ok()?;
@@ -79,130 +83,129 @@ impl Run<'_> {
 /// The number of [`Request::RunAll`] on the wire.
 pub(super) const RUN_ALL: u8 = 2;
 
-/// What a node asks another.
+/// A request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request<'a> {
-    /// Execute an operation.
+    /// Executes an operation.
     #[serde(borrow)]
     Run(Run<'a>),
-    /// Apply what happened at the primary: items of `wire::replication`.
+    /// Applies the primary's writes: items of `wire::replication`.
     Replicate(Raw<'a>),
-    /// Execute these operations, one after the other: a `wire::bundle`.
+    /// Executes several operations in order: a `wire::bundle`.
     RunAll(Raw<'a>),
-    /// Which slots do you have, and of which are you the primary? Answered `Unchanged` if that is
-    /// still revision `known` of this generation.
+    /// Asks for the receiver's slot report. Answered by `Unchanged` if `known` is still current.
     SlotReport {
-        /// The revision that the asking node knows.
+        /// The generation and revision of the report that the sender has.
         known: Option<(Generation, u64)>,
-        /// A number that two nodes share when they hear the same members.
+        /// A fingerprint of the members that the sender can reach.
         heard: u64,
     },
-    /// Hand over the primary's role of these slots; the asking node is in sync in each.
+    /// Asks the primary to hand over these slots. The sender is in sync in all of them.
     Handover {
         /// The slots.
         slots: SlotSet,
     },
-    /// The keys of slots, in the order of their hashes, or how many there are.
+    /// Lists the keys of some slots in hash order, or counts them.
     Keys(KeysAsked<'a>),
-    /// Forget everything in those of the slots whose primary the asked node is.
+    /// Flushes those of the slots for which the receiver is the primary.
     Flush {
         /// One database; `None` for all.
         db: Option<Db>,
         /// The slots.
         slots: SlotSet,
     },
-    /// What do you hold of this key?
+    /// Asks for a description of the receiver's copy of a key.
     Explain {
-        /// Its slot.
+        /// The key's slot.
         slot: Slot,
         /// The stored key.
         key: Raw<'a>,
     },
-    /// The digests of these slots.
+    /// Asks for the digests of slots.
     Digests {
         /// The slots.
         slots: SlotSet,
     },
-    /// Key hashes and versions of one slot from a hash on.
+    /// Lists the key hashes and versions of one slot.
     List {
         /// The slot.
         slot: Slot,
-        /// The first hash wanted.
+        /// The hash to start from.
         from: u64,
     },
-    /// The records of these key hashes.
+    /// Fetches the records with these key hashes.
     Fetch {
         /// The slot.
         slot: Slot,
         /// Hashes of stored keys.
         hashes: Vec<u64>,
     },
-    /// About membership.
+    /// A membership request.
     Member(MemberRequest),
-    /// Are you there?
+    /// Checks that the receiver responds.
     Present,
-    /// Does this node answer you?
+    /// Asks the receiver whether it can reach another node.
     Probe {
-        /// The node.
+        /// The node to probe.
         node: NodeId,
     },
-    /// Under which terms do you have these slots?
+    /// Asks for the terms under which the receiver holds these slots.
     Terms {
         /// The slots.
         slots: SlotSet,
-        /// If the asking node claims them, the tags of all nodes that it asks: it is about to take
-        /// the primary's role of each slot that has none.
+        /// If the sender claims the slots, the tags of all nodes that it asks. It is then about to
+        /// become the primary of each slot that has none.
         claims: Option<Vec<u32>>,
     },
-    /// Tell a message to the clients that listen.
+    /// Delivers a pub/sub message to the receiver's subscribers.
     Publish {
-        /// What the channel is.
+        /// The kind of channel.
         kind: ChannelKind,
-        /// Its name.
+        /// The channel name.
         channel: Raw<'a>,
         /// The message.
         message: Raw<'a>,
     },
-    /// To which names does anyone listen?
+    /// Lists the channels that have subscribers.
     ChannelNames {
-        /// Those of this kind.
+        /// The kind of channel.
         kind: ChannelKind,
-        /// Which of them; `None` for all.
+        /// The pattern that the names must match; `None` for all.
         pattern: Option<Raw<'a>>,
     },
-    /// How many clients listen to each of these names?
+    /// Counts the subscribers of each channel.
     Listeners {
-        /// What the names are.
+        /// The kind of channel.
         kind: ChannelKind,
-        /// The names.
+        /// The channel names.
         names: Args<'a>,
     },
-    /// Execute a script that takes longer than a call does.
+    /// Executes a script that takes longer than the budget of a normal call.
     RunLong(Run<'a>),
-    /// Keep the text of a script.
+    /// Adds a script to the script cache.
     KeepScript {
-        /// The text.
+        /// The script's source.
         text: Raw<'a>,
     },
-    /// What is the text of this hash?
+    /// Looks up the source of a script.
     FindScript {
-        /// The hash.
+        /// The SHA-1 hash of the source.
         sha: [u8; 20],
     },
-    /// Forget the texts of all scripts.
+    /// Empties the script cache.
     FlushScripts,
-    /// Stop the script that runs.
+    /// Stops the running script.
     KillScripts,
-    /// What happened to keys since?
+    /// Reads the receiver's key event log from a position on.
     Events(EventsFrom),
-    /// Answer when there is something to take under one of these keys.
+    /// Waits until a blocked command can proceed on one of these keys.
     #[serde(borrow)]
     Await(AwaitedKeys<'a>),
-    /// Who waits at this slot with this ticket is gone.
+    /// Removes the blocked command with this ticket from the slot's wait queues.
     Leave(Slot, Ticket),
-    /// Execute these requests of a transaction. Needs cluster level 2, like all that follow.
+    /// Executes requests of a transaction. This and all later variants need cluster level 2.
     Round(Round),
-    /// Grant these locks when they are free.
+    /// Acquires locks, waiting until they are free.
     WaitForLock {
         /// The transaction.
         id: TransactionId,
@@ -211,339 +214,362 @@ pub enum Request<'a> {
         /// The keys.
         request: LockRequest,
     },
-    /// Answer with the response for which this ticket was given.
+    /// Waits for the response to the request that was parked under this ticket.
     Collect(u64),
-    /// The primary of this slot does not answer. Answer when you have taken over, or will not.
+    /// Reports that the slot's primary is unresponsive. The receiver answers once it has taken over
+    /// or decided not to.
     Failover(Slot),
 }
 
-/// The place of a command among those that wait: in the order in which they came to the cluster.
+/// The position of a blocked command in the wait queues. Tickets sort by arrival at the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ticket {
-    /// When it came.
+    /// The time of arrival.
     pub since: WallMillis,
-    /// To which node.
+    /// The coordinator.
     pub node: NodeId,
-    /// Its number there.
+    /// The sequence number at the coordinator.
     pub number: u64,
 }
 
 impl Ticket {
-    /// Before all others.
+    /// The ticket that sorts before all others.
     pub const FIRST: Self = Self { since: WallMillis(0), node: NodeId(0), number: 0 };
 }
 
-/// For what a command waits.
+/// The keys on which a command is blocked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME AwaitedKeys WaitRequest
 pub struct AwaitedKeys<'a> {
-    /// Its place.
+    /// The command's position in the wait queues.
     pub ticket: Ticket,
     /// The slot of the keys.
     pub slot: Slot,
-    /// The number of the type of value that it takes.
+    /// The number of the value type that the command consumes.
     pub kind: u8,
     /// The stored keys.
     #[serde(borrow)]
     pub keys: Args<'a>,
-    /// What is awaited under each: see `command::waiting::mark`.
+    /// The condition awaited for each key, as `command::blocking` encodes it.
     #[serde(borrow)]
     pub marks: Args<'a>,
 }
 
-/// A place in a node's log of events.
+/// A position in a node's key event log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME EventsFrom EventCursor
 pub struct EventsFrom {
-    /// The number of the log; 0 is none.
+    /// The id of the log; 0 for none.
     pub log: u64,
-    /// How many events were before it.
+    /// The number of events before this position.
+    // RENAME place position
     pub place: u64,
 }
 
-/// What one node is asked of a walk over the keys of a database.
+/// One node's share of a scan over the keys of a database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME KeysAsked KeysRequest
 pub struct KeysAsked<'a> {
     /// The database.
     pub db: Db,
-    /// The slots wanted.
+    /// The slots to scan.
     pub slots: SlotSet,
-    /// Where to go on in those of them that were begun: a key hash.
+    /// The key hash at which to resume, for each partly scanned slot.
+    // RENAME begun resume_at
     pub begun: BTreeMap<Slot, u64>,
-    /// The primary does not answer: an in-sync replica may.
+    /// Whether the primary is unresponsive, so that an in-sync replica may answer.
     pub failover: bool,
-    /// Which names are wanted; `None`: only their number.
+    /// The filter for the key names to return; `None` to count the keys only.
     #[serde(borrow)]
     pub names: Option<NamesAsked<'a>>,
 }
 
-/// Which names are wanted of a walk.
+/// The filter and the limit of a key scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME NamesAsked KeyNameFilter
 pub struct NamesAsked<'a> {
-    /// Stop after about so many keys, whether they match or not.
+    /// The approximate number of keys to visit, whether they match or not.
+    // RENAME look_at visit_limit
     pub look_at: u32,
-    /// The pattern that they match.
+    /// The pattern that the names must match.
     #[serde(borrow)]
     pub pattern: Raw<'a>,
-    /// The type of their values: 0 for strings, else the number of another one. `None` for any.
+    /// The number of the value type, with 0 for strings; `None` for any type.
     pub kind: Option<u8>,
 }
 
-/// What is told with every slot report.
+/// The node status that accompanies every answer to a slot report request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME Aside ReportExtras
 pub struct Aside {
-    /// The answering node's time of day.
+    /// The responder's wall time.
     pub wall: WallMillis,
-    /// Milliseconds by which its system's clock is ahead of that.
+    /// The milliseconds by which the responder's system clock is ahead of `wall`.
     pub lead: i64,
-    /// Whom the answering node hears, if these are not those whom the asking node hears.
+    /// The members that the responder can reach, if they differ from the requester's.
     pub heard: Vec<NodeId>,
-    /// Slots of which the answering node is the primary, and a replica still misses writes.
-    /// Only told to a node that says that it knows no report of this one.
+    /// The responder's primary slots in which a replica still lacks writes. Sent only to a
+    /// requester that has no report from the responder yet.
     pub lagging: SlotSet,
-    /// How the answering node is. It must stay the last field of a response: it ends in a trailer.
+    /// The responder's statistics. They end in a trailer, so they must stay the last field of a
+    /// response.
     pub figures: Figures,
 }
 
-/// Under which terms a node has slots.
+/// The terms under which a node holds slots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
-    /// The copy of each slot asked about, in their order. `None` where the answering node has none,
-    /// or one that is out of sync and not stale.
+    /// The copy of each requested slot, in order. `None` if the responder has no copy, or one that
+    /// is neither in sync nor stale.
     pub held: Vec<Option<HeldCopy>>,
-    /// Those of them whose primary the answering node is, or that are being handed over to it.
+    /// The requested slots for which the responder is the primary, or that are being handed over to
+    /// it.
     pub taken: SlotSet,
 }
 
-/// A copy in sync, or a stale one.
+/// The description of a slot copy that is in sync or stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME HeldCopy CopyDescription
 pub struct HeldCopy {
-    /// The term that it follows; of a stale one the highest term that its node knows.
+    /// The term that the copy follows. For a stale copy, the highest term that its node knows.
     pub term: Term,
     /// The digest of the slot.
     pub digest: u64,
-    /// How many writes it has had.
+    /// The number of writes applied to the copy.
     pub writes: u32,
-    /// Whether it is stale.
+    /// Whether the copy is stale.
     pub is_stale: bool,
 }
 
 /// The primary of a slot, as far as the answering node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrimaryHint {
-    /// The node.
+    /// The primary.
     pub node: NodeId,
     /// The counter of its term; 0 if that is not known.
     pub term: u16,
-    /// Where it is reached.
+    /// Its peer address.
     pub peer: Option<SocketAddr>,
 }
 
-/// What became of a replicated item at a replica.
+/// The result of applying a replication item at a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME Applied ApplyOutcome
 pub enum Applied {
-    /// Applied, or equal to what was there, by a replica that is in sync.
+    /// Applied, or already present, at an in-sync replica.
     InSync,
-    /// Applied by a replica that is still syncing the slot: counts for no acknowledgement.
+    /// Applied by a replica that is still syncing the slot. Does not count as an acknowledgement.
     OutOfSync,
     /// The replica has a newer version.
     Superseded {
-        /// Whether the newer version comes from the same node: then the replica has everything.
+        /// Whether the newer version comes from the same node. If so, the replica lacks nothing.
         same_origin: bool,
     },
     /// The replica knows a higher term: the sender is not the primary any more.
     Deposed {
         /// The higher term.
         term: Term,
-        /// The present primary, if known.
+        /// The current primary, if known.
         primary: Option<PrimaryHint>,
     },
     /// Not applied: the node dropped the slot, or never had it, and is not syncing it.
     Unwanted,
-    /// Not applied: the replica has not the version that was changed.
+    /// Not applied: the replica lacks the base version of the change.
+    // RENAME Lacks MissingBase
     Lacks,
-    /// Applied by a replica in sync that has not got the write before it.
+    /// Applied by an in-sync replica that has missed the preceding write.
     Gap,
-    /// The replica has at most some parts of a large collection: counts for no acknowledgement.
+    /// The replica has at most some parts of a large collection. Does not count as an
+    /// acknowledgement.
     Partial,
 }
 
-/// A slot report: what a node says of its own roles and copies.
+/// A node's report of its own roles and copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotReport {
-    /// The generation that says so.
+    /// The generation of the reporting node.
     pub generation: Generation,
-    /// Raised with every change.
+    /// The revision, incremented on every change.
     pub revision: u64,
-    /// Slots whose primary it is.
+    /// The slots for which the node is the primary.
     pub primary: SlotSet,
-    /// Slots in which it is in sync.
+    /// The slots in which the node is in sync.
     pub in_sync: SlotSet,
-    /// Whether it is fenced: it is primary of no slot, and not sure of which its copies are in
-    /// sync.
+    /// Whether the node is fenced: it is the primary of no slot, and does not know which of its
+    /// copies are in sync.
     pub fenced: bool,
-    /// Slots in which it is in sync, but may have missed writes while it was fenced.
+    /// The slots in which the node is in sync, but may have missed writes while it was fenced.
     pub doubtful: SlotSet,
-    /// The clock up to which its kept copies go: those that are out of sync because the node was
-    /// restarted. The highest clock while it is finding out. Without such copies it is the clock of
-    /// the node's last run until every slot has a primary, and then 0.
+    /// The clock up to which the node's retained copies are complete. Retained copies are those
+    /// that are out of sync because the node restarted.
+    ///
+    /// The value is the maximum while the node is still determining it. Without retained copies, it
+    /// is the clock of the node's previous run until every slot has a primary, and then 0.
     pub kept: u64,
-    /// Slots of which it has such copies.
+    /// The slots with retained copies.
     pub kept_slots: SlotSet,
-    /// Its placement id.
+    /// The node's placement id.
     pub placement: u64,
 }
 
-/// What is handed over with the role of a slot's primary.
+/// The state that passes to the next primary of a slot in a handover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME HandedOver SlotHandover
 pub struct HandedOver {
     /// The slot.
     pub slot: Slot,
     /// The term that ended.
     pub term: Term,
-    /// The clock of the old primary: the next one stamps above it.
+    /// The old primary's clock. The next primary issues higher versions.
     pub clock: u64,
-    /// The watermarks of all replicas that it kept.
+    /// The replica watermarks that the old primary tracked.
     pub watermarks: Vec<(NodeId, u64)>,
-    /// All nodes to which the old primary sent the slot's writes, itself included, and whether all
-    /// of the writes arrived. The next primary goes on sending to them.
+    /// The nodes to which the old primary sent the slot's writes, including itself, each with
+    /// whether it received all of them. The next primary continues sending to them.
     pub followers: Vec<(NodeId, bool)>,
 }
 
 /// One node's copy of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyOfKey {
-    /// Whether a live value is there.
+    /// Whether a live value exists.
     pub present: bool,
-    /// The version, of a tombstone too.
+    /// The version, which a tombstone also has.
     pub version: Option<Version>,
-    /// When it expires.
+    /// The expiry time.
     pub expires_at: Option<WallMillis>,
-    /// Bytes of the value.
+    /// The size of the value.
     pub bytes: u64,
 }
 
-/// A page of a walk.
+/// One page of a key scan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeysPage<'a> {
-    /// Names, without the database, that match or may match.
+    /// The key names that match or may match, without the database prefix.
     #[serde(borrow)]
     pub names: Args<'a>,
-    /// Keys that were looked at or counted.
+    /// The number of keys visited or counted.
     pub count: u64,
-    /// Where to go on, if not all slots were walked to their ends.
+    /// The slot and key hash at which to resume, if the scan is incomplete.
     pub next: Option<(Slot, u64)>,
-    /// Slots that the answering node does not serve.
+    /// The slots that the responder does not serve.
     pub refused: SlotSet,
 }
 
 /// A key hash, its version, and whether it is a tombstone.
+// RENAME Listed ListedEntry
 pub(crate) type Listed = (u64, Version, bool);
 
 /// The answer to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response<'a> {
-    /// The reply for the client, encoded.
+    /// The encoded reply for the client.
     #[serde(borrow)]
     Reply(Raw<'a>),
-    /// The same, with the counter of the primary's term: for a coordinator that did not know it.
+    /// A reply with the counter of the primary's term, for a coordinator that did not know it.
     ReplyUnder(u16, Raw<'a>),
-    /// What became of each operation of a `RunAll`: a `wire::bundle`.
+    /// The response to each operation of a `RunAll`: a `wire::bundle`.
     All(Raw<'a>),
     /// Not executed: another node is the primary, or none is known.
     NotPrimary(Option<PrimaryHint>),
-    /// Not executed: other commands have the memory that it takes at this node. To be tried again.
+    /// Not executed: other commands hold the memory that it needs on this node. Retry later.
+    // RENAME Crowded MemoryBusy
     Crowded,
-    /// For each item what became of it; empty if all were applied by a replica that is in sync.
+    /// The outcome of each item; empty if an in-sync replica applied all of them.
     Replicated(Vec<Applied>),
     /// The node's slot report.
     SlotReport(SlotReport, Aside),
-    /// The revision asked about is the present one.
+    /// The requester's revision of the slot report is current.
     Unchanged(Aside),
-    /// The slots handed over; the answering node was not the primary of the others.
+    /// The slots that were handed over. The responder was not the primary of the others.
     HandedOver(Vec<HandedOver>),
-    /// Keys.
+    /// A page of keys.
     Keys(KeysPage<'a>),
-    /// Flushed these slots: all whose primary the node surely is.
+    /// The flushed slots: those for which the responder is certain to be the primary.
     Flushed(SlotSet),
     /// The copy of a key.
     Explained(CopyOfKey),
-    /// Digest of each slot asked for that is in sync here.
+    /// The digest and term of each requested slot that is in sync at the responder.
     Digests(Vec<(Slot, u64, Term)>),
-    /// Entries of a slot, the hash to go on from, its floors, and its eviction watermark.
+    /// The entries of a slot, the hash at which to resume, the slot's floors, and its eviction
+    /// watermark.
     Listed(Vec<Listed>, Option<u64>, Vec<(Option<Db>, Version)>, u64),
     /// Records in the encoding of `wire::snapshot`.
     Fetched(Raw<'a>),
-    /// About membership.
+    /// A membership answer.
     Member(MemberAnswer),
-    /// The request was not understood by this version, or is damaged.
+    /// The request is unknown to this release, or malformed.
     Unsupported,
-    /// Whether the node asked about is there.
+    /// A yes or no. For `Present` and `Probe`, whether the node is reachable.
     Present(bool),
     /// The terms of slots.
     Terms(Terms),
-    /// How many clients listen to each name, or heard the message.
+    /// The number of subscribers of each channel, or of receivers of the message.
     Listeners(Vec<u64>),
-    /// Names of channels.
+    /// Channel names.
     Names(Args<'a>),
-    /// The text of a script, if the answering node has it.
+    /// The source of a script, if the responder has it.
     Script(Option<Raw<'a>>),
-    /// Not executed yet: it takes longer than a call does. To be asked by `RunLong`.
+    /// Not executed yet: the script takes longer than a normal call. Resend it as `RunLong`.
     Long,
-    /// What happened to keys.
+    /// A page of the key event log.
     Events {
-        /// Where to go on.
+        /// The position at which to resume.
         next: EventsFrom,
-        /// Whether nothing is missing since the place that was asked about.
+        /// Whether no event is missing since the requested position.
         is_whole: bool,
-        /// A `wire::bundle`: of each event its number and the stored key; 0 if anything may have
-        /// happened.
+        /// A `wire::bundle` with the number and the stored key of each event. The number 0 means
+        /// that any key may have changed.
         events: Raw<'a>,
     },
     /// One response for each request of a round.
     Round(Vec<SlotResponse>),
-    /// The request waits for locks. Its response is to be collected with this ticket.
+    /// The request is waiting for locks. Use `Collect` with this ticket to get its response.
     Parked(u64),
 }
 
 impl Request<'_> {
-    /// The bytes of the request.
+    /// Encodes the request.
     pub fn encode(&self) -> Bytes {
         encode(self)
     }
 }
 
 impl<'a> Request<'a> {
-    /// Reads a request; `None` if it is not understood.
+    /// Decodes a request; `None` if it is unknown or malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 }
 
 impl Response<'_> {
-    /// The bytes of the response.
+    /// Encodes the response.
     pub fn encode(&self) -> Bytes {
         encode(self)
     }
 }
 
 impl<'a> Response<'a> {
-    /// Reads a response; `None` if it is not understood.
+    /// Decodes a response; `None` if it is unknown or malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 }
 
-/// Bytes that are left free where a message is to be made in place, without a copy of what it
-/// carries.
+/// The bytes to reserve before a payload, so that a message can be built in place without copying
+/// the payload.
 pub(crate) const HEAD_MAX: usize = 9;
 
 impl Request<'_> {
-    /// Makes a `Replicate` out of the items that lie behind the free bytes; says where it begins.
+    /// Turns the items after the reserved bytes into a `Replicate`. Returns the offset of the
+    /// message.
     pub fn replicate_in_place(bytes: &mut [u8]) -> usize {
         let length = bytes.len().saturating_sub(HEAD_MAX);
         put_head(bytes, &(1_u8, length))
     }
 
-    /// The same for `RunAll`.
+    /// Turns the bundle after the reserved bytes into a `RunAll`. Returns the offset of the
+    /// message.
     pub fn run_all_in_place(bytes: &mut [u8]) -> usize {
         let length = bytes.len().saturating_sub(HEAD_MAX);
         put_head(bytes, &(RUN_ALL, length))
@@ -551,8 +577,8 @@ impl Request<'_> {
 }
 
 impl Response<'_> {
-    /// Makes a `Reply`, or a `ReplyUnder` a term that is not 0, out of what lies behind the free
-    /// bytes; says where it begins.
+    /// Turns the reply after the reserved bytes into a `Reply`, or a `ReplyUnder` if `term` is not
+    /// 0. Returns the offset of the message.
     pub fn reply_in_place(term: u16, bytes: &mut [u8]) -> usize {
         let length = bytes.len().saturating_sub(HEAD_MAX);
         match term {
@@ -561,17 +587,17 @@ impl Response<'_> {
         }
     }
 
-    /// The same for `All`.
+    /// Turns the bundle after the reserved bytes into an `All`. Returns the offset of the message.
     pub fn all_in_place(bytes: &mut [u8]) -> usize {
         let length = bytes.len().saturating_sub(HEAD_MAX);
         put_head(bytes, &(2_u8, length))
     }
 }
 
-/// Writes what stands before the content of a message: the number of its variant, and lengths.
+/// Writes the variant number and the length directly before the payload. Returns their offset.
 fn put_head(bytes: &mut [u8], head: &impl Serialize) -> usize {
     let mut encoded = [0; HEAD_MAX];
-    // Fits: no content has 2^35 bytes.
+    // This fits, because no payload reaches 2^35 bytes.
     let head = postcard::to_slice(head, &mut encoded).unwrap_or_default();
     let start = HEAD_MAX.saturating_sub(head.len());
     if let Some(free) = bytes.get_mut(start..HEAD_MAX) {
@@ -604,6 +630,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_run_comes_back_borrowed a_run_round_trips
     fn a_run_comes_back_borrowed() {
         let bytes = run(&[b"SET", b"foo", b"bar"]).encode();
         let back = Request::decode(&bytes).unwrap();
@@ -611,8 +638,9 @@ mod tests {
         assert_ne!(back, run(&[b"SET", b"foo", b"baz"]));
     }
 
-    /// It would have keys that belong to another one in the store.
+    /// Its keys would collide with those of another database in the store.
     #[test]
+    // RENAME a_run_in_a_database_that_there_is_not_is_not_understood a_run_in_a_nonexistent_database_is_rejected
     fn a_run_in_a_database_that_there_is_not_is_not_understood() {
         let mut bytes = run(&[b"SET", b"foo", b"bar"]).encode().to_vec();
         let db = bytes.get_mut(2).unwrap();

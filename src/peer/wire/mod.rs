@@ -1,8 +1,13 @@
-//! What nodes say to each other over QUIC.
+//! The formats of all messages between nodes over QUIC.
 //!
-//! `frame` and `hello` belong to the transport: they carry opaque payloads. `message` gives the
-//! payload of a call its meaning, `snapshot` is the one encoding of records, `replication` the
-//! items of a replication queue and of a sync.
+//! - `hello`, `frame`: the transport's handshake, and the framing of opaque payloads.
+//! - `message`: the requests and responses in those payloads. `raw` has their byte string types.
+//! - `bundle`: several operations in one request.
+//! - `snapshot`: the encoding of a record.
+//! - `replication`: the items of a replication queue and of a sync.
+//! - `transaction`: the messages and the ledger of transactions over several slots.
+//! - `member`, `keys`: the membership messages, and the gossip key ring.
+//! - `golden`: tests that pin the released bytes.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 

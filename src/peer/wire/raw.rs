@@ -39,9 +39,9 @@ impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
 /// The arguments of a command, the command's name first.
 #[derive(Clone, Debug, Eq)]
 pub enum Args<'a> {
-    /// The list of a client's request.
+    /// A list borrowed from a client's request.
     Borrowed(&'a [&'a [u8]]),
-    /// A list of its own.
+    /// An owned list of borrowed arguments.
     Own(SmallVec<[&'a [u8]; 6]>),
 }
 

@@ -1,14 +1,15 @@
-//! The items of a replication queue and of a sync: what the primary of a slot tells its replicas,
-//! in order.
+//! The items that the primary of a slot sends to its replicas, in order, in replication and in a
+//! sync.
 //!
-//! Every item names its slot and the term of the sender as primary:
-//! `kind u8 | slot u16 | term counter u16 | term node u32 | …`.
+//! Every item starts with its slot and the sender's term as primary: `kind u8 | slot u16 | term
+//! counter u16 | term node u32 | …`.
 //!
-//! What one operation did is a *group*: neighbouring items of one slot and term, which a replica
-//! applies as one. The highest bit of a kind says that the next item is of the same group.
+//! The effects of one operation form a *group*: consecutive items of one slot and term, which a
+//! replica applies atomically. The highest bit of `kind` means that the next item belongs to the
+//! same group.
 //!
-//! The writes of a slot are *numbered*: behind the last item of a group stands its number, so that
-//! a replica finds out when it has not got the one before.
+//! The writes of a slot are *numbered*. The number follows the last item of a group, so that a
+//! replica can detect a missed write.
 
 use bytes::BufMut;
 use smallvec::SmallVec;
@@ -29,30 +30,32 @@ const CHANGED: u8 = 9;
 const EQUAL: u8 = 10;
 const DISMISSED: u8 = 11;
 const PART: u8 = 12;
-/// In a kind: the next item is of the same group.
+/// A flag in `kind`: the next item belongs to the same group.
+// RENAME GOES_ON CONTINUED
 const GOES_ON: u8 = 0x80;
-/// In a kind: behind the item stands the number of its group.
+/// A flag in `kind`: the group's number follows the item.
 const NUMBERED: u8 = 0x40;
 
-/// What one operation did.
+/// The effects of one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group<'a> {
-    /// The items, one at least.
+    /// The items; never empty.
     pub items: SmallVec<[Item<'a>; 1]>,
-    /// How many writes the slot has had with it.
+    /// The slot's write count, including this group.
     pub number: Option<u32>,
 }
 
-/// One thing that happened to a slot at its primary.
+/// A change or a notice that a primary sends for one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Happened ReplicationOp
 pub enum Happened<'a> {
     /// A record was written.
     Record(RecordRef<'a>),
-    /// A part of a value was written, or its expiry: who has another version lacks the rest.
+    /// A part of a value, or its expiry, was changed. Applies only on top of the base version.
     Changed(ChangeRef<'a>),
     /// A part of a large collection that the replica lacks.
     Part(PartRef<'a>),
-    /// An entry was evicted: drop this version and below.
+    /// An entry was evicted. The replica drops this version and older ones.
     Evicted {
         /// The stored key.
         key: &'a [u8],
@@ -61,34 +64,34 @@ pub enum Happened<'a> {
     },
     /// A repair found an entry that the primary itself has removed.
     Absent {
-        /// Hash of the stored key.
+        /// The hash of the stored key.
         hash: u64,
-        /// The version to drop, and below.
+        /// The highest version to drop.
         version: Version,
     },
     /// The slot, or one database of it, was flushed up to this version.
     Floor {
         /// The database; `None` for all.
         db: Option<Db>,
-        /// Entries at or below are gone.
+        /// The highest version to drop.
         version: Version,
     },
-    /// In a sync: every entry of the slot was sent, and the writes meanwhile were answered.
+    /// In a sync: every entry of the slot was sent, and all concurrent writes were answered.
     Synced {
-        /// Clock of the primary when the cursor ended.
+        /// The primary's clock when the cursor reached the end.
         as_of: u64,
         /// The source's eviction watermark of the slot.
         forgotten: u64,
-        /// How many writes the slot had had by then.
+        /// The slot's write count at that time.
         writes: u32,
     },
-    /// In a sync: the source gives the slot up, and the target must ask again.
+    /// In a sync: the source aborts the slot, and the target must request it again.
     Declined,
     /// The sender is the primary of the slot, under the item's term.
     Primary,
-    /// A repair is over: the replica has everything that was written before this.
+    /// A repair is complete: the replica has all earlier writes.
     Equal,
-    /// The nodes of the replica set have everything. Another node drops its copy.
+    /// The replica set has all the data, so a receiver outside of it drops its copy.
     Dismissed,
 }
 
@@ -97,9 +100,10 @@ pub enum Happened<'a> {
 pub struct Item<'a> {
     /// The slot.
     pub slot: Slot,
-    /// The term of the sender as its primary.
+    /// The sender's term as the slot's primary.
     pub term: Term,
-    /// What happened.
+    /// The operation.
+    // RENAME happened op
     pub happened: Happened<'a>,
 }
 
@@ -146,7 +150,7 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
             out.put_u8(db.map_or(u8::MAX, Db::get));
             out.put_slice(&version.to_bytes());
         }
-        // A restart moves little else than one of these for each slot.
+        // Compact encoding: a restart transfers little besides one of these per slot.
         Happened::Synced { as_of, forgotten, writes } => {
             *out = postcard::to_extend(&(as_of, forgotten, writes), std::mem::take(out))
                 .expect("a vector takes any number");
@@ -155,14 +159,14 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
     }
 }
 
-/// Notes that the item which begins at `at` is followed by one of its group.
+/// Marks the item at offset `at` as followed by another item of its group.
 pub fn join(batch: &mut [u8], at: usize) {
     if let Some(kind) = batch.get_mut(at) {
         *kind |= GOES_ON;
     }
 }
 
-/// Ends a group, of which the last item begins at `at`, with its number.
+/// Appends the number of a group whose last item is at offset `at`.
 pub fn put_number(batch: &mut Vec<u8>, at: usize, number: u32) {
     if let Some(kind) = batch.get_mut(at) {
         *kind |= NUMBERED;
@@ -170,13 +174,13 @@ pub fn put_number(batch: &mut Vec<u8>, at: usize, number: u32) {
     }
 }
 
-/// Reads the items of a batch one by one; after an error it ends.
+/// Iterates over the items of a batch. Stops after an error.
 pub(crate) fn items(batch: &[u8]) -> impl Iterator<Item = Result<Item<'_>, DecodeError>> {
     read(batch, |reader| read_item(reader).map(|(item, _)| item))
 }
 
-/// Reads the groups of a batch one by one; after an error it ends. Each has an item at least, and
-/// all of them have the slot and the term of the first.
+/// Iterates over the groups of a batch. Stops after an error. A group has at least one item, and
+/// all its items have the same slot and term.
 pub fn groups(batch: &[u8]) -> impl Iterator<Item = Result<Group<'_>, DecodeError>> {
     read(batch, |reader| {
         let (first, mut after) = read_item(reader)?;
@@ -218,18 +222,19 @@ fn read_change<'a>(reader: &mut Reader<'a>) -> Result<ChangeRef<'a>, DecodeError
     let (base, at) = (reader.version()?, reader.u32()?);
     let RecordRef { key, version, expires_at, body } = reader.record()?;
     let BodyRef::String(part) = body else { return Err(DecodeError::Range) };
-    // A few bytes must not ask for more memory than a message could bring.
+    // A small message must not be able to allocate more memory than the largest message.
     let at = usize::try_from(at).ok().filter(|at| *at <= CALL_PAYLOAD_MAX);
     let at = at.ok_or(DecodeError::Range)?;
     Ok(ChangeRef { key, base, version, expires_at, at, part })
 }
 
-/// What stands behind an item.
+/// The data that follows an item.
 #[derive(Clone, Copy, PartialEq, Eq)]
+// RENAME After ItemSuffix
 enum After {
-    /// Another one of its group.
+    /// Another item of the same group.
     Item,
-    /// The number of its group.
+    /// The number of the group.
     Number(u32),
     /// The next group.
     Nothing,
@@ -324,6 +329,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME items_come_back_in_order items_round_trip_in_order
     fn items_come_back_in_order() {
         let mut batch = Vec::new();
         for item in samples() {

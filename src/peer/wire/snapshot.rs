@@ -1,12 +1,12 @@
-//! The one encoding of a record, used by replication, syncs and repair.
+//! The encoding of a record, shared by replication, sync and repair.
 //!
 //! ```text
 //! kind u8 | version 12 | [expiry u64, kinds with one] | key length u32 | key
 //!         | [value length u32 | value]
 //! ```
-//! Little-endian throughout. Kinds: 1 string, 2 string with an expiry, 3 tombstone. Other types
-//! have 16 times their number, and 1 more with an expiry. Their value is blocks, each behind its
-//! length.
+//! All integers are little-endian. The kinds are 1 for a string, 2 for a string with an expiry, and
+//! 3 for a tombstone. The kind of a collection is 16 times its type number, plus 1 with an expiry.
+//! Its value is a sequence of length-prefixed blocks.
 //!
 //! A later release adds a type under a free number up to 15, in the same layout. Its value may be
 //! any bytes. A reader that does not know the type can then skip the record.
@@ -21,10 +21,10 @@ use crate::types::{
 const STRING: u8 = 1;
 const STRING_EXPIRING: u8 = 2;
 const TOMBSTONE: u8 = 3;
-/// Bits of the kind below the number of another type.
+/// The position of a collection's type number within the kind.
 const TYPE_SHIFT: u32 = 4;
 
-/// Why bytes were not understood. Nothing was applied from the damaged place on.
+/// An error in decoding records. Nothing from the malformed position on was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum DecodeError {
@@ -68,7 +68,7 @@ pub(crate) fn put_record(out: &mut Vec<u8>, record: RecordRef<'_>) {
     }
 }
 
-/// Appends a length and bytes. Lengths above `u32::MAX` cannot be: values are bounded far below.
+/// Appends length-prefixed bytes. Values are limited to far less than `u32::MAX` bytes.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     let length = u32::try_from(bytes.len()).expect("keys and values are bounded below 4 GiB");
     out.put_u32_le(length);
@@ -80,12 +80,12 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 pub(crate) struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// A reader at the start of `bytes`.
+    /// Creates a reader at the start of `bytes`.
     pub(crate) const fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
-    /// Whether everything was read.
+    /// Returns whether all bytes were read.
     pub(crate) const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -102,45 +102,45 @@ impl<'a> Reader<'a> {
         Ok(*taken)
     }
 
-    /// One byte.
+    /// Reads a byte.
     pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
         self.array::<1>().map(|[byte]| byte)
     }
 
-    /// Two bytes.
+    /// Reads a little-endian `u16`.
     pub(crate) fn u16(&mut self) -> Result<u16, DecodeError> {
         self.array().map(u16::from_le_bytes)
     }
 
-    /// Four bytes.
+    /// Reads a little-endian `u32`.
     pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
         self.array().map(u32::from_le_bytes)
     }
 
-    /// Eight bytes.
+    /// Reads a little-endian `u64`.
     pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// A version.
+    /// Reads a version.
     pub(crate) fn version(&mut self) -> Result<Version, DecodeError> {
         self.array().map(Version::from_bytes)
     }
 
-    /// A length and that many bytes.
+    /// Reads length-prefixed bytes.
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.u32()?;
         self.take(usize::try_from(length).map_err(|_| DecodeError::Range)?)
     }
 
-    /// A value as postcard writes it: small numbers are short.
+    /// Reads a postcard value, in which small numbers take few bytes.
     pub(crate) fn compact<T: serde::Deserialize<'a>>(&mut self) -> Result<T, DecodeError> {
         let (value, rest) = postcard::take_from_bytes(self.0).map_err(|_| DecodeError::Range)?;
         self.0 = rest;
         Ok(value)
     }
 
-    /// A record; `None` if it is of a type that a later release added, and was skipped.
+    /// Reads a record. Skips it and returns `None` if its type was added by a later release.
     pub(crate) fn record_or_skip(&mut self) -> Result<Option<RecordRef<'a>>, DecodeError> {
         let start = *self;
         let kind = match self.record() {
@@ -161,7 +161,7 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
-    /// A record.
+    /// Reads a record.
     pub(crate) fn record(&mut self) -> Result<RecordRef<'a>, DecodeError> {
         let kind = self.u8()?;
         let version = self.version()?;

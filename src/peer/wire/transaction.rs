@@ -17,7 +17,7 @@ const LEDGER_FORMAT: u8 = 1;
 /// The identity of one attempt of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TransactionId {
-    /// A random number that the coordinator draws when it starts.
+    /// A random number that the coordinator chooses at startup.
     pub origin: u64,
     /// The number of the attempt at that coordinator.
     pub number: u64,
@@ -37,7 +37,7 @@ pub struct Round {
 pub enum SlotRequest {
     /// Locks keys without waiting. Answered by `Values` or `Busy`.
     Lock(LockRequest),
-    /// Reads more of a locked value. Answered by `Blocks`.
+    /// Reads more blocks of a locked value. Answered by `Blocks`.
     Fetch(Box<FetchRequest>),
     /// Extends the lease, and confirms that the locks are still held.
     Renew,
@@ -109,11 +109,12 @@ pub struct FetchRequest {
     pub version: Version,
     /// The time of the transaction.
     pub now: WallMillis,
-    /// The numbers of the wanted blocks.
+    /// The numbers of the requested blocks.
     pub wanted: Vec<u32>,
     /// The numbers of the blocks that the coordinator has.
     pub known: Vec<u32>,
-    /// Commands in the encoding of `command::transaction`. The blocks that they read are wanted too.
+    /// Commands in the encoding of `command::transaction`. The blocks that they read are also
+    /// requested.
     pub commands: Vec<Bytes>,
 }
 
@@ -133,7 +134,7 @@ pub enum SlotResponse {
     },
     /// Not executed: the request has to wait for another transaction, or for a repair.
     Busy,
-    /// Not executed: the locks are gone, or a locked value is.
+    /// Not executed: the locks, or a locked value, no longer exist.
     Lost,
     /// Not executed: another node is the primary, or none is known.
     NotPrimary(Option<PrimaryHint>),
@@ -143,10 +144,10 @@ pub enum SlotResponse {
     Unconfirmed,
 }
 
-/// What is stored under a key.
+/// The stored state of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredValue {
-    /// The version, of a tombstone too; [`Version::ZERO`] if nothing is stored.
+    /// The version, which a tombstone also has; [`Version::ZERO`] if nothing is stored.
     pub version: Version,
     /// The live value.
     pub value: Option<ValueHead>,
@@ -157,11 +158,11 @@ pub struct StoredValue {
 pub struct ValueHead {
     /// The number of its type; 0 for a string.
     pub kind: u8,
-    /// When it expires.
+    /// The expiry time.
     pub expires_at: Option<WallMillis>,
     /// The number of its blocks.
     pub count: u32,
-    /// Bytes of all its blocks.
+    /// The total size of its blocks.
     pub bytes: u64,
     /// Its first blocks: all of them if the value is small.
     pub first: Vec<Bytes>,
@@ -187,7 +188,7 @@ pub(crate) struct WrittenKey<'a> {
     /// The stored key.
     #[serde(borrow)]
     pub key: Raw<'a>,
-    /// The version that the transaction found; [`Version::MAX`] if it has not looked.
+    /// The version that the transaction read; [`Version::MAX`] if it did not read the key.
     pub base: Version,
     /// Whether the effects change that version, rather than replace it.
     pub needs_base: bool,
@@ -223,7 +224,7 @@ pub(crate) enum Change<'a> {
     Overwrite { at: u32, part: Raw<'a>, expires_at: Option<WallMillis> },
     /// Changes the expiry.
     Expire(Option<WallMillis>),
-    /// Notes that a field of the hash expires.
+    /// Records that a field of the hash expires.
     FieldExpiry(WallMillis),
     /// Removes the value.
     Remove,
@@ -263,12 +264,12 @@ impl<'a> Writes<'a> {
         .into()
     }
 
-    /// Reads what [`Self::encode`] wrote; `None` if it is damaged.
+    /// Decodes the output of [`Self::encode`]; `None` if it is malformed.
     pub(crate) fn decode(bytes: &'a [u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 
-    /// Returns the effects in their order. The iterator ends at a damaged one.
+    /// Iterates over the effects in order. Stops at a malformed one.
     pub(crate) fn effects(&self) -> impl Iterator<Item = Effect<'a>> + use<'a> {
         let mut rest = self.effects.0;
         std::iter::from_fn(move || {
@@ -295,7 +296,7 @@ pub(crate) fn encode_ledger(records: &[LedgerRecord<'_>]) -> Vec<u8> {
     append(&records, out)
 }
 
-/// Reads what [`encode_ledger`] wrote; `None` if it is damaged.
+/// Decodes the output of [`encode_ledger`]; `None` if it is malformed.
 pub(crate) fn decode_ledger(bytes: &[u8]) -> Option<Vec<LedgerRecord<'_>>> {
     postcard::from_bytes(bytes.strip_prefix(&[LEDGER_FORMAT])?).ok()
 }

@@ -1,5 +1,5 @@
-//! The goals of membership, measured in virtual time. Figures are printed; each test asserts its
-//! goal. `CHICKADEE_LONG` selects more seeds.
+//! The performance goals of membership, measured in virtual time. Each test prints its figures and
+//! asserts its goal. `CHICKADEE_LONG` selects more seeds.
 
 use super::*;
 
@@ -16,7 +16,8 @@ fn median(values: &mut [f64]) -> f64 {
     values[values.len() / 2]
 }
 
-/// First suspicion and death known to all after one crash, in seconds.
+/// Crashes one node. Returns the seconds until the first suspicion, and until all know of the
+/// death.
 fn detect(nodes: usize, loss: f64, seed: u64) -> (f64, f64) {
     let mut net = Network::cluster(nodes, seed);
     net.loss = loss;
@@ -130,7 +131,7 @@ fn a_joiner_is_known_to_all_in_a_second() {
     }
 }
 
-/// Splits a cluster in halves for a minute; how long it takes to heal.
+/// Splits a cluster in halves for a minute. Returns the seconds that it takes to heal.
 fn split_and_heal(nodes: usize, seed: u64) -> f64 {
     let mut net = Network::cluster(nodes, seed);
     for host in &mut net.hosts[..nodes / 2] {
@@ -165,12 +166,14 @@ fn a_healed_partition_is_one_cluster_again_without_a_death() {
 }
 
 #[test]
+// RENAME two_nodes_split_from_each_other_find_together two_partitioned_nodes_reunite
 fn two_nodes_split_from_each_other_find_together() {
     for seed in 0..10 {
         let healed = split_and_heal(2, seed);
         assert!(healed <= 10.0, "seed {seed}: {healed:.1} s");
     }
-    // Also by gossip alone, which foca without the announcing of lonely nodes never does.
+    // They also reunite by gossip alone. This needs the announcements of isolated nodes, which foca
+    // lacks.
     let mut net = Network::cluster(2, 3);
     net.quic = false;
     net.hosts[0].side = 1;
@@ -224,7 +227,7 @@ fn a_restart_at_a_higher_generation_is_no_death() {
 
 #[test]
 fn a_refuted_suspicion_makes_nobody_renew() {
-    // foca's own timer would: it says "you are dead" also when the suspicion was refuted.
+    // foca's own timer would cause a renewal: it reports a death even after a refutation.
     let mut net = Network::cluster(10, 33);
     net.quic = false;
     net.loss = 0.1;
@@ -269,10 +272,11 @@ fn a_member_that_returns_within_the_grace_keeps_its_place() {
 }
 
 #[test]
+// RENAME a_held_up_node_accuses_nobody a_stalled_node_accuses_nobody
 fn a_held_up_node_accuses_nobody() {
     for held in [2, 5, 10] {
         let mut net = Network::cluster(10, 51);
-        // Timers and packets wait alike, as in a stopped process; packets go first afterwards.
+        // As in a stopped process, the node handles neither timers nor packets.
         net.hosts[1].side = 1;
         let end = net.now + Duration::from_secs(held);
         let core = net.hosts[1].core.take().unwrap();

@@ -1,15 +1,16 @@
-//! Datagrams that no member sent, or not now: they change nothing and are never answered.
+//! Forged and replayed datagrams change nothing, and are never answered.
 
 use crate::membership::swim::tests::key_ring;
 use crate::metrics::GossipMetrics;
 
 use super::*;
 
-/// Everything that a stranger could bring about.
+/// Returns all the state that an outsider could affect.
 fn fingerprint(core: &Membership) -> (Vec<MemberRecord>, Option<Instant>) {
     (core.records(), core.poll_timeout())
 }
 
+// RENAME stays_unmoved assert_ignored
 fn stays_unmoved(net: &mut Network, datagram: &[u8]) {
     let now = net.now;
     let core = net.hosts[0].core.as_mut().unwrap();
@@ -34,7 +35,7 @@ fn garbage_changes_nothing() {
     }
 }
 
-/// The datagrams that node 1 sends to node 0 within three seconds.
+/// Records the datagrams that node 1 sends to node 0 within three seconds.
 fn recorded(net: &mut Network) -> Vec<Vec<u8>> {
     let mut heard = Vec::new();
     let end = net.now + Duration::from_secs(3);

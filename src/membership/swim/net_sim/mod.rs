@@ -1,9 +1,11 @@
-//! A virtual network of membership cores: discrete events, one seed, no clock.
+//! A seeded discrete-event simulation of a network of [`Membership`] state machines.
 //!
-//! Datagrams take 0.1 to 1 ms and are lost with a set probability. What the service does over QUIC
-//! (hello, push-pull, fallback ping, renew notice) goes the same way but is never lost: each lost
-//! packet costs it a retransmission of 100 ms, doubling. Cut-off nodes hear nothing. The merging is
-//! the cores' own.
+//! Datagrams take 0.1 to 1 ms and are lost with a given probability. The service's QUIC calls
+//! (join, push-pull, fallback ping, renew notice) have the same latency but are never lost: each
+//! lost packet adds a retransmission delay, which starts at 100 ms and doubles. Partitioned nodes
+//! receive nothing. The merging of states is the real code.
+//!
+//! `goals` measures detection and healing times, and `hostile` tests forged datagrams.
 
 mod goals;
 mod hostile;
@@ -23,9 +25,10 @@ use super::*;
 const PUSH_PULL_ALIVE: Duration = Duration::from_secs(30);
 const PUSH_PULL_DEAD: Duration = Duration::from_secs(10);
 
-/// IP and UDP headers, counted with what is sealed.
+/// The size of the IP and UDP headers, which counts towards the traffic.
 const DATAGRAM_HEADERS: usize = 28;
 
+// RENAME Happening SimEvent
 enum Happening {
     Datagram { to: usize, from: SocketAddr, bytes: Vec<u8> },
     Wake { node: usize, life: u32 },
@@ -38,25 +41,25 @@ enum Happening {
 
 struct Host {
     core: Option<Membership>,
-    /// Starts of this host; what was armed for an earlier one is void.
+    /// The number of starts of this host. Events queued for an earlier start are ignored.
     life: u32,
     /// The earliest wake-up that is queued.
     wake: Option<Instant>,
     generation: u64,
-    /// Hosts hear each other only within one side.
+    /// The host's partition. Hosts reach each other only within one side.
     side: u8,
     sent: u64,
     sent_bytes: u64,
 }
 
-/// A state that one node saw another come into.
+/// A state change of one node, as another node observed it.
 #[derive(Clone, Debug)]
 struct Sighting {
     at: Instant,
     observer: usize,
     node: usize,
     state: MemberState,
-    /// Whether it was wrong: dead, though the very generation lives and can be reached.
+    /// Whether it is a false death: that same generation is running and reachable.
     wrong: bool,
 }
 
@@ -102,7 +105,7 @@ impl Network {
         }
     }
 
-    /// A cluster of `nodes` that know each other, settled for ten seconds.
+    /// Creates a cluster of `nodes` that know each other, and runs it for ten seconds.
     fn cluster(nodes: usize, seed: u64) -> Self {
         let mut net = Self::new(seed);
         for node in 0..nodes {
@@ -170,7 +173,7 @@ impl Network {
         self.drain_core(node);
     }
 
-    /// The hello of a joining node: it brings the members, and the seed learns of the new node.
+    /// Simulates a join: the joiner receives the members, and the seed learns of the joiner.
     fn join(&mut self, node: usize, seed: usize) {
         let records = self.core(seed).records();
         let joiner = self.own_record(node);
@@ -202,7 +205,7 @@ impl Network {
         Duration::from_micros(self.rng.random_range(100..1000))
     }
 
-    /// How long one QUIC packet takes to get through, retransmissions included.
+    /// Returns the latency of one QUIC packet, including retransmissions.
     fn reliable_latency(&mut self) -> Duration {
         let mut after = self.latency();
         let mut retransmission = Duration::from_millis(100);
@@ -299,7 +302,7 @@ impl Network {
         }
     }
 
-    /// Lets the next thing happen, unless it lies behind `end`.
+    /// Processes the next event, unless it is after `end`. Returns whether it did.
     fn step(&mut self, end: Instant) -> bool {
         let Some(entry) = self.queue.first_entry() else { return false };
         let (at, _) = *entry.key();
@@ -312,6 +315,7 @@ impl Network {
         true
     }
 
+    // RENAME happen dispatch
     fn happen(&mut self, happening: Happening) {
         match happening {
             Happening::Datagram { to, from, mut bytes } => {
@@ -392,7 +396,7 @@ impl Network {
         self.now = end;
     }
 
-    /// Runs until `done` holds, at most `span`; how long it took.
+    /// Runs until `done` is true, for at most `span`. Returns the elapsed time.
     fn run_until(&mut self, span: Duration, done: impl Fn(&Self) -> bool) -> Option<Duration> {
         let (start, end) = (self.now, self.now + span);
         loop {
@@ -409,7 +413,7 @@ impl Network {
         (0..self.hosts.len()).filter(|node| self.hosts[*node].core.is_some())
     }
 
-    /// Whether every living node sees `node` in `state`.
+    /// Returns whether every running node sees `node` in `state`.
     fn all_see(&self, node: usize, state: MemberState) -> bool {
         self.alive().filter(|observer| *observer != node).all(|observer| {
             self.core(observer)
@@ -418,7 +422,8 @@ impl Network {
         })
     }
 
-    /// Whether every living node sees exactly the living nodes alive, under their true identities.
+    /// Returns whether every running node sees exactly the running nodes alive, with their current
+    /// identities.
     fn is_exact(&self) -> bool {
         let living: Vec<usize> = self.alive().collect();
         living.iter().all(|observer| {

@@ -1,4 +1,4 @@
-//! What is too large for a lane: its calls and answers have streams of their own.
+//! Calls and answers that are too large for a lane. Each uses a dedicated stream.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::peer::wire::frame::FrameHeader;
 use super::{Lane, Waiting, unsent};
 
 impl Lane {
-    /// A call on a stream of its own.
+    /// Makes a call on a dedicated stream.
     pub(super) async fn large_call(self: Arc<Self>, connection: Connection, call: Waiting) {
         let budget = call.deadline.saturating_since(self.context.clock.now());
         let sent = stamp(self.context.clock.now());
@@ -36,7 +36,7 @@ impl Lane {
         }
     }
 
-    /// Takes answers that come on streams of their own.
+    /// Receives the answers that arrive on dedicated streams.
     pub(super) async fn accept_large_answers(
         self: &Arc<Self>,
         connection: &Connection,
@@ -55,7 +55,8 @@ impl Lane {
         }
     }
 
-    /// An answer has begun to come on a stream of its own: its call has no deadline any more.
+    /// Reads an answer from a dedicated stream. Once it has begun, the call's deadline no longer
+    /// applies.
     async fn read_large_answer(&self, header: FrameHeader, mut recv: RecvStream) {
         let waiter = {
             let mut state = self.lock();
@@ -63,7 +64,7 @@ impl Lane {
             state.arriving += usize::from(waiter.is_some());
             waiter
         };
-        // The caller has given up: the stream is stopped by dropping it.
+        // The call was abandoned. Dropping the stream stops it.
         let Some(waiter) = waiter else { return };
         let outcome = stream::read_payload(&mut recv, header.payload_len).await;
         self.lock().arriving -= 1;

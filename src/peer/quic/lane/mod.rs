@@ -1,5 +1,5 @@
-//! The calling side of a lane: one connection to one peer, made on first use, with one stream of
-//! framed requests and answers.
+//! The client side of a lane: one connection to one peer, dialled on first use, with one stream of
+//! framed requests and answers. `large` handles the calls that need a stream of their own.
 //!
 //! ```text
 //!  call() ─► waiting ─┬─► write ─► stream ─► peer
@@ -9,9 +9,9 @@
 //!               sweep: one timer for all deadlines
 //! ```
 //!
-//! All of it runs in one task per lane, which lives while the lane is dialled, up, or resting
-//! after a failure. A call waits as bytes until it is written, so that what is left of its budget
-//! is written with it, and a call whose budget ends before is *certainly* not executed.
+//! One task per lane does all of this. It runs while the lane is dialling, up, or in backoff after
+//! a failure. A call is framed only when it is written, so that the frame carries its remaining
+//! budget. A call that times out before it is written is *certainly* not executed.
 
 mod large;
 
@@ -43,29 +43,33 @@ use super::stream::ReadError;
 /// A lane without a call for this long is closed.
 const IDLE: Duration = Duration::from_mins(1);
 
-/// The first rest after a failed dial; doubled with each failure in a row.
+/// The first backoff after a failed dial. It doubles with each consecutive failure.
+// RENAME REST_MIN BACKOFF_MIN
 const REST_MIN: Duration = Duration::from_millis(50);
 
-/// The longest rest after a failed dial.
+/// The longest backoff after a failed dial.
+// RENAME REST_MAX BACKOFF_MAX
 const REST_MAX: Duration = Duration::from_secs(2);
 
-/// The shortest span between two sweeps for calls whose budget has ended.
+/// The shortest interval between two sweeps for expired calls.
 const SWEEP_MIN: Duration = Duration::from_millis(1);
 
-/// How long the sweep sleeps when no call waits; a call wakes it.
+/// The sweep's sleep time when no call is pending. A new call wakes it.
 const SWEEP_NEVER: Duration = Duration::from_hours(1);
 
-/// What a call's budget grows by for each call that waits before it: a peer that has much to do
-/// answers late, and is no less there.
+/// The extra budget that a call gets for each call pending before it. A busy peer answers late, but
+/// must not be treated as unresponsive.
+// RENAME TURN BUDGET_PER_PENDING_CALL
 pub(super) const TURN: Duration = Duration::from_micros(50);
 
-/// Room that must be left in the read buffer, so that few reads split a frame.
+/// The minimum free space in the read buffer, so that few reads split a frame.
+// RENAME READ_ROOM READ_SPACE_MIN
 const READ_ROOM: usize = 16 * 1024;
 
-/// Turns of the thread for which a call waits for others at most.
+/// The maximum number of yields while collecting calls for one packet.
 const GATHER_TURNS: usize = 8;
 
-/// Bytes of calls that wait for no others.
+/// The queued bytes at which calls are sent without waiting for more.
 const GATHER_BYTES: usize = 4 * 1024;
 
 /// A lane to one peer. Shared by its callers and its task.
@@ -74,48 +78,51 @@ pub(super) struct Lane {
     context: Arc<Context>,
     dialer: Arc<Dialer>,
     state: Mutex<State>,
-    /// A call waits to be written.
+    /// Notified when a call is queued.
     work: Notify,
-    /// A call ends before the sweep would look.
+    /// Notified when a call's deadline is before the next sweep.
+    // RENAME sooner earlier_deadline
     sooner: Notify,
 }
 
 struct State {
     phase: Phase,
     waiting: VecDeque<Waiting>,
-    /// Payload bytes that wait, but for those of large calls.
+    /// The queued payload bytes, excluding large calls.
     waiting_bytes: usize,
     in_flight: InFlight,
-    /// Large calls that wait or are under way.
+    /// The number of large calls that are queued or in flight.
     large: usize,
-    /// Large answers that are coming.
+    /// The number of large answers being received.
     arriving: usize,
-    /// When the sweep looks next.
+    /// The time of the next sweep.
     armed: Option<Instant>,
     last_call: Instant,
-    /// Dials that failed in a row.
+    /// The number of consecutive failed dials.
     failures: u32,
 }
 
 enum Phase {
-    /// No task.
+    /// The lane has no task.
     Idle,
     Dialling,
     Up,
-    /// No dial before `until`; calls that cannot wait so long end with `error` at once.
+    /// No dial before `until`. Calls with an earlier deadline fail at once with `error`.
+    // RENAME Resting Backoff
     Resting {
         until: Instant,
         error: CallError,
     },
 }
 
+// RENAME Waiting QueuedCall
 struct Waiting {
     payload: Bytes,
     deadline: Instant,
     waiter: Waiter,
 }
 
-/// What a lane holds, for figures.
+/// The load of a lane, for statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Load {
     pub(super) in_flight: usize,
@@ -139,7 +146,7 @@ impl Lane {
         Self { node, context, dialer, state, work: Notify::new(), sooner: Notify::new() }
     }
 
-    /// Starts a call: it is queued when this returns, or ready with why it is not.
+    /// Starts a call. On return, the call is either queued or has already failed.
     pub(super) fn call(self: &Arc<Self>, payload: Bytes, budget: Duration) -> Call {
         if payload.len() > CALL_PAYLOAD_MAX {
             return Call::ready(Err(CallError::TooLarge));
@@ -197,7 +204,7 @@ impl Lane {
         Ok(())
     }
 
-    /// Ends every call at once: the peer is dead. The connection is closed by its list.
+    /// Fails all calls because the peer is dead. The connection registry closes the connection.
     pub(super) fn abandon(&self) {
         let (waiting, in_flight) = self.lock().take_all();
         end_all(waiting, in_flight, &CallError::Unreachable("peer is dead".to_owned()));
@@ -208,7 +215,7 @@ impl Lane {
         Load { in_flight: state.pending(), queued_bytes: state.waiting_bytes }
     }
 
-    /// Whether nothing is lost when this lane is forgotten.
+    /// Returns whether the lane has no task, so that it can be dropped.
     pub(super) fn is_idle(&self) -> bool {
         matches!(self.lock().phase, Phase::Idle)
     }
@@ -217,7 +224,7 @@ impl Lane {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The lane's task.
+    /// Runs the lane's task.
     async fn run(self: Arc<Self>) {
         let mut ended = Aborted { lane: &self, armed: true };
         tokio::select! {
@@ -228,7 +235,7 @@ impl Lane {
         }
     }
 
-    /// Dials and works until there is nothing more to do; the phase is idle then.
+    /// Dials and carries calls until none are left. The phase is then idle.
     async fn connect(self: &Arc<Self>) {
         loop {
             let first = self.context.connections.next();
@@ -258,8 +265,8 @@ impl Lane {
         self.dialer.dial(address, Target::Node(self.node), Purpose::Lane, DIAL_TIMEOUT).await
     }
 
-    /// Dials anew once the peer has dialled this node. A dial that began while the peer was away
-    /// repeats its packets ever more seldom, and writes already wait for the peer.
+    /// Dials again once the peer has dialled this node. A dial that began while the peer was down
+    /// retransmits ever more slowly, while writes are already waiting for the peer.
     async fn dial_back(&self, first: u64) -> Result<Dialled, CallError> {
         tokio::time::sleep(REST_MIN).await;
         self.context.connections.arrival(self.node, first).await;
@@ -273,8 +280,9 @@ impl Lane {
         tracing::debug!(node = %self.node, "lane came up");
     }
 
-    /// Fails what waits, and waits before the next dial, or until the peer has dialled this node by
-    /// a connection of number `first` or later.
+    /// Fails the queued calls and backs off. The backoff ends early if the peer dials this node
+    /// with a connection numbered `first` or higher.
+    // RENAME rest back_off
     async fn rest(&self, error: CallError, first: u64) {
         let now = self.context.clock.now();
         let (waiting, until) = {
@@ -293,15 +301,15 @@ impl Lane {
         }
         tokio::select! {
             biased;
-            // The way to the node may be open again, and a node that is asked whether the other is
-            // there must try.
+            // The peer may be reachable again. A node that is asked to probe it must really try.
             () = self.context.connections.arrival(self.node, first) => self.lock().failures = 0,
             () = sleep_until(&*self.context.clock, until) => {}
         }
     }
 
-    /// Whether nothing waits, so that the task ends; else the lane is dialled again. What was
-    /// written before is lost.
+    /// Fails the calls in flight as lost. Returns `true` and becomes idle if no call is queued;
+    /// otherwise the lane is dialled again.
+    // RENAME goes_idle reset_after_disconnect
     fn goes_idle(&self) -> bool {
         let (lost, idle) = {
             let mut state = self.lock();
@@ -387,8 +395,8 @@ impl Lane {
         }
     }
 
-    /// Lets other tasks add their calls to the next packet, as long as each turn brings more. A
-    /// packet costs as much as several commands. An idle thread sends after one turn.
+    /// Yields while other tasks keep adding calls to the next packet. A packet costs as much as
+    /// several commands. An idle thread sends after one yield.
     async fn gather(&self) {
         let mut calls = 1;
         for _ in 0..GATHER_TURNS {
@@ -401,7 +409,8 @@ impl Lane {
         }
     }
 
-    /// Moves waiting calls to `out`, up to what is written at a time; whether there were any.
+    /// Encodes queued calls into `out`, up to the size of one write. Returns whether there were
+    /// any.
     fn encode_waiting(self: &Arc<Self>, connection: &Connection, out: &mut BytesMut) -> bool {
         let now = self.context.clock.now();
         let mut large = Vec::new();
@@ -433,7 +442,7 @@ impl Lane {
         any
     }
 
-    /// Ends calls at their deadline, for ever.
+    /// Fails calls at their deadlines. Never returns.
     async fn sweep(&self) {
         loop {
             let now = self.context.clock.now();
@@ -464,7 +473,8 @@ impl Lane {
         }
     }
 
-    /// Returns once there was no call for a while.
+    /// Returns once the lane has had no call for [`IDLE`].
+    // RENAME quiet idle_timeout
     async fn quiet(&self) {
         loop {
             let until = {
@@ -484,8 +494,9 @@ impl Lane {
 }
 
 impl State {
-    /// Whether the lane has room for a call.
+    /// Checks that the lane has capacity for a call.
     fn admit(&self, call: &Waiting) -> Result<(), CallError> {
+        // RENAME room has_capacity
         let room = if call.is_large() {
             self.large < LARGE_CALLS_MAX
         } else {
@@ -494,7 +505,8 @@ impl State {
         if room && self.pending() < LANE_IN_FLIGHT_MAX { Ok(()) } else { Err(CallError::Busy) }
     }
 
-    /// Calls that wait for anything. A large one that waits to be sent counts twice: it is rare.
+    /// Returns the number of unfinished calls. A queued large call counts twice, which is rare
+    /// enough not to matter.
     fn pending(&self) -> usize {
         self.waiting.len() + self.in_flight.len() + self.large + self.arriving
     }
@@ -508,7 +520,7 @@ impl State {
         self.waiting.push_back(call);
     }
 
-    /// The next call to be written. A large one still counts as such.
+    /// Dequeues the next call to write. A large call stays counted in `large`.
     fn pop(&mut self) -> Option<Waiting> {
         let call = self.waiting.pop_front()?;
         if !call.is_large() {
@@ -549,7 +561,8 @@ impl Waiting {
     }
 }
 
-/// Ends what a lane's task leaves behind when it is aborted or the node stops.
+/// A guard that fails the remaining calls when the lane's task is aborted or the node stops.
+// RENAME Aborted AbortGuard
 struct Aborted<'a> {
     lane: &'a Lane,
     armed: bool,

@@ -88,6 +88,7 @@ fn records_keep_their_bytes() {
     golden.finish();
 }
 
+// RENAME happenings operations
 fn happenings() -> Vec<Happened<'static>> {
     let change = ChangeRef {
         key: b"\x03key",

@@ -74,6 +74,7 @@ fn state() -> ClusterState {
 }
 
 #[test]
+// RENAME what_members_say_of_each_other_keeps_its_bytes membership_messages_keep_their_bytes
 fn what_members_say_of_each_other_keeps_its_bytes() {
     let mut golden = Golden::open("members");
     let (holder, yours) = ("10.0.0.1:7401".parse().unwrap(), "10.0.0.2:7402".parse().unwrap());

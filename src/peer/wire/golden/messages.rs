@@ -120,6 +120,7 @@ fn outcomes() -> Vec<Applied> {
     ]
 }
 
+// RENAME aside report_extras
 fn aside() -> Aside {
     let last = Span {
         number: 330,

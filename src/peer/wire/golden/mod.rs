@@ -18,7 +18,7 @@ fn slot(number: u16) -> Slot {
     Slot::new(number).unwrap()
 }
 
-/// A set of one range and one single slot, from `first` on.
+/// Returns a set of one range and one single slot, starting at `first`.
 fn slots(first: u16) -> SlotSet {
     [0, 1, 2, 300].into_iter().map(|offset| slot(first.saturating_add(offset))).collect()
 }
