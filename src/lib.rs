@@ -1,8 +1,8 @@
 //! Chickadee: a distributed in-memory cache that any Redis client can use on any node.
 //!
-//! Nodes find each other by a seed's address, agree on which node has which slot of the key space,
-//! keep copies, and mend what a dead node leaves. The program `chickadee` runs a node; this library
-//! is the same node inside another program:
+//! Nodes find each other through seed addresses, agree on which nodes hold each slot of the
+//! keyspace, replicate writes, and restore the copies of a node that dies. The `chickadee` program
+//! runs one node. This library runs the same node inside another program:
 //!
 //! ```
 //! use std::time::Duration;
@@ -19,7 +19,7 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let folder = tempfile::tempdir()?;
 //! # let data = folder.path();
-//! // Three nodes in one process, each on threads and ports of its own.
+//! // Three nodes in one process, each with its own threads and ports.
 //! let first = Node::start(Config::on_loopback("ada".parse()?, data.join("ada"))).await?;
 //! let mut nodes = vec![first];
 //! for name in ["bob", "cyd"] {
@@ -31,7 +31,7 @@
 //!     node.ready().await?;
 //! }
 //!
-//! // What is set at one is there at every other.
+//! // A key that is set at one node can be read at every other.
 //! nodes[0].cache().set("greeting", "chick-a-dee-dee").await?;
 //! let got = nodes[1].cache().get("greeting").await?;
 //! assert_eq!(got.as_deref(), Some(&b"chick-a-dee-dee"[..]));
@@ -41,7 +41,7 @@
 //! assert_eq!(nodes[2].cache().get_value("bird").await?, Some(bird));
 //! assert_eq!(nodes[2].members().len(), 3);
 //!
-//! // One leaves for good and hands everything over; what it held is still there.
+//! // One node leaves permanently and hands its slots over. No key is lost.
 //! assert_eq!(nodes.remove(0).leave().await, 0);
 //! assert!(nodes[0].cache().delete("greeting").await?);
 //! assert!(nodes[1].stats().limit_bytes > 0);
@@ -52,28 +52,41 @@
 //! # }
 //! ```
 //!
-//! # Parts
+//! # The API
 //!
-//! An arrow means *may use*; `tests/checks/tidy` holds the table. The [manual] says how they work
-//! together: begin with its [architecture](manual::architecture).
+//! | type | purpose |
+//! |---|---|
+//! | [`Config`] | the settings of a node |
+//! | [`Node`] | starts, inspects and stops a node |
+//! | [`Cache`] | runs commands on the keys of the whole cluster |
+//! | [`KeyEvents`] | a stream of changes to keys |
+//! | [`Error`], [`Outcome`] | why a call failed, and whether it is safe to retry |
+//!
+//! The API consists of the crate root and the modules that are listed in this documentation. The
+//! hidden modules exist for the program and the tests, and may change with any release.
+//!
+//! # Modules
+//!
+//! A module imports only from its own layer and from lower ones; `tests/checks/tidy` has the exact
+//! table. The [manual] explains how they work together. Start with its
+//! [architecture](manual::architecture) page.
 //!
 //! ```text
-//!    cli ──► node ──────────────────────────────────────────────┐  WIRING: knows every part
-//!             │                                                 │
-//!             ▼                                                 ▼
-//!    gossip   transport   persist   tls   server   admin           DRIVERS: one kind of I/O each
-//!      │         │           │               │        │
-//!      └► members ◄──┴─► peers                └──► cluster ◄──┘    SERVICES: async, no socket
-//!             │              │                        │            or clock of their own
-//!             ▼              ▼                        ▼
-//!    membership     wire   store   script   command   ring   hlc   CORES: of state, input and now
-//!                                    lua                  resp
-//!
-//!      types  limits  config  clock  metrics  rng  net  tasks  audit  places   VOCABULARY
+//!   WIRING        cli ──► node
+//!     │           creates and connects all other parts
+//!     ▼
+//!   DRIVERS       server   admin   peer/quic   membership/socket   persist   tls
+//!     │           one kind of I/O each
+//!     ▼
+//!   SERVICES      cluster   membership/service   peer   pubsub
+//!     │           async, with no socket or clock of their own
+//!     ▼
+//!   CORES         command   script   store   collections   ring   hlc   resp
+//!     │           membership/swim   peer/wire   overview
+//!     │           functions of state, input and the current time
+//!     ▼
+//!   FOUNDATIONS   types   limits   config   metrics   runtime   audit   pending_connections
 //! ```
-//!
-//! What an embedding program needs stands at the root of the crate. The modules are public so that
-//! the program and the tests can reach them; their items change with any release.
 
 pub mod admin;
 mod audit;

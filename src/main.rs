@@ -5,15 +5,17 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 
-/// What is small comes from mimalloc: a command to other nodes allocates some ten times, for a
-/// moment each, and the C library is slow at that. What is large comes from the C library: it gives
-/// memory that takes nothing before it is written, and returns it to the system at once.
+/// The global allocator: mimalloc for small allocations, the C library for large ones.
+///
+/// A proxied command makes about ten short-lived allocations, and the C library is slow at those.
+/// For large ones it is better: their pages take no memory until they are written, and are returned
+/// to the system as soon as they are freed.
 struct Allocator;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// From this size on a piece is large.
+/// The smallest allocation that goes to the C library.
 const LARGE: usize = 256 * 1024;
 
 const fn is_large(bytes: usize) -> bool {
@@ -21,11 +23,11 @@ const fn is_large(bytes: usize) -> bool {
 }
 
 #[expect(unsafe_code, reason = "an allocator cannot be written without; see the decisions")]
-// SAFETY: Both allocators keep the contract, and the size alone says which one has a piece: it is
-// the same at `dealloc` as it was at `alloc`.
+// SAFETY: Both allocators uphold the contract. The size alone selects the allocator, and it is the
+// same in `dealloc` as it was in `alloc`.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: The caller keeps the contract of `GlobalAlloc`.
+        // SAFETY: The caller upholds the contract of `GlobalAlloc`.
         unsafe {
             if is_large(layout.size()) { System.alloc(layout) } else { MiMalloc.alloc(layout) }
         }
@@ -43,7 +45,7 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn dealloc(&self, piece: *mut u8, layout: Layout) {
-        // SAFETY: As above; the piece is of the allocator that its size names.
+        // SAFETY: As above. The block came from the allocator that its size selects.
         unsafe {
             if is_large(layout.size()) {
                 System.dealloc(piece, layout);
@@ -54,8 +56,8 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn realloc(&self, piece: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: As above. A piece that changes hands is copied as far as both sizes go; the
-        // caller has made sure that the new size is a valid one for this alignment.
+        // SAFETY: As above. When a block moves to the other allocator, the smaller of the two sizes
+        // is copied. The caller guarantees that the new size is valid for this alignment.
         unsafe {
             match (is_large(layout.size()), is_large(size)) {
                 (true, true) => System.realloc(piece, layout, size),

@@ -1,4 +1,4 @@
-//! Verbs that change something at a node, through its socket.
+//! Verbs that change a node or its cluster, through the admin socket.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -16,13 +16,14 @@ use crate::config::settings::find;
 use crate::types::Phase;
 use crate::types::units::{format_span, parse_span};
 
-/// What an action may take beyond the time that the node gives itself.
+/// The time that an action may take beyond the node's own timeout.
 const SLACK: Duration = Duration::from_secs(10);
 
-/// How often a node that was told to leave is asked whether it does.
+/// How often the node is polled until it has started to leave.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// `leave`: exit 1 if the node stays, or if it was forced to leave with the only copy of slots.
+/// Runs `leave`. Exits with 1 if the node stays, or if it was forced to leave with the only copy of
+/// some slots.
 pub(super) async fn leave(
     ask: &Ask,
     timeout: Option<Duration>,
@@ -30,7 +31,7 @@ pub(super) async fn leave(
     output: Output,
 ) -> Result<(), Failure> {
     let default = find(keys::LEAVE_TIMEOUT).and_then(|row| parse_span(row.default).ok());
-    // The node may have been given a longer time than the default: it is the one that knows.
+    // The node's own timeout is unknown here, and may be longer than the default.
     let patience = timeout.or_else(|| default.map(|span| span * 4)).unwrap_or(SLACK) + SLACK;
     let path = match timeout {
         Some(span) => format!("/v1/leave?force={force}&timeout={}", format_span(span)),
@@ -39,7 +40,7 @@ pub(super) async fn leave(
     let mut asked = pin!(ask.post::<Left>(&path, patience));
     let left = tokio::select! {
         biased;
-        // Gone, refused, or left at once: there is no progress to tell of.
+        // The node is gone, refused, or left immediately: there is no progress to report.
         done = &mut asked => done?,
         () = leaving(ask) => {
             output::note("leaving: slots are handed over");
@@ -55,7 +56,7 @@ pub(super) async fn leave(
     }
 }
 
-/// Waits until the node says that it is leaving; for ever, if it does not.
+/// Waits until the node reports that it is leaving. Never returns if it does not.
 async fn leaving(ask: &Ask) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -66,14 +67,14 @@ async fn leaving(ask: &Ask) {
     }
 }
 
-/// `form`.
+/// Runs `form`.
 pub(super) async fn form(ask: &Ask, output: Output) -> Result<(), Failure> {
     let _nothing_to_say: Value = ask.post("/v1/form", SLACK).await?;
     let json = serde_json::json!({ "formed": true });
     output.page(&Page { json, head: &[], rows: vec![vec!["formed".to_owned()]] })
 }
 
-/// `forget`.
+/// Runs `forget`.
 pub(super) async fn forget(ask: &Ask, member: &str, output: Output) -> Result<(), Failure> {
     let path = format!("/v1/forget?member={}", query_escaped(member));
     let _nothing_to_say: Value = ask.post(&path, SLACK).await?;
@@ -81,7 +82,7 @@ pub(super) async fn forget(ask: &Ask, member: &str, output: Output) -> Result<()
     output.page(&Page { json, head: &[], rows: vec![vec![format!("forgot {member}")]] })
 }
 
-/// `cluster upgrade`: prints the level afterwards.
+/// Runs `cluster upgrade`, and prints the resulting level.
 pub(super) async fn upgrade(ask: &Ask, output: Output) -> Result<(), Failure> {
     let status: Value = ask.get("/v1/status").await?;
     let status = Field(&status);
@@ -103,7 +104,7 @@ pub(super) async fn upgrade(ask: &Ask, output: Output) -> Result<(), Failure> {
     output.page(&Page { json, head: &[], rows: vec![vec![said]] })
 }
 
-/// `cluster set`: prints the facts as they are then.
+/// Runs `cluster set`, and prints the resulting facts.
 pub(super) async fn set_fact(
     ask: &Ask,
     (key, value): (&str, &str),

@@ -1,4 +1,4 @@
-//! Asks a node over admin HTTP, by TCP or by its socket.
+//! A client of a node's admin HTTP API, over TCP or the Unix socket.
 
 use std::fmt;
 use std::io;
@@ -27,21 +27,21 @@ use crate::runtime::clock::within;
 use crate::runtime::tasks;
 use crate::types::text::escaped;
 
-/// How long an answer may take; actions have their own time.
+/// The timeout of a query. Actions have their own timeouts.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The largest answer that is read.
+/// The largest response that is read.
 const ANSWER_MAX: usize = 64 << 20;
 
-/// Where the system's node has its socket.
+/// The admin socket of a node that runs as a system service.
 const SYSTEM_SOCKET: &str = "/run/chickadee/admin.sock";
 
-/// A node's admin interface.
+/// A client of one node's admin API. Each request opens a new connection.
 #[derive(Clone, Debug)]
 pub(super) enum Ask {
     /// `host:port`.
     Tcp(String),
-    /// The socket.
+    /// The path of the Unix socket.
     Unix(PathBuf),
 }
 
@@ -55,7 +55,8 @@ impl fmt::Display for Ask {
 }
 
 impl Ask {
-    /// The node to look at: as told, else the admin address that nodes have by default.
+    /// Returns the client for a read-only verb: as the flags say, else for the default admin
+    /// address.
     pub(super) fn looking(common: &Common) -> Result<Self, Failure> {
         match (&common.socket, &common.addr) {
             (Some(socket), _) => Ok(Self::Unix(socket.clone())),
@@ -67,8 +68,8 @@ impl Ask {
         }
     }
 
-    /// The node that an action is for: as told, else the socket that nodes have by default. A node
-    /// that is named by its address says where its socket is.
+    /// Returns the client for an action, which needs the Unix socket: as the flags say, else the
+    /// default one. With `--addr`, the node is first asked for the path of its socket.
     pub(super) async fn for_action(common: &Common) -> Result<Self, Failure> {
         match (&common.socket, &common.addr) {
             (Some(socket), _) => Ok(Self::Unix(socket.clone())),
@@ -94,7 +95,7 @@ impl Ask {
         }
     }
 
-    /// A node by its admin address.
+    /// Returns a client for an admin address.
     pub(super) fn tcp(address: &str) -> Result<Self, Failure> {
         let has_port = address.rsplit_once(':').is_some_and(|(host, port)| {
             !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port != 0)
@@ -106,7 +107,7 @@ impl Ask {
         }
     }
 
-    /// The host that the node was asked at.
+    /// Returns the host of the admin address, or loopback for a socket.
     pub(super) fn host(&self) -> &str {
         match self {
             Self::Tcp(address) => address.rsplit_once(':').map_or("", |(host, _)| host),
@@ -114,12 +115,12 @@ impl Ask {
         }
     }
 
-    /// The answer of `GET path`.
+    /// Returns the decoded response to `GET path`.
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.answer(Method::GET, path, Bytes::new(), PATIENCE).await
     }
 
-    /// Returns the answer of `GET path`, or `None` if the node's release lacks that route.
+    /// Returns the response to `GET path`, or `None` if the node's release lacks that route.
     pub(super) async fn get_if_offered(&self, path: &str) -> Result<Option<Value>, Failure> {
         let (code, body) = self.send_within(Method::GET, path, Bytes::new(), PATIENCE).await?;
         if lacks_route(code, &body) {
@@ -128,7 +129,7 @@ impl Ask {
         self.decode(path, code, &body).map(Some)
     }
 
-    /// The answer of `POST path`.
+    /// Returns the decoded response to `POST path`.
     pub(super) async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -137,7 +138,7 @@ impl Ask {
         self.answer(Method::POST, path, Bytes::new(), patience).await
     }
 
-    /// The answer of `POST path` with a body.
+    /// Returns the decoded response to `POST path` with a body.
     pub(super) async fn post_body<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -147,7 +148,7 @@ impl Ask {
         self.answer(Method::POST, path, body, patience).await
     }
 
-    /// The answer of `GET path` as it is.
+    /// Returns the response to `GET path` as text.
     pub(super) async fn text(&self, path: &str) -> Result<String, Failure> {
         let (code, body) = self.send_within(Method::GET, path, Bytes::new(), PATIENCE).await?;
         if code != StatusCode::OK {
@@ -156,7 +157,7 @@ impl Ask {
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    /// Why the node is not ready, in its own words; nothing if it is.
+    /// Returns the reasons why the node is not ready, or an empty list if it is ready.
     pub(super) async fn reasons(&self) -> Result<Vec<String>, Failure> {
         let (code, body) = self.send_within(Method::GET, "/readyz", Bytes::new(), PATIENCE).await?;
         if code != StatusCode::SERVICE_UNAVAILABLE {
@@ -203,7 +204,7 @@ impl Ask {
         serde_json::from_value(json).map_err(|error| self.unreadable(&error))
     }
 
-    /// Returns the failure for an answer that cannot be read.
+    /// Returns the failure for a response that cannot be decoded.
     pub(super) fn unreadable(&self, error: &serde_json::Error) -> Failure {
         Failure::Failed(format!("the node at {self} answered what is not understood: {error}"))
     }
@@ -231,7 +232,8 @@ impl Ask {
         match self {
             Self::Tcp(address) => {
                 let stream = TcpStream::connect(address.as_str()).await.map_err(unreachable)?;
-                // By its address: a node answers to no name that it does not know.
+                // Send the IP address as `Host`, because a node rejects host names that it does not
+                // know.
                 let host = stream.peer_addr().map_err(unreachable)?.to_string();
                 self.exchange(stream, &host, (method, path, body)).await
             }
@@ -274,13 +276,13 @@ impl Ask {
     }
 }
 
-/// Returns whether this is a node's answer to a route that it does not have. The 404 of another
-/// HTTP server has another body.
+/// Returns whether this is a node's response to an unknown route. The 404 of another HTTP server
+/// has a different body.
 fn lacks_route(code: StatusCode, body: &[u8]) -> bool {
     code == StatusCode::NOT_FOUND && serde_json::from_slice::<Refusal>(body).is_ok()
 }
 
-/// Text as a parameter of a query.
+/// Percent-encodes text for a query parameter.
 pub(super) fn query_escaped(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
     let escape =

@@ -1,4 +1,4 @@
-//! A node's JSON answer, read field by field.
+//! Field-by-field access to a node's JSON response.
 //!
 //! The node may run an older or a newer release than this program. So tables are made from the JSON
 //! and not from structs: a field that is missing shows as a dash, a value that this release does
@@ -14,10 +14,10 @@ use crate::cli::output::span;
 use crate::types::text::escaped;
 use crate::types::{ByteSize, WallMillis};
 
-/// What a table shows for a value that the node did not send.
+/// The table cell for a value that the node did not send.
 pub(super) const ABSENT: &str = "-";
 
-/// A part of an answer, which may be absent. It displays as a cell of a table.
+/// A part of a response, which may be absent. It displays as a table cell.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Field<'a>(pub(super) &'a Value);
 
@@ -32,12 +32,12 @@ impl<'a> Field<'a> {
         self.at(path).to_string()
     }
 
-    /// Returns the elements of a list; none if the field is no list.
+    /// Returns the elements of a list, or none if the field is not a list.
     pub(super) fn items(self) -> impl Iterator<Item = Self> {
         self.0.as_array().into_iter().flatten().map(Self)
     }
 
-    /// Returns the text, if the field is one.
+    /// Returns the string, if the field is one.
     pub(super) fn text(self) -> Option<&'a str> {
         self.0.as_str()
     }
@@ -47,7 +47,7 @@ impl<'a> Field<'a> {
         self.0.as_bool() == Some(true)
     }
 
-    /// Returns the span that a number of seconds stands for.
+    /// Converts a number of seconds to a duration.
     pub(super) fn duration(self) -> Option<Duration> {
         Duration::try_from_secs_f64(self.0.as_f64()?).ok()
     }

@@ -1,4 +1,4 @@
-//! The tree of verbs and their flags. The flags of settings are made from the table of settings.
+//! The verbs and their flags. The flags for settings are generated from the table of settings.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use crate::config::value::Kind;
 use crate::types::units::parse_span;
 use crate::types::{ClusterName, Db, NodeName};
 
-/// Examples under the help of a verb: each with what it does.
+/// Builds the examples below a verb's help, each with a description.
 macro_rules! examples {
     ($($line:literal => $what:literal,)*) => {
         concat!("Examples:" $(, "\n  ", $line, "\n      ", $what)*)
     };
 }
 
-/// Verbs by what they are for, as the help shows them.
+/// The verbs by topic, as the help lists them.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Run a cluster", &["dev", "serve", "leave", "form", "forget"]),
     ("See how it is", &["status", "top", "members", "ring", "slots", "peers", "stats", "doctor"]),
@@ -31,7 +31,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("This program", &["completions", "man", "version", "help"]),
 ];
 
-/// The tree of verbs, with their groups in the help.
+/// Returns the clap command, with the verbs grouped in its help.
 pub(super) fn command() -> Command {
     let mut command = Args::command();
     let about = |name: &str| {
@@ -62,13 +62,13 @@ pub(super) struct Args {
 /// Flags that every verb takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct Common {
-    /// The node to ask, by its admin address
+    /// The admin address of the node
     #[arg(long, global = true, value_name = "HOST:PORT", conflicts_with = "socket")]
     pub(super) addr: Option<String>,
-    /// The node to ask, by its admin socket
+    /// The admin socket of the node
     #[arg(long, global = true, value_name = "PATH")]
     pub(super) socket: Option<PathBuf>,
-    /// How data is printed
+    /// The output format
     #[arg(long, global = true, value_enum, default_value_t = Format::Table)]
     format: Format,
     /// The same as --format json
@@ -77,18 +77,18 @@ pub(super) struct Common {
 }
 
 impl Common {
-    /// Whether a flag names the node to ask.
+    /// Returns whether a flag selects a node.
     pub(super) const fn names_a_node(&self) -> bool {
         self.addr.is_some() || self.socket.is_some()
     }
 
-    /// The format asked for.
+    /// Returns the selected output format.
     pub(super) const fn format(&self) -> Format {
         if self.json { Format::Json } else { self.format }
     }
 }
 
-/// What to do.
+/// The top-level verbs.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
     /// Run a node
@@ -103,7 +103,7 @@ pub(super) enum Verb {
         "chickadee dev --nodes 5 --set memory.limit=1GiB" => "five larger ones",
     ])]
     Dev(DevArgs),
-    /// Show how the cluster is, and a node's state; exit 1 if the node is not ready
+    /// Show the health of the cluster and the state of a node; exit 1 if the node is not ready
     #[command(after_help = examples![
         "chickadee status" => "the node on this machine",
         "chickadee status --addr 10.0.0.2:9400" => "another one",
@@ -119,20 +119,20 @@ pub(super) enum Verb {
         #[command(flatten)]
         watch: Watch,
     },
-    /// Show the whole cluster on the terminal, live
+    /// Show a live view of the whole cluster
     #[command(after_help = "Keys: q, Escape or Ctrl-C end it.")]
     Top,
     #[command(flatten)]
     Look(Look),
     #[command(flatten)]
     Data(Data),
-    /// Leave the cluster for good; the node ends
+    /// Leave the cluster permanently and stop the node
     #[command(after_help = examples![
         "chickadee leave" => "the node on this machine",
         "chickadee leave --addr 127.0.0.1:9401" => "another one on this machine",
     ])]
     Leave {
-        /// How long handing over may take
+        /// How long the handover may take
         #[arg(long, value_parser = span)]
         timeout: Option<Duration>,
         /// Leave even if some slots were not handed over; their keys are lost
@@ -141,18 +141,18 @@ pub(super) enum Verb {
     },
     /// Form a cluster now instead of waiting for a member
     Form,
-    /// Take a dead member out of the cluster at once, so that its slots are placed anew
+    /// Remove a dead member from the cluster now, so that its slots are reassigned
     Forget {
         /// Its name or id
         #[arg(value_name = "NODE")]
         member: String,
     },
-    /// Show or change what the whole cluster agrees on
+    /// Show or change the cluster-wide settings
     Cluster {
         #[command(subcommand)]
         verb: ClusterVerb,
     },
-    /// The keys under which gossip is sealed
+    /// Manage the keys that seal gossip
     #[command(after_help = examples![
         "chickadee keygen --out new" => "first a new secret, then",
         "chickadee keys add new" => "every node opens packets with it, and",
@@ -163,12 +163,12 @@ pub(super) enum Verb {
         #[command(subcommand)]
         verb: KeysVerb,
     },
-    /// Certificates made with an authority of one's own
+    /// Create a certificate authority and issue certificates
     Cert {
         #[command(subcommand)]
         verb: CertVerb,
     },
-    /// Make a secret for a cluster
+    /// Generate a secret for a cluster
     Keygen {
         /// The file to write, readable by its owner only; stdout if none is given
         #[arg(long, value_name = "FILE")]
@@ -186,53 +186,53 @@ pub(super) enum Verb {
     },
     /// Write manual pages, one for each verb and one for the settings
     Man {
-        /// The folder; made if it is not there
+        /// The folder; created if it does not exist
         #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
-    /// Look for what is wrong with this machine, the settings and the node; exit 1 if something is
+    /// Check this machine, the settings and the node for problems; exit 1 if a check fails
     Doctor(DoctorArgs),
     /// Show the version
     Version,
 }
 
-/// Verbs that show what a node sees.
+/// Verbs that inspect a node.
 #[derive(Debug, Subcommand)]
 pub(super) enum Look {
-    /// Members and their states
+    /// Show the members and their states
     Members {
         #[command(flatten)]
         watch: Watch,
     },
-    /// The placement, or the nodes that should have a key
+    /// Show the placement, or the nodes that should hold a key
     Ring {
         #[command(subcommand)]
         verb: Option<RingVerb>,
         #[command(flatten)]
         watch: Watch,
     },
-    /// The slots that the node holds
+    /// Show the slots that the node holds
     Slots {
-        /// Show every slot instead of sums
+        /// Show every slot instead of totals
         #[arg(long)]
         all: bool,
         #[command(flatten)]
         watch: Watch,
     },
-    /// The node's connections to the others
+    /// Show the node's connections to its peers
     Peers {
         #[command(flatten)]
         watch: Watch,
     },
-    /// What the node does: sums, and rates of the last second
+    /// Show the node's activity: totals, and rates over the last second
     Stats {
-        /// Show every counter and level instead
+        /// Show every counter and gauge instead
         #[arg(long)]
         all: bool,
         #[command(flatten)]
         watch: Watch,
     },
-    /// What each replica has of a key
+    /// Show each replica's copy of a key
     Explain {
         /// The key
         key: String,
@@ -242,25 +242,25 @@ pub(super) enum Look {
     },
 }
 
-/// Repeating a look.
+/// The flag that repeats a verb.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(super) struct Watch {
-    /// Show it every second; off a terminal one line of JSON each
+    /// Refresh every second; prints one line of JSON each time if stdout is not a terminal
     #[arg(long)]
     pub(super) watch: bool,
 }
 
-/// Looking at the ring.
+/// The verbs of `ring`.
 #[derive(Debug, Subcommand)]
 pub(super) enum RingVerb {
-    /// The nodes that should have a key
+    /// Show the nodes that should hold a key
     Locate {
         /// The key
         key: String,
     },
 }
 
-/// Verbs about data. The password, if one is needed, comes from the environment.
+/// Verbs that operate on keys. The password, if one is needed, comes from the environment.
 #[derive(Debug, Subcommand)]
 pub(super) enum Data {
     /// Print the value of a key; exit 1 if there is none
@@ -276,13 +276,13 @@ pub(super) enum Data {
         key: String,
         /// The value; `-` reads it from stdin
         value: String,
-        /// When it expires
+        /// The time until it expires
         #[arg(long, value_parser = span)]
         ttl: Option<Duration>,
         #[command(flatten)]
         db: InDatabase,
     },
-    /// Delete keys; prints how many there were
+    /// Delete keys, and print how many existed
     Del {
         /// The keys
         #[arg(required = true)]
@@ -315,7 +315,7 @@ pub(super) struct InDatabase {
     pub(super) db: Db,
 }
 
-/// What `status --wait` waits for.
+/// The conditions that `status --wait` can wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Goal {
     /// The node is ready.
@@ -326,14 +326,14 @@ pub(super) enum Goal {
     Replicated,
 }
 
-/// What the cluster agrees on.
+/// The verbs of `cluster`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterVerb {
-    /// Show it
+    /// Show the cluster facts
     Show,
     /// Change one fact on every node
     Set {
-        /// The fact, as in the settings' section `cluster`
+        /// The name of the fact, as in the settings section `cluster`
         key: String,
         /// Its value
         value: String,
@@ -342,34 +342,34 @@ pub(super) enum ClusterVerb {
     Upgrade,
 }
 
-/// The gossip key ring. To rotate: add, use, remove; each counts for the whole cluster.
+/// The gossip key ring. To rotate a key: add, use, remove. Each step applies to the whole cluster.
 #[derive(Debug, Subcommand)]
 pub(super) enum KeysVerb {
     /// Show the keys
     List,
-    /// Add a key from a secret file (`keygen`), which every member then opens packets with
+    /// Add a key from a secret file (`keygen`); every member then accepts packets sealed with it
     Add {
         /// The file; `-` reads it from stdin
         file: PathBuf,
     },
-    /// Make every member seal with a key that all have
+    /// Make every member seal with a key that all members have
     Use {
         /// Its id
         id: u8,
     },
-    /// Remove a key that nobody seals with any more
+    /// Remove a key that is no longer used for sealing
     Remove {
         /// Its id
         id: u8,
     },
 }
 
-/// Certificates of an operator: for peers in the place of derived ones, and for clients over TLS.
+/// The operator's certificates: for peers instead of derived ones, and for clients over TLS.
 #[derive(Debug, Subcommand)]
 pub(super) enum CertVerb {
-    /// Make an authority: ca.pem, and ca.key, which signs
+    /// Create an authority: its certificate ca.pem and its signing key ca.key
     Ca {
-        /// The cluster that it is for
+        /// The name of the cluster
         #[arg(long, value_name = "NAME", default_value = DEFAULT_CLUSTER)]
         cluster: ClusterName,
         /// The folder to write to
@@ -379,7 +379,7 @@ pub(super) enum CertVerb {
         #[arg(long, default_value = "3650d", value_parser = span)]
         valid: Duration,
     },
-    /// Make a node's certificate NAME.pem and its key NAME.key
+    /// Issue a node's certificate NAME.pem and its key NAME.key
     Issue(IssueArgs),
     /// Show the certificates of a file; exit 1 if one is not valid now
     Show {
@@ -388,7 +388,7 @@ pub(super) enum CertVerb {
     },
 }
 
-/// What a certificate is made from.
+/// Flags of `cert issue`.
 #[derive(Debug, clap::Args)]
 pub(super) struct IssueArgs {
     /// The node's name
@@ -410,23 +410,23 @@ pub(super) struct IssueArgs {
     pub(super) valid: Duration,
 }
 
-/// The name that a cluster has where the settings give none.
+/// The default cluster name.
 const DEFAULT_CLUSTER: &str = "chickadee";
 
-/// Settings, checked or shown.
+/// The verbs of `config`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigVerb {
-    /// Load settings as `serve` would; exit 2 with the fault
+    /// Load the settings as `serve` would; exit 2 if they are invalid
     Check {
-        /// The file; as `serve` would choose if none is given
+        /// The settings file; by default the one that `serve` would use
         file: Option<PathBuf>,
     },
     /// Print every setting
     Show {
-        /// The file; as `serve` would choose if none is given
+        /// The settings file; by default the one that `serve` would use
         #[arg(long)]
         config: Option<PathBuf>,
-        /// And where each came from
+        /// Also print the source of each setting
         #[arg(long)]
         origin: bool,
         #[command(flatten)]
@@ -447,7 +447,7 @@ pub(super) struct ServeArgs {
     pub(super) form: bool,
     #[command(flatten)]
     pub(super) settings: SettingFlags,
-    /// End at once when stdin closes, and remove this folder: how `dev` runs its nodes
+    /// Exit when stdin closes, and remove this folder; used by `dev`
     #[arg(long, hide = true, value_name = "FOLDER")]
     pub(super) throwaway: Option<PathBuf>,
 }
@@ -455,7 +455,7 @@ pub(super) struct ServeArgs {
 /// Flags of `doctor`.
 #[derive(Debug, clap::Args)]
 pub(super) struct DoctorArgs {
-    /// The settings file; as `serve` would choose if none is given
+    /// The settings file; by default the one that `serve` would use
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
     #[command(flatten)]
@@ -465,14 +465,14 @@ pub(super) struct DoctorArgs {
 /// Flags of `dev`.
 #[derive(Debug, clap::Args)]
 pub(super) struct DevArgs {
-    /// How many nodes
+    /// The number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub(super) nodes: u16,
-    /// The first node's client port; 0 takes any free ports for everything [default: 6379, or any
-    /// where that is in use]
+    /// The first node's client port; 0 uses free ports for everything [default: 6379, or a free
+    /// port if that is in use]
     #[arg(long)]
     pub(super) base_port: Option<u16>,
-    /// Print what the nodes log
+    /// Print the logs of the nodes
     #[arg(long)]
     pub(super) logs: bool,
     /// A setting for every node; may be repeated
@@ -504,7 +504,7 @@ fn flag_of(row: &Setting) -> String {
     row.flag.map_or_else(|| row.long_flag(), str::to_owned)
 }
 
-/// An unknown flag may be the end of a setting's: `--listen` stands for `--client-listen`.
+/// Suggests the setting whose flag ends in an unknown flag: `--client-listen` for `--listen`.
 pub(super) fn name_setting(error: &mut clap::Error) {
     let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidArg) else { return };
     let ending = format!("-{}", unknown.trim_start_matches('-'));

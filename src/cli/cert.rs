@@ -1,4 +1,4 @@
-//! `cert`: an authority of one's own, and certificates that it signs.
+//! `cert`: creates a private certificate authority, and issues certificates with it.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -15,10 +15,10 @@ use crate::tls::authority::{Authority, Pair, Validity};
 use crate::tls::pem::{self, Described};
 use crate::types::WallMillis;
 
-/// The authority's files within their folder.
+/// The base name of the authority's files.
 const CA: &str = "ca";
 
-/// The verbs.
+/// Runs a `cert` verb.
 pub(super) fn cert(verb: &CertVerb, output: Output) -> Result<(), Failure> {
     match verb {
         CertVerb::Ca { cluster, out, valid } => {
@@ -62,7 +62,8 @@ fn issue(args: &IssueArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes both files, neither over one that is there: who depends on a key would be shut out.
+/// Writes the certificate and its key. Never overwrites a file: nodes that depend on the old key
+/// would be locked out.
 fn write(folder: &Path, name: &str, pair: &Pair) -> Result<[PathBuf; 2], Failure> {
     let fault = |path: &Path| {
         let path = path.display().to_string();
@@ -80,7 +81,7 @@ fn write(folder: &Path, name: &str, pair: &Pair) -> Result<[PathBuf; 2], Failure
     Ok(paths)
 }
 
-/// Exit 1 if one of the certificates is not valid now.
+/// Prints the certificates of a file. Exits with 1 if one is not valid now.
 fn show(file: &Path, output: Output) -> Result<(), Failure> {
     let certificates = pem::describe(file).map_err(failed)?;
     let now = SystemClock::new().wall();

@@ -21,7 +21,7 @@ const SCAN_COUNT: &[u8] = b"1000";
 /// The largest value that `set` takes from stdin.
 const VALUE_MAX: u64 = 512 << 20;
 
-/// Runs one of the verbs.
+/// Runs a data verb.
 pub(super) async fn data(ask: &Ask, data: &Data, output: Output) -> Result<(), Failure> {
     match data {
         Data::Get { key, db } => get(&mut connect(ask, db.db).await?, key, output).await,
@@ -53,7 +53,8 @@ async fn connect(ask: &Ask, db: Db) -> Result<RespClient, Failure> {
     Ok(client)
 }
 
-/// A node that listens everywhere is reached where it was asked.
+/// Returns the address to connect to. An unspecified IP address is replaced by `host`, at which the
+/// admin API was reached.
 fn reachable(client: SocketAddr, host: &str) -> String {
     if client.ip().is_unspecified() {
         format!("{host}:{}", client.port())
@@ -146,7 +147,8 @@ async fn ttl(client: &mut RespClient, key: &str, output: Output) -> Result<(), F
     output.page(&Page { json, head: &[], rows: vec![vec![said]] })
 }
 
-/// Keys page by page, each a line (JSON: a JSON string); a key may come twice while slots move.
+/// Prints the matching keys, one per line (as JSON strings in the JSON format). A key may appear
+/// twice while slots move.
 async fn scan(client: &mut RespClient, pattern: &str, output: Output) -> Result<(), Failure> {
     let mut cursor = b"0".to_vec();
     loop {

@@ -1,7 +1,7 @@
 //! `chickadee dev`: a throwaway cluster on loopback, one process per node.
 //!
-//! The first node forms the cluster, the others join it. Nodes end with this process however it
-//! ends: they are killed in order, or notice that their stdin closed. Their folder goes with them.
+//! The first node forms the cluster, and the others join it. The nodes never outlive this process:
+//! it kills them, or they exit when their stdin closes. Their folder is removed too.
 
 use std::future::poll_fn;
 use std::io;
@@ -17,13 +17,13 @@ use crate::cli::output::{self, Output, Page};
 use crate::cli::serve::one_signal;
 use crate::runtime::clock::within;
 
-/// How long the cluster may take to be ready.
+/// How long the cluster may take to become ready.
 const READY_WITHIN: Duration = Duration::from_mins(1);
 
-/// How often nodes are asked whether they are.
+/// How often the nodes are polled during startup.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// Runs the cluster until a signal ends it, or its last node was ended.
+/// Runs the cluster until a signal arrives or its last node exits.
 pub(super) async fn dev(args: DevArgs, output: Output) -> Result<(), Failure> {
     let folder = Folder::new()?;
     let DevArgs { nodes: count, base_port, set, logs } = &args;
@@ -68,7 +68,7 @@ async fn run(plan: &Plan<'_>, nodes: &mut Vec<DevNode>, output: Output) -> Resul
     Err(Failure::Failed("every node was ended".to_owned()))
 }
 
-/// The status of node `index` once it is as wanted; a node that ends meanwhile is the failure.
+/// Polls node `index` until its status satisfies `wanted`. Fails if any node exits meanwhile.
 async fn until(
     nodes: &mut [DevNode],
     index: usize,
@@ -93,7 +93,7 @@ async fn until(
     }
 }
 
-/// The first node whose process ends.
+/// Waits for a node's process to exit. Returns its index and exit status.
 async fn any_ended(nodes: &mut [DevNode]) -> (usize, io::Result<ExitStatus>) {
     let mut endings: Vec<_> = nodes.iter_mut().map(|node| Box::pin(node.ended())).collect();
     poll_fn(|context| {
@@ -107,7 +107,7 @@ async fn any_ended(nodes: &mut [DevNode]) -> (usize, io::Result<ExitStatus>) {
     .await
 }
 
-/// Three things to try, and how it ends.
+/// Returns the hint with three commands to try.
 fn things_to_try(nodes: &[DevNode], ready: &[Status]) -> String {
     let program = std::env::args().next().unwrap_or_else(|| "chickadee".to_owned());
     let client = ready.first().map_or(0, |status| status.addresses.client.port());

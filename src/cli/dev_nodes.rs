@@ -26,18 +26,18 @@ use crate::runtime::clock::within;
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{self, lock};
 
-/// The first client port where none is asked for.
+/// The default client port of the first node.
 const USUAL_PORT: u16 = 6379;
 
 /// Share of the machine's memory that all nodes together may use, in percent.
 const MEMORY_SHARE: u16 = 60;
 
-/// A folder of a throwaway cluster; removed with everything in it on drop.
+/// The folder of a throwaway cluster. It is removed with its contents on drop.
 #[derive(Debug)]
 pub(super) struct Folder(PathBuf);
 
 impl Folder {
-    /// Makes the folder, for this user alone, with a secret in it.
+    /// Creates the folder, private to this user, with a secret in it.
     pub(super) fn new() -> Result<Self, Failure> {
         let random = Randomness::from_system().next_u64();
         let path = std::env::temp_dir().join(format!("chickadee-dev-{random:016x}"));
@@ -48,7 +48,7 @@ impl Folder {
         let folder = Self(path.clone());
         fs::write(path.join(THROWAWAY_MARK), b"").map_err(fault)?;
         generate::write_secret(&folder.secret())?;
-        // Without a file of its own a node would read the system's.
+        // Without its own settings file, a node would read the system's.
         fs::write(folder.settings(), b"").map_err(fault)?;
         Ok(folder)
     }
@@ -76,7 +76,7 @@ impl Drop for Folder {
     }
 }
 
-/// The ports of a node: those of the first are told, the others follow; 0 for any.
+/// The ports of a node. 0 selects a free port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ports {
     client: u16,
@@ -87,7 +87,7 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// The ports of node `index`, from 0; an error names what does not fit.
+    /// Returns the ports of node `index`, counted from 0. Fails if a port would exceed 65535.
     pub(super) fn of(base: u16, index: u16) -> Result<Self, Failure> {
         if base == 0 {
             return Ok(Self { client: 0, cluster: 0, gossip: 0, peer: 0, admin: 0 });
@@ -100,8 +100,7 @@ impl Ports {
         Ok(Self { client, cluster, gossip, peer: gossip + 1, admin: 9400 + index })
     }
 
-    /// These ports, but for those in use: any free one takes the place of each, and `tell` hears of
-    /// it.
+    /// Replaces each port that is in use by 0, and reports it to `on_in_use`.
     pub(super) fn or_others(self, mut tell: impl FnMut(u16)) -> Self {
         let tcp = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
         let udp = |port| UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
@@ -127,40 +126,40 @@ impl Ports {
 pub(super) struct DevNode {
     /// Its name.
     pub(super) name: String,
-    /// Its socket.
+    /// A client for its admin socket.
     pub(super) ask: Ask,
     child: Child,
-    /// Open as long as this process lives: the node ends when it closes.
+    /// Open as long as this process lives. The node exits when it closes.
     _stdin: Option<tokio::process::ChildStdin>,
-    /// Pass its lines on; they end with the process.
+    /// The tasks that forward its output. They end with the process.
     logs: Vec<JoinHandle<()>>,
-    /// What it logged last, where that is not printed.
+    /// Its last log lines, if the log is not printed.
     last_lines: LastLines,
 }
 
 /// The last lines of a log that is not printed.
 type LastLines = Arc<Mutex<VecDeque<String>>>;
 
-/// So many of them are kept, for a node that does not start.
+/// How many log lines are kept, to explain why a node did not start.
 const LINES_KEPT: usize = 10;
 
-/// What all nodes are started with.
+/// The parameters that all nodes are started with.
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
     /// Their folder.
     pub(super) folder: &'a Folder,
-    /// How many they are.
+    /// The number of nodes.
     pub(super) nodes: u16,
-    /// The first client port, if one was asked for.
+    /// The first client port, if the user chose one.
     pub(super) base_port: Option<u16>,
-    /// Settings for all of them.
+    /// Settings for all nodes.
     pub(super) set: &'a [(String, String)],
     /// Whether the nodes' logs are printed.
     pub(super) logs: bool,
 }
 
 impl Plan<'_> {
-    /// Starts node `index`, from 0; `seed` is the peer address of one that runs.
+    /// Starts node `index`, counted from 0. `seed` is the peer address of a running node.
     pub(super) fn start(&self, index: u16, seed: Option<&str>) -> Result<DevNode, Failure> {
         let name = format!("node{}", index + 1);
         let ask = Ask::Unix(self.folder.socket(&name));
@@ -179,9 +178,9 @@ impl Plan<'_> {
         }
         // The service manager waits for `dev`, not for its nodes.
         command.env_remove(service::NOTIFY_VARIABLE);
-        // The secret and the password of another cluster are none of this one's.
+        // Do not inherit the secret and the password of another cluster.
         command.env_remove(CREDENTIALS_VARIABLE);
-        // Its own process group: the terminal's Ctrl-C is for this process, which ends the nodes.
+        // A separate process group, so that Ctrl-C reaches only this process, which ends the nodes.
         command.process_group(0).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command
@@ -198,8 +197,8 @@ impl Plan<'_> {
         Ok(DevNode { name, ask, child, _stdin: stdin, logs, last_lines })
     }
 
-    /// The ports of a node. Of the usual ones those in use are replaced; ports that were asked for
-    /// are not, since whoever did counts on them.
+    /// Returns the ports of a node. Default ports that are in use are replaced. Client ports that
+    /// the user chose are not, because the user relies on them.
     fn ports(&self, index: u16) -> Result<Ports, Failure> {
         let usual = Ports::of(self.base_port.unwrap_or(USUAL_PORT), index)?;
         let mut missing = None;
@@ -240,7 +239,7 @@ impl Plan<'_> {
 }
 
 impl DevNode {
-    /// Prints what the node, which has ended, logged last, if that was not printed.
+    /// Prints the last log lines of a node that has exited, unless they were printed already.
     pub(super) async fn tell_last_lines(&mut self) {
         for log in self.logs.drain(..) {
             let _what_it_left_running_may_hold_the_pipe = within(LAST_LINES_WITHIN, log).await;
@@ -248,7 +247,7 @@ impl DevNode {
         lock(&self.last_lines).drain(..).for_each(|line| output::note(&line));
     }
 
-    /// The process's id; `None` once it was waited for.
+    /// Returns the process id, or `None` once the process has been reaped.
     pub(super) fn pid(&self) -> Option<u32> {
         self.child.id()
     }
@@ -258,7 +257,7 @@ impl DevNode {
         self.child.wait().await
     }
 
-    /// Ends the process and waits for it and for its last lines.
+    /// Kills the process, and waits for it and for its last log lines.
     pub(super) async fn kill(mut self) {
         if let Err(error) = self.child.kill().await {
             output::note(&format!("dev: cannot end {}: {error}", self.name));
@@ -269,10 +268,11 @@ impl DevNode {
     }
 }
 
-/// How long the last lines of an ended node are waited for.
+/// How long to wait for the last log lines of a node that has exited.
 const LAST_LINES_WITHIN: Duration = Duration::from_secs(1);
 
-/// Passes the lines of a node on to stderr, with its name before each.
+/// Prefixes each line of a node's output with its name. Prints the lines to stderr if `is_printed`,
+/// and otherwise keeps the latest in `last`.
 fn pass_on(
     name: &str,
     lines: impl AsyncRead + Send + Unpin + 'static,

@@ -1,29 +1,29 @@
-//! How a verb ends if not well, and the exit code of each ending.
+//! The failures of verbs, and their exit codes.
 
-/// Usage or settings.
+/// The exit code for wrong arguments or settings.
 pub(super) const USAGE: u8 = 2;
 
-/// Why a verb did not end well.
+/// The reason why a verb ended early or failed.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// It did not work, or what was looked at is unhealthy.
+    /// The operation failed, or the inspected node is unhealthy.
     Failed(String),
-    /// As `Failed`, and everything was said already.
+    /// Like `Failed`, but the output already explains it.
     Unhealthy,
     /// Wrong arguments or settings.
     Usage(String),
-    /// No node answers there.
+    /// No node answers at the address.
     Unreachable(String),
-    /// It did not happen in time.
+    /// The operation timed out.
     TimedOut(String),
-    /// Whoever read the output has gone: there is nothing more to say.
+    /// The reader of stdout has closed it. This is not reported as an error.
     Unread,
-    /// A second signal of this number ended the program at once.
+    /// A second signal, with this number, ended the program immediately.
     Signal(u8),
 }
 
 impl Failure {
-    /// The exit code.
+    /// Returns the exit code.
     pub(super) const fn code(&self) -> u8 {
         match self {
             Self::Failed(_) | Self::Unhealthy => 1,
@@ -35,7 +35,7 @@ impl Failure {
         }
     }
 
-    /// What is said on stderr.
+    /// Returns the message for stderr, if there is one.
     pub(super) fn message(&self) -> Option<&str> {
         match self {
             Self::Failed(text)

@@ -17,14 +17,14 @@ use crate::runtime::rng::Randomness;
 /// 64-bit words of randomness in a secret.
 const SECRET_WORDS: usize = 4;
 
-/// A new secret: 256 random bits as 64 hex digits, and a newline.
+/// Returns a new secret: 256 random bits as 64 hex digits, and a newline.
 fn new_secret() -> String {
     let random = Randomness::from_system();
     let words = std::iter::repeat_with(|| format!("{:016x}", random.next_u64()));
     words.take(SECRET_WORDS).collect::<String>() + "\n"
 }
 
-/// `keygen`: never overwrites a file, because a lost secret is a lost cluster.
+/// Runs `keygen`. Never overwrites a file, because a cluster cannot be joined without its secret.
 pub(super) fn keygen(out: Option<&Path>) -> Result<(), Failure> {
     let Some(path) = out else {
         return output::write(new_secret().as_bytes());
@@ -42,7 +42,7 @@ pub(super) fn write_secret(path: &Path) -> Result<(), Failure> {
     file.write_all(new_secret().as_bytes()).and_then(|()| file.sync_all()).map_err(fault)
 }
 
-/// `config check|show|example`.
+/// Runs `config check`, `config show` or `config example`.
 pub(super) fn config(verb: &ConfigVerb, output: Output) -> Result<(), Failure> {
     match verb {
         ConfigVerb::Check { file } => {
@@ -79,7 +79,7 @@ pub(super) fn config(verb: &ConfigVerb, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// `version`.
+/// Runs `version`.
 pub(super) fn version(output: Output) -> Result<(), Failure> {
     let version = env!("CARGO_PKG_VERSION");
     let json = serde_json::json!({ "version": version });

@@ -1,4 +1,4 @@
-//! Verbs that show what a node sees.
+//! Verbs that inspect a node and its cluster.
 
 use std::time::Duration;
 
@@ -17,13 +17,13 @@ use crate::runtime::clock::{Clock, SystemClock};
 use crate::types::units::format_span;
 use crate::types::{Instant, MemberState};
 
-/// How often `--watch` looks.
+/// How often `--watch` refreshes.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 /// How long members that left are shown.
 const DEPARTED_SHOWN: Duration = Duration::from_mins(10);
 
-/// `status`: exit 1 if the node is not ready.
+/// Runs `status`. Exits with 1 if the node is not ready.
 pub(super) async fn status(ask: &Ask, watch: Watch, output: Output) -> Result<(), Failure> {
     loop {
         let status: Value = ask.get("/v1/status").await?;
@@ -40,7 +40,7 @@ pub(super) async fn status(ask: &Ask, watch: Watch, output: Output) -> Result<()
     }
 }
 
-/// The cluster's verdict in three lines.
+/// Formats the cluster's verdict as three lines.
 fn verdict(verdict: Field<'_>, output: Output) -> String {
     let line = |name| printable(in_utc(verdict.at(name).text().unwrap_or_default()).as_bytes());
     if line("said").is_empty() {
@@ -51,7 +51,7 @@ fn verdict(verdict: Field<'_>, output: Output) -> String {
     format!("{said}\n{}\n{}\n\n", line("cost"), line("advice"))
 }
 
-/// The other verbs that look.
+/// Runs one of the other inspection verbs.
 pub(super) async fn look(ask: &Ask, look: &Look, output: Output) -> Result<(), Failure> {
     let watch = match look {
         Look::Members { watch }
@@ -71,12 +71,12 @@ pub(super) async fn look(ask: &Ask, look: &Look, output: Output) -> Result<(), F
     }
 }
 
-/// `cluster show`.
+/// Runs `cluster show`.
 pub(super) async fn cluster(ask: &Ask, output: Output) -> Result<(), Failure> {
     output.page(&facts_page(ask.get("/v1/cluster").await?))
 }
 
-/// What the cluster agrees on; spans stand as they are set.
+/// Returns the page of the cluster facts. Durations are formatted as in the settings.
 pub(super) fn facts_page(json: Value) -> Page {
     let facts = Field(&json);
     let span = |name| facts.at(name).duration().map_or_else(|| ABSENT.to_owned(), format_span);
@@ -92,7 +92,7 @@ pub(super) fn facts_page(json: Value) -> Page {
     Page { json, head: &[], rows }
 }
 
-/// What a verb shows. `last` keeps the counters of the look before, for rates.
+/// Returns the page of a verb. `last` holds the previous sample of the counters, for rates.
 async fn page(
     ask: &Ask,
     look: &Look,
@@ -270,7 +270,7 @@ async fn stats(ask: &Ask) -> Result<Stats, Failure> {
     ask.get("/v1/stats").await.map(Stats::with_aliases)
 }
 
-/// Rates need two looks: the first of a watch takes a second longer.
+/// Returns the summary of `stats`. Rates need two samples, so the first call takes a second longer.
 async fn stats_report(ask: &Ask, last: &mut Option<(Stats, Instant)>) -> Result<Page, Failure> {
     let clock = SystemClock::new();
     let (before, since) = if let Some(known) = last.take() {

@@ -1,4 +1,4 @@
-//! `keys`: the key ring of gossip, rotated over a living cluster.
+//! `keys`: rotates the gossip key ring of a running cluster.
 
 use std::io::{Read, stdin};
 use std::path::Path;
@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 /// The longest secret that is read from stdin.
 const INPUT_MAX: u64 = 4096;
 
-/// The verbs.
+/// Runs a `keys` verb.
 pub(super) async fn keys(ask: &Ask, verb: &KeysVerb, output: Output) -> Result<(), Failure> {
     match verb {
         KeysVerb::List => output.page(&listed(ask.get("/v1/keys").await?)),
@@ -41,7 +41,7 @@ pub(super) async fn keys(ask: &Ask, verb: &KeysVerb, output: Output) -> Result<(
     }
 }
 
-/// Reads the file here, so that a secret that is open to others is refused before it is sent.
+/// Reads the secret locally, so that a file that others can read is refused before it is sent.
 fn secret(file: &Path) -> Result<Secret, Failure> {
     let read = if file == Path::new("-") {
         let mut contents = Zeroizing::new(Vec::new());

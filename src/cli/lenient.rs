@@ -1,8 +1,9 @@
 //! Reads a struct from the JSON of another release, which need not fit it.
 //!
 //! A missing field gets a blank value (zero, empty, false), and an unknown value of an enum becomes
-//! its first variant. Each such place is returned as a gap, and the caller must tell the user about
-//! it: a blank is not what the node said. Verbs that only show an answer use `answer` instead.
+//! its first variant. Each such field is returned as a *gap*. The caller must report the gaps to
+//! the user, because the node did not send these values. Verbs that only display a response use
+//! `answer` instead.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -17,7 +18,7 @@ pub(super) fn read<T: DeserializeOwned>(
     json: &Value,
     gaps: &mut BTreeSet<String>,
 ) -> Result<T, Error> {
-    // The defaults that a struct declares for its newer fields are no gaps.
+    // Fields for which the struct declares a default are not gaps.
     T::deserialize(json).or_else(|_| {
         let found = RefCell::default();
         let read = T::deserialize(Lenient { value: Some(json), name: "", gaps: &found })?;
@@ -26,7 +27,7 @@ pub(super) fn read<T: DeserializeOwned>(
     })
 }
 
-/// A value of the answer, or the place of a missing one.
+/// A deserializer for a JSON value that may be missing.
 #[derive(Clone, Copy)]
 struct Lenient<'a> {
     value: Option<&'a Value>,

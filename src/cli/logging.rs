@@ -1,9 +1,9 @@
-//! Log events in the shape that the settings ask for, counted by level.
+//! Sets up logging in the configured format, and counts the events by level.
 //!
-//! Where stderr leads to systemd's journal, a line begins with its priority (`<4>`), by which
-//! `journalctl -p warning` finds it. It has no time, which the journal adds. Its fields stay in the
-//! line, because `journalctl` shows only the message of an event that is sent in parts: that format
-//! is for those who ask for it.
+//! If stderr is connected to systemd's journal, each line starts with its priority (`<4>`), so that
+//! `journalctl -p warning` finds it. It has no time, because the journal adds one. The fields stay
+//! in the line, because `journalctl` shows only the message of a structured event. Structured
+//! events are therefore sent only if `log.format` is `journald`.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -24,11 +24,11 @@ use crate::config::keys;
 use crate::config::{LogConfig, LogFormat, log_filter};
 use crate::metrics::LogMessages;
 
-/// What is logged, to be changed in a running process.
+/// A handle that changes the log filter of the running process.
 pub(super) struct Level(reload::Handle<Targets, Registry>);
 
 impl Level {
-    /// Logs what the settings ask for from now on.
+    /// Applies `log.level`.
     pub(super) fn set(&self, config: &LogConfig) {
         let reload = |filter| self.0.reload(filter).map_err(|error| error.to_string());
         if let Err(error) = log_filter::parse(&config.level).and_then(reload) {
@@ -37,7 +37,7 @@ impl Level {
     }
 }
 
-/// Logs events for the rest of the process; a second call changes nothing.
+/// Starts logging for the rest of the process. A second call has no effect.
 pub(super) fn start(config: &LogConfig) -> Result<Level, Failure> {
     let filter = log_filter::parse(&config.level).map_err(Failure::Usage)?;
     let (filter, handle) = reload::Layer::new(filter);
@@ -64,7 +64,8 @@ fn shape(format: LogFormat) -> Result<Box<dyn Layer<Registry> + Send + Sync>, Fa
     })
 }
 
-/// Sends events to the journal with their fields as fields of its own: `CHICKADEE_NODE=…`.
+/// Returns a layer that sends structured events to the journal, with fields like
+/// `CHICKADEE_NODE=…`.
 fn journal() -> Result<tracing_journald::Layer, Failure> {
     let missing = |error: io::Error| {
         Failure::Usage(format!(
@@ -82,8 +83,8 @@ fn journal() -> Result<tracing_journald::Layer, Failure> {
     Ok(layer.with_field_prefix(Some("CHICKADEE".to_owned())).with_priority_mappings(priorities))
 }
 
-/// Whether stderr is the stream that the service manager says it connected to the journal. A
-/// program that was started by a service and given another stderr has the variable all the same.
+/// Returns whether stderr is the stream that the service manager connected to the journal. The
+/// variable alone proves nothing: a child of a service inherits it even with another stderr.
 fn leads_to_journal() -> bool {
     let Ok(told) = std::env::var("JOURNAL_STREAM") else { return false };
     let stderr = io::stderr().as_fd().try_clone_to_owned().map(File::from);
@@ -91,7 +92,7 @@ fn leads_to_journal() -> bool {
     stream.is_ok_and(|stream| told == format!("{}:{}", stream.dev(), stream.ino()))
 }
 
-/// Writes each line with its priority as the journal reads it (`sd-daemon(3)`).
+/// A writer factory that prefixes each line with its journal priority (`sd-daemon(3)`).
 struct Prioritized<W>(W);
 
 impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for Prioritized<W> {
@@ -115,7 +116,7 @@ const fn priority(level: tracing::Level) -> u8 {
     }
 }
 
-/// Lines of one event.
+/// The writer for the lines of one event.
 struct Lines<W> {
     priority: u8,
     to: W,
@@ -123,7 +124,7 @@ struct Lines<W> {
 
 impl<W: Write> Write for Lines<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // In one piece, so that lines of several threads do not mix.
+        // Write once, so that the lines of several threads do not interleave.
         let mut whole = Vec::with_capacity(bytes.len() + 8);
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             write!(whole, "<{}>", self.priority)?;
@@ -138,7 +139,7 @@ impl<W: Write> Write for Lines<W> {
     }
 }
 
-/// Counts what is logged.
+/// A layer that counts events by level.
 struct Counted(&'static LogMessages);
 
 impl<S: Subscriber> Layer<S> for Counted {
@@ -155,7 +156,7 @@ mod tests {
 
     use super::*;
 
-    /// Keeps what is written.
+    /// A writer that captures its input.
     #[derive(Clone, Default)]
     struct Kept(Arc<Mutex<Vec<u8>>>);
 

@@ -1,9 +1,17 @@
-//! The command line: one verb a call, data on stdout, everything else on stderr.
+//! The command line. Each call runs one verb; data goes to stdout, and everything else to stderr.
 //!
-//! `args` is the tree of verbs, its settings' flags made from the table of settings. Verbs that run
-//! something are `serve` and `dev`; verbs that ask a node go through `ask` (admin HTTP) and, for
-//! data, `resp_client`; `doctor` looks at this machine too. A verb ends in [`Failure`] or well; the
-//! exit code is made from that. The node may run another release: see `answer`.
+//! A verb returns `Ok` or a [`Failure`], which determines the exit code.
+//!
+//! | files | purpose |
+//! |---|---|
+//! | `args`, `output`, `failure` | arguments, output formats and exit codes |
+//! | `serve`, `run_node`, `sources`, `logging`, `reload`, `service` | running a node |
+//! | `dev`, `dev_nodes` | running a throwaway cluster |
+//! | `admin_client`, `resp_client` | clients of the admin API and of the client port |
+//! | `answer`, `lenient`, `renamed` | reading the responses of any release |
+//! | `inspect`, `report`, `wait`, `top`, `doctor` | verbs that inspect |
+//! | `actions`, `keys`, `data` | verbs that change a node, or use its keys |
+//! | `generate`, `cert`, `pages` | verbs that need no node |
 
 mod actions;
 mod admin_client;
@@ -118,7 +126,7 @@ fn dispatch(args: Args) -> Result<(), Failure> {
             | Verb::Version => Ok(()),
         }
     });
-    // What still blocks a thread (a read of standard input) must not hold the program back.
+    // A thread that is still blocked, such as in a read of stdin, must not delay the exit.
     runtime.shutdown_background();
     done
 }

@@ -1,4 +1,4 @@
-//! Data to stdout as a table, JSON or plain columns; notes to stderr.
+//! Prints data to stdout as a table, JSON or plain columns, and notes to stderr.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -12,41 +12,41 @@ use crate::cli::failure::Failure;
 use crate::overview::Level;
 use crate::types::text::escaped;
 
-/// How data is printed.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
-    /// Columns with a head, for people.
+    /// Aligned columns with a header.
     Table,
-    /// The JSON of admin HTTP.
+    /// The JSON of the admin API.
     Json,
-    /// Columns between tabs, without a head.
+    /// Tab-separated columns without a header.
     Plain,
 }
 
-/// What a verb shows: the same in all formats.
+/// The output of a verb, for all formats.
 #[derive(Debug)]
 pub(super) struct Page {
-    /// For `json`.
+    /// The output for `--format json`.
     pub(super) json: Value,
-    /// The head of the columns; empty for none.
+    /// The column headers; empty for none.
     pub(super) head: &'static [&'static str],
     /// The rows.
     pub(super) rows: Vec<Vec<String>>,
 }
 
-/// Where and how data is printed.
+/// The format and capabilities of stdout.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Output {
     /// The format.
     pub(super) format: Format,
     /// Whether stdout is a terminal.
     pub(super) terminal: bool,
-    /// Whether it gets colours: a terminal does, where `NO_COLOR` is not set.
+    /// Whether to use colours: on a terminal, unless `NO_COLOR` is set.
     pub(super) colour: bool,
 }
 
 impl Output {
-    /// To this program's stdout.
+    /// Detects the capabilities of stdout.
     pub(super) fn new(format: Format) -> Self {
         let terminal = io::stdout().is_terminal();
         let colour = terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
@@ -58,14 +58,14 @@ impl Output {
         self.page_under("", page)
     }
 
-    /// Prints a page; as a table, under these lines.
+    /// Prints a page. In the table format, `lead` is printed above it.
     pub(super) fn page_under(self, lead: &str, page: &Page) -> Result<(), Failure> {
         let lead = if self.format == Format::Table { lead } else { "" };
         write(format!("{lead}{}", self.text_of(page)).as_bytes())
     }
 
-    /// Prints a page in the place of the one before: on a terminal on a cleared screen, elsewhere
-    /// as one line of JSON.
+    /// Prints an update of a page: on a cleared screen if stdout is a terminal, else as one line of
+    /// JSON.
     pub(super) fn redraw(self, lead: &str, page: &Page) -> Result<(), Failure> {
         if self.terminal {
             write(b"\x1b[2J\x1b[H")?;
@@ -75,12 +75,12 @@ impl Output {
         }
     }
 
-    /// The columns of the terminal.
+    /// Returns the width of the terminal, in columns.
     fn width(self) -> Option<u16> {
         self.terminal.then(terminal::size)?.ok().map(|(columns, _)| columns)
     }
 
-    /// Text in the colour of a level, and bold.
+    /// Returns the text in bold and in the colour of `level`, if colours are on.
     pub(super) fn painted(self, level: Level, text: &str) -> String {
         let colour = match level {
             _ if !self.colour => return text.to_owned(),
@@ -107,7 +107,7 @@ impl Output {
     }
 }
 
-/// Prints raw bytes. Where nobody reads any more the verb ends, and well.
+/// Writes raw bytes to stdout. A broken pipe ends the verb with exit code 0.
 pub(super) fn write(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| match error.kind() {
@@ -135,17 +135,17 @@ fn table(page: &Page, width: Option<u16>) -> String {
     table.trim_fmt() + "\n"
 }
 
-/// One line to stderr; that nobody reads it is no fault.
+/// Prints one line to stderr, ignoring write errors.
 pub(super) fn note(line: &str) {
     let _nobody_reads = writeln!(io::stderr().lock(), "{line}");
 }
 
-/// Text that came from elsewhere, with control characters escaped: a terminal obeys them.
+/// Escapes the control characters in untrusted text, which a terminal would interpret.
 pub(super) fn printable(bytes: &[u8]) -> String {
     escaped(&String::from_utf8_lossy(bytes))
 }
 
-/// A sentence of the overview, with the times in it as a clock that shows UTC has them.
+/// Reformats the RFC 3339 times in a sentence of the overview as `HH:MM:SS UTC`.
 pub(super) fn in_utc(text: &str) -> String {
     let is_time = |word: &str| {
         let marks = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':'), (19, b'Z')];
@@ -158,7 +158,7 @@ pub(super) fn in_utc(text: &str) -> String {
     told.collect::<Vec<_>>().join(" ")
 }
 
-/// A number in three digits and its unit.
+/// Formats a number with about three digits and an SI suffix.
 pub(super) fn short(number: f64) -> String {
     let (unit, by) = match number {
         n if n >= 1e9 => ("G", 1e9),
@@ -171,7 +171,7 @@ pub(super) fn short(number: f64) -> String {
     format!("{value:.digits$}{unit}")
 }
 
-/// A span as people say it.
+/// Formats a duration compactly, such as `12.3ms` or `2.5h`.
 pub(super) fn span(seconds: f64) -> String {
     match seconds {
         s if s < 0.000_95 => format!("{:.0}us", s * 1e6),

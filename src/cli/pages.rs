@@ -1,5 +1,4 @@
-//! Completions for shells and manual pages, made from the tree of verbs and the table of settings,
-//! to be installed beside the program.
+//! Shell completions and man pages, generated from the verbs and the table of settings.
 
 use std::fs;
 use std::io;
@@ -15,10 +14,10 @@ use crate::cli::failure::Failure;
 use crate::cli::output;
 use crate::config::describe::{ManPage, NO_DATE};
 
-/// The program, as shells know it.
+/// The name of the program.
 const PROGRAM: &str = "chickadee";
 
-/// What each ending means; the codes are those of [`Failure::code`].
+/// The meaning of each exit code of [`Failure::code`].
 const EXIT_STATUS: &[(&str, &str)] = &[
     ("0", "Done."),
     ("1", "It did not work, or what was looked at is unhealthy."),
@@ -27,14 +26,14 @@ const EXIT_STATUS: &[(&str, &str)] = &[
     ("4", "It did not happen in time."),
 ];
 
-/// `completions`.
+/// Runs `completions`.
 pub(super) fn completions(shell: Shell) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Args::command(), PROGRAM, &mut script);
     output::write(&script)
 }
 
-/// `man`.
+/// Runs `man`.
 pub(super) fn man(folder: &Path) -> Result<(), Failure> {
     write_pages(folder).map_err(|error| {
         Failure::Failed(format!("cannot write manual pages to {}: {error}", folder.display()))
@@ -71,7 +70,7 @@ fn write_page(folder: &Path, verb: &Command, end: &Roff) -> io::Result<()> {
     fs::write(folder.join(man.get_filename()), page)
 }
 
-/// The last sections of the program's own page.
+/// Returns the last sections of the program's main page.
 fn endings() -> Roff {
     let mut page = Roff::new();
     page.control("SH", ["EXIT STATUS"]);

@@ -1,5 +1,5 @@
-//! SIGHUP: the settings are read again, and what can change in a running node changes. If the
-//! settings or a file that they name are wrong, all stays as it was.
+//! Reloads the settings on SIGHUP, and applies those that can change at run time. If the settings
+//! or a file that they name are invalid, nothing changes.
 
 use std::path::PathBuf;
 
@@ -16,19 +16,19 @@ use crate::config::keys;
 use crate::config::load::{Flag, Origin};
 use crate::node::Node;
 
-/// What settings are read from, and what came of them last.
+/// The sources of the settings, and their current values.
 pub(super) struct Reload {
     file: Option<PathBuf>,
     flags: Vec<Flag>,
     form: bool,
-    /// The settings as they are.
+    /// The settings in effect.
     config: Config,
     level: Level,
     hangups: Signal,
 }
 
 impl Reload {
-    /// Reads what `args` name, where settings are `config` and `level` is what is logged now.
+    /// Registers for SIGHUP. `config` and `level` are the settings and the log filter in effect.
     pub(super) fn new(args: &ServeArgs, config: Config, level: Level) -> Result<Self, Failure> {
         let fault = |error| Failure::Failed(format!("cannot receive signals: {error}"));
         Ok(Self {
@@ -41,7 +41,7 @@ impl Reload {
         })
     }
 
-    /// Reads the settings again at each SIGHUP, for ever.
+    /// Reloads the settings at each SIGHUP. Never returns.
     pub(super) async fn follow(mut self, node: &Node, manager: &Manager) {
         while self.hangups.recv().await.is_some() {
             manager.reloading(node);
@@ -52,7 +52,7 @@ impl Reload {
             }
             manager.reloaded(node);
         }
-        // The stream of signals has no end.
+        // Not reached in practice: the signal stream does not end.
         std::future::pending::<()>().await;
     }
 

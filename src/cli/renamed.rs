@@ -38,8 +38,8 @@ pub(super) fn translate(path: &str, answer: &mut Value) {
     }
 }
 
-/// In a row without `preferred`, `role` is the place in the replica set (`owner` or `replica`), and
-/// `acting` says which node is the primary.
+/// In a row without `preferred`, `role` is the position in the replica set (`owner` or `replica`),
+/// and `acting` says which node is the primary.
 fn translate_role(row: &mut Map<String, Value>) {
     let Some(acting) = row.get("acting").and_then(Value::as_bool) else { return };
     if row.contains_key("preferred") {

@@ -1,4 +1,4 @@
-//! What `stats` and `slots` say to people: sums and rates in place of every counter and every slot.
+//! The summaries of `stats` and `slots`: totals and rates instead of every counter and slot.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,11 +9,11 @@ use crate::cli::answer::{ABSENT, Field};
 use crate::cli::output::short;
 use crate::types::ByteSize;
 
-/// A line of the report: its name, the counters that it adds up (by how their names begin), and
-/// whether these are bytes.
+/// A line of the report: its label, the metrics that it sums, and whether they are bytes. A name
+/// that ends in `_` is a prefix.
 type Line = (&'static str, &'static [&'static str], bool);
 
-/// What a node did.
+/// The lines for counters.
 const DONE: &[Line] = &[
     ("commands", &["commands_total_"], false),
     ("errors", &["command_errors_total_"], false),
@@ -30,7 +30,7 @@ const DONE: &[Line] = &[
     ("to other nodes", &["quic_bytes_total_sent"], true),
 ];
 
-/// How it is now.
+/// The lines for gauges.
 const LEVELS: &[Line] = &[
     ("keys", &["keys"], false),
     ("keys that expire", &["keys_with_ttl"], false),
@@ -57,7 +57,8 @@ fn said(value: Option<f64>, is_bytes: bool) -> String {
     if is_bytes { ByteSize(value as u64).to_string() } else { short(value) }
 }
 
-/// What was done since the node's start, and a second between two looks; how it is now.
+/// Returns the rows of `stats`: each counter's total and its rate between two samples, then the
+/// gauges.
 pub(super) fn stats_rows(before: &Stats, now: &Stats, between: Duration) -> Vec<Vec<String>> {
     let seconds = between.as_secs_f64().max(0.001);
     let done = DONE.iter().map(|(name, counters, is_bytes)| {
@@ -72,7 +73,7 @@ pub(super) fn stats_rows(before: &Stats, now: &Stats, between: Duration) -> Vec<
     done.chain(levels).collect()
 }
 
-/// How many slots the node has in which role, and how many keys are in them.
+/// Returns the rows of `slots`: the numbers of slots and keys, by role and sync state.
 pub(super) fn slots_rows(slots: Field<'_>) -> Vec<Vec<String>> {
     let mut kinds: BTreeMap<(bool, String, Reverse<String>), SlotSum> = BTreeMap::new();
     for slot in slots.items() {
@@ -93,7 +94,7 @@ pub(super) fn slots_rows(slots: Field<'_>) -> Vec<Vec<String>> {
 /// The slots of one row of the summary.
 struct SlotSum {
     slots: u64,
-    /// `None` if the node did not count the keys of each.
+    /// `None` if the key count of any slot is missing.
     keys: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! A client of one connection for `get` and its kin: RESP2, one command at a time.
+//! A minimal RESP2 client for the data verbs: one connection, one command at a time.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -13,14 +13,14 @@ use crate::runtime::clock::within;
 /// How long one command may take.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The longest line of a reply, and the largest bulk: what a node sends stays below both.
+/// The longest line and the largest bulk string of a reply. A node's replies stay below both.
 const LINE_MAX: u64 = 64 << 10;
 const BULK_MAX: usize = 512 << 20;
 /// The most elements of an array, and how deep arrays nest.
 const ARRAY_MAX: usize = 1 << 20;
 const DEPTH_MAX: u8 = 4;
 
-/// What to do where a node wants a password.
+/// The hint for a node that requires a password.
 const PASSWORD_HINT: &str = "(Put the password into the variable CHICKADEE_PASSWORD, and the name of \
                              a user other than `default` into CHICKADEE_USER.)";
 
@@ -130,7 +130,7 @@ async fn read_reply(stream: Stream<'_>, depth: u8) -> Result<Reply, Fault> {
     }
 }
 
-/// A length; `None` for -1.
+/// Parses a length. Returns `None` for -1.
 fn length(text: &str, max: usize) -> Result<Option<usize>, Fault> {
     if text == "-1" {
         return Ok(None);

@@ -6,12 +6,12 @@ use crate::config::Config;
 use crate::node::{Error, Node};
 use crate::runtime::tasks::{BoxFuture, Latch};
 
-/// Why a node did not run to its end.
+/// The reason why a node failed to run.
 #[derive(Debug)]
 pub(super) enum NodeFailure {
-    /// Something that the settings name is wrong: a secret, a password file.
+    /// The settings, or the secret file that they name, are invalid.
     Settings(String),
-    /// Something else: a port is taken, the cluster refused it.
+    /// Any other error, such as a port that is in use.
     Failed(String),
 }
 
@@ -24,8 +24,8 @@ impl From<Error> for NodeFailure {
     }
 }
 
-/// Runs a node until `stop` opens (it then pauses) or it was told to leave; meanwhile its settings
-/// are read again when that is asked for.
+/// Runs a node until `stop` opens, which pauses it, or until it leaves the cluster. Reloads its
+/// settings on SIGHUP.
 pub(super) fn run_node(
     config: Config,
     stop: Latch,

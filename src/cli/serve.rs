@@ -19,16 +19,16 @@ use crate::cli::run_node::{NodeFailure, run_node};
 use crate::cli::{logging, sources};
 use crate::runtime::tasks::Latch;
 
-/// Signals within this time are one.
+/// Signals within this time count as one.
 const ONE_SIGNAL: Duration = Duration::from_secs(1);
 
-/// The runtime of the main thread.
+/// Builds the runtime of the main thread.
 pub(super) fn runtime() -> Result<Runtime, Failure> {
     let built = Builder::new_current_thread().enable_all().build();
     built.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))
 }
 
-/// Runs a node until it is told to stop.
+/// Runs a node until a signal or an admin action stops it.
 pub(super) fn serve(args: &ServeArgs) -> Result<(), Failure> {
     let loaded = sources::settings(args.config.as_deref(), &args.settings.0, args.form)?;
     let level = logging::start(&loaded.config.log)?;
@@ -52,7 +52,8 @@ pub(super) fn serve(args: &ServeArgs) -> Result<(), Failure> {
             }),
             number = signals.twice(&stop) => Err(Failure::Signal(number)),
             folder = orphaned(args.throwaway.as_deref()) => {
-                // Only now: a node of a cluster that goes on must not take its folder away.
+                // Only in this case: the nodes share the folder, so one that stops alone must keep
+                // it.
                 remove_throwaway(folder);
                 Err(Failure::Unhealthy)
             }
@@ -86,12 +87,13 @@ impl Signals {
         u8::try_from(kind.as_raw_value()).unwrap_or(0)
     }
 
-    /// The first signal stops the node in order; the second one ends this, with its number.
+    /// Opens `stop` at the first signal, for an orderly stop. Returns the number of the second
+    /// signal.
     async fn twice(&mut self, stop: &Latch) -> u8 {
         let number = self.next().await;
         info!(signal = number, "signal received, pausing; another one after a second ends at once");
         stop.open();
-        // Whoever stops a whole process group tells its leader twice.
+        // When a whole process group is stopped, its leader may get the signal twice.
         let _only_the_first_counts = timeout(ONE_SIGNAL, async {
             loop {
                 self.next().await;
@@ -104,13 +106,13 @@ impl Signals {
     }
 }
 
-/// Waits for one signal: what ends `dev`.
+/// Waits for SIGTERM or SIGINT, and returns its number.
 pub(super) async fn one_signal() -> Result<u8, Failure> {
     Ok(Signals::new()?.next().await)
 }
 
-/// Ends when the process that started a throwaway node has ended, which closes its stdin; never, if
-/// the node is not a throwaway one or stdin is no pipe.
+/// Waits until the parent of a throwaway node has exited, which closes stdin. Never returns if the
+/// node is not a throwaway one, or if stdin is not a pipe.
 async fn orphaned(throwaway: Option<&Path>) -> &Path {
     let Some(folder) = throwaway else {
         return std::future::pending().await;
@@ -124,10 +126,10 @@ async fn orphaned(throwaway: Option<&Path>) -> &Path {
     folder
 }
 
-/// Stands in a folder that `dev` made; only such a folder is ever removed.
+/// The marker file in a folder that `dev` created. Only folders with this file are removed.
 pub(super) const THROWAWAY_MARK: &str = ".chickadee-dev";
 
-/// Removes the folder of a throwaway cluster, if it is one. Its other nodes may be at it too.
+/// Removes the folder of a throwaway cluster, if it is one. Other nodes may be removing it too.
 pub(super) fn remove_throwaway(folder: &Path) {
     if folder.join(THROWAWAY_MARK).exists() {
         let _another_node_was_faster = fs::remove_dir_all(folder);

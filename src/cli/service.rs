@@ -1,5 +1,5 @@
-//! What the service manager is told (`sd_notify(3)`): that the node is ready, its state, that it
-//! needs longer, and that it is healthy. Without a manager nothing is sent.
+//! Notifies the service manager (`sd_notify(3)`): readiness, status text, timeout extensions and
+//! the watchdog. Without a service manager nothing is sent.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,19 +12,19 @@ use crate::admin::status::Status;
 use crate::node::Node;
 use crate::types::Phase;
 
-/// Where the service manager listens.
+/// The variable that names the service manager's socket.
 pub(super) const NOTIFY_VARIABLE: &str = "NOTIFY_SOCKET";
 
-/// How often it is told.
+/// How often the service manager is notified.
 const EVERY: Duration = Duration::from_millis(500);
-/// A node may take a third of the watchdog's time to show that it is healthy.
+/// The liveness check may take the watchdog interval divided by this.
 const WATCHDOG_PART: u32 = 3;
-/// A node that starts or stops asks for so much longer each time.
+/// The timeout extension that a starting or stopping node requests each time.
 const LONGER: Duration = Duration::from_secs(30);
-/// A node that looks for its cluster and has nothing of it counts as started after this time: hosts
-/// may be installed one after the other.
+/// A new node that has not found its cluster counts as started after this time, because hosts may
+/// be installed one after the other.
 const ALONE: Duration = Duration::from_secs(10);
-/// A stop that gets nowhere asks for longer for so many looks beyond its time.
+/// For how many ticks beyond its timeout a stop that makes no progress keeps requesting extensions.
 const STOP_LOOKS: u32 = 60;
 
 /// The service manager.
@@ -34,7 +34,7 @@ pub(super) struct Manager {
 }
 
 impl Manager {
-    /// Tells of a node until `life` ends. A stop may take `patience`.
+    /// Reports the node's state until `life` completes. A stop may take `stop_timeout`.
     pub(super) async fn tell(
         &self,
         node: &Node,
@@ -52,7 +52,7 @@ impl Manager {
             tokio::select! {
                 biased;
                 () = &mut life => return,
-                // Told at once: a stop may be over before the next look.
+                // Report a stop immediately: it may be over before the next tick.
                 () = node.told_to_stop(), if !teller.is_stopping => {}
                 () = &mut alone, if !teller.has_waited => teller.has_waited = true,
                 () = async {
@@ -63,8 +63,8 @@ impl Manager {
         }
     }
 
-    /// The settings are being read again. Before it is ready, and when it stops, the manager waits
-    /// for something else.
+    /// Reports that a reload has begun. Does nothing while the node starts or stops, because the
+    /// manager is then waiting for another notification.
     pub(super) fn reloading(&self, node: &Node) {
         if !self.is_served_by(node) {
             return;
@@ -75,7 +75,7 @@ impl Manager {
         }
     }
 
-    /// The settings were read again, or stay as they were.
+    /// Reports that a reload has ended, successfully or not.
     pub(super) fn reloaded(&self, node: &Node) {
         if self.is_served_by(node) {
             say(&[NotifyState::Ready]);
@@ -89,9 +89,9 @@ impl Manager {
 
 struct Teller<'a> {
     manager: &'a Manager,
-    /// Looks at a stop that count as its own time.
+    /// For how many ticks a stop may request extensions.
     stop_looks: u32,
-    /// Looks since the stop began, or since something changed after its time.
+    /// Ticks since the stop began. A change of status resets the part beyond the stop's timeout.
     looks: u32,
     has_waited: bool,
     is_stuck: bool,
@@ -126,7 +126,7 @@ impl<'a> Teller<'a> {
         if starts && !stops && (reasons.is_empty() || waits) {
             self.manager.is_ready.store(true, Ordering::Relaxed);
             news.push(NotifyState::Ready);
-            // More time would be given to the watchdog as well.
+            // An extension would now apply to the watchdog as well.
             starts = false;
         }
         let line = line(&status, &reasons, stops);
@@ -147,8 +147,8 @@ impl<'a> Teller<'a> {
         say(&news);
     }
 
-    /// Tells that the node is healthy, if all of its parts answer. A node that stops ends its
-    /// parts.
+    /// Notifies the watchdog if all parts of the node respond. A stopping node is not checked,
+    /// because its parts are shutting down.
     async fn feed(&mut self, node: &Node) {
         let Some(watchdog) = sd_notify::watchdog_enabled() else { return };
         if node.is_stopping() {
@@ -173,7 +173,7 @@ fn say(news: &[NotifyState<'_>]) {
     }
 }
 
-/// The status in one line.
+/// Formats the status as one line.
 fn line(status: &Status, reasons: &[String], stops: bool) -> String {
     let ring = &status.ring;
     if stops {

@@ -1,4 +1,4 @@
-//! Where settings come from: the file, the environment, the flags and the machine.
+//! Reads the sources of settings: the file, the environment, the flags and the machine.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,13 +15,13 @@ const DEFAULT_FILE: &str = "/etc/chickadee/chickadee.toml";
 /// The largest settings file.
 const FILE_MAX: u64 = 1 << 20;
 
-/// Where the service manager puts the credentials of the process.
+/// The variable that names the folder of credentials from the service manager.
 pub(super) const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 
-/// Where the units find what they hand over as credentials, under the same names.
+/// The folder from which the systemd units load the credentials, under the same names.
 const UNIT_FILES: &str = "/etc/chickadee";
 
-/// This machine, with the user's folders and the process's credentials.
+/// Returns the facts about this machine, with the user's folders and the process's credentials.
 pub(super) fn machine() -> Machine {
     machine_with(std::env::var_os(CREDENTIALS_VARIABLE).map(PathBuf::from))
 }
@@ -42,8 +42,8 @@ pub(super) fn settings(file: Option<&Path>, flags: &[Flag], form: bool) -> Resul
     load_on(&machine(), file, flags, form)
 }
 
-/// Loads settings as `serve` does where the service manager starts it: with the files that the
-/// units hand over, if this process was handed none.
+/// Loads settings as `serve` does under systemd. If this process has no credentials, it uses the
+/// files that the units would pass.
 pub(super) fn service_settings(file: Option<&Path>, flags: &[Flag]) -> Result<Loaded, Failure> {
     let handed = std::env::var_os(CREDENTIALS_VARIABLE).map(PathBuf::from);
     let credentials = handed.unwrap_or_else(|| PathBuf::from(UNIT_FILES));
@@ -79,8 +79,8 @@ fn environment() -> BTreeMap<String, String> {
     std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
 }
 
-/// The variables that look like settings and tell of a Kubernetes service; `None` if there are
-/// none.
+/// Returns the names of Kubernetes service variables that look like settings, or `None` if there
+/// are none.
 pub(super) fn passed_over() -> Option<String> {
     let environment = environment();
     let names = service_variables(&environment);

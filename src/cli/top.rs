@@ -1,6 +1,6 @@
-//! `top`: the overview of the cluster on a whole terminal, anew each second.
+//! `top`: a full-screen overview of the cluster, refreshed every second.
 //!
-//! Of a node whose release has no overview it shows the tables of `status` and `members`.
+//! If the node's release has no overview, it shows the tables of `status` and `members`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,24 +21,24 @@ use crate::overview::{Level, Overview, Present, Row as NodeRow, RowFigures};
 use crate::runtime::clock::{Clock, SystemClock};
 use crate::types::{ByteSize, Instant};
 
-/// How often the node is asked.
+/// How often the node is polled.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often keys are looked for.
+/// How often the keyboard is polled.
 const KEYS_EVERY: Duration = Duration::from_millis(100);
-/// Rows of the history.
+/// The height of the history plot.
 const PLOT_ROWS: u16 = 4;
 
-/// What is shown.
+/// The content of the screen.
 #[derive(Default)]
 struct Screen {
     overview: Overview,
-    /// What this program could not read in the overview, which is of another release.
+    /// The fields of the overview that this release could not read.
     gaps: BTreeSet<String>,
-    /// The text that stands in for the overview of a node that has none.
+    /// The tables that replace the overview of a node that has none.
     tables: Option<String>,
-    /// Why the node does not answer any more.
+    /// The error of the last poll, if it failed.
     silent: Option<String>,
-    /// Whether the terminal gets colours.
+    /// Whether to use colours.
     colour: bool,
 }
 
@@ -48,7 +48,7 @@ pub(super) async fn top(ask: &Ask, output: Output) -> Result<(), Failure> {
         let why = "top needs a terminal; `chickadee status --watch` does not";
         return Err(Failure::Usage(why.to_owned()));
     }
-    // Asked first: that no node answers is to be read after this program has ended.
+    // Query before taking over the screen, so that an error stays visible after the exit.
     let mut screen = look_at(ask, output).await?;
     let mut terminal = ratatui::try_init().map_err(|error| broken(&error))?;
     let done = watch(ask, output, &mut terminal, &mut screen).await;
@@ -56,7 +56,7 @@ pub(super) async fn top(ask: &Ask, output: Output) -> Result<(), Failure> {
     done
 }
 
-/// Asks the node for what the screen shows.
+/// Fetches the content of the screen from the node.
 async fn look_at(ask: &Ask, output: Output) -> Result<Screen, Failure> {
     let mut screen = Screen { colour: output.colour, ..Screen::default() };
     if let Some(json) = ask.get_if_offered("/v1/overview").await? {
@@ -159,7 +159,7 @@ fn draw(frame: &mut Frame<'_>, screen: &Screen) {
     frame.render_widget(Paragraph::new(lines), rest);
 }
 
-/// Hours, minutes and seconds of a time in milliseconds since 1970.
+/// Formats a time in milliseconds since 1970 as `HH:MM:SS`.
 fn clock(millis: u64) -> String {
     let seconds = millis / 1_000;
     format!("{:02}:{:02}:{:02}", seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60)
@@ -172,7 +172,7 @@ fn title(screen: &Screen) -> Line<'static> {
     Line::from(vec![Span::styled(cluster.clone(), bold), Span::raw(seen)])
 }
 
-/// Returns the line that names what could not be read; empty if everything could.
+/// Returns the line that lists the unreadable fields. It is empty if there are none.
 fn gaps(screen: &Screen) -> Line<'static> {
     if screen.gaps.is_empty() {
         return Line::default();
@@ -197,10 +197,10 @@ fn sentences(screen: &Screen) -> Vec<Line<'_>> {
     ]
 }
 
-/// A column: its head, how wide it is, and what it shows.
+/// A column: its header, its width, and the function that formats its cells.
 type Column = (&'static str, u16, fn(&NodeRow) -> String);
 
-/// The columns, the most wanted first: a narrow terminal has the first ones.
+/// The columns, most important first. A narrow terminal shows only the first ones.
 const COLUMNS: [Column; 10] = [
     ("NODE", 16, |node| printable(node.name.as_bytes())),
     ("STATE", 22, |node| match &node.why {
@@ -222,7 +222,7 @@ const COLUMNS: [Column; 10] = [
     }),
 ];
 
-/// What a node told of itself, or a dash.
+/// Formats one of a node's figures, or returns a dash if it reported none.
 fn figure(node: &NodeRow, say: impl Fn(&RowFigures) -> String) -> String {
     node.figures.as_ref().map_or_else(|| "-".to_owned(), say)
 }
@@ -260,7 +260,7 @@ fn draw_past(frame: &mut Frame<'_>, screen: &Screen, area: Rect) {
     frame.render_widget(Paragraph::new(text), head);
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate")]
     let values: Vec<u64> = past.commands.iter().map(|rate| rate.unwrap_or(0.0) as u64).collect();
-    // The newest, where not all fit.
+    // Keep the newest values if not all fit.
     let values = &values[values.len().saturating_sub(usize::from(plot.width))..];
     frame.render_widget(Sparkline::default().data(values).style(screen.style(Level::Busy)), plot);
 }

@@ -1,4 +1,5 @@
-//! `status --wait`: until a node, or the cluster as it sees it, is as it should be.
+//! `status --wait`: waits until a node is ready, or its cluster has converged or is fully
+//! replicated.
 
 use std::time::Duration;
 
@@ -15,10 +16,10 @@ use crate::runtime::clock::within;
 use crate::types::MemberState;
 use crate::types::units::format_span;
 
-/// How often it is asked again.
+/// How often the node is polled.
 const EVERY: Duration = Duration::from_millis(200);
 
-/// Waits for `goal`, then shows the status; a node that does not answer yet is waited for too.
+/// Waits for `goal`, then shows the status. It also waits for a node that does not answer yet.
 pub(super) async fn wait(
     ask: &Ask,
     goal: Goal,
@@ -44,13 +45,13 @@ pub(super) async fn wait(
     inspect::status(ask, Watch { watch: false }, output).await
 }
 
-/// Whether the goal is reached, else what is missing.
+/// Checks whether the goal is reached. The error describes the unmet condition.
 async fn check(ask: &Ask, goal: Goal) -> Result<(), String> {
     let own = ready_status(ask).await?;
     if goal == Goal::Ready {
         return Ok(());
     }
-    // The node asks the others itself: an address that they tell need not lead to them from here.
+    // Let the node query the others: their advertised addresses may be unreachable from here.
     let Some(all) = ask.get_if_offered("/v1/converged").await.map_err(|it| reason(&it))? else {
         return check_each_member(ask, &own, goal).await;
     };
@@ -60,7 +61,8 @@ async fn check(ask: &Ask, goal: Goal) -> Result<(), String> {
     if reached.is_true() { Ok(()) } else { Err(missing.join("; ")) }
 }
 
-/// Asks each member at its admin address, for a node whose release does not ask them itself.
+/// Queries each member at its admin address. This is the fallback for releases without
+/// `/v1/converged`.
 async fn check_each_member(ask: &Ask, own: &Value, goal: Goal) -> Result<(), String> {
     let members: Value = ask.get("/v1/members").await.map_err(|it| reason(&it))?;
     for member in Field(&members).items() {
@@ -88,7 +90,7 @@ async fn check_each_member(ask: &Ask, own: &Value, goal: Goal) -> Result<(), Str
     Ok(())
 }
 
-/// Returns the status of a node that is ready, else what it waits for: its reasons or its phase.
+/// Returns the status of a ready node. Otherwise the error has its reasons or its phase.
 async fn ready_status(ask: &Ask) -> Result<Value, String> {
     let json: Value = ask.get("/v1/status").await.map_err(|it| reason(&it))?;
     let status = Field(&json);

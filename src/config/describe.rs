@@ -1,4 +1,4 @@
-//! The table of settings as people read it: the example file, the manual's page and
+//! Documentation generated from the table of settings: the example file, the manual page and
 //! chickadee.toml(5).
 
 use std::fmt;
@@ -84,7 +84,7 @@ fn paragraph(f: &mut fmt::Formatter<'_>, row: &Setting) -> fmt::Result {
     writeln!(f, "\n{}", range_and_names(row))
 }
 
-/// When a change takes effect, if not only at the next start.
+/// Returns the label of a setting that does not simply take effect at the next start.
 const fn mark(row: &Setting) -> Option<&'static str> {
     match row.change {
         Change::Reload => Some("*reloads*"),
@@ -107,7 +107,8 @@ fn range_and_names(row: &Setting) -> String {
     )
 }
 
-/// The date of a page that has none: an empty one would let what follows it take its place.
+/// The date of a man page that has none. With an empty string, the next argument would be read as
+/// the date.
 pub const NO_DATE: &str = " ";
 
 /// The page chickadee.toml(5), in roff.
@@ -119,7 +120,7 @@ impl fmt::Display for ManPage {
         let mut page = Roff::new();
         let version = concat!("chickadee ", env!("CARGO_PKG_VERSION"));
         page.control("TH", ["chickadee.toml", "5", NO_DATE, version, "Chickadee"]);
-        // Names are copied from here: none is broken in two.
+        // Disable hyphenation, because readers copy names from this page.
         page.control("nh", []);
         page.control("SH", ["NAME"]).text([roman("chickadee.toml - settings of a Chickadee node")]);
         page.control("SH", ["DESCRIPTION"]).text(inlines(
@@ -148,7 +149,7 @@ fn entry(page: &mut Roff, row: &Setting) {
     page.control("br", []).text(inlines(&range_and_names(row)));
 }
 
-/// What the table writes as `code` and *stress*, in bold and italics.
+/// Converts Markdown code and emphasis to bold and italics.
 fn inlines(text: &str) -> Vec<Inline> {
     let mut found = Vec::new();
     for (at, part) in text.split('`').enumerate() {
@@ -173,7 +174,7 @@ fn sections() -> impl Iterator<Item = (&'static str, &'static [Setting])> {
 pub struct Shown<'a> {
     /// The settings.
     pub loaded: &'a Loaded,
-    /// Whether each is followed by where it came from.
+    /// Whether each value is followed by its source.
     pub origins: bool,
 }
 
@@ -229,7 +230,7 @@ mod tests {
             let entry = format!("\n.TP\n\\fB{}\\fR", row.key.replace('-', "\\-"));
             assert!(page.contains(&entry), "{}", row.key);
         }
-        // An apostrophe of roff's.
+        // This is roff's escape for an apostrophe.
         let text = page.replace("\\*(Aq", "'");
         assert!(!text.contains('`') && !text.contains('*'), "{text}");
         assert!(page.contains("\\fIcluster fact\\fR"), "{page}");

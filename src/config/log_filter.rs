@@ -5,7 +5,7 @@
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-/// Released log targets of modules that have moved, each with its present target.
+/// Released log targets of modules that have moved, each with its current target.
 const TARGET_ALIASES: &[(&str, &str)] = &[
     ("channels", "pubsub"),
     ("clock", "runtime::clock"),
@@ -21,14 +21,14 @@ const TARGET_ALIASES: &[(&str, &str)] = &[
     ("transport", "peer::quic"),
 ];
 
-/// Reads a filter. The error says what is wrong, without naming the setting.
+/// Parses a filter. The error describes the problem without naming the setting.
 pub fn parse(text: &str) -> Result<Targets, String> {
     let wrong =
         |why: &dyn std::fmt::Display| format!("not a filter of log levels: {text:?} ({why})");
     let unknown = |word: &str| {
         wrong(&format_args!("{word:?} is none of off, error, warn, info, debug, trace"))
     };
-    // Of two directives for the same target, the later one counts.
+    // Of two directives for the same target, the later one wins.
     let mut directives = vec![LevelFilter::INFO.to_string()];
     for directive in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         directives.push(match (directive.rsplit_once('='), level(directive)) {
@@ -47,7 +47,7 @@ pub fn parse(text: &str) -> Result<Targets, String> {
     directives.join(",").parse().map_err(|error| wrong(&error))
 }
 
-/// Returns a directive, followed by the same directive for the present names of its target.
+/// Returns a directive, followed by the same directive for the current names of its target.
 fn with_aliases(directive: String) -> Vec<String> {
     let translate = |(old, new): &(&str, &str)| {
         let rest = directive.strip_prefix("chickadee::")?.strip_prefix(old)?;

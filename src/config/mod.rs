@@ -1,9 +1,13 @@
-//! A node's settings as a tree of parts. A [`Config`] that exists is valid.
+//! The settings of a node. Loading validates them.
 //!
-//! `settings` is the table that defines every setting once; `load` turns text from a file, the
-//! environment and flags into this tree, or into an error that names the key and its source;
-//! `relations` checks what must hold between settings; `describe` writes the example file and the
-//! manual page from the table.
+//! | module | purpose |
+//! |---|---|
+//! | [`setting`], [`value`] | one row of the table, and the types of values |
+//! | [`settings`] | the table, which defines every setting once |
+//! | [`load`](mod@load) | builds a [`Config`] from a file, the environment and flags |
+//! | `relations` | checks the rules between settings |
+//! | [`describe`] | generates the example file and the manual pages |
+//! | [`keys`], [`log_filter`] | keys that other modules mention; the parser of `log.level` |
 
 mod client_settings;
 pub mod describe;
@@ -28,7 +32,24 @@ use value::{Raw, Value};
 
 use crate::types::{ByteSize, ClusterFacts, ClusterName, NodeName, Notices, Weight, Zone};
 
-/// Everything a node is told before it starts.
+/// All settings of a node, by section. The [settings](crate::manual::settings) page of the manual
+/// describes each.
+///
+/// Start from [`Config::on_loopback`], or use [`load::load`] to read a file and the environment.
+///
+/// # Examples
+///
+/// ```
+/// use chickadee::Config;
+/// use chickadee::config::Acks;
+/// use chickadee::types::ByteSize;
+///
+/// let name = "cache-1".parse().expect("a valid node name");
+/// let mut config = Config::on_loopback(name, "/var/lib/my-app/cache");
+/// config.memory.limit = ByteSize(512 << 20);
+/// config.cluster.acks = Acks::All;
+/// config.cluster.join = vec!["127.0.0.1:7401".to_owned()];
+/// ```
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Section `node`.
@@ -51,26 +72,26 @@ pub struct Config {
     pub script: ScriptConfig,
     /// Section `log`.
     pub log: LogConfig,
-    /// `snapshot.*`.
+    /// Section `snapshot`.
     pub snapshot: SnapshotConfig,
 }
 
-/// What a second reading of the settings changes.
+/// The settings that a reload changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reloaded {
-    /// Keys whose new value counts from now on.
+    /// Keys whose new value applies immediately.
     pub changed: Vec<&'static str>,
-    /// Keys whose new value counts at the next start.
+    /// Keys whose new value applies at the next start.
     pub waiting: Vec<&'static str>,
 }
 
 impl Config {
-    /// These settings with what of `new` can change in a running node, and what differs.
+    /// Returns these settings with the reloadable ones taken from `new`, and the keys that differ.
     ///
     /// # Errors
     ///
-    /// What must hold between settings does not, where some of `new` count now and some at the next
-    /// start only: a password goes while the address beyond loopback stays.
+    /// Fails if the mix of old and new settings breaks a rule: for example, if the password is
+    /// removed while a listener beyond loopback stays open until the next start.
     pub fn reloaded(&self, new: &Loaded) -> Result<(Self, Reloaded), ConfigError> {
         let mut reloaded = Reloaded::default();
         let mut merged = Loaded { config: self.clone(), origins: new.origins.clone() };
@@ -89,12 +110,12 @@ impl Config {
         Ok((merged.config, reloaded))
     }
 
-    /// The cluster's facts with the one of this name as `text` says. A fact has the name, the kind
-    /// and the range of its setting in section `cluster`.
+    /// Returns `facts` with the fact `name` set to `text`. A fact has the name, type and range of
+    /// its setting in section `cluster`.
     ///
     /// # Errors
     ///
-    /// There is no such fact, or it cannot be `text`; in words for people.
+    /// Returns a message for the user if there is no such fact, or if `text` is not valid for it.
     pub fn with_fact(
         &self,
         facts: &ClusterFacts,
@@ -127,8 +148,9 @@ impl Config {
         })
     }
 
-    /// A node on loopback with ports that the system gives, defaults for everything else, and
-    /// 64 MiB: what an embedding program or a test begins with and changes.
+    /// Returns settings for a node on loopback, with free ports and a memory budget of 64 MiB.
+    /// Everything else has its default. This is the starting point for embedding programs and
+    /// tests.
     pub fn on_loopback(name: NodeName, data_dir: impl Into<PathBuf>) -> Self {
         let data_dir = data_dir.into();
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -159,7 +181,7 @@ impl Config {
     }
 }
 
-/// Who this node is.
+/// The identity and resources of this node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// `node.name`; the host's name where none is given.
@@ -179,7 +201,7 @@ pub struct NodeConfig {
 pub struct ClusterConfig {
     /// `cluster.name`, a cluster fact.
     pub name: ClusterName,
-    /// `cluster.join`: seeds as `host:port` of their peer addresses, resolved anew at each try.
+    /// `cluster.join`: the peer addresses of seeds as `host:port`, resolved at each attempt.
     pub join: Vec<String>,
     /// `serve --form`: form a cluster now if no member answers.
     pub form: bool,
@@ -225,10 +247,10 @@ impl Acks {
     }
 }
 
-/// What happens to a write when too few members are known beforehand.
+/// The policy for a write when too few copies are known to be available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AcksShortfall {
-    /// Go on with those that are there, and count it.
+    /// Write to the available copies, and count the shortfall.
     Accept,
     /// Answer `NOREPLICAS` before writing.
     Error,
@@ -285,7 +307,7 @@ pub struct PeerConfig {
     pub max_mtu: u16,
     /// `peer.disable_gso`.
     pub disable_gso: bool,
-    /// `peer.sync_rate`: bytes per second that syncs and repair may send; 0 = unlimited.
+    /// `peer.sync_rate`: bytes per second that syncs may send; 0 = unlimited.
     pub sync_rate: ByteSize,
 }
 
@@ -308,9 +330,9 @@ pub struct ClientConfig {
     pub tls_cert_file: Option<PathBuf>,
     /// `client.tls_key_file`.
     pub tls_key_file: Option<PathBuf>,
-    /// `client.tls_client_ca_file`: who signs the certificates that clients must have.
+    /// `client.tls_client_ca_file`: the authorities of the certificates that clients must present.
     pub tls_client_ca_file: Option<PathBuf>,
-    /// `client.op_timeout`: the budget of one command.
+    /// `client.op_timeout`: the timeout of one command.
     pub op_timeout: Duration,
     /// `client.password_file`.
     pub password_file: Option<PathBuf>,
@@ -320,13 +342,13 @@ pub struct ClientConfig {
     pub max_clients: usize,
     /// `client.idle_timeout`; zero = never.
     pub idle_timeout: Duration,
-    /// `client.tcp_keepalive`: zero = never asked.
+    /// `client.tcp_keepalive`; zero = off.
     pub tcp_keepalive: Duration,
     /// `client.notify_keyspace_events`.
     pub notices: Notices,
-    /// `client.output_buffer_limit`: a connection that lets more replies pile up is closed.
+    /// `client.output_buffer_limit`: a connection with more unsent replies is closed.
     pub output_buffer_limit: ByteSize,
-    /// `client.buffers_limit`: what all connections may hold together.
+    /// `client.buffers_limit`: the limit for the buffers of all connections together.
     pub buffers_limit: ByteSize,
     /// `client.max_value_size`.
     pub max_value_size: ByteSize,
@@ -343,14 +365,14 @@ pub struct AdminConfig {
     pub listen: Vec<SocketAddr>,
     /// `admin.socket`.
     pub socket: PathBuf,
-    /// `admin.hosts`: names by which a browser may ask, beside those that are known.
+    /// `admin.hosts`: additional host names that admin HTTP accepts.
     pub hosts: Vec<String>,
 }
 
 /// Scripts.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptConfig {
-    /// `script.time_limit`: how long one may run.
+    /// `script.time_limit`: how long a script may run.
     pub time_limit: Duration,
 }
 
@@ -365,14 +387,14 @@ pub struct MemoryConfig {
     pub protect: Vec<String>,
 }
 
-/// What happens to a write when the memory budget is used up.
+/// The policy for a write when the memory budget is used up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryPolicy {
-    /// Other entries make room.
+    /// Other entries are evicted.
     Evict,
     /// The write is answered `OOM`.
     Refuse,
-    /// Entries with an expiry make room. If none is left, the write is answered `OOM`.
+    /// Entries with an expiry are evicted. If none is left, the write is answered `OOM`.
     EvictVolatile,
 }
 
@@ -381,36 +403,36 @@ pub enum MemoryPolicy {
 pub struct SnapshotConfig {
     /// `snapshot.enabled`.
     pub enabled: bool,
-    /// `snapshot.interval`: how often it is written beside on pause; zero for never.
+    /// `snapshot.interval`: how often the file is written while the node runs; zero = never.
     pub interval: Duration,
 }
 
 /// Logging.
 #[derive(Clone, Debug)]
 pub struct LogConfig {
-    /// `log.level`: a `tracing` filter such as `info` or `info,chickadee::transport=debug`.
+    /// `log.level`: a `tracing` filter such as `info` or `info,chickadee::peer=debug`.
     pub level: String,
     /// `log.format`.
     pub format: LogFormat,
 }
 
-/// The shape of log lines.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
-    /// Text; where systemd's journal reads it without times, and with priorities.
+    /// Text. Under systemd's journal, lines have a priority and no time.
     Auto,
-    /// One line of text an event.
+    /// One line of text per event.
     Text,
-    /// One JSON object an event.
+    /// One JSON object per event.
     Json,
-    /// To systemd's journal, with fields of its own.
+    /// Structured events, sent to systemd's journal.
     Journald,
 }
 
-/// The port that a seed is asked at where its address names none.
+/// The default port of a seed.
 const SEED_PORT: u16 = 7401;
 
-/// A seed as `host:port`, with the default peer port where none is named.
+/// Returns a seed as `host:port`, adding the default peer port if it has none.
 pub fn seed_address(seed: &str) -> String {
     let after_brackets = seed.rsplit_once(']').map_or(seed, |(_, rest)| rest);
     let bare_v6 = !seed.contains(']') && seed.matches(':').count() > 1;

@@ -1,4 +1,4 @@
-//! What must hold between settings, each rule with the way to mend it.
+//! The rules between settings. Each error says how to fix the conflict.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,7 @@ use crate::config::settings::find;
 use crate::config::{ClientConfig, Config};
 use crate::types::units::format_span;
 
-/// Checks every relation; the first that does not hold is the error.
+/// Checks every rule, and returns the first violation.
 pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
     let Config {
         node: _,
@@ -57,7 +57,7 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         return fault("client.output_buffer_limit", message);
     }
     if client.buffers_limit.0 < client.max_value_size.0.saturating_mul(2) {
-        // A request of that size and its reply.
+        // The buffers must hold a request of that size and its reply.
         let value = client.max_value_size;
         let message = format!("must be at least twice client.max_value_size ({value})");
         return fault("client.buffers_limit", message);
@@ -71,7 +71,7 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
 }
 
 impl ClientConfig {
-    /// Whether somebody on another host, who has no certificate, can connect.
+    /// Returns whether a client on another host can connect without a certificate.
     pub fn lets_strangers_connect(&self) -> bool {
         let open = |addresses: &[SocketAddr]| addresses.iter().copied().any(beyond_loopback);
         let over_tls = open(&self.tls_listen) || open(&self.cluster_tls_listen);
@@ -81,7 +81,8 @@ impl ClientConfig {
     }
 }
 
-/// What is missing for clients to be told from strangers, and where.
+/// Returns the key and the error message of a client listener that lacks authentication or a
+/// certificate.
 fn trust_of_clients(client: &ClientConfig) -> Option<(&'static str, &'static str)> {
     let known = client.password_file.is_some()
         || client.acl_file.is_some()

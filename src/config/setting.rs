@@ -1,4 +1,4 @@
-//! What a row of the table of settings holds.
+//! One row of the table of settings.
 
 use crate::config::Config;
 use crate::config::value::{Kind, Value};
@@ -6,11 +6,11 @@ use crate::config::value::{Kind, Value};
 /// When a changed setting takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// When the node is told to read its settings again (SIGHUP).
+    /// When the node reloads its settings (SIGHUP).
     Reload,
     /// When the node starts.
     Restart,
-    /// When a cluster is formed; later the cluster's own value counts.
+    /// When a cluster is formed. Afterwards the cluster's own value applies.
     Forming,
 }
 
@@ -19,52 +19,51 @@ pub enum Change {
 pub struct Setting {
     /// `section.key`, as in the file.
     pub key: &'static str,
-    /// What it takes.
+    /// The type and range of its value.
     pub kind: Kind,
     /// Its default, as in the file; empty for none.
     pub default: &'static str,
-    /// What is used where the default is empty, in words.
+    /// A description of the behaviour if `default` is empty.
     pub fallback: &'static str,
     /// When a change takes effect.
     pub change: Change,
-    /// A short flag of `serve` beside the one made from the key.
+    /// A short flag of `serve`, in addition to the one derived from the key.
     pub flag: Option<&'static str>,
-    /// The credential that names it where nothing else does: a file that the service manager hands
-    /// over.
+    /// The name of the service manager's credential file that is used if the setting is not given.
     pub credential: Option<&'static str>,
-    /// What it governs, in one line.
+    /// A one-line summary.
     pub doc: &'static str,
-    /// What gets better and worse, its relations; may be empty.
+    /// Further details, such as trade-offs and related settings. May be empty.
     pub more: &'static str,
-    /// Puts a value that fits `kind` into the tree.
+    /// Stores a value of this `kind` in a `Config`.
     pub(super) put: fn(&mut Config, Value),
-    /// The value in the tree.
+    /// Reads the value from a `Config`.
     pub(super) get: fn(&Config) -> Value,
 }
 
 impl Setting {
-    /// The environment variable that sets it.
+    /// Returns the environment variable that sets it.
     pub fn variable(&self) -> String {
         format!("CHICKADEE_{}", self.key.replace('.', "_").to_uppercase())
     }
 
-    /// The long flag that sets it, without its dashes.
+    /// Returns the long flag that sets it, without the leading dashes.
     pub fn long_flag(&self) -> String {
         self.key.replace(['.', '_'], "-")
     }
 
-    /// Its section and its name within it.
+    /// Returns its section and its name within the section.
     pub fn parts(&self) -> (&'static str, &'static str) {
         self.key.split_once('.').expect("every key has a section")
     }
 
-    /// Its value in `config`, as it would stand in the file; empty for none.
+    /// Returns its value in `config` as text, or an empty string if it is not set.
     pub fn show(&self, config: &Config) -> String {
         (self.get)(config).to_string()
     }
 }
 
-/// A row with nothing set; every row of the table sets what it needs.
+/// An empty row, from which each row of the table takes its unset fields.
 pub(super) const BLANK: Setting = Setting {
     key: "",
     kind: Kind::Switch,

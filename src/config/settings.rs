@@ -1,7 +1,8 @@
-//! THE table: every setting once, with its key, kind, range, default, help and place in the tree.
+//! The table of settings: each setting's key, type, range, default, help text and field in
+//! `Config`.
 //!
-//! Variables, flags, `config example`, `config show` and the manual page are made from it. The rows
-//! of the section `client` are in `client_settings`.
+//! Environment variables, flags, `config example`, `config show` and the manual page are generated
+//! from it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::config::value::{Kind, Value};
 use crate::config::{Acks, AcksShortfall, GossipProfile, LogFormat, MemoryPolicy};
 use crate::types::Weight;
 
-/// The row of a key.
+/// Returns the row of a key.
 pub fn find(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|row| row.key == key)
 }

@@ -1,7 +1,7 @@
-//! From the text of a setting to a typed, range-checked value, and back.
+//! Converts between the text of a setting and a typed, range-checked value.
 //!
-//! The first of two stages: here text becomes a [`Value`] of the setting's [`Kind`], whatever
-//! source it came from; the table then puts the value into the tree.
+//! Parsing has two stages. Here, text from any source becomes a [`Value`] of the setting's
+//! [`Kind`]. The table of settings then stores that value in the `Config`.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -11,72 +11,72 @@ use crate::config::log_filter;
 use crate::types::units::{format_span, parse_span};
 use crate::types::{ByteSize, NodeName, Notices};
 
-/// The port that a seed without one is asked at.
+/// The default port of a seed.
 const SEED_PORT: u16 = 7401;
 
-/// What kind of value a setting takes, with its range.
+/// The type and range of a setting's value.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     /// A whole number.
     Count {
-        /// The least.
+        /// The minimum.
         min: u64,
-        /// The greatest.
+        /// The maximum.
         max: u64,
-        /// A number outside the range that is allowed as well, and what it means.
+        /// An additional allowed number outside the range, and its meaning.
         or: Option<(u64, &'static str)>,
     },
     /// `true` or `false`.
     Switch,
-    /// A span of time.
+    /// A duration.
     Span {
-        /// The shortest.
+        /// The minimum.
         min: Duration,
-        /// The longest.
+        /// The maximum.
         max: Duration,
-        /// What zero means, where it is allowed although it is below `min`.
+        /// The meaning of zero, if zero is allowed although it is below `min`.
         zero: Option<&'static str>,
     },
     /// A number of bytes.
     Size {
-        /// The least.
+        /// The minimum.
         min: u64,
-        /// The greatest.
+        /// The maximum.
         max: u64,
-        /// What zero means, where it is allowed although it is below `min`.
+        /// The meaning of zero, if zero is allowed although it is below `min`.
         zero: Option<&'static str>,
     },
     /// A number of bytes, or a share of the machine's memory such as `60%`.
     Memory {
-        /// The least number of bytes.
+        /// The minimum, in bytes.
         min: u64,
     },
     /// One address and port.
     Address,
     /// One or more addresses and ports.
     Addresses,
-    /// `host[:port]`s.
+    /// A list of `host[:port]`.
     Seeds,
-    /// Names of hosts, or `.domain` for all below one.
+    /// Host names, or `.domain` for all names in a domain.
     Hosts,
-    /// Beginnings of keys.
+    /// Key prefixes.
     Prefixes,
     /// The name of a node, a cluster or a zone.
     Name,
     /// A file or folder.
     Path,
-    /// One of some words.
+    /// One of a fixed set of words.
     Choice(&'static [&'static str]),
     /// A filter of log levels.
     Filter,
-    /// Letters for events of keys.
+    /// The flags of `notify-keyspace-events`.
     Notices,
 }
 
 const EMPTY_SEED: &str = "a seed is empty: write host or host:port; \
                           to form a cluster of its own, leave the setting out";
 
-/// How many elements a list may have.
+/// The most elements in a list.
 const LIST_MAX: usize = 64;
 
 /// A value that fits its setting's kind and range.
@@ -98,17 +98,17 @@ pub enum Value {
     Texts(Vec<String>),
 }
 
-/// The text of a setting: one or, from a list in the file or a repeated flag, several.
+/// The text of a setting: one string, or several from a TOML list or a repeated flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Raw(pub Vec<String>);
 
 impl Kind {
-    /// Whether a setting of this kind takes a list.
+    /// Returns whether a setting of this kind takes a list.
     pub const fn is_list(self) -> bool {
         matches!(self, Self::Addresses | Self::Seeds | Self::Hosts | Self::Prefixes)
     }
 
-    /// The kind and its range, for help texts and the manual.
+    /// Describes the kind and its range, for help texts and the manual.
     pub fn describe(self) -> String {
         let with = |or: Option<&str>| or.map(|or| format!(", or 0: {or}")).unwrap_or_default();
         match self {
@@ -137,7 +137,7 @@ impl Kind {
         }
     }
 
-    /// Reads a value; the error says what was wrong with the text, without naming the setting.
+    /// Parses a value. The error describes the problem without naming the setting.
     pub fn parse(self, raw: &Raw, total_memory: ByteSize) -> Result<Value, String> {
         if self.is_list() {
             return self.parse_list(raw);
@@ -203,7 +203,7 @@ impl Kind {
     fn parse_list(self, raw: &Raw) -> Result<Value, String> {
         let parts = raw.0.iter().flat_map(|text| text.split(',')).map(str::trim);
         let (parts, empty): (Vec<&str>, Vec<&str>) = parts.partition(|part| !part.is_empty());
-        // A variable that a script left empty would make a cluster of one beside the real one.
+        // An accidentally empty variable would form a one-node cluster beside the real one.
         if matches!(self, Self::Seeds) && !empty.is_empty() {
             return Err(EMPTY_SEED.to_owned());
         }
@@ -272,7 +272,8 @@ fn parse_address(text: &str) -> Result<SocketAddr, String> {
     })
 }
 
-/// `host`, `host:port`, `[v6]`, `[v6]:port` or a bare v6 address, always given back with a port.
+/// Parses `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address. The result always has a
+/// port.
 fn parse_seed(text: &str) -> Result<String, String> {
     let wrong = || format!("not a seed: {text:?}; write host or host:port");
     if let Ok(address) = text.parse::<SocketAddr>() {
@@ -330,8 +331,8 @@ impl fmt::Display for Value {
     }
 }
 
-/// The second stage's side: the table takes values apart knowing the kind of its own row, which a
-/// test proves for every row.
+/// Accessors for the table of settings. Each row knows its own kind, so they cannot fail; a test
+/// checks that for every row.
 impl Value {
     pub(super) fn count<T: TryFrom<u64>>(self) -> T {
         let Self::Count(number) = self else { unreachable!("BUG: not a count") };

@@ -1,5 +1,5 @@
-//! Deprecated names of metrics. Each repeats the value of the metric that replaces it, so the code
-//! that observes knows one name only.
+//! Deprecated metric names. Each is rendered with the value of the metric that replaces it, so the
+//! instrumented code uses only the current name.
 
 use std::fmt::Write;
 

@@ -1,5 +1,5 @@
-//! What the front end counts in arrays of its own, because a handle for each would cost too much on
-//! the command path; rendered as text at each scrape.
+//! The command metrics. The server counts them in its own arrays, because a handle for each series
+//! would be too slow on the command path. They are rendered as text at each scrape.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -28,21 +28,20 @@ const DURATION: Row = Row {
 /// Every row of this section.
 pub(crate) const ROWS: &[Row] = &[CALLS, ERRORS, DURATION];
 
-/// Durations of one kind of command.
+/// The latency histogram of one class and route of commands.
 #[derive(Clone, Debug)]
 pub(crate) struct Durations {
     /// `read`, `write` or `other`.
     pub class: &'static str,
     /// `local` or `proxied`.
     pub route: &'static str,
-    /// Upper bound of each bucket in microseconds, and how many fell into it; the last bucket
-    /// has no bound.
+    /// The upper bound of each bucket in microseconds, and its count. The last bucket has no bound.
     pub buckets: Vec<(Option<u64>, u64)>,
-    /// All of them together.
+    /// The sum of all durations.
     pub total: Duration,
 }
 
-/// The counts as Prometheus text.
+/// Renders the counts as Prometheus text.
 pub(crate) fn render(
     calls: impl Iterator<Item = (&'static str, u64)>,
     errors: impl Iterator<Item = (&'static str, u64)>,

@@ -1,9 +1,15 @@
-//! The catalog of metrics: the only place that names one.
+//! The catalog of metrics. No other module spells a metric's name.
 //!
-//! A family is a struct of handles that one part of the node holds; observing is one line at the
-//! place where the thing happens. Each node builds its own recorder, so that several nodes live in
-//! one process. Series with the label `peer` are rendered from the member table by `admin`, because
-//! a recorder cannot forget a departed peer.
+//! Each part of a node holds a struct of handles, so recording a value takes one line. Each node
+//! has its own recorder, so that several nodes can run in one process.
+//!
+//! | file | metrics |
+//! |---|---|
+//! | `families` | those with a handle |
+//! | `commands` | those that the server counts itself |
+//! | `rendered` | those that `admin` renders at each scrape, such as the series of each peer |
+//! | `process` | those of the whole process |
+//! | `aliases` | deprecated names |
 
 pub(crate) mod aliases;
 pub(crate) mod commands;
@@ -20,18 +26,18 @@ pub(crate) use process::{LogMessages, ProcessMetrics};
 use metrics::{Counter, Gauge, Key, KeyName, Level, Metadata, Recorder, SharedString, Unit};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 
-/// A count as the floating-point number that gauges hold; exact up to 2^53.
+/// Converts a count to the floating-point value of a gauge. Exact up to 2^53.
 #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
 pub(crate) const fn level(count: usize) -> f64 {
     count as f64
 }
 
-/// Raises a gauge by one while it lives.
+/// A guard that keeps a gauge raised by one until it is dropped.
 #[derive(Debug)]
 pub(crate) struct UnderWay(Gauge);
 
 impl UnderWay {
-    /// One more.
+    /// Increments the gauge.
     pub(crate) fn on(gauge: &Gauge) -> Self {
         gauge.increment(1.0);
         Self(gauge.clone())
@@ -44,7 +50,7 @@ impl Drop for UnderWay {
     }
 }
 
-/// What a metric is.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Only grows.
@@ -60,15 +66,15 @@ pub enum Kind {
 pub struct Row {
     /// The metric's name.
     pub name: &'static str,
-    /// Counter or gauge.
+    /// The metric's type.
     pub kind: Kind,
     /// The series' labels, from closed sets.
     pub labels: &'static [(&'static str, &'static str)],
-    /// One sentence for `HELP`.
+    /// The `HELP` text. It covers the whole metric, and is the same in all rows of one name.
     pub help: &'static str,
 }
 
-/// How a handle is made from a row.
+/// A handle that can be registered from a row.
 trait Handle: Sized {
     fn registered(recorder: &PrometheusRecorder, row: &Row) -> Self;
 }
@@ -116,7 +122,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Registers every metric on a recorder of this node's own; the handle renders them.
+    /// Registers every metric on a new recorder. The returned handle renders them.
     pub fn new() -> (Self, PrometheusHandle) {
         let recorder = PrometheusBuilder::new().build_recorder();
         let handle = recorder.handle();
@@ -132,7 +138,7 @@ impl Metrics {
         (metrics, handle)
     }
 
-    /// Handles that go nowhere.
+    /// Returns handles that discard all values.
     pub fn unregistered() -> Self {
         Self {
             gossip: GossipMetrics::unregistered(),
@@ -145,7 +151,7 @@ impl Metrics {
         }
     }
 
-    /// Every row of the catalog.
+    /// Returns every row of the catalog, except those in [`rendered`].
     pub fn rows() -> impl Iterator<Item = &'static Row> {
         [
             GossipMetrics::ROWS,

@@ -1,4 +1,4 @@
-//! What is of the process and not of one of its nodes.
+//! Metrics of the whole process, which may run several nodes.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const MESSAGES: Row = Row {
 /// Every row of this section.
 pub(super) const ROWS: &[Row] = &[MESSAGES];
 
-/// Log messages of this process. Logging belongs to the process and begins before there is a node.
+/// Counters of log messages. They are global, because logging starts before any node.
 #[derive(Debug, Default)]
 pub(crate) struct LogMessages {
     errors: AtomicU64,
@@ -30,12 +30,12 @@ pub(crate) struct LogMessages {
 static LOG_MESSAGES: OnceLock<LogMessages> = OnceLock::new();
 
 impl LogMessages {
-    /// The counters; from now on they are among the metrics of the process.
+    /// Returns the global counters. The first call adds them to the process metrics.
     pub(crate) fn of_process() -> &'static Self {
         LOG_MESSAGES.get_or_init(Self::default)
     }
 
-    /// The counter of a level; what is below `info` is not counted.
+    /// Returns the counter of a level. Levels below `info` are not counted.
     pub(crate) const fn counter(&self, level: tracing::Level) -> Option<&AtomicU64> {
         match level {
             tracing::Level::ERROR => Some(&self.errors),
@@ -69,7 +69,7 @@ pub(crate) struct ProcessMetrics {
 }
 
 impl ProcessMetrics {
-    /// A collector with a recorder of its own.
+    /// Creates a collector with its own recorder.
     pub(crate) fn new() -> Self {
         let recorder = Arc::new(PrometheusBuilder::new().build_recorder());
         let collector = metrics_process::Collector::default();
@@ -77,7 +77,7 @@ impl ProcessMetrics {
         Self { recorder, collector }
     }
 
-    /// The metrics as Prometheus text.
+    /// Renders the metrics as Prometheus text.
     pub(crate) fn render(&self) -> String {
         metrics::with_local_recorder(&*self.recorder, || self.collector.collect());
         let mut text = self.recorder.handle().render();

@@ -1,5 +1,6 @@
-//! Series whose labels name members or builds: rendered as text at each scrape, never registered,
-//! because a recorder cannot forget a departed member. The values of their labels are left empty.
+//! Series whose labels name members or builds. They are rendered as text at each scrape and never
+//! registered, because a recorder cannot forget a departed member. Their label values are empty
+//! here.
 
 use crate::metrics::{Kind, Row};
 

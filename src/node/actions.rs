@@ -1,4 +1,4 @@
-//! The actions that admin HTTP asks of the node.
+//! The node's implementation of the admin actions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::types::{MemberState, NodeId};
 
 use super::admin_source::{NodeSource, count, shown_facts};
 
-/// Bytes of a key that are shown.
+/// The most bytes of a key that are shown.
 const KEY_SHOWN: usize = 100;
 
 impl Actions for NodeSource {
@@ -23,7 +23,7 @@ impl Actions for NodeSource {
         Box::pin(async move {
             let node = Arc::clone(&self.0);
             let (answer, answered) = oneshot::channel();
-            // In a task of its own, because it must come to its end if the caller goes away.
+            // A separate task, because the leave must finish even if the caller disconnects.
             self.0.control_thread.spawn("leave", async move {
                 let withdrawn = if force {
                     Ok(node.withdraw(timeout).await)
@@ -40,7 +40,7 @@ impl Actions for NodeSource {
             });
             let (withdrawn, _caller) = answered.await.map_err(|_| "the node is stopping")?;
             let remaining = withdrawn?;
-            // On this thread, so that the answer is written before the process can exit.
+            // Shut down on this thread, so that the response is written before the process exits.
             self.0.end().await;
             Ok(Left { slots_remaining: count(remaining) })
         })
@@ -53,7 +53,7 @@ impl Actions for NodeSource {
     fn forget(&self, member: String) -> Acted<'_, ()> {
         Box::pin(async move {
             let table = self.0.members.table();
-            // Who left may have had the name before.
+            // A member that has left may have had the same name.
             let called = table.members.iter().filter(|known| is_called(known, &member));
             let found = called.min_by_key(|known| known.state == MemberState::Left);
             let Some(found) = found else {
@@ -67,7 +67,7 @@ impl Actions for NodeSource {
                     found.state
                 )),
                 MemberState::Dead if self.0.members.forget(node).await => Ok(()),
-                // It came back while this was asked.
+                // The member came back in the meantime.
                 MemberState::Dead => Err(format!("{member} is not dead any more")),
                 MemberState::Left => Err(format!("{member} has left already")),
             }
@@ -157,7 +157,7 @@ impl NodeSource {
     }
 }
 
-/// Whether people mean this member by `word`: its name, or its id.
+/// Returns whether `word` is the member's name or id.
 fn is_called(member: &MemberInfo, word: &str) -> bool {
     member.name() == word || member.identity.node.to_string() == word
 }

@@ -1,4 +1,4 @@
-//! The node as admin sees it.
+//! The node's implementation of the read-only admin API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::types::{ClusterFacts, Db, MemberState, NodeId, Slot, WallMillis};
 
 use super::Inner;
 
-/// Admin's view of a running node.
+/// The admin API's handle to a running node.
 pub(super) struct NodeSource(pub(super) Arc<Inner>);
 
 pub(super) fn count(number: usize) -> u32 {
@@ -32,7 +32,7 @@ pub(super) fn count(number: usize) -> u32 {
 }
 
 impl Inner {
-    /// Serves admin there, where it is served at all.
+    /// Starts the overview task on `executor`, and the admin server if its ports are bound.
     pub(super) fn serve_admin(self: &Arc<Self>, bound: Option<Bound>, there: &Executor) {
         let served = Served {
             source: Arc::new(NodeSource(Arc::clone(self))),
@@ -45,7 +45,8 @@ impl Inner {
         }
     }
 
-    /// Names by which this node is known: its own, those of its cluster's hosts, and what is set.
+    /// Returns the host names that admin HTTP accepts: those of this host, this node and its seeds,
+    /// and `admin.hosts`.
     fn own_names(&self) -> impl Iterator<Item = String> {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let seeds = self.config.cluster.join.iter().map(|seed| seed_address(seed));
@@ -163,7 +164,7 @@ impl Source for NodeSource {
                 let (identity, meta) = (&member.identity, member.meta.as_ref());
                 let rtt = stats.get(&identity.node).and_then(|stats| stats.rtt);
                 let is_self = identity.node == view.me;
-                // A client on this node's own host is told the address at which it asked.
+                // The member table omits an admin address that only this host can reach.
                 let own_admin = self.0.addresses.admin.filter(|_| is_self);
                 Member {
                     id: identity.node.to_string(),
@@ -283,7 +284,7 @@ impl Source for NodeSource {
 
     fn explain(&self, db: Db, key: Bytes) -> BoxFuture<'_, Explained> {
         Box::pin(async move {
-            // There, where its lanes to the peers live.
+            // Run on the control thread, which owns the lanes of this handle.
             let (inner, name) = (Arc::clone(&self.0), key.clone());
             let asked = async move { inner.control.explain(db, &name).await };
             let asked = self.0.control_thread.run("explain", asked).await;
@@ -297,7 +298,7 @@ impl Source for NodeSource {
                         Ok(copy) => (Some(copy), None),
                         Err(error) => (None, Some(error.to_string())),
                     };
-                    // Former replicas are shown as long as they have something.
+                    // Former replicas are shown as long as they hold a copy.
                     let shown = place.is_some() || copy.as_ref().is_some_and(|copy| copy.present);
                     shown.then(|| {
                         let version = copy.as_ref().and_then(|copy| copy.version);
@@ -325,7 +326,7 @@ impl Source for NodeSource {
 
     fn converged(&self) -> BoxFuture<'_, Convergence> {
         Box::pin(async move {
-            // There, where its lanes to the peers live.
+            // Run on the control thread, which owns the lanes of this handle.
             let inner = Arc::clone(&self.0);
             let asked = async move { inner.control.agreement().await };
             let Some(agreement) = self.0.control_thread.run("agreement", asked).await else {
@@ -391,7 +392,7 @@ impl Source for NodeSource {
     }
 }
 
-/// The cluster's facts as admin shows them.
+/// Converts the cluster facts to their form in the admin API.
 pub(super) fn shown_facts(facts: &ClusterFacts, level: u16) -> Facts {
     Facts {
         name: facts.name.to_string(),

@@ -1,4 +1,4 @@
-//! The cluster as the Redis front end sees it: commands on keys, topology, figures.
+//! Connects the Redis server to the cluster layer: commands on keys, topology and statistics.
 
 use std::sync::{Arc, Mutex};
 
@@ -21,11 +21,11 @@ use crate::types::{ByteSize, Db, Instant, MemberState, Phase, Slot};
 
 use super::Inner;
 
-/// One thread's front end.
+/// The server's backend on one shard thread.
 pub(super) struct FrontEnd {
     cache: Cache,
     node: Arc<Inner>,
-    /// The topology of the last view, and whether the node was ready then.
+    /// The cached topology, with the view that it was built from.
     topology: Mutex<Option<(Arc<View>, Arc<Topology>)>>,
 }
 
@@ -34,15 +34,17 @@ impl FrontEnd {
         Self { cache, node, topology: Mutex::default() }
     }
 
-    /// What a stopping node tells a cluster client, so that the client learns the new map before
-    /// its connection ends: some clients wait five seconds for a node that is gone. Only plain
-    /// ports are known to be those that the client can use.
+    /// Returns the `MOVED` error that a stopping node sends to a cluster client.
+    ///
+    /// The client then reloads its slot map before the connection closes; otherwise some clients
+    /// wait five seconds for the stopped node. There is no redirect in a cluster with TLS cluster
+    /// ports, because the client may be unable to use the plain port that it would name.
     fn moved(&self, call: &CommandCall<'_>) -> Option<String> {
         self.moved_to(slot_of(first_key(call.row, call.args)?), |_| true)
     }
 
-    /// What a cluster client with an old map is told: where the node is that runs the command, if
-    /// the map says so too.
+    /// Returns the `MOVED` error for a cluster client with a stale slot map, if the published
+    /// topology also names the slot's current primary.
     fn redirect(&self, call: &CommandCall<'_>) -> Option<String> {
         let (slot, primary) = self.cache.elsewhere(call)?;
         self.moved_to(slot, |master| master.id == primary)
@@ -189,14 +191,14 @@ impl Backend for FrontEnd {
     }
 }
 
-/// The databases that have keys in the slots that this node serves.
+/// Returns the databases that have keys in the slots whose primary is this node.
 pub(super) fn served_databases(store: &Store, totals: &Totals) -> Vec<DatabaseFacts> {
     let held = Db::all().zip(totals.dbs).filter(|(_, held)| held.keys > 0);
     held.map(|(db, _)| as_primary(store, db)).filter(|served| served.keys > 0).collect()
 }
 
-/// A database in the slots whose primary this node is: the figures of all nodes add up to the
-/// cluster's.
+/// Counts the keys of a database in the slots whose primary is this node. The counts of all nodes
+/// add up to the cluster's total.
 fn as_primary(store: &Store, db: Db) -> DatabaseFacts {
     let mut facts = DatabaseFacts { db, keys: 0, expires: 0 };
     for index in 0..store.shards() {
@@ -209,7 +211,7 @@ fn as_primary(store: &Store, db: Db) -> DatabaseFacts {
     facts
 }
 
-/// The cluster as clients are shown it.
+/// Builds the topology that cluster clients are shown.
 fn topology(shared: &Shared, view: &View, ready: bool) -> Topology {
     let nodes: Vec<TopologyNode> = view
         .table

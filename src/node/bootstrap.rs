@@ -1,5 +1,5 @@
-//! What the parts of a node are made from: its settings, the world around it, its secret and its
-//! node file. A fault in any of these shows here, before a port is bound.
+//! The inputs from which a node's parts are built: settings, host interfaces, secret and node file.
+//! Errors in any of them surface here, before a port is bound.
 
 use std::sync::Arc;
 
@@ -29,26 +29,26 @@ use super::node_file_writer::FileKeeper;
 use super::ports::is_reached;
 use super::{Addresses, Error, Seams};
 
-/// What the parts of a node are made from.
+/// The inputs from which a node's parts are built.
 pub(super) struct Ground {
     pub(super) config: Config,
     pub(super) seams: Seams,
-    /// The clock of `seams`, which is the node's own by now.
+    /// The node's steady clock. `seams.clock` is the same object.
     clock: Arc<SteadyClock>,
-    /// The node file, written with the generation of this start.
+    /// The node file, already written with the generation of this start.
     pub(super) file: NodeFile,
-    /// Which clients may come in, and how.
+    /// The users and TLS settings for clients.
     pub(super) admission: Admission,
-    /// The key ring of gossip as it was kept.
+    /// The gossip key ring, as read from disk.
     keys: VersionedKeys,
-    /// An operator's certificates for peers.
+    /// Peer certificates that the operator provided.
     credentials: Option<Credentials>,
     secret: Secret,
 }
 
 impl Ground {
-    /// Reads what the settings name, and begins a new generation in the node file. It blocks the
-    /// thread as long as the disk takes: nothing else runs yet.
+    /// Reads the files that the settings name, and starts a new generation in the node file. This
+    /// blocks the thread, which is harmless because nothing else runs yet.
     pub(super) fn lay(config: Config, mut seams: Seams) -> Result<Self, Error> {
         let clock = Arc::new(SteadyClock::new(seams.clock));
         seams.clock = Arc::clone(&clock) as SharedClock;
@@ -66,12 +66,12 @@ impl Ground {
         Ok(Self { config, seams, clock, file, admission, keys, credentials, secret })
     }
 
-    /// This node as its peers know it.
+    /// Returns the identity that this node presents to peers.
     fn me(&self) -> Caller {
         Caller { node: self.file.node, generation: self.file.generation }
     }
 
-    /// What the transport is made from.
+    /// Returns the options of the peer transport.
     pub(super) fn transport(
         &mut self,
         directory: &Arc<impl Directory>,
@@ -98,7 +98,7 @@ impl Ground {
         }
     }
 
-    /// What the membership service is made from.
+    /// Returns the options of the membership service.
     pub(super) fn members(
         &self,
         addresses: Addresses,
@@ -157,7 +157,7 @@ impl Ground {
         }
     }
 
-    /// The cluster facts as the settings have them: they count only if this node forms the cluster.
+    /// Returns the cluster facts from the settings. They apply only if this node forms the cluster.
     fn wished_facts(&self) -> ClusterFacts {
         let cluster = &self.config.cluster;
         ClusterFacts {
@@ -171,14 +171,14 @@ impl Ground {
         }
     }
 
-    /// The files of the node while it runs, touched on `thread`, and the keeper of one of them.
+    /// Returns the file access that runs on `thread`, and the writer of the node file.
     pub(super) fn files(&self, thread: Executor, metrics: &Metrics) -> (Files, FileKeeper) {
         let (storage, metrics) = (Arc::clone(&self.seams.storage), &metrics.cluster);
         let files = Files::new(storage, thread, metrics.files_waiting.clone());
         (files.clone(), FileKeeper::new(self.file.clone(), files))
     }
 
-    /// What the cluster layer is told.
+    /// Returns the options of the cluster layer.
     pub(super) fn cluster_options(&self) -> ClusterOptions {
         let config = &self.config;
         ClusterOptions {
@@ -197,7 +197,7 @@ impl Ground {
         }
     }
 
-    /// What the cluster layer works with; `table` is of this moment.
+    /// Returns the dependencies of the cluster layer. `table` is the current member table.
     pub(super) fn cluster_parts(
         &self,
         metrics: &Metrics,
@@ -230,7 +230,7 @@ impl Ground {
             slot_of: crate::ring::slot_of,
         })
         .protecting(self.config.memory.protect.iter().map(|prefix| prefix.as_bytes().to_vec()));
-        // Above every stamp of an earlier start, even if the wall clock was set back meanwhile.
+        // Start above every timestamp of earlier runs, even if the wall clock was set back since.
         for index in 0..store.shards() {
             *store.lock_shard(index).clock_mut() = Hlc::starting_above(self.file.clock_high);
         }
@@ -242,7 +242,7 @@ fn key_file(config: &Config, seams: &Seams, secret: &Secret) -> KeyFile {
     KeyFile::new(secret, &config.cluster.name, seams.rng.clone())
 }
 
-/// Reads what the settings name for clients: users and certificate.
+/// Reads the users and the certificate for clients.
 pub(super) fn admission(config: &Config, clock: &SharedClock) -> Result<Admission, Error> {
     Ok(Admission { users: Users::read(&config.client)?, tls: client_tls(config, clock)? })
 }

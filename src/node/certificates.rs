@@ -1,5 +1,5 @@
-//! The certificates for clients and for peers: read before any port is bound, and read again on
-//! demand. The log warns before they end.
+//! The certificates for clients and peers. They are read before any port is bound, and again on
+//! reload. The log warns before they expire.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use crate::types::WallMillis;
 
 use super::{Error, Inner};
 
-/// How often the clock is compared with the end of the certificate.
+/// How often the certificates are checked for expiry.
 const LOOK_INTERVAL: Duration = Duration::from_hours(1);
 
-/// What the TLS ports need; `None` where the settings name no such port.
+/// Reads the TLS settings for clients. Returns `None` if no TLS port is configured.
 pub(super) fn client_tls(config: &Config, clock: &SharedClock) -> Result<Option<ClientTls>, Error> {
     let client = &config.client;
     if client.tls_listen.is_empty() && client.cluster_tls_listen.is_empty() {
@@ -32,7 +32,7 @@ pub(super) fn client_tls(config: &Config, clock: &SharedClock) -> Result<Option<
     Ok(Some(tls))
 }
 
-/// An operator's certificates for peers; `None` where they follow from the secret.
+/// Reads the operator's peer certificates. Returns `None` if they are derived from the secret.
 pub(super) fn peer_credentials(
     config: &Config,
     now: WallMillis,
@@ -51,7 +51,7 @@ pub(super) fn peer_credentials(
     Ok(Some(credentials))
 }
 
-/// Writes a warning if a certificate has ended or soon will; whether it did.
+/// Logs a warning if a certificate has expired or soon will. Returns whether it warned.
 fn warn_of_end(used_for: &'static str, end: WallMillis, now: WallMillis) -> bool {
     let left = Duration::from_millis(end.0.saturating_sub(now.0));
     if left > CERTIFICATE_WARNING.0 {
@@ -71,14 +71,15 @@ fn warn_of_end(used_for: &'static str, end: WallMillis, now: WallMillis) -> bool
 }
 
 impl Inner {
-    /// When the certificates end that an operator made, by their use: `client` or `peer`.
+    /// Returns the expiry of each certificate that the operator provided, with its use: `client` or
+    /// `peer`.
     pub(super) fn certificate_ends(&self) -> impl Iterator<Item = (&'static str, WallMillis)> {
         let clients = self.server.certificate_end().map(|end| ("client", end));
         let peers = self.transport.certificate_end().map(|end| ("peer", end));
         clients.into_iter().chain(peers)
     }
 
-    /// Reads the certificates for peers again, where an operator made them.
+    /// Reloads the peer certificates, if the operator provided them.
     pub(super) fn renew_peer_credentials(&self) -> Result<(), Error> {
         if let Some(credentials) = peer_credentials(&self.config, self.clock.wall())? {
             self.transport.renew(&credentials)?;
@@ -86,14 +87,14 @@ impl Inner {
         Ok(())
     }
 
-    /// Warns of the end of the certificate as long as the node runs, if it has one.
+    /// Starts the task that warns of expiring certificates, if the node has any.
     pub(super) fn watch_certificate(self: &Arc<Self>, control: &Executor) {
         if self.certificate_ends().next().is_none() {
             return;
         }
         let (inner, mut stop) = (Arc::clone(self), self.tasks.stop_signal());
         self.tasks.spawn_on(control, "certificate", async move {
-            // It was looked at when it was read.
+            // The first check happened when they were read.
             let mut next = inner.clock.now() + CERTIFICATE_WARNING.1;
             while stop.sleep(LOOK_INTERVAL).await {
                 let (now, wall) = (inner.clock.now(), inner.clock.wall());

@@ -1,4 +1,4 @@
-//! The cache for a program that embeds a node.
+//! The cache API for programs that embed a node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,9 +17,23 @@ use crate::types::Db;
 
 use super::Error;
 
-/// A handle to the cluster's keys. Clones share the node; each call is one command.
+/// A handle to the keys of the whole cluster, returned by [`Node::cache`](crate::Node::cache).
 ///
-/// Keys and values are bytes of any kind; `*_value` methods encode values with postcard.
+/// Each call runs one command. Clones are cheap and share the node. Keys and values are arbitrary
+/// bytes; the `*_value` methods encode values with postcard.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use chickadee::{Cache, Error};
+///
+/// async fn record_visit(cache: &Cache) -> Result<i64, Error> {
+///     cache.set_for("session:7", "ada", Duration::from_secs(600)).await?;
+///     cache.increment("visits", 1).await
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Cache {
     shards: Arc<[ShardHandle]>,
@@ -27,7 +41,7 @@ pub struct Cache {
     db: Db,
 }
 
-/// A shard thread and the cache as it uses it.
+/// A shard thread and its handle to the cluster layer.
 #[derive(Clone)]
 pub(super) struct ShardHandle {
     pub(super) executor: Executor,
@@ -39,13 +53,13 @@ impl Cache {
         Self { shards, next: Arc::default(), db: Db::default() }
     }
 
-    /// The same cache in another database, 0 to 15.
+    /// Returns a handle to another database, 0 to 15.
     #[must_use]
     pub fn in_database(&self, db: Db) -> Self {
         Self { db, ..self.clone() }
     }
 
-    /// The value of a key.
+    /// Returns the value of a key, or `None` if it does not exist.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
         bytes_or_none(self.command(&[b"GET", key.as_ref()]).await?)
     }
@@ -55,7 +69,7 @@ impl Cache {
         done(self.command(&[b"SET", key.as_ref(), value.as_ref()]).await?)
     }
 
-    /// Sets a key that expires `ttl` from now, at least a millisecond.
+    /// Sets a key that expires after `ttl`, which is raised to at least a millisecond.
     pub async fn set_for(
         &self,
         key: impl AsRef<[u8]>,
@@ -67,7 +81,7 @@ impl Cache {
         done(self.command(&args).await?)
     }
 
-    /// Sets a key that does not exist; whether it did.
+    /// Sets a key unless it exists. Returns whether it was set.
     pub async fn set_if_absent(
         &self,
         key: impl AsRef<[u8]>,
@@ -77,28 +91,28 @@ impl Cache {
         Ok(reply != Reply::Null)
     }
 
-    /// Deletes a key; whether it existed.
+    /// Deletes a key. Returns whether it existed.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         Ok(number(self.command(&[b"DEL", key.as_ref()]).await?)? > 0)
     }
 
-    /// Whether a key exists.
+    /// Returns whether a key exists.
     pub async fn exists(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         Ok(number(self.command(&[b"EXISTS", key.as_ref()]).await?)? > 0)
     }
 
-    /// Adds to the integer at a key, which begins at 0; the new value.
+    /// Adds `by` to the integer at a key, and returns the new value. A missing key counts as 0.
     pub async fn increment(&self, key: impl AsRef<[u8]>, by: i64) -> Result<i64, Error> {
         number(self.command(&[b"INCRBY", key.as_ref(), by.to_string().as_bytes()]).await?)
     }
 
-    /// Time until a key expires; `None` if it does not exist or does not expire.
+    /// Returns the time until a key expires, or `None` if it does not exist or has no expiry.
     pub async fn ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<Duration>, Error> {
         let millis = number(self.command(&[b"PTTL", key.as_ref()]).await?)?;
         Ok(u64::try_from(millis).ok().map(Duration::from_millis))
     }
 
-    /// The value of a key that [`Cache::set_value`] set.
+    /// Returns the decoded value of a key that was set by [`Cache::set_value`].
     pub async fn get_value<T: DeserializeOwned>(
         &self,
         key: impl AsRef<[u8]>,
@@ -107,7 +121,7 @@ impl Cache {
         postcard::from_bytes(&bytes).map(Some).map_err(Error::Value)
     }
 
-    /// Sets a key to a value that serde knows; `ttl` as in [`Cache::set_for`].
+    /// Sets a key to a serializable value. `ttl` works as in [`Cache::set_for`].
     pub async fn set_value<T: Serialize + Sync>(
         &self,
         key: impl AsRef<[u8]>,
@@ -121,18 +135,44 @@ impl Cache {
         }
     }
 
-    /// What happens to all keys of the cluster, whoever does it: they are set, deleted, expire or
-    /// make room for others. What happened before is not told.
+    /// Subscribes to the events of all keys in the cluster: writes, deletions, expiries and
+    /// evictions. Earlier events are not delivered.
     ///
-    /// The first thing that it tells is [`KeyEvent::Missed`]: events of a node are heard from then
-    /// on. There is one for each node.
+    /// The stream starts with one [`KeyEvent::Missed`] for each node. That node's events are
+    /// delivered from then on.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use chickadee::{Cache, KeyEvent};
+    ///
+    /// async fn print_events(cache: &Cache) {
+    ///     let mut events = cache.events();
+    ///     while let Some(event) = events.next().await {
+    ///         match event {
+    ///             KeyEvent::Missed => println!("any key may have changed"),
+    ///             other => println!("{other:?}"),
+    ///         }
+    ///     }
+    /// }
+    /// ```
     ///
     /// [`KeyEvent::Missed`]: crate::KeyEvent::Missed
     pub fn events(&self) -> KeyEvents {
         self.shards[0].cache.shared().channels().events()
     }
 
-    /// Runs any command on keys; an error reply becomes [`Error::Command`].
+    /// Runs any Redis command that operates on keys. An error reply becomes [`Error::Command`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use chickadee::{Cache, Error, Reply};
+    ///
+    /// async fn enqueue(cache: &Cache, job: &[u8]) -> Result<Reply, Error> {
+    ///     cache.command(&[b"LPUSH", b"jobs", job]).await
+    /// }
+    /// ```
     pub async fn command(&self, args: &[&[u8]]) -> Result<Reply, Error> {
         let turn = self.next.fetch_add(1, Ordering::Relaxed) % self.shards.len();
         let shard = &self.shards[turn];

@@ -1,9 +1,8 @@
-//! File descriptors: how many the process may have, and what they are for.
+//! The budget of file descriptors.
 //!
-//! Each client needs one. When none is left, a node cannot answer admin HTTP, cannot write its
-//! files, and cannot even tell a client that it is full. So the limit is raised as far as it goes,
-//! some descriptors are kept for everything else, and the rest decides how many clients there may
-//! be.
+//! Each client needs one. Without a free descriptor, a node cannot answer admin HTTP, write its
+//! files, or even reject a client. So the limit is raised to the maximum, some descriptors are
+//! reserved for other uses, and the rest determines the client limit.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -12,27 +11,27 @@ use crate::limits::{ADMIN_CONNECTIONS_MAX, LEAVING_PART};
 
 use super::shards::shards_of;
 
-/// Files, ports, the threads for control and admin, and what the process came with.
+/// Descriptors reserved for files, ports, the control and admin threads, and inherited ones.
 const OWN: u64 = 80;
-/// Of each shard thread: how it is woken, and its sockets to the peers.
+/// Descriptors reserved for each shard thread: its wakers and its sockets to peers.
 const OF_A_SHARD: u64 = 8;
-/// Connections of admin HTTP, of each kind, that there must always be.
+/// The minimum number of admin HTTP connections, for TCP and for the Unix socket each.
 const ADMIN_LEAST: u64 = 4;
 
-/// How many connections there may be.
+/// The connection limits that the descriptor budget allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Descriptors {
     pub(super) clients: usize,
-    /// Over TCP, and as many on the socket.
+    /// The limit for TCP. The Unix socket allows as many again.
     pub(super) admin: usize,
 }
 
 impl Descriptors {
-    /// In a simulation there are no descriptors.
+    /// No limit, for the simulation, which uses no descriptors.
     pub(super) const UNLIMITED: Self = Self { clients: usize::MAX, admin: ADMIN_CONNECTIONS_MAX };
 
-    /// Raises the limit of this process as far as it may, and shares it out for a node with so many
-    /// shard threads.
+    /// Raises the process's limit to the maximum, and divides it for a node with `shards` shard
+    /// threads.
     pub(super) fn claim(shards: usize) -> Self {
         let limit = getrlimit(Resource::Nofile);
         if limit.current != limit.maximum {
@@ -48,14 +47,14 @@ impl Descriptors {
         let Some(limit) = limit else { return Self::UNLIMITED };
         let left = limit.saturating_sub(OWN + OF_A_SHARD * shards as u64);
         let admin = (left / 8).clamp(ADMIN_LEAST, ADMIN_CONNECTIONS_MAX as u64);
-        // Those who are about to go have theirs still.
+        // Connections that are being closed still hold a descriptor.
         let part = LEAVING_PART as u64;
         let clients = left.saturating_sub(2 * admin + 1) * part / (part + 1);
         let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         Self { clients: count(clients.max(1)), admin: count(admin) }
     }
 
-    /// The settings for clients with as many of them as there can be.
+    /// Returns the client settings with `max_clients` capped to the budget.
     pub(super) fn fit(self, config: &ClientConfig) -> ClientConfig {
         let (wanted, possible) = (config.max_clients, self.clients);
         if wanted > possible {
@@ -70,7 +69,7 @@ impl Descriptors {
     }
 }
 
-/// The limit of open files that a node with these settings needs.
+/// Returns the limit of open files that a node with these settings needs.
 pub(crate) fn files_for(config: &Config) -> u64 {
     needed(config.client.max_clients as u64, shards_of(&config.node))
 }

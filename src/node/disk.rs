@@ -1,10 +1,10 @@
-//! The snapshot files in the data folder: the present one, and those that were set aside.
+//! The snapshot files in the data folder: the current one, and those that were set aside.
 //!
-//! | name | what it is | who removes it |
+//! | name | content | removed by |
 //! |---|---|---|
-//! | `snapshot` | the file for the next start | the node, after it was loaded whole |
-//! | `snapshot-unused-N` | may have data that no node has | an operator |
-//! | `snapshot-superseded` | the cluster went on without it | the next such file replaces it |
+//! | `snapshot` | the data for the next start | the node, after it was loaded completely |
+//! | `snapshot-unused-N` | possibly data that no node has | an operator |
+//! | `snapshot-superseded` | a state older than the cluster's | the next such file, which replaces it |
 //!
 //! Disk use is bounded because a node writes no snapshot while [`UNUSED_SNAPSHOTS_MAX`] unused
 //! files exist.
@@ -27,18 +27,18 @@ pub(super) struct Disk {
     pub(super) health: DiskHealth,
     /// Held by the task that writes or removes the snapshot file.
     pub(super) turn: Semaphore,
-    /// Whether there was a snapshot file at the start.
+    /// Whether a snapshot file existed at startup.
     pub(super) had_snapshot: bool,
-    /// The unused files at the last count.
+    /// The number of unused files at the last count.
     unused: AtomicUsize,
-    /// Whether the snapshot file should have been set aside, and is still in its place.
+    /// Whether setting the snapshot file aside failed, so that it still has its usual name.
     is_stuck: AtomicBool,
     unused_gauge: Gauge,
     superseded: Counter,
 }
 
 impl Disk {
-    /// Looks at the data folder. It blocks the thread, so it is called before the node runs.
+    /// Inspects the data folder. This blocks the thread, so it is called before the node runs.
     pub(super) fn open(
         files: Files,
         storage: &dyn Storage,
@@ -58,12 +58,12 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Returns how many files were not loaded whole and are still there.
+    /// Returns the number of remaining files that were not loaded completely.
     pub(super) fn unused(&self) -> usize {
         self.unused.load(Ordering::Relaxed)
     }
 
-    /// Tells whether no snapshot may be written, by the last count.
+    /// Returns whether unused files prevent writing a snapshot, as of the last count.
     pub(super) fn is_blocked(&self) -> bool {
         self.is_stuck.load(Ordering::Relaxed) || self.unused() >= UNUSED_SNAPSHOTS_MAX
     }
@@ -85,7 +85,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Sets the snapshot file aside as one that may have data which no node has.
+    /// Sets the snapshot file aside because it may hold data that no node has.
     pub(super) async fn set_aside_unused(&self, reason: &str) {
         match self.files.run(|storage| aside::set_aside(storage, NAME)).await {
             Ok(file) => {
@@ -96,7 +96,7 @@ impl Disk {
         }
     }
 
-    /// Sets the snapshot file aside as one that the cluster has left behind.
+    /// Sets the snapshot file aside because the cluster has a newer state.
     pub(super) async fn set_aside_superseded(&self, reason: &str) {
         let rename = |storage: &dyn Storage| {
             let replaces = storage.contains(SUPERSEDED_NAME)?;
@@ -123,7 +123,7 @@ impl Disk {
         );
     }
 
-    /// Removes the snapshot file, which was loaded whole.
+    /// Removes the snapshot file after it was loaded completely.
     pub(super) async fn discard(&self) {
         if let Err(error) = self.files.run(SnapshotReader::discard).await {
             tracing::warn!(%error, "the old snapshot file could not be removed");

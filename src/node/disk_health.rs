@@ -1,4 +1,4 @@
-//! Watches whether the disk would let the node stop and start again.
+//! Monitors whether the disk would let the node stop and start again.
 //!
 //! A stop writes the snapshot, and a start writes the node file. By default no snapshot is written
 //! before the stop, so failed writes alone would warn too late: the free space is measured too.
@@ -17,7 +17,7 @@ use super::Inner;
 
 /// How often the free space is measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
-/// The free space of a storage that has no bound.
+/// The free space of a storage that has no limit.
 const UNBOUNDED: u64 = u64::MAX;
 
 /// The last observations of a disk.
@@ -26,7 +26,7 @@ pub(super) struct DiskHealth {
     failed_snapshots: AtomicU64,
 }
 
-/// What is wrong with a disk: nothing if all are zero.
+/// The problems of a disk. All fields are zero if it is healthy.
 pub(super) struct DiskFaults {
     /// Snapshots that failed since the last one that was written.
     pub(super) failed_snapshots: u64,
@@ -63,7 +63,7 @@ impl DiskHealth {
 }
 
 impl Inner {
-    /// Measures the free space until the node stops, if the storage has a bound.
+    /// Starts the task that measures the free space, if the storage has a limit.
     pub(super) fn watch_disk(self: &Arc<Self>, control: &Executor) {
         if self.disk.health.available.load(Ordering::Relaxed) == UNBOUNDED {
             return;
@@ -81,7 +81,7 @@ impl Inner {
     }
 
     async fn measure_disk(&self) {
-        // A snapshot that is being written takes space that its predecessor is about to free.
+        // A snapshot in progress uses space that replacing the old file is about to free.
         let _no_snapshot = self.disk.turn.acquire().await;
         let measured = |storage: &dyn Storage| Ok::<_, StorageError>(measure(storage));
         match self.disk.files.run(measured).await {
@@ -90,7 +90,7 @@ impl Inner {
         }
     }
 
-    /// Returns what is wrong with the disk, given the store's `totals`, and updates its metrics.
+    /// Returns the disk's problems, given the store's `totals`, and updates their metrics.
     pub(super) fn disk_faults(&self, totals: &Totals) -> DiskFaults {
         let DiskHealth { available, failed_snapshots } = &self.disk.health;
         // A record in the file is about as long as its entry in memory.

@@ -1,4 +1,4 @@
-//! What can go wrong for a program that embeds a node, or for the command line that runs one.
+//! The errors of an embedded node, and of the command line that runs one.
 
 use thiserror::Error;
 
@@ -8,7 +8,9 @@ use crate::persist::{NodeFileError, StorageError};
 use crate::server::UsersError;
 use crate::tls::{PemError, SecretError};
 
-/// Why a node did not start, or a call on it failed.
+/// The reason why a node did not start, or why a call on it failed.
+///
+/// [`Error::outcome`] reports whether a failed command was executed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -32,15 +34,15 @@ pub enum Error {
     /// The node file is damaged or of a later release. Nothing was started.
     #[error(transparent)]
     NodeFile(#[from] NodeFileError),
-    /// A port cannot be bound. Nothing was started; choose another port or stop the process that
-    /// has it.
+    /// A port cannot be bound. Nothing was started; choose another port, or stop the process that
+    /// uses it.
     #[error("cannot listen on {address} ({what}): {source}")]
     Bind {
         /// The setting that names the address.
         what: &'static str,
         /// The address.
         address: std::net::SocketAddr,
-        /// What the system said.
+        /// The error from the operating system.
         source: std::io::Error,
     },
     /// The peer port cannot be used. Nothing was started.
@@ -52,7 +54,7 @@ pub enum Error {
     /// A thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
-    /// The command was answered with an error; the text is the reply's.
+    /// The command returned an error reply with this text. [`Error::outcome`] classifies it.
     #[error("{0}")]
     Command(String),
     /// A value could not be encoded or decoded.

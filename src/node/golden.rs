@@ -1,4 +1,4 @@
-//! Pins the files of the data folder, and what is derived from the secret (see `crate::golden`).
+//! Pins the files of the data folder, and the keys derived from the secret (see `crate::golden`).
 //! The pieces within a snapshot file are pinned by `cluster::golden`.
 
 use std::sync::Arc;

@@ -1,7 +1,9 @@
-//! The file in which a node keeps the cluster's key ring of gossip, once that differs from the key
-//! that the secret gives. It is sealed under the secret: a file that was made under another secret
-//! is not used. Such a file stays where it is, because the next start may have the right secret. It
-//! is set aside when a new ring has to be written.
+//! The file that stores the gossip key ring, once the ring differs from the key that is derived
+//! from the secret.
+//!
+//! The file is sealed under the secret, and is ignored if it was written under another one. Such a
+//! file stays in place, because the next start may have the right secret. It is set aside only when
+//! a new ring has to be written.
 
 use std::sync::Arc;
 
@@ -20,10 +22,10 @@ use crate::types::ClusterName;
 /// The file's name in the node's storage.
 const NAME: &str = "keys";
 
-/// What the file begins with; its last byte is the version of the layout within.
+/// The first bytes of the file. The last of them is the version of the format.
 const MARKER: &[u8] = b"CHKKEYS1";
 
-/// Keeps the key ring.
+/// The reader and writer of the key file.
 pub(super) struct KeyFile {
     seal: Arc<FileSeal>,
     cluster: ClusterName,
@@ -31,13 +33,13 @@ pub(super) struct KeyFile {
 }
 
 impl KeyFile {
-    /// The file of a node with this secret.
+    /// Creates the key file access for a node with this secret.
     pub(super) fn new(secret: &Secret, cluster: &ClusterName, rng: Randomness) -> Self {
         let seal = Arc::new(FileSeal::new(secret, MARKER, cluster.clone()));
         Self { seal, cluster: cluster.clone(), rng }
     }
 
-    /// The ring that was kept, else the one that the secret gives.
+    /// Returns the stored ring, or else the ring that is derived from the secret.
     pub(super) fn read(
         &self,
         storage: &dyn Storage,
@@ -56,8 +58,8 @@ impl KeyFile {
         Ok(VersionedKeys::first(KeyRing::new(self.cluster.clone(), 0, key)))
     }
 
-    /// Keeps a ring; it is on disk when the future is done. Where that fails, the node gets the
-    /// ring from the others at its next start.
+    /// Stores a ring. The future completes when it is on disk. If the write fails, the node gets
+    /// the ring from its peers at the next start.
     pub(super) fn write(&self, record: &KeyRingRecord, files: Files) -> BoxFuture<'static, ()> {
         let plain = postcard::to_stdvec(record).map(Zeroizing::new);
         let plain = plain.expect("plain fields can be encoded");

@@ -1,4 +1,4 @@
-//! Whether the parts of a node still work, found by going through each of them.
+//! The liveness check, which exercises each part of a node.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use crate::runtime::clock::within;
 use super::client::ShardHandle;
 use super::{Inner, Node};
 
-/// A part of a node that did not answer in time.
+/// A part of a node that did not respond in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stuck {
-    /// A thread of clients and peers, or a lock of the store that it asked for.
+    /// A shard thread, or a store lock that it tried to take.
     Shard(usize),
     /// The task that owns membership and gossip.
     Membership,
@@ -33,20 +33,21 @@ impl fmt::Display for Stuck {
 }
 
 impl Node {
-    /// Goes once through every shard thread and there through every lock of the store, at the same
-    /// time through all of them, and through the membership task and the peer port. Takes about a
-    /// second.
+    /// Checks that the node is not hung. Takes about a second.
+    ///
+    /// All shard threads concurrently take and release every store lock. Then the membership task
+    /// and the peer port must respond.
     ///
     /// # Errors
     ///
-    /// A part that did not answer until `patience` was over, or has ended.
+    /// Returns the first part that did not respond within `timeout`, or that has ended.
     pub async fn pulse(&self, patience: Duration) -> Result<(), Stuck> {
         let mut at = Stuck::Shard(0);
         let passed = within(patience, self.pass_through(&mut at)).await.flatten();
         passed.ok_or(at)
     }
 
-    /// Goes through all parts and says at which it is; `None` where one has ended.
+    /// Checks each part, and records the current one in `at`. Returns `None` if a part has ended.
     async fn pass_through(&self, at: &mut Stuck) -> Option<()> {
         let inner = &self.inner;
         let passing: Vec<_> = inner.shards.iter().map(|shard| pass_locks(inner, shard)).collect();
@@ -62,7 +63,7 @@ impl Node {
     }
 }
 
-/// Begins to go through all locks on a shard's thread.
+/// Starts a task on a shard's thread that takes and releases every store lock.
 fn pass_locks(inner: &Arc<Inner>, shard: &ShardHandle) -> oneshot::Receiver<()> {
     let (done, passed) = oneshot::channel();
     let shared = Arc::clone(&inner.shared);

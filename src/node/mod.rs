@@ -1,12 +1,23 @@
-//! A node: all parts wired together, started and stopped in order.
+//! A node: creates all parts, connects them, and starts and stops them in order.
 //!
 //! ```text
-//!   control thread   gossip and members, QUIC accept loop, reconcile, repair, upkeep
-//!   shard threads    clients and their commands, lanes to peers, requests of peers
+//!   control thread   gossip and membership, QUIC accept loop, ownership, repair, maintenance
+//!   shard threads    clients and their commands, lanes to peers, requests from peers
 //!   admin thread     admin HTTP
 //! ```
 //!
-//! In a simulation, and wherever a caller asks for it, all are the caller's one runtime.
+//! `shards` lists all threads. With [`Node::start_in`], as in the simulation, everything runs on
+//! the caller's runtime instead.
+//!
+//! | files | purpose |
+//! |---|---|
+//! | `client`, `error`, `stats` | the API for embedding programs |
+//! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
+//! | `backend` | connects the Redis server to the cluster layer |
+//! | `admin_source`, `actions`, `overview`, `liveness` | status and admin actions |
+//! | `node_file_writer`, `key_file` | the small files in the data folder |
+//! | `snapshots`, `warm_start`, `disk`, `disk_health` | writing and loading snapshots |
+//! | `stop` | pausing and leaving |
 
 mod actions;
 mod admin_source;
@@ -72,37 +83,53 @@ use disk::Disk;
 use node_file_writer::FileKeeper;
 use shards::Threads;
 
-/// Where a node gets what is outside of it.
+/// A node's interfaces to its host. The simulation replaces them.
 pub struct Seams {
     /// The network.
     pub net: Net,
     /// The clocks.
     pub clock: SharedClock,
-    /// Randomness.
+    /// The source of randomness.
     pub rng: Randomness,
-    /// Files.
+    /// The data folder.
     pub storage: Arc<dyn Storage>,
-    /// The versions of the peer protocol that it speaks: this program's, but where an upgrade is
-    /// tried.
+    /// The supported versions of the peer protocol. Only upgrade tests differ from this build's.
     pub protocols: Protocols,
 }
 
-/// A running node. Dropping it ends it without a word to the others, as a crash would.
+/// A running node.
+///
+/// Stop it with [`Node::shutdown`] or [`Node::leave`]. Dropping it does not notify the other nodes,
+/// so they treat it as a crash.
+///
+/// # Examples
+///
+/// ```
+/// use chickadee::{Config, Error, Node};
+///
+/// async fn run(config: Config) -> Result<(), Error> {
+///     let node = Node::start(config).await?;
+///     node.ready().await?;
+///     node.cache().set("greeting", "hello").await?;
+///     node.shutdown().await;
+///     Ok(())
+/// }
+/// ```
 pub struct Node {
     inner: Arc<Inner>,
-    /// Last, so that the runtimes end when nothing needs them any more.
+    /// Declared last, so that the runtimes are dropped after everything that uses them.
     _threads: Threads,
 }
 
-/// What the parts of a running node share.
+/// The state that the parts of a running node share.
 pub(crate) struct Inner {
     config: Config,
     me: NodeId,
     generation: Generation,
-    /// It was in no cluster before this start.
+    /// Whether the node had never joined a cluster before this start.
     is_new: bool,
     started: Instant,
-    /// Bytes of memory that the process had then.
+    /// The resident memory of the process at startup.
     resident_at_start: ByteSize,
     clock: SharedClock,
     disk: Disk,
@@ -113,41 +140,45 @@ pub(crate) struct Inner {
     members: Members,
     transport: Arc<Transport>,
     shared: Arc<cluster::Shared>,
-    /// The cache as the control thread uses it.
+    /// The control thread's handle to the cluster layer.
     control: cluster::Cache,
     control_thread: Executor,
     descriptors: Descriptors,
     shards: Arc<[ShardHandle]>,
     server: Arc<Server>,
     tasks: TaskGroup,
-    /// Accepts clients; stops before the rest.
+    /// The tasks that accept clients. They stop before the other tasks.
     listeners: TaskGroup,
-    /// The whole cluster as this node sees it.
+    /// The latest overview of the cluster.
     overview: watch::Sender<Arc<Seen>>,
-    /// Open once the node is told to stop: it is not ready any more.
+    /// Opens when the node starts to stop. From then on it is not ready.
     stopping: Latch,
-    /// Whether a leave is in progress that can still be given up.
+    /// Whether a leave is in progress that can still be cancelled.
     is_leaving: AtomicBool,
-    /// Open once it has stopped.
+    /// Opens when the node has stopped.
     stopped: Latch,
 }
 
 impl Node {
-    /// Starts a node on threads of its own, in the operating system's world. Returns when its ports
-    /// are bound and it looks for its cluster; [`Node::ready`] waits until it is part of it.
+    /// Starts a node on its own threads.
     ///
-    /// Raises the process's limit of open files as far as it may: every client needs one.
+    /// Returns once the ports are bound and the node is looking for its cluster. [`Node::ready`]
+    /// waits until it has joined.
+    ///
+    /// This raises the process's limit of open files to the hard limit, because every client needs
+    /// a file descriptor.
     pub async fn start(config: Config) -> Result<Self, Error> {
         let storage = DirectoryStorage::open(&config.node.data_dir)?;
         start::on_threads(config, Arc::new(storage)).await
     }
 
-    /// Starts a node on the caller's single-threaded runtime, in the world of `seams`.
+    /// Starts a node on the caller's single-threaded runtime, with the network, clock and storage
+    /// of `seams`.
     pub async fn start_in(config: Config, seams: Seams) -> Result<Self, Error> {
         start::on_caller(config, seams).await
     }
 
-    /// Waits until the node is ready: joined, and in sync in its slots.
+    /// Waits until the node is ready: it has joined its cluster, and all its slots are in sync.
     pub async fn ready(&self) -> Result<(), Error> {
         loop {
             if self.inner.stopping.is_open() {
@@ -160,32 +191,33 @@ impl Node {
         }
     }
 
-    /// Why the node is not ready; empty when it is.
+    /// Returns the reasons why the node is not ready, or an empty list if it is ready.
     pub fn reasons(&self) -> Vec<String> {
         self.inner.reasons()
     }
 
-    /// Waits until it is told to stop.
+    /// Waits until the node starts to stop.
     pub async fn told_to_stop(&self) {
         self.inner.stopping.opened().await;
     }
 
-    /// Whether it was told to stop.
+    /// Returns whether the node is stopping or has stopped.
     pub fn is_stopping(&self) -> bool {
         self.inner.stopping.is_open()
     }
 
-    /// Whether it looks for a cluster in which it has never been.
+    /// Returns whether the node is still looking for a cluster and has never been in one.
     pub fn has_nothing_to_lose(&self) -> bool {
         self.inner.is_new && !self.inner.shared.view().table.formed
     }
 
-    /// Applies what can change in a running node: limits, the password and the certificate of
-    /// clients, and the rate of syncs. The rest of `config` must be as it was.
+    /// Applies the settings that can change at run time: client limits, users and passwords,
+    /// certificates, keyspace notifications and the sync rate. All other settings in `config` must
+    /// be unchanged.
     ///
     /// # Errors
     ///
-    /// A file that the settings name cannot be used; all stays as it was.
+    /// Fails if a file that the settings name cannot be used. Nothing is changed then.
     pub fn reload(&self, config: &Config) -> Result<(), Error> {
         let admission = bootstrap::admission(config, &self.inner.clock)?;
         self.inner.renew_peer_credentials()?;
@@ -195,58 +227,61 @@ impl Node {
         Ok(())
     }
 
-    /// Notes for the metrics whether the last reading of the settings went well.
+    /// Records in the metrics whether the last reload of the settings succeeded.
     pub fn note_reload(&self, successful: bool) {
         self.inner.note_reload(successful);
     }
 
-    /// A handle to the cluster's keys.
+    /// Returns a handle to the keys of the whole cluster.
     pub fn cache(&self) -> Cache {
         Cache::new(Arc::clone(&self.inner.shards))
     }
 
-    /// The node by its own word.
+    /// Returns the node's status, as `chickadee status` shows it.
     pub fn status(&self) -> Status {
         NodeSource(Arc::clone(&self.inner)).status()
     }
 
-    /// Every member that this node knows, itself included, by name.
+    /// Returns all known members, including this node, sorted by name.
     pub fn members(&self) -> Vec<Member> {
         NodeSource(Arc::clone(&self.inner)).members()
     }
 
-    /// What the node has in memory and what it did since its start.
+    /// Returns the node's memory use, and its activity since it started.
     pub fn stats(&self) -> Stats {
         self.inner.stats()
     }
 
-    /// The metrics as Prometheus text.
+    /// Returns the metrics in the Prometheus text format.
     pub fn metrics(&self) -> String {
         self.inner.render_metrics()
     }
 
-    /// Where the node is reached.
+    /// Returns the addresses that the node advertises.
     pub fn addresses(&self) -> Addresses {
         self.inner.addresses
     }
 
-    /// The cluster layer, for checks that look behind the public face.
+    /// Returns the state of the cluster layer, for tests.
     pub fn cluster(&self) -> &Arc<cluster::Shared> {
         &self.inner.shared
     }
 
-    /// Leaves the cluster for good, within the configured time: hands everything over, says goodbye
-    /// and stops. Gives the number of slots of which no other node has a copy in sync.
+    /// Leaves the cluster permanently and stops. Handing the data over may take up to
+    /// `cluster.leave_timeout`.
+    ///
+    /// Returns the number of slots of which no other node has an in-sync copy.
     pub async fn leave(&self) -> usize {
         Arc::clone(&self.inner).leave(None).await
     }
 
-    /// Pauses: hands its slots over, keeps its place for a restart, and stops.
+    /// Stops the node for a restart. It hands its primary roles over, writes its snapshot, and
+    /// keeps its position on the ring.
     pub async fn shutdown(&self) {
         Arc::clone(&self.inner).pause().await;
     }
 
-    /// Waits until the node has stopped, whoever told it to.
+    /// Waits until the node has stopped, whether by a method call or by an admin action.
     pub async fn stopped(&self) {
         self.inner.stopped.opened().await;
     }
@@ -279,7 +314,7 @@ impl Inner {
         self.clock.now().saturating_since(self.started)
     }
 
-    /// Why the node is not ready.
+    /// Returns the reasons why the node is not ready.
     fn reasons(&self) -> Vec<String> {
         let view = self.shared.view();
         let mut reasons = Vec::new();
@@ -324,7 +359,7 @@ impl Inner {
         text
     }
 
-    /// What the front end counts, as text.
+    /// Renders the server's command metrics as Prometheus text.
     fn render_commands(&self) -> String {
         let stats = self.server.stats();
         let bounds = BUCKETS.iter().copied().map(Some).chain([None]);

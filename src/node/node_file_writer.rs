@@ -1,8 +1,8 @@
-//! The one writer of the node file while the node runs.
+//! The only writer of the node file while the node runs.
 //!
-//! The membership task waits until a renewed generation is on disk, before its first packet.
-//! Everything else is noted in rounds. Both change the same file, which is written only when
-//! something is new: an idle node does not write.
+//! The membership task waits for a new generation to reach the disk before it sends a packet with
+//! it. All other fields are updated periodically. Both paths share this writer, which writes only
+//! when the content has changed: an idle node does not write.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -13,39 +13,39 @@ use crate::persist::{Files, NodeFile, NodeFileError, Seed};
 use crate::runtime::tasks::lock;
 use crate::types::{Generation, NodeId};
 
-/// How far ahead of the stamps that a node gives its hybrid clock is reserved in the node file, in
-/// milliseconds. It is reserved anew when half of that is used up, which leaves a slow disk
-/// seconds. After a crash the stamps begin there.
+/// How far ahead of the newest timestamp the hybrid clock is reserved in the node file, in
+/// milliseconds. The reservation is renewed when half of it is used, which leaves a slow disk
+/// several seconds. After a crash, timestamps start at the reserved value.
 const CLOCK_RESERVE_MILLIS: u64 = 10_000;
 
-/// Keeps what must survive a restart.
+/// A handle that persists the state that must survive a restart.
 #[derive(Clone)]
 pub(super) struct FileKeeper {
     state: Arc<Mutex<State>>,
     files: Files,
-    /// The clock's high-water mark at the start, above which this start's stamps are.
+    /// The clock's high-water mark at startup. All timestamps of this run are above it.
     floor: u64,
 }
 
 struct State {
-    /// The file as it is on disk.
+    /// The content on disk.
     kept: NodeFile,
-    /// As it is to be.
+    /// The content that should be on disk.
     wanted: NodeFile,
     /// Members that stay in the file even if the member table lacks them.
     remembered: BTreeSet<NodeId>,
-    /// Writes that failed since the file was last as wanted.
+    /// Failed writes since the file was last up to date.
     failures: u64,
 }
 
-/// The high-water mark of the clock, once a node has given the stamp `newest`.
+/// Returns the clock's high-water mark after the node has issued the timestamp `newest`.
 fn reserved(mark: u64, newest: u64) -> u64 {
     let at = |ahead| hlc::reading_at(hlc::wall_of(newest).saturating_add(ahead));
     if mark < at(CLOCK_RESERVE_MILLIS / 2) { at(CLOCK_RESERVE_MILLIS) } else { mark }
 }
 
 impl FileKeeper {
-    /// A keeper of `file`, which is on disk as it is.
+    /// Creates a writer. `file` must be the current content on disk.
     pub(super) fn new(file: NodeFile, files: Files) -> Self {
         let floor = file.clock_high;
         let state =
@@ -53,18 +53,18 @@ impl FileKeeper {
         Self { state: Arc::new(Mutex::new(state)), files, floor }
     }
 
-    /// Notes a renewed generation; it is on disk when this is done.
+    /// Records a new generation, and waits for the write to finish.
     pub(super) async fn note_generation(self, generation: Generation) {
         self.update(|file| file.generation = file.generation.max(generation)).await;
     }
 
-    /// Keeps these members in the file, in place of those of the last call.
+    /// Sets the members that stay in the file even if the member table lacks them.
     pub(super) fn remember(&self, members: BTreeSet<NodeId>) {
         lock(&self.state).remembered = members;
     }
 
-    /// Notes what the members agree on, who they are, and a high-water mark that the clock of this
-    /// node will not pass before the next round. `newest` is its last stamp.
+    /// Records the cluster facts, the members, and a high-water mark that this node's clock will
+    /// not pass before the next call. `newest` is the node's latest timestamp.
     pub(super) async fn note(&self, table: &MemberTable, newest: u64) {
         let mut absent = lock(&self.state).remembered.clone();
         absent.retain(|node| table.last_known().all(|(known, _)| known != *node));
@@ -82,12 +82,13 @@ impl FileKeeper {
         .await;
     }
 
-    /// Returns how many writes have failed since the file was last as wanted.
+    /// Returns the number of failed writes since the file was last up to date.
     pub(super) fn failures(&self) -> u64 {
         lock(&self.state).failures
     }
 
-    /// A write that fails is logged and tried again in the next round.
+    /// Applies `change`, and writes the file if it differs. A failed write is logged, and retried
+    /// by the next call.
     async fn update(&self, change: impl FnOnce(&mut NodeFile)) {
         {
             let mut state = lock(&self.state);
@@ -100,7 +101,7 @@ impl FileKeeper {
         let state = Arc::clone(&self.state);
         let written = self.files.run(move |storage| {
             let wanted = lock(&state).wanted.clone();
-            // Who asked before may have written this as well.
+            // An earlier queued write may have stored this content already.
             if wanted != lock(&state).kept {
                 wanted.write(storage)?;
                 lock(&state).kept = wanted;
@@ -155,8 +156,8 @@ mod tests {
         }
     }
 
-    /// The phase of a node changes when it pauses; the file went back to what it was at the start
-    /// then, and the node that came back formed a cluster of its own beside the old one.
+    /// Pausing renews the generation. If that reset the file to its content at startup, the
+    /// restarted node would form a second cluster beside its old one.
     #[tokio::test]
     async fn a_new_generation_keeps_what_was_noted_before() {
         let storage = MemoryStorage::default();
@@ -170,7 +171,7 @@ mod tests {
         assert_eq!(kept.facts, Some(table().facts));
     }
 
-    /// The file was written and synced twice a second, whatever the node did.
+    /// The periodic update must not write and sync an unchanged file.
     #[tokio::test(start_paused = true)]
     async fn a_file_is_written_when_something_is_new() {
         let storage = MemoryStorage::default();
@@ -178,7 +179,7 @@ mod tests {
         let second = |second: u64| hlc::reading_at(WallMillis(1_795_000_000_000 + second * 1_000));
         keeper.note(&table(), 0).await;
         let mut writes = Vec::new();
-        // It stamps for twenty seconds, and not any more.
+        // The node issues timestamps for twenty seconds, then goes idle.
         for now in 0..60 {
             storage.remove("node").unwrap();
             keeper.note(&table(), second(now.min(20))).await;

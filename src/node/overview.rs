@@ -1,4 +1,4 @@
-//! The overview of the cluster, made anew each second, and this node's own part of it.
+//! Rebuilds the cluster overview every second, and collects this node's figures for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,24 +14,24 @@ use crate::types::{FigureId, Figures, Instant, Span, Trailer};
 use super::Inner;
 use super::backend::served_databases;
 
-/// How often it is made.
+/// How often the overview is rebuilt.
 const EVERY: Duration = Duration::from_secs(1);
 /// How long evictions of keys without an expiry are reported after the last one.
 const EVICTIONS_REPORTED: Duration = Duration::from_mins(10);
 
-/// The present run of evictions of keys without an expiry.
+/// The current series of evictions of keys without an expiry.
 #[derive(Debug, Default)]
 struct EvictionRun {
-    /// The store's count before the run.
+    /// The store's count before the series began.
     before: u64,
-    /// Its count at the last look.
+    /// The store's count at the last observation.
     total: u64,
     /// When the count last grew.
     grew_at: Option<Instant>,
 }
 
 impl EvictionRun {
-    /// Takes in the store's count, and returns the evictions of the run; 0 if it has ended.
+    /// Records the store's count. Returns the evictions of the series, or 0 if it has ended.
     fn observe(&mut self, total: u64, now: Instant) -> u64 {
         if total > self.total {
             (self.total, self.grew_at) = (total, Some(now));
@@ -42,10 +42,10 @@ impl EvictionRun {
     }
 }
 
-/// What the node had counted when a span began.
+/// The node's counters at the start of a span.
 #[derive(Debug, Default)]
 struct Counted {
-    /// The span.
+    /// The number of the span.
     number: u64,
     commands: u64,
     hits: u64,
@@ -56,8 +56,8 @@ struct Counted {
 }
 
 impl Counted {
-    /// What was done since, unless the counters were reset meanwhile; the next span begins with
-    /// `now`.
+    /// Returns the activity between these counters and `now`, which starts the next span. A counter
+    /// that was reset in between yields 0.
     fn turn(&mut self, now: Self) -> Span {
         let mut answered = now.answered;
         answered.iter_mut().zip(self.answered).for_each(|(all, before)| {
@@ -78,7 +78,7 @@ impl Counted {
 }
 
 impl Inner {
-    /// Makes the overview each second, there, until the node stops.
+    /// Starts a task on `executor` that rebuilds the overview every second until the node stops.
     pub(super) fn keep_overview(self: &Arc<Self>, there: &Executor) {
         let inner = Arc::clone(self);
         self.tasks.spawn_on(there, "overview", async move {
@@ -104,7 +104,8 @@ impl Inner {
         });
     }
 
-    /// Returns what the cluster layer sees, with the state of this node's snapshot files.
+    /// Returns the input of the overview: the cluster layer's view, and the state of this node's
+    /// snapshot files.
     pub(super) fn scene(&self) -> Scene {
         let snapshots = SnapshotState {
             awaited_members: self.shared.awaited_members(),
@@ -114,7 +115,7 @@ impl Inner {
         Scene { snapshots, ..self.shared.scene() }
     }
 
-    /// What the node counted up to now, and how it is.
+    /// Returns the node's current counters, and the figures that it reports to its peers.
     fn count(&self, last: Span, evictions: &mut EvictionRun) -> (Counted, Figures) {
         let (wall, stats) = (self.clock.wall(), self.server.stats());
         let totals = self.shared.store().totals(wall);
@@ -156,7 +157,7 @@ impl Inner {
         (counted, figures)
     }
 
-    /// The overviews, one after the other.
+    /// Subscribes to the overview.
     pub(super) fn overviews(&self) -> watch::Receiver<Arc<Seen>> {
         self.overview.subscribe()
     }

@@ -1,5 +1,5 @@
-//! The ports of a node. All are bound before any other node hears of them; then the node settles
-//! which addresses it advertises.
+//! A node's ports and advertised addresses. All ports are bound before any other node learns of
+//! them.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -15,9 +15,9 @@ use crate::server::{Entrance, Port};
 
 use super::Error;
 
-/// Ports that are bound and not served yet. The peer port belongs to the transport.
+/// Ports that are bound but not served yet. The transport binds the peer port itself.
 pub(super) struct Ports {
-    /// Where clients come in.
+    /// The listeners for clients.
     pub(super) entrances: Vec<(TcpListener, Entrance)>,
     pub(super) gossip: GossipSocket,
     /// `None` in a simulation, where there is no HTTP.
@@ -59,7 +59,7 @@ impl Ports {
         Ok(Self { entrances, gossip: GossipSocket::new(gossip), admin, net })
     }
 
-    /// The addresses to tell the others; `peer` is where the transport is bound.
+    /// Returns the addresses to advertise. `peer` is the address that the transport is bound to.
     pub(super) async fn addresses(
         &self,
         config: &Config,
@@ -107,7 +107,7 @@ impl Ports {
                 "admin HTTP is reached from this host only: the other members leave it out of /v1/sd"
             );
         }
-        // Reached at the same host as without TLS, by the port that was bound.
+        // A TLS port is advertised with the host of its plain counterpart and its own bound port.
         let beside = |plain: Option<SocketAddr>, tls: Option<SocketAddr>| {
             let at = plain.map(|plain| SocketAddr::new(plain.ip(), 0));
             tls.map(|tls| advertised(at, tls, host))
@@ -123,7 +123,7 @@ impl Ports {
         })
     }
 
-    /// This host's addresses, if one of `wished` is unspecified.
+    /// Finds this host's addresses, if any address in `wanted` is unspecified.
     async fn ways(&self, config: &Config, wished: &[SocketAddr]) -> Ways {
         let mut ways = Ways::default();
         let lacks = |seeds: HostAddresses| wished.iter().any(|address| seeds.lacks(*address));
@@ -148,17 +148,17 @@ impl Ports {
     }
 }
 
-/// This host's addresses on the way to the seeds, and on its way out.
+/// The source addresses of this host's routes to the seeds, and of its default routes.
 #[derive(Default)]
 struct Ways {
     seeds: HostAddresses,
     out: HostAddresses,
-    /// Whether there are seeds, and all of them are on this host: then any of its addresses will
-    /// do.
+    /// Whether there are seeds and all are on this host. Then any local address works.
     end_here: bool,
 }
 
-/// Addresses that lie beyond every network of this host's: they are reserved for documentation.
+/// Addresses outside every local network, for finding the default route. They are reserved for
+/// documentation.
 const OUTSIDE: [SocketAddr; 2] = [
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1)), 9),
     SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)), 9),
@@ -167,14 +167,14 @@ const OUTSIDE: [SocketAddr; 2] = [
 /// The addresses by which others reach this host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct HostAddresses {
-    /// The first that was found.
+    /// The first address found.
     any: Option<IpAddr>,
-    /// The first of IPv4.
+    /// The first IPv4 address found.
     v4: Option<IpAddr>,
 }
 
 impl HostAddresses {
-    /// Takes in where a route begins. One that begins at loopback leads to this host itself.
+    /// Adds the source address of a route. Loopback is ignored: such a route leads to this host.
     fn take(&mut self, found: Option<IpAddr>) {
         let found = found.filter(|ip| !ip.is_loopback() && !ip.is_unspecified());
         self.any = self.any.or(found);
@@ -185,8 +185,8 @@ impl HostAddresses {
         Self { any: self.any.or(other.any), v4: self.v4.or(other.v4) }
     }
 
-    /// What stands for an unspecified address. A socket that listens on all addresses of IPv6 hears
-    /// IPv4 as well, the other way round it does not.
+    /// Returns the replacement for an unspecified address. A socket on the IPv6 wildcard also
+    /// accepts IPv4, but not the reverse.
     fn instead_of(self, unspecified: IpAddr) -> Option<IpAddr> {
         if unspecified.is_ipv4() { self.v4 } else { self.any }
     }
@@ -196,12 +196,13 @@ impl HostAddresses {
     }
 }
 
-/// Whether others that reach a node at `peer` reach its admin HTTP at `admin`.
+/// Returns whether hosts that reach a node at `peer` can also reach its admin HTTP at `admin`.
 pub(super) fn is_reached(admin: SocketAddr, peer: SocketAddr) -> bool {
     !admin.ip().is_loopback() || peer.ip().is_loopback()
 }
 
-/// Where cluster clients are served: as set, else the client port + 10000, else any port.
+/// Returns the addresses for cluster clients: as configured, else the client port + 10000, else any
+/// free port.
 fn cluster_listen(config: &Config, client: &[TcpListener]) -> Result<Vec<SocketAddr>, Error> {
     if !config.client.cluster_listen.is_empty() {
         return Ok(config.client.cluster_listen.clone());
@@ -228,9 +229,10 @@ fn bound(
     address.map_err(|source| Error::Bind { what, address: wanted, source })
 }
 
-/// The address to tell the others for a socket that is bound to `bound`: what the settings say,
-/// with the real port where they say 0; else the bound address. In the place of an unspecified one
-/// stands the host's, or loopback if it has none.
+/// Returns the address to advertise for a socket that is bound to `bound`.
+///
+/// That is the configured address, with the bound port in place of 0, or else the bound address. An
+/// unspecified IP address is replaced by the host's, or by loopback if the host has none.
 fn advertised(
     configured: Option<SocketAddr>,
     bound: SocketAddr,
@@ -248,7 +250,7 @@ fn advertised(
     SocketAddr::new(ip, port)
 }
 
-/// The address from which this host reaches `target`, by its routing table; no packet is sent.
+/// Returns the source address of this host's route to `target`. No packet is sent.
 fn route_to(target: SocketAddr) -> Option<IpAddr> {
     let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(any).ok()?;
@@ -290,7 +292,7 @@ mod tests {
         assert_eq!(advertised(None, at("[::]:1"), none), at("[::1]:1"));
     }
 
-    /// The name of a host often stands for loopback on that host, and first among the seeds.
+    /// A host's own name often resolves to loopback on that host, and may be the first seed.
     #[test]
     fn a_route_to_this_host_itself_tells_nothing() {
         assert_eq!(route_to(at("127.0.1.1:9")).map(|ip| ip.is_loopback()), Some(true));

@@ -1,39 +1,39 @@
-//! Threads: one for control, one for admin HTTP, some for clients and peers, one for files,
-//! and one for scripts that take long; or none, on the caller's runtime.
+//! The threads of a node: control, admin HTTP, shards, peer port, files and long scripts. A node
+//! can also run entirely on the caller's runtime.
 
 use crate::config::NodeConfig;
 use crate::runtime::tasks::{Executor, RuntimeThread};
 
 use super::Error;
 
-/// By how much the thread of scripts gives way to the others.
+/// The nice value of the script thread, which lowers its priority.
 const NICENESS: i32 = 10;
 
 /// The threads of a node. They end when this is dropped.
 pub(super) enum Threads {
-    /// Everything on the caller's runtime.
+    /// Everything runs on the caller's runtime.
     Caller,
-    /// On threads of the node's own.
+    /// The node has its own threads.
     Own(Box<OwnThreads>),
 }
 
-/// Threads of a node's own.
+/// The dedicated threads of a node.
 pub(super) struct OwnThreads {
-    /// Gossip, movement.
+    /// Gossip and the movement of slots.
     control: RuntimeThread,
-    /// Whoever looks: nothing of the node waits for them.
+    /// Admin HTTP, so that no other part waits for its clients.
     admin: RuntimeThread,
     /// Clients, lanes, peers.
     shards: Vec<RuntimeThread>,
-    /// Where several shards share the port of the peers: whoever reads it.
+    /// The reader of the peer port, if several shards share that port.
     port: Option<RuntimeThread>,
-    /// Whatever waits for a disk.
+    /// Blocking disk I/O.
     files: RuntimeThread,
-    /// Scripts that take long.
+    /// Long-running scripts.
     scripts: RuntimeThread,
 }
 
-/// Where the parts of a node run.
+/// The executor of each part of a node.
 #[derive(Clone)]
 pub(super) struct Executors {
     pub(super) control: Executor,
@@ -41,14 +41,15 @@ pub(super) struct Executors {
     pub(super) files: Executor,
     pub(super) scripts: Executor,
     pub(super) shards: Vec<Executor>,
-    /// Reads what peers send. The control thread must not wait behind data. A single shard reads it
-    /// itself: what one thread hands to another costs a sixth of a replicated write.
+    /// The reader of the peer port. It is not the control thread, which must not wait behind data
+    /// traffic. A single shard reads the port itself, because a handoff between threads costs a
+    /// sixth of a replicated write.
     pub(super) port: Executor,
 }
 
 impl Threads {
-    /// A control thread, one for admin, `shards` shard threads, one for the port of the peers if
-    /// there are several shards, one for files, and one for scripts.
+    /// Starts the threads, `shards` of them for shards. The peer port gets a thread only if there
+    /// are several shards.
     pub(super) fn own(shards: usize) -> Result<Self, Error> {
         let control = RuntimeThread::start("control").map_err(Error::Thread)?;
         let admin = RuntimeThread::start("admin").map_err(Error::Thread)?;
@@ -61,13 +62,13 @@ impl Threads {
         let files = RuntimeThread::start("files").map_err(Error::Thread)?;
         let scripts = RuntimeThread::start("scripts").map_err(Error::Thread)?;
         scripts.executor().spawn("give way", async {
-            // Where it is not allowed a script takes as much of a core as any thread.
+            // If this is not permitted, scripts run at normal priority.
             let _nicer = rustix::process::nice(NICENESS);
         });
         Ok(Self::Own(Box::new(OwnThreads { control, admin, shards, port, files, scripts })))
     }
 
-    /// Where the parts run.
+    /// Returns the executor of each part.
     pub(super) fn executors(&self) -> Executors {
         let caller = Executor::Caller;
         match self {
@@ -91,8 +92,8 @@ impl Threads {
     }
 }
 
-/// How many shard threads a node has: as set, else half of the cores, because the system's network
-/// work needs the other half.
+/// Returns the number of shard threads: as configured, else half of the cores. The kernel's network
+/// stack needs the other half.
 pub(super) fn shards_of(config: &NodeConfig) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     if config.threads == 0 { (cores / 2).max(1) } else { config.threads }

@@ -11,14 +11,14 @@ use crate::types::{Slot, WallMillis};
 
 use super::Inner;
 
-/// Bytes of pieces that go to the file, or come from it, at a time.
+/// Bytes that are written to or read from the file in one call.
 pub(super) const AT_A_TIME: usize = 1 << 20;
 
 fn seconds(wall: WallMillis) -> f64 {
     Duration::from_millis(wall.0).as_secs_f64()
 }
 
-/// Pieces that wait to be written.
+/// Snapshot pieces that are not written yet.
 #[derive(Default)]
 struct Pieces {
     pieces: Vec<Vec<u8>>,
@@ -31,7 +31,7 @@ impl Pieces {
         self.pieces.push(piece);
     }
 
-    /// Appends them to the file.
+    /// Appends the buffered pieces to the file.
     async fn flush(
         &mut self,
         files: &Files,
@@ -46,14 +46,14 @@ impl Pieces {
     }
 }
 
-/// What a snapshot came to.
+/// The size of a written snapshot.
 struct Written {
     keys: u64,
     bytes: u64,
 }
 
 impl Inner {
-    /// Writes the snapshot file every so often, if it is to.
+    /// Starts the task that writes periodic snapshots, if `snapshot.interval` is set.
     pub(super) fn begin_snapshots(self: &Arc<Self>, control: &Executor) {
         let every = self.config.snapshot.interval;
         if !every.is_zero() {
@@ -62,8 +62,8 @@ impl Inner {
         }
     }
 
-    /// Writes the snapshot file, if this node is to have one. A failure is logged and counted:
-    /// the node then syncs from the others.
+    /// Writes the snapshot file, if snapshots are enabled. A failure is logged and counted; after
+    /// its restart the node then syncs from its peers.
     pub(super) async fn save_snapshot(&self) {
         if !self.config.snapshot.enabled {
             return;
@@ -108,7 +108,7 @@ impl Inner {
                 let (entries, next) = self.shared.snapshot_piece(slot, hash, &mut piece);
                 if !piece.is_empty() {
                     waiting.push(piece);
-                    // Gossip goes on meanwhile.
+                    // Let gossip run in between.
                     tokio::task::yield_now().await;
                 }
                 if waiting.bytes >= AT_A_TIME {

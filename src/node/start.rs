@@ -1,8 +1,9 @@
-//! The order of start-up, as code.
+//! The startup sequence.
 //!
-//! Storage and secret come first, then every port is bound: what cannot work fails before another
-//! node hears of this one. Then admin answers (alive, not ready), and peers and gossip start.
-//! Clients are served once the node is part of a cluster with an active member.
+//! Storage and secret are opened first, then every port is bound, so that a node that cannot work
+//! fails before another node learns of it. Next, admin HTTP starts (alive, but not ready), followed
+//! by gossip and the peer transport. Clients are served once the node is part of a cluster that has
+//! an active member.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,10 +34,10 @@ use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
 use super::{Error, Inner, Node, Seams};
 
-/// How often it is looked at whether the node file is to be written.
+/// How often the node file is checked for changes to write.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Starts a node on threads of its own, with its files in `storage`.
+/// Starts a node on its own threads, with its files in `storage`.
 pub(super) async fn on_threads(config: Config, storage: Arc<dyn Storage>) -> Result<Node, Error> {
     let threads = Threads::own(shards_of(&config.node))?;
     let executors = threads.executors();
@@ -133,7 +134,7 @@ async fn start(
     Ok(inner)
 }
 
-/// What the membership service works with.
+/// Returns the dependencies of the membership service.
 fn members_parts(
     seams: &Seams,
     socket: impl Datagrams,
@@ -152,7 +153,7 @@ fn members_parts(
     }
 }
 
-/// The background work of a running node.
+/// Spawns the background tasks of a running node.
 fn run(inner: &Arc<Inner>, port: &Arc<dyn MemberPort>, control: &Executor) {
     let tasks = &inner.tasks;
     let transport = Arc::clone(&inner.transport);
@@ -164,20 +165,20 @@ fn run(inner: &Arc<Inner>, port: &Arc<dyn MemberPort>, control: &Executor) {
     inner.watch_certificate(control);
     inner.control.spawn_workers(tasks, port);
     if let Some(shard) = inner.shards.first() {
-        // What many clients are told must not hold up the control thread.
+        // Delivering events to many clients must not delay the control thread.
         let heard = shard.cache.clone().hear_events(tasks.stop_signal());
         tasks.spawn_on(&shard.executor, "hear events", heard);
     }
 }
 
-/// Publishes every member table to the cluster layer, and closes connections to the dead.
+/// Publishes every member table to the cluster layer, and disconnects dead members.
 async fn follow_members(inner: Arc<Inner>) {
     let mut tables = inner.members.subscribe();
     let mut stop = inner.tasks.stop_signal();
     loop {
         let table = Arc::clone(&tables.borrow_and_update());
         for member in &table.members {
-            // Connections from before the level was raised would outlive the check of the hello.
+            // The hello checks the level, but only for connections opened after it was raised.
             let is_too_old = member.newest_level.is_some_and(|it| it < table.level.current);
             if member.state == MemberState::Dead || is_too_old {
                 inner.transport.disconnect(member.identity.node);
@@ -194,7 +195,7 @@ async fn follow_members(inner: Arc<Inner>) {
     }
 }
 
-/// Keeps the node file: the clock's reserve, the cluster facts and level, the members last known.
+/// Keeps the node file up to date: clock reservation, cluster facts, level and known members.
 async fn keep_file(inner: Arc<Inner>) {
     let mut stop = inner.tasks.stop_signal();
     loop {
@@ -210,7 +211,7 @@ async fn keep_file(inner: Arc<Inner>) {
     }
 }
 
-/// Binds the port on which peers arrive, on the thread that is to read it.
+/// Binds the peer port on the thread that will read it.
 async fn bind_peers(port: &Executor, options: TransportOptions) -> Result<Arc<Transport>, Error> {
     let bound = match port {
         Executor::Caller => Transport::bind(options),
@@ -222,7 +223,7 @@ async fn bind_peers(port: &Executor, options: TransportOptions) -> Result<Arc<Tr
     Ok(Arc::new(bound?))
 }
 
-/// Gives each shard its way to the peers and its share of the peers that arrive.
+/// Gives each shard its own handle to the peers and a share of the incoming peer connections.
 async fn serve_peers(
     shards: &[Executor],
     transport: &Arc<Transport>,
@@ -236,7 +237,7 @@ async fn serve_peers(
         let acceptor = transport.acceptor();
         let peers = match executor {
             Executor::Caller => transport.peers(number),
-            // On the shard's own runtime: the lanes it dials belong to it.
+            // Run on the shard's runtime, which must own the lanes that the shard dials.
             there @ Executor::Thread(_) => there
                 .run("shard peers", async move { transport.peers(number + 1) })
                 .await
@@ -250,8 +251,8 @@ async fn serve_peers(
     Ok(handles)
 }
 
-/// Accepts clients once the node is in a cluster that can serve them, and hands them to the shards
-/// in turn; those that come before are told to go elsewhere.
+/// Accepts clients once the cluster can serve them, and assigns them to the shards round-robin.
+/// Clients that connect earlier are rejected.
 fn accept_clients(inner: &Arc<Inner>, entrances: Vec<(TcpListener, Entrance)>) {
     let front_ends: Vec<(Executor, Arc<FrontEnd>)> = inner
         .shards
@@ -332,13 +333,14 @@ impl Inner {
     }
 }
 
-/// The member table as the transport asks it, once there is one.
+/// The transport's directory of members. It is set later, because the membership service is created
+/// after the transport.
 #[derive(Default)]
 struct LateDirectory(std::sync::OnceLock<Members>);
 
 impl LateDirectory {
     fn set(&self, members: Members) {
-        // It is set once, right after it is made.
+        // This is called exactly once.
         let _set_before = self.0.set(members);
     }
 }
@@ -353,7 +355,7 @@ impl Directory for LateDirectory {
     }
 }
 
-/// Seeds are found by the node's network.
+/// A resolver of seed names that uses the node's network.
 struct NetResolver(Net);
 
 impl Resolve for NetResolver {

@@ -1,12 +1,12 @@
-//! The figures of one node that a program which embeds it reads most often.
+//! The most commonly needed statistics of an embedded node.
 
 use super::Inner;
 
-/// What a node has in memory and what it did since its start.
+/// A node's memory use, and its activity since it started.
 ///
-/// The figures are this node's own, copies that it keeps for others included: summed over the
-/// nodes of a cluster, `keys` counts every key once for each of its copies. All figures that
-/// there are stand in [`Node::metrics`](super::Node::metrics).
+/// The figures cover this node only, including the copies that it holds as a replica. Summed over a
+/// cluster, `keys` therefore counts each key once per copy. [`Node::metrics`](super::Node::metrics)
+/// returns all metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
@@ -16,13 +16,13 @@ pub struct Stats {
     pub used_bytes: u64,
     /// The memory budget, in bytes.
     pub limit_bytes: u64,
-    /// Reads at this node that found a live value, whoever asked.
+    /// Reads at this node that found a live value, including proxied reads.
     pub hits: u64,
-    /// Reads at this node that found nothing live.
+    /// Reads at this node that found no live value.
     pub misses: u64,
-    /// Entries that were removed because their time was over.
+    /// Entries that were removed because they had expired.
     pub expired: u64,
-    /// Entries that were removed to make room.
+    /// Entries that were evicted to free memory.
     pub evicted: u64,
     /// Clients connected to this node's ports now.
     pub clients: usize,

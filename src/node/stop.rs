@@ -1,5 +1,8 @@
-//! The order of stopping, as code: not ready, no new clients, those sent away that can follow,
-//! slots handed over, goodbye, clients answered, snapshot written, connections closed.
+//! The shutdown sequence.
+//!
+//! The node reports that it is not ready, stops accepting clients, and asks the clients that
+//! support it to move. It hands its slots over, announces its departure, and answers the remaining
+//! requests. Then it writes the snapshot, if it is pausing, and closes its connections.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -10,15 +13,16 @@ use crate::types::{Instant, MemberState, Phase};
 
 use super::Inner;
 
-/// How long a stopping node waits between two looks at what it has not handed over yet.
+/// How often a stopping node checks its progress.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// How long clients may take to move that were told to.
+/// How long clients get to reconnect elsewhere after they were asked to.
 const MOVING_GRACE: Duration = Duration::from_secs(1);
-/// How long tasks may take to end.
+/// How long tasks get to finish.
 const TASK_GRACE: Duration = Duration::from_secs(2);
 
 impl Inner {
-    /// Keeps its place, hands its slots over to the next replicas in sync, and stops.
+    /// Hands the primary roles over to the next in-sync replicas and stops. The node keeps its
+    /// position on the ring.
     pub(super) async fn pause(self: Arc<Self>) {
         if self.stopping.is_open() {
             return self.stopped.opened().await;
@@ -31,17 +35,18 @@ impl Inner {
         self.members.set_phase(Phase::Paused).await;
         let timeout = self.config.cluster.leave_timeout;
         let deadline = self.clock.now() + timeout;
-        // Until the new primaries say that they have the role: the answer to a handover may still
-        // be on its way.
+        // Wait until the new primaries report their roles: the response to a handover may still be
+        // in flight.
         let awaited = self
             .wait_until(deadline, |inner| {
-                // What was asked for before may come now, and must go as well.
+                // A role that this node requested earlier may still arrive, and must be handed over
+                // too.
                 let expects_none = !inner.shared.is_asking();
                 let mut had = lock(&had);
                 had.union_with(&inner.shared.primary_slots());
                 let (awaited, _) = inner.shared.unclaimed(&had);
-                // With one copy of each slot the next primaries are known once this node has lost
-                // its place.
+                // With one copy per slot, the next primaries are known only once the view shows
+                // this node as paused.
                 let is_paused = inner.shared.view().phase == Phase::Paused;
                 (expects_none && awaited == 0 && is_paused, awaited)
             })
@@ -77,15 +82,15 @@ impl Inner {
         self.end().await;
     }
 
-    /// Hands everything over, says goodbye for good, and stops. Gives the number of slots that this
-    /// node alone had.
+    /// Hands all data over, leaves the cluster permanently, and stops. Returns the number of slots
+    /// that only this node had.
     pub(super) async fn leave(self: Arc<Self>, timeout: Option<Duration>) -> usize {
         let held = self.withdraw(timeout).await;
         self.end().await;
         held
     }
 
-    /// Does all of [`Self::leave`] but the final [`Self::end`].
+    /// Performs all steps of [`Self::leave`] except the final [`Self::end`].
     pub(super) async fn withdraw(&self, timeout: Option<Duration>) -> usize {
         if self.stopping.is_open() {
             self.stopped.opened().await;
@@ -161,7 +166,7 @@ impl Inner {
         .await
     }
 
-    /// Waits until `done` says so or the deadline has passed; gives what it counted last.
+    /// Polls `done` until it returns true or the deadline passes. Returns its last count.
     async fn wait_until(&self, deadline: Instant, done: impl Fn(&Self) -> (bool, usize)) -> usize {
         let mut last = usize::MAX;
         loop {
@@ -177,7 +182,7 @@ impl Inner {
         }
     }
 
-    /// Whether another member is there that could take slots over.
+    /// Returns whether another member could take over slots.
     fn has_successors(&self) -> bool {
         let view = self.shared.view();
         view.others().any(|member| {
@@ -185,7 +190,7 @@ impl Inner {
         })
     }
 
-    /// Tells clients that want to know it where to go.
+    /// Asks the clients that enabled maintenance notifications to move to another node.
     fn send_clients_away(&self) {
         let view = self.shared.view();
         let others = view.others().filter(|member| {
@@ -195,7 +200,7 @@ impl Inner {
         self.server.clients().send_away(&addresses);
     }
 
-    /// Lets clients go that are about to, and the others have the answers they wait for.
+    /// Waits for moving clients to disconnect, then closes the others once they have their replies.
     async fn close_clients(&self) {
         let deadline = self.clock.now() + MOVING_GRACE;
         self.wait_until(deadline, |inner| {
@@ -204,7 +209,8 @@ impl Inner {
         })
         .await;
         self.server.clients().close_all();
-        // Their clients get the replies. So do those of other nodes, for which scripts run here.
+        // Let running transactions finish, including scripts that run here for other nodes'
+        // clients.
         let deadline = self.clock.now() + self.shared.transaction_timeout();
         self.wait_until(deadline, |inner| {
             let running = inner.shared.running_transactions();
@@ -223,7 +229,7 @@ impl Inner {
         }
     }
 
-    /// Closes everything, unless that is done.
+    /// Closes the transport and stops all tasks. Does nothing if the node has already stopped.
     pub(super) async fn end(&self) {
         if self.stopped.is_open() {
             return;

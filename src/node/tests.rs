@@ -1,4 +1,4 @@
-//! Whole nodes whose disk or clock is bad.
+//! Tests of whole nodes with a slow disk or a wrong clock.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -46,8 +46,8 @@ impl Storage for SlowDisk {
     }
 }
 
-/// The node file was written on the thread on which the fence's tick depends: the node was fenced
-/// every few seconds.
+/// The node file must not be written on the thread that runs the fence's tick: a slow disk would
+/// fence the node every few seconds.
 #[tokio::test]
 async fn a_node_on_a_slow_disk_serves_without_a_fence() {
     let storage = Arc::new(SlowDisk::default());
@@ -62,7 +62,7 @@ async fn a_node_on_a_slow_disk_serves_without_a_fence() {
     assert_eq!(node.cluster().tallies().fences, 0);
 }
 
-/// A node of three on this runtime, with the files that it has in `storage`.
+/// Starts one of three nodes on the current runtime, with its files in `storage`.
 async fn started(
     number: usize,
     storage: &MemoryStorage,
@@ -85,16 +85,15 @@ async fn started(
             protocols: Protocols::OWN,
         };
         match Node::start_in(config.clone(), seams).await {
-            // The node before it has not closed its port yet.
+            // The previous node has not closed its port yet.
             Err(Error::Transport(_)) => tokio::time::sleep(Duration::from_millis(10)).await,
             started => return started.unwrap(),
         }
     }
 }
 
-/// The first node of a cluster that was stopped as a whole came back with a clock half an hour
-/// ahead. It formed the cluster, the others took its time, and everything that they had kept had
-/// expired.
+/// After a full stop, the first node returns with a clock that is half an hour ahead, and forms the
+/// cluster. If the others adopted its time, all keys in their snapshots would expire.
 #[tokio::test]
 async fn a_cluster_that_is_started_again_goes_by_the_clocks_of_most() {
     const KEYS: usize = 300;

@@ -25,7 +25,7 @@ pub(super) fn has_disk_faults(scene: &Scene) -> Option<Verdict> {
     Some(Verdict { level: Level::Care, said, cost, advice })
 }
 
-/// Describes what is wrong with a member's disk, as the predicate of a sentence.
+/// Describes the problem of a member's disk, as the predicate of a sentence.
 fn fault(member: &Member) -> Option<String> {
     let shortfall = member.figure(FigureId::DISK_SHORTFALL);
     match member.figure(FigureId::FAILED_SNAPSHOTS) {

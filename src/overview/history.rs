@@ -1,4 +1,4 @@
-//! The last ten minutes of all nodes, added up from what each of them told.
+//! The activity of the last ten minutes, summed from the reports of all nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,12 +6,12 @@ use crate::types::{NodeId, SPAN_SECONDS, Span, WallMillis};
 
 use super::scene::Scene;
 
-/// Spans that are kept: ten minutes.
+/// The number of spans that are kept: ten minutes.
 pub const SPANS: u64 = 120;
-/// Spans of one point in the short history of a single node.
+/// The number of spans in one data point of a single node's history.
 const SPANS_OF_POINT: u64 = 3;
 
-/// What each node did, span by span.
+/// The activity of the nodes, by span.
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// Spans of all nodes together, oldest first. Some may be missing.
@@ -23,7 +23,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Adds what the members told since the last time. A node that tells twice counts once.
+    /// Adds the spans that the members reported since the last call. A repeated report counts once.
     pub(super) fn note(&mut self, scene: &Scene) {
         let oldest = Span::number_at(scene.now).saturating_sub(SPANS);
         for member in &scene.members {
@@ -61,8 +61,8 @@ impl History {
         }
     }
 
-    /// The spans that are over, oldest first; `None` where nothing was told. Of the last one some
-    /// nodes have not told yet, so it is left out.
+    /// Returns the finished spans, oldest first, with `None` where no node reported. The latest one
+    /// is omitted, because some nodes have not reported it yet.
     pub(super) fn of_all(&self, now: WallMillis) -> Vec<Option<Span>> {
         let end = Span::number_at(now).saturating_sub(1);
         let find = |number| {
@@ -72,7 +72,7 @@ impl History {
         (end.saturating_sub(SPANS)..end).map(find).collect()
     }
 
-    /// Commands a second of one node in each of its last points that are over.
+    /// Returns one node's commands per second for each of its finished data points.
     #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
     pub(super) fn of_node(&self, node: NodeId, now: WallMillis) -> Vec<f64> {
         let present = Span::number_at(now) / SPANS_OF_POINT;
@@ -82,7 +82,7 @@ impl History {
             .collect()
     }
 
-    /// Commands that failed in the last ten minutes through no fault of a client.
+    /// Returns the number of commands that failed in the last ten minutes, client errors excluded.
     pub(super) fn failures(&self) -> u64 {
         self.spans.iter().map(|span| span.failures).sum()
     }
@@ -112,7 +112,7 @@ mod tests {
         let last = all.last().unwrap().unwrap();
         assert_eq!((last.number, last.commands, last.p99_micros), (number, 35, 20));
         assert!(all.iter().rev().skip(1).all(Option::is_none));
-        // One whose clock is an hour wrong tells nothing.
+        // Reports from a clock that is off by an hour are ignored.
         tell(&mut scene, number + 720);
         history.note(&scene);
         assert_eq!(history.of_all(NOW), all);

@@ -1,4 +1,4 @@
-//! What happened in the cluster, found by comparing each look with the one before.
+//! The journal of cluster events, derived by comparing each scene with the previous one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,12 +11,12 @@ use super::scene::{Member, Scene};
 use super::verdict::copies;
 use super::words::{count, names};
 
-/// Events that are kept.
+/// The most events that are kept.
 const EVENTS_MAX: usize = 100;
-/// Nodes that take slots over within so many milliseconds do so for one reason.
+/// Takeovers within this many milliseconds are reported as one event.
 const TOGETHER_MILLIS: u64 = 5_000;
 
-/// What an event is, for the sign beside it.
+/// The type of an event, which selects its icon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -30,20 +30,20 @@ pub enum Kind {
     Joining,
     /// A member stops for a restart, or leaves.
     Paused,
-    /// Something is whole again.
+    /// A member or the cluster has all its data again.
     Whole,
-    /// Slots were taken over, or are copied anew.
+    /// Slots were taken over, or are being copied again.
     Took,
 }
 
-/// Something that happened.
+/// An event in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// When, in milliseconds since 1970.
+    /// The time, in milliseconds since 1970.
     pub at: u64,
-    /// What it is.
+    /// The type.
     pub kind: Kind,
-    /// How bad it is.
+    /// The severity.
     pub level: Level,
     /// One sentence.
     pub text: String,
@@ -53,9 +53,9 @@ pub struct Event {
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     events: VecDeque<Event>,
-    /// The last look; `None` before the first, of which nothing is news.
+    /// The previous scene. `None` before the first one, which produces no events.
     last: Option<Looked>,
-    /// Who took slots over a moment ago, how many, and how that was told.
+    /// The latest takeover, which further ones are merged into.
     takeover: Option<Takeover>,
 }
 
@@ -74,12 +74,12 @@ struct Looked {
 }
 
 impl Journal {
-    /// The events, newest first.
+    /// Returns the events, newest first.
     pub(super) fn events(&self) -> Vec<Event> {
         self.events.iter().rev().cloned().collect()
     }
 
-    /// Notes what is new in a scene.
+    /// Records the changes since the previous scene.
     pub(super) fn note(&mut self, scene: &Scene) {
         let is_short = scene.slots.short > 0;
         let members = scene.members.iter().map(|member| (member.node, member.clone())).collect();
@@ -99,8 +99,9 @@ impl Journal {
         }
     }
 
-    /// Nodes that take slots over from the same member do so one after the other. They share a
-    /// sentence. Where nobody is missing a node takes back what was its own.
+    /// Records takeovers of slots. Nodes take over a failed member's slots one after the other, so
+    /// they share one event. If no member is missing, a node is only taking back its own slots,
+    /// which is not recorded.
     fn note_takeovers(&mut self, scene: &Scene, last: &Looked) {
         if scene.members.iter().all(Member::is_well) {
             return;
@@ -139,7 +140,7 @@ impl Journal {
         self.takeover = Some(Takeover { at, by, slots, text });
     }
 
-    /// Notes slots that had no copy left.
+    /// Records slots that had no copy left.
     pub(super) fn lose(&mut self, at: WallMillis, slots: u64) {
         let slots = count(u32::try_from(slots).unwrap_or(u32::MAX));
         let text = format!("{slots} slots had no copy left and begin empty.");
@@ -154,7 +155,7 @@ impl Journal {
     }
 }
 
-/// What is new about a member.
+/// Describes the change of a member between two scenes, if there is one.
 fn news(scene: &Scene, before: Option<&Member>, now: &Member) -> Option<(Kind, Level, String)> {
     let name = &now.name;
     let Some(before) = before else {
@@ -183,7 +184,7 @@ fn news(scene: &Scene, before: Option<&Member>, now: &Member) -> Option<(Kind, L
         _ if before.is_placed && !now.is_placed && now.state == MemberState::Dead => {
             (Kind::Took, Level::Soft, "did not come back. Its copies are made anew")
         }
-        // It may be silent already when this is heard.
+        // The member may already have stopped answering when its phase is seen.
         (before, Phase::Paused) if before != Phase::Paused => {
             (Kind::Paused, Level::Soft, "stops for a restart and hands its slots over")
         }

@@ -1,14 +1,17 @@
-//! The cluster at a glance: one verdict, its nodes, where the copies are, the last ten minutes.
+//! The overview of a cluster: a verdict, the nodes, their copies, and the last ten minutes.
 //!
 //! ```text
 //!   each second:   Scene ──► Observer ──► Overview ──► the status page, `status`, `top`
-//!                              ├ history   what all nodes did, in spans of five seconds
-//!                              ├ journal   what happened, by comparing two scenes
-//!                              └ verdict   three sentences: the first rule that holds speaks
+//!                              ├ history   the activity of all nodes, in spans of five seconds
+//!                              ├ journal   events, derived by comparing two scenes
+//!                              └ verdict   three sentences from the first rule that matches
 //! ```
 //!
-//! Every node makes its own overview from what all members tell it with their slot reports. So it
-//! can be asked at any node, also about nodes that are gone. All of it is a function of the scenes.
+//! Every node builds its own overview from the slot reports of all members. So any node can be
+//! asked, even about nodes that are gone. The overview depends only on the scenes.
+//!
+//! `scene` defines the input. `disk` and `upgrade` hold rules of the verdict, and `words` formats
+//! numbers, names and times.
 
 mod disk;
 mod history;
@@ -35,55 +38,55 @@ use history::History;
 use journal::Journal;
 use verdict::{Watched, verdict_on};
 
-/// Placements differ for a moment whenever a member comes or goes.
+/// How long placements may differ. They do so briefly whenever a member joins or leaves.
 const DISAGREE_MILLIS: u64 = 10_000;
-/// Another node takes a dead one's slots within a second.
+/// How long slots may lack a primary. A failover takes less than a second.
 const UNSERVED_MILLIS: u64 = 2_000;
-/// A node finds its cluster within seconds where there is one.
+/// How long a node may look for its cluster. If there is one, that takes seconds.
 const LOST_MILLIS: u64 = 10_000;
-/// A dead member is shown as long as its death is.
+/// How long a dead member is shown: as long as the history covers its death.
 const SHOWN_MILLIS: u64 = SPANS * SPAN_SECONDS * 1_000;
 
-/// How bad something is.
+/// A severity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
-    /// As it should be.
+    /// Healthy.
     #[default]
     Well,
-    /// Ordinary work is under way.
+    /// Routine work is in progress.
     Busy,
-    /// A person should look.
+    /// An operator should investigate.
     Care,
     /// Data is not served.
     Bad,
-    /// It means nothing.
+    /// Informational.
     Soft,
 }
 
-/// What one node knows of its whole cluster.
+/// One node's overview of its whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Overview {
-    /// How it is now.
+    /// The current state.
     pub present: Present,
     /// The last ten minutes.
     pub past: Past,
 }
 
-/// The cluster as it is now.
+/// The current state of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Present {
-    /// When it was made, in milliseconds since 1970.
+    /// The time of the overview, in milliseconds since 1970.
     pub now: u64,
     /// The cluster's name.
     pub cluster: String,
     /// The name of the node that made it.
     pub node: String,
-    /// How the cluster is.
+    /// The summary of the cluster's health.
     pub verdict: Verdict,
     /// Its nodes, by name.
     pub nodes: Vec<Row>,
-    /// What moves now.
+    /// The transfers of slots that are in progress or planned.
     pub moves: Vec<Move>,
 }
 
@@ -99,110 +102,113 @@ pub struct Row {
     /// `alive`, `suspect`, `dead`, or the phase in which it is: `joining`, `returning`, `paused`,
     /// `leaving`.
     pub state: String,
-    /// How bad that is.
+    /// The severity of that state.
     pub level: Level,
-    /// More about its state.
+    /// Details of its state.
     pub why: Option<String>,
-    /// Since when it is dead or suspect, in milliseconds since 1970.
+    /// When it became suspect or dead, in milliseconds since 1970.
     pub since: Option<u64>,
     /// The address of its status page.
     pub page: Option<String>,
     /// Whether it made this overview.
     #[serde(rename = "self")]
     pub is_self: bool,
-    /// Slots by what it has of them.
+    /// Slots of which it is the primary.
     pub serves: u32,
-    /// Of those that it serves the ones that nobody else has.
+    /// Slots of which it is the primary, and of which no other node has a copy.
     pub only: u32,
-    /// Copies of slots that others serve.
+    /// Copies that it holds as a replica.
     pub copies: u32,
-    /// Copies that are to come.
+    /// Copies that it has yet to receive.
     pub awaits: u32,
-    /// What it should have, and does not answer for.
+    /// Slots that are assigned to it while it does not answer.
     pub missing: u32,
-    /// What it told of itself; `None` if it is gone.
+    /// The figures that it reported; `None` if it does not answer.
     pub figures: Option<RowFigures>,
 }
 
-/// What a node told of itself.
+/// The figures that a node reported about itself.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RowFigures {
     /// Bytes in memory.
     pub used_bytes: u64,
-    /// Bytes that it may use.
+    /// Its memory budget, in bytes.
     pub limit_bytes: u64,
-    /// Keys, copies of others included.
+    /// Keys, including those that it holds as a replica.
     pub keys: u64,
     /// Clients connected.
     pub clients: u32,
-    /// Seconds within which 99 of 100 commands were answered; `None` if there were none.
+    /// The 99th percentile of command latency, in seconds; `None` if there were no commands.
     pub p99_seconds: Option<f64>,
-    /// Commands a second.
+    /// Commands per second.
     pub commands: f64,
     /// Seconds since its start; `None` if its release does not send them.
     #[serde(default)]
     pub uptime_seconds: Option<u64>,
 }
 
-/// Copies on their way.
+/// A transfer of slots.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Move {
-    /// What moves.
+    /// A description of the transfer.
     pub said: String,
-    /// The part that is done, 0 to 1.
+    /// The completed fraction, 0 to 1.
     pub share: f64,
-    /// How far it is, in words.
+    /// The progress, as text.
     pub how: String,
-    /// When it will be done, in words.
+    /// The estimated remaining time, as text.
     pub left: String,
 }
 
-/// What happened, and ten minutes of all nodes together in spans of five seconds, oldest first. A
-/// value is `None` where this node heard nothing.
+/// The recent events, and the cluster's activity over the last ten minutes.
+///
+/// Each series has one value per five seconds, oldest first. A value is `None` if this node
+/// received no report for that span.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Past {
     /// When the first span began, in milliseconds since 1970.
     pub from: u64,
-    /// Commands a second.
+    /// Commands per second.
     pub commands: Vec<Option<f64>>,
-    /// The part of reads that found a value, 0 to 1.
+    /// The hit ratio of reads, 0 to 1.
     pub hits: Vec<Option<f64>>,
-    /// Seconds within which the slowest node answered 99 of 100 commands.
+    /// The 99th percentile of command latency on the slowest node, in seconds.
     pub p99_seconds: Vec<Option<f64>>,
-    /// Commands a second that failed through no fault of a client.
+    /// Failed commands per second, client errors excluded.
     pub failures: Vec<Option<f64>>,
-    /// Evictions a second.
+    /// Evictions per second.
     pub evictions: Vec<Option<f64>>,
-    /// Commands a second of each node by its name, a value for each quarter of a minute.
+    /// Commands per second of each node, by name, with one value per 15 seconds.
     pub nodes: BTreeMap<String, Vec<f64>>,
-    /// What happened, newest first.
+    /// The events, newest first.
     pub events: Vec<Event>,
 }
 
-/// Watches a cluster, scene by scene.
+/// The state that turns a sequence of scenes into overviews.
 #[derive(Debug, Default)]
 pub struct Observer {
     history: History,
     journal: Journal,
-    /// Since when the placements of the nodes differ.
+    /// When the placements of the nodes began to differ.
     disagree_since: Option<u64>,
-    /// Since when this node looks for its cluster.
+    /// When this node began to look for its cluster.
     lost_since: Option<u64>,
-    /// Slots that lacked copies when the present work began, and when that was.
+    /// When the current recovery began, and how many slots lacked copies then.
     repairing: Option<(u64, u32)>,
-    /// Since when members do not answer.
+    /// When each unresponsive member stopped answering.
     silent: BTreeMap<NodeId, WallMillis>,
-    /// Dead members whose copies have all been made anew.
+    /// Dead members whose copies have all been restored.
     mended: BTreeSet<NodeId>,
-    /// Since when there are slots without a primary.
+    /// When slots began to lack a primary.
     unserved_since: Option<u64>,
-    /// Slots that began empty, as each member told last; when that was last, and how many then.
+    /// Each member's last reported count of slots that were reset because no copy was left.
     lost: BTreeMap<NodeId, u64>,
+    /// When slots were last lost, and how many since the series of losses began.
     loss: Option<(WallMillis, u64)>,
 }
 
 impl Observer {
-    /// Takes in what the node sees now.
+    /// Records a scene, and returns the current overview.
     pub fn observe(&mut self, mut scene: Scene) -> Overview {
         let now = scene.now;
         scene.members.retain(|member| is_shown(member, now));
@@ -238,7 +244,8 @@ impl Observer {
         Overview { present, past: self.past(&scene) }
     }
 
-    /// A member dies when it falls silent, not when the others have given it up.
+    /// Sets `silent_since`. A death is dated to when the member stopped answering, not to when it
+    /// was declared dead.
     fn note_silent(&mut self, scene: &mut Scene) {
         let now = scene.now;
         for member in &mut scene.members {
@@ -253,7 +260,7 @@ impl Observer {
         self.silent.retain(|node, _| scene.members.iter().any(|member| member.node == *node));
     }
 
-    /// A dead member is a matter of the past once nothing lacks copies without it.
+    /// Sets `is_mended` for dead members that are off the ring, once no slot lacks a copy.
     fn note_mended(&mut self, scene: &mut Scene) {
         for member in &mut scene.members {
             if !member.is_dead() {
@@ -265,12 +272,12 @@ impl Observer {
         }
     }
 
-    /// Notes slots that began empty, for as long as the history goes back.
+    /// Records lost slots, and remembers them for the length of the history.
     fn note_losses(&mut self, scene: &Scene) {
         let mut news = 0;
         for member in &scene.members {
             let Some(figures) = &member.figures else { continue };
-            // What one told before this node first heard it is no news.
+            // A member's first report is the baseline, not a new loss.
             let before = self.lost.insert(member.node, figures.lost).unwrap_or(figures.lost);
             news += figures.lost.saturating_sub(before).min(SLOTS.into());
         }
@@ -294,7 +301,8 @@ impl Observer {
         }
     }
 
-    /// When all copies will be there if it goes on as since it began. `None` while nothing moves.
+    /// Estimates the time until all copies are restored, from the average rate so far. Returns
+    /// `None` while there is no progress.
     fn whole_in(&mut self, scene: &Scene) -> Option<Duration> {
         let (now, short) = (scene.now.0, scene.slots.short);
         if short == 0 {
@@ -303,7 +311,7 @@ impl Observer {
         }
         let (began, at_first) = *self.repairing.get_or_insert((now, short));
         if short >= at_first {
-            // It waits, or more went missing.
+            // Recovery has not started, or more copies went missing.
             self.repairing = Some((now, short));
             return None;
         }
@@ -343,8 +351,8 @@ fn row(member: &Member) -> Row {
     }
 }
 
-/// Whether a member is still worth a row: one that left is not, one that died is as long as its
-/// death is in the plots, or data depends on it.
+/// Returns whether a member gets a row. One that left does not. A dead one does while it is on the
+/// ring, or while the plots cover its death.
 fn is_shown(member: &Member, now: WallMillis) -> bool {
     match member.state {
         MemberState::Left => false,
@@ -451,7 +459,7 @@ mod tests {
     pub(super) const NOW: WallMillis = WallMillis(1_795_000_000_123);
     pub(super) const MINUTE: u64 = 60_000;
 
-    /// So many nodes that are well.
+    /// Returns a scene of `nodes` healthy nodes.
     pub(super) fn scene(nodes: u128) -> Scene {
         let member = |number: u128| Member {
             node: NodeId(number),
@@ -509,7 +517,7 @@ mod tests {
         assert!(!first.said.contains("All data is served"), "{}", first.said);
     }
 
-    /// Two of three nodes died, and it was said that all was well once their slots had begun empty.
+    /// The verdict must not report a healthy cluster right after lost slots were reset to empty.
     #[test]
     fn what_was_lost_is_told_for_ten_minutes() {
         let (mut observer, mut scene) = (Observer::default(), scene(3));

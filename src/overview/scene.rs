@@ -1,47 +1,47 @@
-//! What a node sees of its cluster at a moment: the input of the overview.
+//! The input of the overview: one node's view of its cluster at one moment.
 
 use std::time::Duration;
 
 use crate::types::{FigureId, Figures, LevelReport, MemberState, NodeId, Phase, WallMillis};
 
-/// Everything that the overview is made from.
+/// The input of the overview.
 #[derive(Clone, Debug, Default)]
 pub struct Scene {
-    /// The time of day.
+    /// The wall-clock time.
     pub now: WallMillis,
     /// The cluster's name.
     pub cluster: String,
-    /// Copies that each slot is to have.
+    /// The configured number of copies of each slot.
     pub replicas: u8,
-    /// How long a dead member keeps its place.
+    /// How long a dead member keeps its position on the ring.
     pub ring_grace: Duration,
-    /// What a node that is in no cluster waits for; `None` if it is in one.
+    /// The reason why the node is not in a cluster yet; `None` if it is in one.
     pub waiting_for: Option<String>,
     /// The cluster level.
     pub level: LevelReport,
-    /// All members that are not forgotten, by name.
+    /// All known members, sorted by name.
     pub members: Vec<Member>,
-    /// How many slots lack what.
+    /// The numbers of slots that lack a primary or copies.
     pub slots: SlotsShort,
-    /// The snapshot files of the node that looks.
+    /// The snapshot files of the observing node.
     pub snapshots: SnapshotState,
 }
 
-/// What needs attention about a node's snapshot files.
+/// The problems of a node's snapshot files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
     /// Former members that must be back before an outdated snapshot is used.
     pub awaited_members: usize,
-    /// Files that were not loaded whole.
+    /// Files that were not loaded completely.
     pub unused: usize,
     /// Whether these files keep the node from writing a snapshot.
     pub is_blocked: bool,
 }
 
-/// How many slots have fewer copies in sync than they should, on nodes that answer.
+/// The numbers of slots with too few in-sync copies on responsive nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlotsShort {
-    /// Slots without a primary. There are some for a moment whenever one dies.
+    /// Slots without a primary. There are some for a moment whenever a node dies.
     pub unserved: u32,
     /// Slots without any copy.
     pub gone: u32,
@@ -51,7 +51,7 @@ pub struct SlotsShort {
     pub short: u32,
 }
 
-/// A member, as far as the overview cares.
+/// The properties of a member that the overview needs.
 #[derive(Clone, Debug)]
 pub struct Member {
     /// Its id.
@@ -62,56 +62,56 @@ pub struct Member {
     pub zone: Option<String>,
     /// The version of its program.
     pub version: Option<String>,
-    /// What membership says of it.
+    /// Its membership state.
     pub state: MemberState,
-    /// Since when.
+    /// When it entered that state.
     pub since: WallMillis,
-    /// Since when it has not answered; the observer fills it in.
+    /// When it stopped answering. The observer sets this.
     pub silent_since: Option<WallMillis>,
-    /// Whether all copies have been made anew since it died; the observer fills it in.
+    /// Whether all its copies have been restored since it died. The observer sets this.
     pub is_mended: bool,
-    /// Where it is in its life.
+    /// Its lifecycle phase.
     pub phase: Phase,
-    /// Whether it has a place on the ring.
+    /// Whether it is on the ring.
     pub is_placed: bool,
     /// Whether it is fenced.
     pub is_fenced: bool,
     /// Whether it answered the last call.
     pub answers: bool,
-    /// The id of its placement; `None` if it has not told it.
+    /// The id of its placement; `None` if it has not reported one.
     pub placement: Option<u64>,
-    /// The address of its own status page, where others can reach it.
+    /// The address of its status page, if other hosts can reach it.
     pub page: Option<String>,
-    /// Whether it is the node that looks.
+    /// Whether it is the observing node.
     pub is_self: bool,
-    /// What it has of the slots.
+    /// Its share of the slots.
     pub share: Share,
-    /// What it told last.
+    /// The figures that it reported last.
     pub figures: Option<Figures>,
 }
 
 impl Member {
-    /// Returns an added figure that it told; 0 if it told none.
+    /// Returns an optional figure that the member reported, or 0 if it did not.
     pub fn figure(&self, id: FigureId) -> u64 {
         self.figures.as_ref().and_then(|figures| figures.get(id)).unwrap_or(0)
     }
 
-    /// Whether it is alive and answers.
+    /// Returns whether the member is alive and answers.
     pub fn is_well(&self) -> bool {
         self.state == MemberState::Alive && self.answers
     }
 
-    /// Whether it is dead, and not merely gone as it said that it would be.
+    /// Returns whether the member is dead, as opposed to stopped for a restart.
     pub fn is_dead(&self) -> bool {
         self.state == MemberState::Dead && self.phase != Phase::Paused
     }
 
-    /// Whether it is dead, and what it had is not whole again: `is_mended` is for the observer.
+    /// Returns whether the member is dead and its copies have not all been restored.
     pub fn is_missed(&self) -> bool {
         self.is_dead() && !self.is_mended
     }
 
-    /// Whether it does not answer, and nobody knows yet whether it is dead.
+    /// Returns whether the member does not answer but has not been declared dead.
     pub fn is_suspect(&self) -> bool {
         let is_doubted =
             self.state == MemberState::Suspect || self.state == MemberState::Alive && !self.answers;
@@ -119,17 +119,17 @@ impl Member {
     }
 }
 
-/// What a member has of the slots, in numbers of slots.
+/// A member's share of the slots, in numbers of slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Share {
-    /// Those of which it is the primary.
+    /// Slots of which it is the primary.
     pub serves: u32,
-    /// Those of them of which no other node that answers has a copy in sync.
+    /// Slots of which it is the primary, and of which no other responsive node has an in-sync copy.
     pub only: u32,
-    /// Copies in sync of slots that others serve.
+    /// In-sync copies that it holds as a replica.
     pub copies: u32,
-    /// Copies that it is to get.
+    /// Copies that it has yet to receive.
     pub awaits: u32,
-    /// What the placement assigns to a member that does not answer.
+    /// Slots that the placement assigns to it while it does not answer.
     pub missing: u32,
 }

@@ -1,4 +1,4 @@
-//! The cluster level in words: a pending upgrade, and nodes of incompatible releases.
+//! Sentences about the cluster level: a pending upgrade, and nodes of incompatible releases.
 
 use crate::types::LevelReport;
 

@@ -1,5 +1,5 @@
-//! The cluster in three sentences: what happened, what it costs, what to do. The first rule that
-//! holds speaks.
+//! The state of the cluster in three sentences: situation, impact and advice. The first rule that
+//! matches provides them.
 
 use std::time::Duration;
 
@@ -13,20 +13,20 @@ use super::scene::{Member, Scene};
 use super::upgrade::{incompatible_releases, pending_upgrade};
 use super::words::{about, count, names, time};
 
-/// How the cluster is.
+/// A summary of the cluster's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// How bad it is.
+    /// The severity.
     pub level: Level,
-    /// What happened.
+    /// The situation.
     pub said: String,
-    /// What it costs.
+    /// Its impact.
     pub cost: String,
-    /// What to do.
+    /// The recommended action.
     pub advice: String,
 }
 
-/// What more than one look tells.
+/// The conclusions that the observer draws from several scenes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Watched {
     /// Whether the nodes have had different placements for a while.
@@ -35,17 +35,17 @@ pub(super) struct Watched {
     pub(super) is_lost: bool,
     /// Whether slots have been without a primary for a while.
     pub(super) unserved: bool,
-    /// When slots last began empty because no copy was left, and how many in the last ten minutes.
+    /// When slots were last reset because no copy was left, and how many in the last ten minutes.
     pub(super) loss: Option<(WallMillis, u64)>,
-    /// When all copies will be there, as far as the last seconds tell.
+    /// The estimated time until all copies are restored.
     pub(super) whole_in: Option<Duration>,
-    /// Commands that failed in the last ten minutes through no fault of a client.
+    /// Commands that failed in the last ten minutes, client errors excluded.
     pub(super) failures: u64,
 }
 
 const NOT_NOW: &str = "Do not restart another node now.";
 
-/// Judges a scene.
+/// Returns the verdict of the first rule that matches.
 pub(super) fn verdict_on(scene: &Scene, watched: Watched) -> Verdict {
     let rules = [
         looks_for_cluster,
@@ -78,7 +78,7 @@ fn named(members: &[&Member]) -> String {
     names(members.iter().map(|member| member.name.as_str()))
 }
 
-/// `is`, or `are` for several.
+/// Returns `one` for a single member, else `more`.
 fn one_or_more<'w>(members: &[&Member], one: &'w str, more: &'w str) -> &'w str {
     if members.len() == 1 { one } else { more }
 }
@@ -87,7 +87,7 @@ fn since(members: &[&Member]) -> WallMillis {
     members.iter().map(|member| member.since).max().unwrap_or_default()
 }
 
-/// When the last of them fell silent.
+/// Returns when the last of these members stopped answering.
 fn silent(members: &[&Member]) -> WallMillis {
     let silent = members.iter().map(|member| member.silent_since.unwrap_or(member.since));
     silent.max().unwrap_or_default()
@@ -148,7 +148,7 @@ fn meets_other_release(scene: &Scene, _: Watched) -> Option<Verdict> {
     incompatible_releases(&scene.level)
 }
 
-/// Whether everything is served at this moment, as a sentence.
+/// Returns a sentence on whether all slots are served.
 fn served(scene: &Scene) -> String {
     match scene.slots.unserved {
         0 => "All data is served.".to_owned(),
@@ -156,7 +156,7 @@ fn served(scene: &Scene) -> String {
     }
 }
 
-/// So many slots as a part of the keys.
+/// Formats a number of slots as a percentage of the keys.
 fn part(slots: u32) -> String {
     match slots * 100 / u32::from(SLOTS) {
         0 => "Some".to_owned(),
@@ -225,7 +225,7 @@ fn disagrees(scene: &Scene, watched: Watched) -> Option<Verdict> {
     Some(verdict(Level::Care, said, cost, "Look at the network between them."))
 }
 
-/// How many slots have few copies, and for how long.
+/// Describes how many slots lack copies, and for how much longer.
 fn short(scene: &Scene, watched: Watched) -> String {
     let (few, copies) = match scene.slots {
         slots if slots.single > 0 => (slots.single, "one copy"),
@@ -283,7 +283,7 @@ fn misses_nodes(scene: &Scene, _: Watched) -> Option<Verdict> {
 
 fn refuses_writes(scene: &Scene, _: Watched) -> Option<Verdict> {
     let full = of(scene, |member| {
-        // Less is left than the largest page of the store takes.
+        // Less memory is free than the store's largest page needs.
         let is_full = |it: &Figures| {
             it.refuses && it.limit_bytes > 0 && it.used_bytes >= it.limit_bytes / 100 * 99
         };
@@ -299,7 +299,7 @@ fn refuses_writes(scene: &Scene, _: Watched) -> Option<Verdict> {
 }
 
 fn moves(scene: &Scene, watched: Watched) -> Option<Verdict> {
-    // One that died on its way is dead. One that stopped for a restart is expected back.
+    // A member that died while joining or leaving counts as dead. A paused one is expected back.
     let is = |phase| {
         let is_there = move |it: &Member| it.state != MemberState::Left && !it.is_dead();
         of(scene, move |member| member.phase == phase && is_there(member))
@@ -350,7 +350,7 @@ fn moves(scene: &Scene, watched: Watched) -> Option<Verdict> {
     Some(verdict(Level::Busy, format!("{} {does}. {copies}", named(who)), cost, advice))
 }
 
-/// How many copies every key can have now.
+/// Describes how many copies each key can have with the current members.
 pub(super) fn copies(scene: &Scene) -> String {
     let there = of(scene, Member::is_well).len();
     match usize::from(scene.replicas).min(there) {
@@ -359,7 +359,7 @@ pub(super) fn copies(scene: &Scene) -> String {
     }
 }
 
-/// Whether this node was there at that time: it would know if data was lost.
+/// Returns whether this node was already a member at that time, and so would know of lost data.
 fn saw(scene: &Scene, at: WallMillis) -> bool {
     scene.members.iter().any(|member| member.is_self && member.since <= at)
 }

@@ -1,4 +1,4 @@
-//! Numbers, names and times as the overview says them.
+//! Formats numbers, names and times for the overview's sentences.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use time::OffsetDateTime;
 
 use crate::types::WallMillis;
 
-/// Names that are said; of more the rest is counted.
+/// The most names that are listed. Further ones are only counted.
 const NAMES_MAX: usize = 3;
 
-/// `1234567` as `1,234,567`.
+/// Formats `1234567` as `1,234,567`.
 pub(super) fn count(number: u32) -> String {
     let digits = number.to_string();
     let mut said = String::new();
@@ -22,7 +22,7 @@ pub(super) fn count(number: u32) -> String {
     said
 }
 
-/// `a`, `a and b`, `a, b and c`, `a, b, c and 4 others`.
+/// Formats a list of names: `a`, `a and b`, `a, b and c`, `a, b, c and 4 others`.
 pub(super) fn names<'a>(all: impl IntoIterator<Item = &'a str>) -> String {
     let all: Vec<&str> = all.into_iter().collect();
     let others = all.len().saturating_sub(NAMES_MAX);
@@ -37,8 +37,8 @@ pub(super) fn names<'a>(all: impl IntoIterator<Item = &'a str>) -> String {
     }
 }
 
-/// A time of day to the second. Whoever shows the text puts it into local time: this is the one
-/// form in which times stand in sentences.
+/// Formats a time as RFC 3339, to the second. All sentences must use this form, because the status
+/// page and the command line search for it to reformat it.
 pub(super) fn time(at: WallMillis) -> String {
     let seconds = i64::try_from(at.0 / 1_000).unwrap_or(i64::MAX);
     let at = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH);
@@ -46,8 +46,8 @@ pub(super) fn time(at: WallMillis) -> String {
     format!("{}T{hour:02}:{minute:02}:{second:02}Z", at.date())
 }
 
-/// An estimate that does not change with each look: in steps of five seconds, above a minute and a
-/// half in minutes.
+/// Formats an estimate coarsely, so that it does not flicker: in steps of five seconds, and in
+/// minutes above 90 seconds.
 pub(super) fn about(span: Duration) -> String {
     let seconds = span.as_secs();
     if seconds > 90 {

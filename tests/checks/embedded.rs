@@ -1,4 +1,4 @@
-//! The library face of a node: one node in this process, every method of its cache.
+//! The library API: one node in this process, and every method of its cache.
 
 use std::error::Error;
 use std::time::Duration;
@@ -110,7 +110,7 @@ async fn databases_are_apart_and_figures_move() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The watchdog of a service rests on it: a part that hangs is found.
+/// The service watchdog relies on this check to find a hung part.
 #[tokio::test]
 async fn a_pulse_goes_through_every_lock() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;

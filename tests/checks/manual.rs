@@ -1,4 +1,4 @@
-//! Pages and examples that are made from the code, or that must agree with it.
+//! Pages and examples that are generated from the code, or that must agree with it.
 //!
 //! `UPDATE=1 cargo test --test checks manual` writes the pages; without it they are compared.
 
@@ -84,7 +84,7 @@ fn metrics_are_named_by_the_rules() {
     }
 }
 
-/// The file is installed as it stands, on a host that has neither secret nor password.
+/// The file is installed unchanged, on a host that has neither a secret nor a password.
 #[test]
 fn the_deployed_settings_are_good_as_they_stand_and_for_a_cluster() {
     let text = fs::read_to_string(root().join("deploy/chickadee.toml")).unwrap();
@@ -122,7 +122,7 @@ fn the_deployed_settings_are_good_as_they_stand_and_for_a_cluster() {
     assert_eq!(several.cluster.join.len(), 3);
     let listen = [several.gossip.listen, several.peer.listen, several.client.listen[0]];
     assert!(listen.iter().all(|address| address.ip().is_unspecified()), "{listen:?}");
-    // What is not commented out by then is prose.
+    // All remaining comments must be prose.
     let comments = for_a_cluster.lines().filter_map(|line| line.strip_prefix('#'));
     assert!(comments.into_iter().all(|rest| rest.is_empty() || rest.starts_with(' ')));
 }

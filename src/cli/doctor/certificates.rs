@@ -11,7 +11,7 @@ use super::facts::{CertificateFile, Facts, Validity};
 
 const CHECK: &str = "certificates";
 
-/// Each file of certificates is there and counts today, and for some days more.
+/// Checks that each certificate file is readable, valid now, and not about to expire.
 pub(super) fn certificates(facts: &Facts) -> Vec<Finding> {
     facts.certificates.iter().map(|file| finding_of(file, facts)).collect()
 }

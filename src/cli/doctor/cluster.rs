@@ -13,14 +13,14 @@ use crate::types::{ByteSize, MemberState};
 use super::Finding;
 use super::facts::{Facts, NodeFacts};
 
-/// How far a peer's clock may be from this node's, in seconds; the alert on it says the same.
+/// The clock offset to a peer that causes a warning, in seconds. The alert uses the same value.
 const CLOCK_OFF: f64 = 1.0;
-/// How far off a clock is wrong, in seconds.
+/// The clock offset that fails the check, in seconds.
 const CLOCK_WRONG: f64 = 5.0;
-/// By how much the memory of one member, for its weight, may be above that of another.
+/// The largest accepted ratio between two members' memory per unit of weight.
 const MEMORY_UNEVEN: f64 = 1.2;
 
-/// A value is large that takes more than one part in this many of a node's memory, and more than
+/// A value causes a warning if it exceeds both the node's memory limit divided by this, and
 /// [`VALUE_NOTED`].
 const VALUE_LARGE: u64 = 20;
 /// See [`VALUE_LARGE`].
@@ -30,7 +30,7 @@ fn alive(node: &NodeFacts) -> impl Iterator<Item = &Member> {
     node.members.iter().filter(|member| member.state == MemberState::Alive)
 }
 
-/// Whether a node answers, and is ready.
+/// Checks that the node is ready, if one answers.
 pub(super) fn node(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "node";
     let Some(node) = &facts.node else {
@@ -50,7 +50,7 @@ pub(super) fn node(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Warns where the node's answers did not fit this release: other checks saw blanks there.
+/// Warns if the node's responses did not fit this release, so that other checks saw blank values.
 pub(super) fn answers(facts: &Facts) -> Vec<Finding> {
     let Some(node) = facts.node.as_ref().filter(|node| !node.gaps.is_empty()) else {
         return Vec::new();
@@ -63,7 +63,7 @@ pub(super) fn answers(facts: &Facts) -> Vec<Finding> {
     )]
 }
 
-/// Whether all members are there, and enough of them for all copies.
+/// Checks that no member is suspect or dead, and that every slot has all its copies.
 pub(super) fn members(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "members";
     let Some(node) = &facts.node else { return Vec::new() };
@@ -103,7 +103,7 @@ pub(super) fn members(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// Names a transaction that the node cannot resolve.
+/// Reports a transaction that the node cannot resolve.
 pub(super) fn transactions(facts: &Facts) -> Vec<Finding> {
     let intent = facts.node.as_ref().and_then(|node| node.status.stalled_intent.as_ref());
     let Some(intent) = intent else { return Vec::new() };
@@ -122,7 +122,7 @@ pub(super) fn transactions(facts: &Facts) -> Vec<Finding> {
     )]
 }
 
-/// What the cluster was formed with counts, whatever the settings say later.
+/// Checks that the settings agree with the cluster facts, which override them.
 pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "cluster facts";
     let Some(node) = facts.node_here() else { return Vec::new() };
@@ -157,7 +157,8 @@ pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// Nodes keep their own time when a system's clock is set, and a start begins with that.
+/// Checks the clock offsets to the peers. A running node keeps its own time when the system clock
+/// is set, but a restarted one begins with the system clock.
 pub(super) fn clocks(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "clock";
     let Some(node) = &facts.node else { return Vec::new() };
@@ -185,7 +186,7 @@ pub(super) fn clocks(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Copies of a slot are in different zones, where these are large enough for it.
+/// Checks that the zones allow the copies of each slot to be in different zones.
 pub(super) fn zones(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "zones";
     let Some(node) = &facts.node else { return Vec::new() };
@@ -235,7 +236,8 @@ pub(super) fn zones(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// A value lies at one node, with all that it takes: of memory, and of time when it is copied.
+/// Checks the size of the largest value. A value cannot be spread over nodes, so one node bears its
+/// memory and the time to copy it.
 pub(super) fn largest_value(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "largest value";
     let Some(node) = &facts.node else { return Vec::new() };
@@ -250,7 +252,8 @@ pub(super) fn largest_value(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Slots go by weight: a node with little memory for its weight evicts while others have room.
+/// Checks that memory is proportional to weight. Slots are assigned by weight, so a node with too
+/// little memory evicts while others have free memory.
 pub(super) fn memory_per_weight(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "memory by weight";
     let Some(node) = &facts.node else { return Vec::new() };
@@ -288,7 +291,7 @@ pub(super) fn memory_per_weight(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Versions may differ while nodes are upgraded one after the other, and no longer.
+/// Checks that all members run the same version. They should differ only during a rolling upgrade.
 pub(super) fn versions(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "versions";
     let Some(node) = &facts.node else { return Vec::new() };
@@ -310,7 +313,7 @@ pub(super) fn versions(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// A pending upgrade is normal, unless a dead member holds it up.
+/// Reports the cluster level. A pending upgrade is a warning only if a dead member blocks it.
 pub(super) fn level(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "level";
     let Some(node) = &facts.node else { return Vec::new() };
@@ -336,7 +339,7 @@ mod tests {
     use crate::cli::doctor::Level::{Fail, Ok, Warn};
     use crate::cli::doctor::facts::{good, good_node, member};
 
-    /// Good facts with a node that was changed.
+    /// Returns healthy facts, with `change` applied to the node.
     fn with(change: impl FnOnce(&mut NodeFacts)) -> Facts {
         let mut node = good_node();
         change(&mut node);

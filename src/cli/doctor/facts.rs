@@ -1,4 +1,4 @@
-//! What the checks judge, gathered before by probes.
+//! The input of the checks, gathered by `probe` and `query`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,10 +9,10 @@ use crate::config::Config;
 use crate::config::load::Loaded;
 use crate::types::{ByteSize, WallMillis};
 
-/// Everything that is known.
+/// All input of the checks.
 #[derive(Clone, Debug)]
 pub(super) struct Facts {
-    /// The settings, and where each came from.
+    /// The settings, with their sources.
     pub(super) loaded: Loaded,
     /// This machine.
     pub(super) machine: MachineFacts,
@@ -22,11 +22,11 @@ pub(super) struct Facts {
     pub(super) set_aside: SetAsideFiles,
     /// The secret file; `None` if none is set.
     pub(super) secret: Option<Readable>,
-    /// The file of the clients' password; `None` if none is set.
+    /// The file of client passwords; `None` if none is set.
     pub(super) password: Option<Readable>,
     /// The files of certificates.
     pub(super) certificates: Vec<CertificateFile>,
-    /// The time of day.
+    /// The wall-clock time.
     pub(super) now: WallMillis,
     /// The ports that a node with these settings binds.
     pub(super) ports: Vec<Port>,
@@ -37,63 +37,63 @@ pub(super) struct Facts {
 }
 
 impl Facts {
-    /// The settings.
+    /// Returns the settings.
     pub(super) const fn config(&self) -> &Config {
         &self.loaded.config
     }
 
-    /// The node, if it runs on this machine.
+    /// Returns the node, if it runs on this machine.
     pub(super) fn node_here(&self) -> Option<&NodeFacts> {
         self.node.as_ref().filter(|node| node.is_here)
     }
 }
 
-/// What this machine gives to a process that was started like this one.
+/// The resources that this machine grants to a process that is started like this one.
 #[derive(Clone, Debug)]
 pub(super) struct MachineFacts {
     /// Memory of the machine, or of the control group.
     pub(super) memory: ByteSize,
-    /// Bytes of receive buffer that a UDP socket got when it asked for as many as a node does;
-    /// `None` if it could not be tried.
+    /// The receive buffer that a UDP socket got when it requested as much as a node does, in bytes.
+    /// `None` if the test failed.
     pub(super) receive_buffer: Option<usize>,
-    /// Files that may be open; `None` for any number.
+    /// The limit of open files; `None` if unlimited.
     pub(super) open_files: Option<u64>,
-    /// How the system hands out huge pages by itself; `None` where it has none.
+    /// The mode of transparent huge pages; `None` if the system has none.
     pub(super) huge_pages: Option<String>,
-    /// Whether this is root, who may look at everything.
+    /// Whether this process runs as root.
     pub(super) is_root: bool,
 }
 
-/// The folder for data.
+/// The state of the data folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Folder {
-    /// It can be written to; bytes free there, where the system tells.
+    /// It is writable. Holds the free space, if the system reports it.
     Writable(Option<ByteSize>),
-    /// It does not exist, and can be made; bytes free there.
+    /// It does not exist, but can be created. Holds the free space.
     ToBeMade(Option<ByteSize>),
-    /// It cannot be written to, or made, and why.
+    /// It cannot be written to or created. Holds the reason.
     Refused(String),
 }
 
 /// Snapshot files that a node has set aside.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SetAsideFiles {
-    /// Those that were not loaded whole.
+    /// The files that were not loaded completely.
     pub(super) unused: Vec<PathBuf>,
-    /// The last one that the cluster went on without.
+    /// The last file that was older than the cluster's state.
     pub(super) superseded: Option<PathBuf>,
 }
 
-/// A file whose content is nobody else's business.
+/// The state of a file that holds a secret or passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Readable {
-    /// It is good.
+    /// It is valid and private.
     Good,
-    /// This user must not look at it.
+    /// This user may not read it.
     Denied,
-    /// It is readable by others than its owner and its group.
+    /// Users other than its owner and group have access to it.
     Exposed(String),
-    /// It is no good, and why.
+    /// It is missing or invalid. Holds the reason.
     Bad(String),
 }
 
@@ -102,20 +102,20 @@ pub(super) enum Readable {
 pub(super) struct CertificateFile {
     /// Its setting.
     pub(super) key: &'static str,
-    /// Where it is.
+    /// Its path.
     pub(super) path: PathBuf,
-    /// When what is in it counts.
+    /// The validity period of its certificates.
     pub(super) validity: Validity,
 }
 
-/// When certificates count.
+/// The validity period of a certificate file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Validity {
-    /// The file serves from then on, and until then.
+    /// The file is valid from the first time until the second.
     Between(WallMillis, WallMillis),
-    /// This user must not look at it.
+    /// This user may not read it.
     Denied,
-    /// There are none, and why.
+    /// It has no usable certificate. Holds the reason.
     Bad(String),
 }
 
@@ -133,11 +133,11 @@ pub(super) struct Port {
 /// Whether a port could be bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PortState {
-    /// Nobody has it.
+    /// It is free.
     Free,
-    /// Somebody has it.
+    /// It is in use.
     Taken,
-    /// The system refuses it, and why.
+    /// Binding failed for another reason, given here.
     Refused(String),
 }
 
@@ -150,12 +150,12 @@ pub(super) struct Seed {
     pub(super) addresses: Result<Vec<SocketAddr>, String>,
 }
 
-/// What a node says of itself and its cluster.
+/// A node's reports about itself and its cluster.
 #[derive(Clone, Debug)]
 pub(super) struct NodeFacts {
-    /// Where it was asked.
+    /// The admin address or socket that was queried.
     pub(super) asked: String,
-    /// Whether that is this machine.
+    /// Whether the node runs on this machine.
     pub(super) is_here: bool,
     /// Its status.
     pub(super) status: Status,
@@ -167,20 +167,20 @@ pub(super) struct NodeFacts {
     pub(super) peers: Vec<Peer>,
     /// The placement.
     pub(super) ring: Ring,
-    /// The value that takes most memory there, if it was asked over its socket.
+    /// Its largest value. Only known if it was queried over its Unix socket.
     pub(super) largest: Option<LargestValue>,
-    /// Figures of its metrics, series of one metric added up.
+    /// Its metrics by name, with the series of each metric summed.
     pub(super) figures: BTreeMap<String, f64>,
-    /// What other members say of themselves, by id, as far as they answered.
+    /// The status of the other members that answered, by id.
     pub(super) others: BTreeMap<String, Status>,
-    /// What this program could not read in the node's answers, which are of another release.
+    /// The fields of the node's responses that this release could not read.
     pub(super) gaps: BTreeSet<String>,
 }
 
 #[cfg(test)]
 pub(super) use made_up::{good, good_node, member};
 
-/// Facts with which nothing is wrong, for tests to spoil.
+/// Healthy facts, which tests modify.
 #[cfg(test)]
 mod made_up {
     use super::*;
@@ -272,7 +272,7 @@ mod made_up {
         }
     }
 
-    /// `n1` on this machine, in a cluster with `n2`.
+    /// Returns the facts of `n1`, which runs on this machine in a cluster with `n2`.
     #[expect(deprecated, reason = "fills the aliases")]
     pub(in crate::cli::doctor) fn good_node() -> NodeFacts {
         let node = |number: u16| RingNode {

@@ -1,4 +1,4 @@
-//! Checks of the machine: what it gives to a node.
+//! Checks of the machine's resources.
 
 use crate::config::keys;
 use crate::limits::{DISK_RESERVE, UDP_BUFFER, UNUSED_SNAPSHOTS_MAX};
@@ -8,10 +8,11 @@ use crate::types::ByteSize;
 use super::Finding;
 use super::facts::{Facts, Folder};
 
-/// What a process takes beyond the memory limit, at least: a quarter of it, or this.
+/// The minimum memory that a process needs beyond `memory.limit`. The estimate is a quarter of the
+/// limit if that is more.
 const MEMORY_BESIDE: u64 = 64 << 20;
 
-/// QUIC loses packets where the system grants small buffers.
+/// Checks the UDP receive buffer. QUIC loses packets if it is small.
 pub(super) fn receive_buffer(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "udp buffer";
     let of_node = facts.node.as_ref().and_then(|node| {
@@ -36,7 +37,7 @@ pub(super) fn receive_buffer(facts: &Facts) -> Vec<Finding> {
     )]
 }
 
-/// Each client needs a file descriptor.
+/// Checks the limit of open files. Each client needs a file descriptor.
 pub(super) fn open_files(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "open files";
     let clients = facts.config().client.max_clients as u64;
@@ -63,7 +64,8 @@ pub(super) fn open_files(facts: &Facts) -> Vec<Finding> {
     )]
 }
 
-/// The limit is that of the entries; the process takes more.
+/// Checks that the machine has enough memory. `memory.limit` covers only the store, and the process
+/// needs more.
 pub(super) fn memory(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "memory";
     let of_node = facts.node_here().map(|node| node.status.store.limit_bytes);
@@ -83,7 +85,7 @@ pub(super) fn memory(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Where the system hands out huge pages unasked a process takes more than it uses.
+/// Checks transparent huge pages. With `always`, a process occupies more memory than it uses.
 pub(super) fn huge_pages(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "huge pages";
     let Some(mode) = &facts.machine.huge_pages else { return Vec::new() };
@@ -99,7 +101,7 @@ pub(super) fn huge_pages(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// The node's identity and its snapshot are there.
+/// Checks that the data folder is writable, and has space for the node file and the snapshot.
 pub(super) fn data_folder(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "data folder";
     let path = facts.config().node.data_dir.display();
@@ -137,7 +139,7 @@ pub(super) fn data_folder(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// A node that cannot write its files loses its data at a stop, and may not start again.
+/// Reports disk errors of the node. It would lose its data at a stop, and might not start again.
 pub(super) fn disk(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "disk";
     const FIX: &str = "free space or repair the data folder; do not restart the node before that";
@@ -154,7 +156,7 @@ pub(super) fn disk(facts: &Facts) -> Vec<Finding> {
     faults.into_iter().flatten().map(|found| Finding::fail(CHECK, found, FIX)).collect()
 }
 
-/// A snapshot that was set aside may have the only copy of some keys.
+/// Reports snapshots that were set aside. They may hold the only copy of some keys.
 pub(super) fn snapshot_files(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "snapshot files";
     const FIX: &str = "the node's log tells why; restore the data, or remove the files";

@@ -1,13 +1,13 @@
-//! `chickadee doctor`: what is wrong with this machine, the settings, and the node that runs here.
+//! `chickadee doctor`: finds problems in this machine, the settings, and the local node.
 //!
 //! ```text
-//!   probes (probe, asked) ──► Facts ──► checks ──► findings ──► a page
-//!                                       (host, trust, certificates, reach, cluster)
+//!   probe, query ──► facts ──► checks ──► findings ──► a page
+//!                              (host, trust, certificates, reach, cluster)
 //! ```
 //!
-//! Probes only look: nothing is written, no port stays bound, no node is changed. A check is a
-//! function of the facts, and leaves out what is not known. If the node runs on another machine,
-//! the checks judge only what it says of itself and its cluster.
+//! Probes have no side effects: they write nothing, keep no port bound, and change no node. A check
+//! is a pure function of the facts, and skips anything that is unknown. For a node on another
+//! machine, the checks judge only its reports about itself and its cluster.
 
 mod certificates;
 mod cluster;
@@ -27,11 +27,11 @@ use crate::cli::sources;
 
 use facts::Facts;
 
-/// How a check ended.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Level {
-    /// As it should be.
+    /// No problem.
     Ok,
     /// It works, but not as well or as safely as it could.
     Warn,
@@ -49,13 +49,13 @@ impl Level {
     }
 }
 
-/// What a check found.
+/// One result of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Finding {
     check: &'static str,
     level: Level,
     found: String,
-    /// What to do about it; `None` if nothing.
+    /// The recommended action, if any.
     fix: Option<String>,
 }
 
@@ -100,7 +100,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     cluster::level,
 ];
 
-/// `doctor`: exit 1 if a check fails.
+/// Runs `doctor`. Exits with 1 if a check fails.
 pub(super) async fn doctor(
     args: &DoctorArgs,
     common: &Common,
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(page.rows[2], ["FAIL", "secret", "open to others", "chmod 600"]);
     }
 
-    /// A machine on which nothing is wrong, without a node.
+    /// A healthy machine passes, with and without a node.
     #[test]
     fn every_check_is_content_with_a_good_machine() {
         let facts = facts::good();

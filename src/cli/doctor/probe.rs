@@ -1,5 +1,5 @@
-//! Looks at this machine: what it grants, and what keeps the settings from working. It leaves
-//! nothing behind.
+//! Probes this machine: its limits, and the files and ports that the settings name. Leaves nothing
+//! behind.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -30,12 +30,12 @@ use super::facts::{
 
 /// How long a seed's name may take to resolve.
 const RESOLVE: Duration = Duration::from_secs(5);
-/// Where the system tells how it hands out huge pages.
+/// The file with the mode of transparent huge pages.
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
-/// Permissions of others than the owner and the group.
+/// The permission bits for users other than the owner and the group.
 const OTHERS: u32 = 0o007;
 
-/// Gathers everything that the checks judge.
+/// Gathers the input of all checks.
 pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
     let config = &loaded.config;
     let mut seeds = Vec::new();
@@ -62,7 +62,8 @@ pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
     }
 }
 
-/// Finds nothing in a folder that this user must not look at; `folder` reports that.
+/// Lists the snapshots that were set aside. Finds none in an unreadable folder; `folder` reports
+/// that case.
 fn set_aside(folder: &Path) -> SetAsideFiles {
     let existing = |name: &str| Some(folder.join(name)).filter(|path| path.exists());
     SetAsideFiles {
@@ -77,14 +78,14 @@ fn machine() -> MachineFacts {
     MachineFacts {
         memory: sources::machine().total_memory,
         receive_buffer: socket.ok().map(|socket| socket.receive_buffer),
-        // A node raises its own as far as that.
+        // A node raises its soft limit to this hard limit.
         open_files: getrlimit(Resource::Nofile).maximum,
         huge_pages: fs::read_to_string(HUGE_PAGES).ok().and_then(|text| chosen(&text)),
         is_root: geteuid().is_root(),
     }
 }
 
-/// The word in brackets: `always [madvise] never`.
+/// Returns the word in brackets from a text like `always [madvise] never`.
 fn chosen(text: &str) -> Option<String> {
     Some(text.split_once('[')?.1.split_once(']')?.0.to_owned())
 }
@@ -164,8 +165,8 @@ fn certificates(config: &Config) -> Vec<CertificateFile> {
     set.map(file).collect()
 }
 
-/// When the certificates of a file count: all of them, or (of authorities, of which one takes the
-/// place of another) any.
+/// Returns the period in which all certificates of a file are valid. With `any_will_do`, one valid
+/// certificate is enough, as in a file of authorities during a rotation.
 fn validity(path: &Path, any_will_do: bool) -> Validity {
     let found = match pem::describe(path) {
         Ok(found) => found,
@@ -182,7 +183,7 @@ fn validity(path: &Path, any_will_do: bool) -> Validity {
     from.zip(until).map_or_else(none, |(from, until)| Validity::Between(from, until))
 }
 
-/// Every port of the settings, tried. Port 0 is any that is free.
+/// Tries to bind every port in the settings. Port 0 is not reported.
 fn ports(config: &Config) -> Vec<Port> {
     let tcp = |address: SocketAddr| Net::Os.bind_tcp(address).map(drop);
     let udp = |address: SocketAddr| Net::Os.bind_udp(address, UDP_BUFFER).map(drop);
@@ -206,8 +207,8 @@ fn ports(config: &Config) -> Vec<Port> {
     ports
 }
 
-/// Where cluster clients are served: as set, else the client port + 10000 where there is such a
-/// one.
+/// Returns the addresses for cluster clients: as configured, else the client port + 10000 if that
+/// is a valid port.
 fn cluster_listen(config: &Config) -> Vec<SocketAddr> {
     if !config.client.cluster_listen.is_empty() {
         return config.client.cluster_listen.clone();

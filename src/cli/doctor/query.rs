@@ -1,4 +1,4 @@
-//! Asks the node, and through it the other members, what they say of themselves.
+//! Queries the node, and the other members that it lists, for their status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -19,13 +19,13 @@ use crate::types::MemberState;
 
 use super::facts::NodeFacts;
 
-/// How long another member may take to answer: its admin address need not be reachable from here.
+/// The timeout for another member, whose admin address may be unreachable from here.
 const MEMBER_PATIENCE: Duration = Duration::from_secs(1);
-/// Other members that are asked at most.
+/// The most other members that are queried.
 const MEMBERS_ASKED: usize = 64;
 
-/// The node to look at: as told, and then it must answer; else where the settings say that this
-/// machine's node is asked, if one answers there.
+/// Queries the node. If a flag names one, it must answer. Otherwise the admin addresses in the
+/// settings are tried, and `None` means that no node answers there.
 pub(super) async fn node(common: &Common, config: &Config) -> Result<Option<NodeFacts>, Failure> {
     if common.names_a_node() {
         return facts(&Ask::looking(common)?).await.map(Some);
@@ -39,7 +39,7 @@ pub(super) async fn node(common: &Common, config: &Config) -> Result<Option<Node
     Ok(None)
 }
 
-/// Where a node with these settings is asked on its own machine.
+/// Returns the local admin endpoints of a node with these settings.
 fn of_settings(config: &Config) -> Vec<Ask> {
     let here = |address: SocketAddr| match address.ip() {
         ip if ip.is_unspecified() => SocketAddr::from((Ipv4Addr::LOCALHOST, address.port())),
@@ -50,7 +50,7 @@ fn of_settings(config: &Config) -> Vec<Ask> {
     [Ask::Unix(config.admin.socket.clone())].into_iter().chain(tcp).collect()
 }
 
-/// Whether it is this machine that is asked.
+/// Returns whether the endpoint is on this machine.
 fn is_here(ask: &Ask) -> bool {
     match ask {
         Ask::Unix(_) => true,
@@ -61,7 +61,7 @@ fn is_here(ask: &Ask) -> bool {
     }
 }
 
-/// Whether an address is one of this machine's: only such a one can be bound.
+/// Returns whether an address belongs to this machine, by trying to bind it.
 fn is_own_address(ip: IpAddr) -> bool {
     std::net::UdpSocket::bind((ip, 0)).is_ok()
 }
@@ -69,7 +69,7 @@ fn is_own_address(ip: IpAddr) -> bool {
 async fn facts(ask: &Ask) -> Result<NodeFacts, Failure> {
     let mut gaps = BTreeSet::new();
     let members: Vec<Member> = read(ask, "/v1/members", &mut gaps).await?;
-    // Over TCP no key is shown.
+    // Key names are not served over TCP.
     let largest = match ask {
         Ask::Unix(_) => ask.get_if_offered("/v1/largest").await?.unwrap_or_default(),
         Ask::Tcp(_) => Value::Null,
@@ -89,7 +89,7 @@ async fn facts(ask: &Ask) -> Result<NodeFacts, Failure> {
     })
 }
 
-/// Reads the answer to `path` from a node of any release.
+/// Reads the response to `path` from a node of any release.
 async fn read<T: DeserializeOwned>(
     ask: &Ask,
     path: &str,
@@ -98,7 +98,8 @@ async fn read<T: DeserializeOwned>(
     lenient::read(&ask.get(path).await?, gaps).map_err(|error| ask.unreadable(&error))
 }
 
-/// Metrics by their name without its first word, the series of one added up.
+/// Parses metrics into a map by name, without the name's first word. The series of each metric are
+/// summed.
 fn figures(text: &str) -> BTreeMap<String, f64> {
     let mut figures = BTreeMap::new();
     for sample in samples(text) {
@@ -108,7 +109,7 @@ fn figures(text: &str) -> BTreeMap<String, f64> {
     figures
 }
 
-/// What the other members say that are alive and answer here.
+/// Returns the status of each other alive member that is reachable from here.
 async fn others(members: &[Member], gaps: &mut BTreeSet<String>) -> BTreeMap<String, Status> {
     let alive =
         members.iter().filter(|member| !member.is_self && member.state == MemberState::Alive);

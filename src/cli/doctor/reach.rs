@@ -1,4 +1,4 @@
-//! Checks of ports and seeds: whether a node can listen, and find the others.
+//! Checks of ports and seeds: whether a node can listen, and find its peers.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,7 @@ use crate::config::keys;
 use super::Finding;
 use super::facts::{Facts, NodeFacts, Port, PortState};
 
-/// A node starts only if it gets all of its ports.
+/// Checks that each port is free or held by the local node. A node needs all of them to start.
 pub(super) fn ports(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "ports";
     let node = facts.node_here();
@@ -44,8 +44,8 @@ pub(super) fn ports(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// Whether the ports of a setting are the node's own. Of several it tells the first; the others are
-/// taken for its own with that.
+/// Returns whether the local node holds the ports of a setting. It reports only the first of
+/// several ports; if that one matches, the others are assumed to be its own too.
 fn holds(node: &NodeFacts, facts: &Facts, key: &str) -> bool {
     let addresses = &node.status.addresses;
     let own: Option<SocketAddr> = match key {
@@ -60,7 +60,7 @@ fn holds(node: &NodeFacts, facts: &Facts, key: &str) -> bool {
     own.is_some_and(|own| ports.map(|port| port.address.port()).any(|port| port == own.port()))
 }
 
-/// A node finds its cluster by the seeds.
+/// Checks that the names of the seeds resolve.
 pub(super) fn seeds(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "seeds";
     if facts.seeds.is_empty() {

@@ -7,13 +7,13 @@ use crate::config::keys;
 use super::Finding;
 use super::facts::{Facts, Readable};
 
-/// The secret is all that keeps strangers out of the cluster.
+/// Checks the secret file, which keeps unauthorized nodes out of the cluster.
 pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "secret";
     let config = facts.config();
     let path = config.security.secret_file.as_ref().map(|path| path.display().to_string());
     let (Some(state), Some(path)) = (&facts.secret, path) else {
-        // Settings with a gossip or peer address beyond loopback are refused without one.
+        // Without a secret, loading rejects gossip and peer addresses beyond loopback.
         return vec![Finding::ok(CHECK, "none: nodes listen to each other on loopback only")];
     };
     vec![finding_of(
@@ -24,7 +24,7 @@ pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
     )]
 }
 
-/// Who reaches a client port may read and write everything.
+/// Checks the password file. Without one, warns of client ports beyond loopback.
 pub(super) fn password(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "password";
     let client = &facts.config().client;

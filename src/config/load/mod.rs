@@ -1,8 +1,7 @@
-//! Defaults < credentials < file < environment < flags, to a [`Config`] or to an error that says
-//! where.
+//! Loads a [`Config`]. Each source overrides the ones before it: defaults, credentials, file,
+//! environment, flags. An error names the source of the wrong value.
 //!
-//! No file and no variable is read here: texts come in as arguments, and so does what depends on
-//! the machine.
+//! This module does no I/O: file contents, variables and facts about the machine are arguments.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,14 +22,14 @@ use crate::config::{
 };
 use crate::types::{ByteSize, Notices, Weight};
 
-/// Where a value came from.
+/// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
-    /// The table.
+    /// The default from the table of settings.
     Default,
     /// The settings file.
     File {
-        /// The file as it was named.
+        /// The path as it was given.
         path: String,
         /// Line, from 1.
         line: usize,
@@ -41,7 +40,7 @@ pub enum Origin {
     Variable(String),
     /// A flag, as it was written.
     Flag(String),
-    /// A credential that the service manager handed over, by its name.
+    /// The name of a credential from the service manager.
     Credential(String),
 }
 
@@ -57,48 +56,49 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Why settings were refused. No port was bound and no file written; correct them and start again.
+/// The reason why settings were rejected. No port was bound and no file was written; correct them
+/// and start again.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// The file is not TOML.
     #[error("{origin}: {message}")]
     Syntax {
-        /// Where.
+        /// The position of the error.
         origin: Origin,
-        /// What the parser says.
+        /// The parser's message.
         message: String,
     },
     /// No setting has this name.
     #[error("{origin}: unknown setting {name:?}{}", suggestion(.nearest.as_deref()))]
     Unknown {
-        /// Where.
+        /// The source of the name.
         origin: Origin,
         /// The name as written.
         name: String,
-        /// The known name that it may have meant.
+        /// The most similar known name.
         nearest: Option<String>,
     },
     /// The value does not fit the setting.
     #[error("{origin}: {key}: {message}")]
     Value {
-        /// Where.
+        /// The source of the value.
         origin: Origin,
         /// The setting.
         key: &'static str,
-        /// What is wrong with the value.
+        /// The problem with the value.
         message: String,
     },
-    /// Two settings do not go together.
+    /// Two settings conflict.
     #[error("{origin}: {key} = {value}: {message}")]
     Relation {
-        /// Where the first of them was set.
+        /// The source of the first setting.
         origin: Origin,
-        /// The first of them.
+        /// The first setting.
         key: &'static str,
         /// Its value.
         value: String,
-        /// What must hold, and how to mend it.
+        /// The violated rule, and how to fix it.
         message: String,
     },
 }
@@ -107,12 +107,12 @@ fn suggestion(nearest: Option<&str>) -> String {
     nearest.map(|name| format!("; did you mean {name:?}?")).unwrap_or_default()
 }
 
-/// A settings file, read.
+/// The contents of a settings file.
 #[derive(Clone, Copy, Debug)]
 pub struct FileText<'a> {
     /// Its name, for messages.
     pub path: &'a str,
-    /// What it holds.
+    /// Its text.
     pub text: &'a str,
 }
 
@@ -127,27 +127,27 @@ pub struct Flag {
     pub written: String,
 }
 
-/// What defaults depend on.
+/// The properties of the machine that defaults depend on.
 #[derive(Clone, Debug)]
 pub struct Machine {
-    /// The host's name; the default of `node.name` as far as it can be one.
+    /// The host name. It is the default of `node.name` if it is a valid node name.
     pub host_name: String,
-    /// The memory that shares are of.
+    /// The memory that percentages refer to.
     pub total_memory: ByteSize,
     /// The default of `node.data_dir`.
     pub data_dir: PathBuf,
-    /// Where sockets go, if that is not beside the data.
+    /// The folder for sockets, if it differs from the data folder.
     pub runtime_dir: Option<PathBuf>,
-    /// The credentials that the service manager handed over: files by their names.
+    /// The credential files from the service manager, by name.
     pub credentials: BTreeMap<&'static str, PathBuf>,
 }
 
-/// Everything that settings come from.
+/// All sources of settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Sources<'a> {
     /// The settings file, if there is one.
     pub file: Option<FileText<'a>>,
-    /// The environment; what does not begin with `CHICKADEE_` is passed over.
+    /// The environment. Variables that do not start with `CHICKADEE_` are ignored.
     pub environment: &'a BTreeMap<String, String>,
     /// The flags.
     pub flags: &'a [Flag],
@@ -157,35 +157,35 @@ pub struct Sources<'a> {
     pub machine: &'a Machine,
 }
 
-/// Settings, and where each came from.
+/// Loaded settings, with the source of each.
 #[derive(Clone, Debug)]
 pub struct Loaded {
     /// The settings.
     pub config: Config,
-    /// Where each came from, by key; what is missing is a default.
+    /// The source of each setting, by key. Settings at their default have no entry.
     pub origins: BTreeMap<&'static str, Origin>,
 }
 
 impl Loaded {
-    /// Where the setting of `key` came from.
+    /// Returns the source of the setting `key`.
     pub fn origin(&self, key: &str) -> Origin {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)
     }
 }
 
-/// How every variable of ours begins.
+/// The prefix of Chickadee's environment variables.
 pub const VARIABLE_PREFIX: &str = "CHICKADEE_";
 
-/// Variables that begin like a setting's and belong to other parts of the program.
+/// Variables with that prefix that are not settings.
 pub const OTHER_VARIABLES: &[&str] = &[PASSWORD_VARIABLE, USER_VARIABLE];
 
-/// The password with which `get` and its kin log in.
+/// The variable with the password for `get`, `set` and the other data verbs.
 pub const PASSWORD_VARIABLE: &str = "CHICKADEE_PASSWORD";
 
-/// The user as whom they do; `default` where it is not set.
+/// The variable with the user name for the data verbs. Without it they log in as `default`.
 pub const USER_VARIABLE: &str = "CHICKADEE_USER";
 
-/// Loads settings; the first fault found is the error.
+/// Loads the settings. Returns the first error found.
 pub fn load(sources: &Sources<'_>) -> Result<Loaded, ConfigError> {
     let machine = sources.machine;
     let total = machine.total_memory;
@@ -255,7 +255,7 @@ fn blank_client() -> ClientConfig {
     }
 }
 
-/// The tree before the table's defaults, and those that the machine gives, are put in.
+/// Returns a `Config` that has the machine's defaults, and placeholders for those of the table.
 fn blank(machine: &Machine, form: bool) -> Config {
     let none = || std::net::SocketAddr::from(([127, 0, 0, 1], 0));
     let zero = std::time::Duration::ZERO;
@@ -364,7 +364,7 @@ fn read_file(file: FileText<'_>) -> Result<Vec<Given>, ConfigError> {
     Ok(given)
 }
 
-/// The texts of a value; `None` for what no setting takes.
+/// Returns the strings of a TOML value, or `None` for a type that no setting takes.
 fn texts(value: &DeValue<'_>) -> Option<Raw> {
     let one = |value: &DeValue<'_>| match value {
         DeValue::String(text) => Some(text.to_string()),
@@ -391,15 +391,16 @@ fn place(file: FileText<'_>, offset: usize) -> Origin {
     }
 }
 
-/// The variables that begin like a setting's and are Kubernetes's own. In every pod it tells where
-/// services are, and those of one called `chickadee`, or `chickadee-admin`, are named like
-/// settings. Settings do not read them.
+/// Returns the variables that look like settings but were set by Kubernetes.
+///
+/// Kubernetes describes every service in the environment of each pod. For a service named
+/// `chickadee` or `chickadee-admin`, these variables have the prefix of settings. They are ignored.
 pub fn service_variables(environment: &BTreeMap<String, String>) -> Vec<&str> {
     let ours = environment.iter().filter(|(name, _)| name.starts_with(VARIABLE_PREFIX));
     ours.filter(|(name, text)| tells_of_a_service(name, text)).map(|(name, _)| &**name).collect()
 }
 
-/// Whether a variable has the name and the value that Kubernetes gives it for a service.
+/// Returns whether a variable has the name and value that Kubernetes uses for a service.
 fn tells_of_a_service(name: &str, text: &str) -> bool {
     let is_number = |word: &str| word.parse::<u16>().is_ok();
     let words: Vec<&str> = name.split('_').collect();
@@ -408,7 +409,7 @@ fn tells_of_a_service(name: &str, text: &str) -> bool {
         | [.., "PORT", _, "TCP" | "UDP" | "SCTP", "PROTO" | "PORT" | "ADDR"] => true,
         [.., "PORT", number, "TCP" | "UDP" | "SCTP"] => is_number(number),
         [.., "PORT"] => text.contains("://"),
-        // With the name of a port behind.
+        // The form that ends in the name of a port.
         words => words.windows(2).any(|pair| pair == ["SERVICE", "PORT"]) && is_number(text),
     }
 }
@@ -443,7 +444,8 @@ fn unknown(name: &str, origin: &Origin) -> ConfigError {
     ConfigError::Unknown { origin: origin.clone(), name: name.to_owned(), nearest }
 }
 
-/// The candidate that differs least from `name`, if it differs by at most a third of it.
+/// Returns the candidate closest to `name`, unless it differs in more than about a third of the
+/// characters.
 fn nearest(name: &str, candidates: impl Iterator<Item = String>) -> Option<String> {
     let worst = name.chars().count() / 3 + 1;
     candidates
@@ -453,7 +455,7 @@ fn nearest(name: &str, candidates: impl Iterator<Item = String>) -> Option<Strin
         .map(|(_, candidate)| candidate)
 }
 
-/// How many letters must be put in, taken out or changed to make `b` of `a` (Levenshtein).
+/// Returns the Levenshtein distance between `a` and `b`.
 fn edits(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();

@@ -127,7 +127,7 @@ fn a_wrong_name_is_placed_and_the_nearest_is_named() {
     assert!(load_all("", &[(PASSWORD_VARIABLE, "x")], &[]).is_ok());
 }
 
-/// A service called `chickadee` kept every node in its namespace from starting.
+/// A Kubernetes service named `chickadee` must not keep the nodes in its namespace from starting.
 #[test]
 fn what_kubernetes_tells_of_services_is_passed_over_and_mistakes_are_not() {
     let told = [
@@ -251,7 +251,8 @@ fn a_second_reading_changes_what_can_change_if_it_goes_with_the_rest() {
     assert_eq!((config.client.max_clients, config.node.weight.get()), (9, 1));
     assert_eq!(config.client.password_file, Some(PathBuf::from("/q")));
 
-    // Right as a file, but what counts at once does not go with what is still listened on.
+    // The new file is valid, but its reloadable settings conflict with the listener that is still
+    // open.
     let open = again("[client]\nlisten = \"127.0.0.1:1\"\n").unwrap_err().to_string();
     assert!(open.contains("client.password_file"), "{open}");
     let narrow = "[client]\nlisten = \"0.0.0.0:1\"\npassword_file = \"/p\"\n\

@@ -1,8 +1,7 @@
-//! The warm restart: a node loads its snapshot file, so that the others send only what changed
-//! meanwhile.
+//! The warm restart: a node loads its snapshot file, so that its peers send only the changes since.
 //!
-//! A file that is not loaded whole is set aside (`disk`) before the node may write a new one. The
-//! cluster layer decides on a file that is outdated (`cluster::copies::outdated`).
+//! A file that is not loaded completely is set aside (see `disk`) before the node may write a new
+//! one. The cluster layer decides whether an outdated file is used (`cluster::recovery::outdated`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +15,7 @@ use crate::types::Phase;
 use super::Inner;
 use super::snapshots::AT_A_TIME;
 
-/// Pieces that are loaded before other tasks have their turn.
+/// Pieces that are loaded before the task yields.
 const BEFORE_A_TURN: usize = 4;
 /// How often unused files are counted again while there are any.
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(2);
@@ -30,7 +29,7 @@ struct Batch {
     /// `None` if the file has ended, or cannot be read any further.
     reader: Option<SnapshotReader>,
     pieces: Vec<Vec<u8>>,
-    /// The last fault among them.
+    /// The last error while reading them.
     fault: Option<SnapshotError>,
 }
 
@@ -56,7 +55,7 @@ impl Batch {
 #[derive(Default)]
 struct LoadResult {
     records: Loaded,
-    /// The first reason why the file was not loaded whole.
+    /// The first reason why the file was not loaded completely.
     fault: Option<String>,
 }
 
@@ -67,8 +66,8 @@ impl LoadResult {
 }
 
 impl Inner {
-    /// Loads the snapshot file in a task of its own. Called before this node is a member, so that
-    /// no other node believes that it has nothing. `last_write` is the node file's clock.
+    /// Starts the task that loads the snapshot file. Must be called before this node joins, so that
+    /// no peer concludes that it has no data. `last_write` is the clock from the node file.
     pub(super) fn begin_warm_start(self: &Arc<Self>, last_write: u64, control: &Executor) {
         if !self.is_new {
             self.shared.note_restart(last_write);
@@ -83,7 +82,7 @@ impl Inner {
                 if loads {
                     node.load_snapshot().await;
                 } else if node.disk.had_snapshot {
-                    // A later start must not take it for the state of this run.
+                    // A later start must not mistake the file for the state of this run.
                     node.disk.set_aside_superseded("snapshots are switched off").await;
                 }
                 node.watch_unused().await;
@@ -96,8 +95,8 @@ impl Inner {
         });
     }
 
-    /// Loads the snapshot file as far as it is good, and tells the cluster layer. Expired entries
-    /// are left out, by a clock that was compared with those of the others.
+    /// Loads the intact parts of the snapshot file, and notifies the cluster layer. It first waits
+    /// until the clock was compared with those of the peers, because expired entries are skipped.
     async fn load_snapshot(&self) {
         self.shared.clock_is_set().await;
         match self.disk.files.run(SnapshotReader::open).await {
@@ -128,11 +127,11 @@ impl Inner {
         if let Some(reason) = &fault {
             self.disk.set_aside_unused(reason).await;
         }
-        // A part is as good as the whole for a sync, but no node is to rely on it alone.
+        // A partial snapshot still shortens a sync, but must not be trusted as a complete copy.
         self.shared.loaded(if fault.is_none() { head.clock } else { 0 });
         let mut fate = SnapshotFate::Usable;
         if let Some(snapshot) = outdated {
-            // Without entries it can bring nothing back.
+            // An empty snapshot cannot resurrect deleted keys.
             if keys > 0 {
                 tracing::info!("snapshot is outdated: the former members must confirm it");
                 fate = self.shared.await_fate(snapshot).await;
@@ -150,10 +149,10 @@ impl Inner {
         }
     }
 
-    /// Returns the snapshot as an outdated one, unless deletions since its time are remembered. One
-    /// from the future is outdated too: one of the two clocks was wrong.
+    /// Describes the snapshot if it is outdated, that is, if tombstones since its time may be gone.
+    /// A snapshot from the future is outdated too, because one of the two clocks was wrong.
     fn as_outdated(&self, head: SnapshotHead) -> Option<OutdatedSnapshot> {
-        // Copies that were saved again before they were proved are older than their file.
+        // Copies that were saved again before they were verified are older than their file.
         let clock = Some(head.clock).filter(|clock| *clock > UNKNOWN_CLOCK);
         let taken_at = clock.map_or(head.taken_at, hlc::wall_of);
         let age = Duration::from_millis(self.clock.wall().0.abs_diff(taken_at.0));
@@ -195,8 +194,8 @@ impl Inner {
         result
     }
 
-    /// Removes the file once this node is active: after a crash it would bring back what was
-    /// deleted since. With `snapshot.interval` that is what the operator asked for.
+    /// Removes the file once this node is active: after a crash it would resurrect keys that were
+    /// deleted since. With `snapshot.interval` the operator accepts that, and the file stays.
     async fn retire_snapshot(&self) {
         let mut views = self.shared.view_changes();
         while self.shared.view().phase != Phase::Active {

@@ -1,4 +1,4 @@
-//! Whole nodes that start with a snapshot which is old, damaged or not theirs.
+//! Tests of whole nodes that start with an old, damaged or foreign snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +19,10 @@ const MINUTE: i64 = 60_000;
 const WEEKEND: i64 = 3 * 24 * 60 * MINUTE;
 const RING_GRACE: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Only a test that has failed waits for so long.
+/// Only a failing test waits this long.
 const DEADLINE: Duration = Duration::from_mins(2);
 
-/// Tells whether a condition came true before the deadline.
+/// Returns whether a condition became true before the deadline.
 async fn comes_true(mut holds: impl FnMut() -> bool) -> bool {
     let wait = async {
         while !holds() {
@@ -132,7 +132,7 @@ impl Fleet {
                     protocols: Protocols::OWN,
                 };
                 match Box::pin(Node::start_in(config.clone(), seams)).await {
-                    // The node before it has not closed its port yet.
+                    // The previous node has not closed its port yet.
                     Err(Error::Transport(_)) => tokio::time::sleep(Duration::from_millis(10)).await,
                     started => return started.unwrap(),
                 }
@@ -327,7 +327,7 @@ async fn without_a_former_member_the_snapshot_is_set_aside_and_can_be_restored()
     assert_eq!(fleet.keys().await, all_keys());
 }
 
-/// A slot without entries was not reported as kept, so the older copy of the first node won.
+/// An empty slot must be reported as restored too. Otherwise the first node's older copy wins.
 #[tokio::test]
 async fn a_flush_outlives_the_snapshot_of_a_node_that_stopped_before_it() {
     let mut fleet = Fleet::new(2).await;
