@@ -134,7 +134,9 @@ pub mod types;
 
 pub use admin::status::{Addresses, Member, Status};
 pub use config::Config;
-pub use node::{Cache, Error, Node, Seams, Stats};
+#[doc(hidden)]
+pub use node::Seams;
+pub use node::{Cache, Error, Node, Outcome, Stats};
 pub use pubsub::{KeyEvent, KeyEvents};
 #[doc(hidden)]
 pub use released_paths::{channels, clock, members, net, rng, tasks, transport, value, wire};

@@ -64,3 +64,95 @@ pub enum Error {
     #[error("the node has stopped")]
     Stopped,
 }
+
+/// The effect of a failed command, which determines whether it is safe to retry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// A temporary condition, such as a failover, kept the command from being executed. It is safe
+    /// to retry.
+    NotExecuted,
+    /// The command may or may not have been executed. Retry it only if executing it twice does no
+    /// harm.
+    Unknown,
+    /// A write was refused because the memory budget is used up. A command that is not atomic, such
+    /// as an `MSET` over several slots, may have stored some of its writes.
+    OutOfMemory,
+    /// Any other failure, such as a syntax error or a value of the wrong type. A retry is unlikely
+    /// to help.
+    Other,
+}
+
+impl Error {
+    /// Classifies the error of a [`Cache`](crate::Cache) call.
+    ///
+    /// [`Error::Stopped`] is [`Outcome::Unknown`], because the node may have stopped while it ran
+    /// the command. An error that a script returns is classified by its text, like any other reply.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use chickadee::{Cache, Error, Outcome};
+    ///
+    /// /// Retries once, unless that could count the visit twice.
+    /// async fn count_visit(cache: &Cache) -> Result<i64, Error> {
+    ///     match cache.increment("visits", 1).await {
+    ///         Err(error) if error.outcome() == Outcome::NotExecuted => {
+    ///             tokio::time::sleep(Duration::from_millis(100)).await;
+    ///             cache.increment("visits", 1).await
+    ///         }
+    ///         result => result,
+    ///     }
+    /// }
+    /// ```
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::Command(text) => match text.split(' ').next() {
+                Some("TRYAGAIN" | "LOADING" | "NOREPLICAS") => Outcome::NotExecuted,
+                Some("OOM") => Outcome::OutOfMemory,
+                _ if text.starts_with("ERR outcome unknown") => Outcome::Unknown,
+                _ => Outcome::Other,
+            },
+            Self::Stopped => Outcome::Unknown,
+            Self::Settings(_)
+            | Self::Secret(_)
+            | Self::Users(_)
+            | Self::Pem(_)
+            | Self::Storage(_)
+            | Self::NodeFile(_)
+            | Self::Bind { .. }
+            | Self::Transport(_)
+            | Self::Admin(_)
+            | Self::Thread(_)
+            | Self::Value(_) => Outcome::Other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::errors;
+
+    #[test]
+    fn error_replies_are_classified_by_their_outcome() {
+        let try_again = errors::try_again("the slot has no primary");
+        for (text, outcome) in [
+            (try_again.clone(), Outcome::NotExecuted),
+            (errors::LOADING.to_owned(), Outcome::NotExecuted),
+            (errors::NOREPLICAS.to_owned(), Outcome::NotExecuted),
+            (errors::outcome_unknown("the primary did not answer"), Outcome::Unknown),
+            (errors::OOM.to_owned(), Outcome::OutOfMemory),
+            (errors::after_writes(errors::OOM), Outcome::OutOfMemory),
+            // An earlier part was stored, so a retry is not safe.
+            (errors::after_writes(&try_again), Outcome::Other),
+            (errors::WRONGTYPE.to_owned(), Outcome::Other),
+            (String::new(), Outcome::Other),
+        ] {
+            assert_eq!(Error::Command(text.clone()).outcome(), outcome, "{text}");
+        }
+        assert_eq!(Error::Stopped.outcome(), Outcome::Unknown);
+    }
+}

@@ -72,7 +72,7 @@ use crate::types::{ByteSize, Generation, Instant, NodeId, Phase};
 
 pub use client::Cache;
 pub(crate) use descriptors::files_for;
-pub use error::Error;
+pub use error::{Error, Outcome};
 pub use liveness::Stuck;
 pub use stats::Stats;
 
@@ -84,6 +84,7 @@ use node_file_writer::FileKeeper;
 use shards::Threads;
 
 /// A node's interfaces to its host. The simulation replaces them.
+#[doc(hidden)]
 pub struct Seams {
     /// The network.
     pub net: Net,
@@ -228,6 +229,7 @@ impl Node {
     }
 
     /// Records in the metrics whether the last reload of the settings succeeded.
+    #[doc(hidden)]
     pub fn note_reload(&self, successful: bool) {
         self.inner.note_reload(successful);
     }
@@ -263,6 +265,7 @@ impl Node {
     }
 
     /// Returns the state of the cluster layer, for tests.
+    #[doc(hidden)]
     pub fn cluster(&self) -> &Arc<cluster::Shared> {
         &self.inner.shared
     }

@@ -3,7 +3,9 @@
 use std::error::Error;
 use std::time::Duration;
 
-use chickadee::{Cache, Config, Db, Event, KeyEvent, Node, Reply};
+use chickadee::config::{AcksShortfall, MemoryPolicy};
+use chickadee::types::ByteSize;
+use chickadee::{Cache, Config, Db, Event, KeyEvent, Node, Outcome, Reply};
 
 async fn started(folder: &tempfile::TempDir) -> Result<Node, chickadee::Error> {
     let name = "lone".parse().expect("a name");
@@ -52,11 +54,48 @@ async fn errors_say_what_happened() -> Result<(), Box<dyn Error>> {
     cache.set("text", "five").await?;
     let error = cache.increment("text", 1).await.expect_err("not a number");
     assert_eq!(error.to_string(), "ERR value is not an integer or out of range");
+    assert_eq!(error.outcome(), Outcome::Other);
     let error = cache.get_value::<(u64, String)>("text").await.expect_err("not such a value");
     assert!(matches!(error, chickadee::Error::Value(_)), "{error}");
     assert!(matches!(cache.command(&[b"HELLO"]).await, Err(chickadee::Error::Command(_))));
     node.shutdown().await;
     node.stopped().await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_write_with_too_few_copies_is_not_executed() -> Result<(), Box<dyn Error>> {
+    let folder = tempfile::tempdir()?;
+    let mut config = Config::on_loopback("lone".parse()?, folder.path());
+    config.cluster.acks_shortfall = AcksShortfall::Error;
+    let node = Node::start(config).await?;
+    node.ready().await?;
+    let error = node.cache().set("key", "value").await.expect_err("there is no replica");
+    assert_eq!(error.outcome(), Outcome::NotExecuted, "{error}");
+    assert_eq!(node.cache().get("key").await?, None);
+    node.shutdown().await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_write_beyond_the_budget_is_out_of_memory() -> Result<(), Box<dyn Error>> {
+    let folder = tempfile::tempdir()?;
+    let mut config = Config::on_loopback("lone".parse()?, folder.path());
+    config.memory.limit = ByteSize(16 << 20);
+    config.memory.policy = MemoryPolicy::Refuse;
+    let node = Node::start(config).await?;
+    node.ready().await?;
+    let value = vec![b'x'; 100_000];
+    let mut refusal = None;
+    for key in 0..1_000 {
+        refusal = node.cache().set(key.to_string(), &value).await.err();
+        if refusal.is_some() {
+            break;
+        }
+    }
+    let error = refusal.expect("the values exceed the budget");
+    assert_eq!(error.outcome(), Outcome::OutOfMemory, "{error}");
+    node.shutdown().await;
     Ok(())
 }
 
