@@ -22,7 +22,7 @@ const DURATION: Row = Row {
     name: "chickadee_command_duration_seconds",
     kind: Kind::Histogram,
     labels: &[("class", ""), ("route", "")],
-    help: "Time from reading a command to its reply, by what it does and where it ran.",
+    help: "Time from reading a command to its reply, by class (read, write, other) and route (local, proxied).",
 };
 
 /// Every row of this section.

@@ -34,10 +34,12 @@ pub(crate) const fn level(count: usize) -> f64 {
 
 /// A guard that keeps a gauge raised by one until it is dropped.
 #[derive(Debug)]
+// RENAME UnderWay GaugeGuard
 pub(crate) struct UnderWay(Gauge);
 
 impl UnderWay {
     /// Increments the gauge.
+    // RENAME on new
     pub(crate) fn on(gauge: &Gauge) -> Self {
         gauge.increment(1.0);
         Self(gauge.clone())
@@ -72,6 +74,27 @@ pub struct Row {
     pub labels: &'static [(&'static str, &'static str)],
     /// The `HELP` text. It covers the whole metric, and is the same in all rows of one name.
     pub help: &'static str,
+}
+
+impl Row {
+    /// Returns the meaning of this row's label values, or `None` if it has no fixed values.
+    pub fn description(&self) -> Option<&'static str> {
+        let families = [
+            (GossipMetrics::ROWS, GossipMetrics::DESCRIPTIONS),
+            (ViewMetrics::ROWS, ViewMetrics::DESCRIPTIONS),
+            (StoreMetrics::ROWS, StoreMetrics::DESCRIPTIONS),
+            (ServerMetrics::ROWS, ServerMetrics::DESCRIPTIONS),
+            (ClusterMetrics::ROWS, ClusterMetrics::DESCRIPTIONS),
+            (TransactionMetrics::ROWS, TransactionMetrics::DESCRIPTIONS),
+            (TransportMetrics::ROWS, TransportMetrics::DESCRIPTIONS),
+        ];
+        families
+            .into_iter()
+            .flat_map(|(rows, descriptions)| rows.iter().zip(descriptions))
+            .find(|(row, _)| row.name == self.name && row.labels == self.labels)
+            .map(|(_, description)| *description)
+            .filter(|description| !description.is_empty())
+    }
 }
 
 /// A handle that can be registered from a row.

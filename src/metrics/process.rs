@@ -13,7 +13,7 @@ const MESSAGES: Row = Row {
     name: "chickadee_log_messages_total",
     kind: Kind::Counter,
     labels: &[("level", "")],
-    help: "Log messages of the process by level, as far as they are logged.",
+    help: "Log messages of the process that passed the log filter, by level.",
 };
 
 /// Every row of this section.

@@ -20,43 +20,62 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn metrics_page() -> String {
-    let mut page = String::from(
-        "# Metrics\n\nMade from the catalog in `src/metrics`; a test compares. Base units; counters end in \
-         `_total`; labels have closed sets of values, but for names of members and builds. With them go the \
-         `process_*` metrics that every exporter has.\n\n\
-         | metric | type | labels | |\n|---|---|---|---|\n",
-    );
-    let mut families: BTreeMap<&str, Vec<&Row>> = BTreeMap::new();
+const METRICS_HEAD: &str = "# Metrics
+
+This page is generated from the catalog in `src/metrics`. Values are in base units, and counters end
+in `_total`. Labels have fixed sets of values, except those that name members or builds. A node also
+exports the usual `process_*` metrics.
+
+| metric | type | labels | meaning |
+|---|---|---|---|
+";
+
+/// Returns the rows of the catalog, grouped by the metric's name.
+fn rows_by_name() -> BTreeMap<&'static str, Vec<&'static Row>> {
+    let mut metrics: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for row in Metrics::rows().chain(rendered::ROWS) {
-        families.entry(row.name).or_default().push(row);
+        metrics.entry(row.name).or_default().push(row);
     }
-    for (name, rows) in families {
-        let kind = match rows[0].kind {
+    metrics
+}
+
+/// Returns the page of metrics: a line for each metric, followed by one for each label value.
+fn metrics_page() -> String {
+    let mut page = METRICS_HEAD.to_owned();
+    for (name, rows) in rows_by_name() {
+        let Row { kind, labels, help, .. } = rows[0];
+        let kind = match kind {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
             Kind::Histogram => "histogram",
         };
-        let mut labels: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for (label, value) in rows.iter().flat_map(|row| row.labels) {
-            let values = labels.entry(label).or_default();
-            values.extend((!value.is_empty()).then_some(*value));
+        let labels: Vec<_> = labels.iter().map(|(label, _)| format!("`{label}`")).collect();
+        writeln!(page, "| `{name}` | {kind} | {} | {help} |", labels.join(", ")).unwrap();
+        for row in rows {
+            let Some(description) = row.description() else { continue };
+            let values: Vec<_> =
+                row.labels.iter().map(|(label, value)| format!("`{label}=\"{value}\"`")).collect();
+            writeln!(page, "| | | {} | {description} |", values.join(", ")).unwrap();
         }
-        let label = |(label, values): (&&str, &BTreeSet<&str>)| {
-            let values: Vec<&str> = values.iter().copied().collect();
-            if values.is_empty() {
-                format!("`{label}`")
-            } else {
-                format!("`{label}` = {}", values.join(", "))
-            }
-        };
-        let labels: Vec<String> = labels.iter().map(label).collect();
-        let mut help: Vec<&str> = rows.iter().map(|row| row.help).collect();
-        help.dedup();
-        writeln!(page, "| `{name}` | {kind} | {} | {} |", labels.join("; "), help.join(" "))
-            .unwrap();
     }
     page
+}
+
+/// Prometheus shows a single help text for all series of a metric.
+#[test]
+fn each_metric_has_one_help_text() {
+    for (name, rows) in rows_by_name() {
+        let texts: BTreeSet<_> = rows.iter().map(|row| row.help).collect();
+        assert_eq!(texts.len(), 1, "{name}: {texts:?}");
+    }
+}
+
+#[test]
+fn each_label_value_has_its_own_description() {
+    for (name, rows) in rows_by_name().into_iter().filter(|(_, rows)| rows.len() > 1) {
+        let descriptions: BTreeSet<_> = rows.iter().filter_map(|row| row.description()).collect();
+        assert_eq!(descriptions.len(), rows.len(), "{name}: {descriptions:?}");
+    }
 }
 
 #[test]
