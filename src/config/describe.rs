@@ -16,10 +16,10 @@ pub struct Example;
 
 impl fmt::Display for Example {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "# Settings of a Chickadee node. What is commented out shows its default.")?;
+        writeln!(f, "# Settings of a Chickadee node. Commented-out lines show the defaults.")?;
         writeln!(
             f,
-            "# A variable (CHICKADEE_SECTION_KEY) goes before this file, a flag before both."
+            "# A variable (CHICKADEE_SECTION_KEY) overrides this file, and a flag overrides both."
         )?;
         for (section, rows) in sections() {
             writeln!(f, "\n[{section}]")?;
@@ -51,17 +51,17 @@ pub struct Manual;
 
 const MANUAL_HEAD: &str = "# Settings
 
-Made from the table in `src/config/settings.rs`; a test compares.
+This page is generated from the table in `src/config/settings.rs`.
 ";
 
 const HOW_TO_SET: &str = "\
-A setting is written as `key` in its section of the file, as the variable in the environment, and on
-the command line of `serve` as the flag or as `--set section.key=value`. Flags override variables,
+Each setting can be given as a key in its section of the file, as an environment variable, or on the
+command line of `serve` as a flag or as `--set section.key=value`. Flags override variables,
 variables override the file, and the file overrides the defaults. An unknown name is an error.
-Numbers and truth values may be bare or quoted; spans are written `250ms`, `5s`, `10m`, `1h`; sizes
-`512MiB`, `4GiB`. All take effect when the node starts. Those marked *reloads* also do when it gets
-SIGHUP (`systemctl reload chickadee`). Those marked *cluster fact* only count when a cluster is
-formed: later the cluster's own value counts.
+Numbers and booleans may be bare or quoted. Durations are written `250ms`, `5s`, `10m`, `1h`, and
+sizes `512MiB`, `4GiB`. All settings take effect when the node starts. Those marked *reloads* also
+take effect on SIGHUP (`systemctl reload chickadee`). Those marked *cluster fact* apply only when a
+cluster is formed; afterwards the cluster's own value applies.
 ";
 
 impl fmt::Display for Manual {

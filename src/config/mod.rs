@@ -9,7 +9,6 @@
 //! | [`describe`] | generates the example file and the manual pages |
 //! | [`keys`], [`log_filter`] | keys that other modules mention; the parser of `log.level` |
 
-mod client_settings;
 pub mod describe;
 pub mod keys;
 pub mod load;

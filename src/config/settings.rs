@@ -7,11 +7,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::client_settings::CLIENT;
 use crate::config::setting::{BLANK, Change, Setting};
 use crate::config::value::{Kind, Value};
 use crate::config::{Acks, AcksShortfall, GossipProfile, LogFormat, MemoryPolicy};
-use crate::types::Weight;
+use crate::types::{ByteSize, Notices, Weight};
 
 /// Returns the row of a key.
 pub fn find(key: &str) -> Option<&'static Setting> {
@@ -50,51 +49,34 @@ fn text(text: Option<impl ToString>) -> Value {
     text.map_or(Value::Nothing, |text| Value::Texts(vec![text.to_string()]))
 }
 
-pub(super) fn path(path: Option<&PathBuf>) -> Value {
+fn path(path: Option<&PathBuf>) -> Value {
     text(path.map(|path| path.display()))
 }
 
-pub(super) const fn ms(millis: u64) -> Duration {
+const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-pub(super) const fn secs(seconds: u64) -> Duration {
+const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-pub(super) const DAY: u64 = 86_400;
-pub(super) const KIB: u64 = 1 << 10;
-pub(super) const MIB: u64 = 1 << 20;
-pub(super) const GIB: u64 = 1 << 30;
+const DAY: u64 = 86_400;
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
 
-/// How many settings there are.
-const COUNT: usize = BEFORE_CLIENT.len() + CLIENT.len() + AFTER_CLIENT.len();
+/// The maximum of `client.buffers_limit`.
+pub(super) const BUFFERS_MAX: u64 = 1024 * GIB;
 
 /// Every setting, by section.
-pub const SETTINGS: &[Setting] = &{
-    let parts = [BEFORE_CLIENT, CLIENT, AFTER_CLIENT];
-    let mut all = [BLANK; COUNT];
-    let (mut at, mut part) = (0, 0);
-    while part < parts.len() {
-        let mut row = 0;
-        while row < parts[part].len() {
-            all[at] = parts[part][row];
-            at += 1;
-            row += 1;
-        }
-        part += 1;
-    }
-    all
-};
-
-/// Everything before the ports for clients.
-const BEFORE_CLIENT: &[Setting] = &[
+pub const SETTINGS: &[Setting] = &[
     Setting {
         key: "node.name",
         kind: Kind::Name,
         fallback: "the host's name",
         flag: Some("name"),
-        doc: "The node's name for people; unique among the members.",
+        doc: "The node's name in logs and tools; unique among the members.",
         put: |c, v| {
             if let Some(name) = v.text().and_then(|name| name.parse().ok()) {
                 c.node.name = name;
@@ -107,7 +89,7 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "node.zone",
         kind: Kind::Name,
         fallback: "none",
-        doc: "The failure domain: copies of a slot are kept in distinct zones where that can be had.",
+        doc: "The failure domain: copies of a slot are kept in different zones where possible.",
         more: "Name the rack or the data centre. With fewer zones than replicas some slots have two \
                copies in one zone; `chickadee_slots_sharing_zone` counts them.",
         put: |c, v| c.node.zone = v.text().and_then(|zone| zone.parse().ok()),
@@ -128,7 +110,8 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "node.threads",
         kind: Kind::Count { min: 1, max: 256, or: Some((0, "half of the cores")) },
         default: "0",
-        doc: "Shard threads: each serves its own clients and its own lanes to the peers.",
+        doc: "The number of shard threads. Each has its own clients and its own lanes to the \
+              peers.",
         put: |c, v| c.node.threads = v.count(),
         get: |c| Value::Count(c.node.threads as u64),
         ..BLANK
@@ -136,9 +119,10 @@ const BEFORE_CLIENT: &[Setting] = &[
     Setting {
         key: "node.data_dir",
         kind: Kind::Path,
-        fallback: "`$STATE_DIRECTORY`, else `/var/lib/chickadee`; for a user without rights \
+        fallback: "`$STATE_DIRECTORY`, else `/var/lib/chickadee`; for an unprivileged user \
                    `$XDG_STATE_HOME/chickadee`",
-        doc: "The folder of the node's identity; one process at a time uses it.",
+        doc: "The folder for the node's identity and snapshot; only one process at a time can use \
+              it.",
         put: |c, v| {
             if let Some(folder) = v.text() {
                 c.node.data_dir = folder.into();
@@ -152,7 +136,7 @@ const BEFORE_CLIENT: &[Setting] = &[
         kind: Kind::Name,
         default: "chickadee",
         change: Change::Forming,
-        doc: "The cluster's name; nodes of another name are refused.",
+        doc: "The cluster's name; nodes with another name are refused.",
         put: |c, v| {
             if let Some(name) = v.text().and_then(|name| name.parse().ok()) {
                 c.cluster.name = name;
@@ -166,9 +150,9 @@ const BEFORE_CLIENT: &[Setting] = &[
         kind: Kind::Seeds,
         fallback: "none: form a cluster at once",
         flag: Some("join"),
-        doc: "Seeds: peer addresses of some members. A node asks them until one answers.",
-        more: "Port 7401 where none is given. Every node may have the same list: a node finds and \
-               skips its own address. Names are resolved anew at each try. An empty seed is an \
+        doc: "Seeds: the peer addresses of some members. A node tries them until one answers.",
+        more: "The default port is 7401. All nodes may have the same list, because a node skips \
+               its own address. Names are resolved again at each attempt. An empty seed is an \
                error.",
         put: |c, v| c.cluster.join = v.texts(),
         get: |c| match c.cluster.join.as_slice() {
@@ -183,9 +167,9 @@ const BEFORE_CLIENT: &[Setting] = &[
         default: "2",
         change: Change::Forming,
         flag: Some("replicas"),
-        doc: "Copies of each slot, the primary's included.",
-        more: "Each copy costs memory, and a message for each write. With R copies, R−1 nodes may \
-               be lost before data is.",
+        doc: "The number of copies of each slot, including the primary's.",
+        more: "Each copy costs memory, and a message for each write. With R copies, a slot \
+               survives the loss of R−1 nodes.",
         put: |c, v| c.cluster.replicas = v.count(),
         get: |c| Value::Count(c.cluster.replicas.into()),
         ..BLANK
@@ -195,7 +179,7 @@ const BEFORE_CLIENT: &[Setting] = &[
         kind: Kind::Choice(&["one", "quorum", "all"]),
         default: "quorum",
         doc: "How many copies must have applied a write before it is acknowledged.",
-        more: "`quorum` is more than half of `cluster.replicas`: at two copies both.",
+        more: "`quorum` is more than half of `cluster.replicas`: with two copies, both.",
         put: |c, v| c.cluster.acks = chosen(&ACKS, v),
         get: |c| word(&ACKS, c.cluster.acks),
         ..BLANK
@@ -204,9 +188,10 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "cluster.acks_shortfall",
         kind: Kind::Choice(&["accept", "error"]),
         default: "accept",
-        doc: "What happens to a write when it is known beforehand that too few copies can apply it.",
-        more: "`accept` goes on with the copies that are there, and counts it in \
-               `chickadee_write_acks_missed_total`. `error` answers NOREPLICAS and writes nothing.",
+        doc: "The policy for a write when too few copies are known to be available.",
+        more: "`accept` writes to the available copies, and counts that in \
+               `chickadee_write_acks_missed_total`. `error` answers NOREPLICAS and writes \
+               nothing.",
         put: |c, v| c.cluster.acks_shortfall = chosen(&SHORTFALL, v),
         get: |c| word(&SHORTFALL, c.cluster.acks_shortfall),
         ..BLANK
@@ -227,9 +212,9 @@ const BEFORE_CLIENT: &[Setting] = &[
         kind: Kind::Span { min: ms(100), max: secs(DAY), zero: Some("none") },
         default: "30s",
         change: Change::Forming,
-        doc: "How long a dead member keeps its place before its slots are placed anew.",
-        more: "Set it longer than a restart takes, so that a restart moves no data. Until it ends, \
-               the slots of a dead member have one copy less.",
+        doc: "How long a dead member stays on the ring before its slots are reassigned.",
+        more: "Set it longer than a restart takes, so that a restart moves no data. During this \
+               time, the slots of a dead member have one copy less.",
         put: |c, v| c.cluster.ring_grace = v.span(),
         get: |c| Value::Span(c.cluster.ring_grace),
         ..BLANK
@@ -262,8 +247,8 @@ const BEFORE_CLIENT: &[Setting] = &[
         kind: Kind::Span { min: secs(0), max: secs(365 * DAY), zero: None },
         default: "1h",
         doc: "How long all members must have supported a higher cluster level before it is raised.",
-        more: "Until then nodes can be rolled back. The shortest value among the nodes counts. \
-               `chickadee cluster upgrade` raises the level at once.",
+        more: "Until then nodes can be rolled back. The shortest value among the nodes applies. \
+               `chickadee cluster upgrade` raises the level immediately.",
         put: |c, v| c.cluster.upgrade_grace = v.span(),
         get: |c| Value::Span(c.cluster.upgrade_grace),
         ..BLANK
@@ -272,7 +257,7 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "cluster.leave_timeout",
         kind: Kind::Span { min: secs(1), max: secs(DAY), zero: None },
         default: "30s",
-        doc: "How long handing slots over may take when the node leaves or pauses.",
+        doc: "The timeout for handing slots over when the node leaves or pauses.",
         put: |c, v| c.cluster.leave_timeout = v.span(),
         get: |c| Value::Span(c.cluster.leave_timeout),
         ..BLANK
@@ -283,10 +268,10 @@ const BEFORE_CLIENT: &[Setting] = &[
         fallback: "none: loopback only",
         flag: Some("secret-file"),
         credential: Some("secret"),
-        doc: "The file with the cluster's secret; `chickadee keygen` makes one.",
-        more: "The same on every node. It gives the keys that seal gossip and by which peers prove \
-               themselves, also where they have certificates of your own. Where this is not set, \
-               the file `secret` in `$CREDENTIALS_DIRECTORY` is used if there is one.",
+        doc: "The file with the cluster's secret; `chickadee keygen` generates one.",
+        more: "It must be the same on every node. The keys that seal gossip and authenticate \
+               peers are derived from it, even if peers use your own certificates. If this is not \
+               set, the file `secret` in `$CREDENTIALS_DIRECTORY` is used if it exists.",
         put: |c, v| c.security.secret_file = v.text().map(PathBuf::from),
         get: |c| path(c.security.secret_file.as_ref()),
         ..BLANK
@@ -295,11 +280,11 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "security.cert_file",
         kind: Kind::Path,
         fallback: "derived from the secret",
-        doc: "The certificate (PEM) that this node shows to its peers, with its intermediate \
-               certificates.",
-        more: "With `security.key_file` and `security.ca_file`, on all nodes of the cluster or on \
-               none. `chickadee cert issue` makes one; any other must name \
-               `peer.<cluster>.chickadee`. The files are read again at a reload.",
+        doc: "The certificate (PEM) that this node presents to its peers, with its intermediate \
+              certificates.",
+        more: "Set it together with `security.key_file` and `security.ca_file`, on all nodes of \
+               the cluster or on none. `chickadee cert issue` creates one; any other must have \
+               the name `peer.<cluster>.chickadee`. The files are read again on reload.",
         put: |c, v| c.security.cert_file = v.text().map(PathBuf::from),
         get: |c| path(c.security.cert_file.as_ref()),
         ..BLANK
@@ -308,7 +293,7 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "security.key_file",
         kind: Kind::Path,
         fallback: "derived from the secret",
-        doc: "The private key (PEM) of `security.cert_file`; for the node's user alone.",
+        doc: "The private key (PEM) of `security.cert_file`; only the node's user may read it.",
         put: |c, v| c.security.key_file = v.text().map(PathBuf::from),
         get: |c| path(c.security.key_file.as_ref()),
         ..BLANK
@@ -318,7 +303,7 @@ const BEFORE_CLIENT: &[Setting] = &[
         kind: Kind::Path,
         fallback: "derived from the secret",
         doc: "The authorities (PEM) that sign the certificates of the cluster's nodes.",
-        more: "More than one while authorities change.",
+        more: "The file may hold several, for a rotation.",
         put: |c, v| c.security.ca_file = v.text().map(PathBuf::from),
         get: |c| path(c.security.ca_file.as_ref()),
         ..BLANK
@@ -327,7 +312,7 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "gossip.listen",
         kind: Kind::Address,
         default: "127.0.0.1:7400",
-        doc: "Where gossip is received (UDP); port 0 takes any.",
+        doc: "The address for gossip (UDP); port 0 selects a free port.",
         put: |c, v| {
             if let Some(address) = v.address() {
                 c.gossip.listen = address;
@@ -339,11 +324,11 @@ const BEFORE_CLIENT: &[Setting] = &[
     Setting {
         key: "gossip.advertise",
         kind: Kind::Address,
-        fallback: "as listened",
-        doc: "The gossip address that this node gives to the others.",
-        more: "A node may listen on 0.0.0.0 and have no `advertise` setting, this or another. Then \
-               it gives the address from which it reaches the first seed on another host. Without \
-               such a seed it gives the address of its default route.",
+        fallback: "the listen address",
+        doc: "The gossip address that this node advertises to its peers.",
+        more: "A node may listen on 0.0.0.0 without this or another `advertise` setting. It then \
+               advertises the address from which it reaches the first seed on another host. \
+               Without such a seed, it advertises the address of its default route.",
         put: |c, v| c.gossip.advertise = v.address(),
         get: |c| c.gossip.advertise.map_or(Value::Nothing, |a| Value::Addresses(vec![a])),
         ..BLANK
@@ -362,7 +347,7 @@ const BEFORE_CLIENT: &[Setting] = &[
         kind: Kind::Span { min: ms(100), max: secs(60), zero: None },
         fallback: "the profile's",
         doc: "How often a member probes another one.",
-        more: "Shorter finds a death sooner, and costs packets in proportion.",
+        more: "A shorter interval detects failures sooner, and sends proportionally more packets.",
         put: |c, v| {
             c.gossip.probe_interval = if v == Value::Nothing { None } else { Some(v.span()) };
         },
@@ -373,7 +358,7 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "peer.listen",
         kind: Kind::Address,
         default: "127.0.0.1:7401",
-        doc: "Where peers are received (QUIC, UDP); port 0 takes any.",
+        doc: "The address for connections from peers (QUIC, UDP); port 0 selects a free port.",
         put: |c, v| {
             if let Some(address) = v.address() {
                 c.peer.listen = address;
@@ -385,8 +370,8 @@ const BEFORE_CLIENT: &[Setting] = &[
     Setting {
         key: "peer.advertise",
         kind: Kind::Address,
-        fallback: "as listened",
-        doc: "The peer address that this node gives to the others.",
+        fallback: "the listen address",
+        doc: "The peer address that this node advertises to its peers.",
         put: |c, v| c.peer.advertise = v.address(),
         get: |c| c.peer.advertise.map_or(Value::Nothing, |a| Value::Addresses(vec![a])),
         ..BLANK
@@ -395,8 +380,8 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "peer.call_timeout",
         kind: Kind::Span { min: ms(10), max: secs(60), zero: None },
         default: "250ms",
-        doc: "How long a proxied operation may take at one peer.",
-        more: "A read then tries the next replica. Shorter than `client.op_timeout`.",
+        doc: "The timeout of a proxied operation at one peer.",
+        more: "A read then tries the next replica. Must be shorter than `client.op_timeout`.",
         put: |c, v| c.peer.call_timeout = v.span(),
         get: |c| Value::Span(c.peer.call_timeout),
         ..BLANK
@@ -405,8 +390,8 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "peer.lanes",
         kind: Kind::Count { min: 1, max: 256, or: Some((0, "4")) },
         default: "0",
-        doc: "How many shard threads keep a connection of their own to one peer.",
-        more: "Each half of a connection costs 38 KiB.",
+        doc: "How many shard threads keep their own connection to each peer.",
+        more: "A connection costs 38 KiB at each end.",
         put: |c, v| c.peer.lanes = v.count(),
         get: |c| Value::Count(c.peer.lanes as u64),
         ..BLANK
@@ -424,7 +409,7 @@ const BEFORE_CLIENT: &[Setting] = &[
         key: "peer.disable_gso",
         kind: Kind::Switch,
         default: "false",
-        doc: "Sends datagrams one by one, for network cards that spoil batches of them.",
+        doc: "Sends datagrams one by one, for network cards with faulty segmentation offload.",
         put: |c, v| c.peer.disable_gso = v.switch(),
         get: |c| Value::Switch(c.peer.disable_gso),
         ..BLANK
@@ -434,22 +419,255 @@ const BEFORE_CLIENT: &[Setting] = &[
         kind: Kind::Size { min: 64 * KIB, max: 1 << 40, zero: Some("unlimited") },
         default: "0B",
         change: Change::Reload,
-        doc: "Bytes per second that syncs and repair may send.",
+        doc: "The bytes per second that syncs may send. Repair is not limited.",
         put: |c, v| c.peer.sync_rate = v.size(),
         get: |c| Value::Size(c.peer.sync_rate),
         ..BLANK
     },
-];
-
-/// Everything behind the ports for clients.
-const AFTER_CLIENT: &[Setting] = &[
+    Setting {
+        key: "client.listen",
+        kind: Kind::Addresses,
+        default: "127.0.0.1:6379",
+        doc: "The addresses for clients (RESP over TCP); port 0 selects a free port.",
+        more: "Every command works on every node: a node proxies it to the slot's primary.",
+        put: |c, v| c.client.listen = v.addresses(),
+        get: |c| Value::Addresses(c.client.listen.clone()),
+        ..BLANK
+    },
+    Setting {
+        key: "client.cluster_listen",
+        kind: Kind::Addresses,
+        fallback: "the client port + 10000 if that is a valid port, else a free port",
+        doc: "The addresses for Redis Cluster clients, which CLUSTER SLOTS reports.",
+        put: |c, v| c.client.cluster_listen = v.addresses(),
+        get: |c| Value::Addresses(c.client.cluster_listen.clone()),
+        ..BLANK
+    },
+    Setting {
+        key: "client.advertise",
+        kind: Kind::Address,
+        fallback: "the listen address",
+        doc: "The client address that this node advertises to members and tools.",
+        put: |c, v| c.client.advertise = v.address(),
+        get: |c| c.client.advertise.map_or(Value::Nothing, |a| Value::Addresses(vec![a])),
+        ..BLANK
+    },
+    Setting {
+        key: "client.cluster_advertise",
+        kind: Kind::Address,
+        fallback: "the listen address",
+        doc: "The address that CLUSTER SLOTS reports for this node.",
+        put: |c, v| c.client.cluster_advertise = v.address(),
+        get: |c| c.client.cluster_advertise.map_or(Value::Nothing, |a| Value::Addresses(vec![a])),
+        ..BLANK
+    },
+    Setting {
+        key: "client.tls_listen",
+        kind: Kind::Addresses,
+        fallback: "off",
+        doc: "The addresses for clients over TLS; port 0 selects a free port.",
+        more: "Needs `client.tls_cert_file` and `client.tls_key_file`. TLS 1.2 and 1.3 are \
+               supported. Beyond loopback it needs a password, users, or \
+               `client.tls_client_ca_file`.",
+        put: |c, v| c.client.tls_listen = v.addresses(),
+        get: |c| Value::Addresses(c.client.tls_listen.clone()),
+        ..BLANK
+    },
+    Setting {
+        key: "client.cluster_tls_listen",
+        kind: Kind::Addresses,
+        fallback: "off",
+        doc: "The addresses for Redis Cluster clients over TLS, which CLUSTER SLOTS reports to \
+              them.",
+        put: |c, v| c.client.cluster_tls_listen = v.addresses(),
+        get: |c| Value::Addresses(c.client.cluster_tls_listen.clone()),
+        ..BLANK
+    },
+    Setting {
+        key: "client.tls_cert_file",
+        kind: Kind::Path,
+        fallback: "none",
+        change: Change::Reload,
+        doc: "The certificate (PEM) that is presented to TLS clients, with its intermediate \
+              certificates.",
+        put: |c, v| c.client.tls_cert_file = v.text().map(PathBuf::from),
+        get: |c| path(c.client.tls_cert_file.as_ref()),
+        ..BLANK
+    },
+    Setting {
+        key: "client.tls_key_file",
+        kind: Kind::Path,
+        fallback: "none",
+        change: Change::Reload,
+        doc: "The private key of that certificate (PEM); no other user may read it.",
+        put: |c, v| c.client.tls_key_file = v.text().map(PathBuf::from),
+        get: |c| path(c.client.tls_key_file.as_ref()),
+        ..BLANK
+    },
+    Setting {
+        key: "client.tls_client_ca_file",
+        kind: Kind::Path,
+        fallback: "none: clients need no certificate",
+        change: Change::Reload,
+        doc: "The authorities (PEM) that sign the certificates of TLS clients.",
+        more: "If it is set, a TLS client without such a certificate is refused.",
+        put: |c, v| c.client.tls_client_ca_file = v.text().map(PathBuf::from),
+        get: |c| path(c.client.tls_client_ca_file.as_ref()),
+        ..BLANK
+    },
+    Setting {
+        key: "client.op_timeout",
+        kind: Kind::Span { min: ms(50), max: secs(60), zero: None },
+        default: "2s",
+        doc: "The timeout of one command, including retries at other nodes.",
+        more: "Must be longer than `peer.call_timeout`, and should allow several attempts.",
+        put: |c, v| c.client.op_timeout = v.span(),
+        get: |c| Value::Span(c.client.op_timeout),
+        ..BLANK
+    },
+    Setting {
+        key: "client.password_file",
+        kind: Kind::Path,
+        fallback: "none",
+        credential: Some("password"),
+        change: Change::Reload,
+        doc: "The file with the passwords for AUTH, one per line. A client may use any of them.",
+        more: "A line that begins with `#` is a comment. Use several lines, at most eight, to \
+               rotate a password. They are the passwords of the user `default`, unless \
+               `client.acl_file` defines that user. If this is not set, the file `password` in \
+               `$CREDENTIALS_DIRECTORY` is used if it exists.",
+        put: |c, v| c.client.password_file = v.text().map(PathBuf::from),
+        get: |c| path(c.client.password_file.as_ref()),
+        ..BLANK
+    },
+    Setting {
+        key: "client.acl_file",
+        kind: Kind::Path,
+        fallback: "none: one user, `default`, who may do everything",
+        change: Change::Reload,
+        doc: "The file of users and their permissions, in the format of Redis's ACL files.",
+        more: "Commands are allowed by name, subcommand and category, and keys by patterns. \
+               Selectors, and rules about the arguments of commands, are not supported.",
+        put: |c, v| c.client.acl_file = v.text().map(PathBuf::from),
+        get: |c| path(c.client.acl_file.as_ref()),
+        ..BLANK
+    },
+    Setting {
+        key: "client.max_clients",
+        kind: Kind::Count { min: 1, max: 1_000_000, or: None },
+        default: "10000",
+        change: Change::Reload,
+        doc: "The limit of client connections; further ones are refused.",
+        put: |c, v| c.client.max_clients = v.count(),
+        get: |c| Value::Count(c.client.max_clients as u64),
+        ..BLANK
+    },
+    Setting {
+        key: "client.idle_timeout",
+        kind: Kind::Span { min: secs(1), max: secs(365 * DAY), zero: Some("never") },
+        default: "0s",
+        change: Change::Reload,
+        doc: "How long a client may be idle before it is disconnected.",
+        more: "A new value applies to each client from its next request on.",
+        put: |c, v| c.client.idle_timeout = v.span(),
+        get: |c| Value::Span(c.client.idle_timeout),
+        ..BLANK
+    },
+    Setting {
+        key: "client.tcp_keepalive",
+        kind: Kind::Span { min: secs(1), max: secs(DAY / 4), zero: Some("never") },
+        default: "5m",
+        change: Change::Reload,
+        doc: "How long a connection may be idle before TCP keepalive probes are sent.",
+        more: "Three unanswered probes, a third of this time apart, close the connection. A new \
+               value applies to new connections.",
+        put: |c, v| c.client.tcp_keepalive = v.span(),
+        get: |c| Value::Span(c.client.tcp_keepalive),
+        ..BLANK
+    },
+    Setting {
+        key: "client.notify_keyspace_events",
+        kind: Kind::Notices,
+        fallback: "none",
+        change: Change::Reload,
+        doc: "The keyspace events that are published to the clients of this node.",
+        more: "Works like `notify-keyspace-events` of Redis: for example `KEA` for all events, or \
+               `Ex` for expiries. The class `d` is accepted but has no events. `CONFIG SET` \
+               changes it until the node restarts or reloads its settings.",
+        put: |c, v| {
+            let text = if let Value::Texts(texts) = v { texts.concat() } else { String::new() };
+            c.client.notices = Notices::parse(&text).unwrap_or_default();
+        },
+        get: |c| match c.client.notices {
+            notices if notices == Notices::default() => Value::Nothing,
+            notices => Value::Texts(vec![notices.to_string()]),
+        },
+        ..BLANK
+    },
+    Setting {
+        key: "client.output_buffer_limit",
+        kind: Kind::Size { min: MIB, max: 64 * GIB, zero: None },
+        default: "1GiB",
+        change: Change::Reload,
+        doc: "The limit of one client's unsent replies; a client that exceeds it is disconnected.",
+        more: "At least `client.max_value_size`. A command whose reply does not fit is answered \
+               with an error and changes nothing.",
+        put: |c, v| c.client.output_buffer_limit = v.size(),
+        get: |c| Value::Size(c.client.output_buffer_limit),
+        ..BLANK
+    },
+    Setting {
+        key: "client.buffers_limit",
+        kind: Kind::Size { min: MIB, max: BUFFERS_MAX, zero: None },
+        fallback: "a quarter of `memory.limit`, at least twice `client.max_value_size`",
+        change: Change::Reload,
+        doc: "The limit of incomplete requests and unsent replies, for all connections together.",
+        more: "When it is exceeded, the client that uses the most is disconnected. This memory is \
+               in addition to `memory.limit`.",
+        put: |c, v| {
+            c.client.buffers_limit = if v == Value::Nothing { ByteSize(0) } else { v.size() };
+        },
+        get: |c| Value::Size(c.client.buffers_limit),
+        ..BLANK
+    },
+    Setting {
+        key: "client.max_value_size",
+        kind: Kind::Size { min: KIB, max: 512 * MIB, zero: None },
+        default: "64MiB",
+        doc: "The largest key or value that a client may send, or build with APPEND or SETRANGE.",
+        put: |c, v| c.client.max_value_size = v.size(),
+        get: |c| Value::Size(c.client.max_value_size),
+        ..BLANK
+    },
+    Setting {
+        key: "client.moving_address",
+        kind: Kind::Switch,
+        default: "false",
+        doc: "Whether a stopping node sends its clients the address of another node (`MOVING`).",
+        more: "Without an address, clients reconnect to the one that they were configured with. \
+               Turn it on only if every client can reach the `client.advertise` address of every \
+               node: not behind a load balancer or NAT. An IPv6 address is never sent.",
+        put: |c, v| c.client.moving_address = v.switch(),
+        get: |c| Value::Switch(c.client.moving_address),
+        ..BLANK
+    },
+    Setting {
+        key: "client.danger_allow_anonymous",
+        kind: Kind::Switch,
+        default: "false",
+        doc: "Allows clients from beyond loopback to connect without a password.",
+        put: |c, v| c.client.danger_allow_anonymous = v.switch(),
+        get: |c| Value::Switch(c.client.danger_allow_anonymous),
+        ..BLANK
+    },
     Setting {
         key: "admin.listen",
         kind: Kind::Addresses,
         default: "127.0.0.1:9400",
-        doc: "Where metrics, status and the status page are served (HTTP, read-only).",
-        more: "Empty: not at all. Nothing here asks for a password: do not open it to strangers. On \
-               loopback, in a cluster of several hosts, the others leave it out of `/v1/sd`.",
+        doc: "The addresses for metrics, status and the status page (HTTP, read-only).",
+        more: "An empty list turns it off. There is no authentication, so do not expose it to \
+               untrusted networks. If it listens on loopback in a cluster of several hosts, the \
+               other nodes omit it from `/v1/sd`.",
         put: |c, v| c.admin.listen = v.addresses(),
         get: |c| Value::Addresses(c.admin.listen.clone()),
         ..BLANK
@@ -458,7 +676,7 @@ const AFTER_CLIENT: &[Setting] = &[
         key: "admin.socket",
         kind: Kind::Path,
         fallback: "`admin.sock` in `$RUNTIME_DIRECTORY`, else in `node.data_dir`",
-        doc: "The unix socket for actions, such as `chickadee leave`.",
+        doc: "The Unix socket for actions, such as `chickadee leave`.",
         put: |c, v| {
             if let Some(socket) = v.text() {
                 c.admin.socket = socket.into();
@@ -470,14 +688,14 @@ const AFTER_CLIENT: &[Setting] = &[
     Setting {
         key: "admin.hosts",
         kind: Kind::Hosts,
-        fallback: "none beside those that are known",
-        doc: "Names of hosts under which admin HTTP may be asked, beside those that are known.",
-        more: "Anyone who owns a name can make it lead to this node, and then read the node \
-               through the browser of someone who opens a page there. So a request must name an \
+        fallback: "none",
+        doc: "Additional host names that admin HTTP accepts.",
+        more: "The owner of any domain can point it at this node, and then read the node through \
+               a visitor's browser (DNS rebinding). So the `Host` of a request must be an \
                address, a name without a dot or below `local` or `internal`, this node, or a host \
-               of `cluster.join`. Add other names that lead to this node, such as \
-               `cache1.example.com`, or `.example.com` for all names below it. `/metrics`, \
-               `/healthz` and `/readyz` answer under any name.",
+               of `cluster.join`. Add other names of this node, such as `cache1.example.com`, or \
+               `.example.com` for all names in that domain. `/metrics`, `/healthz` and `/readyz` \
+               accept any name.",
         put: |c, v| c.admin.hosts = v.texts(),
         get: |c| match c.admin.hosts.as_slice() {
             [] => Value::Nothing,
@@ -491,8 +709,8 @@ const AFTER_CLIENT: &[Setting] = &[
         default: "60%",
         flag: Some("memory"),
         doc: "The memory budget of the store.",
-        more: "A share is of the machine's memory, or of its control group's. Connections and \
-               buffers come on top.",
+        more: "A percentage refers to the memory of the machine, or of its control group. \
+               Connections and buffers need additional memory.",
         put: |c, v| c.memory.limit = v.size(),
         get: |c| Value::Size(c.memory.limit),
         ..BLANK
@@ -501,11 +719,11 @@ const AFTER_CLIENT: &[Setting] = &[
         key: "memory.policy",
         kind: Kind::Choice(&["evict", "evict-volatile", "refuse"]),
         default: "evict",
-        doc: "What happens to a write when the budget is used up: `evict` removes other entries, \
-               `evict-volatile` only those with an expiry, `refuse` answers OOM.",
-        more: "`evict-volatile` answers OOM when no key with an expiry is left. It keeps queues \
-               and sessions beside cached values. Give all nodes the same policy: a replica drops \
-               what its primary evicts.",
+        doc: "The policy for a write when the budget is used up: `evict` removes other entries, \
+              `evict-volatile` only those with an expiry, `refuse` answers OOM.",
+        more: "`evict-volatile` answers OOM when no key with an expiry is left. Use it to keep \
+               queues and sessions beside cached values. Give all nodes the same policy: a \
+               replica drops the keys that its primary evicts.",
         put: |c, v| c.memory.policy = chosen(&POLICY, v),
         get: |c| word(&POLICY, c.memory.policy),
         ..BLANK
@@ -515,9 +733,9 @@ const AFTER_CLIENT: &[Setting] = &[
         kind: Kind::Prefixes,
         fallback: "none",
         doc: "Prefixes of the keys that are never evicted, under any policy and in all databases.",
-        more: "Such keys still expire. Writes are answered OOM when nothing else is left to evict. \
-               A prefix is no pattern, and cannot contain a comma or begin or end with a space. \
-               Give all nodes the same list.",
+        more: "Such keys still expire. Writes are answered OOM when nothing else is left to \
+               evict. A prefix is not a pattern, and cannot contain a comma or begin or end with \
+               a space. Give all nodes the same list.",
         put: |c, v| c.memory.protect = v.texts(),
         get: |c| match c.memory.protect.as_slice() {
             [] => Value::Nothing,
@@ -530,8 +748,11 @@ const AFTER_CLIENT: &[Setting] = &[
         kind: Kind::Span { min: ms(10), max: secs(60), zero: None },
         default: "5s",
         doc: "How long a script may run before it is stopped.",
-        more: "Nothing that it wrote is stored then. Others are served meanwhile: a script that takes \
-               longer than a moment runs on a thread of its own, one at a time.",
+        more: "The writes of a stopped script are discarded, with two exceptions. A script \
+               commits its earlier writes before `KEYS`, `SCAN`, `DBSIZE`, `RANDOMKEY` or a \
+               flush. At cluster level 1, a script over several slots keeps the writes that it \
+               has made. Long scripts run one at a time on a separate thread, so other clients \
+               are served meanwhile.",
         put: |c, v| c.script.time_limit = v.span(),
         get: |c| Value::Span(c.script.time_limit),
         ..BLANK
@@ -540,10 +761,10 @@ const AFTER_CLIENT: &[Setting] = &[
         key: "snapshot.enabled",
         kind: Kind::Switch,
         default: "true",
-        doc: "Whether a node that is stopped keeps its data in a file for its next start.",
+        doc: "Whether a stopping node saves its data to a file for its next start.",
         more: "The data is compared with the other copies before it is used. A file older than \
                `cluster.tombstone_grace` is used only if the cluster has not served since. A file \
-               that cannot be loaded whole is set aside in `node.data_dir`.",
+               that cannot be loaded completely is set aside in `node.data_dir`.",
         put: |c, v| c.snapshot.enabled = v.switch(),
         get: |c| Value::Switch(c.snapshot.enabled),
         ..BLANK
@@ -562,7 +783,7 @@ const AFTER_CLIENT: &[Setting] = &[
         kind: Kind::Filter,
         default: "info",
         change: Change::Reload,
-        doc: "What is logged, such as `info` or `info,chickadee::peer=debug`.",
+        doc: "The log filter, such as `info` or `info,chickadee::peer=debug`.",
         more: "The levels of Redis are accepted too: `nothing` is `off`, `warning` is `warn`, \
                `notice` is `info`, and `verbose` is `debug`. Without a level of its own, a target \
                has the general level, or `info` if there is none.",
@@ -574,10 +795,10 @@ const AFTER_CLIENT: &[Setting] = &[
         key: "log.format",
         kind: Kind::Choice(&["auto", "text", "json", "journald"]),
         default: "auto",
-        doc: "The shape of log lines.",
+        doc: "The format of log lines.",
         more: "`auto` is text. Under systemd a line has its priority and no time, because the \
-               journal adds the time. `journald` sends events to the journal with their fields \
-               apart, as `CHICKADEE_NODE=…`.",
+               journal adds the time. `journald` sends structured events to the journal, with \
+               fields like `CHICKADEE_NODE=…`.",
         put: |c, v| c.log.format = chosen(&FORMAT, v),
         get: |c| word(&FORMAT, c.log.format),
         ..BLANK

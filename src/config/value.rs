@@ -132,7 +132,7 @@ impl Kind {
             Self::Name => "letters, digits, `-`, `_`, `.`".to_owned(),
             Self::Path => "path".to_owned(),
             Self::Choice(words) => words.join(", "),
-            Self::Notices => "K and E, with A or some of g$xe".to_owned(),
+            Self::Notices => "K and E, with A or some of g$lshzxetd".to_owned(),
             Self::Filter => "off, error, warn, info, debug, trace, or target=level,…".to_owned(),
         }
     }

@@ -10,9 +10,8 @@ use std::path::PathBuf;
 use thiserror::Error;
 use toml::de::{DeTable, DeValue};
 
-use crate::config::client_settings::BUFFERS_MAX;
 use crate::config::setting::Setting;
-use crate::config::settings::{SETTINGS, find};
+use crate::config::settings::{BUFFERS_MAX, SETTINGS, find};
 use crate::config::value::{Raw, Value};
 use crate::config::{Acks, AcksShortfall};
 use crate::config::{
@@ -355,7 +354,7 @@ fn read_file(file: FileText<'_>) -> Result<Vec<Given>, ConfigError> {
             let raw = texts(value.get_ref()).ok_or_else(|| ConfigError::Value {
                 origin: origin.clone(),
                 key: row.key,
-                message: "takes a text, a number, a truth value or a list of them".to_owned(),
+                message: "takes a text, a number, a boolean or a list of them".to_owned(),
             })?;
             given.push((row, raw, origin));
         }
