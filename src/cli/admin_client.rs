@@ -206,7 +206,9 @@ impl Ask {
 
     /// Returns the failure for a response that cannot be decoded.
     pub(super) fn unreadable(&self, error: &serde_json::Error) -> Failure {
-        Failure::Failed(format!("the node at {self} answered what is not understood: {error}"))
+        Failure::Failed(format!(
+            "the node at {self} sent a response that cannot be decoded: {error}"
+        ))
     }
 
     async fn send_within(
@@ -252,7 +254,7 @@ impl Ask {
     ) -> Result<(StatusCode, Bytes), Failure> {
         let lost = |error: hyper::Error| {
             Failure::Unreachable(if error.is_parse() {
-                format!("{self} does not speak HTTP: it is no node's admin address")
+                format!("{self} does not speak HTTP: it is not a node's admin address")
             } else {
                 format!("the connection to {self} was lost: {error}")
             })

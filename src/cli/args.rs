@@ -25,7 +25,7 @@ macro_rules! examples {
 /// The verbs by topic, as the help lists them.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Run a cluster", &["dev", "serve", "leave", "form", "forget"]),
-    ("See how it is", &["status", "top", "members", "ring", "slots", "peers", "stats", "doctor"]),
+    ("Inspect it", &["status", "top", "members", "ring", "slots", "peers", "stats", "doctor"]),
     ("Use its keys", &["get", "set", "del", "ttl", "scan", "explain"]),
     ("Secrets and settings", &["keygen", "keys", "cert", "config", "cluster"]),
     ("This program", &["completions", "man", "version", "help"]),

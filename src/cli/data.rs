@@ -74,7 +74,7 @@ fn value_of(argument: &str) -> Result<Vec<u8>, Failure> {
 }
 
 fn unexpected(reply: &Reply) -> Failure {
-    Failure::Failed(format!("the node answered something else: {reply:?}"))
+    Failure::Failed(format!("unexpected reply from the node: {reply:?}"))
 }
 
 fn no_such_key() -> Failure {
@@ -158,7 +158,7 @@ async fn scan(client: &mut RespClient, pattern: &str, output: Output) -> Result<
         let Reply::Array(mut items) = reply else { return Err(unexpected(&reply)) };
         let (Some(Reply::Array(keys)), Some(Reply::Bulk(Some(next)))) = (items.pop(), items.pop())
         else {
-            return Err(Failure::Failed("the node answered SCAN with something else".to_owned()));
+            return Err(Failure::Failed("unexpected reply to SCAN".to_owned()));
         };
         let mut lines = Vec::new();
         for key in keys {

@@ -93,7 +93,7 @@ impl Ports {
             return Ok(Self { client: 0, cluster: 0, gossip: 0, peer: 0, admin: 0 });
         }
         let too_high =
-            || Failure::Usage(format!("--base-port {base} leaves no room for the nodes"));
+            || Failure::Usage(format!("--base-port {base} is too high for the nodes' ports"));
         let client = base.checked_add(index).ok_or_else(too_high)?;
         let cluster = client.checked_add(10_000).ok_or_else(too_high)?;
         let gossip = 7400 + 10 * index;

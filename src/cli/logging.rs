@@ -32,7 +32,7 @@ impl Level {
     pub(super) fn set(&self, config: &LogConfig) {
         let reload = |filter| self.0.reload(filter).map_err(|error| error.to_string());
         if let Err(error) = log_filter::parse(&config.level).and_then(reload) {
-            tracing::warn!(%error, "the log level stays");
+            tracing::warn!(%error, "the log level was not changed");
         }
     }
 }
@@ -44,7 +44,7 @@ pub(super) fn start(config: &LogConfig) -> Result<Level, Failure> {
     let counted = Counted(LogMessages::of_process());
     let layer = shape(config.format)?.and_then(counted).with_filter(filter);
     if let Err(error) = tracing_subscriber::registry().with(layer).try_init() {
-        tracing::debug!(%error, "logging was started before");
+        tracing::debug!(%error, "logging was already started");
     }
     Ok(Level(handle))
 }

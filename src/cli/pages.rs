@@ -20,10 +20,10 @@ const PROGRAM: &str = "chickadee";
 /// The meaning of each exit code of [`Failure::code`].
 const EXIT_STATUS: &[(&str, &str)] = &[
     ("0", "Done."),
-    ("1", "It did not work, or what was looked at is unhealthy."),
+    ("1", "The operation failed, or the inspected node is unhealthy."),
     ("2", "Wrong arguments or settings."),
-    ("3", "No node answers there."),
-    ("4", "It did not happen in time."),
+    ("3", "No node answers at the address."),
+    ("4", "The operation timed out."),
 ];
 
 /// Runs `completions`.

@@ -48,7 +48,7 @@ impl Reload {
             let reloaded = self.again(node);
             node.note_reload(reloaded.is_ok());
             if let Err(why) = reloaded {
-                error!("the settings were not applied, those before stay: {why}");
+                error!("the settings were not applied, the previous ones stay: {why}");
             }
             manager.reloaded(node);
         }

@@ -78,7 +78,7 @@ pub(super) fn slots_rows(slots: Field<'_>) -> Vec<Vec<String>> {
     let mut kinds: BTreeMap<(bool, String, Reverse<String>), SlotSum> = BTreeMap::new();
     for slot in slots.items() {
         let has_no_role = slot.at("role").text().is_none();
-        let role = if has_no_role { "not its own any more".to_owned() } else { slot.cell("role") };
+        let role = if has_no_role { "no longer assigned".to_owned() } else { slot.cell("role") };
         let kind = (has_no_role, role, Reverse(slot.cell("in_sync")));
         let sum = kinds.entry(kind).or_insert(SlotSum { slots: 0, keys: Some(0) });
         sum.slots += 1;

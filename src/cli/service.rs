@@ -159,7 +159,7 @@ impl<'a> Teller<'a> {
         match pulse {
             Ok(()) => say(&[NotifyState::Watchdog]),
             Err(stuck) => {
-                warn!("{stuck} did not answer, the service manager is not told that all is well");
+                warn!("{stuck} did not answer, the watchdog is not notified");
             }
         }
     }
@@ -169,7 +169,7 @@ fn say(news: &[NotifyState<'_>]) {
     if !news.is_empty()
         && let Err(error) = notify(news)
     {
-        debug!(%error, "the service manager was not told");
+        debug!(%error, "the service manager could not be notified");
     }
 }
 

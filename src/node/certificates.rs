@@ -64,7 +64,7 @@ fn warn_of_end(used_for: &'static str, end: WallMillis, now: WallMillis) -> bool
         tracing::warn!(
             %ends,
             used_for,
-            "certificate ends soon: put a new one in its place and reload"
+            "certificate ends soon: replace it and reload"
         );
     }
     true

@@ -37,7 +37,7 @@ impl Descriptors {
         if limit.current != limit.maximum {
             let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
             if let Err(error) = setrlimit(Resource::Nofile, raised) {
-                tracing::debug!(%error, "the limit of open files stays as it is");
+                tracing::debug!(%error, "the limit of open files could not be raised");
             }
         }
         Self::share(getrlimit(Resource::Nofile).current, shards)

@@ -81,7 +81,7 @@ impl KeyFile {
         Box::pin(async move {
             let written: Result<(), StorageError> = files.run(replace).await;
             if let Err(error) = written {
-                tracing::error!(%error, "key ring could not be kept");
+                tracing::error!(%error, "key ring could not be written");
             }
         })
     }

@@ -104,7 +104,7 @@ impl Ports {
         if admin.is_some_and(|admin| !is_reached(admin, peer)) {
             tracing::warn!(
                 setting = keys::ADMIN_LISTEN,
-                "admin HTTP is reached from this host only: the other members leave it out of /v1/sd"
+                "admin HTTP is reachable from this host only: the other members leave it out of /v1/sd"
             );
         }
         // A TLS port is advertised with the host of its plain counterpart and its own bound port.

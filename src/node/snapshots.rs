@@ -70,7 +70,7 @@ impl Inner {
         }
         let _one_at_a_time = self.disk.turn.acquire().await;
         let Some(clock) = self.shared.snapshot_clock() else {
-            tracing::info!("the snapshot file stays as it is: it was not loaded yet");
+            tracing::info!("snapshot not written: the existing file was not loaded yet");
             return;
         };
         if self.disk.is_blocked() {

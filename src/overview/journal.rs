@@ -182,7 +182,7 @@ fn news(scene: &Scene, before: Option<&Member>, now: &Member) -> Option<(Kind, L
             (Kind::Paused, Level::Soft, "has left the cluster")
         }
         _ if before.is_placed && !now.is_placed && now.state == MemberState::Dead => {
-            (Kind::Took, Level::Soft, "did not come back. Its copies are made anew")
+            (Kind::Took, Level::Soft, "did not come back. Its copies are being restored")
         }
         // The member may already have stopped answering when its phase is seen.
         (before, Phase::Paused) if before != Phase::Paused => {
@@ -199,7 +199,7 @@ fn news(scene: &Scene, before: Option<&Member>, now: &Member) -> Option<(Kind, L
             (Kind::Whole, Level::Well, "has all its data and serves its share")
         }
         (before, Phase::Returning) if before != Phase::Returning => {
-            (Kind::Took, Level::Soft, "is back and fetches what it missed")
+            (Kind::Took, Level::Soft, "is back and fetches the writes that it missed")
         }
         (Phase::Paused, Phase::Active) => (Kind::Whole, Level::Well, "is back with all its data"),
         _ if before.is_dead() => (Kind::Alive, Level::Well, "is back"),
@@ -250,7 +250,7 @@ mod tests {
             "node3 does not answer.",
             "node1 and node2 took over 150 slots.",
             "node3 is given up as dead. Its place is kept for 30 s.",
-            "node3 did not come back. Its copies are made anew.",
+            "node3 did not come back. Its copies are being restored.",
             "Every key has 2 copies again.",
         ];
         assert_eq!(texts(&journal), expected);
@@ -273,7 +273,7 @@ mod tests {
         }
         let expected = [
             "node1 stops for a restart and hands its slots over.",
-            "node1 is back and fetches what it missed.",
+            "node1 is back and fetches the writes that it missed.",
             "node1 has all its data and serves its share.",
         ];
         assert_eq!(texts(&journal), expected);

@@ -379,13 +379,13 @@ fn state_of(member: &Member) -> (&'static str, Level, Option<String>) {
         return (member.phase.as_str(), Level::Busy, part);
     }
     if member.is_fenced {
-        return ("alive", Level::Busy, Some("finds out which slots it serves".to_owned()));
+        return ("alive", Level::Busy, Some("is determining which slots it serves".to_owned()));
     }
     if share.awaits > 0 {
         return (
             "alive",
             Level::Busy,
-            Some(format!("{} copies to come", words::count(share.awaits))),
+            Some(format!("{} copies pending", words::count(share.awaits))),
         );
     }
     ("alive", Level::Well, None)
@@ -498,9 +498,9 @@ mod tests {
             scene.now.0 += after;
             observer.observe(scene.clone()).present.verdict.cost
         };
-        assert!(!look(1_000, 0).contains("whole again"), "it waits");
-        assert!(!look(1_000, 20_000).contains("whole again"), "it still waits");
-        assert!(look(800, 5_000).contains("whole again in about 20 s"));
+        assert!(!look(1_000, 0).contains("fully replicated"), "it waits");
+        assert!(!look(1_000, 20_000).contains("fully replicated"), "it still waits");
+        assert!(look(800, 5_000).contains("fully replicated in about 20 s"));
         assert!(look(0, 5_000).contains("No command has failed"));
     }
 

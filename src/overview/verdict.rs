@@ -133,10 +133,12 @@ fn has_unused_snapshots(scene: &Scene, _: Watched) -> Option<Verdict> {
     let said = format!("{} has {files} not loaded whole.", named(&of(scene, |it| it.is_self)));
     let mut cost = "Keys that no other node had may be missing.".to_owned();
     if scene.snapshots.is_blocked {
-        cost.push_str(" The node writes no snapshot: a stop loses what only this node has.");
+        cost.push_str(
+            " The node writes no snapshot: a stop loses the keys that only this node has.",
+        );
     }
     let advice =
-        "The log tells why, and `chickadee doctor` names the files. Restore or remove them.";
+        "The log has the reason, and `chickadee doctor` names the files. Restore or remove them.";
     Some(verdict(Level::Care, said, cost, advice))
 }
 
@@ -179,17 +181,19 @@ fn lacks_data(scene: &Scene, watched: Watched) -> Option<Verdict> {
         (cost, format!("Start {who} again now: after `cluster.ring_grace` these slots are lost."))
     } else if gone.is_empty() {
         let cost = format!("{} slots have no primary.", count(scene.slots.unserved));
-        (cost, "Wait until the nodes have agreed who serves them.".to_owned())
+        (cost, "Wait until the nodes have agreed on their primaries.".to_owned())
     } else if scene.slots.gone == 0 {
-        let cost = format!("{who} went at {at}; the others are taking the slots over.");
+        let cost =
+            format!("{who} stopped answering at {at}; the others are taking the slots over.");
         (cost, NOT_NOW.to_owned())
     } else if gone.iter().all(|it| it.is_dead()) {
         let until = time(WallMillis(since(&gone).0.saturating_add(millis(scene.ring_grace))));
         let advice =
             format!("Only cut off? Reconnect one by {until}: after that these slots begin empty.");
-        (format!("{who} went at {at}; {slots} slots had their copies there."), advice)
+        (format!("{who} stopped answering at {at}; {slots} slots had their copies there."), advice)
     } else {
-        let cost = format!("{who} went at {at}; {slots} slots had their copies there.");
+        let cost =
+            format!("{who} stopped answering at {at}; {slots} slots had their copies there.");
         (cost, "Only cut off? Reconnect one soon: later these slots begin empty.".to_owned())
     };
     Some(verdict(Level::Bad, said, cost, advice))
@@ -221,8 +225,8 @@ fn disagrees(scene: &Scene, watched: Watched) -> Option<Verdict> {
     let (with, against): (Vec<_>, Vec<_>) =
         of(scene, Member::is_well).into_iter().partition(|member| member.placement == own);
     let cost = format!("{} see one cluster, {} another.", named(&with), named(&against));
-    let said = "The nodes do not agree who is in the cluster.".to_owned();
-    Some(verdict(Level::Care, said, cost, "Look at the network between them."))
+    let said = "The nodes do not agree on the cluster's members.".to_owned();
+    Some(verdict(Level::Care, said, cost, "Check the network between them."))
 }
 
 /// Describes how many slots lack copies, and for how much longer.
@@ -233,7 +237,7 @@ fn short(scene: &Scene, watched: Watched) -> String {
     };
     let few = format!("{} of {} slots have {copies}", count(few), count(SLOTS.into()));
     match watched.whole_in {
-        Some(span) => format!("{few}; whole again in {}.", about(span)),
+        Some(span) => format!("{few}; fully replicated in {}.", about(span)),
         None => format!("{few}."),
     }
 }
@@ -261,9 +265,7 @@ fn misses_nodes(scene: &Scene, _: Watched) -> Option<Verdict> {
         many => format!("{many} of {all} nodes do not answer. {}", served(scene)),
     };
     let (mut cost, mut advice) = match scene.slots.single {
-        0 => {
-            ("Every key has its copies on other nodes.".to_owned(), "Look at its host.".to_owned())
-        }
+        0 => ("Every key has its copies on other nodes.".to_owned(), "Check its host.".to_owned()),
         one => (format!("{} slots have one copy that answers.", count(one)), NOT_NOW.to_owned()),
     };
     if missed.len() > 1 {
@@ -275,7 +277,7 @@ fn misses_nodes(scene: &Scene, _: Watched) -> Option<Verdict> {
         let place = if missed.len() > 2 { place.replace("both", "all") } else { place };
         cost = format!("{}{place}. {cost}", named(&missed));
         if let Some(zone) = zone {
-            advice = format!("Look at zone {zone}. {advice}");
+            advice = format!("Check zone {zone}. {advice}");
         }
     }
     Some(verdict(Level::Care, said, cost, advice))
@@ -338,7 +340,7 @@ fn moves(scene: &Scene, watched: Watched) -> Option<Verdict> {
         }
         _ if !paused.is_empty() => format!("It has been away since {}.", time(silent(&paused))),
         0 => "It has all its data.".to_owned(),
-        _ => format!("{} % of the data that is to come is there.", has * 100 / (has + awaits)),
+        _ => format!("{} % of the data has been transferred.", has * 100 / (has + awaits)),
     };
     let cost =
         if scene.slots.short > 0 { format!("{cost} {}", short(scene, watched)) } else { cost };
@@ -441,7 +443,7 @@ mod tests {
         scene.members[2].is_placed = false;
         let watched = Watched { whole_in: Some(Duration::from_secs(38)), ..Watched::default() };
         let cost = verdict_on(&scene, watched).cost;
-        assert_eq!(cost, "5,461 of 16,384 slots have one copy; whole again in about 40 s.");
+        assert_eq!(cost, "5,461 of 16,384 slots have one copy; fully replicated in about 40 s.");
         (scene.slots.single, scene.slots.short) = (0, 0);
         let whole = "All well: 2 nodes, every key has 2 copies. | node3 died at 2026-11-18T11:06:40Z; all data \
                      was on other nodes too. | Start node3 again, or a new node in its place. Others may be \
@@ -465,7 +467,7 @@ mod tests {
         assert_eq!(level, Level::Bad);
         assert_eq!(
             text,
-            "29 % of the keys are not served. | node2 and node3 went at 2026-11-18T11:06:40Z; 4,784 slots had \
+            "29 % of the keys are not served. | node2 and node3 stopped answering at 2026-11-18T11:06:40Z; 4,784 slots had \
              their copies there. | Only cut off? Reconnect one by 2026-11-18T11:07:10Z: after that these slots \
              begin empty."
         );

@@ -18,11 +18,11 @@ pub(super) fn certificates(facts: &Facts) -> Vec<Finding> {
 
 fn finding_of(file: &CertificateFile, facts: &Facts) -> Finding {
     let named = format!("{} {}", file.key, file.path.display());
-    let exchange = "put a new one in its place, then `systemctl reload chickadee`";
+    let exchange = "replace it, then `systemctl reload chickadee`";
     let (from, until) = match &file.validity {
         Validity::Between(from, until) => (*from, *until),
         Validity::Denied => {
-            let found = format!("this user must not look at {named}");
+            let found = format!("this user may not read {named}");
             return Finding::warn(CHECK, found, "run the doctor as root, or as the node's user");
         }
         Validity::Bad(why) => {
@@ -32,7 +32,7 @@ fn finding_of(file: &CertificateFile, facts: &Facts) -> Finding {
     };
     let left = Duration::from_millis(until.saturating_since(facts.now));
     if facts.now < from {
-        let found = format!("{named} counts from {} on only", Stamp(from));
+        let found = format!("{named} is not valid before {}", Stamp(from));
         return Finding::fail(CHECK, found, "set the clock of this machine, or wait");
     }
     if left.is_zero() {

@@ -34,7 +34,7 @@ fn alive(node: &NodeFacts) -> impl Iterator<Item = &Member> {
 pub(super) fn node(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "node";
     let Some(node) = &facts.node else {
-        let found = "no node answers here: only the machine and the settings were looked at";
+        let found = "no node answers here: only the machine and the settings were checked";
         return vec![Finding::ok(CHECK, found)];
     };
     let name = &node.status.node.name;
@@ -45,7 +45,7 @@ pub(super) fn node(facts: &Facts) -> Vec<Finding> {
         Finding::fail(
             CHECK,
             format!("{name} is not ready: {}", node.reasons.join("; ")),
-            "`chickadee status --wait ready` waits for it; the log says what holds it up",
+            "`chickadee status --wait ready` waits for it; the log has the cause",
         )
     }]
 }
@@ -78,7 +78,7 @@ pub(super) fn members(facts: &Facts) -> Vec<Finding> {
         findings.push(Finding::warn(
             CHECK,
             missing.join(", "),
-            "`systemctl status chickadee` there; of a host that is gone for good nothing is needed",
+            "`systemctl status chickadee` there; a host that is permanently gone needs no action",
         ));
     }
     let (there, copies) = (node.ring.nodes.len(), node.ring.replicas);
@@ -145,7 +145,7 @@ pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
             CHECK,
             format!("{} copies, the settings say {}", node.ring.replicas, wished.replicas),
             format!(
-                "{} counts only when a cluster is formed: make the settings agree",
+                "{} applies only when a cluster is formed: make the settings agree",
                 keys::REPLICAS
             ),
         ));
@@ -283,7 +283,7 @@ pub(super) fn memory_per_weight(facts: &Facts) -> Vec<Finding> {
         let (limit, weight) = (keys::MEMORY_LIMIT, keys::WEIGHT);
         Finding::warn(
             CHECK,
-            format!("{found}: it evicts while others have room"),
+            format!("{found}: it evicts while others have free memory"),
             format!("let {weight} follow {limit}: twice the memory, twice the weight"),
         )
     } else {

@@ -109,7 +109,7 @@ pub(super) fn data_folder(facts: &Facts) -> Vec<Finding> {
         Folder::Writable(free) => (format!("{path} can be written to"), *free),
         Folder::ToBeMade(free) => (format!("{path} will be made by the node"), *free),
         Folder::Refused(why) if facts.node_here().is_some() && !facts.machine.is_root => {
-            let found = format!("this user cannot look at {path} ({why})");
+            let found = format!("this user cannot access {path} ({why})");
             return vec![Finding::warn(CHECK, found, "run the doctor as root")];
         }
         Folder::Refused(why) => {
@@ -134,7 +134,7 @@ pub(super) fn data_folder(facts: &Facts) -> Vec<Finding> {
         Finding::warn(
             CHECK,
             format!("{found}: the snapshot of a full node ({limit}) does not fit"),
-            "make room, or a restart of a full node fetches all its data from the others",
+            "free space, or a restart of a full node fetches all its data from the others",
         )
     }]
 }
@@ -159,7 +159,7 @@ pub(super) fn disk(facts: &Facts) -> Vec<Finding> {
 /// Reports snapshots that were set aside. They may hold the only copy of some keys.
 pub(super) fn snapshot_files(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "snapshot files";
-    const FIX: &str = "the node's log tells why; restore the data, or remove the files";
+    const FIX: &str = "the node's log has the reason; restore the data, or remove the files";
     let is_elsewhere = facts.node.is_some() && facts.node_here().is_none();
     let files = Some(&facts.set_aside).filter(|_| !is_elsewhere).cloned().unwrap_or_default();
     let of_node = facts.node.as_ref().and_then(|node| node.figures.get("snapshot_files_unused"));

@@ -101,7 +101,7 @@ fn folder(path: &Path) -> Folder {
         return Folder::Refused(format!("{}: {error}", existing.display()));
     }
     if !existing.is_dir() {
-        return Folder::Refused(format!("{} is no folder", existing.display()));
+        return Folder::Refused(format!("{} is not a folder", existing.display()));
     }
     let free = available_in(existing).ok().flatten().map(ByteSize);
     if existing == path { Folder::Writable(free) } else { Folder::ToBeMade(free) }

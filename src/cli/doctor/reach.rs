@@ -21,13 +21,13 @@ pub(super) fn ports(facts: &Facts) -> Vec<Finding> {
             PortState::Taken => findings.push(Finding::fail(
                 CHECK,
                 format!("{key} {address} is taken by another process"),
-                format!("`ss -lnp 'sport = :{}'` says by whom; else set {key}", address.port()),
+                format!("`ss -lnp 'sport = :{}'` shows which; else set {key}", address.port()),
             )),
             PortState::Refused(why) => findings.push(Finding::fail(
                 CHECK,
-                format!("{key} {address} cannot be had: {why}"),
+                format!("{key} {address} cannot be bound: {why}"),
                 format!(
-                    "set {key} to an address of this machine and a port that its user may have"
+                    "set {key} to an address of this machine and a port that its user may bind"
                 ),
             )),
         }

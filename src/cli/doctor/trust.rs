@@ -54,7 +54,7 @@ fn finding_of(check: &'static str, state: &Readable, path: &str, make: &str) -> 
         Readable::Good => Finding::ok(check, format!("{path} is good")),
         Readable::Denied => Finding::warn(
             check,
-            format!("this user must not look at {path}"),
+            format!("this user may not read {path}"),
             "run the doctor as root, or as the node's user",
         ),
         Readable::Exposed(why) => Finding::fail(check, why, format!("chmod 600 {path}")),
