@@ -12,14 +12,14 @@ use crate::command::call::Args;
 use crate::command::error::CommandError;
 use crate::command::sorted_set::score::parse_score;
 use crate::command::stream::parse_id;
-use crate::command::stream::read::{Reads, behind};
+use crate::command::stream::read::{ReadOptions, entries_after};
 use crate::command::table::Id;
 use crate::command::table::parse::{keys, streams};
 use crate::command::table::spec::{Flags, Group, Row};
 use crate::types::{BlocksRef, Kind};
 
 /// The first byte of a wait marker that names a consumer group. Other markers are entry ids.
-const GROUP: u8 = b'g';
+const GROUP_MARKER: u8 = b'g';
 
 /// Returns the type of value that a command waits for, or `None` if it does not block.
 // RENAME awaited awaited_kind
@@ -36,9 +36,9 @@ pub(crate) fn awaited(row: &Row) -> Option<Kind> {
 /// consumer group whose undelivered entries are awaited.
 // RENAME mark wait_marker
 pub(crate) fn mark<'a>(row: &Row, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {
-    let member = Reads::parse(row, args).ok().and_then(|reads| reads.member);
+    let member = ReadOptions::parse(row, args).ok().and_then(|reads| reads.member);
     match (member, id) {
-        (Some(member), _) => [&[GROUP], member.group].concat(),
+        (Some(member), _) => [&[GROUP_MARKER], member.group].concat(),
         // The stream had no last entry.
         (None, b"+") => b"0-0".to_vec(),
         (None, id) => id.to_vec(),
@@ -47,7 +47,7 @@ pub(crate) fn mark<'a>(row: &Row, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {
 
 /// Returns the consumer group that a wait marker names, or an empty slice if it names none.
 pub(crate) fn group_of(mark: &[u8]) -> &[u8] {
-    mark.strip_prefix(&[GROUP]).unwrap_or_default()
+    mark.strip_prefix(&[GROUP_MARKER]).unwrap_or_default()
 }
 
 /// Returns whether a client that waits on a key with the value `found` should wake up. It should if
@@ -56,17 +56,17 @@ pub(crate) fn group_of(mark: &[u8]) -> &[u8] {
 pub(crate) fn is_there(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &[u8]) -> bool {
     let blocks = match found {
         Some((of, blocks)) if of == kind => blocks,
-        _ => return mark.first() == Some(&GROUP),
+        _ => return mark.first() == Some(&GROUP_MARKER),
     };
     if kind != Kind::Stream {
         return true;
     }
     let stream = StreamRef::new(blocks);
-    let last = match mark.strip_prefix(&[GROUP]) {
+    let last = match mark.strip_prefix(&[GROUP_MARKER]) {
         Some(group) => stream.group(group).map(|group| group.last),
         None => parse_id(mark, 0).ok(),
     };
-    last.is_none_or(|last| behind(stream, last).next().is_some())
+    last.is_none_or(|last| entries_after(stream, last).next().is_some())
 }
 
 /// Returns the argument position and the key for each `$` id of an `XREAD`.
@@ -87,8 +87,8 @@ pub(crate) fn last_ids<'a>(row: &Row, args: Args<'a>) -> Vec<(usize, &'a [u8])> 
 pub(crate) fn patience(row: &Row, args: Args<'_>) -> Result<Option<Duration>, CommandError> {
     if row.group == Group::Stream {
         // A parse error is reported when the command runs at its slot.
-        let patience = Reads::parse(row, args).map(|reads| reads.patience);
-        return Ok(patience.unwrap_or(Some(Duration::ZERO)));
+        let timeout = ReadOptions::parse(row, args).map(|reads| reads.timeout);
+        return Ok(timeout.unwrap_or(Some(Duration::ZERO)));
     }
     let timeout = if has_timeout_first(row) { args.get(1) } else { args.last() };
     parse_timeout(timeout.copied().unwrap_or_default())
@@ -104,14 +104,14 @@ pub(crate) fn may_split(row: &Row) -> bool {
 // RENAME of_keys split_by_key
 pub(crate) fn of_keys<'a>(row: &Row, args: Args<'a>) -> Vec<Vec<&'a [u8]>> {
     let Some((names, ids)) = streams(row, args) else {
-        return keys(row, args).map(|key| of_key(row, args, key)).collect();
+        return keys(row, args).map(|key| for_key(row, args, key)).collect();
     };
     let options =
         args.get(..args.len().saturating_sub(names.len().saturating_mul(2))).unwrap_or_default();
     names.iter().zip(ids).map(|(key, id)| [options, &[*key, *id]].concat()).collect()
 }
 
-fn of_key<'a>(row: &Row, args: Args<'a>, key: &'a [u8]) -> Vec<&'a [u8]> {
+fn for_key<'a>(row: &Row, args: Args<'a>, key: &'a [u8]) -> Vec<&'a [u8]> {
     let keys = args.get(2).filter(|_| has_timeout_first(row)).and_then(|count| {
         let count: usize = str::from_utf8(count).ok()?.parse().ok()?;
         count.checked_add(3)
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_told_for_one_of_its_keys() {
+    fn a_command_splits_into_one_command_per_key() {
         for (line, one) in [
             ("blpop a b c 5", "blpop b 5"),
             ("bzpopmin a b 0", "bzpopmin b 0"),

@@ -29,7 +29,7 @@ pub struct Call<'c, 'e> {
 
 impl<'c> Call<'c, '_> {
     /// Fails if the reply so far exceeds the size limit. Call this before changing any data.
-    pub(super) const fn answered(&self) -> Done {
+    pub(super) const fn ensure_reply_fits(&self) -> Done {
         if self.reply.is_over() { Err(CommandError::ReplyTooLong) } else { Ok(()) }
     }
 

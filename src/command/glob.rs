@@ -39,15 +39,22 @@ pub(crate) struct Search<'a> {
     pattern: &'a [u8],
     text: &'a [u8],
     /// The next positions to compare.
-    at: (usize, usize),
+    at: Positions,
     /// The position after the last `*` seen, and the end of the text that it has consumed.
-    star: Option<(usize, usize)>,
+    star: Option<Positions>,
+}
+
+/// A position in the pattern, and one in the text.
+#[derive(Clone, Copy, Debug)]
+struct Positions {
+    pattern: usize,
+    text: usize,
 }
 
 impl<'a> Search<'a> {
     /// Creates a matcher that has not compared anything yet.
     pub(crate) const fn new(pattern: &'a [u8], text: &'a [u8]) -> Self {
-        Self { pattern, text, at: (0, 0), star: None }
+        Self { pattern, text, at: Positions { pattern: 0, text: 0 }, star: None }
     }
 
     /// Continues matching, and subtracts the work done from `steps`. Returns `None` if `steps` runs
@@ -57,37 +64,38 @@ impl<'a> Search<'a> {
         if self.text.is_empty() {
             return Some(matches!(self.pattern, b"" | b"*"));
         }
-        while let Some(&byte) = self.text.get(self.at.1) {
+        while let Some(&byte) = self.text.get(self.at.text) {
             if *steps == 0 {
                 return None;
             }
-            let rest = self.pattern.get(self.at.0..).unwrap_or_default();
-            if let [b'*', behind @ ..] = rest {
-                if behind.is_empty() {
+            let rest = self.pattern.get(self.at.pattern..).unwrap_or_default();
+            if let [b'*', tail @ ..] = rest {
+                if tail.is_empty() {
                     return Some(true);
                 }
-                self.at.0 = self.at.0.saturating_add(1);
+                self.at.pattern = self.at.pattern.saturating_add(1);
                 self.star = Some(self.at);
                 continue;
             }
-            let (matched, length) = one(rest, byte);
+            let (matched, length) = match_token(rest, byte);
             *steps = steps.saturating_sub(length.max(1));
             if matched {
-                self.at = (self.at.0.saturating_add(length), self.at.1.saturating_add(1));
+                self.at.pattern = self.at.pattern.saturating_add(length);
+                self.at.text = self.at.text.saturating_add(1);
                 continue;
             }
-            let Some((behind, end)) = self.star else { return Some(false) };
-            self.at = (behind, end.saturating_add(1));
+            let Some(star) = self.star else { return Some(false) };
+            self.at = Positions { text: star.text.saturating_add(1), ..star };
             self.star = Some(self.at);
         }
-        let rest = self.pattern.get(self.at.0..).unwrap_or_default();
+        let rest = self.pattern.get(self.at.pattern..).unwrap_or_default();
         Some(rest.iter().all(|byte| *byte == b'*'))
     }
 }
 
 /// Matches one byte against the first token of `pattern`, which is not `*`. Returns the result and
 /// the length of the token.
-fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
+fn match_token(pattern: &[u8], byte: u8) -> (bool, usize) {
     match pattern {
         [] => (false, 0),
         [b'?', ..] => (true, 1),
@@ -113,8 +121,8 @@ fn in_class(class: &[u8], byte: u8) -> (bool, usize) {
                 matched |= *escaped == byte;
                 rest
             }
-            [b']', behind @ ..] => {
-                rest = behind;
+            [b']', tail @ ..] => {
+                rest = tail;
                 break;
             }
             [from, b'-', to, rest @ ..] => {
@@ -164,13 +172,13 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_of_many_stars_ends_soon() {
+    fn a_pattern_with_many_stars_takes_few_steps() {
         let pattern = [&b"a*".repeat(512)[..], b"b"].concat();
         assert_eq!(Search::new(&pattern, &[b'a'; 1024]).go_on(&mut 4096), Some(false));
     }
 
     #[test]
-    fn a_long_match_is_done_in_steps_and_comes_to_the_same() {
+    fn a_resumed_match_has_the_same_result() {
         let (pattern, text) = ([b"*", &[b'a'; 100][..], b"[bc]"].concat(), [b'a'; 10_000]);
         for (text, expected) in [(&text[..], false), (&[&text[..], b"c"].concat(), true)] {
             let mut search = Search::new(&pattern, text);
@@ -185,6 +193,6 @@ mod tests {
             assert!((900..1_200).contains(&steps), "{steps}");
         }
         let mut prefix = Search::new(b"a*", &text);
-        assert_eq!(prefix.go_on(&mut 2), Some(true), "what a last star takes in is not looked at");
+        assert_eq!(prefix.go_on(&mut 2), Some(true), "a trailing star matches without a scan");
     }
 }

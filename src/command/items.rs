@@ -9,46 +9,46 @@ use crate::command::call::{Args, Done};
 use crate::command::error::CommandError;
 use crate::command::glob;
 use crate::command::key::scan::Scan;
-use crate::command::sampling::{Chances, Wanted, parts};
+use crate::command::sampling::{SampleSize, Sampler, batches};
 use crate::resp::{Encoder, Proto, double_text};
 
 /// A collection of named items, each with an optional payload.
 pub(super) trait Items<'a>: Copy {
     /// The payload of an item: the value of a field, a score, or `()` in a set.
-    type Other;
+    type Payload;
 
     /// Returns the number of items.
     fn count(self) -> usize;
 
     /// Returns the items at `positions`, in that order.
-    fn some(self, positions: Vec<usize>) -> Vec<(&'a [u8], Self::Other)>;
+    fn at_positions(self, positions: Vec<usize>) -> Vec<(&'a [u8], Self::Payload)>;
 
     /// Returns one page of a scan, starting at `cursor`.
-    fn step(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], Self::Other)>;
+    fn scan_page(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], Self::Payload)>;
 
     /// Writes the payload of an item to the reply.
-    fn answer(other: Self::Other, reply: &mut Encoder<'_>);
+    fn write_payload(payload: Self::Payload, reply: &mut Encoder<'_>);
 
     /// Returns the payload as text, or `None` if items have no payload.
-    fn text(other: Self::Other) -> Option<Cow<'a, [u8]>>;
+    fn text(payload: Self::Payload) -> Option<Cow<'a, [u8]>>;
 }
 
 impl<'a> Items<'a> for HashRef<'a> {
-    type Other = &'a [u8];
+    type Payload = &'a [u8];
 
     fn count(self) -> usize {
         self.len()
     }
 
-    fn some(self, positions: Vec<usize>) -> Vec<(&'a [u8], &'a [u8])> {
+    fn at_positions(self, positions: Vec<usize>) -> Vec<(&'a [u8], &'a [u8])> {
         self.all_at(positions.into_iter())
     }
 
-    fn step(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], &'a [u8])> {
+    fn scan_page(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], &'a [u8])> {
         self.scan(cursor, count)
     }
 
-    fn answer(value: &'a [u8], reply: &mut Encoder<'_>) {
+    fn write_payload(value: &'a [u8], reply: &mut Encoder<'_>) {
         reply.bulk(value);
     }
 
@@ -58,22 +58,22 @@ impl<'a> Items<'a> for HashRef<'a> {
 }
 
 impl<'a> Items<'a> for SetRef<'a> {
-    type Other = ();
+    type Payload = ();
 
     fn count(self) -> usize {
         self.len()
     }
 
-    fn some(self, positions: Vec<usize>) -> Vec<(&'a [u8], ())> {
+    fn at_positions(self, positions: Vec<usize>) -> Vec<(&'a [u8], ())> {
         self.all_at(positions.into_iter()).into_iter().map(|member| (member, ())).collect()
     }
 
-    fn step(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], ())> {
+    fn scan_page(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], ())> {
         let Scanned { cursor, items } = self.scan(cursor, count);
         Scanned { cursor, items: items.into_iter().map(|member| (member, ())).collect() }
     }
 
-    fn answer((): (), _reply: &mut Encoder<'_>) {}
+    fn write_payload((): (), _reply: &mut Encoder<'_>) {}
 
     fn text((): ()) -> Option<Cow<'a, [u8]>> {
         None
@@ -81,21 +81,21 @@ impl<'a> Items<'a> for SetRef<'a> {
 }
 
 impl<'a> Items<'a> for SortedRef<'a> {
-    type Other = f64;
+    type Payload = f64;
 
     fn count(self) -> usize {
         self.len()
     }
 
-    fn some(self, positions: Vec<usize>) -> Vec<(&'a [u8], f64)> {
+    fn at_positions(self, positions: Vec<usize>) -> Vec<(&'a [u8], f64)> {
         self.all_at(positions.into_iter())
     }
 
-    fn step(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], f64)> {
+    fn scan_page(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], f64)> {
         self.scan(cursor, count)
     }
 
-    fn answer(score: f64, reply: &mut Encoder<'_>) {
+    fn write_payload(score: f64, reply: &mut Encoder<'_>) {
         reply.double(score);
     }
 
@@ -106,55 +106,56 @@ impl<'a> Items<'a> for SortedRef<'a> {
 
 /// The options of `HRANDFIELD`, `SRANDMEMBER` and `ZRANDMEMBER`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Draw {
+pub(super) struct RandomSelection {
     /// The number of items. `None` requests a single item, which is not wrapped in an array.
-    wanted: Option<Wanted>,
+    size: Option<SampleSize>,
     /// Whether the reply includes the payloads.
-    is_whole: bool,
+    with_payloads: bool,
 }
 
-impl Draw {
+impl RandomSelection {
     /// Parses the options. `with` is the name of the option that requests payloads.
     pub(super) fn parse(options: Args<'_>, with: Option<&str>) -> Result<Self, CommandError> {
         let is_with =
             |option: &[u8]| with.is_some_and(|with| option.eq_ignore_ascii_case(with.as_bytes()));
         match options {
-            [] => Ok(Self { wanted: None, is_whole: false }),
-            [count] => Ok(Self { wanted: Some(Wanted::parse(count)?), is_whole: false }),
+            [] => Ok(Self { size: None, with_payloads: false }),
+            [count] => Ok(Self { size: Some(SampleSize::parse(count)?), with_payloads: false }),
             [count, option] if is_with(option) => {
-                Ok(Self { wanted: Some(Wanted::parse(count)?), is_whole: true })
+                Ok(Self { size: Some(SampleSize::parse(count)?), with_payloads: true })
             }
             _ => Err(CommandError::Syntax),
         }
     }
 
     /// Selects random items and writes them to the reply.
-    pub(super) fn answer<'a, I: Items<'a>>(self, items: I, random: u64, reply: &mut Encoder<'_>) {
-        let (mut chances, length) = (Chances::new(random), items.count());
-        let (count, distinct) = match self.wanted {
+    pub(super) fn reply<'a, I: Items<'a>>(self, items: I, random: u64, reply: &mut Encoder<'_>) {
+        let mut sampler = Sampler::new(random);
+        let length = items.count();
+        let (count, distinct) = match self.size {
             None => {
-                let drawn = items.some(vec![chances.below(length)]);
+                let drawn = items.at_positions(vec![sampler.below(length)]);
                 return reply.optional(drawn.first().map(|(name, _)| *name));
             }
-            Some(Wanted::Distinct(count)) => {
-                let positions = chances.distinct(length, count);
+            Some(SampleSize::Distinct(count)) => {
+                let positions = sampler.distinct(length, count);
                 (positions.len(), positions)
             }
-            Some(Wanted::Any(count)) => (if length == 0 { 0 } else { count }, Vec::new()),
+            Some(SampleSize::Repeating(count)) => (if length == 0 { 0 } else { count }, Vec::new()),
         };
-        let nests = self.is_whole && reply.proto() == Proto::Resp3;
-        reply.array(count.saturating_mul(if self.is_whole && !nests { 2 } else { 1 }));
+        let nests = self.with_payloads && reply.proto() == Proto::Resp3;
+        reply.array(count.saturating_mul(if self.with_payloads && !nests { 2 } else { 1 }));
         let mut distinct = distinct.into_iter();
         // Work in batches, to stop early if the reply exceeds its limit.
-        for part in parts(count) {
-            let position = |_| distinct.next().unwrap_or_else(|| chances.below(length));
-            for (name, other) in items.some((0..part).map(position).collect()) {
+        for batch in batches(count) {
+            let position = |_| distinct.next().unwrap_or_else(|| sampler.below(length));
+            for (name, payload) in items.at_positions((0..batch).map(position).collect()) {
                 if nests {
                     reply.array(2);
                 }
                 reply.bulk(name);
-                if self.is_whole {
-                    I::answer(other, reply);
+                if self.with_payloads {
+                    I::write_payload(payload, reply);
                 }
             }
             if reply.is_over() {
@@ -168,7 +169,8 @@ impl Draw {
 pub(super) fn scan<'a, I: Items<'a>>(
     items: I,
     cursor: u64,
-    (options, may_omit): (Args<'_>, bool),
+    options: Args<'_>,
+    may_omit: bool,
     reply: &mut Encoder<'_>,
 ) -> Done {
     if items.count() == 0 {
@@ -187,12 +189,12 @@ pub(super) fn scan<'a, I: Items<'a>>(
     let Scan { count, pattern, kind: None, .. } = Scan::parse(b"0", options)? else {
         return Err(CommandError::Syntax);
     };
-    let scanned = items.step(cursor, usize::try_from(count).unwrap_or(usize::MAX));
+    let scanned = items.scan_page(cursor, usize::try_from(count).unwrap_or(usize::MAX));
     let mut found: Vec<Cow<'_, [u8]>> = Vec::new();
-    for (name, other) in scanned.items {
+    for (name, payload) in scanned.items {
         if pattern.is_none_or(|pattern| glob::matches(pattern, name)) {
             found.push(name.into());
-            found.extend(I::text(other).filter(|_| !omits));
+            found.extend(I::text(payload).filter(|_| !omits));
         }
     }
     Scan::reply(scanned.cursor, &found, reply);

@@ -210,7 +210,8 @@ impl dyn Keyspace + '_ {
     /// # Errors
     /// The value has another type.
     pub fn hash(&mut self, name: &[u8]) -> Result<HashRef<'_>, CommandError> {
-        let (seed, now) = (self.seed(), self.now());
+        let seed = self.seed();
+        let now = self.now();
         self.blocks(name, Kind::Hash).map(|blocks| HashRef::new(blocks, seed, now))
     }
 
@@ -269,7 +270,8 @@ impl dyn Keyspace + '_ {
         name: &[u8],
         change: impl FnOnce(&mut HashMut<'_>) -> R,
     ) -> Result<R, CommandError> {
-        let (seed, now) = (self.seed(), self.now());
+        let seed = self.seed();
+        let now = self.now();
         self.changed(name, Kind::Hash, |blocks| change(&mut HashMut::new(blocks, seed, now)))
     }
 
@@ -317,7 +319,8 @@ impl dyn Keyspace + '_ {
         kind: Kind,
         change: impl FnOnce(&mut dyn BlocksMut) -> R,
     ) -> Result<R, CommandError> {
-        let (mut change, mut result) = (Some(change), None);
+        let mut change = Some(change);
+        let mut result = None;
         self.change(name, kind, &mut |blocks| {
             result = change.take().map(|change| change(blocks));
         })?;

@@ -65,8 +65,9 @@ impl End {
 /// Converts inclusive start and end indexes to a range. Negative indexes count from the end.
 pub(super) fn range(start: i64, end: i64, length: usize) -> Range<usize> {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
-    let place = |at: i64| if at < 0 { length.saturating_add(at) } else { at };
-    let (start, end) = (place(start).max(0), place(end).saturating_add(1).min(length));
+    let resolve = |at: i64| if at < 0 { length.saturating_add(at) } else { at };
+    let start = resolve(start).max(0);
+    let end = resolve(end).saturating_add(1).min(length);
     let position = |at: i64| usize::try_from(at).unwrap_or_default();
     position(start)..position(end).max(position(start))
 }
@@ -138,7 +139,7 @@ fn take(call: &mut Call<'_, '_>, key: &[u8], end: End, elements: &[Vec<u8>]) -> 
     for element in elements {
         call.reply.bulk(element);
     }
-    call.answered()?;
+    call.ensure_reply_fits()?;
     if !elements.is_empty() {
         call.keyspace.change_list(key, |list| end.remove(list, elements.len()))?;
     }
@@ -153,7 +154,8 @@ pub(super) fn len(call: &mut Call<'_, '_>) -> Done {
 
 pub(super) fn get_range(call: &mut Call<'_, '_>) -> Done {
     let [key, start, end] = call.all()?;
-    let (start, end) = (parse_integer(start)?, parse_integer(end)?);
+    let start = parse_integer(start)?;
+    let end = parse_integer(end)?;
     let list = call.keyspace.list(key)?;
     let range = range(start, end, list.len());
     call.reply.array(range.len());
@@ -187,8 +189,8 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> Done {
 }
 
 pub(super) fn insert(call: &mut Call<'_, '_>) -> Done {
-    let [key, place, pivot, element] = call.all()?;
-    let behind = match place.to_ascii_lowercase().as_slice() {
+    let [key, side, pivot, element] = call.all()?;
+    let offset = match side.to_ascii_lowercase().as_slice() {
         b"before" => 0,
         b"after" => 1,
         _ => return Err(CommandError::Syntax),
@@ -203,7 +205,7 @@ pub(super) fn insert(call: &mut Call<'_, '_>) -> Done {
         return Ok(());
     };
     let length = call.keyspace.change_list(key, |list| {
-        list.insert(position.saturating_add(behind), element);
+        list.insert(position.saturating_add(offset), element);
         list.view().len()
     })?;
     call.reply.count(length);
@@ -213,33 +215,34 @@ pub(super) fn insert(call: &mut Call<'_, '_>) -> Done {
 pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
     let [key, count, element] = call.all()?;
     let count = parse_integer(count)?;
-    let most = match usize::try_from(count.unsigned_abs()) {
+    let max = match usize::try_from(count.unsigned_abs()) {
         Ok(0) | Err(_) => usize::MAX,
-        Ok(most) => most,
+        Ok(max) => max,
     };
     let list = call.keyspace.list(key)?;
     let matching = |(_, other): &(usize, &[u8])| *other == element;
     // Positions are in descending order, so that a removal does not shift the remaining ones.
-    let gone: Vec<usize> = if count < 0 {
-        let behind = list.before(list.len()).enumerate().filter(matching).take(most);
+    let removed: Vec<usize> = if count < 0 {
+        let matches = list.before(list.len()).enumerate().filter(matching).take(max);
         let last = list.len().saturating_sub(1);
-        behind.map(|(behind, _)| last.saturating_sub(behind)).collect()
+        matches.map(|(offset, _)| last.saturating_sub(offset)).collect()
     } else {
-        let found = list.from(0).enumerate().filter(matching).take(most);
+        let found = list.from(0).enumerate().filter(matching).take(max);
         let mut found: Vec<usize> = found.map(|(position, _)| position).collect();
         found.reverse();
         found
     };
-    if !gone.is_empty() {
-        call.keyspace.change_list(key, |list| list.remove_all(&gone))?;
+    if !removed.is_empty() {
+        call.keyspace.change_list(key, |list| list.remove_all(&removed))?;
     }
-    call.reply.count(gone.len());
+    call.reply.count(removed.len());
     Ok(())
 }
 
 pub(super) fn trim(call: &mut Call<'_, '_>) -> Done {
     let [key, start, end] = call.all()?;
-    let (start, end) = (parse_integer(start)?, parse_integer(end)?);
+    let start = parse_integer(start)?;
+    let end = parse_integer(end)?;
     let length = call.keyspace.list(key)?.len();
     let kept = range(start, end, length);
     if kept.is_empty() && length > 0 {
@@ -255,47 +258,47 @@ pub(super) fn trim(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// The options of LPOS.
-struct Search {
+struct PosOptions {
     rank: i64,
     count: Option<usize>,
-    most: usize,
+    max: usize,
 }
 
-impl Search {
+impl PosOptions {
     fn parse(options: Args<'_>) -> Result<Self, CommandError> {
-        let mut search = Self { rank: 1, count: None, most: 0 };
+        let mut parsed = Self { rank: 1, count: None, max: 0 };
         let (options, []) = options.as_chunks::<2>() else { return Err(CommandError::Syntax) };
         for [name, value] in options {
             let refused = CommandError::Refused;
             let size = |text| usize::try_from(parse_integer(value)?).map_err(|_| refused(text));
             match name.to_ascii_lowercase().as_slice() {
                 b"rank" => {
-                    search.rank = parse_integer(value)?;
-                    if search.rank == 0 {
+                    parsed.rank = parse_integer(value)?;
+                    if parsed.rank == 0 {
                         return Err(refused(
                             "ERR RANK can't be zero: use 1 to start from the first match, 2 from the \
                              second ... or use negative to start from the end of the list",
                         ));
                     }
-                    if search.rank == i64::MIN {
+                    if parsed.rank == i64::MIN {
                         return Err(refused("ERR value is out of range"));
                     }
                 }
-                b"count" => search.count = Some(size("ERR COUNT can't be negative")?),
-                b"maxlen" => search.most = size("ERR MAXLEN can't be negative")?,
+                b"count" => parsed.count = Some(size("ERR COUNT can't be negative")?),
+                b"maxlen" => parsed.max = size("ERR MAXLEN can't be negative")?,
                 _ => return Err(CommandError::Syntax),
             }
         }
-        Ok(search)
+        Ok(parsed)
     }
 }
 
 pub(super) fn pos(call: &mut Call<'_, '_>) -> Done {
     let ([key, element], options) = call.first()?;
-    let Search { rank, count, most } = Search::parse(options)?;
+    let PosOptions { rank, count, max } = PosOptions::parse(options)?;
     let list = call.keyspace.list(key)?;
     let length = list.len();
-    let most = if most == 0 { length } else { most };
+    let max = if max == 0 { length } else { max };
     let skipped = usize::try_from(rank.unsigned_abs()).unwrap_or(usize::MAX).saturating_sub(1);
     let wanted = match count {
         None => 1,
@@ -303,12 +306,12 @@ pub(super) fn pos(call: &mut Call<'_, '_>) -> Done {
         Some(count) => count,
     };
     let found: Vec<usize> = if rank < 0 {
-        let behind = list.before(length).take(most).enumerate();
-        let behind = behind.filter(|(_, other)| *other == element).skip(skipped).take(wanted);
+        let all = list.before(length).take(max).enumerate();
+        let matches = all.filter(|(_, other)| *other == element).skip(skipped).take(wanted);
         let last = length.saturating_sub(1);
-        behind.map(|(behind, _)| last.saturating_sub(behind)).collect()
+        matches.map(|(offset, _)| last.saturating_sub(offset)).collect()
     } else {
-        let all = list.from(0).take(most).enumerate().filter(|(_, other)| *other == element);
+        let all = list.from(0).take(max).enumerate().filter(|(_, other)| *other == element);
         all.skip(skipped).take(wanted).map(|(position, _)| position).collect()
     };
     match (count, found.first()) {
@@ -340,7 +343,7 @@ pub(super) fn transfer(call: &mut Call<'_, '_>) -> Done {
     };
     call.keyspace.list(target)?;
     call.reply.bulk(&element);
-    call.answered()?;
+    call.ensure_reply_fits()?;
     if source == target {
         return call.keyspace.change_list(source, |list| {
             from.remove(list, 1);
@@ -383,7 +386,7 @@ pub(super) fn mpop(call: &mut Call<'_, '_>) -> Done {
     pop_first(call, args)
 }
 
-pub(super) fn waiting_mpop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn blocking_mpop(call: &mut Call<'_, '_>) -> Done {
     let ([timeout], args) = call.first()?;
     parse_timeout(timeout)?;
     pop_first(call, args)
@@ -391,7 +394,7 @@ pub(super) fn waiting_mpop(call: &mut Call<'_, '_>) -> Done {
 
 /// Runs `BLPOP` and `BRPOP`: pops from the first non-empty list. If all are empty, the reply is
 /// null, and the cluster makes the client wait.
-pub(super) fn waiting_pop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn blocking_pop(call: &mut Call<'_, '_>) -> Done {
     let ([], args) = call.first()?;
     let Some((timeout, keys)) = args.split_last() else {
         return Err(CommandError::WrongArity(call.row.name));

@@ -116,9 +116,9 @@ pub struct HeldKeyspace<'m> {
 }
 
 impl HeldKeyspace<'_> {
-    fn held(&mut self, name: &[u8]) -> Option<&mut Held> {
-        let held = self.entries.get_mut(&(self.db, name.to_vec()))?;
-        held.is_live(self.now).then_some(held)
+    fn live_entry(&mut self, name: &[u8]) -> Option<&mut Held> {
+        let owned = self.entries.get_mut(&(self.db, name.to_vec()))?;
+        owned.is_live(self.now).then_some(owned)
     }
 }
 
@@ -148,8 +148,8 @@ impl Keyspace for HeldKeyspace<'_> {
     }
 
     fn seen(&self, name: &[u8]) -> Seen {
-        let held = self.entries.get(&(self.db, name.to_vec()));
-        let is_live = held.is_some_and(|held| held.is_live(self.now));
+        let owned = self.entries.get(&(self.db, name.to_vec()));
+        let is_live = owned.is_some_and(|owned| owned.is_live(self.now));
         Seen { version: Version::ZERO, is_live }
     }
 
@@ -158,11 +158,12 @@ impl Keyspace for HeldKeyspace<'_> {
     }
 
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
-        self.held(name).map(|held| held.view())
+        self.live_entry(name).map(|owned| owned.view())
     }
 
     fn kept(&mut self, name: &[u8]) -> Option<Kept> {
-        self.held(name).map(|held| Kept { uses: 0, bytes: name.len().saturating_add(held.len()) })
+        self.live_entry(name)
+            .map(|owned| Kept { uses: 0, bytes: name.len().saturating_add(owned.len()) })
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {
@@ -175,8 +176,8 @@ impl Keyspace for HeldKeyspace<'_> {
         (kind, blocks): (Kind, BlocksRef<'_>),
         expires_at: Option<WallMillis>,
     ) -> Result<(), CommandError> {
-        let held = Held::collection(kind, blocks, expires_at);
-        self.entries.insert((self.db, name.to_vec()), held);
+        let owned = Held::collection(kind, blocks, expires_at);
+        self.entries.insert((self.db, name.to_vec()), owned);
         Ok(())
     }
 
@@ -186,12 +187,12 @@ impl Keyspace for HeldKeyspace<'_> {
         kind: Kind,
         change: &mut dyn FnMut(&mut dyn BlocksMut),
     ) -> Result<(), CommandError> {
-        let mut held = self.held(name).cloned().unwrap_or_else(|| Held::none(kind));
-        held.change(kind, change)?;
-        if held.is_empty() {
+        let mut owned = self.live_entry(name).cloned().unwrap_or_else(|| Held::none(kind));
+        owned.change(kind, change)?;
+        if owned.is_empty() {
             self.entries.remove(&(self.db, name.to_vec()));
         } else {
-            self.entries.insert((self.db, name.to_vec()), held);
+            self.entries.insert((self.db, name.to_vec()), owned);
         }
         Ok(())
     }
@@ -202,9 +203,9 @@ impl Keyspace for HeldKeyspace<'_> {
         part: (usize, &[u8]),
         expires_at: Option<WallMillis>,
     ) -> Result<(), CommandError> {
-        let mut held = self.held(name).cloned().unwrap_or_else(|| Held::string(&[], None));
-        held.overwrite(part);
-        self.entries.insert((self.db, name.to_vec()), Held { expires_at, ..held });
+        let mut owned = self.live_entry(name).cloned().unwrap_or_else(|| Held::string(&[], None));
+        owned.overwrite(part);
+        self.entries.insert((self.db, name.to_vec()), Held { expires_at, ..owned });
         Ok(())
     }
 
@@ -213,12 +214,12 @@ impl Keyspace for HeldKeyspace<'_> {
         name: &[u8],
         expires_at: Option<WallMillis>,
     ) -> Result<bool, CommandError> {
-        let held = self.held(name);
-        Ok(held.map(|held| held.expires_at = expires_at).is_some())
+        let owned = self.live_entry(name);
+        Ok(owned.map(|owned| owned.expires_at = expires_at).is_some())
     }
 
     fn remove(&mut self, name: &[u8]) -> Result<bool, CommandError> {
-        let was_live = self.held(name).is_some();
+        let was_live = self.live_entry(name).is_some();
         self.entries.remove(&(self.db, name.to_vec()));
         Ok(was_live)
     }

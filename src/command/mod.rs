@@ -68,7 +68,6 @@ pub mod table;
 pub mod transaction;
 
 pub use call::Call;
-pub(crate) use call::{Args, Done, Function};
 pub use error::CommandError;
 pub(crate) use hash::field_expiry::DROP_ENDED;
 pub use key::scan::KeyspaceCommand;
@@ -78,6 +77,7 @@ pub use pubsub::ChannelCommand;
 pub(crate) use table::Id;
 pub use table::spec::{Flags, Merge, Row, Runs};
 pub use transaction::Seen;
+// Released paths of modules that have moved.
 pub use {pubsub as channel, table::spec as row};
 
 use crate::resp::Encoder;

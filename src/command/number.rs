@@ -27,13 +27,13 @@ pub(super) fn parse_count(text: &[u8]) -> Result<usize, CommandError> {
 /// other clients meanwhile.
 pub(super) fn refuse_repeats(keys: Args<'_>) -> Result<(), CommandError> {
     let mut counts = BTreeMap::new();
-    let is_often = keys.len() > REPEATS_MAX
+    let is_repeated = keys.len() > REPEATS_MAX
         && keys.iter().any(|key| {
             let count = counts.entry(*key).or_insert(0_usize);
             *count = count.saturating_add(1);
             *count > REPEATS_MAX
         });
-    if is_often { Err(CommandError::Refused("ERR a key is named too often")) } else { Ok(()) }
+    if is_repeated { Err(CommandError::Refused("ERR a key is named too often")) } else { Ok(()) }
 }
 
 /// Splits `numkeys key... rest...` into the keys and the rest.
@@ -99,13 +99,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(value in any::<i64>()) {
+        fn a_formatted_integer_parses_back(value in any::<i64>()) {
             prop_assert_eq!(parse_integer(value.to_string().as_bytes()), Ok(value));
         }
     }
 
     #[test]
-    fn what_redis_does_not_write_is_not_read() {
+    fn noncanonical_integers_are_refused() {
         let wrong = ["", "-", "+1", "01", "-0", " 1", "1 ", "1.0", "0x1", "9223372036854775808"];
         for text in wrong {
             assert_eq!(parse_integer(text.as_bytes()), Err(CommandError::NotAnInteger), "{text}");

@@ -18,11 +18,11 @@ static ROWS: [Row; 4] = [
 
 /// Returns a copy of the spec of `plain` under another number.
 pub(super) const fn like(plain: Id, id: Id) -> Row {
-    let mut place = 0;
-    while TABLE[place].id.wire() != plain.wire() {
-        place += 1;
+    let mut index = 0;
+    while TABLE[index].id.wire() != plain.wire() {
+        index += 1;
     }
-    let row = &TABLE[place];
+    let row = &TABLE[index];
     Row { id, level: level_of(id.wire(), row.runs), ..*row }
 }
 
@@ -47,7 +47,7 @@ mod tests {
     use crate::command::{Runs, table};
 
     #[test]
-    fn every_script_command_has_a_number_of_level_two_that_no_name_leads_to() {
+    fn every_script_command_has_an_internal_variant_at_level_two() {
         let scripts = table::ROWS.iter().filter(|row| row.runs == Runs::Script);
         let limited: Vec<_> = scripts.map(|plain| row_for(plain).unwrap()).collect();
         let numbers: Vec<_> = limited.iter().map(|row| (row.name, row.id.wire())).collect();
@@ -56,7 +56,7 @@ mod tests {
         for row in limited {
             assert_eq!((row.level, table::by_wire(row.id.wire())), (2, Some(row)));
             assert_ne!(table::lookup(row.name.as_bytes()), Some(row));
-            assert_eq!(rights(row, &[]), Some(&b""[..]), "missing rights are not whole ones");
+            assert_eq!(rights(row, &[]), Some(&b""[..]), "missing rights are not unrestricted");
         }
     }
 }

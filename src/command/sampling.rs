@@ -9,9 +9,9 @@ use crate::command::number::parse_integer;
 
 /// A pseudo-random generator of positions: `SplitMix64` (Steele and others, 2014).
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Chances(u64);
+pub(super) struct Sampler(u64);
 
-impl Chances {
+impl Sampler {
     pub(super) const fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -54,36 +54,36 @@ impl Chances {
 }
 
 /// Splits `count` items into batch sizes. The caller looks up each batch in one pass.
-pub(super) fn parts(count: usize) -> impl Iterator<Item = usize> {
-    const PART: usize = 10_000;
-    let whole = count / PART;
-    std::iter::repeat_n(PART, whole).chain([count % PART].into_iter().filter(|rest| *rest > 0))
+pub(super) fn batches(count: usize) -> impl Iterator<Item = usize> {
+    const BATCH: usize = 10_000;
+    let whole = count / BATCH;
+    std::iter::repeat_n(BATCH, whole).chain([count % BATCH].into_iter().filter(|rest| *rest > 0))
 }
 
 /// The maximum number of items that one command draws with repetition. It blocks other clients
 /// meanwhile.
-const ANY_MAX: usize = 200_000;
+const REPEATING_MAX: usize = 200_000;
 
 /// The number of items that a client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum SampleSize {
     /// At most this many distinct items.
     Distinct(usize),
     /// Exactly this many items, with repetition.
-    Any(usize),
+    Repeating(usize),
 }
 
-impl Wanted {
+impl SampleSize {
     pub(super) fn parse(count: &[u8]) -> Result<Self, CommandError> {
         let count = parse_integer(count)?;
         if count.unsigned_abs() > i64::MAX.unsigned_abs() / 2 {
             return Err(CommandError::Refused("ERR value is out of range"));
         }
         let size = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-        if count < 0 && size > ANY_MAX {
+        if count < 0 && size > REPEATING_MAX {
             return Err(CommandError::ReplyTooLong);
         }
-        Ok(if count < 0 { Self::Any(size) } else { Self::Distinct(size) })
+        Ok(if count < 0 { Self::Repeating(size) } else { Self::Distinct(size) })
     }
 }
 
@@ -92,10 +92,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_position_has_its_chance() {
-        let (mut chances, mut hits) = (Chances::of(&[b"key", b"7"]), [0_u32; 10]);
+    fn all_positions_are_equally_likely() {
+        let (mut sampler, mut hits) = (Sampler::of(&[b"key", b"7"]), [0_u32; 10]);
         for _ in 0..10_000 {
-            let chosen = chances.distinct(10, 3);
+            let chosen = sampler.distinct(10, 3);
             assert!(chosen.len() == 3 && chosen.is_sorted());
             for position in chosen {
                 if let Some(count) = hits.get_mut(position) {
@@ -104,7 +104,7 @@ mod tests {
             }
         }
         assert!(hits.iter().all(|count| (2_700..3_300).contains(count)), "{hits:?}");
-        assert_eq!(chances.distinct(3, 9), [0, 1, 2]);
-        assert_eq!(chances.below(0), 0);
+        assert_eq!(sampler.distinct(3, 9), [0, 1, 2]);
+        assert_eq!(sampler.below(0), 0);
     }
 }

@@ -5,9 +5,9 @@
 use crate::collections::SetMut;
 use crate::command::call::{Args, Call, Done};
 use crate::command::error::CommandError;
-use crate::command::items::{self, Draw};
+use crate::command::items::{self, RandomSelection};
 use crate::command::number::{counted_keys, parse_count, parse_cursor, refuse_repeats};
-use crate::command::sampling::Chances;
+use crate::command::sampling::Sampler;
 use crate::command::table::Id;
 use crate::types::{BlocksMut, Kind, OwnBlocks};
 
@@ -22,10 +22,10 @@ pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
 
 pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
     let ([key], members) = call.first()?;
-    let gone = call
+    let removed = call
         .keyspace
         .change_set(key, |set| members.iter().filter(|member| set.remove(member)).count())?;
-    call.reply.count(gone);
+    call.reply.count(removed);
     Ok(())
 }
 
@@ -71,28 +71,28 @@ pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
     let now = call.keyspace.now().0.to_le_bytes();
     let set = call.keyspace.members(key)?;
     let length = set.len();
-    let mut chances = Chances::of(&[key, &now, &length.to_le_bytes()]);
-    let positions = chances.distinct(length, count.unwrap_or(1));
-    let gone: Vec<Vec<u8>> = if positions.len() == length {
+    let mut sampler = Sampler::of(&[key, &now, &length.to_le_bytes()]);
+    let positions = sampler.distinct(length, count.unwrap_or(1));
+    let removed: Vec<Vec<u8>> = if positions.len() == length {
         set.iter().map(<[u8]>::to_vec).collect()
     } else {
         set.all_at(positions.into_iter()).into_iter().map(<[u8]>::to_vec).collect()
     };
     match count {
         Some(_) => {
-            call.reply.set(gone.len());
-            for member in &gone {
+            call.reply.set(removed.len());
+            for member in &removed {
                 call.reply.bulk(member);
             }
         }
-        None => call.reply.optional(gone.first().map(Vec::as_slice)),
+        None => call.reply.optional(removed.first().map(Vec::as_slice)),
     }
-    call.answered()?;
-    if gone.len() == length && length > 0 {
+    call.ensure_reply_fits()?;
+    if removed.len() == length && length > 0 {
         call.keyspace.remove(key)?;
-    } else if !gone.is_empty() {
+    } else if !removed.is_empty() {
         call.keyspace.change_set(key, |set| {
-            for member in &gone {
+            for member in &removed {
                 set.remove(member);
             }
         })?;
@@ -102,43 +102,44 @@ pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
 
 pub(super) fn rand_member(call: &mut Call<'_, '_>) -> Done {
     let ([key], options) = call.first()?;
-    let (draw, random) = (Draw::parse(options, None)?, call.keyspace.random());
-    draw.answer(call.keyspace.members(key)?, random, call.reply);
+    let selection = RandomSelection::parse(options, None)?;
+    let random = call.keyspace.random();
+    selection.reply(call.keyspace.members(key)?, random, call.reply);
     Ok(())
 }
 
 pub(super) fn scan(call: &mut Call<'_, '_>) -> Done {
     let ([key, cursor], options) = call.first()?;
     let cursor = parse_cursor(cursor)?;
-    items::scan(call.keyspace.members(key)?, cursor, (options, false), call.reply)
+    items::scan(call.keyspace.members(key)?, cursor, options, false, call.reply)
 }
 
 pub(super) fn transfer(call: &mut Call<'_, '_>) -> Done {
     let [source, target, member] = call.all()?;
-    let (is_there, is_empty) = {
+    let (is_present, is_empty) = {
         let set = call.keyspace.members(source)?;
         (set.has(member), set.is_empty())
     };
     if !is_empty {
         call.keyspace.members(target)?;
     }
-    if is_there && source != target {
+    if is_present && source != target {
         call.keyspace.change_set(target, |set| set.add(member))?;
         call.keyspace.change_set(source, |set| set.remove(member))?;
     }
-    call.reply.integer(i64::from(is_there));
+    call.reply.integer(i64::from(is_present));
     Ok(())
 }
 
 /// The operation that combines several sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum How {
+enum SetOperation {
     Inter,
     Union,
     Diff,
 }
 
-impl How {
+impl SetOperation {
     const fn of(id: Id) -> Self {
         match id {
             Id::SInter | Id::SInterStore | Id::SInterCard => Self::Inter,
@@ -152,7 +153,7 @@ impl How {
 fn combined(
     call: &mut Call<'_, '_>,
     keys: Args<'_>,
-    how: How,
+    operation: SetOperation,
 ) -> Result<Vec<Vec<u8>>, CommandError> {
     refuse_repeats(keys)?;
     let mut lengths = Vec::with_capacity(keys.len());
@@ -161,7 +162,7 @@ fn combined(
     }
     let owned =
         |set: crate::collections::SetRef<'_>| set.iter().map(<[u8]>::to_vec).collect::<Vec<_>>();
-    if how == How::Union {
+    if operation == SetOperation::Union {
         let mut all = OwnBlocks::default();
         for key in keys {
             let members = owned(call.keyspace.members(key)?);
@@ -174,16 +175,16 @@ fn combined(
     }
     // An intersection starts from the smallest set, which bounds the size of the result.
     let shortest = (0..keys.len()).min_by_key(|at| lengths.get(*at).copied()).unwrap_or(0);
-    let first = if how == How::Inter { shortest } else { 0 };
+    let first = if operation == SetOperation::Inter { shortest } else { 0 };
     let Some(key) = keys.get(first) else { return Ok(Vec::new()) };
     let mut left = owned(call.keyspace.members(key)?);
     for (at, key) in keys.iter().enumerate().filter(|(at, _)| *at != first) {
         if left.is_empty() {
             break;
         }
-        if how == How::Inter || lengths.get(at).is_some_and(|length| *length > 0) {
+        if operation == SetOperation::Inter || lengths.get(at).is_some_and(|length| *length > 0) {
             let set = call.keyspace.members(key)?;
-            left.retain(|member| set.has(member) == (how == How::Inter));
+            left.retain(|member| set.has(member) == (operation == SetOperation::Inter));
         }
     }
     Ok(left)
@@ -192,7 +193,7 @@ fn combined(
 /// SINTER, SUNION and SDIFF.
 pub(super) fn combine(call: &mut Call<'_, '_>) -> Done {
     let ([], keys) = call.first()?;
-    let members = combined(call, keys, How::of(call.row.id))?;
+    let members = combined(call, keys, SetOperation::of(call.row.id))?;
     call.reply.set(members.len());
     for member in &members {
         call.reply.bulk(member);
@@ -203,7 +204,7 @@ pub(super) fn combine(call: &mut Call<'_, '_>) -> Done {
 /// Runs `SINTERSTORE`, `SUNIONSTORE` and `SDIFFSTORE`.
 pub(super) fn combine_store(call: &mut Call<'_, '_>) -> Done {
     let ([target], keys) = call.first()?;
-    let members = combined(call, keys, How::of(call.row.id))?;
+    let members = combined(call, keys, SetOperation::of(call.row.id))?;
     if members.is_empty() {
         if call.keyspace.peek(target).is_some() {
             call.keyspace.remove(target)?;
@@ -228,7 +229,7 @@ pub(super) fn inter_card(call: &mut Call<'_, '_>) -> Done {
         other => other,
     })?;
     let limit = limit_of(options)?;
-    let members = combined(call, keys, How::Inter)?.len();
+    let members = combined(call, keys, SetOperation::Inter)?.len();
     call.reply.count(if limit == 0 { members } else { members.min(limit) });
     Ok(())
 }

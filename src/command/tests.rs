@@ -17,7 +17,9 @@ struct Memory {
 
 impl Memory {
     fn slot(&mut self) -> HeldKeyspace<'_> {
-        let (db, now, max_value_size) = (Db::default(), self.now, 1024);
+        let db = Db::default();
+        let now = self.now;
+        let max_value_size = 1024;
         HeldKeyspace { entries: &mut self.entries, db, now, max_value_size, seed: 0 }
     }
 }
@@ -56,8 +58,8 @@ impl Keyspace for Memory {
     }
 
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
-        let held = self.entries.get(&(Db::default(), name.to_vec()))?;
-        held.expires_at.is_none_or(|at| at > self.now).then(|| held.view())
+        let owned = self.entries.get(&(Db::default(), name.to_vec()))?;
+        owned.expires_at.is_none_or(|at| at > self.now).then(|| owned.view())
     }
 
     fn kept(&mut self, name: &[u8]) -> Option<Kept> {
@@ -184,7 +186,7 @@ fn set_takes_its_options_in_any_consistent_set() {
 }
 
 #[test]
-fn getex_and_getdel_change_what_they_answer() {
+fn getex_and_getdel_return_and_change_a_key() {
     Memory::at(1_000_000).script(
         "set k v => +OK
          getex k ex 10 => $1~v
@@ -206,7 +208,7 @@ fn getex_and_getdel_change_what_they_answer() {
 }
 
 #[test]
-fn a_delete_that_cannot_be_remembered_is_refused_and_changes_nothing() {
+fn a_delete_without_capacity_for_a_tombstone_is_refused_and_changes_nothing() {
     let full_of_tombstones = true;
     let mut memory = Memory { full_of_tombstones, ..Memory::at(1_000_000) };
     let refusal = CommandError::TooManyTombstones;
@@ -228,7 +230,7 @@ fn a_delete_that_cannot_be_remembered_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn an_expiry_that_has_no_room_is_refused_and_changes_nothing() {
+fn an_expiry_without_memory_is_refused_and_changes_nothing() {
     let mut memory = Memory { full_of_entries: true, ..Memory::at(1_000_000) };
     memory.script(
         "SET a 1 => +OK
@@ -252,7 +254,7 @@ fn an_expiry_that_has_no_room_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn expiry_takes_conditions_and_deletes_what_is_past() {
+fn expire_takes_conditions_and_a_past_time_deletes() {
     Memory::at(1_000_000).script(
         "expire k 10 => :0
          set k v => +OK
@@ -339,7 +341,7 @@ fn numbers_are_counted_as_in_redis() {
 }
 
 #[test]
-fn several_keys_are_taken_together() {
+fn commands_take_several_keys() {
     Memory::at(1).script(
         "mset a 1 b 2 a 3 => +OK
          mget a b c => *3~$1~3~$1~2~$-1
@@ -370,7 +372,7 @@ fn a_key_that_expired_is_absent_to_every_command() {
 }
 
 #[test]
-fn what_an_entry_takes_and_how_often_it_is_used_is_told() {
+fn memory_usage_and_access_count_are_reported() {
     let mut memory = Memory::at(0);
     memory.script(
         "set key value => +OK
@@ -381,17 +383,18 @@ fn what_an_entry_takes_and_how_often_it_is_used_is_told() {
 }
 
 #[test]
-fn what_is_too_long_to_be_answered_is_not_changed_either() {
+fn a_command_whose_reply_is_too_long_changes_nothing() {
     let long = vec![b'v'; REPLY_ROOM_MIN];
     let mut memory = Memory::at(1);
-    let (key, held) = ((Db::default(), b"k".to_vec()), Held::string(&long, None));
-    memory.entries.insert(key.clone(), held.clone());
-    let mut run = |text: &str, room: usize| {
+    let key = (Db::default(), b"k".to_vec());
+    let owned = Held::string(&long, None);
+    memory.entries.insert(key.clone(), owned.clone());
+    let mut run = |text: &str, limit: usize| {
         let args: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
         let mut out = b"+before\r\n".to_vec();
-        let mut reply = Encoder::within(&mut out, Proto::Resp2, room);
+        let mut reply = Encoder::within(&mut out, Proto::Resp2, limit);
         execute(table::parse::resolve(&args).unwrap(), &args, &mut memory, &mut reply);
-        let is_unchanged = memory.entries.get(&key) == Some(&held);
+        let is_unchanged = memory.entries.get(&key) == Some(&owned);
         (String::from_utf8(out).unwrap(), is_unchanged)
     };
     let refused = (format!("+before\r\n-{}\r\n", crate::resp::errors::REPLY_TOO_LONG), true);

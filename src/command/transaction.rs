@@ -20,7 +20,7 @@ use crate::resp::{Reply, errors};
 use crate::types::{Db, Version};
 
 /// The size of a header in bytes: command number, database and argument count.
-const HEAD: usize = 7;
+const HEADER_LEN: usize = 7;
 
 /// The state of a key as `WATCH` compares it. A write, removal or expiry changes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,8 +109,8 @@ pub(crate) fn put(
     args: impl ExactSizeIterator<Item = Bytes>,
 ) {
     let count = u32::try_from(args.len()).unwrap_or(u32::MAX);
-    let head = [&row.id.wire().to_le_bytes()[..], &[db.get()], &count.to_le_bytes()].concat();
-    out.push(head.into());
+    let header = [&row.id.wire().to_le_bytes()[..], &[db.get()], &count.to_le_bytes()].concat();
+    out.push(header.into());
     out.extend(args);
 }
 
@@ -125,17 +125,17 @@ pub(crate) fn steps<'s, 'a>(
     let mut rest = if whole.is_some() { None } else { args.get(1..) };
     std::iter::from_fn(move || {
         whole.take().or_else(|| {
-            let (head, behind) = rest?.split_first()?;
-            let (step, behind) = step(head, behind)?;
-            rest = Some(behind);
+            let (header, tail) = rest?.split_first()?;
+            let (step, tail) = step(header, tail)?;
+            rest = Some(tail);
             Some(step)
         })
     })
 }
 
 /// Decodes the command with this header. Returns it and the remaining arguments.
-fn step<'s, 'a>(head: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'s [&'a [u8]])> {
-    let [row_low, row_high, db, count @ ..] = *<&[u8; HEAD]>::try_from(head).ok()?;
+fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'s [&'a [u8]])> {
+    let [row_low, row_high, db, count @ ..] = *<&[u8; HEADER_LEN]>::try_from(header).ok()?;
     let row = table::by_wire(u16::from_le_bytes([row_low, row_high]))?;
     let runs_here =
         matches!(row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Script) || row.id == Id::Watch;
@@ -155,7 +155,8 @@ pub(super) fn watch(call: &mut Call<'_, '_>) -> Done {
 /// changed.
 pub(super) fn exec(call: &mut Call<'_, '_>) -> Done {
     let commands = || steps(call.row, Db::default(), call.args);
-    let (mut count, mut taken) = (0_usize, 1_usize);
+    let mut count = 0_usize;
+    let mut taken = 1_usize;
     for step in commands() {
         taken = taken.saturating_add(step.args.len()).saturating_add(1);
         let Some((name, seen)) = step.compared() else {
@@ -210,7 +211,7 @@ pub(super) fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
     let mut set = BTreeSet::new();
     steps().all(|step| {
         let mut keys = parse::keys(step.row, step.args).map(|key| (step.db, key));
-        if parse::sets_anew(step.row, step.args) {
+        if parse::overwrites(step.row, step.args) {
             set.extend(keys);
             return true;
         }
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_found_again_and_what_is_none_ends_them() {
+    fn steps_decode_up_to_the_first_invalid_command() {
         let names = |args: &[Bytes]| {
             with(args, |row, args| {
                 let steps = steps(row, Db::default(), args);
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn what_depends_on_what_was_there_is_not_sent_twice() {
+    fn a_transaction_that_depends_on_old_values_is_not_repeatable() {
         let repeatable = |commands: &[&str]| with(&operation(commands), is_repeatable);
         assert!(repeatable(&["get a", "strlen a"]) && repeatable(&["set a 1", "set b 2 ex 5"]));
         assert!(repeatable(&["mset a 1 b 2", "expire a 5", "incr b", "mget a b"]));

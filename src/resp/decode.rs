@@ -150,12 +150,12 @@ pub enum Parsed {
 #[derive(Clone, Debug)]
 pub struct RequestParser {
     limits: RequestLimits,
-    partial: Partial,
+    partial: ParserState,
 }
 
 /// The progress in a partial request. All positions count from the start of the buffer.
 #[derive(Clone, Debug, Default)]
-enum Partial {
+enum ParserState {
     #[default]
     Nothing,
     /// The first line does not end before this position.
@@ -179,7 +179,7 @@ struct Multibulk {
 impl RequestParser {
     /// Creates a parser at the start of a request.
     pub const fn new(limits: RequestLimits) -> Self {
-        Self { limits, partial: Partial::Nothing }
+        Self { limits, partial: ParserState::Nothing }
     }
 
     /// Changes the limits. They apply from the next length that is parsed.
@@ -190,7 +190,7 @@ impl RequestParser {
     /// Discards the progress in a partial request, because the buffer now starts with another one.
     // RENAME start_over reset
     pub fn start_over(&mut self) {
-        self.partial = Partial::Nothing;
+        self.partial = ParserState::Nothing;
     }
 
     /// Parses the request at the start of `buf`.
@@ -216,13 +216,13 @@ impl RequestParser {
     #[inline]
     // RENAME usual parse_fast
     pub fn usual(&self, buf: &[u8], request: &mut Request) -> Option<()> {
-        let (count, mut at) = usual_line(buf, 0, b'*')?;
-        let most = self.limits.args_max.min(request.spans.inline_size());
-        if !matches!(self.partial, Partial::Nothing) || count > most {
+        let (count, mut at) = short_number_line(buf, 0, b'*')?;
+        let max = self.limits.args_max.min(request.spans.inline_size());
+        if !matches!(self.partial, ParserState::Nothing) || count > max {
             return None;
         }
         for _ in 0..count {
-            let (length, start) = usual_line(buf, at, b'$')?;
+            let (length, start) = short_number_line(buf, at, b'$')?;
             let end = start.checked_add(length).filter(|_| length <= self.limits.bulk_max)?;
             request.spans.push(span(start..end).ok()?);
             at = end.checked_add(2)?;
@@ -232,15 +232,15 @@ impl RequestParser {
     }
 
     fn inline(&mut self, buf: &[u8]) -> Result<Parsed, ProtocolError> {
-        let seen = if let Partial::Line(seen) = self.partial { seen } else { 0 };
+        let seen = if let ParserState::Line(seen) = self.partial { seen } else { 0 };
         let Some(end) = find(buf, seen, b'\n') else {
             if buf.len() > limits::REQUEST_LINE_MAX {
                 return Err(ProtocolError::InlineTooBig);
             }
-            self.partial = Partial::Line(buf.len());
+            self.partial = ParserState::Line(buf.len());
             return Ok(Parsed::Incomplete(buf.len().saturating_add(1)));
         };
-        self.partial = Partial::Nothing;
+        self.partial = ParserState::Nothing;
         // The limit also applies to a line that arrived in one piece.
         if end > limits::REQUEST_LINE_MAX {
             return Err(ProtocolError::InlineTooBig);
@@ -258,9 +258,9 @@ impl RequestParser {
 
     fn multibulk(&mut self, buf: &[u8]) -> Result<Parsed, ProtocolError> {
         let seen = match std::mem::take(&mut self.partial) {
-            Partial::Multibulk(request) => return self.arguments(request, buf),
-            Partial::Line(seen) => seen,
-            Partial::Nothing => 1,
+            ParserState::Multibulk(request) => return self.arguments(request, buf),
+            ParserState::Line(seen) => seen,
+            ParserState::Nothing => 1,
         };
         match self.count(buf, seen)? {
             Header::Incomplete(parsed) => Ok(parsed),
@@ -281,7 +281,7 @@ impl RequestParser {
                 request.bulk = Some(length);
             }
             let Some(length) = request.bulk else {
-                self.partial = Partial::Multibulk(request);
+                self.partial = ParserState::Multibulk(request);
                 return Ok(Parsed::Incomplete(buf.len().saturating_add(1)));
             };
             let end = request.at.saturating_add(length);
@@ -290,7 +290,7 @@ impl RequestParser {
                 return Err(ProtocolError::TooBig);
             }
             if buf.len() < next {
-                self.partial = Partial::Multibulk(request);
+                self.partial = ParserState::Multibulk(request);
                 return Ok(Parsed::Incomplete(next));
             }
             request.spans.push(span(request.at..end)?);
@@ -306,7 +306,7 @@ impl RequestParser {
     fn count(&mut self, buf: &[u8], seen: usize) -> Result<Header, ProtocolError> {
         let Some(end) = line_end(buf, seen.max(1), 0, ProtocolError::MultibulkLine)? else {
             // The last byte may be the `\r` whose `\n` is still to come.
-            self.partial = Partial::Line(buf.len().saturating_sub(1));
+            self.partial = ParserState::Line(buf.len().saturating_sub(1));
             return Ok(Header::Incomplete(Parsed::Incomplete(buf.len().saturating_add(1))));
         };
         let number = buf.get(1..end).and_then(parse_length);
@@ -367,7 +367,7 @@ pub(super) fn span(at: Range<usize>) -> Result<Span, ProtocolError> {
 /// Parses the line at `at` if it is `mark` and a number from 1 to 99,999. Returns the number and
 /// the start of the next line.
 #[inline]
-fn usual_line(buf: &[u8], at: usize, mark: u8) -> Option<(usize, usize)> {
+fn short_number_line(buf: &[u8], at: usize, mark: u8) -> Option<(usize, usize)> {
     let [first, digit @ b'1'..=b'9', rest @ ..] = buf.get(at..)?.first_chunk::<7>()? else {
         return None;
     };
@@ -436,7 +436,8 @@ mod tests {
     /// Feeds `bytes` in pieces of at most `step`. Returns the requests and the error, if any.
     fn parse_all(bytes: &[u8], step: usize) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {
         let mut parser = RequestParser::new(TRUSTED);
-        let (mut buf, mut found) = (Vec::new(), Vec::new());
+        let mut buf = Vec::new();
+        let mut found = Vec::new();
         for piece in bytes.chunks(step.max(1)) {
             buf.extend_from_slice(piece);
             loop {
@@ -500,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_too_long_however_much_of_it_comes_at_once() {
+    fn the_line_limit_does_not_depend_on_how_input_is_split() {
         for (before, line) in [("", "ping "), ("", "*"), ("*1\r\n", "$")] {
             for length in [0, 1, 2000].map(|more| limits::REQUEST_LINE_MAX + more) {
                 let rest = "a".repeat(length - line.len());
@@ -511,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn little_is_taken_before_authentication() {
+    fn limits_are_strict_before_authentication() {
         let mut parser = RequestParser::new(RequestLimits::before_auth());
         let error = parser.next(b"*11\r\n").unwrap_err();
         assert_eq!(error, ProtocolError::UnauthenticatedMultibulkLength);
@@ -525,7 +526,7 @@ mod tests {
         let mut parser = RequestParser::new(TRUSTED);
         let buf = b"*2\r\n$1\r\na\r\n$1000000\r\nxyz";
         assert_eq!(parser.next(buf), Ok(Parsed::Incomplete(21 + 1_000_002)));
-        let Partial::Multibulk(request) = &parser.partial else { panic!("not partial") };
+        let ParserState::Multibulk(request) = &parser.partial else { panic!("not partial") };
         assert_eq!((request.at, request.bulk), (21, Some(1_000_000)));
     }
 

@@ -166,7 +166,7 @@ impl<'a> Encoder<'a> {
     pub fn bulk(&mut self, value: impl AsRef<[u8]>) {
         let value = value.as_ref();
         let length = value.len().saturating_add(FRAME);
-        if self.has_room(length) {
+        if self.fits(length) {
             self.out.reserve(length);
             self.put_number(b'$', value.len());
             self.out.extend_from_slice(value);
@@ -303,14 +303,14 @@ impl<'a> Encoder<'a> {
     /// Writes bytes that are already encoded in this protocol version.
     #[inline]
     pub fn encoded(&mut self, bytes: &[u8]) {
-        if self.has_room(bytes.len()) {
+        if self.fits(bytes.len()) {
             self.out.extend_from_slice(bytes);
         }
     }
 
     /// Returns whether `more` bytes fit. After one failure, nothing fits.
     #[inline]
-    fn has_room(&mut self, more: usize) -> bool {
+    fn fits(&mut self, more: usize) -> bool {
         let length = self.out.len().saturating_add(more);
         if length > self.granted && !self.is_over {
             self.is_over = !self.may_grow(length);
@@ -344,7 +344,7 @@ impl<'a> Encoder<'a> {
     }
 
     fn line(&mut self, kind: u8, text: &[u8]) {
-        if self.has_room(text.len().saturating_add(FRAME)) {
+        if self.fits(text.len().saturating_add(FRAME)) {
             self.put_line(kind, text);
         }
     }
@@ -360,7 +360,7 @@ impl<'a> Encoder<'a> {
     }
 
     fn number(&mut self, kind: u8, value: impl itoa::Integer + TryInto<u16>) {
-        if self.has_room(NUMBER_LINE_MAX) {
+        if self.fits(NUMBER_LINE_MAX) {
             self.put_number(kind, value);
         }
     }
@@ -400,7 +400,8 @@ pub(crate) fn double_text(value: f64) -> String {
     let scientific = format!("{value:e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let digits = mantissa.bytes().filter(u8::is_ascii_digit).count();
-    let (digits, exponent) = (i32::try_from(digits).unwrap_or(0), exponent.parse().unwrap_or(0));
+    let digits = i32::try_from(digits).unwrap_or(0);
+    let exponent = exponent.parse().unwrap_or(0);
     // The power of ten of the last digit.
     let last = exponent - digits + 1;
     let is_plain = if last >= 0 {

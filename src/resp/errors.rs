@@ -5,9 +5,6 @@ use std::net::SocketAddr;
 
 use crate::types::Slot;
 
-/// The command is for another kind of value.
-pub(crate) const WRONGTYPE: &str =
-    "WRONGTYPE Operation against a key holding the wrong kind of value";
 /// A password is needed first.
 pub(crate) const NOAUTH: &str = "NOAUTH Authentication required.";
 /// The password or the user is wrong.
@@ -170,9 +167,9 @@ pub(crate) fn unknown_command(args: &[&[u8]]) -> Vec<u8> {
         if listed.len() >= QUOTED_MAX {
             break;
         }
-        let room = QUOTED_MAX.saturating_sub(listed.len());
+        let remaining = QUOTED_MAX.saturating_sub(listed.len());
         listed.push(b'\'');
-        listed.extend_from_slice(quoted(arg, room));
+        listed.extend_from_slice(quoted(arg, remaining));
         listed.extend_from_slice(b"' ");
     }
     [b"ERR unknown command '", name, b"', with args beginning with: ", &listed].concat()
@@ -189,8 +186,8 @@ pub(crate) fn unknown_subcommand(container: &str, subcommand: &[u8]) -> Vec<u8> 
 pub(crate) fn wrong_subcommand_arguments(container: &str, subcommand: &[u8]) -> Vec<u8> {
     let container = container.to_ascii_uppercase();
     let name = quoted(subcommand, QUOTED_MAX);
-    let what = b"ERR unknown subcommand or wrong number of arguments for '";
-    [what, name, b"'. Try ", container.as_bytes(), b" HELP."].concat()
+    let prefix = b"ERR unknown subcommand or wrong number of arguments for '";
+    [prefix, name, b"'. Try ", container.as_bytes(), b" HELP."].concat()
 }
 
 /// Truncates the client's input at `max` bytes or at the first zero byte.

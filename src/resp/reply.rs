@@ -108,7 +108,7 @@ pub(crate) fn is_null(reply: &[u8]) -> bool {
 pub(crate) fn elements(reply: &Bytes) -> Option<Vec<Bytes>> {
     let mut reader = Reader { bytes: reply, at: 0 };
     let count = some_length(reader.line()?.strip_prefix(b"*")?).ok()?;
-    let mut found = Vec::with_capacity(count.min(reader.room()));
+    let mut found = Vec::with_capacity(count.min(reader.capacity_hint()));
     for _ in 0..count {
         let start = reader.at;
         match reader.line()?.split_first()? {
@@ -221,7 +221,7 @@ impl<'a> Reader<'a> {
     }
 
     fn parts(&mut self, count: usize, depth: usize) -> Read<Vec<Reply>> {
-        let mut parts = Vec::with_capacity(count.min(self.room()));
+        let mut parts = Vec::with_capacity(count.min(self.capacity_hint()));
         for _ in 0..count {
             parts.push(needed!(self.reply(depth)?));
         }
@@ -229,7 +229,7 @@ impl<'a> Reader<'a> {
     }
 
     fn pairs(&mut self, count: usize, depth: usize) -> Read<Vec<(Reply, Reply)>> {
-        let mut pairs = Vec::with_capacity(count.min(self.room()));
+        let mut pairs = Vec::with_capacity(count.min(self.capacity_hint()));
         for _ in 0..count {
             let key = needed!(self.reply(depth)?);
             pairs.push((key, needed!(self.reply(depth)?)));
@@ -239,7 +239,7 @@ impl<'a> Reader<'a> {
 
     /// Returns the number of elements to preallocate at most: no more than the remaining bytes can
     /// hold, and no more than a small constant, whatever length was announced.
-    fn room(&self) -> usize {
+    fn capacity_hint(&self) -> usize {
         const AT_ONCE: usize = 1024;
         (self.bytes.len().saturating_sub(self.at) / 3).min(AT_ONCE)
     }
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn resp2_gets_what_it_can_read() {
+    fn resp3_types_are_converted_for_resp2() {
         let reply = Reply::Array(vec![
             Reply::Map(vec![(Reply::bulk("a"), Reply::Boolean(true))]),
             Reply::Set(vec![Reply::Double(0.5)]),

@@ -17,13 +17,13 @@ use crate::types::level::FIRST_LEVEL;
 /// Reply code: the field does not exist.
 const NO_FIELD: i64 = -2;
 /// Reply code: the field has no expiry.
-const STAYS: i64 = -1;
+const NO_EXPIRY: i64 = -1;
 /// Reply code: the condition was not met.
 const NOT_MET: i64 = 0;
 /// Reply code: the expiry was set or removed.
 const SET: i64 = 1;
 /// Reply code: the time has passed, so the field was deleted.
-const GONE: i64 = 2;
+const DELETED: i64 = 2;
 
 /// The latest expiry in Unix milliseconds, as in Redis.
 const LATEST: i64 = (1 << 46) - 1;
@@ -93,7 +93,8 @@ const fn unit_of(id: Id) -> Expiry {
 pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> Done {
     let ([key, time], rest) = call.first()?;
     call.keyspace.hash(key)?;
-    let (time, now) = (parse_integer(time)?, call.keyspace.now());
+    let time = parse_integer(time)?;
+    let now = call.keyspace.now();
     if time < 0 {
         return refused("ERR invalid expire time, must be >= 0");
     }
@@ -108,7 +109,7 @@ pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> Done {
     let hash = call.keyspace.hash(key)?;
     let outcomes = outcomes_of(hash, fields, |ends_at| match ends_at {
         ends_at if !condition.is_met(ends_at, at) => (NOT_MET, Some(ends_at)),
-        _ if at <= now => (GONE, None),
+        _ if at <= now => (DELETED, None),
         _ => (SET, Some(Some(at))),
     });
     let sets_some = outcomes.contains(&SET);
@@ -120,7 +121,7 @@ pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> Done {
         for (field, outcome) in fields.iter().zip(&outcomes) {
             match *outcome {
                 SET => hash.set_end(field, Some(at)),
-                GONE => drop(hash.remove(field)),
+                DELETED => drop(hash.remove(field)),
                 _ => hash.drop_ended(field),
             }
         }
@@ -195,12 +196,13 @@ fn drop_ended(call: &mut Call<'_, '_>) -> Done {
 /// HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME.
 pub(in crate::command) fn time(call: &mut Call<'_, '_>) -> Done {
     let ([key], rest) = call.first()?;
-    let (id, now) = (call.row.id, call.keyspace.now());
+    let id = call.row.id;
+    let now = call.keyspace.now();
     let hash = call.keyspace.hash(key)?;
     let fields = fields(rest, "ERR Number of fields must be a positive integer")?;
     let time_of = |field: &&[u8]| match hash.ends_at(field) {
         None => NO_FIELD,
-        Some(None) => STAYS,
+        Some(None) => NO_EXPIRY,
         Some(Some(at)) => {
             let left = at.0.saturating_sub(now.0);
             let time = match id {
@@ -222,7 +224,7 @@ pub(in crate::command) fn persist(call: &mut Call<'_, '_>) -> Done {
     let hash = call.keyspace.hash(key)?;
     let fields = fields(rest, "ERR Number of fields must be a positive integer")?;
     let outcomes = outcomes_of(hash, fields, |ends_at| match ends_at {
-        None => (STAYS, Some(None)),
+        None => (NO_EXPIRY, Some(None)),
         Some(_) => (SET, Some(None)),
     });
     if outcomes.contains(&SET) {

@@ -6,7 +6,7 @@ pub(super) mod field_expiry;
 
 use crate::command::call::{Call, Done};
 use crate::command::error::CommandError;
-use crate::command::items::{self, Draw};
+use crate::command::items::{self, RandomSelection};
 use crate::command::number::{parse_cursor, parse_integer};
 use crate::command::string::float::Number;
 use crate::command::table::Id;
@@ -143,13 +143,14 @@ pub(super) fn incr_by_float(call: &mut Call<'_, '_>) -> Done {
 
 pub(super) fn rand_field(call: &mut Call<'_, '_>) -> Done {
     let ([key], options) = call.first()?;
-    let (draw, random) = (Draw::parse(options, Some("WITHVALUES"))?, call.keyspace.random());
-    draw.answer(call.keyspace.hash(key)?, random, call.reply);
+    let selection = RandomSelection::parse(options, Some("WITHVALUES"))?;
+    let random = call.keyspace.random();
+    selection.reply(call.keyspace.hash(key)?, random, call.reply);
     Ok(())
 }
 
 pub(super) fn scan(call: &mut Call<'_, '_>) -> Done {
     let ([key, cursor], options) = call.first()?;
     let cursor = parse_cursor(cursor)?;
-    items::scan(call.keyspace.hash(key)?, cursor, (options, true), call.reply)
+    items::scan(call.keyspace.hash(key)?, cursor, options, true, call.reply)
 }

@@ -28,8 +28,8 @@ pub(super) fn del(call: &mut Call<'_, '_>) -> Done {
     }
     let mut deleted = 0_usize;
     for key in keys {
-        let goes = keys.len() == 1 || call.keyspace.peek(key).is_some();
-        deleted = deleted.saturating_add(usize::from(goes && call.keyspace.remove(key)?));
+        let is_due = keys.len() == 1 || call.keyspace.peek(key).is_some();
+        deleted = deleted.saturating_add(usize::from(is_due && call.keyspace.remove(key)?));
     }
     call.reply.count(deleted);
     Ok(())
@@ -76,13 +76,13 @@ const fn seconds(millis: u64) -> u64 {
 }
 
 /// Replies with the expiry of a key. `convert` receives the expiry time and the current time.
-fn answer_expiry(call: &mut Call<'_, '_>, tell: fn(WallMillis, WallMillis) -> u64) -> Done {
+fn answer_expiry(call: &mut Call<'_, '_>, convert: fn(WallMillis, WallMillis) -> u64) -> Done {
     let [key] = call.all()?;
     let now = call.keyspace.now();
     call.reply.integer(match call.keyspace.peek(key).map(|entry| entry.expires_at) {
         None => -2,
         Some(None) => -1,
-        Some(Some(at)) => i64::try_from(tell(at, now)).unwrap_or(i64::MAX),
+        Some(Some(at)) => i64::try_from(convert(at, now)).unwrap_or(i64::MAX),
     });
     Ok(())
 }

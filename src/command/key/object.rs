@@ -59,7 +59,8 @@ fn encoding_of(kind: Kind, blocks: BlocksRef<'_>, seed: u64, now: WallMillis) ->
 /// with the same contents.
 pub(in crate::command) fn encoding(call: &mut Call<'_, '_>) -> Done {
     let [_subcommand, key] = call.all()?;
-    let (seed, now) = (call.keyspace.seed(), call.keyspace.now());
+    let seed = call.keyspace.seed();
+    let now = call.keyspace.now();
     let value = call.keyspace.peek(key).map(|entry| entry.value);
     call.reply.optional(value.map(|value| match value {
         Value::String(value) if parse_integer(value).is_ok() => &b"int"[..],
@@ -71,21 +72,21 @@ pub(in crate::command) fn encoding(call: &mut Call<'_, '_>) -> Done {
 }
 
 pub(in crate::command) fn freq(call: &mut Call<'_, '_>) -> Done {
-    answer_kept(call, |kept| Ok(i64::from(kept.uses)))
+    answer_stats(call, |kept| Ok(i64::from(kept.uses)))
 }
 
 pub(in crate::command) fn ref_count(call: &mut Call<'_, '_>) -> Done {
-    answer_kept(call, |_| Ok(1))
+    answer_stats(call, |_| Ok(1))
 }
 
 pub(in crate::command) fn idle_time(call: &mut Call<'_, '_>) -> Done {
-    answer_kept(call, |_| Err(CommandError::NoIdleTimes))
+    answer_stats(call, |_| Err(CommandError::NoIdleTimes))
 }
 
-fn answer_kept(call: &mut Call<'_, '_>, tell: fn(Kept) -> Result<i64, CommandError>) -> Done {
+fn answer_stats(call: &mut Call<'_, '_>, select: fn(Kept) -> Result<i64, CommandError>) -> Done {
     let [_subcommand, key] = call.all()?;
     match call.keyspace.kept(key) {
-        Some(kept) => call.reply.integer(tell(kept)?),
+        Some(kept) => call.reply.integer(select(kept)?),
         None => call.reply.null(),
     }
     Ok(())

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_has_the_errors_of_redis() {
+    fn invalid_arguments_have_the_errors_of_redis() {
         let error = |text| parsed(text).unwrap_err();
         assert_eq!(error("scan x"), "ERR invalid cursor");
         assert_eq!(error("scan 0 count 0"), "ERR syntax error");

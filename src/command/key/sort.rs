@@ -32,7 +32,7 @@ struct SortOptions<'a> {
     descends: bool,
     by_text: bool,
     /// Whether the elements keep their order.
-    stays: bool,
+    keeps_order: bool,
     /// The pattern of the keys that hold the weights.
     weights: Option<&'a [u8]>,
     limit: Option<(i64, i64)>,
@@ -43,37 +43,38 @@ struct SortOptions<'a> {
 
 impl<'a> SortOptions<'a> {
     fn parse(id: Id, options: Args<'a>, spans_slots: bool) -> Result<Self, CommandError> {
-        let (mut parsed, mut rest) = (Self::default(), options);
-        while let Some((option, behind)) = rest.split_first() {
-            rest = behind;
+        let mut parsed = Self::default();
+        let mut rest = options;
+        while let Some((option, tail)) = rest.split_first() {
+            rest = tail;
             match (option.to_ascii_lowercase().as_slice(), rest) {
                 (b"asc", _) => parsed.descends = false,
                 (b"desc", _) => parsed.descends = true,
                 (b"alpha", _) => parsed.by_text = true,
-                (b"limit", [start, count, behind @ ..]) => {
+                (b"limit", [start, count, tail @ ..]) => {
                     parsed.limit = Some((parse_integer(start)?, parse_integer(count)?));
-                    rest = behind;
+                    rest = tail;
                 }
-                (b"store", [target, behind @ ..]) if id == Id::Sort => {
+                (b"store", [target, tail @ ..]) if id == Id::Sort => {
                     parsed.target = Some(target);
-                    rest = behind;
+                    rest = tail;
                 }
-                (b"by", [pattern, behind @ ..]) => {
+                (b"by", [pattern, tail @ ..]) => {
                     if !pattern.contains(&b'*') {
-                        parsed.stays = true;
+                        parsed.keeps_order = true;
                     } else if spans_slots {
                         parsed.weights = Some(pattern);
                     } else {
                         return Err(BY_DENIED);
                     }
-                    rest = behind;
+                    rest = tail;
                 }
-                (b"get", [pattern, behind @ ..]) => {
+                (b"get", [pattern, tail @ ..]) => {
                     if *pattern != ITSELF && !spans_slots {
                         return Err(GET_DENIED);
                     }
                     parsed.columns.push(pattern);
-                    rest = behind;
+                    rest = tail;
                 }
                 _ => return Err(CommandError::Syntax),
             }
@@ -145,7 +146,8 @@ fn look_up(keyspace: &mut dyn Keyspace, pattern: &[u8], element: &[u8]) -> Optio
         Some((suffix, [_, _, field @ ..])) if !field.is_empty() => (suffix, Some(field)),
         _ => (rest, None),
     };
-    let (seed, now) = (keyspace.seed(), keyspace.now());
+    let seed = keyspace.seed();
+    let now = keyspace.now();
     match (keyspace.get(&[prefix, element, suffix].concat())?.value, field) {
         (Value::String(value), None) => Some(value.to_vec()),
         (Value::Collection(Kind::Hash, blocks), Some(field)) => {
@@ -166,22 +168,22 @@ fn read_elements(
         None => Vec::new(),
         Some(Value::Collection(Kind::List, blocks)) => {
             let mut elements: Vec<_> = ListRef::new(blocks).from(0).map(<[u8]>::to_vec).collect();
-            if options.stays && options.descends {
+            if options.keeps_order && options.descends {
                 elements.reverse();
             }
             elements
         }
         Some(Value::Collection(Kind::Set, blocks)) => {
-            if options.stays && options.target.is_some() {
+            if options.keeps_order && options.target.is_some() {
                 // A set has no order of its own that could be stored.
-                (options.stays, options.by_text, options.weights) = (false, true, None);
+                (options.keeps_order, options.by_text, options.weights) = (false, true, None);
             }
             SetRef::new(blocks, seed).iter().map(<[u8]>::to_vec).collect()
         }
         Some(Value::Collection(Kind::Sorted, blocks)) => {
             let members = SortedRef::new(blocks, seed).from(0);
             let mut members: Vec<_> = members.map(|(member, _)| member.to_vec()).collect();
-            if options.stays && options.descends {
+            if options.keeps_order && options.descends {
                 members.reverse();
             }
             members
@@ -195,7 +197,7 @@ pub(in crate::command) fn sort(call: &mut Call<'_, '_>) -> Done {
     let ([key], options) = call.first()?;
     let mut options = SortOptions::parse(call.row.id, options, call.keyspace.spans_slots())?;
     let mut elements = read_elements(call.keyspace, key, &mut options)?;
-    if !options.stays {
+    if !options.keeps_order {
         options.sort(call.keyspace, &mut elements)?;
     }
     let (start, count) = options.part(elements.len());
@@ -212,7 +214,8 @@ pub(in crate::command) fn sort(call: &mut Call<'_, '_>) -> Done {
         }
         return Ok(());
     };
-    let (mut blocks, mut bytes) = (OwnBlocks::default(), 0_usize);
+    let mut blocks = OwnBlocks::default();
+    let mut bytes = 0_usize;
     let mut list = ListMut::new(&mut blocks);
     for (pattern, element) in cells {
         let value = look_up(call.keyspace, pattern, element).unwrap_or_default();

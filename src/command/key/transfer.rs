@@ -35,14 +35,14 @@ const VERSION: u8 = 1;
 const TIMED: u8 = 0x80;
 
 /// Stores a value of any type.
-fn store(keyspace: &mut dyn Keyspace, name: &[u8], held: &Held) -> Done {
-    match held.view().value {
+fn store(keyspace: &mut dyn Keyspace, name: &[u8], owned: &Held) -> Done {
+    match owned.view().value {
         Value::String(value) => {
-            keyspace.set(name, value, held.expires_at);
+            keyspace.set(name, value, owned.expires_at);
             Ok(())
         }
         Value::Collection(kind, blocks) => {
-            keyspace.put(name, (kind, blocks), held.expires_at)?;
+            keyspace.put(name, (kind, blocks), owned.expires_at)?;
             let now = keyspace.now();
             if kind == Kind::Hash && HashRef::new(blocks, keyspace.seed(), now).is_timed() {
                 // Schedule an immediate check, which finds the fields' actual expiry times.
@@ -56,11 +56,11 @@ fn store(keyspace: &mut dyn Keyspace, name: &[u8], held: &Held) -> Done {
 /// RENAME and RENAMENX.
 pub(in crate::command) fn rename(call: &mut Call<'_, '_>) -> Done {
     let [old, new] = call.all()?;
-    let held = call.keyspace.peek(old).map(Held::from).ok_or(NO_SUCH_KEY)?;
+    let owned = call.keyspace.peek(old).map(Held::from).ok_or(NO_SUCH_KEY)?;
     let only_new = call.row.id == Id::RenameNx;
     let renames = old != new && !(only_new && call.keyspace.peek(new).is_some());
     if renames {
-        store(call.keyspace, new, &held)?;
+        store(call.keyspace, new, &owned)?;
         call.keyspace.remove(old)?;
     }
     if only_new {
@@ -79,15 +79,16 @@ fn parse_db(text: &[u8]) -> Result<Db, CommandError> {
 /// MOVE.
 pub(in crate::command) fn move_to_db(call: &mut Call<'_, '_>) -> Done {
     let [key, db] = call.all()?;
-    let (source, target) = (call.keyspace.db(), parse_db(db)?);
+    let source = call.keyspace.db();
+    let target = parse_db(db)?;
     if source == target {
         return Err(SAME_OBJECT);
     }
-    let held = call.keyspace.peek(key).map(Held::from);
+    let owned = call.keyspace.peek(key).map(Held::from);
     call.keyspace.select(target);
-    let stored = match held {
-        Some(held) if call.keyspace.peek(key).is_none() => {
-            store(call.keyspace, key, &held).map(|()| true)
+    let stored = match owned {
+        Some(owned) if call.keyspace.peek(key).is_none() => {
+            store(call.keyspace, key, &owned).map(|()| true)
         }
         _ => Ok(false),
     };
@@ -102,14 +103,16 @@ pub(in crate::command) fn move_to_db(call: &mut Call<'_, '_>) -> Done {
 
 pub(in crate::command) fn copy(call: &mut Call<'_, '_>) -> Done {
     let ([source, target], options) = call.first()?;
-    let (mut db, mut replaces, mut rest) = (None, false, options);
-    while let Some((option, behind)) = rest.split_first() {
-        rest = behind;
+    let mut db = None;
+    let mut replaces = false;
+    let mut rest = options;
+    while let Some((option, tail)) = rest.split_first() {
+        rest = tail;
         match (option.to_ascii_lowercase().as_slice(), rest) {
             (b"replace", _) => replaces = true,
-            (b"db", [number, behind @ ..]) => {
+            (b"db", [number, tail @ ..]) => {
                 db = Some(parse_db(number)?);
-                rest = behind;
+                rest = tail;
             }
             _ => return Err(CommandError::Syntax),
         }
@@ -117,12 +120,12 @@ pub(in crate::command) fn copy(call: &mut Call<'_, '_>) -> Done {
     if source == target && db.is_none_or(|db| db == call.keyspace.db()) {
         return Err(SAME_OBJECT);
     }
-    let held = call.keyspace.peek(source).map(Held::from);
+    let owned = call.keyspace.peek(source).map(Held::from);
     let own = call.keyspace.db();
     call.keyspace.select(db.unwrap_or(own));
-    let copied = match held {
-        Some(held) if replaces || call.keyspace.peek(target).is_none() => {
-            store(call.keyspace, target, &held).map(|()| true)
+    let copied = match owned {
+        Some(owned) if replaces || call.keyspace.peek(target).is_none() => {
+            store(call.keyspace, target, &owned).map(|()| true)
         }
         _ => Ok(false),
     };
@@ -132,7 +135,7 @@ pub(in crate::command) fn copy(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Appends the items of a collection to `out`, each prefixed with its length.
-fn items(kind: Kind, blocks: BlocksRef<'_>, (seed, now): (u64, WallMillis), out: &mut Vec<u8>) {
+fn items(kind: Kind, blocks: BlocksRef<'_>, seed: u64, now: WallMillis, out: &mut Vec<u8>) {
     match kind {
         Kind::Hash => {
             let hash = HashRef::new(blocks, seed, now);
@@ -160,11 +163,14 @@ fn items(kind: Kind, blocks: BlocksRef<'_>, (seed, now): (u64, WallMillis), out:
 
 /// Rebuilds a collection from its dumped items. Returns `None` if they are malformed or empty.
 fn value_of(
-    (kind, is_timed): (Kind, bool),
+    kind: Kind,
+    is_timed: bool,
     items: &[u8],
-    (seed, now): (u64, WallMillis),
+    seed: u64,
+    now: WallMillis,
 ) -> Option<OwnBlocks> {
-    let (mut blocks, items) = (OwnBlocks::default(), BlocksRef::Encoded(items));
+    let mut blocks = OwnBlocks::default();
+    let items = BlocksRef::Encoded(items);
     let mut items = items.iter();
     while let Some(item) = items.next() {
         match kind {
@@ -191,7 +197,8 @@ fn value_of(
 
 pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> Done {
     let [key] = call.all()?;
-    let (seed, now) = (call.keyspace.seed(), call.keyspace.now());
+    let seed = call.keyspace.seed();
+    let now = call.keyspace.now();
     let Some(value) = call.keyspace.get(key).map(|entry| entry.value) else {
         call.reply.null();
         return Ok(());
@@ -205,7 +212,7 @@ pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> Done {
         Value::Collection(kind, blocks) => {
             let is_timed = kind == Kind::Hash && HashRef::new(blocks, seed, now).is_timed();
             out.push(kind.number() | if is_timed { TIMED } else { 0 });
-            items(kind, blocks, (seed, now), &mut out);
+            items(kind, blocks, seed, now, &mut out);
         }
     }
     out.extend_from_slice(&xxh3_64(&out).to_le_bytes());
@@ -214,7 +221,7 @@ pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Decodes the output of `DUMP`.
-fn read(dump: &[u8], (seed, now): (u64, WallMillis)) -> Option<Held> {
+fn read(dump: &[u8], seed: u64, now: WallMillis) -> Option<Held> {
     let (body, sum) = dump.split_last_chunk()?;
     let [VERSION, kind, items @ ..] = body else { return None };
     if u64::from_le_bytes(*sum) != xxh3_64(body) {
@@ -224,23 +231,26 @@ fn read(dump: &[u8], (seed, now): (u64, WallMillis)) -> Option<Held> {
     if *kind == 0 {
         return Some(Held::string(BlocksRef::Encoded(items).block(0), expires_at));
     }
-    let (is_timed, kind) = (kind & TIMED != 0, Kind::numbered(kind & !TIMED)?);
-    let blocks = value_of((kind, is_timed), items, (seed, now))?;
+    let is_timed = kind & TIMED != 0;
+    let kind = Kind::numbered(kind & !TIMED)?;
+    let blocks = value_of(kind, is_timed, items, seed, now)?;
     Some(Held { kind: Some(kind), blocks, expires_at })
 }
 
 pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> Done {
     let ([key, ttl, dump], options) = call.first()?;
-    let (mut replaces, mut is_instant, mut rest) = (false, false, options);
-    while let Some((option, behind)) = rest.split_first() {
-        rest = behind;
+    let mut replaces = false;
+    let mut is_instant = false;
+    let mut rest = options;
+    while let Some((option, tail)) = rest.split_first() {
+        rest = tail;
         match (option.to_ascii_lowercase().as_slice(), rest) {
             (b"replace", _) => replaces = true,
             (b"absttl", _) => is_instant = true,
             // Accepted and ignored: Redis's access times and frequencies have no equivalent here.
-            (b"idletime" | b"freq", [number, behind @ ..]) => {
+            (b"idletime" | b"freq", [number, tail @ ..]) => {
                 parse_integer(number)?;
-                rest = behind;
+                rest = tail;
             }
             _ => return Err(CommandError::Syntax),
         }
@@ -256,13 +266,13 @@ pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> Done {
         (ttl, true) => Some(WallMillis(ttl)),
         (ttl, false) => Some(WallMillis(now.0.saturating_add(ttl))),
     };
-    let held = read(dump, (call.keyspace.seed(), now)).ok_or(DAMAGED)?;
+    let owned = read(dump, call.keyspace.seed(), now).ok_or(DAMAGED)?;
     if expires_at.is_some_and(|at| at <= now) {
         if call.keyspace.peek(key).is_some() {
             call.keyspace.remove(key)?;
         }
     } else {
-        store(call.keyspace, key, &Held { expires_at, ..held })?;
+        store(call.keyspace, key, &Held { expires_at, ..owned })?;
     }
     call.reply.ok();
     Ok(())

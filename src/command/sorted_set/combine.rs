@@ -19,7 +19,7 @@ use crate::types::Kind;
 
 /// The operation that combines several sorted sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum How {
+enum SetOperation {
     Inter,
     Union,
     Diff,
@@ -34,14 +34,14 @@ enum Aggregate {
 }
 
 /// The parsed keys and options.
-struct Asked<'a> {
+struct CombineQuery<'a> {
     keys: Args<'a>,
     weights: Vec<f64>,
     aggregate: Aggregate,
     with_scores: bool,
 }
 
-impl How {
+impl SetOperation {
     const fn of(id: Id) -> Self {
         match id {
             Id::ZUnion | Id::ZUnionStore => Self::Union,
@@ -63,7 +63,7 @@ impl Aggregate {
     }
 }
 
-impl<'a> Asked<'a> {
+impl<'a> CombineQuery<'a> {
     fn parse(id: Id, args: Args<'a>) -> Result<Self, CommandError> {
         let count = args.first().map(|count| parse_integer(count)).transpose()?;
         if count.is_some_and(|count| count < 1) {
@@ -79,34 +79,34 @@ impl<'a> Asked<'a> {
         let (keys, mut rest) = counted_keys(args)?;
         refuse_repeats(keys)?;
         let (weights, aggregate) = (vec![1.0; keys.len()], Aggregate::Sum);
-        let mut asked = Self { keys, weights, aggregate, with_scores: false };
+        let mut query = Self { keys, weights, aggregate, with_scores: false };
         let stores = matches!(id, Id::ZUnionStore | Id::ZInterStore | Id::ZDiffStore);
-        let joins = How::of(id) != How::Diff;
-        while let Some((option, behind)) = rest.split_first() {
-            rest = behind;
+        let joins = SetOperation::of(id) != SetOperation::Diff;
+        while let Some((option, tail)) = rest.split_first() {
+            rest = tail;
             match (option.to_ascii_lowercase().as_slice(), rest) {
                 (b"weights", _) if joins && rest.len() >= keys.len() => {
-                    let (given, behind) = rest.split_at(keys.len());
+                    let (given, tail) = rest.split_at(keys.len());
                     let weights = given.iter().map(|weight| parse_score(weight));
-                    asked.weights = weights
+                    query.weights = weights
                         .collect::<Result<_, _>>()
                         .map_err(|_| CommandError::Refused("ERR weight value is not a float"))?;
-                    rest = behind;
+                    rest = tail;
                 }
-                (b"aggregate", [name, behind @ ..]) if joins => {
-                    asked.aggregate = match name.to_ascii_lowercase().as_slice() {
+                (b"aggregate", [name, tail @ ..]) if joins => {
+                    query.aggregate = match name.to_ascii_lowercase().as_slice() {
                         b"sum" => Aggregate::Sum,
                         b"min" => Aggregate::Min,
                         b"max" => Aggregate::Max,
                         _ => return Err(CommandError::Syntax),
                     };
-                    rest = behind;
+                    rest = tail;
                 }
-                (b"withscores", _) if !stores => asked.with_scores = true,
+                (b"withscores", _) if !stores => query.with_scores = true,
                 _ => return Err(CommandError::Syntax),
             }
         }
-        Ok(asked)
+        Ok(query)
     }
 }
 
@@ -130,27 +130,27 @@ fn scored(call: &mut Call<'_, '_>, key: &[u8]) -> Result<BTreeMap<Vec<u8>, f64>,
 /// Returns the combined members, ordered by score.
 fn combined(
     call: &mut Call<'_, '_>,
-    asked: &Asked<'_>,
-    how: How,
+    query: &CombineQuery<'_>,
+    operation: SetOperation,
 ) -> Result<Vec<(Vec<u8>, f64)>, CommandError> {
-    let (mut all, aggregate) = (BTreeMap::<Vec<u8>, f64>::new(), asked.aggregate);
-    for (at, (key, weight)) in asked.keys.iter().zip(&asked.weights).enumerate() {
+    let (mut all, aggregate) = (BTreeMap::<Vec<u8>, f64>::new(), query.aggregate);
+    for (at, (key, weight)) in query.keys.iter().zip(&query.weights).enumerate() {
         let mut members = scored(call, key)?;
         let weighted =
             |score: f64| if score == 0.0 || *weight == 0.0 { 0.0 } else { score * weight };
-        if how != How::Diff {
+        if operation != SetOperation::Diff {
             for score in members.values_mut() {
                 *score = weighted(*score);
             }
         }
-        match how {
+        match operation {
             _ if at == 0 => all = members,
-            How::Diff => all.retain(|member, _| !members.contains_key(member)),
-            How::Inter => all.retain(|member, score| {
+            SetOperation::Diff => all.retain(|member, _| !members.contains_key(member)),
+            SetOperation::Inter => all.retain(|member, score| {
                 let other = members.get(member);
                 other.inspect(|other| *score = aggregate.join(*score, **other)).is_some()
             }),
-            How::Union => {
+            SetOperation::Union => {
                 for (member, score) in members {
                     let joined = all.get(&member).map_or(score, |old| aggregate.join(*old, score));
                     all.insert(member, joined);
@@ -166,12 +166,12 @@ fn combined(
 /// ZUNION, ZINTER and ZDIFF.
 pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
     let ([], args) = call.first()?;
-    let asked = Asked::parse(call.row.id, args)?;
-    let members = combined(call, &asked, How::of(call.row.id))?;
-    let nested = asked.with_scores && call.reply.proto() == Proto::Resp3;
-    let parts = if asked.with_scores && !nested { 2 } else { 1 };
+    let query = CombineQuery::parse(call.row.id, args)?;
+    let members = combined(call, &query, SetOperation::of(call.row.id))?;
+    let nested = query.with_scores && call.reply.proto() == Proto::Resp3;
+    let parts = if query.with_scores && !nested { 2 } else { 1 };
     call.reply.array(members.len().saturating_mul(parts));
-    if asked.with_scores {
+    if query.with_scores {
         let members = members.iter().map(|(member, score)| (&**member, *score));
         answer_pairs(members, nested, call.reply);
     } else {
@@ -185,8 +185,8 @@ pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
 /// Runs `ZUNIONSTORE`, `ZINTERSTORE` and `ZDIFFSTORE`.
 pub(in crate::command) fn combine_store(call: &mut Call<'_, '_>) -> Done {
     let ([target], args) = call.first()?;
-    let asked = Asked::parse(call.row.id, args)?;
-    let members = combined(call, &asked, How::of(call.row.id))?;
+    let query = CombineQuery::parse(call.row.id, args)?;
+    let members = combined(call, &query, SetOperation::of(call.row.id))?;
     let members = members.iter().map(|(member, score)| (&**member, *score));
     let count = store(call, target, members)?;
     call.reply.count(count);
@@ -198,8 +198,8 @@ pub(in crate::command) fn inter_card(call: &mut Call<'_, '_>) -> Done {
     let (keys, options) = counted_keys(args)?;
     let limit = limit_of(options)?;
     let weights = vec![1.0; keys.len()];
-    let asked = Asked { keys, weights, aggregate: Aggregate::Sum, with_scores: false };
-    let count = combined(call, &asked, How::Inter)?.len();
+    let query = CombineQuery { keys, weights, aggregate: Aggregate::Sum, with_scores: false };
+    let count = combined(call, &query, SetOperation::Inter)?.len();
     call.reply.count(if limit == 0 { count } else { count.min(limit) });
     Ok(())
 }

@@ -14,14 +14,23 @@ use crate::resp::Encoder;
 
 /// The number of times that each axis is halved.
 pub(in crate::command) const STEPS: u32 = 26;
-const LONGITUDES: (f64, f64) = (-180.0, 180.0);
+const LONGITUDES: Axis = Axis { lowest: -180.0, highest: 180.0 };
 /// The latitude limits of the Web Mercator projection.
-const LATITUDES: (f64, f64) = (-85.051_128_78, 85.051_128_78);
+const LATITUDES: Axis = Axis { lowest: -85.051_128_78, highest: 85.051_128_78 };
+/// The latitude limits of standard geohash strings.
+const STANDARD_LATITUDES: Axis = Axis { lowest: -90.0, highest: 90.0 };
 /// In metres.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
 
 const NO_UNIT: CommandError =
     CommandError::Refused("ERR unsupported unit provided. please use M, KM, FT, MI");
+
+/// The range of a coordinate, in degrees.
+#[derive(Clone, Copy, Debug)]
+struct Axis {
+    lowest: f64,
+    highest: f64,
+}
 
 /// A position in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -32,7 +41,8 @@ pub(in crate::command) struct Point {
 
 /// Returns the cell that contains `value`, on an axis that is halved `steps` times.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is in range")]
-fn cell(value: f64, (lowest, highest): (f64, f64), steps: u32) -> u64 {
+fn cell(value: f64, axis: Axis, steps: u32) -> u64 {
+    let Axis { lowest, highest } = axis;
     let cells = 2_f64.powi(i32::try_from(steps).unwrap_or(0));
     // The highest value has a cell of its own, as in Redis.
     ((value - lowest) / (highest - lowest) * cells) as u64
@@ -40,7 +50,8 @@ fn cell(value: f64, (lowest, highest): (f64, f64), steps: u32) -> u64 {
 
 /// Returns the midpoint of a cell.
 #[expect(clippy::cast_precision_loss, reason = "cells have 26 bits")]
-fn middle(cell: u64, (lowest, highest): (f64, f64)) -> f64 {
+fn middle(cell: u64, axis: Axis) -> f64 {
+    let Axis { lowest, highest } = axis;
     let cells = 2_f64.powi(i32::try_from(STEPS).unwrap_or(0));
     let edge = |cell: u64| lowest + cell as f64 / cells * (highest - lowest);
     f64::midpoint(edge(cell), edge(cell.saturating_add(1))).clamp(lowest, highest)
@@ -64,8 +75,9 @@ impl Point {
         longitude: &[u8],
         latitude: &[u8],
     ) -> Result<Self, CommandError> {
-        let (longitude, latitude) = (parse_score(longitude)?, parse_score(latitude)?);
-        let is_in = |value: f64, (lowest, highest)| (lowest..=highest).contains(&value);
+        let longitude = parse_score(longitude)?;
+        let latitude = parse_score(latitude)?;
+        let is_in = |value: f64, axis: Axis| (axis.lowest..=axis.highest).contains(&value);
         if !is_in(longitude, LONGITUDES) || !is_in(latitude, LATITUDES) {
             let text = format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}");
             return Err(CommandError::Quoting(text.into_bytes()));
@@ -97,7 +109,8 @@ impl Point {
     /// Returns the great-circle distance to `other`, in metres.
     pub(in crate::command) fn distance(self, other: Self) -> f64 {
         let v = ((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();
-        let (own, others) = (self.latitude.to_radians(), other.latitude.to_radians());
+        let own = self.latitude.to_radians();
+        let others = other.latitude.to_radians();
         if v == 0.0 {
             return EARTH_RADIUS * (others - own).abs();
         }
@@ -118,7 +131,11 @@ impl Point {
 }
 
 /// Converts a score to its geohash.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "others are no places")]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "only geohashes matter"
+)]
 pub(in crate::command) fn hash_of(score: f64) -> u64 {
     score as u64
 }
@@ -141,17 +158,17 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> Done {
         [&b"nx"[..], b"xx", b"ch"].iter().any(|option| arg.eq_ignore_ascii_case(option))
     };
     let options = args.iter().take_while(is_option).count();
-    let (options, places) = args.split_at_checked(options).unwrap_or((args, &[]));
+    let (options, triples) = args.split_at_checked(options).unwrap_or((args, &[]));
     let has = |name: &[u8]| options.iter().any(|option| option.eq_ignore_ascii_case(name));
-    let (places, []) = places.as_chunks::<3>() else { return Err(CommandError::Syntax) };
-    if places.is_empty() || has(b"nx") && has(b"xx") {
+    let (triples, []) = triples.as_chunks::<3>() else { return Err(CommandError::Syntax) };
+    if triples.is_empty() || has(b"nx") && has(b"xx") {
         return Err(CommandError::Syntax);
     }
-    let scores = places.iter().map(|[longitude, latitude, _]| {
+    let scores = triples.iter().map(|[longitude, latitude, _]| {
         Point::parse(longitude, latitude).map(|point| hash_of(point.score()).to_string())
     });
     let scores = scores.collect::<Result<Vec<String>, _>>()?;
-    let pairs = scores.iter().zip(places).flat_map(|(score, [.., name])| [score.as_bytes(), name]);
+    let pairs = scores.iter().zip(triples).flat_map(|(score, [.., name])| [score.as_bytes(), name]);
     let args: Vec<&[u8]> =
         [&b"zadd"[..], key].into_iter().chain(options.iter().copied()).chain(pairs).collect();
     let row = Id::ZAdd.row();
@@ -198,7 +215,7 @@ pub(in crate::command) fn hashes(call: &mut Call<'_, '_>) -> Done {
     for member in members {
         let text = sorted.score(member).map(|score| {
             let Point { longitude, latitude } = Point::of_score(score);
-            let latitude = cell(latitude, (-90.0, 90.0), STEPS);
+            let latitude = cell(latitude, STANDARD_LATITUDES, STEPS);
             let bits = interleave(latitude, cell(longitude, LONGITUDES, STEPS));
             // Only two bits remain for the last letter, so it is always `0`.
             let letter =

@@ -37,17 +37,17 @@ enum Order {
 
 /// The parsed options of a search.
 #[derive(Clone, Copy, Debug)]
-struct Asked<'a> {
+struct GeoQuery<'a> {
     center: Option<Center<'a>>,
     area: Option<Area>,
     /// The length of the request's unit, in metres.
     unit: f64,
     order: Order,
-    most: Option<usize>,
+    limit: Option<usize>,
     any: bool,
     with_distance: bool,
     with_hash: bool,
-    with_place: bool,
+    with_coordinates: bool,
     /// The key at which to store the result.
     target: Option<&'a [u8]>,
     stores_distance: bool,
@@ -55,7 +55,7 @@ struct Asked<'a> {
 
 /// A member within the search area.
 #[derive(Clone, Debug)]
-struct Found {
+struct GeoMatch {
     member: Vec<u8>,
     score: f64,
     distance: f64,
@@ -72,9 +72,13 @@ fn length(text: &[u8], error: &'static str) -> Result<f64, CommandError> {
     Ok(length)
 }
 
-impl<'a> Asked<'a> {
+impl<'a> GeoQuery<'a> {
     /// Parses the positional arguments. Returns the source key and the remaining options.
-    fn begin(&mut self, id: Id, args: Args<'a>) -> Result<(&'a [u8], Args<'a>), CommandError> {
+    fn parse_positional(
+        &mut self,
+        id: Id,
+        args: Args<'a>,
+    ) -> Result<(&'a [u8], Args<'a>), CommandError> {
         match (id, args) {
             (Id::GeoRadius | Id::GeoRadiusRo, [key, x, y, text, name, rest @ ..]) => {
                 self.center = Some(Center::At(Point::parse(x, y)?));
@@ -105,72 +109,69 @@ impl<'a> Asked<'a> {
     }
 
     fn parse(id: Id, args: Args<'a>) -> Result<(&'a [u8], Self), CommandError> {
-        let mut asked = Self::nothing();
-        let (key, mut rest) = asked.begin(id, args)?;
-        let (is_new, stores) = (
-            matches!(id, Id::GeoSearch | Id::GeoSearchStore),
-            matches!(id, Id::GeoRadius | Id::GeoRadiusByMember),
-        );
-        while let Some((option, behind)) = rest.split_first() {
-            rest = behind;
+        let mut query = Self::empty();
+        let (key, mut rest) = query.parse_positional(id, args)?;
+        let is_new = matches!(id, Id::GeoSearch | Id::GeoSearchStore);
+        let stores = matches!(id, Id::GeoRadius | Id::GeoRadiusByMember);
+        while let Some((option, tail)) = rest.split_first() {
+            rest = tail;
             match (option.to_ascii_lowercase().as_slice(), rest) {
-                (b"withdist", _) => asked.with_distance = true,
-                (b"withhash", _) => asked.with_hash = true,
-                (b"withcoord", _) => asked.with_place = true,
-                (b"any", _) => asked.any = true,
-                (b"asc", _) => asked.order = Order::Nearest,
-                (b"desc", _) => asked.order = Order::Farthest,
-                (b"count", [count, behind @ ..]) => {
+                (b"withdist", _) => query.with_distance = true,
+                (b"withhash", _) => query.with_hash = true,
+                (b"withcoord", _) => query.with_coordinates = true,
+                (b"any", _) => query.any = true,
+                (b"asc", _) => query.order = Order::Nearest,
+                (b"desc", _) => query.order = Order::Farthest,
+                (b"count", [count, tail @ ..]) => {
                     let count = usize::try_from(parse_integer(count)?).ok();
                     let count = count.filter(|count| *count > 0);
-                    asked.most = Some(count.ok_or(CommandError::Refused("ERR COUNT must be > 0"))?);
-                    rest = behind;
+                    query.limit =
+                        Some(count.ok_or(CommandError::Refused("ERR COUNT must be > 0"))?);
+                    rest = tail;
                 }
-                (b"frommember", [member, behind @ ..]) if is_new && asked.center.is_none() => {
-                    asked.center = Some(Center::Member(member));
-                    rest = behind;
+                (b"frommember", [member, tail @ ..]) if is_new && query.center.is_none() => {
+                    query.center = Some(Center::Member(member));
+                    rest = tail;
                 }
-                (b"fromlonlat", [x, y, behind @ ..]) if is_new && asked.center.is_none() => {
-                    asked.center = Some(Center::At(Point::parse(x, y)?));
-                    rest = behind;
+                (b"fromlonlat", [x, y, tail @ ..]) if is_new && query.center.is_none() => {
+                    query.center = Some(Center::At(Point::parse(x, y)?));
+                    rest = tail;
                 }
-                (b"byradius", [text, name, behind @ ..]) if is_new && asked.area.is_none() => {
-                    asked.radius(text, name)?;
-                    rest = behind;
+                (b"byradius", [text, name, tail @ ..]) if is_new && query.area.is_none() => {
+                    query.radius(text, name)?;
+                    rest = tail;
                 }
-                (b"bybox", [width, height, name, behind @ ..])
-                    if is_new && asked.area.is_none() =>
-                {
-                    asked.unit = unit(name)?;
-                    let side = |text, error| Ok(length(text, error)? * asked.unit);
+                (b"bybox", [width, height, name, tail @ ..]) if is_new && query.area.is_none() => {
+                    query.unit = unit(name)?;
+                    let side = |text, error| Ok(length(text, error)? * query.unit);
                     let width: Result<f64, CommandError> = side(width, "ERR need numeric width");
                     let area = Area::Box(width?, side(height, "ERR need numeric height")?);
-                    asked.area = Some(area);
-                    rest = behind;
+                    query.area = Some(area);
+                    rest = tail;
                 }
-                (b"storedist", _) if id == Id::GeoSearchStore => asked.stores_distance = true,
-                (name @ (b"store" | b"storedist"), [target, behind @ ..]) if stores => {
-                    asked.target = Some(target);
-                    asked.stores_distance = name == b"storedist";
-                    rest = behind;
+                (b"storedist", _) if id == Id::GeoSearchStore => query.stores_distance = true,
+                (name @ (b"store" | b"storedist"), [target, tail @ ..]) if stores => {
+                    query.target = Some(target);
+                    query.stores_distance = name == b"storedist";
+                    rest = tail;
                 }
                 _ => return Err(CommandError::Syntax),
             }
         }
-        asked.check(id).map(|()| (key, asked))
+        query.check(id).map(|()| (key, query))
     }
 
-    const fn nothing() -> Self {
+    const fn empty() -> Self {
         Self {
             center: None,
             area: None,
             unit: 1.0,
             order: Order::Any,
-            most: None,
+            limit: None,
             any: false,
             with_distance: false,
             with_hash: false,
-            with_place: false,
+            with_coordinates: false,
             target: None,
             stores_distance: false,
         }
@@ -189,16 +190,17 @@ impl<'a> Asked<'a> {
                 "ERR exactly one of BYRADIUS and BYBOX can be specified for {name}"
             ));
         }
-        if self.any && self.most.is_none() {
+        if self.any && self.limit.is_none() {
             return refused("ERR the ANY argument requires COUNT argument".to_owned());
         }
-        if self.target.is_some() && (self.with_distance || self.with_hash || self.with_place) {
+        if self.target.is_some() && (self.with_distance || self.with_hash || self.with_coordinates)
+        {
             let name = if id == Id::GeoSearchStore { name } else { "STORE option in GEORADIUS" };
             return refused(format!(
                 "ERR {name} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
             ));
         }
-        if self.most.is_some() && self.order == Order::Any && !self.any {
+        if self.limit.is_some() && self.order == Order::Any && !self.any {
             self.order = Order::Nearest;
         }
         Ok(())
@@ -206,18 +208,18 @@ impl<'a> Asked<'a> {
 }
 
 impl Area {
-    /// Returns the distance from the center in metres, if `point` lies within the area.
-    fn distance(self, center: Point, place: Point) -> Option<f64> {
+    /// Returns the distance from the center in metres, if `position` lies within the area.
+    fn distance(self, center: Point, position: Point) -> Option<f64> {
         match self {
             Self::Circle(radius) => {
-                Some(center.distance(place)).filter(|distance| *distance <= radius)
+                Some(center.distance(position)).filter(|distance| *distance <= radius)
             }
             Self::Box(width, height) => {
-                let beside = Point { longitude: center.longitude, ..place };
+                let beside = Point { longitude: center.longitude, ..position };
                 let north = Point { latitude: center.latitude, ..beside };
-                let is_in =
-                    north.distance(beside) <= height / 2.0 && beside.distance(place) <= width / 2.0;
-                is_in.then(|| center.distance(place))
+                let is_in = north.distance(beside) <= height / 2.0
+                    && beside.distance(position) <= width / 2.0;
+                is_in.then(|| center.distance(position))
             }
         }
     }
@@ -242,15 +244,16 @@ impl Area {
         let (south, north) = edges(center.latitude, latitude, 85.05);
         // The area may wrap around the 180th meridian.
         let wrap = |at: f64| if at.abs() > 180.0 { at - 360.0 * at.signum() } else { at };
-        let (west, east) = (wrap(center.longitude - longitude), wrap(center.longitude + longitude));
+        let west = wrap(center.longitude - longitude);
+        let east = wrap(center.longitude + longitude);
         let corner = |longitude, latitude, steps: u32| {
             let last = (1_u64 << steps).saturating_sub(1);
             let (latitude, longitude) = Point { longitude, latitude }.cells(steps);
             (latitude.min(last), longitude.min(last))
         };
         for steps in (1..=STEPS).rev() {
-            let ((low, left), (high, right)) =
-                (corner(west, south, steps), corner(east, north, steps));
+            let (low, left) = corner(west, south, steps);
+            let (high, right) = corner(east, north, steps);
             let last = (1_u64 << steps).saturating_sub(1);
             let is_near = |from: u64, to: u64| from == to || from.wrapping_add(1) & last == to;
             if !is_near(left, right) || !is_near(low, high) || low > high {
@@ -268,17 +271,18 @@ impl Area {
         vec![all]
     }
 
-    fn find(self, sorted: SortedRef<'_>, center: Point, most: usize) -> Vec<Found> {
+    fn find(self, sorted: SortedRef<'_>, center: Point, limit: usize) -> Vec<GeoMatch> {
         let mut found = Vec::new();
         for (start, end) in self.ranges(center) {
             #[expect(clippy::cast_precision_loss, reason = "geohashes have 52 bits")]
-            let (start, end) = (start as f64, end as f64);
+            let start = start as f64;
+            let end = end as f64;
             for (member, score) in sorted.from(sorted.position(Bound::Score(start))) {
-                if score >= end || found.len() >= most {
+                if score >= end || found.len() >= limit {
                     break;
                 }
                 if let Some(distance) = self.distance(center, Point::of_score(score)) {
-                    found.push(Found { member: member.to_vec(), score, distance });
+                    found.push(GeoMatch { member: member.to_vec(), score, distance });
                 }
             }
         }
@@ -289,9 +293,9 @@ impl Area {
 /// Runs `GEOSEARCH`, `GEOSEARCHSTORE`, `GEORADIUS`, `GEORADIUSBYMEMBER` and their `_RO` variants.
 pub(in crate::command) fn search(call: &mut Call<'_, '_>) -> Done {
     let ([], args) = call.first()?;
-    let (key, asked) = Asked::parse(call.row.id, args)?;
+    let (key, query) = GeoQuery::parse(call.row.id, args)?;
     let sorted = call.keyspace.sorted(key)?;
-    let center = match asked.center {
+    let center = match query.center {
         _ if sorted.is_empty() => None,
         Some(Center::At(point)) => Some(point),
         Some(Center::Member(member)) => {
@@ -300,39 +304,39 @@ pub(in crate::command) fn search(call: &mut Call<'_, '_>) -> Done {
         }
         None => None,
     };
-    let most = asked.most.filter(|_| asked.any).unwrap_or(usize::MAX);
-    let found = center.zip(asked.area).map(|(center, area)| area.find(sorted, center, most));
+    let limit = query.limit.filter(|_| query.any).unwrap_or(usize::MAX);
+    let found = center.zip(query.area).map(|(center, area)| area.find(sorted, center, limit));
     let mut found = found.unwrap_or_default();
-    match asked.order {
+    match query.order {
         Order::Any => {}
         Order::Nearest => found.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
         Order::Farthest => found.sort_by(|a, b| b.distance.total_cmp(&a.distance)),
     }
-    found.truncate(asked.most.unwrap_or(usize::MAX));
-    if let Some(target) = asked.target {
-        let score = |found: &Found| {
-            if asked.stores_distance { found.distance / asked.unit } else { found.score }
+    found.truncate(query.limit.unwrap_or(usize::MAX));
+    if let Some(target) = query.target {
+        let score = |found: &GeoMatch| {
+            if query.stores_distance { found.distance / query.unit } else { found.score }
         };
         let members = found.iter().map(|found| (&*found.member, score(found)));
         let count = store(call, target, members)?;
         call.reply.count(count);
         return Ok(());
     }
-    let parts = [asked.with_distance, asked.with_hash, asked.with_place];
+    let parts = [query.with_distance, query.with_hash, query.with_coordinates];
     let parts = parts.into_iter().filter(|wanted| *wanted).count();
     call.reply.array(found.len());
-    for Found { member, score, distance } in found {
+    for GeoMatch { member, score, distance } in found {
         if parts > 0 {
             call.reply.array(parts.saturating_add(1));
         }
         call.reply.bulk(member);
-        if asked.with_distance {
-            call.reply.bulk(format!("{:.4}", distance / asked.unit));
+        if query.with_distance {
+            call.reply.bulk(format!("{:.4}", distance / query.unit));
         }
-        if asked.with_hash {
+        if query.with_hash {
             call.reply.integer(i64::try_from(hash_of(score)).unwrap_or(i64::MAX));
         }
-        if asked.with_place {
+        if query.with_coordinates {
             Point::of_score(score).encode(call.reply);
         }
     }

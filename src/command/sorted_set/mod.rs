@@ -16,7 +16,7 @@ use crate::collections::SortedRef;
 use crate::command::blocking::parse_timeout;
 use crate::command::call::{Args, Call, Done};
 use crate::command::error::CommandError;
-use crate::command::items::{self, Draw};
+use crate::command::items::{self, RandomSelection};
 use crate::command::number::{counted_keys, parse_count, parse_cursor, parse_integer};
 use crate::command::sorted_set::score::parse_score;
 use crate::command::table::Id;
@@ -39,7 +39,7 @@ impl Options {
     fn parse(args: Args<'_>) -> Result<(Self, Args<'_>), CommandError> {
         let mut options = Self::default();
         let mut rest = args;
-        while let Some((option, behind)) = rest.split_first()
+        while let Some((option, tail)) = rest.split_first()
             && option.first().is_some_and(u8::is_ascii_alphabetic)
         {
             match option.to_ascii_lowercase().as_slice() {
@@ -51,7 +51,7 @@ impl Options {
                 b"incr" => options.increments = true,
                 _ => break,
             }
-            rest = behind;
+            rest = tail;
         }
         if rest.is_empty() || !rest.len().is_multiple_of(2) {
             return Err(CommandError::Syntax);
@@ -89,13 +89,15 @@ pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
     let pairs = pairs.map(|[score, member]| Ok((parse_score(score)?, *member)));
     let pairs = pairs.collect::<Result<Vec<(f64, &[u8])>, CommandError>>()?;
     if options.increments {
-        return increment(call, key, options, pairs.first().copied().unwrap_or_default());
+        let (by, member) = pairs.first().copied().unwrap_or_default();
+        return increment(call, key, options, by, member);
     }
     if options.present && call.keyspace.sorted(key)?.is_empty() {
         call.reply.integer(0);
         return Ok(());
     }
-    let (mut added, mut changed) = (0_usize, 0_usize);
+    let mut added = 0_usize;
+    let mut changed = 0_usize;
     call.keyspace.change_sorted(key, |sorted| {
         for (score, member) in pairs {
             let old = sorted.put_if(member, score, |old| options.allow(old, score));
@@ -114,7 +116,8 @@ fn increment(
     call: &mut Call<'_, '_>,
     key: &[u8],
     options: Options,
-    (by, member): (f64, &[u8]),
+    by: f64,
+    member: &[u8],
 ) -> Done {
     let old = call.keyspace.sorted(key)?.score(member);
     let score = old.unwrap_or(0.0) + by;
@@ -132,10 +135,10 @@ fn increment(
 
 pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
     let ([key], members) = call.first()?;
-    let gone = call.keyspace.change_sorted(key, |sorted| {
+    let removed = call.keyspace.change_sorted(key, |sorted| {
         members.iter().filter(|member| sorted.remove(member).is_some()).count()
     })?;
-    call.reply.count(gone);
+    call.reply.count(removed);
     Ok(())
 }
 
@@ -185,11 +188,11 @@ pub(super) fn rank(call: &mut Call<'_, '_>) -> Done {
         }
         return Ok(());
     };
-    let behind = sorted.len().saturating_sub(rank).saturating_sub(1);
+    let reverse_rank = sorted.len().saturating_sub(rank).saturating_sub(1);
     if with_score {
         call.reply.array(2);
     }
-    call.reply.count(if call.row.id == Id::ZRevRank { behind } else { rank });
+    call.reply.count(if call.row.id == Id::ZRevRank { reverse_rank } else { rank });
     if with_score {
         answer_score(sorted.score(member), call.reply);
     }
@@ -221,11 +224,11 @@ fn ends(sorted: SortedRef<'_>, count: usize, highest: bool) -> Vec<(Vec<u8>, f64
     }
 }
 
-fn take(call: &mut Call<'_, '_>, key: &[u8], gone: &[(Vec<u8>, f64)]) -> Done {
-    call.answered()?;
-    if !gone.is_empty() {
+fn take(call: &mut Call<'_, '_>, key: &[u8], removed: &[(Vec<u8>, f64)]) -> Done {
+    call.ensure_reply_fits()?;
+    if !removed.is_empty() {
         call.keyspace.change_sorted(key, |sorted| {
-            for (member, _) in gone {
+            for (member, _) in removed {
                 sorted.remove(member);
             }
         })?;
@@ -246,11 +249,11 @@ pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
         _ => return Err(CommandError::Syntax),
     };
     let highest = call.row.id == Id::ZPopMax;
-    let gone = ends(call.keyspace.sorted(key)?, count.unwrap_or(1), highest);
+    let removed = ends(call.keyspace.sorted(key)?, count.unwrap_or(1), highest);
     let nested = count.is_some() && call.reply.proto() == Proto::Resp3;
-    call.reply.array(gone.len().saturating_mul(if nested { 1 } else { 2 }));
-    answer_pairs(borrowed(&gone), nested, call.reply);
-    take(call, key, &gone)
+    call.reply.array(removed.len().saturating_mul(if nested { 1 } else { 2 }));
+    answer_pairs(borrowed(&removed), nested, call.reply);
+    take(call, key, &removed)
 }
 
 /// ZMPOP and BZMPOP.
@@ -272,13 +275,13 @@ fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> Done {
         _ => return Err(CommandError::Syntax),
     };
     for key in keys {
-        let gone = ends(call.keyspace.sorted(key)?, count, highest);
-        if !gone.is_empty() {
+        let removed = ends(call.keyspace.sorted(key)?, count, highest);
+        if !removed.is_empty() {
             call.reply.array(2);
             call.reply.bulk(key);
-            call.reply.array(gone.len());
-            answer_pairs(borrowed(&gone), true, call.reply);
-            return take(call, key, &gone);
+            call.reply.array(removed.len());
+            answer_pairs(borrowed(&removed), true, call.reply);
+            return take(call, key, &removed);
         }
     }
     call.reply.null_array();
@@ -290,7 +293,7 @@ pub(super) fn mpop(call: &mut Call<'_, '_>) -> Done {
     pop_first(call, args)
 }
 
-pub(super) fn waiting_mpop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn blocking_mpop(call: &mut Call<'_, '_>) -> Done {
     let ([timeout], args) = call.first()?;
     parse_timeout(timeout)?;
     pop_first(call, args)
@@ -298,19 +301,19 @@ pub(super) fn waiting_mpop(call: &mut Call<'_, '_>) -> Done {
 
 /// Runs `BZPOPMIN` and `BZPOPMAX`: pops from the first non-empty sorted set. If all are empty, the
 /// reply is null, and the cluster makes the client wait.
-pub(super) fn waiting_pop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn blocking_pop(call: &mut Call<'_, '_>) -> Done {
     let ([], args) = call.first()?;
     let Some((timeout, keys)) = args.split_last() else {
         return Err(CommandError::WrongArity(call.row.name));
     };
     parse_timeout(timeout)?;
     for key in keys {
-        let gone = ends(call.keyspace.sorted(key)?, 1, call.row.id == Id::BZPopMax);
-        if !gone.is_empty() {
+        let removed = ends(call.keyspace.sorted(key)?, 1, call.row.id == Id::BZPopMax);
+        if !removed.is_empty() {
             call.reply.array(3);
             call.reply.bulk(key);
-            answer_pairs(borrowed(&gone), false, call.reply);
-            return take(call, key, &gone);
+            answer_pairs(borrowed(&removed), false, call.reply);
+            return take(call, key, &removed);
         }
     }
     call.reply.null_array();
@@ -319,13 +322,14 @@ pub(super) fn waiting_pop(call: &mut Call<'_, '_>) -> Done {
 
 pub(super) fn rand_member(call: &mut Call<'_, '_>) -> Done {
     let ([key], options) = call.first()?;
-    let (draw, random) = (Draw::parse(options, Some("WITHSCORES"))?, call.keyspace.random());
-    draw.answer(call.keyspace.sorted(key)?, random, call.reply);
+    let selection = RandomSelection::parse(options, Some("WITHSCORES"))?;
+    let random = call.keyspace.random();
+    selection.reply(call.keyspace.sorted(key)?, random, call.reply);
     Ok(())
 }
 
 pub(super) fn scan(call: &mut Call<'_, '_>) -> Done {
     let ([key, cursor], options) = call.first()?;
     let cursor = parse_cursor(cursor)?;
-    items::scan(call.keyspace.sorted(key)?, cursor, (options, false), call.reply)
+    items::scan(call.keyspace.sorted(key)?, cursor, options, false, call.reply)
 }

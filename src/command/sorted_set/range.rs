@@ -20,7 +20,7 @@ const RESERVED_MAX: usize = 1024;
 
 /// The property by which members are selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum By {
+enum RangeKind {
     Rank,
     Score,
     Member,
@@ -28,27 +28,27 @@ enum By {
 
 /// The two ends of a range.
 #[derive(Clone, Copy, Debug)]
-enum Ends<'a> {
+enum RangeEnds<'a> {
     Ranks(i64, i64),
     Bounds(Bound<'a>, Bound<'a>),
 }
 
 /// A range with its options.
 #[derive(Clone, Copy, Debug)]
-struct Asked<'a> {
-    ends: Ends<'a>,
+struct RangeQuery<'a> {
+    ends: RangeEnds<'a>,
     reversed: bool,
     with_scores: bool,
     skipped: i64,
-    most: i64,
+    max: i64,
 }
 
-impl<'a> Ends<'a> {
-    fn parse(by: By, lower: &'a [u8], upper: &'a [u8]) -> Result<Self, CommandError> {
+impl<'a> RangeEnds<'a> {
+    fn parse(by: RangeKind, lower: &'a [u8], upper: &'a [u8]) -> Result<Self, CommandError> {
         Ok(match by {
-            By::Rank => Self::Ranks(parse_integer(lower)?, parse_integer(upper)?),
-            By::Score => Self::Bounds(score_bound(lower, true)?, score_bound(upper, false)?),
-            By::Member => Self::Bounds(text_bound(lower, true)?, text_bound(upper, false)?),
+            RangeKind::Rank => Self::Ranks(parse_integer(lower)?, parse_integer(upper)?),
+            RangeKind::Score => Self::Bounds(score_bound(lower, true)?, score_bound(upper, false)?),
+            RangeKind::Member => Self::Bounds(text_bound(lower, true)?, text_bound(upper, false)?),
         })
     }
 
@@ -71,50 +71,51 @@ impl<'a> Ends<'a> {
     }
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RangeQuery<'a> {
     /// Parses the arguments after the key. The names of the older commands imply the options that
     /// `ZRANGE` takes explicitly.
     fn parse(id: Id, arguments: &[&'a [u8]]) -> Result<Self, CommandError> {
         let [first, second, options @ ..] = arguments else { return Err(CommandError::Syntax) };
         let (mut by, mut reversed, is_new) = match id {
-            Id::ZRange | Id::ZRangeStore => (By::Rank, false, true),
-            Id::ZRevRange => (By::Rank, true, false),
-            Id::ZRangeByScore => (By::Score, false, false),
-            Id::ZRevRangeByScore => (By::Score, true, false),
-            Id::ZRangeByLex => (By::Member, false, false),
-            _ => (By::Member, true, false),
+            Id::ZRange | Id::ZRangeStore => (RangeKind::Rank, false, true),
+            Id::ZRevRange => (RangeKind::Rank, true, false),
+            Id::ZRangeByScore => (RangeKind::Score, false, false),
+            Id::ZRevRangeByScore => (RangeKind::Score, true, false),
+            Id::ZRangeByLex => (RangeKind::Member, false, false),
+            _ => (RangeKind::Member, true, false),
         };
-        let (mut with_scores, mut limit) = (false, None);
+        let mut with_scores = false;
+        let mut limit = None;
         let mut rest = options;
-        while let Some((option, behind)) = rest.split_first() {
-            rest = behind;
+        while let Some((option, tail)) = rest.split_first() {
+            rest = tail;
             match (option.to_ascii_lowercase().as_slice(), rest) {
                 (b"withscores", _) if id != Id::ZRangeStore => with_scores = true,
-                (b"limit", [skipped, most, behind @ ..]) => {
-                    limit = Some((parse_integer(skipped)?, parse_integer(most)?));
-                    rest = behind;
+                (b"limit", [skipped, max, tail @ ..]) => {
+                    limit = Some((parse_integer(skipped)?, parse_integer(max)?));
+                    rest = tail;
                 }
                 (b"rev", _) if is_new => reversed = true,
-                (b"bylex", _) if is_new => by = By::Member,
-                (b"byscore", _) if is_new => by = By::Score,
+                (b"bylex", _) if is_new => by = RangeKind::Member,
+                (b"byscore", _) if is_new => by = RangeKind::Score,
                 _ => return Err(CommandError::Syntax),
             }
         }
-        if limit.is_some() && by == By::Rank {
+        if limit.is_some() && by == RangeKind::Rank {
             return Err(CommandError::Refused(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
             ));
         }
-        if with_scores && by == By::Member {
+        if with_scores && by == RangeKind::Member {
             return Err(CommandError::Refused(
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
             ));
         }
         // A reversed range names its upper bound first.
-        let swapped = reversed && by != By::Rank;
+        let swapped = reversed && by != RangeKind::Rank;
         let (lower, upper) = if swapped { (second, first) } else { (first, second) };
-        let (skipped, most) = limit.unwrap_or((0, -1));
-        Ok(Self { ends: Ends::parse(by, lower, upper)?, reversed, with_scores, skipped, most })
+        let (skipped, max) = limit.unwrap_or((0, -1));
+        Ok(Self { ends: RangeEnds::parse(by, lower, upper)?, reversed, with_scores, skipped, max })
     }
 
     /// Returns the selected members, in reply order.
@@ -122,7 +123,7 @@ impl<'a> Asked<'a> {
         let range = self.ends.positions(sorted, self.reversed);
         let Ok(skipped) = usize::try_from(self.skipped) else { return Vec::new() };
         let count = range.len().saturating_sub(skipped);
-        let count = usize::try_from(self.most).map_or(count, |most| most.min(count));
+        let count = usize::try_from(self.max).map_or(count, |max| max.min(count));
         let mut chosen = Vec::with_capacity(count.min(RESERVED_MAX));
         if count > 0 && self.reversed {
             chosen.extend(sorted.before(range.end.saturating_sub(skipped)).take(count));
@@ -136,12 +137,12 @@ impl<'a> Asked<'a> {
 /// ZRANGE and the older commands for ranges.
 pub(in crate::command) fn get(call: &mut Call<'_, '_>) -> Done {
     let ([key], arguments) = call.first()?;
-    let asked = Asked::parse(call.row.id, arguments)?;
-    let members = asked.choose(call.keyspace.sorted(key)?);
-    let nested = asked.with_scores && call.reply.proto() == Proto::Resp3;
-    let parts = if asked.with_scores && !nested { 2 } else { 1 };
+    let query = RangeQuery::parse(call.row.id, arguments)?;
+    let members = query.choose(call.keyspace.sorted(key)?);
+    let nested = query.with_scores && call.reply.proto() == Proto::Resp3;
+    let parts = if query.with_scores && !nested { 2 } else { 1 };
     call.reply.array(members.len().saturating_mul(parts));
-    if asked.with_scores {
+    if query.with_scores {
         answer_pairs(members.into_iter(), nested, call.reply);
     } else {
         for (member, _) in members {
@@ -174,8 +175,8 @@ pub(in crate::command) fn store<'m>(
 
 pub(in crate::command) fn get_store(call: &mut Call<'_, '_>) -> Done {
     let ([target, source], arguments) = call.first()?;
-    let asked = Asked::parse(call.row.id, arguments)?;
-    let members = asked.choose(call.keyspace.sorted(source)?);
+    let query = RangeQuery::parse(call.row.id, arguments)?;
+    let members = query.choose(call.keyspace.sorted(source)?);
     let members: Vec<(Vec<u8>, f64)> =
         members.into_iter().map(|(member, score)| (member.to_vec(), score)).collect();
     let members = members.iter().map(|(member, score)| (&**member, *score));
@@ -187,8 +188,8 @@ pub(in crate::command) fn get_store(call: &mut Call<'_, '_>) -> Done {
 /// ZCOUNT and ZLEXCOUNT.
 pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> Done {
     let [key, lower, upper] = call.all()?;
-    let by = if call.row.id == Id::ZCount { By::Score } else { By::Member };
-    let ends = Ends::parse(by, lower, upper)?;
+    let by = if call.row.id == Id::ZCount { RangeKind::Score } else { RangeKind::Member };
+    let ends = RangeEnds::parse(by, lower, upper)?;
     call.reply.count(ends.positions(call.keyspace.sorted(key)?, false).len());
     Ok(())
 }
@@ -197,11 +198,11 @@ pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> Done {
 pub(in crate::command) fn rem(call: &mut Call<'_, '_>) -> Done {
     let [key, lower, upper] = call.all()?;
     let by = match call.row.id {
-        Id::ZRemRangeByRank => By::Rank,
-        Id::ZRemRangeByScore => By::Score,
-        _ => By::Member,
+        Id::ZRemRangeByRank => RangeKind::Rank,
+        Id::ZRemRangeByScore => RangeKind::Score,
+        _ => RangeKind::Member,
     };
-    let ends = Ends::parse(by, lower, upper)?;
+    let ends = RangeEnds::parse(by, lower, upper)?;
     let sorted = call.keyspace.sorted(key)?;
     let range = ends.positions(sorted, false);
     if range.len() == sorted.len() && !range.is_empty() {

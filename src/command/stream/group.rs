@@ -12,10 +12,10 @@ use crate::command::table::Id;
 use crate::resp::errors;
 
 /// The number of entries that `XAUTOCLAIM` examines for each entry that it may claim.
-const LOOKED_AT: usize = 10;
+const EXAMINED_PER_CLAIM: usize = 10;
 
 /// Returns the error for a missing key or group.
-fn nothing_there(key: &[u8], group: &[u8]) -> CommandError {
+fn no_key_or_group(key: &[u8], group: &[u8]) -> CommandError {
     let text = [&b"NOGROUP No such key '"[..], key, b"' or consumer group '", group, b"'"];
     CommandError::Quoting(text.concat())
 }
@@ -48,7 +48,8 @@ fn parse_read(text: &[u8]) -> Result<Option<u64>, CommandError> {
 pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> Done {
     let ([_, key, name, id], mut options) = call.first()?;
     let creates = call.row.id == Id::XGroupCreate;
-    let (mut makes_stream, mut read) = (false, None);
+    let mut makes_stream = false;
+    let mut read = None;
     while let Some((option, rest)) = options.split_first() {
         options = match (option.to_ascii_lowercase().as_slice(), rest) {
             (b"mkstream", _) if creates => {
@@ -63,9 +64,10 @@ pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> Done {
         };
     }
     let stream = call.keyspace.stream(key)?;
-    let (last, found) = (stream.head().last, stream.group(name));
+    let last = stream.head().last;
+    let found = stream.group(name);
     if !makes_stream {
-        is_there(call, key)?;
+        require_key(call, key)?;
     }
     if !creates && found.is_none() {
         return Err(no_group(key, name));
@@ -91,7 +93,7 @@ pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Fails if the key does not exist.
-fn is_there(call: &mut Call<'_, '_>, key: &[u8]) -> Done {
+fn require_key(call: &mut Call<'_, '_>, key: &[u8]) -> Done {
     if call.keyspace.peek(key).is_some() {
         return Ok(());
     }
@@ -103,7 +105,7 @@ fn is_there(call: &mut Call<'_, '_>, key: &[u8]) -> Done {
 pub(in crate::command) fn destroy(call: &mut Call<'_, '_>) -> Done {
     let [_, key, name] = call.all()?;
     let is_group = call.keyspace.stream(key)?.group(name).is_some();
-    is_there(call, key)?;
+    require_key(call, key)?;
     if is_group {
         call.keyspace.change_stream(key, |stream| stream.remove_group(name))?;
     }
@@ -115,10 +117,11 @@ pub(in crate::command) fn destroy(call: &mut Call<'_, '_>) -> Done {
 pub(in crate::command) fn consumer(call: &mut Call<'_, '_>) -> Done {
     let [_, key, name, consumer] = call.all()?;
     let group = call.keyspace.stream(key)?.group(name);
-    is_there(call, key)?;
+    require_key(call, key)?;
     let mut group = group.ok_or_else(|| no_group(key, name))?;
     let is_known = call.keyspace.stream(key)?.consumer(group.number, consumer).is_some();
-    let (creates, now) = (call.row.id == Id::XGroupCreateConsumer, call.keyspace.now().0);
+    let creates = call.row.id == Id::XGroupCreateConsumer;
+    let now = call.keyspace.now().0;
     let count = match (creates, is_known) {
         (true, false) => {
             call.keyspace.change_stream(key, |stream| {
@@ -173,7 +176,8 @@ impl<'a> Filter<'a> {
             _ => return Err(CommandError::Syntax),
         };
         let count = usize::try_from(parse_integer(count)?).unwrap_or(0);
-        let (start, end) = (parse_end(start, true)?, parse_end(end, false)?);
+        let start = parse_end(start, true)?;
+        let end = parse_end(end, false)?;
         Ok(Some(Self { idle, start, end, count, consumer }))
     }
 }
@@ -185,15 +189,18 @@ fn names(stream: StreamRef<'_>, group: u32) -> std::collections::BTreeMap<u32, &
 
 pub(in crate::command) fn pending(call: &mut Call<'_, '_>) -> Done {
     let ([key, name], options) = call.first()?;
-    let (filter, now) = (Filter::parse(options)?, call.keyspace.now().0);
+    let filter = Filter::parse(options)?;
+    let now = call.keyspace.now().0;
     let stream = call.keyspace.stream(key)?;
-    let group = stream.group(name).ok_or_else(|| nothing_there(key, name))?.number;
+    let group = stream.group(name).ok_or_else(|| no_key_or_group(key, name))?.number;
     let names = names(stream, group);
     let name_of = |number: u32| names.get(&number).copied().unwrap_or_default();
     let reply = &mut *call.reply;
     let Some(Filter { idle, start, end, count, consumer }) = filter else {
         let mut counts = std::collections::BTreeMap::new();
-        let (mut first, mut last, mut all) = (None, None, 0_usize);
+        let mut first = None;
+        let mut last = None;
+        let mut all = 0_usize;
         for (id, pending) in stream.pending(group, EntryId::default()) {
             (first, last, all) = (first.or(Some(id)), Some(id), all.saturating_add(1));
             let of_one = counts.entry(name_of(pending.consumer)).or_insert(0_usize);
@@ -249,12 +256,21 @@ struct Claim {
     last: EntryId,
 }
 
+/// The consumer that claims entries, with its stream and group.
+#[derive(Clone, Copy, Debug)]
+struct Claimant<'a> {
+    key: &'a [u8],
+    group_name: &'a [u8],
+    group: Group,
+    consumer: &'a [u8],
+}
+
 /// The result of a claim.
 #[derive(Debug, Default)]
-struct Claimed {
+struct ClaimResult {
     ids: Vec<(EntryId, u32)>,
     /// Pending entries that are no longer in the stream.
-    gone: Vec<EntryId>,
+    deleted: Vec<EntryId>,
 }
 
 impl Claim {
@@ -305,17 +321,18 @@ impl Claim {
 
     /// Adds an entry to `claimed` if it can be claimed or was deleted. Returns `false` if the entry
     /// is skipped.
-    fn look(
+    fn examine(
         &self,
         stream: StreamRef<'_>,
-        (id, pending): (EntryId, Option<Pending>),
+        id: EntryId,
+        pending: Option<Pending>,
         now: u64,
-        claimed: &mut Claimed,
+        claimed: &mut ClaimResult,
     ) -> bool {
         let is_early =
             |pending: &Pending| self.idle > 0 && now.saturating_sub(pending.since) < self.idle;
         match (pending, stream.entry(id)) {
-            (Some(_), None) => claimed.gone.push(id),
+            (Some(_), None) => claimed.deleted.push(id),
             (Some(pending), Some(_)) if is_early(&pending) => return false,
             (None, Some(_)) if !self.forces => return false,
             (None, None) => return false,
@@ -329,7 +346,7 @@ impl Claim {
     }
 
     /// Replies with the claimed entries.
-    fn answer(&self, call: &mut Call<'_, '_>, key: &[u8], claimed: &Claimed) -> Done {
+    fn answer(&self, call: &mut Call<'_, '_>, key: &[u8], claimed: &ClaimResult) -> Done {
         let stream = call.keyspace.stream(key)?;
         call.reply.array(claimed.ids.len());
         for (id, _) in &claimed.ids {
@@ -339,16 +356,17 @@ impl Claim {
                 answer_one(*id, stream.entry(*id), call.reply);
             }
         }
-        call.answered()
+        call.ensure_reply_fits()
     }
 
     /// Assigns the claimed entries to the consumer, and drops deleted ones from the pending list.
-    fn note(
+    fn record(
         &self,
         call: &mut Call<'_, '_>,
-        [key, name, consumer]: [&[u8]; 3],
-        (mut group, claimed): (Group, &Claimed),
+        claimant: Claimant<'_>,
+        claimed: &ClaimResult,
     ) -> Done {
+        let Claimant { key, group_name: name, mut group, consumer } = claimant;
         let now = call.keyspace.now().0;
         call.keyspace.change_stream(key, |stream| {
             if !claimed.ids.is_empty() {
@@ -359,7 +377,7 @@ impl Claim {
                     stream.set_pending(group.number, *id, pending);
                 }
             }
-            for id in &claimed.gone {
+            for id in &claimed.deleted {
                 stream.done(group.number, *id);
             }
             if self.last > group.last {
@@ -373,25 +391,28 @@ impl Claim {
 pub(in crate::command) fn claim(call: &mut Call<'_, '_>) -> Done {
     let ([key, name, consumer, idle], rest) = call.first()?;
     let now = call.keyspace.now().0;
-    let group = call.keyspace.stream(key)?.group(name).ok_or_else(|| nothing_there(key, name))?;
+    let group = call.keyspace.stream(key)?.group(name).ok_or_else(|| no_key_or_group(key, name))?;
     let idle = Claim::parse_idle(idle, "ERR Invalid min-idle-time argument for XCLAIM")?;
     let ids: Vec<EntryId> = rest.iter().map_while(|id| parse_id(id, 0).ok()).collect();
     let options = rest.get(ids.len()..).unwrap_or_default();
     let claim = Claim { idle, ..Claim::default() }.options(options, now)?;
-    let (stream, mut claimed) = (call.keyspace.stream(key)?, Claimed::default());
+    let stream = call.keyspace.stream(key)?;
+    let mut claimed = ClaimResult::default();
     for id in ids {
         let pending = stream.pending_at(group.number, id);
-        claim.look(stream, (id, pending), now, &mut claimed);
+        claim.examine(stream, id, pending, now, &mut claimed);
     }
     claim.answer(call, key, &claimed)?;
-    claim.note(call, [key, name, consumer], (group, &claimed))
+    claim.record(call, Claimant { key, group_name: name, group, consumer }, &claimed)
 }
 
 pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> Done {
     let ([key, name, consumer, idle, start], mut options) = call.first()?;
     let idle = Claim::parse_idle(idle, "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
-    let (start, now) = (parse_end(start, true)?, call.keyspace.now().0);
-    let (mut claim, mut count) = (Claim { idle, ..Claim::default() }, 100);
+    let start = parse_end(start, true)?;
+    let now = call.keyspace.now().0;
+    let mut claim = Claim { idle, ..Claim::default() };
+    let mut count = 100;
     while let Some((option, rest)) = options.split_first() {
         options = match (option.to_ascii_lowercase().as_slice(), rest) {
             (b"justid", _) => {
@@ -408,12 +429,12 @@ pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> Done {
         };
     }
     let stream = call.keyspace.stream(key)?;
-    let group = stream.group(name).ok_or_else(|| nothing_there(key, name))?;
-    let mut claimed = Claimed::default();
+    let group = stream.group(name).ok_or_else(|| no_key_or_group(key, name))?;
+    let mut claimed = ClaimResult::default();
     let next = {
         let mut pending = stream.pending(group.number, start);
-        for (id, had) in pending.by_ref().take(count.saturating_mul(LOOKED_AT)) {
-            if claim.look(stream, (id, Some(had)), now, &mut claimed) {
+        for (id, entry) in pending.by_ref().take(count.saturating_mul(EXAMINED_PER_CLAIM)) {
+            if claim.examine(stream, id, Some(entry), now, &mut claimed) {
                 count = count.saturating_sub(1);
             }
             if count == 0 {
@@ -425,10 +446,10 @@ pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> Done {
     call.reply.array(3);
     call.reply.bulk(text_of(next));
     claim.answer(call, key, &claimed)?;
-    call.reply.array(claimed.gone.len());
-    for id in &claimed.gone {
+    call.reply.array(claimed.deleted.len());
+    for id in &claimed.deleted {
         call.reply.bulk(text_of(*id));
     }
-    call.answered()?;
-    claim.note(call, [key, name, consumer], (group, &claimed))
+    call.ensure_reply_fits()?;
+    claim.record(call, Claimant { key, group_name: name, group, consumer }, &claimed)
 }

@@ -13,7 +13,7 @@ use crate::command::stream::{answer, answer_one, parse_id, text_of};
 use crate::resp::Encoder;
 
 /// The default `COUNT` of `XINFO STREAM FULL`, for entries and for each group's pending entries.
-const SHOWN: usize = 10;
+const DEFAULT_COUNT: usize = 10;
 
 const NO_KEY: CommandError = CommandError::Refused("ERR no such key");
 
@@ -55,11 +55,11 @@ pub(in crate::command) fn stream(call: &mut Call<'_, '_>) -> Done {
     let ([_, key], options) = call.first()?;
     let shown = match options {
         [] => None,
-        [full] if full.eq_ignore_ascii_case(b"FULL") => Some(SHOWN),
+        [full] if full.eq_ignore_ascii_case(b"FULL") => Some(DEFAULT_COUNT),
         [full, count, number]
             if full.eq_ignore_ascii_case(b"FULL") && count.eq_ignore_ascii_case(b"COUNT") =>
         {
-            let count = usize::try_from(parse_integer(number)?).unwrap_or(SHOWN);
+            let count = usize::try_from(parse_integer(number)?).unwrap_or(DEFAULT_COUNT);
             Some(if count == 0 { usize::MAX } else { count })
         }
         _ => return Err(wrong_arguments(call)),
@@ -67,8 +67,11 @@ pub(in crate::command) fn stream(call: &mut Call<'_, '_>) -> Done {
     if call.keyspace.peek(key).is_none() {
         return Err(NO_KEY);
     }
-    let (stream, reply) = (call.keyspace.stream(key)?, &mut *call.reply);
-    let (head, length, leaves) = (stream.head(), stream.len(), stream.leaves());
+    let stream = call.keyspace.stream(key)?;
+    let reply = &mut *call.reply;
+    let head = stream.head();
+    let length = stream.len();
+    let leaves = stream.leaves();
     let first = stream.from(EntryId::default()).next();
     reply.map(if shown.is_some() { 9 } else { 10 });
     for (name, number) in [
@@ -106,7 +109,8 @@ pub(in crate::command) fn stream(call: &mut Call<'_, '_>) -> Done {
 
 /// Writes all groups, each with up to `shown` pending entries.
 fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
-    let (groups, progress) = (groups(stream), stream.progress());
+    let groups = groups(stream);
+    let progress = stream.progress();
     reply.array(groups.len());
     for (name, group) in groups {
         let consumers: BTreeMap<&[u8], _> = stream.consumers(group.number).collect();
@@ -164,7 +168,8 @@ pub(in crate::command) fn all_groups(call: &mut Call<'_, '_>) -> Done {
         return Err(NO_KEY);
     }
     let stream = call.keyspace.stream(key)?;
-    let (groups, progress) = (groups(stream), stream.progress());
+    let groups = groups(stream);
+    let progress = stream.progress();
     call.reply.array(groups.len());
     for (name, group) in groups {
         call.reply.map(6);
@@ -212,7 +217,9 @@ pub(in crate::command) fn consumers(call: &mut Call<'_, '_>) -> Done {
 
 pub(in crate::command) fn set_id(call: &mut Call<'_, '_>) -> Done {
     let ([key, id], mut options) = call.first()?;
-    let (id, mut added, mut removed) = (parse_id(id, 0)?, None, None);
+    let id = parse_id(id, 0)?;
+    let mut added = None;
+    let mut removed = None;
     while let Some((option, rest)) = options.split_first() {
         options = match (option.to_ascii_lowercase().as_slice(), rest) {
             (b"entriesadded", [count, rest @ ..]) => {
@@ -240,7 +247,8 @@ pub(in crate::command) fn set_id(call: &mut Call<'_, '_>) -> Done {
         return Err(NO_KEY);
     }
     let stream = call.keyspace.stream(key)?;
-    let (mut head, length) = (stream.head(), stream.len() as u64);
+    let mut head = stream.head();
+    let length = stream.len() as u64;
     if stream.up_to(EntryId::LAST).next().is_some_and(|(last, _)| id < last) {
         return refused(
             "ERR The ID specified in XSETID is smaller than the target stream top item",

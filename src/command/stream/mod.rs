@@ -90,7 +90,7 @@ impl NewId {
     }
 
     /// Returns the id for a new entry, which must be greater than `last`.
-    fn behind(self, last: EntryId, now: u64) -> Result<EntryId, CommandError> {
+    fn after(self, last: EntryId, now: u64) -> Result<EntryId, CommandError> {
         let full = CommandError::Refused(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
         );
@@ -110,31 +110,31 @@ impl NewId {
 impl Trim {
     /// Parses the arguments of `MAXLEN` or `MINID`. Returns the trim and the remaining arguments.
     fn parse<'a>(name: &[u8], args: Args<'a>) -> Result<(Self, Args<'a>), CommandError> {
-        let (is_about, args) = match args {
+        let (is_approximate, args) = match args {
             [b"~", rest @ ..] => (true, rest),
             [b"=", rest @ ..] => (false, rest),
             _ => (false, args),
         };
         let (threshold, mut rest) = args.split_first().ok_or(CommandError::Syntax)?;
         let threshold = if name.eq_ignore_ascii_case(b"MAXLEN") {
-            let most = usize::try_from(parse_integer(threshold)?);
+            let max = usize::try_from(parse_integer(threshold)?);
             let negative = |_| CommandError::Refused("ERR The MAXLEN argument must be >= 0.");
-            Threshold::Above(most.map_err(negative)?)
+            Threshold::Above(max.map_err(negative)?)
         } else {
             Threshold::Before(parse_id(threshold, 0)?)
         };
-        let mut limit = if is_about { DEFAULT_LIMIT } else { usize::MAX };
-        if let [option, count, behind @ ..] = rest
+        let mut limit = if is_approximate { DEFAULT_LIMIT } else { usize::MAX };
+        if let [option, count, tail @ ..] = rest
             && option.eq_ignore_ascii_case(b"LIMIT")
         {
             let negative = |_| CommandError::Refused("ERR The LIMIT argument must be >= 0.");
             let count = usize::try_from(parse_integer(count)?).map_err(negative)?;
-            if !is_about {
+            if !is_approximate {
                 let text = "ERR syntax error, LIMIT cannot be used without the special ~ option";
                 return Err(CommandError::Refused(text));
             }
             limit = if count == 0 { usize::MAX } else { count };
-            rest = behind;
+            rest = tail;
         }
         Ok((Self { threshold, limit }, rest))
     }
@@ -142,7 +142,7 @@ impl Trim {
     /// Returns the number of entries to remove from the start.
     fn count(self, stream: StreamRef<'_>) -> usize {
         let due = match self.threshold {
-            Threshold::Above(most) => stream.len().saturating_sub(most),
+            Threshold::Above(max) => stream.len().saturating_sub(max),
             Threshold::Before(id) => {
                 let before = stream.from(EntryId::FIRST).take_while(|(other, _)| *other < id);
                 before.take(self.limit.saturating_add(1)).count()
@@ -155,7 +155,8 @@ impl Trim {
 /// Returns how many of the first `limit` entries would fill whole nodes in Redis, which removes no
 /// part of a node under a limit.
 fn in_whole_nodes(stream: StreamRef<'_>, limit: usize) -> usize {
-    let (mut whole, mut bytes) = (0_usize, 0_usize);
+    let mut whole = 0_usize;
+    let mut bytes = 0_usize;
     for (count, (_, entry)) in (1..=limit).zip(stream.from(EntryId::FIRST)) {
         bytes = bytes.saturating_add(entry.len());
         if count.saturating_sub(whole) == NODE_ENTRIES || bytes >= NODE_BYTES {
@@ -171,19 +172,20 @@ fn is_trim(name: &[u8]) -> bool {
 
 pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
     let ([key], mut rest) = call.first()?;
-    let (mut only_there, mut trim) = (false, None);
+    let mut must_exist = false;
+    let mut trim = None;
     let id = loop {
-        let (name, behind) = rest.split_first().ok_or(CommandError::Syntax)?;
-        rest = behind;
+        let (name, tail) = rest.split_first().ok_or(CommandError::Syntax)?;
+        rest = tail;
         if name.eq_ignore_ascii_case(b"NOMKSTREAM") {
-            only_there = true;
+            must_exist = true;
         } else if is_trim(name) && trim.is_some() {
             let text =
                 "ERR syntax error, MAXLEN and MINID options at the same time are not compatible";
             return Err(CommandError::Refused(text));
         } else if is_trim(name) {
-            let (parsed, behind) = Trim::parse(name, rest)?;
-            (trim, rest) = (Some(parsed), behind);
+            let (parsed, tail) = Trim::parse(name, rest)?;
+            (trim, rest) = (Some(parsed), tail);
         } else {
             break NewId::parse(name)?;
         }
@@ -192,11 +194,11 @@ pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
         return Err(CommandError::WrongArity(call.row.name));
     }
     let now = call.keyspace.now().0;
-    if only_there && call.keyspace.peek(key).is_none() {
+    if must_exist && call.keyspace.peek(key).is_none() {
         call.reply.null();
         return Ok(());
     }
-    let id = id.behind(call.keyspace.stream(key)?.head().last, now)?;
+    let id = id.after(call.keyspace.stream(key)?.head().last, now)?;
     call.keyspace.change_stream(key, |stream| {
         stream.push(id, rest);
         if let Some(trim) = trim {
@@ -265,8 +267,9 @@ pub(super) fn range(call: &mut Call<'_, '_>) -> Done {
     let ([key, first, second], options) = call.first()?;
     let is_reversed = call.row.id == Id::XRevRange;
     let (start, end) = if is_reversed { (second, first) } else { (first, second) };
-    let (start, end) = (parse_end(start, true)?, parse_end(end, false)?);
-    let most = match options {
+    let start = parse_end(start, true)?;
+    let end = parse_end(end, false)?;
+    let max = match options {
         [] => None,
         [name, count] if name.eq_ignore_ascii_case(b"COUNT") => {
             Some(usize::try_from(parse_integer(count)?).unwrap_or(0))
@@ -274,17 +277,17 @@ pub(super) fn range(call: &mut Call<'_, '_>) -> Done {
         _ => return Err(CommandError::Syntax),
     };
     let stream = call.keyspace.stream(key)?;
-    if most == Some(0) && stream.head() != StreamHead::default() {
+    if max == Some(0) && stream.head() != StreamHead::default() {
         call.reply.null_array();
         return Ok(());
     }
-    let most = most.unwrap_or(usize::MAX);
+    let max = max.unwrap_or(usize::MAX);
     if is_reversed {
         let entries = stream.up_to(end).take_while(|(id, _)| *id >= start);
-        answer(entries.take(most), call.reply);
+        answer(entries.take(max), call.reply);
     } else {
         let entries = stream.from(start).take_while(|(id, _)| *id <= end);
-        answer(entries.take(most), call.reply);
+        answer(entries.take(max), call.reply);
     }
     Ok(())
 }
@@ -292,13 +295,13 @@ pub(super) fn range(call: &mut Call<'_, '_>) -> Done {
 pub(super) fn del(call: &mut Call<'_, '_>) -> Done {
     let ([key], ids) = call.first()?;
     let ids = ids.iter().map(|id| parse_id(id, 0)).collect::<Result<Vec<_>, _>>()?;
-    let mut gone = 0;
+    let mut removed = 0;
     if !call.keyspace.stream(key)?.is_empty() {
-        gone = call
+        removed = call
             .keyspace
             .change_stream(key, |stream| ids.iter().filter(|id| stream.remove(**id)).count())?;
     }
-    call.reply.count(gone);
+    call.reply.count(removed);
     Ok(())
 }
 
@@ -308,10 +311,10 @@ pub(super) fn trim(call: &mut Call<'_, '_>) -> Done {
         return Err(CommandError::Syntax);
     }
     let (trim, []) = Trim::parse(name, args)? else { return Err(CommandError::Syntax) };
-    let gone = trim.count(call.keyspace.stream(key)?);
-    if gone > 0 {
-        call.keyspace.change_stream(key, |stream| stream.remove_first(gone))?;
+    let removed = trim.count(call.keyspace.stream(key)?);
+    if removed > 0 {
+        call.keyspace.change_stream(key, |stream| stream.remove_first(removed))?;
     }
-    call.reply.count(gone);
+    call.reply.count(removed);
     Ok(())
 }

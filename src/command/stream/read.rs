@@ -20,58 +20,58 @@ use crate::resp::Proto;
 pub(in crate::command) const DELIVERED_MAX: usize = 10_000;
 
 /// The maximum timeout in milliseconds: about nine thousand years.
-const LONGEST: u64 = 1 << 48;
+const TIMEOUT_MAX_MILLIS: u64 = 1 << 48;
 
 const fn refused<T>(text: &'static str) -> Result<T, CommandError> {
     Err(CommandError::Refused(text))
 }
 
 /// The arguments of XREAD and XREADGROUP.
-pub(in crate::command) struct Reads<'a> {
+pub(in crate::command) struct ReadOptions<'a> {
     /// The time to wait for entries, or `None` to wait indefinitely.
-    pub(in crate::command) patience: Option<Duration>,
+    pub(in crate::command) timeout: Option<Duration>,
     /// The maximum number of entries from each stream.
     count: usize,
     /// The group and its consumer.
-    pub(in crate::command) member: Option<Member<'a>>,
+    pub(in crate::command) member: Option<GroupConsumer<'a>>,
     /// Whether delivered entries count as acknowledged at once: `NOACK`.
-    is_done: bool,
+    no_ack: bool,
     pub(in crate::command) keys: Args<'a>,
     pub(in crate::command) ids: Args<'a>,
 }
 
 /// The entries to read from a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wanted {
+enum EntrySelection {
     /// The entries after an id. With a group, only those pending for the consumer.
-    Behind(EntryId),
+    After(EntryId),
     /// The entries that were never delivered to the group.
     New,
 }
 
-impl<'a> Reads<'a> {
+impl<'a> ReadOptions<'a> {
     pub(in crate::command) fn parse(row: &Row, args: Args<'a>) -> Result<Self, CommandError> {
         let is_group = row.id == Id::XReadGroup;
         let mut reads = Self {
-            patience: Some(Duration::ZERO),
+            timeout: Some(Duration::ZERO),
             count: usize::MAX,
             member: None,
-            is_done: false,
+            no_ack: false,
             keys: &[],
             ids: &[],
         };
         let mut rest = args.get(1..).unwrap_or_default();
         loop {
-            let (option, behind) = rest.split_first().ok_or(CommandError::Syntax)?;
-            rest = match (option.to_ascii_lowercase().as_slice(), behind) {
-                (b"block", [time, behind @ ..]) => {
-                    reads.patience = parse_millis(time)?;
-                    behind
+            let (option, tail) = rest.split_first().ok_or(CommandError::Syntax)?;
+            rest = match (option.to_ascii_lowercase().as_slice(), tail) {
+                (b"block", [time, tail @ ..]) => {
+                    reads.timeout = parse_millis(time)?;
+                    tail
                 }
-                (b"count", [count, behind @ ..]) => {
+                (b"count", [count, tail @ ..]) => {
                     let count = usize::try_from(parse_integer(count)?).unwrap_or(0);
                     reads.count = if count == 0 { usize::MAX } else { count };
-                    behind
+                    tail
                 }
                 (b"streams", [_, ..]) => {
                     // Use the same function as routing and ACL checks, so that all see the same
@@ -91,9 +91,9 @@ impl<'a> Reads<'a> {
                          instead.",
                     );
                 }
-                (b"group", [group, consumer, behind @ ..]) => {
-                    reads.member = Some(Member { group, name: consumer });
-                    behind
+                (b"group", [group, consumer, tail @ ..]) => {
+                    reads.member = Some(GroupConsumer { group, name: consumer });
+                    tail
                 }
                 (b"noack", _) if !is_group => {
                     return refused(
@@ -102,8 +102,8 @@ impl<'a> Reads<'a> {
                     );
                 }
                 (b"noack", _) => {
-                    reads.is_done = true;
-                    behind
+                    reads.no_ack = true;
+                    tail
                 }
                 _ => return Err(CommandError::Syntax),
             };
@@ -115,25 +115,25 @@ impl<'a> Reads<'a> {
     }
 
     /// Parses the id argument for one stream.
-    fn wanted(&self, id: &[u8], stream: StreamRef<'_>) -> Result<Wanted, CommandError> {
+    fn selection(&self, id: &[u8], stream: StreamRef<'_>) -> Result<EntrySelection, CommandError> {
         match (id, self.member) {
-            (b"$", None) => Ok(Wanted::Behind(stream.head().last)),
+            (b"$", None) => Ok(EntrySelection::After(stream.head().last)),
             (b"+", None) => {
                 // Start at the last entry that still exists.
                 let last = stream.up_to(EntryId::LAST).next().and_then(|(id, _)| id.previous());
-                Ok(Wanted::Behind(last.unwrap_or_default()))
+                Ok(EntrySelection::After(last.unwrap_or_default()))
             }
             (b"$", Some(_)) => refused(
                 "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the \
                  history of this consumer by specifying a proper ID, or use the > ID to get new \
                  messages. The $ ID would just return an empty result set.",
             ),
-            (b">", Some(_)) => Ok(Wanted::New),
+            (b">", Some(_)) => Ok(EntrySelection::New),
             (b">", None) => refused(
                 "ERR The > ID can be specified only when calling XREADGROUP using the GROUP \
                  <group> <consumer> option.",
             ),
-            (id, _) => parse_id(id, 0).map(Wanted::Behind),
+            (id, _) => parse_id(id, 0).map(EntrySelection::After),
         }
     }
 }
@@ -146,14 +146,14 @@ fn parse_millis(text: &[u8]) -> Result<Option<Duration>, CommandError> {
     match u64::try_from(millis) {
         Ok(0) => Ok(None),
         // A deadline this late could overflow the clock.
-        Ok(millis) if millis > LONGEST => refused("ERR timeout is out of range"),
+        Ok(millis) if millis > TIMEOUT_MAX_MILLIS => refused("ERR timeout is out of range"),
         Ok(millis) => Ok(Some(Duration::from_millis(millis))),
         Err(_) => refused("ERR timeout is negative"),
     }
 }
 
 /// Returns the entries after an id.
-pub(in crate::command) fn behind(
+pub(in crate::command) fn entries_after(
     stream: StreamRef<'_>,
     id: EntryId,
 ) -> impl Iterator<Item = (EntryId, &[u8])> {
@@ -162,24 +162,24 @@ pub(in crate::command) fn behind(
 
 /// A consumer of a group.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::command) struct Member<'a> {
+pub(in crate::command) struct GroupConsumer<'a> {
     pub(in crate::command) group: &'a [u8],
     pub(in crate::command) name: &'a [u8],
 }
 
 /// A read of one stream.
-struct Asked<'a> {
+struct StreamRead<'a> {
     key: &'a [u8],
-    wanted: Wanted,
+    selection: EntrySelection,
     /// The group and its consumer.
-    group: Option<(Group, Member<'a>)>,
+    group: Option<(Group, GroupConsumer<'a>)>,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> StreamRead<'a> {
     /// Prepares the read of one stream. Returns `None` if there is nothing to reply with.
     fn of(
         call: &mut Call<'_, '_>,
-        reads: &Reads<'a>,
+        reads: &ReadOptions<'a>,
         key: &'a [u8],
         id: &[u8],
     ) -> Result<Option<Self>, CommandError> {
@@ -192,47 +192,48 @@ impl<'a> Asked<'a> {
             }
             None => None,
         };
-        let wanted = reads.wanted(id, stream)?;
-        let last = match (wanted, &group) {
+        let selection = reads.selection(id, stream)?;
+        let last = match (selection, &group) {
             // A read of a consumer's pending entries always replies, even if there are none.
-            (Wanted::Behind(_), Some(_)) => None,
-            (Wanted::Behind(id), None) => Some(id),
-            (Wanted::New, group) => group.as_ref().map(|(group, _)| group.last),
+            (EntrySelection::After(_), Some(_)) => None,
+            (EntrySelection::After(id), None) => Some(id),
+            (EntrySelection::New, group) => group.as_ref().map(|(group, _)| group.last),
         };
-        let has_some = last.is_none_or(|last| behind(stream, last).next().is_some());
-        Ok(has_some.then_some(Self { key, wanted, group }))
+        let has_some = last.is_none_or(|last| entries_after(stream, last).next().is_some());
+        Ok(has_some.then_some(Self { key, selection, group }))
     }
 
     /// Writes the requested entries. For a group read, returns the delivery to record.
     fn answer(
         &self,
         call: &mut Call<'_, '_>,
-        most: usize,
-    ) -> Result<Option<Given<'a>>, CommandError> {
+        max: usize,
+    ) -> Result<Option<Delivery<'a>>, CommandError> {
         let stream = call.keyspace.stream(self.key)?;
         let Some((group, member)) = self.group else {
-            if let Wanted::Behind(id) = self.wanted {
-                answer(behind(stream, id).take(most), call.reply);
+            if let EntrySelection::After(id) = self.selection {
+                answer(entries_after(stream, id).take(max), call.reply);
             }
             return Ok(None);
         };
-        let (key, most) = (self.key, most.min(DELIVERED_MAX));
-        let Wanted::Behind(id) = self.wanted else {
-            let entries: Vec<_> = behind(stream, group.last).take(most).collect();
+        let key = self.key;
+        let max = max.min(DELIVERED_MAX);
+        let EntrySelection::After(id) = self.selection else {
+            let entries: Vec<_> = entries_after(stream, group.last).take(max).collect();
             let new = entries.iter().map(|(id, _)| *id).collect();
             answer(entries.into_iter(), call.reply);
-            return Ok(Some(Given { key, group, member, new, had: Vec::new() }));
+            return Ok(Some(Delivery { key, group, member, new, redelivered: Vec::new() }));
         };
         let consumer = stream.consumer(group.number, member.name).map(|it| it.number);
         let pending = id.next().into_iter().flat_map(|id| stream.pending(group.number, id));
         let own = pending.filter(|(_, pending)| Some(pending.consumer) == consumer);
-        let mut had: Vec<_> = own.take(most).collect();
-        call.reply.array(had.len());
-        for (id, _) in &had {
+        let mut redelivered: Vec<_> = own.take(max).collect();
+        call.reply.array(redelivered.len());
+        for (id, _) in &redelivered {
             answer_one(*id, stream.entry(*id), call.reply);
         }
-        had.retain(|(id, _)| stream.entry(*id).is_some());
-        Ok(Some(Given { key, group, member, new: Vec::new(), had }))
+        redelivered.retain(|(id, _)| stream.entry(*id).is_some());
+        Ok(Some(Delivery { key, group, member, new: Vec::new(), redelivered }))
     }
 }
 
@@ -245,66 +246,68 @@ fn no_group(key: &[u8], group: &[u8]) -> CommandError {
 
 /// XREAD and XREADGROUP.
 pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> Done {
-    let reads = Reads::parse(call.row, call.args)?;
-    let mut asked = Vec::new();
+    let reads = ReadOptions::parse(call.row, call.args)?;
+    let mut stream_reads = Vec::new();
     for (key, id) in reads.keys.iter().zip(reads.ids) {
-        let found = Asked::of(call, &reads, key, id)?;
+        let found = StreamRead::of(call, &reads, key, id)?;
         // Deliver new entries only once, even if the request names the stream twice.
-        let is_given = |found: &Asked<'_>| {
-            let is_same = |one: &Asked<'_>| one.key == found.key && one.wanted == found.wanted;
-            found.wanted == Wanted::New && asked.iter().any(is_same)
+        let is_duplicate = |found: &StreamRead<'_>| {
+            let is_same =
+                |one: &StreamRead<'_>| one.key == found.key && one.selection == found.selection;
+            found.selection == EntrySelection::New && stream_reads.iter().any(is_same)
         };
-        asked.extend(found.filter(|found| !is_given(found)));
+        stream_reads.extend(found.filter(|found| !is_duplicate(found)));
     }
-    if asked.is_empty() {
+    if stream_reads.is_empty() {
         call.reply.null_array();
         return Ok(());
     }
     let is_map = call.reply.proto() == Proto::Resp3;
     if is_map {
-        call.reply.map(asked.len());
+        call.reply.map(stream_reads.len());
     } else {
-        call.reply.array(asked.len());
+        call.reply.array(stream_reads.len());
     }
-    let mut given = Vec::new();
-    for asked in asked {
+    let mut deliveries = Vec::new();
+    for stream_read in stream_reads {
         if !is_map {
             call.reply.array(2);
         }
-        call.reply.bulk(asked.key);
-        given.extend(asked.answer(call, reads.count)?);
+        call.reply.bulk(stream_read.key);
+        deliveries.extend(stream_read.answer(call, reads.count)?);
     }
-    call.answered()?;
-    given.iter().try_for_each(|given| given.note(call, reads.is_done))
+    call.ensure_reply_fits()?;
+    deliveries.iter().try_for_each(|delivery| delivery.record(call, reads.no_ack))
 }
 
 /// The entries of one stream that are delivered to a consumer.
-struct Given<'a> {
+struct Delivery<'a> {
     key: &'a [u8],
     group: Group,
-    member: Member<'a>,
+    member: GroupConsumer<'a>,
     /// Entries delivered to the group for the first time.
     new: Vec<EntryId>,
     /// Pending entries that are delivered to the consumer again.
-    had: Vec<(EntryId, Pending)>,
+    redelivered: Vec<(EntryId, Pending)>,
 }
 
-impl Given<'_> {
+impl Delivery<'_> {
     /// Records the delivery in the group's state and pending list.
-    fn note(&self, call: &mut Call<'_, '_>, is_done: bool) -> Done {
-        let (now, Self { key, member, new, had, .. }) = (call.keyspace.now().0, self);
+    fn record(&self, call: &mut Call<'_, '_>, no_ack: bool) -> Done {
+        let now = call.keyspace.now().0;
+        let Self { key, member, new, redelivered, .. } = self;
         let mut group = self.group;
         call.keyspace.change_stream(key, |stream| {
             let progress = stream.view().progress();
             let consumer = stream.see((member.group, &mut group), member.name, now);
-            for (id, pending) in had {
+            for (id, pending) in redelivered {
                 let count = pending.count.saturating_add(1);
                 stream.set_pending(group.number, *id, Pending { since: now, count, ..*pending });
             }
             for id in new {
                 group.read = progress.advance(group.read, *id);
                 group.last = *id;
-                if !is_done {
+                if !no_ack {
                     let pending = Pending { consumer, since: now, count: 1 };
                     stream.set_pending(group.number, *id, pending);
                 }

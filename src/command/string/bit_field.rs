@@ -18,7 +18,7 @@ const ONLY_GET: CommandError =
 /// The span in bytes up to which all fields of a command are written in one write.
 const WINDOW: usize = 64 * 1024;
 /// The maximum number of fields in a command with a wider span, where each needs its own write.
-const APART_MAX: usize = 64;
+const SCATTERED_MAX: usize = 64;
 
 /// The handling of a number that does not fit its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ enum Operation {
 }
 
 impl Field {
-    fn parse(kind: &[u8], offset: &[u8], most: usize) -> Result<Self, CommandError> {
+    fn parse(kind: &[u8], offset: &[u8], max_len: usize) -> Result<Self, CommandError> {
         let (is_signed, width) = match kind.split_first() {
             Some((b'i' | b'I', width)) => (true, width),
             Some((b'u' | b'U', width)) => (false, width),
@@ -59,10 +59,10 @@ impl Field {
         let widest = if is_signed { 64 } else { 63 };
         let width = width.filter(|width| (1..=widest).contains(width)).ok_or(NO_TYPE)?;
         let at = match offset.strip_prefix(b"#") {
-            Some(nth) => bit_offset(nth, most)?.saturating_mul(width as usize),
-            None => bit_offset(offset, most)?,
+            Some(nth) => bit_offset(nth, max_len)?.saturating_mul(width as usize),
+            None => bit_offset(offset, max_len)?,
         };
-        if at.saturating_add(width as usize).div_ceil(8) > most {
+        if at.saturating_add(width as usize).div_ceil(8) > max_len {
             return Err(CommandError::Refused("ERR bit offset is not an integer or out of range"));
         }
         Ok(Self { is_signed, width, at })
@@ -74,7 +74,7 @@ impl Field {
     }
 
     /// Returns the number of bits after the field in its last byte.
-    fn behind(self) -> u32 {
+    fn trailing_bits(self) -> u32 {
         let end = self.at.saturating_add(self.width as usize) % 8;
         8_u32.saturating_sub(u32::try_from(end).unwrap_or(0)) % 8
     }
@@ -97,14 +97,14 @@ impl Field {
     }
 
     fn get(self, value: &[u8]) -> i128 {
-        self.number(self.window(value) >> self.behind())
+        self.number(self.window(value) >> self.trailing_bits())
     }
 
     /// Returns the bytes that the field touches, with the field set to `number`.
     fn put(self, value: &[u8], number: i128) -> Vec<u8> {
         let (start, end) = self.bytes();
-        let mask = self.mask() << self.behind();
-        let number = (number.cast_unsigned() & self.mask()) << self.behind();
+        let mask = self.mask() << self.trailing_bits();
+        let number = (number.cast_unsigned() & self.mask()) << self.trailing_bits();
         let window = self.window(value) & !mask | number;
         let bytes = window.to_be_bytes();
         let length = end.saturating_sub(start);
@@ -151,37 +151,39 @@ impl Operation {
     }
 }
 
-fn parse(args: Args<'_>, most: usize) -> Result<Vec<(Field, Operation)>, CommandError> {
-    let (mut operations, mut overflow, mut rest) = (Vec::new(), Overflow::Wrap, args);
-    while let Some((name, behind)) = rest.split_first() {
-        let (operation, behind) = match (name.to_ascii_lowercase().as_slice(), behind) {
-            (b"get", [kind, offset, behind @ ..]) => {
-                ((Field::parse(kind, offset, most)?, Operation::Get), behind)
+fn parse(args: Args<'_>, max_len: usize) -> Result<Vec<(Field, Operation)>, CommandError> {
+    let mut operations = Vec::new();
+    let mut overflow = Overflow::Wrap;
+    let mut rest = args;
+    while let Some((name, tail)) = rest.split_first() {
+        let (operation, tail) = match (name.to_ascii_lowercase().as_slice(), tail) {
+            (b"get", [kind, offset, tail @ ..]) => {
+                ((Field::parse(kind, offset, max_len)?, Operation::Get), tail)
             }
-            (name @ (b"set" | b"incrby"), [kind, offset, value, behind @ ..]) => {
-                let field = Field::parse(kind, offset, most)?;
+            (name @ (b"set" | b"incrby"), [kind, offset, value, tail @ ..]) => {
+                let field = Field::parse(kind, offset, max_len)?;
                 let value = i128::from(parse_integer(value)?);
                 let operation = if name == b"set" {
                     Operation::Set(value, overflow)
                 } else {
                     Operation::Add(value, overflow)
                 };
-                ((field, operation), behind)
+                ((field, operation), tail)
             }
-            (b"overflow", [how, behind @ ..]) => {
+            (b"overflow", [how, tail @ ..]) => {
                 overflow = match how.to_ascii_lowercase().as_slice() {
                     b"wrap" => Overflow::Wrap,
                     b"sat" => Overflow::Saturate,
                     b"fail" => Overflow::Fail,
                     _ => return Err(NO_OVERFLOW),
                 };
-                rest = behind;
+                rest = tail;
                 continue;
             }
             _ => return Err(CommandError::Syntax),
         };
         operations.push(operation);
-        rest = behind;
+        rest = tail;
     }
     Ok(operations)
 }
@@ -202,19 +204,20 @@ pub(in crate::command) fn run(call: &mut Call<'_, '_>) -> Done {
         return Err(ONLY_GET);
     }
     let (start, end) = operations.iter().fold((usize::MAX, 0), |(start, end), (field, _)| {
-        let (first, behind) = field.bytes();
-        (start.min(first), end.max(behind))
+        let (first, stop) = field.bytes();
+        (start.min(first), end.max(stop))
     });
     let string = call.keyspace.string(key)?;
     call.reply.array(operations.len());
     if end.saturating_sub(start) > WINDOW {
-        return run_apart(call, key, operations);
+        return run_scattered(call, key, operations);
     }
     let (value, expires_at) =
         string.map_or((&[][..], None), |string| (string.value, string.expires_at));
     let mut window = value.get(start..end.min(value.len())).unwrap_or_default().to_vec();
     window.resize(end.saturating_sub(start), 0);
-    let (mut first, mut behind) = (usize::MAX, 0);
+    let mut first = usize::MAX;
+    let mut stop = 0;
     for (field, operation) in operations {
         let field = Field { at: field.at.saturating_sub(start.saturating_mul(8)), ..field };
         let (new, answer) = operation.apply(field, &window);
@@ -222,12 +225,12 @@ pub(in crate::command) fn run(call: &mut Call<'_, '_>) -> Done {
             let (at, end) = field.bytes();
             let part = field.put(&window, new);
             window.splice(at..end, part);
-            (first, behind) = (first.min(at), behind.max(end));
+            (first, stop) = (first.min(at), stop.max(end));
         }
         reply(call, answer);
     }
     // Write all changed fields at once.
-    if let Some(part) = window.get(first..behind) {
+    if let Some(part) = window.get(first..stop) {
         call.keyspace.overwrite(key, (start.saturating_add(first), part), expires_at)?;
     }
     Ok(())
@@ -241,8 +244,8 @@ fn reply(call: &mut Call<'_, '_>, answer: Option<i128>) {
 }
 
 /// Runs operations that lie far apart, one after the other.
-fn run_apart(call: &mut Call<'_, '_>, key: &[u8], operations: Vec<(Field, Operation)>) -> Done {
-    if operations.len() > APART_MAX {
+fn run_scattered(call: &mut Call<'_, '_>, key: &[u8], operations: Vec<(Field, Operation)>) -> Done {
+    if operations.len() > SCATTERED_MAX {
         return Err(CommandError::Refused("ERR too many fields that lie far apart"));
     }
     for (field, operation) in operations {

@@ -13,9 +13,9 @@ const NOT_AN_OFFSET: CommandError =
 const NOT_A_BIT: CommandError = CommandError::Refused("ERR bit is not an integer or out of range");
 
 /// Parses a bit offset within a string of at most `max` bytes.
-pub(in crate::command) fn bit_offset(text: &[u8], most: usize) -> Result<usize, CommandError> {
+pub(in crate::command) fn bit_offset(text: &[u8], max: usize) -> Result<usize, CommandError> {
     let offset = parse_integer(text).ok().and_then(|offset| usize::try_from(offset).ok());
-    offset.filter(|offset| offset / 8 < most).ok_or(NOT_AN_OFFSET)
+    offset.filter(|offset| offset / 8 < max).ok_or(NOT_AN_OFFSET)
 }
 
 pub(in crate::command) fn set_bit(call: &mut Call<'_, '_>) -> Done {
@@ -26,7 +26,8 @@ pub(in crate::command) fn set_bit(call: &mut Call<'_, '_>) -> Done {
         b"1" => u8::MAX,
         _ => return Err(NOT_A_BIT),
     };
-    let (at, mask) = (offset / 8, 0x80_u8 >> (offset % 8));
+    let at = offset / 8;
+    let mask = 0x80_u8 >> (offset % 8);
     let (old, expires_at) = match call.keyspace.peek_string(key)? {
         Some(string) => (string.value.get(at).copied().unwrap_or(0), string.expires_at),
         None => (0, None),
@@ -59,9 +60,10 @@ fn counts_bits(unit: &[u8]) -> Result<bool, CommandError> {
 fn span(start: i64, end: i64, is_bits: bool, bytes: usize) -> Range<usize> {
     let (unit, of_byte) = if is_bits { (1, 8) } else { (8, 1) };
     let total = i64::try_from(bytes.saturating_mul(of_byte)).unwrap_or(i64::MAX);
-    let place = |at: i64| if at < 0 { total.saturating_add(at).max(0) } else { at };
-    let last = place(end).min(total.saturating_sub(1));
-    let (start, end) = (place(start), last.saturating_add(1));
+    let resolve = |at: i64| if at < 0 { total.saturating_add(at).max(0) } else { at };
+    let last = resolve(end).min(total.saturating_sub(1));
+    let start = resolve(start);
+    let end = last.saturating_add(1);
     if start >= end {
         return 0..0;
     }
@@ -73,17 +75,18 @@ fn span(start: i64, end: i64, is_bits: bool, bytes: usize) -> Range<usize> {
 fn mask(bits: &Range<usize>, at: usize) -> u8 {
     let first = at.saturating_mul(8);
     let before = bits.start.saturating_sub(first).min(8);
-    let behind = first.saturating_add(8).saturating_sub(bits.end).min(8);
+    let after = first.saturating_add(8).saturating_sub(bits.end).min(8);
     let cut = |bits: usize| u32::try_from(bits).unwrap_or(u32::MAX);
     let after_start = u8::MAX.checked_shr(cut(before)).unwrap_or(0);
-    after_start & u8::MAX.checked_shl(cut(behind)).unwrap_or(0)
+    after_start & u8::MAX.checked_shl(cut(after)).unwrap_or(0)
 }
 
 fn count(value: &[u8], bits: &Range<usize>) -> usize {
     if bits.is_empty() {
         return 0;
     }
-    let (first, last) = (bits.start / 8, bits.end.saturating_sub(1) / 8);
+    let first = bits.start / 8;
+    let last = bits.end.saturating_sub(1) / 8;
     let ones = |at: usize| (value.get(at).copied().unwrap_or(0) & mask(bits, at)).count_ones();
     let edges = if first == last { ones(first) } else { ones(first).saturating_add(ones(last)) };
     let between = value.get(first.saturating_add(1)..last).unwrap_or_default();
@@ -98,8 +101,8 @@ fn find(value: &[u8], bits: &Range<usize>, is_set: bool) -> Option<usize> {
     let start = bits.start / 8;
     let bytes = value.get(start..bits.end.div_ceil(8)).unwrap_or_default();
     let flip = if is_set { 0 } else { u8::MAX };
-    let mut places = (start..).zip(bytes.iter().map(|byte| byte ^ flip));
-    places.find_map(|(at, byte)| {
+    let mut indexed = (start..).zip(bytes.iter().map(|byte| byte ^ flip));
+    indexed.find_map(|(at, byte)| {
         let found = if byte == 0 { 0 } else { byte & mask(bits, at) };
         let bit = found.leading_zeros() as usize;
         (found != 0).then_some(at.saturating_mul(8).saturating_add(bit))
@@ -116,7 +119,8 @@ pub(in crate::command) fn bit_count(call: &mut Call<'_, '_>) -> Done {
     let bits = match range {
         [] => 0..value.len().saturating_mul(8),
         [start, end, unit @ ..] if unit.len() <= 1 => {
-            let (start, end) = (parse_integer(start)?, parse_integer(end)?);
+            let start = parse_integer(start)?;
+            let end = parse_integer(end)?;
             if start < 0 && end < 0 && start > end {
                 0..0
             } else {
@@ -159,8 +163,8 @@ pub(in crate::command) fn bit_pos(call: &mut Call<'_, '_>) -> Done {
         _ => return Err(CommandError::Syntax),
     };
     let found = find(value, &bits, is_set);
-    let behind = (!is_set && !has_end && !bits.is_empty()).then_some(bits.end);
-    match found.or(behind) {
+    let after = (!is_set && !has_end && !bits.is_empty()).then_some(bits.end);
+    match found.or(after) {
         Some(at) => call.reply.count(at),
         None => call.reply.integer(-1),
     }
@@ -183,22 +187,22 @@ pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
         }
         _ => return Err(CommandError::Syntax),
     };
-    let mut made: Option<Vec<u8>> = None;
+    let mut result: Option<Vec<u8>> = None;
     for source in sources {
         let value = call.keyspace.string(source)?.map_or(&[][..], |string| string.value);
-        made = Some(match made {
+        result = Some(match result {
             None if operation == b"not" => value.iter().map(|byte| !byte).collect(),
             None => value.to_vec(),
-            Some(made) => {
-                let length = made.len().max(value.len());
+            Some(result) => {
+                let length = result.len().max(value.len());
                 let byte = |bytes: &[u8], at| bytes.get(at).copied().unwrap_or(0);
-                (0..length).map(|at| combine(byte(&made, at), byte(value, at))).collect()
+                (0..length).map(|at| combine(byte(&result, at), byte(value, at))).collect()
             }
         });
     }
-    let made = made.unwrap_or_default();
-    replace(call, target, &made)?;
-    call.reply.count(made.len());
+    let result = result.unwrap_or_default();
+    replace(call, target, &result)?;
+    call.reply.count(result.len());
     Ok(())
 }
 

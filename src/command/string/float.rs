@@ -163,7 +163,8 @@ fn fixed(mantissa: u64, shift: u32) -> String {
             kept.saturating_add(u128::from(up))
         }
     };
-    let (whole, part) = (rounded / UNIT, rounded % UNIT);
+    let whole = rounded / UNIT;
+    let part = rounded % UNIT;
     let text = format!("{whole}.{part:017}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
@@ -210,20 +211,23 @@ fn decimal(text: &[u8]) -> Option<Extended> {
 fn hexadecimal(text: &[u8]) -> Option<Extended> {
     let (digits, exponent) = split_exponent(text, b'p');
     let mut exponent = exponent?;
-    let (mut bits, mut sticky, mut any, mut behind) = (0_u128, false, false, false);
+    let mut bits = 0_u128;
+    let mut sticky = false;
+    let mut any = false;
+    let mut in_fraction = false;
     for byte in digits {
-        if *byte == b'.' && !behind {
-            behind = true;
+        if *byte == b'.' && !in_fraction {
+            in_fraction = true;
             continue;
         }
         let digit = u128::from(char::from(*byte).to_digit(16)?);
         any = true;
         if bits >> 120 == 0 {
             bits = bits << 4 | digit;
-            exponent = exponent.saturating_sub(if behind { 4 } else { 0 });
+            exponent = exponent.saturating_sub(if in_fraction { 4 } else { 0 });
         } else {
             sticky |= digit != 0;
-            exponent = exponent.saturating_add(if behind { 0 } else { 4 });
+            exponent = exponent.saturating_add(if in_fraction { 0 } else { 4 });
         }
     }
     if !any {
@@ -345,7 +349,8 @@ impl Natural {
 
     /// Returns the quotient as 65 or 66 bits and a power of two, and whether there is a remainder.
     fn divide(self, divisor: Self) -> Option<(u128, i32, bool)> {
-        let (above, below) = (self.length(), divisor.length());
+        let above = self.length();
+        let below = divisor.length();
         let mut rest = self.shifted(below.saturating_sub(above));
         let divisor = divisor.shifted(above.saturating_sub(below));
         let mut quotient = 0_u128;
@@ -414,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_refused() {
+    fn invalid_numbers_are_refused() {
         for text in
             ["", " 1", "1 ", "abc", "1e", "1e+", ".", "nan", "0x", "1e5000", "1e-5000", "--1"]
         {
@@ -425,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_numbers_are_read_soon() {
+    fn the_longest_numbers_parse_quickly() {
         let digits = "9".repeat(TEXT_MAX - 1);
         assert_eq!(sum(&digits, "1"), Err(CommandError::NotAFloat.to_string()));
         let small = format!("0.{digits}");

@@ -17,13 +17,13 @@ const CORRUPTED: CommandError = CommandError::Refused("INVALIDOBJ Corrupted HLL 
 
 const MAGIC: &[u8] = b"HYLL";
 /// The size of the header in bytes.
-const HEAD: usize = 16;
+const HEADER_LEN: usize = 16;
 /// The bits of a hash that choose the register.
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
 /// The other bits.
 const RANK_BITS: u32 = 64 - INDEX_BITS;
-const DENSE: usize = HEAD + REGISTERS * 6 / 8;
+const DENSE: usize = HEADER_LEN + REGISTERS * 6 / 8;
 /// The limits of the sparse encoding: its size in bytes, and the highest register value.
 const SPARSE_MAX: usize = 3_000;
 const RUN_VALUE_MAX: u8 = 32;
@@ -54,7 +54,7 @@ fn hash(element: &[u8]) -> u64 {
 }
 
 /// Returns the register index of an element, and its rank from 1 to 51.
-fn place(element: &[u8]) -> (usize, u8) {
+fn index_and_rank(element: &[u8]) -> (usize, u8) {
     let hash = hash(element);
     let index = usize::try_from(hash & (REGISTERS as u64).saturating_sub(1)).unwrap_or(0);
     let rest = hash >> INDEX_BITS | 1 << RANK_BITS;
@@ -67,7 +67,7 @@ impl Registers {
     }
 
     fn read(value: &[u8]) -> Result<Self, CommandError> {
-        let body = value.get(HEAD..).filter(|_| value.starts_with(MAGIC)).ok_or(INVALID)?;
+        let body = value.get(HEADER_LEN..).filter(|_| value.starts_with(MAGIC)).ok_or(INVALID)?;
         match value.get(MAGIC.len()) {
             Some(0) if value.len() == DENSE => Ok(Self::dense(body)),
             Some(1) => Self::sparse(body).ok_or(CORRUPTED),
@@ -109,7 +109,7 @@ impl Registers {
 
     /// Adds an element. Returns whether a register changed.
     fn add(&mut self, element: &[u8]) -> bool {
-        let (index, rank) = place(element);
+        let (index, rank) = index_and_rank(element);
         let Some(register) = self.0.get_mut(index).filter(|register| **register < rank) else {
             return false;
         };
@@ -147,8 +147,9 @@ impl Registers {
     }
 
     fn value(&self) -> Vec<u8> {
-        let (runs, mut out) = (self.runs(), MAGIC.to_vec());
-        out.resize(HEAD, 0);
+        let runs = self.runs();
+        let mut out = MAGIC.to_vec();
+        out.resize(HEADER_LEN, 0);
         // Mark the cardinality that Redis caches in the header as invalid.
         if let Some(byte) = out.last_mut() {
             *byte = 0x80;
@@ -176,10 +177,11 @@ impl Registers {
                 *count = count.saturating_add(1);
             }
         }
-        let (all, most) = (REGISTERS as f64, RANK_BITS as usize);
+        let all = REGISTERS as f64;
+        let max_rank = RANK_BITS as usize;
         let of = |rank: usize| f64::from(of_ranks.get(rank).copied().unwrap_or(0));
-        let mut sum = all * tau((all - of(most.saturating_add(1))) / all);
-        for rank in (1..=most).rev() {
+        let mut sum = all * tau((all - of(max_rank.saturating_add(1))) / all);
+        for rank in (1..=max_rank).rev() {
             sum = (sum + of(rank)) * 0.5;
         }
         sum += all * sigma(of(0) / all);
@@ -191,7 +193,8 @@ fn tau(mut x: f64) -> f64 {
     if x == 0.0 || (x - 1.0).abs() < f64::EPSILON {
         return 0.0;
     }
-    let (mut weight, mut sum) = (1.0, 1.0 - x);
+    let mut weight = 1.0;
+    let mut sum = 1.0 - x;
     loop {
         let before = sum;
         x = x.sqrt();
@@ -207,7 +210,8 @@ fn sigma(mut x: f64) -> f64 {
     if (x - 1.0).abs() < f64::EPSILON {
         return f64::INFINITY;
     }
-    let (mut weight, mut sum) = (1.0, x);
+    let mut weight = 1.0;
+    let mut sum = x;
     loop {
         let before = sum;
         x *= x;
@@ -226,9 +230,9 @@ fn registers(call: &mut Call<'_, '_>, key: &[u8]) -> Result<Option<Registers>, C
 }
 
 /// Returns the byte offset of a dense register, and the position of its lowest bit in that byte.
-fn dense_place(index: usize) -> (usize, u32) {
+fn dense_offset(index: usize) -> (usize, u32) {
     let bit = index.saturating_mul(6);
-    (HEAD.saturating_add(bit / 8), u32::try_from(bit % 8).unwrap_or(0))
+    (HEADER_LEN.saturating_add(bit / 8), u32::try_from(bit % 8).unwrap_or(0))
 }
 
 pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> Done {
@@ -254,10 +258,11 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> Done {
         return Ok(());
     }
     let mut value = string.value.to_vec();
-    let (mut first, mut end) = (usize::MAX, 0);
+    let mut first = usize::MAX;
+    let mut end = 0;
     for element in elements {
-        let (index, rank) = place(element);
-        let (at, shift) = dense_place(index);
+        let (index, rank) = index_and_rank(element);
+        let (at, shift) = dense_offset(index);
         let next = at.saturating_add(1);
         let byte = |at| value.get(at).copied().unwrap_or(0);
         let both = u16::from_le_bytes([byte(at), byte(next)]);

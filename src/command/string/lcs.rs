@@ -15,7 +15,7 @@ type Match = (usize, usize, usize);
 #[derive(Clone, Copy, Debug, Default)]
 struct Options {
     only_length: bool,
-    with_places: bool,
+    with_indexes: bool,
     with_lengths: bool,
     shortest: usize,
 }
@@ -23,20 +23,20 @@ struct Options {
 impl Options {
     fn parse(mut rest: &[&[u8]]) -> Result<Self, CommandError> {
         let mut options = Self::default();
-        while let Some((option, behind)) = rest.split_first() {
-            rest = behind;
+        while let Some((option, tail)) = rest.split_first() {
+            rest = tail;
             match (option.to_ascii_lowercase().as_slice(), rest) {
-                (b"idx", _) => options.with_places = true,
+                (b"idx", _) => options.with_indexes = true,
                 (b"len", _) => options.only_length = true,
                 (b"withmatchlen", _) => options.with_lengths = true,
-                (b"minmatchlen", [shortest, behind @ ..]) => {
+                (b"minmatchlen", [shortest, tail @ ..]) => {
                     options.shortest = usize::try_from(parse_integer(shortest)?).unwrap_or(0);
-                    rest = behind;
+                    rest = tail;
                 }
                 _ => return Err(CommandError::Syntax),
             }
         }
-        if options.with_places && options.only_length {
+        if options.with_indexes && options.only_length {
             let text = "ERR If you want both the length and indexes, please just use IDX.";
             return Err(CommandError::Refused(text));
         }
@@ -61,7 +61,8 @@ impl Table {
             lengths.push(0);
             for (at, other) in b.iter().enumerate() {
                 let near = |at: usize| lengths.get(above.saturating_add(at)).copied().unwrap_or(0);
-                let (diagonal, up) = (near(at), near(at.saturating_add(1)));
+                let diagonal = near(at);
+                let up = near(at.saturating_add(1));
                 last = if byte == other { diagonal.saturating_add(1) } else { up.max(last) };
                 lengths.push(last);
             }
@@ -70,13 +71,14 @@ impl Table {
     }
 
     fn at(&self, a: usize, b: usize) -> u32 {
-        let place = a.saturating_mul(self.width).saturating_add(b);
-        self.lengths.get(place).copied().unwrap_or(0)
+        let index = a.saturating_mul(self.width).saturating_add(b);
+        self.lengths.get(index).copied().unwrap_or(0)
     }
 
     /// Returns the common subsequence, and the substrings that it consists of, last one first.
     fn walk(&self, a: &[u8], b: &[u8]) -> (Vec<u8>, Vec<Match>) {
-        let (mut i, mut j) = (a.len(), b.len());
+        let mut i = a.len();
+        let mut j = b.len();
         let (mut text, mut pieces): (_, Vec<Match>) = (Vec::new(), Vec::new());
         while let (Some(before_i), Some(before_j)) = (i.checked_sub(1), j.checked_sub(1)) {
             if a.get(before_i) == b.get(before_j) {
@@ -103,7 +105,8 @@ pub(in crate::command) fn lcs(call: &mut Call<'_, '_>) -> Done {
     let ([first, second], options) = call.first()?;
     let not_strings =
         |_| CommandError::Refused("ERR The specified keys must contain string values");
-    let (mut pairs, mut values) = (1_usize, [Vec::new(), Vec::new()]);
+    let mut pairs = 1_usize;
+    let mut values = [Vec::new(), Vec::new()];
     for (key, value) in [first, second].into_iter().zip(&mut values) {
         let string = call.keyspace.string(key).map_err(not_strings)?;
         let text = string.map_or(&[][..], |string| string.value);
@@ -125,7 +128,7 @@ pub(in crate::command) fn lcs(call: &mut Call<'_, '_>) -> Done {
         return Ok(());
     }
     let (text, mut pieces) = table.walk(&a, &b);
-    if !options.with_places {
+    if !options.with_indexes {
         call.reply.bulk(text);
         return Ok(());
     }

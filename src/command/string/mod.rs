@@ -67,7 +67,7 @@ impl<'a> SetOptions<'a> {
     }
 
     /// Returns whether the command is certain to replace both the value and the expiry of the key.
-    pub(super) fn sets_anew(&self) -> bool {
+    pub(super) fn overwrites(&self) -> bool {
         self.is_plain() && !self.keep_ttl && self.expiry.is_none_or(ExpiryArgument::is_valid)
     }
 
@@ -112,7 +112,7 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> Done {
         let old = call.keyspace.string(key)?;
         call.reply.optional(old.map(|string| string.value));
         let old = old.map(|string| string.expires_at);
-        call.answered()?;
+        call.ensure_reply_fits()?;
         old
     } else if options.condition.is_some() || options.keep_ttl {
         call.keyspace.peek(key).map(|entry| entry.expires_at)
@@ -165,7 +165,7 @@ pub(super) fn set_nx(call: &mut Call<'_, '_>) -> Done {
 pub(super) fn get_set(call: &mut Call<'_, '_>) -> Done {
     let [key, value] = call.all()?;
     call.answer(key)?;
-    call.answered()?;
+    call.ensure_reply_fits()?;
     call.keyspace.set(key, value, None);
     Ok(())
 }
@@ -173,14 +173,15 @@ pub(super) fn get_set(call: &mut Call<'_, '_>) -> Done {
 pub(super) fn get_del(call: &mut Call<'_, '_>) -> Done {
     let [key] = call.all()?;
     call.answer(key)?;
-    call.answered()?;
+    call.ensure_reply_fits()?;
     call.keyspace.remove(key)?;
     Ok(())
 }
 
 pub(super) fn get_ex(call: &mut Call<'_, '_>) -> Done {
     let ([key], options) = call.first()?;
-    let (mut persist, mut expiry) = (false, None::<ExpiryArgument<'_>>);
+    let mut persist = false;
+    let mut expiry = None::<ExpiryArgument<'_>>;
     let mut rest = options.iter();
     while let Some(option) = rest.next() {
         if option.eq_ignore_ascii_case(b"PERSIST") && expiry.is_none() {
@@ -206,7 +207,7 @@ pub(super) fn get_ex(call: &mut Call<'_, '_>) -> Done {
     };
     let expires = string.expires_at.is_some();
     call.reply.bulk(string.value);
-    call.answered()?;
+    call.ensure_reply_fits()?;
     match expires_at {
         Some(at) if at <= now => call.keyspace.remove(key)?,
         Some(_) => call.keyspace.expire(key, expires_at)?,
@@ -276,7 +277,8 @@ pub(super) fn strlen(call: &mut Call<'_, '_>) -> Done {
 /// GETRANGE and SUBSTR.
 pub(super) fn get_range(call: &mut Call<'_, '_>) -> Done {
     let [key, start, end] = call.all()?;
-    let (start, end) = (parse_integer(start)?, parse_integer(end)?);
+    let start = parse_integer(start)?;
+    let end = parse_integer(end)?;
     let value = call.keyspace.string(key)?.map_or(&[][..], |string| string.value);
     call.reply.bulk(part(value, start, end).unwrap_or_default());
     Ok(())
@@ -288,9 +290,9 @@ fn part(value: &[u8], start: i64, end: i64) -> Option<&[u8]> {
         return None;
     }
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
-    let place = |at: i64| if at < 0 { length.saturating_add(at).max(0) } else { at };
-    let first = usize::try_from(place(start)).ok()?;
-    let last = usize::try_from(place(end).min(length.saturating_sub(1))).ok()?;
+    let resolve = |at: i64| if at < 0 { length.saturating_add(at).max(0) } else { at };
+    let first = usize::try_from(resolve(start)).ok()?;
+    let last = usize::try_from(resolve(end).min(length.saturating_sub(1))).ok()?;
     value.get(first..=last)
 }
 

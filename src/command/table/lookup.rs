@@ -6,55 +6,55 @@ use crate::command::{ledger_age, restricted_script};
 use crate::types::Event;
 
 /// The number of buckets in [`INDEX`]. Four times as many buckets as rows keep probe runs short.
-const PLACES: usize = 1024;
+const BUCKETS: usize = 1024;
 
 /// The number of bytes of a name that fit into its [`suffix`].
-const ENDING_LEN: usize = 8;
+const SUFFIX_LEN: usize = 8;
 
 /// Packs the last bytes of a name, in lower case, into one number. Most names fit entirely.
-const fn ending(mut name: &[u8]) -> u64 {
-    let mut ending = 0;
+const fn suffix(mut name: &[u8]) -> u64 {
+    let mut suffix = 0;
     while let [byte, rest @ ..] = name {
-        (ending, name) = (ending << u8::BITS | byte.to_ascii_lowercase() as u64, rest);
+        (suffix, name) = (suffix << u8::BITS | byte.to_ascii_lowercase() as u64, rest);
     }
-    ending
+    suffix
 }
 
 /// Returns the top ten bits of a Fibonacci hash (Knuth, The Art of Computer Programming, volume 3,
 /// 6.4).
-const fn hash(ending: u64) -> usize {
-    (ending.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54) as usize % PLACES
+const fn hash(suffix: u64) -> usize {
+    (suffix.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54) as usize % BUCKETS
 }
 
 /// The suffix of each row's name.
-static ENDINGS: [u64; COUNT] = {
-    let mut endings = [0; COUNT];
+static SUFFIXES: [u64; COUNT] = {
+    let mut suffixes = [0; COUNT];
     let mut row = 0;
     while row < COUNT {
-        endings[row] = ending(TABLE[row].name.as_bytes());
+        suffixes[row] = suffix(TABLE[row].name.as_bytes());
         row += 1;
     }
-    endings
+    suffixes
 };
 
 /// Row index + 1 by hash of the name, with linear probing. 0 marks an empty bucket.
-static INDEX: [u8; PLACES] = {
-    let mut index = [0; PLACES];
+static INDEX: [u8; BUCKETS] = {
+    let mut index = [0; BUCKETS];
     let mut row = 0;
     while row < TABLE.len() {
-        let mut place = hash(ENDINGS[row]);
-        while index[place] != 0 {
-            place = (place + 1) % PLACES;
+        let mut bucket = hash(SUFFIXES[row]);
+        while index[bucket] != 0 {
+            bucket = (bucket + 1) % BUCKETS;
         }
         #[expect(clippy::cast_possible_truncation, reason = "asserted below: fewer than 256 rows")]
         let number = row as u8 + 1;
-        index[place] = number;
+        index[bucket] = number;
         row += 1;
     }
     index
 };
 
-const _: () = assert!(TABLE.len() < PLACES / 4 && TABLE.len() < 255);
+const _: () = assert!(TABLE.len() < BUCKETS / 4 && TABLE.len() < 255);
 
 /// The length of the longest command name. Longer names are rejected without a lookup.
 const NAME_MAX: usize = 20;
@@ -64,18 +64,18 @@ pub(crate) fn lookup(name: &[u8]) -> Option<&'static Row> {
     if name.len() > NAME_MAX {
         return None;
     }
-    let ending = ending(name);
-    let mut place = hash(ending);
+    let suffix = suffix(name);
+    let mut bucket = hash(suffix);
     loop {
-        let number = usize::from(*INDEX.get(place)?).checked_sub(1)?;
+        let number = usize::from(*INDEX.get(bucket)?).checked_sub(1)?;
         let row = ROWS.get(number)?;
-        if ENDINGS.get(number) == Some(&ending)
+        if SUFFIXES.get(number) == Some(&suffix)
             && row.name.len() == name.len()
-            && (name.len() <= ENDING_LEN || row.name.as_bytes().eq_ignore_ascii_case(name))
+            && (name.len() <= SUFFIX_LEN || row.name.as_bytes().eq_ignore_ascii_case(name))
         {
             return Some(row);
         }
-        place = (place + 1) % PLACES;
+        bucket = (bucket + 1) % BUCKETS;
     }
 }
 
@@ -83,30 +83,30 @@ pub(crate) fn lookup(name: &[u8]) -> Option<&'static Row> {
 pub(crate) const COUNT: usize = TABLE.len();
 
 /// An exclusive upper bound on the command numbers in the table.
-pub(crate) const NUMBERS: usize = 1005;
+const NUMBERS: usize = 1005;
 
 /// Row index + 1 by command number, or 0 if unused. A subcommand maps to its container.
-static PLACE: [u8; NUMBERS] = {
-    let mut places = [0; NUMBERS];
+static ROW_BY_NUMBER: [u8; NUMBERS] = {
+    let mut rows = [0; NUMBERS];
     let mut row = 0;
     while row < TABLE.len() {
         #[expect(clippy::cast_possible_truncation, reason = "asserted above: fewer than 256 rows")]
-        let place = row as u8 + 1;
-        places[TABLE[row].id as usize] = place;
+        let index = row as u8 + 1;
+        rows[TABLE[row].id as usize] = index;
         let mut sub = 0;
         while sub < TABLE[row].subcommands.len() {
-            places[TABLE[row].subcommands[sub].id as usize] = place;
+            rows[TABLE[row].subcommands[sub].id as usize] = index;
             sub += 1;
         }
         row += 1;
     }
-    places
+    rows
 };
 
 /// Returns the index of a spec in [`ROWS`]. A subcommand has the index of its container.
 // RENAME place row_index
 pub(crate) fn place(row: &Row) -> Option<usize> {
-    usize::from(*PLACE.get(usize::from(row.id.wire()))?).checked_sub(1)
+    usize::from(*ROW_BY_NUMBER.get(usize::from(row.id.wire()))?).checked_sub(1)
 }
 
 /// Returns the spec for a command number from a peer. Subcommands that never travel between nodes
@@ -117,11 +117,12 @@ pub(crate) fn by_wire(wire: u16) -> Option<&'static Row> {
 
 /// Returns the spec of the command or subcommand with this number.
 pub(crate) fn by_number(number: u16) -> Option<&'static Row> {
-    let place = PLACE.get(usize::from(number)).and_then(|place| usize::from(*place).checked_sub(1));
-    let Some(place) = place else {
+    let index =
+        ROW_BY_NUMBER.get(usize::from(number)).and_then(|index| usize::from(*index).checked_sub(1));
+    let Some(index) = index else {
         return restricted_script::by_number(number).or_else(|| ledger_age::by_number(number));
     };
-    let row = ROWS.get(place)?;
+    let row = ROWS.get(index)?;
     let is_it = |row: &&Row| row.id.wire() == number;
     Some(row).filter(is_it).or_else(|| row.subcommands.iter().find(is_it))
 }
@@ -149,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_only_ends_like_a_command_is_none() {
+    fn a_name_with_only_the_suffix_of_a_command_is_not_found() {
         for name in ["\0get", "xget", "sort\x7fro", "xremrangebyscore", "byscore", ""] {
             assert!(lookup(name.as_bytes()).is_none(), "{name:?}");
         }

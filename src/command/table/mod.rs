@@ -41,7 +41,7 @@ use crate::command::table::spec::{Flags, Group, Keys, Merge, Row, Runs, level_of
 use crate::command::{list, set, transaction};
 
 pub(crate) use crate::command::table::lookup::{
-    COUNT, NUMBERS, by_number, by_wire, lookup, lookup_subcommand, place,
+    COUNT, by_number, by_wire, lookup, lookup_subcommand, place,
 };
 
 const RO: &[&str] = &["RO"];
@@ -740,15 +740,15 @@ commands! {
         List "1.2.0" "Remove the last element in a list, prepend it to another list and return it";
     456 LMPop "lmpop" -4, Slot(list::mpop), counted_first RW_ACCESS_DELETE, WRITE | MOVABLE_KEYS | LIST,
         List "7.0.0" "Pop elements from a list";
-    457 BLPop "blpop" -3, Slot(list::waiting_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | LIST,
+    457 BLPop "blpop" -3, Slot(list::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | LIST,
         List "2.0.0" "Remove and get the first element in a list, or block until one is available";
-    458 BRPop "brpop" -3, Slot(list::waiting_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | LIST,
+    458 BRPop "brpop" -3, Slot(list::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | LIST,
         List "2.0.0" "Remove and get the last element in a list, or block until one is available";
     459 BLMove "blmove" 6, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST,
         List "6.2.0" "Pop an element from a list, push it to another list and return it; or block until one is available";
     460 BRPopLPush "brpoplpush" 4, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST,
         List "2.2.0" "Pop an element from a list, push it to another list and return it; or block until one is available";
-    461 BLMPop "blmpop" -5, Slot(list::waiting_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | LIST,
+    461 BLMPop "blmpop" -5, Slot(list::blocking_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | LIST,
         List "7.0.0" "Pop elements from a list, or block until one is available";
     470 ZAdd "zadd" -4, Slot(sorted_set::add), one RW_UPDATE, WRITE | DENYOOM | FAST | SORTED_SET,
         SortedSet "1.2.0" "Add one or more members to a sorted set, or update its score if it already exists";
@@ -816,11 +816,11 @@ commands! {
         SortedSet "6.2.0" "Subtract multiple sorted sets and store the resulting sorted set in a new key";
     501 ZInterCard "zintercard" -3, Slot(combine::inter_card), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SORTED_SET,
         SortedSet "7.0.0" "Intersect multiple sorted sets and return the cardinality of the result";
-    502 BZPopMin "bzpopmin" -3, Slot(sorted_set::waiting_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | FAST | SORTED_SET,
+    502 BZPopMin "bzpopmin" -3, Slot(sorted_set::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | FAST | SORTED_SET,
         SortedSet "5.0.0" "Remove and return the member with the lowest score from one or more sorted sets, or block until one is available";
-    503 BZPopMax "bzpopmax" -3, Slot(sorted_set::waiting_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | FAST | SORTED_SET,
+    503 BZPopMax "bzpopmax" -3, Slot(sorted_set::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | FAST | SORTED_SET,
         SortedSet "5.0.0" "Remove and return the member with the highest score from one or more sorted sets, or block until one is available";
-    504 BZMPop "bzmpop" -5, Slot(sorted_set::waiting_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | SORTED_SET,
+    504 BZMPop "bzmpop" -5, Slot(sorted_set::blocking_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | SORTED_SET,
         SortedSet "7.0.0" "Remove and return members with scores in a sorted set or block until one is available";
     510 Rename "rename" 3, Slot(transfer::rename), two RW_ACCESS_DELETE then OW_UPDATE, WRITE | KEYSPACE,
         Generic "1.0.0" "Rename a key";

@@ -65,17 +65,17 @@ pub(crate) fn key_groups<'s, 'a>(
         return counted(row, args).chunks(1);
     }
     let first = usize::from(row.keys.first);
-    let behind = usize::from(row.keys.last.unsigned_abs()).saturating_sub(1);
+    let tail = usize::from(row.keys.last.unsigned_abs()).saturating_sub(1);
     let end = usize::try_from(row.keys.last)
-        .map_or_else(|_| args.len().saturating_sub(behind), |last| last.saturating_add(1));
+        .map_or_else(|_| args.len().saturating_sub(tail), |last| last.saturating_add(1));
     let span = if first == 0 { None } else { args.get(first..end.min(args.len())) };
     span.unwrap_or_default().chunks(usize::from(row.keys.step).max(1))
 }
 
 /// Returns the keys of a request that has a `numkeys` argument.
 fn counted<'s, 'a>(row: &Row, args: &'s [&'a [u8]]) -> &'s [&'a [u8]] {
-    let behind = args.get(usize::from(row.keys.counted_at)..).unwrap_or_default();
-    let Some((count, rest)) = behind.split_first() else { return &[] };
+    let tail = args.get(usize::from(row.keys.counted_at)..).unwrap_or_default();
+    let Some((count, rest)) = tail.split_first() else { return &[] };
     let count = parse_integer(count).ok().and_then(|count| usize::try_from(count).ok());
     count.and_then(|count| rest.get(..count)).unwrap_or_default()
 }
@@ -91,15 +91,15 @@ pub(crate) fn streams<'s, 'a>(
     let mut options = args.get(1..).filter(|_| row.keys.streams_from > 0)?;
     // A group or a consumer may have the name of any option.
     let named = loop {
-        let (option, behind) = options.split_first()?;
+        let (option, tail) = options.split_first()?;
         let arguments = match option.to_ascii_lowercase().as_slice() {
-            b"streams" => break behind,
+            b"streams" => break tail,
             b"block" | b"count" => 1,
             b"group" => 2,
             b"noack" => 0,
             _ => return None,
         };
-        options = behind.get(arguments..)?;
+        options = tail.get(arguments..)?;
     };
     let (keys, ids) = named.split_at(named.len() / 2);
     (keys.len() == ids.len()).then_some((keys, ids))
@@ -214,10 +214,10 @@ pub(crate) fn offset(row: &Row, args: &[&[u8]]) -> usize {
 
 /// Returns whether a command replaces the values of its keys regardless of their previous state,
 /// unless it is refused for lack of memory.
-pub(in crate::command) fn sets_anew(row: &Row, args: &[&[u8]]) -> bool {
+pub(in crate::command) fn overwrites(row: &Row, args: &[&[u8]]) -> bool {
     match (row.id, args) {
         (Id::MSet, _) => true,
-        (Id::Set, _) => SetOptions::parse(args).is_ok_and(|options| options.sets_anew()),
+        (Id::Set, _) => SetOptions::parse(args).is_ok_and(|options| options.overwrites()),
         (Id::SetEx, [_, _, text, _]) => ExpiryArgument { unit: Expiry::Seconds, text }.is_valid(),
         (Id::PSetEx, [_, _, text, _]) => ExpiryArgument { unit: Expiry::Millis, text }.is_valid(),
         _ => false,
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_may_run_twice_is_repeatable() {
+    fn only_idempotent_commands_are_repeatable() {
         let repeatable = |text: &str| {
             let args = split(text);
             is_repeatable(resolve(&args).unwrap(), &args)

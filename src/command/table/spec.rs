@@ -107,7 +107,8 @@ impl Row {
 
     /// Returns the ACL categories, without the `@`, in the order in which Redis lists them.
     pub fn categories(&self) -> impl Iterator<Item = &'static str> {
-        let (flags, runs_script) = (self.flags, self.runs == Runs::Script);
+        let flags = self.flags;
+        let runs_script = self.runs == Runs::Script;
         [
             ("keyspace", flags.has(Flags::KEYSPACE)),
             ("read", flags.has(Flags::READONLY) && !runs_script),
