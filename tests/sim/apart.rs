@@ -1,8 +1,8 @@
-//! Each world in a process of its own.
+//! Runs each world in a process of its own.
 //!
-//! What a library draws or counts once for a process would tie a world to those that run beside it:
-//! tokio seeds each runtime by how many there were before. A seed that failed among others then
-//! passed alone. So the tests order their worlds from this program, started anew for each.
+//! Process-wide state in libraries would make a world depend on those that run beside it. For
+//! example, tokio seeds each runtime from the number of earlier runtimes, so a seed could fail
+//! among others and pass alone. The tests therefore start this program again for each world.
 
 use std::process::{Command, Stdio};
 use std::thread;
@@ -14,42 +14,42 @@ use super::faults::Script;
 use super::world::{Outcome, World};
 use super::{entropy, log};
 
-/// The variable that holds a process's order.
+/// The environment variable that passes a [`WorldSpec`] to the child process.
 const ORDER: &str = "CHICKADEE_WORLD";
-/// Before the outcome on the standard output stream, where the test runner writes as well.
+/// The prefix of the outcome on standard output, which the test runner also writes to.
 const MARK: &str = "outcome: ";
 
-/// What a world is made from. Its text repeats it:
+/// The inputs of a world. To reproduce the world, pass them as JSON:
 /// `CHICKADEE_WORLD='…' cargo test --all-features --test sim the_world -- --ignored --nocapture`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Order {
     seed: u64,
-    /// Its troubles; the seed draws them where none are given.
+    /// The faults and settings. If `None`, they are drawn from the seed.
     script: Option<Script>,
-    /// The rule that is broken in it, by name.
+    /// The name of the protocol rule to disable.
     broken: Option<String>,
 }
 
 impl Order {
-    /// The world that a seed draws.
+    /// Returns the specification of a world that is drawn entirely from `seed`.
     pub(crate) const fn of_seed(seed: u64) -> Self {
         Self { seed, script: None, broken: None }
     }
 
-    /// With these troubles; the seed draws the rest.
+    /// Sets the script. Everything else is still drawn from the seed.
     pub(crate) fn with_script(mut self, script: Script) -> Self {
         self.script = Some(script);
         self
     }
 
-    /// With a rule broken.
+    /// Disables a protocol rule.
     pub(crate) fn without(mut self, rule: Rule) -> Self {
         self.broken = Some(format!("{rule:?}"));
         self
     }
 
-    /// Runs the world in a process of its own. `None` if a promise was broken in it, which says how
-    /// on the standard error stream if that is `heard`.
+    /// Runs the world in a child process. Returns `None` if a check failed. The child's standard
+    /// error, which has the reason, is shown if `show_stderr` is set.
     pub(crate) fn run(&self, heard: bool) -> Option<Outcome> {
         let program = std::env::current_exe().expect("a program knows its file");
         let text = serde_json::to_string(self).expect("an order can be written");
@@ -85,7 +85,7 @@ fn the_world_of_an_order() {
     log::start();
     let order = std::env::var(ORDER).expect("an order");
     let order: Order = serde_json::from_str(&order).expect("an order");
-    // The thread of a test has drawn entropy before; a new one has not.
+    // The test's thread has already drawn entropy, so use a new thread.
     let world = thread::Builder::new().name(format!("seed {}", order.seed));
     let world = world.spawn(move || order.run_here()).expect("a thread can be started");
     let outcome = world.join().expect("every promise is kept");

@@ -2,9 +2,9 @@
 //! between queues.
 //!
 //! - Each transfer is applied exactly once if it was acknowledged, never if it was refused, and
-//!   whole or not at all otherwise.
+//!   atomically or not at all otherwise.
 //! - Every element is in exactly one queue.
-//! - While all running nodes hear each other, every reader sees both of these at any moment.
+//! - While all running nodes are connected, every read observes both of these invariants.
 //!
 //! Commands on single keys, pipelines, blocked clients, expiring keys and flushes run beside them.
 
@@ -24,7 +24,7 @@ const ACCOUNTS: usize = 4;
 const CLIENTS: usize = 4;
 const QUEUES: [&str; 3] = ["ready", "active", "delayed"];
 const ELEMENTS: usize = 5;
-/// Pads the entries of a journal, so that it soon has more blocks than travel with a lock.
+/// The width of a journal entry. A journal soon has more blocks than are sent with a lock.
 const PADDING: usize = 150;
 /// Longer than a transaction may take.
 const TIMEOUT: Duration = Duration::from_secs(14);
@@ -43,10 +43,10 @@ enum Outcome {
     Unknown,
 }
 
-/// What the clients were told.
+/// The outcomes that were reported to the clients.
 #[derive(Default)]
 struct Books {
-    /// By the text of an entry: its outcome, and in how many journals it belongs.
+    /// The outcome of each entry, and the number of journals that it belongs in, by its text.
     entries: BTreeMap<String, (Outcome, usize)>,
     has_elements: bool,
 }
@@ -56,7 +56,7 @@ struct Teller<'b> {
     client: Client,
     rng: StdRng,
     books: &'b RefCell<Books>,
-    /// Whether no reader can reach a primary that was replaced.
+    /// Whether all running nodes stay connected, so that no reader can reach a deposed primary.
     is_whole: bool,
     entries: usize,
 }
@@ -107,7 +107,7 @@ fn check_queues(queues: &[Reply]) {
     assert_eq!(found, expected, "an element is lost or doubled");
 }
 
-/// Runs transactions until it is `over`, then checks the books through a node of the settled world.
+/// Runs transactions until `over` returns true, then checks the ledger through the `settled` node.
 pub(crate) async fn trade(
     seed: u64,
     nodes: Vec<SocketAddr>,
@@ -256,7 +256,7 @@ impl Teller<'_> {
         assert_eq!(sum, 0, "a reader sees half of a transfer: {reply:?}");
     }
 
-    /// Checks that a command over two slots runs in its place among those of its connection.
+    /// Checks that a command over two slots keeps its position in a pipeline.
     async fn pipeline(&mut self) {
         let entry = self.next_entry();
         let (old, new) = (format!("old:{entry}"), format!("new:{entry}"));
@@ -269,7 +269,7 @@ impl Teller<'_> {
         }
     }
 
-    /// Flushes another database, which ends the locks of all transactions.
+    /// Occasionally flushes another database, which releases the locks of all transactions.
     async fn flush(&mut self) {
         if self.rng.random_ratio(1, 8) {
             let commands = [vec!["SELECT", "9"], vec!["FLUSHDB"], vec!["SELECT", "0"]];

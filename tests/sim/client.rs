@@ -9,31 +9,30 @@ use chickadee::resp::Reply;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// The longest that the client waits for one reply: more than the budget of a command.
+/// The timeout for one reply. It is longer than the deadline of a command.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-/// The longest that it waits for a connection: nobody answers for a node that is not there.
+/// The timeout for connecting. An absent node does not refuse connections.
 const CONNECTING: Duration = Duration::from_millis(500);
 
-/// A connection to one of several nodes: after an error the next one is tried.
+/// A connection to one of several nodes. After an error, the next node is tried.
 pub(crate) struct Client {
     addresses: Vec<SocketAddr>,
     stream: Option<TcpStream>,
 }
 
 impl Client {
-    /// A client of the nodes at `addresses`; it connects with its first command.
+    /// Creates a client of the nodes at `addresses`. It connects on its first command.
     pub(crate) const fn new(addresses: Vec<SocketAddr>) -> Self {
         Self { addresses, stream: None }
     }
 
-    /// Runs a command. After an error it is not known whether it was executed, unless the
-    /// connection was refused.
+    /// Runs a command. After an error its outcome is unknown, unless the connection was refused.
     pub(crate) async fn run(&mut self, args: &[&str]) -> io::Result<Reply> {
         self.run_within(PATIENCE, args).await
     }
 
-    /// The same with another patience.
+    /// Runs a command like [`Self::run`], with a custom timeout.
     pub(crate) async fn run_within(
         &mut self,
         patience: Duration,
@@ -48,7 +47,7 @@ impl Client {
         reply
     }
 
-    /// Runs commands between `MULTI` and `EXEC`, and gives the reply of that.
+    /// Runs commands between `MULTI` and `EXEC`, and returns the reply to `EXEC`.
     pub(crate) async fn transact(&mut self, commands: &[Vec<&str>]) -> io::Result<Reply> {
         self.run(&["MULTI"]).await?;
         let requests: String =
@@ -57,8 +56,8 @@ impl Client {
         replies.into_iter().nth(commands.len()).ok_or_else(|| io::ErrorKind::TimedOut.into())
     }
 
-    /// Sends commands in one write. Gives their replies, so many of them, or as many as come before
-    /// the connection ends.
+    /// Sends commands in one write. Returns `count` replies, or fewer if the connection fails or
+    /// times out.
     pub(crate) async fn pipeline(&mut self, requests: &[u8], count: usize) -> Vec<Reply> {
         let mut replies = Vec::new();
         let exchange = async {
@@ -101,7 +100,7 @@ pub(crate) fn request(args: &[&str]) -> String {
     format!("*{}\r\n{}", args.len(), bulks.concat())
 }
 
-/// The next reply; `received` has what came and was not read yet.
+/// Reads the next reply. `received` buffers the bytes that are not yet decoded.
 pub(crate) async fn next_reply(
     stream: &mut TcpStream,
     received: &mut Vec<u8>,

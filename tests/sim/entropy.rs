@@ -1,9 +1,8 @@
-//! Random bytes by seed: the operating system's source, as every library asks it, answers a thread
-//! that runs a simulation with bytes of its seed.
+//! Deterministic entropy: on a simulation thread, the operating system's random source returns
+//! bytes derived from the seed.
 //!
-//! Keys of hash tables, TLS and QUIC draw from it, and what they draw shows in the order and the
-//! sizes of what is sent. The program's own `getrandom` and `syscall` come before those of the C
-//! library.
+//! Hash tables, TLS and QUIC draw their keys from that source, and the keys affect the order and
+//! sizes of messages. This program's `getrandom` and `syscall` override those of the C library.
 
 #![expect(unsafe_code, reason = "functions of the C library are put in place of its own")]
 
@@ -13,13 +12,13 @@ thread_local! {
     static STATE: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// From now on this thread's entropy follows from a seed.
+/// Derives all further entropy of this thread from `seed`.
 pub(crate) fn seed(seed: u64) {
     STATE.set(Some(seed));
 }
 
-/// The next number of this thread (`SplitMix64`, Steele et al. 2014); `None` where no seed was
-/// given.
+/// Returns this thread's next number (`SplitMix64`, Steele et al. 2014), or `None` if the thread
+/// has no seed.
 fn next() -> Option<u64> {
     let state = STATE.get()?.wrapping_add(0x9e37_79b9_7f4a_7c15);
     STATE.set(Some(state));
@@ -28,7 +27,7 @@ fn next() -> Option<u64> {
     Some(mixed ^ (mixed >> 31))
 }
 
-/// Fills the buffer from the seed; `false` where this thread has none.
+/// Fills the buffer from the seed. Returns `false` if this thread has none.
 fn fill(buffer: &mut [u8]) -> bool {
     for chunk in buffer.chunks_mut(8) {
         let Some(number) = next() else { return false };
@@ -47,15 +46,15 @@ mod interposed {
         fn __errno_location() -> *mut c_int;
     }
 
-    /// Makes the call that the C library would make.
+    /// Makes a raw system call, as the C library would.
     ///
     /// # Safety
     ///
-    /// As the call itself.
+    /// The arguments must be valid for the system call.
     unsafe fn call(number: c_long, args: [c_long; 6]) -> c_long {
         let result: c_long;
-        // SAFETY: the registers are those of the kernel's convention; the caller answers for the
-        // call.
+        // SAFETY: the registers follow the kernel's calling convention, and the caller guarantees
+        // valid arguments.
         unsafe {
             core::arch::asm!(
                 "syscall",
@@ -71,7 +70,7 @@ mod interposed {
             );
         }
         if (-4095..0).contains(&result) {
-            // SAFETY: the C library gives the address of this thread's error number.
+            // SAFETY: the C library returns the address of this thread's `errno`.
             unsafe { *__errno_location() = c_int::try_from(-result).unwrap_or(c_int::MAX) };
             return -1;
         }
@@ -80,7 +79,7 @@ mod interposed {
 
     /// # Safety
     ///
-    /// As `getrandom(2)`: `buffer` has room for `length` bytes.
+    /// As for `getrandom(2)`: `buffer` must be valid for writes of `length` bytes.
     #[unsafe(no_mangle)]
     unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
         if !buffer.is_null() {
@@ -99,8 +98,8 @@ mod interposed {
 
     /// # Safety
     ///
-    /// As `syscall(2)`. All of its arguments are taken: who passes fewer leaves registers as they
-    /// are.
+    /// As for `syscall(2)`. All six arguments are always read. If the caller passes fewer, the
+    /// others hold leftover values, which the kernel ignores.
     #[unsafe(no_mangle)]
     unsafe extern "C" fn syscall(
         number: c_long,
@@ -122,8 +121,7 @@ mod interposed {
     }
 }
 
-/// Each library that asks for entropy is told the same by the same seed, and other things by
-/// another.
+/// Each library gets the same entropy from the same seed, and different entropy from another.
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #[test]
 fn entropy_follows_from_the_seed() {

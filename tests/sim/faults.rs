@@ -1,4 +1,4 @@
-//! What goes wrong in a world, drawn from its seed.
+//! The faults of a world, drawn from its seed.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,67 +9,67 @@ use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 
-/// Nodes that are there from the beginning.
+/// The number of nodes at the start.
 pub(crate) const FIRST_NODES: usize = 3;
-/// Nodes that may be there.
+/// The number of nodes, including the one that may join.
 pub(crate) const NODES: usize = FIRST_NODES + 1;
-/// What a narrow way carries in 50 ms: 400 KB a second.
+/// The capacity of a throttled link per 50 ms: 400 KB/s.
 const NARROW_BYTES: usize = 20_000;
 
-/// Something that befalls one node for a while.
+/// A fault that affects one node for a period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fault {
-    /// What.
+    /// The kind of fault.
     pub(crate) kind: Kind,
-    /// The node that it befalls.
+    /// The affected node.
     pub(crate) node: usize,
-    /// When it begins, in simulated milliseconds of its trouble.
+    /// The start, in simulated milliseconds after the start of its episode.
     pub(crate) after: u64,
-    /// How long it lasts, in simulated milliseconds.
+    /// The duration, in simulated milliseconds.
     pub(crate) lasts: u64,
 }
 
-/// What happens to a node.
+/// The kind of a [`Fault`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
-    /// The node dies and comes back with its node file, and with the data of its last snapshot file
-    /// if it has one.
+    /// The node crashes, and restarts with its node file and its last snapshot file, if any.
     Crash,
-    /// The node dies and comes back with an empty folder: as another node, under its name and at
-    /// its address.
+    /// The node crashes, and restarts with an empty data folder: a new node with the same name and
+    /// address.
     Burn,
-    /// The node is told to stop, and is started again; both as a service manager does it.
+    /// The node is asked to stop, killed if it takes too long, and restarted, as by a service
+    /// manager.
     Restart,
-    /// The same, but the node is never killed in its stop.
+    /// Like `Restart`, but the node is never killed while it stops.
     Stop,
-    /// The node is cut off from the others; clients still reach it.
+    /// The node is partitioned from the others. Clients still reach it.
     Cut,
-    /// Cut off and reached again, second by second.
+    /// The node is partitioned and reconnected in alternate seconds.
     Flap,
-    /// The others hear the node, and it does not hear them; or the other way round.
+    /// The node is partitioned from the others in one direction.
     OneWay {
-        /// Whether it is the node that is not heard.
+        /// Whether its outgoing traffic is dropped, rather than its incoming traffic.
         mute: bool,
     },
-    /// Nothing reaches the node or leaves it, and then all of it at once, with a clock that has
-    /// gone on: the process was stopped.
+    /// The process is suspended. Its traffic is held, then delivered at once, and its clock jumps
+    /// forward.
     Stall,
-    /// Again and again, what the nodes send each other is held up for a quarter of a second.
+    /// Traffic between the node and its peers is held for 200 ms in every 500 ms.
     Lag,
-    /// Datagrams of all nodes are lost and doubled.
+    /// Datagrams of all nodes are dropped and duplicated at random.
     Noise,
-    /// The way to the node carries little from now on. Only stories have this.
+    /// The link to the node is throttled from now on. Only `stories` use this.
     Narrow,
-    /// The wall clock of the node's host goes wrong by an hour, and right again.
+    /// The wall clock of the node's host is off by an hour, then corrected.
     Skew,
     /// The node joins.
     Join,
-    /// The node leaves for good.
+    /// The node leaves permanently.
     Leave,
 }
 
 impl Kind {
-    /// Whether all nodes that run hear each other all the time.
+    /// Returns whether all running nodes stay connected to each other during this fault.
     const fn is_whole(self) -> bool {
         matches!(
             self,
@@ -84,51 +84,51 @@ impl Kind {
     }
 }
 
-/// Faults that overlap, some time after the world has settled.
+/// A group of overlapping faults, which starts after the world has settled.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Trouble {
-    /// Quiet milliseconds before it.
+    /// The fault-free milliseconds before the episode.
     pub(crate) quiet: u64,
-    /// What happens.
+    /// The faults.
     pub(crate) faults: Vec<Fault>,
 }
 
-/// The troubles of a world.
+/// The settings and faults of a world.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Script {
-    /// Nodes that are there from the beginning.
+    /// The number of nodes at the start.
     pub(crate) nodes: usize,
     /// Whether the nodes support only the first cluster level.
     pub(crate) first_level: bool,
-    /// Copies of each slot. With one of them nothing may befall a node that ends it.
+    /// The replication factor. If it is 1, no fault may kill a node.
     pub(crate) copies: u8,
-    /// Whether writes that too few copies have are refused.
+    /// Whether writes that reach too few copies are refused.
     pub(crate) strict: bool,
-    /// Whether more than half of the copies are enough for an acknowledgement. Of two copies that
-    /// is both.
+    /// Whether a majority of the copies is enough to acknowledge a write. With two copies, a
+    /// majority is both.
     #[serde(default)]
     pub(crate) quorum: bool,
-    /// Whether the place of a dead node is given away before it is back.
+    /// Whether a dead node is removed from the ring before it returns.
     pub(crate) short_grace: bool,
-    /// Whether tombstones go long before all that are away may be back.
+    /// Whether tombstones expire long before absent nodes return.
     #[serde(default)]
     pub(crate) forgetful: bool,
     /// Whether nodes have weights and zones.
     pub(crate) lopsided: bool,
-    /// Whether nodes write snapshot files while they run: then a crash leaves old data.
+    /// Whether nodes write periodic snapshots, so that they restart with old data after a crash.
     pub(crate) saving: bool,
-    /// Whether each call to a disk takes seconds.
+    /// Whether each disk operation takes over a second.
     #[serde(default)]
     pub(crate) slow_disks: bool,
-    /// Whether clients do nothing but to write two keys at once.
+    /// Whether clients only write pairs of keys.
     #[serde(default)]
     pub(crate) only_pairs: bool,
-    /// In their order: each comes some time after the world has settled.
+    /// The episodes, in order. Each starts after the world has settled.
     pub(crate) troubles: Vec<Trouble>,
 }
 
 impl Script {
-    /// The script of a world.
+    /// Draws a random script.
     pub(crate) fn draw(rng: &mut StdRng) -> Self {
         let copies = match rng.random_range(0..20) {
             0 | 1 => 1,
@@ -161,19 +161,20 @@ impl Script {
             lopsided: rng.random_bool(0.25),
             saving: rng.random_bool(0.3),
             quorum: copies == 3 && rng.random_bool(0.5),
-            // The last draw: what was drawn before stays what it was.
+            // New draws go last, so that existing seeds keep their earlier values.
             slow_disks: rng.random_bool(0.2),
             only_pairs: false,
             troubles,
         }
     }
 
-    /// All faults.
+    /// Returns the faults of all episodes.
     pub(crate) fn faults(&self) -> impl Iterator<Item = &Fault> {
         self.troubles.iter().flat_map(|trouble| &trouble.faults)
     }
 
-    /// Whether every acknowledgement is given by one side only: all nodes that run hear each other.
+    /// Returns whether all running nodes stay connected, so that only one side can acknowledge
+    /// writes.
     pub(crate) fn is_whole(&self) -> bool {
         self.faults().all(|fault| fault.kind.is_whole())
     }
@@ -230,11 +231,11 @@ fn without(nodes: &BTreeSet<usize>, one: usize) -> BTreeSet<usize> {
     nodes.iter().copied().filter(|node| *node != one).collect()
 }
 
-/// The names of those who are there.
+/// The host names in the simulation.
 pub(crate) struct Names {
-    /// Of the nodes.
+    /// The hosts of the nodes.
     pub(crate) nodes: Vec<String>,
-    /// Of the clients.
+    /// The hosts of the clients.
     pub(crate) clients: Vec<String>,
 }
 
@@ -245,7 +246,7 @@ impl Fault {
         others.map(|(_, name)| name.as_str())
     }
 
-    /// Begins it, as far as it is the network's.
+    /// Starts the fault's effect on the network and the simulated hosts.
     pub(crate) fn begin(&self, sim: &mut Sim<'_>, names: &Names) {
         let own = names.nodes[self.node].as_str();
         match self.kind {
@@ -270,7 +271,7 @@ impl Fault {
         }
     }
 
-    /// Goes on with it: called every tenth of a second, with the time since it began.
+    /// Advances a periodic fault. Called every 100 ms, with the milliseconds since the fault began.
     pub(crate) fn go_on(&self, sim: &mut Sim<'_>, names: &Names, since: u64) {
         let own = names.nodes[self.node].as_str();
         match self.kind {
@@ -290,7 +291,7 @@ impl Fault {
         }
     }
 
-    /// Ends it, as far as it is the network's.
+    /// Ends the fault's effect on the network and the simulated hosts.
     pub(crate) fn end(&self, sim: &mut Sim<'_>, names: &Names) {
         let own = names.nodes[self.node].as_str();
         match self.kind {
@@ -312,7 +313,7 @@ impl Fault {
     }
 }
 
-/// Of the large datagrams for a host those are lost that exceed [`NARROW_BYTES`].
+/// Drops the large datagrams to `host` that exceed [`THROTTLED_BYTES`] in a period.
 fn narrow(host: IpAddr) {
     let (mut period, mut sent) = (0, 0);
     set_hook(Some(Box::new(move |to, bytes| {
@@ -326,7 +327,7 @@ fn narrow(host: IpAddr) {
     })));
 }
 
-/// One datagram in ten is lost, one in twenty doubled.
+/// Drops one datagram in ten and duplicates one in twenty.
 fn disturb(seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
     set_hook(Some(Box::new(move |_, _| match rng.random_range(0..20) {

@@ -1,4 +1,4 @@
-//! A client that keeps values itself: in the end it has none that is not so any more.
+//! A client with a local cache (`CLIENT TRACKING`). In the end it must hold no stale value.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,24 +14,24 @@ use tokio::time::timeout;
 
 use super::client::{Client, next_reply};
 
-/// Keys that are written for a while, and then never again: what it was not told of those it would
-/// keep for ever.
+/// The number of keys in a generation. They are written for a while and then never again, so a
+/// missed invalidation leaves a stale value for ever.
 const KEYS: usize = 8;
-/// Writes of that while.
+/// The number of writes to each generation of keys.
 const WHILE: usize = 40;
-/// The longest that it waits for a reply.
+/// The timeout for a reply.
 const PATIENCE: Duration = Duration::from_secs(4);
-/// How long it takes at most until it is told of a change.
+/// The longest time that an invalidation may take to arrive.
 const TELLING: Duration = Duration::from_secs(3);
 
-/// Values that were read over one connection, as far as nobody has said that they changed.
+/// The values that were read over one connection and have not been invalidated.
 struct Kept {
     stream: TcpStream,
     received: Vec<u8>,
     values: BTreeMap<String, Option<String>>,
 }
 
-/// What reads through one node and writes through others.
+/// A client that reads through one node and writes through any.
 pub(crate) struct Keeper {
     rng: StdRng,
     nodes: Vec<SocketAddr>,
@@ -40,7 +40,7 @@ pub(crate) struct Keeper {
     written: usize,
 }
 
-/// One of the keys that are written at that time.
+/// Returns a random key of the generation that is current after `written` writes.
 fn key(rng: &mut StdRng, written: usize) -> String {
     format!("kept:{}:{}", written / WHILE, rng.random_range(0..KEYS))
 }
@@ -68,7 +68,7 @@ impl Kept {
         }
     }
 
-    /// Forgets what it is told to forget; `false` if the reply says something else.
+    /// Applies an invalidation message. Returns `false` if `reply` is not one.
     fn forgets(&mut self, reply: &Reply) -> bool {
         tracing::debug!(?reply, "keeper heard");
         let Reply::Push(parts) = reply else { return false };
@@ -104,13 +104,13 @@ impl Kept {
 }
 
 impl Keeper {
-    /// One that uses these nodes.
+    /// Creates a client of `nodes`.
     pub(crate) fn new(seed: u64, nodes: Vec<SocketAddr>) -> Self {
         let writer = Client::new(nodes.clone());
         Self { rng: StdRng::seed_from_u64(seed), nodes, kept: None, writer, written: 0 }
     }
 
-    /// Writes something, and reads something that it does not keep.
+    /// Writes a key, and reads one unless it is cached.
     pub(crate) async fn go_on(&mut self) {
         self.written += 1;
         let (written, read) = (key(&mut self.rng, self.written), key(&mut self.rng, self.written));
@@ -132,13 +132,13 @@ impl Keeper {
         if let Some(kept) = &mut self.kept
             && !matches!(timeout(PATIENCE, kept.read(&read)).await, Ok(Ok(())))
         {
-            // Who loses the connection forgets everything.
+            // A client that loses its connection must drop its cache.
             self.kept = None;
         }
         tokio::time::sleep(Duration::from_millis(self.rng.random_range(1..25))).await;
     }
 
-    /// Waits until it must have heard of all changes, and compares.
+    /// Waits for all invalidations, then compares the cache with the values at `node`.
     pub(crate) async fn check(mut self, node: SocketAddr) {
         let Some(mut kept) = self.kept.take() else { return };
         let heard = async {

@@ -1,4 +1,4 @@
-//! What the nodes log, with the simulated time, for whoever looks into a seed.
+//! Node logs with simulated timestamps, for debugging a seed.
 
 use std::fmt;
 
@@ -19,11 +19,11 @@ impl FormatTime for Simulated {
     }
 }
 
-/// Logs what `CHICKADEE_LOG` asks for; nothing where it is not set.
+/// Installs a logger with the filter in `CHICKADEE_LOG`, if that is set.
 pub(crate) fn start() {
     let Ok(filter) = std::env::var("CHICKADEE_LOG") else { return };
     let filter: Targets = filter.parse().expect("CHICKADEE_LOG is a filter of log levels");
     let layer = log::layer().with_timer(Simulated).with_writer(std::io::stderr).with_filter(filter);
-    // A logger that is there already serves as well.
+    // An existing logger is just as good.
     let _already_set = tracing_subscriber::registry().with(layer).try_init();
 }

@@ -1,39 +1,43 @@
-//! Whole clusters of the real node on a simulated network and clock, by seed.
+//! Deterministic simulation: clusters of real nodes on a simulated network and clock.
 //!
-//! A run is a world of three or four nodes (foca, QUIC with mutual TLS, RESP over TCP) with two
-//! copies of each slot; some worlds have one or three, of which two may be enough for an
-//! acknowledgement. Six clients write to few slots and keep a history of what they were told. The
-//! seed draws the troubles:
+//! Each seed gives a *world* of three or four nodes (gossip, QUIC with mutual TLS, RESP over TCP).
+//! Most worlds have two copies of each slot. Some have one or three, and two of three may be enough
+//! for an acknowledgement. Six clients write to a few slots and record the replies. The seed also
+//! draws episodes of faults (`faults`):
 //!
-//! - crashes with a restart without data, and restarts in good order;
-//! - nodes that are cut off, do not hear or are not heard, stand still, or lag;
-//! - lost and doubled datagrams;
+//! - crashes and graceful restarts;
+//! - partitions in one or both directions, stalls, lag and clock skew;
+//! - dropped and duplicated datagrams;
 //! - nodes that join or leave.
 //!
-//! Other worlds have up to seven nodes, whose orderly stops overlap (`stops`).
+//! Other worlds have up to seven nodes, whose graceful stops overlap (`stops`), or a fixed script
+//! (`stories`). Each world runs in its own process (`subprocess`), with seeded entropy (`entropy`).
 //!
-//! What must hold:
+//! The invariants:
 //!
-//! - no acknowledged write is lost, nothing is granted twice, and nothing is found that was
-//!   certainly not executed (`story`);
-//! - commands that one client sends together run in their order (`pipeline`);
-//! - a client that keeps values itself is told when they change (`keeper`);
-//! - elements of queues are taken once, in their order, by workers that wait for them (`workers`);
-//! - transactions over untagged keys are applied whole and once (`bank`);
-//! - a client that has waited through all troubles is woken at once (`sleepers`);
-//! - a large set keeps its members while it travels in parts (`members`);
+//! - no acknowledged write is lost, no claim is granted twice, and no write that was reported as
+//!   not executed is visible (`history`);
+//! - pipelined commands run in order (`pipeline`);
+//! - a client with a local cache receives every invalidation (`tracking`);
+//! - blocked workers pop each element of a queue once, in order (`workers`);
+//! - transactions over untagged keys are applied atomically and once (`bank`);
+//! - a client that was blocked through all faults is woken promptly (`sleepers`);
+//! - a large set keeps its members while it is transferred in chunks (`members`);
 //! - copies with the same version have the same content;
-//! - after each trouble all nodes agree on one placement, every slot has one primary, every copy of
-//!   its replica set is in sync, and all are equal, within [`SETTLING_MAX`] (`world`);
-//! - as long as all nodes that run hear each other no slot ever has two primaries.
+//! - within [`SETTLING_MAX`] after each episode, all nodes agree on one placement, every slot has
+//!   one primary, and all its copies are in sync and equal (`world`);
+//! - while all running nodes are connected, no slot has two primaries.
 //!
-//! Every acknowledgement stands for two copies where `acks_shortfall` is `error`. Where it is
-//! `accept`, one copy is enough while the replica is away, and a cut may lose that one: those
-//! worlds have crashes, restarts, joins and leaves only.
+//! With `acks_shortfall = "error"`, every acknowledgement stands for two copies. With `accept`, one
+//! copy is enough while the replica is away, and a partition may lose that copy. Such worlds
+//! therefore have only crashes, restarts, joins and leaves.
 //!
-//! A failing run prints its seed, and the seed alone repeats it:
-//! `CHICKADEE_SEED=17 cargo test --all-features --test sim`. `CHICKADEE_SEEDS=5000` or `=200..400`
-//! runs others, `CHICKADEE_LOG=debug` shows what the nodes log, with the simulated time.
+//! A failing run prints its seed, which is enough to reproduce it:
+//! ```text
+//! CHICKADEE_SEED=17 cargo test --all-features --test sim
+//! ```
+//! `CHICKADEE_SEEDS=5000` or `=200..400` runs other seeds. `CHICKADEE_LOG=debug` shows the nodes'
+//! logs, with simulated timestamps.
 
 #![expect(clippy::panic, reason = "a world whose promise was broken has failed")]
 
@@ -62,13 +66,13 @@ use chickadee::cluster::fault_injection::Rule;
 use faults::Kind;
 use world::{Outcome, SETTLING_MAX};
 
-/// Seeds within which each broken rule must be found.
+/// The number of seeds within which each disabled rule must cause a failure.
 const BREAKAGE_SEEDS: u64 = 50;
 
-/// How many seeds run where nothing else is said. The gate runs 200.
+/// The default number of seeds. The gate runs 200.
 const SEEDS: u64 = 40;
 
-/// The seeds that are asked for: one, so many, or a range of them.
+/// Returns the seeds that the environment selects: one seed, a count, or a range.
 fn seeds() -> Vec<u64> {
     let said = |name: &str| std::env::var(name).ok();
     let number = |text: &str| text.parse::<u64>().expect("seeds are numbers");
@@ -80,8 +84,7 @@ fn seeds() -> Vec<u64> {
     (number(first)..number(end)).collect()
 }
 
-/// Runs each seed, as many at a time as there are processors. All of them run before one that
-/// failed is told.
+/// Runs all seeds in parallel, and reports the failures only at the end.
 #[expect(clippy::print_stdout, reason = "what a run found is shown with --nocapture")]
 fn run_all(seeds: &[u64]) -> Vec<Outcome> {
     let mut outcomes = side_by_side(seeds, |seed| {
@@ -98,7 +101,8 @@ fn run_all(seeds: &[u64]) -> Vec<Outcome> {
     outcomes.into_iter().filter_map(|(_, outcome)| outcome).collect()
 }
 
-/// Does something with each of `all`, as many at a time as there are processors.
+/// Applies `work` to each item, on one thread per processor. The results are in no particular
+/// order.
 fn side_by_side<T: Sync, R: Send>(all: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let (next, results) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
@@ -140,8 +144,8 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
     assert!(outcomes.iter().all(|outcome| outcome.slowest < SETTLING_MAX));
 }
 
-/// What the simulation is worth: each rule is broken in turn, and some seed must notice; of rules
-/// that few worlds need, one of a world that does.
+/// Tests the simulation itself: each protocol rule is disabled in turn, and some seed must fail. A
+/// rule that few random worlds depend on gets a script that does.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_broken_rule_is_found() {

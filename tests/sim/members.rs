@@ -1,4 +1,4 @@
-//! A client that keeps changing a set so large that it travels in parts.
+//! A client that keeps changing a set so large that it is transferred in chunks.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use super::story::Told;
 
 /// The key of the set.
 pub(crate) const SET: &str = "members";
-/// Members that it is to have, and the bytes of each.
+/// The target number of members, and the length of each in bytes.
 const MEMBERS: usize = 600;
 const LENGTH: usize = 500;
 
@@ -19,14 +19,14 @@ fn member(number: usize) -> String {
     format!("{number:0LENGTH$}")
 }
 
-/// Adds new members and removes the oldest until it is `over`. Then it reads the set.
+/// Adds new members and removes the oldest until `over` returns true. Then checks the set.
 pub(crate) async fn change(
     nodes: Vec<SocketAddr>,
     over: impl Fn() -> bool,
     settled: impl Future<Output = SocketAddr>,
 ) {
     let (mut client, mut next) = (Client::new(nodes), 0);
-    // Of these members it is certain whether they are there. The others may be.
+    // Members that are certainly present or absent. Any other member may be either.
     let (mut there, mut gone) = (BTreeSet::new(), BTreeSet::new());
     while !over() {
         let is_full = there.len() >= MEMBERS;

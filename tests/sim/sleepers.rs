@@ -1,5 +1,5 @@
-//! Clients that wait for an element through all troubles. In the end each is given one, and must
-//! get it at once.
+//! Clients that stay blocked in `BLPOP` through all faults. In the end an element is pushed for
+//! each, and it must wake promptly.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,14 +11,15 @@ use tokio::time::sleep;
 use super::client::Client;
 
 const SLEEPERS: usize = 6;
-/// How long the last one may take to wake. Other nodes ask a primary again only after two seconds.
+/// The time within which all must wake. It is less than the two seconds after which a coordinator
+/// asks the primary again.
 const WAKING: Duration = Duration::from_secs(1);
 
 fn key(sleeper: usize) -> String {
     format!("bell:{sleeper}")
 }
 
-/// Has them wait until the world has `settled`, and then wakes them through that node.
+/// Blocks the clients until the world has settled, then wakes them through the `settled` node.
 pub(crate) async fn wait(nodes: Vec<SocketAddr>, settled: impl Future<Output = SocketAddr>) {
     let sleepers = (0..SLEEPERS).map(|sleeper| {
         let mut own = nodes.clone();

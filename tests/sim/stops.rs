@@ -1,4 +1,5 @@
-//! Worlds of orderly stops alone. They overlap, in any number and order, among up to seven nodes.
+//! Worlds whose only faults are graceful stops. They overlap, in any number and order, among up to
+//! seven nodes.
 //!
 //! No acknowledged write may be lost while one node stays or all come back in time. Writes are
 //! accepted with one copy, so a stopping node often has the only one.
@@ -12,9 +13,9 @@ use super::apart::Order;
 use super::faults::{FIRST_NODES, Fault, Kind, Script, Trouble};
 use super::{seeds, side_by_side};
 
-/// The most nodes of a world.
+/// The largest number of nodes in a world.
 const NODES_MAX: usize = 7;
-/// One of so many seeds has such a world.
+/// Seeds that are multiples of this get such a world.
 const EVERY: u64 = 8;
 
 const fn stop(node: usize, after: u64, lasts: u64) -> Fault {
@@ -47,7 +48,7 @@ fn draw(seed: u64) -> Script {
     // All at once, as a script does it, or one after the other.
     let spread = if rng.random_bool(0.3) { 200 } else { 5_000 };
     let first_level = rng.random_bool(0.25);
-    // A node that is away for longer than it keeps its place needs a custodian for its slots.
+    // A node that is away for longer than the ring's grace period needs a custodian for its slots.
     let short_grace = !first_level && stopping.len() < nodes && rng.random_bool(0.5);
     let mut fault = |node| stop(node, rng.random_range(0..spread), rng.random_range(2_000..9_000));
     let faults = stopping.into_iter().map(&mut fault).collect();
@@ -58,11 +59,11 @@ fn draw(seed: u64) -> Script {
 /// Returns the world in which breaking a rule about stops loses data.
 pub(crate) fn needing(rule: Rule) -> Script {
     if rule == Rule::Custody {
-        // Two nodes are scaled away and lose their places.
+        // Two nodes are scaled away and removed from the ring.
         let faults = vec![stop(1, 0, 14_000), stop(2, 1_000, 13_000)];
         return Script { short_grace: true, ..world(3, faults) };
     }
-    // The first is back, with its older copies, before the second is taken for dead.
+    // The first node returns with its older copies before the second is declared dead.
     let faults = vec![stop(0, 0, 2_600), stop(2, 2_000, 5_000)];
     Script { first_level: true, ..world(3, faults) }
 }

@@ -1,17 +1,18 @@
-//! What seeds found, as worlds of their own: a seed draws another world when the drawing changes.
+//! Regression tests: worlds with a fixed script. A seed alone would not do, since it gives a
+//! different world whenever the generator changes.
 
 use super::apart::Order;
 use super::faults::{FIRST_NODES, Fault, Kind, Script, Trouble};
 use super::side_by_side;
 
-/// Each story is told with so many seeds, which draw what clients do and how long messages take.
+/// The default seeds of a story. They determine the clients' commands and the message latencies.
 const SEEDS: std::ops::Range<u64> = 0..4;
 
 const fn fault(kind: Kind, node: usize, lasts: u64) -> Fault {
     Fault { kind, node, after: 0, lasts }
 }
 
-/// Two copies, and writes that too few copies have are refused.
+/// Returns a script with two copies, which refuses writes that reach too few of them.
 fn strict(troubles: &[&[Fault]]) -> Script {
     let troubles =
         troubles.iter().map(|faults| Trouble { quiet: 2_000, faults: faults.to_vec() }).collect();
@@ -31,12 +32,12 @@ fn strict(troubles: &[&[Fault]]) -> Script {
     }
 }
 
-/// Nodes that are cut off for so long that others take their places.
+/// Partitions nodes for so long that they are removed from the ring.
 pub(crate) fn cuts() -> Script {
     strict(&[&[fault(Kind::Cut, 1, 8_900)], &[fault(Kind::Cut, 0, 5_000)]])
 }
 
-/// Nodes that no other node hears are killed while clients still write there.
+/// Kills partitioned nodes while clients still write to them.
 pub(crate) fn last_words() -> Script {
     let killed =
         |node| [fault(Kind::Cut, node, 900), Fault { after: 300, ..fault(Kind::Crash, node, 900) }];
@@ -49,7 +50,7 @@ fn a_node_takes_no_acknowledged_write_with_it() {
     tell(&last_words());
 }
 
-/// Nodes that are killed while everybody writes and what nodes send each other is held up.
+/// Kills nodes under write load, while the traffic between nodes lags.
 fn crashes() -> Script {
     let crash = |node, after| Fault { after, ..fault(Kind::Crash, node, 900) };
     let killed = [(1, 700), (0, 800), (2, 900), (1, 1_000)];
@@ -57,7 +58,7 @@ fn crashes() -> Script {
     strict(&troubles.each_ref().map(|faults| &faults[..]))
 }
 
-/// Nodes are killed while everybody writes two keys at once.
+/// Kills nodes while all clients write pairs of keys.
 pub(crate) fn halves() -> Script {
     Script { only_pairs: true, ..crashes() }
 }
@@ -68,13 +69,13 @@ fn nobody_finds_half_of_what_one_command_wrote() {
     tell(&halves());
 }
 
-/// A node leaves, and another one dies before the last one has all slots.
+/// Lets one node leave, and kills another before the remaining one has all slots.
 pub(crate) fn goings() -> Script {
     let crash = Fault { after: 200, ..fault(Kind::Crash, 1, 2_848) };
     strict(&[&[fault(Kind::Leave, 2, 0), crash]])
 }
 
-/// Nodes come back without their data, and one joins.
+/// Restarts nodes without their data, then adds a node.
 pub(crate) fn comings() -> Script {
     let crash = |node| [fault(Kind::Crash, node, 600)];
     Script { strict: false, ..strict(&[&crash(1), &crash(2), &[fault(Kind::Join, 3, 0)]]) }
@@ -98,9 +99,9 @@ fn tell_with(script: &Script, seeds: std::ops::Range<u64>) {
     assert!(failed.is_empty(), "seeds {failed:?} failed");
 }
 
-/// A node that nobody heard for nine seconds lost its place on the ring, and took the primary role
-/// of all slots for itself. When it was heard again, the others dropped the copies that it claimed
-/// to have. An INCR that they had acknowledged was lost to its higher term.
+/// A node whose traffic is dropped for nine seconds is removed from the ring, and takes the primary
+/// role of all slots on its own side. When it returns, the others must not drop their copies
+/// because of its claims, or lose acknowledged writes to its higher term.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_that_was_taken_for_dead_takes_no_write_back() {
@@ -109,9 +110,8 @@ fn a_node_that_was_taken_for_dead_takes_no_write_back() {
     tell(&strict(&[&[mute(10_443)]]));
 }
 
-/// A new node at the address of a member ends that member at once, long before gossip would.
-/// Nothing that the others have may be lost by that, and the first seed must not form a second
-/// cluster.
+/// A new node at the address of a member ends that member at once, long before gossip would. The
+/// others must lose no data by that, and the first seed node must not form a second cluster.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_that_lost_its_folder_is_replaced_by_itself() {
@@ -121,10 +121,9 @@ fn a_node_that_lost_its_folder_is_replaced_by_itself() {
     tell(&Script { troubles: troubles.to_vec(), ..strict(&[]) });
 }
 
-/// A node joined while nobody heard another one, which therefore did not know the address of the
-/// joining node. A call that could not be made counted as one without an answer. So the unheard
-/// node took the joining one for unreachable, lifted its fence without asking any node, and deposed
-/// all of them.
+/// A node joins while another is mute, so the mute node does not learn its address. A call that
+/// cannot be made must not count as unanswered. Otherwise the mute node considers the new one
+/// unreachable, lifts its fence without asking any node, and deposes all primaries.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_member_that_cannot_be_called_still_counts_as_reachable() {
@@ -134,15 +133,16 @@ fn a_member_that_cannot_be_called_still_counts_as_reachable() {
     tell_with(&strict(&[&[mute, join]]), 127..128);
 }
 
-/// A node leaves while nobody hears another: one is left on each side.
+/// Lets a node leave while another is mute, so that one node remains on each side.
 pub(crate) fn lonely() -> Script {
     let mute = Fault { after: 381, ..fault(Kind::OneWay { mute: true }, 2, 13_578) };
     strict(&[&[mute, Fault { after: 11_431, ..fault(Kind::Leave, 0, 0) }]])
 }
 
-/// One node was cut off while another left. One node remained on each side, and each found the
-/// other dead. The node that had been cut off came back under higher terms, as the primary of its
-/// old copies. The other marked its own copies as stale, though they had all that was acknowledged.
+/// One node is partitioned while another leaves. One node remains on each side, and each declares
+/// the other dead. The partitioned node returns with higher terms, as the primary of its old
+/// copies. The other must not mark its own copies as stale, since they have all acknowledged
+/// writes.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn after_a_split_into_single_nodes_both_copies_count() {
@@ -153,9 +153,9 @@ fn after_a_split_into_single_nodes_both_copies_count() {
     tell_with(&lonely(), 1_266..1_267);
 }
 
-/// Of three copies two were enough. The node that took over from a dead primary had missed a write
-/// for a moment. It was proved equal from before, so it did not ask the third node, which had
-/// acknowledged that write.
+/// Two of three copies are enough for an acknowledgement. The replica that takes over from a dead
+/// primary may have missed a write, even if it was proved equal earlier. It must ask the third
+/// node, which acknowledged that write.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_new_primary_asks_all_replicas_where_fewer_acknowledge() {
@@ -166,16 +166,17 @@ fn a_new_primary_asks_all_replicas_where_fewer_acknowledge() {
     tell_with(&Script { copies: 3, quorum: true, ..troubles }, 19..20);
 }
 
-/// Three copies, of which two are enough, and one trouble after so many quiet milliseconds.
+/// Returns a script with three copies, quorum acknowledgements, and one episode after `quiet`
+/// milliseconds.
 fn of_three(quiet: u64, faults: &[Fault]) -> Script {
     let troubles = vec![Trouble { quiet, faults: faults.to_vec() }];
     Script { copies: 3, quorum: true, troubles, ..strict(&[]) }
 }
 
-/// Nobody heard one of three nodes for ten seconds. It took one of the others for dead and the last
-/// one for unreachable, lifted its fence though no node had answered, and took all primary roles.
-/// When it was heard again, what it had queued deposed the last node, and INCRs that two nodes had
-/// acknowledged were lost.
+/// One of three nodes is mute for ten seconds. It considers one peer dead and the other
+/// unreachable. If it lifted its fence without any answer, it would take all primary roles. Its
+/// queued messages would later depose the other node, and lose writes that two nodes have
+/// acknowledged.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_without_any_answer_stays_fenced() {
@@ -185,9 +186,9 @@ fn a_node_without_any_answer_stays_fenced() {
     tell_with(&Script { lopsided: true, ..script }, 0..5);
 }
 
-/// A node stood still while another one, which had just been started again, turned active. It took
-/// that node for dead and off the ring under its earlier revision, and gave its later revision no
-/// place.
+/// A node stalls while another, which has just restarted, becomes active. The stalled node declares
+/// it dead and removes it from the ring under its earlier revision. The later revision must get its
+/// position back.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_that_turns_active_while_taken_for_dead_gets_its_place_back() {
@@ -195,9 +196,9 @@ fn a_node_that_turns_active_while_taken_for_dead_gets_its_place_back() {
     tell(&of_three(2_000, &[stall, fault(Kind::Crash, 1, 378)]));
 }
 
-/// There were three copies of each slot. A primary was cut off for a moment. The next replica took
-/// its slots over, told one other node, and died. The first primary went on under its old term,
-/// which that other node did not follow any more.
+/// With three copies, a primary is partitioned briefly. The next replica takes over its slots,
+/// notifies one other node, and dies. The first primary must not continue under its old term, which
+/// that other node no longer follows.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_new_primary_that_dies_at_once_leaves_one_term() {
@@ -206,8 +207,8 @@ fn a_new_primary_that_dies_at_once_leaves_one_term() {
     tell_with(&Script { lopsided: true, ..script }, 0..7);
 }
 
-/// Two nodes had taken slots under the same counter. The one with the lower term followed the other
-/// only with its next write: empty slots went on under two terms.
+/// Two nodes take slots under terms with the same counter. The one with the lower term must follow
+/// the other without waiting for a write, or empty slots keep two terms.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_tie_of_two_terms_is_settled_without_a_write() {
@@ -216,16 +217,17 @@ fn a_tie_of_two_terms_is_settled_without_a_write() {
     tell_with(&strict(&[&[mute, leave]]), 1_433..1_434);
 }
 
-/// A node took primary roles while it was fenced, because its round had begun before. Acknowledged
-/// INCRs were lost after a crash and a cut of eight seconds.
+/// A node must not take primary roles while it is fenced, even in a round that began before the
+/// fence. That would lose acknowledged writes after a crash and a partition of eight seconds.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_fenced_node_takes_no_primary_role() {
     tell(&strict(&[&[fault(Kind::Crash, 2, 362)], &[fault(Kind::Cut, 1, 8_469)]]));
 }
 
-/// A node that was cut off had suspected the others where nobody heard it, and declared them dead
-/// when it was back. They were fenced, and slots had no primary, seconds after all had settled.
+/// A partitioned node suspects the others, which cannot refute it. It must not declare them dead
+/// when it returns: they would be fenced, and slots would have no primary, seconds after the
+/// cluster has settled.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_back_from_a_cut_takes_the_others_for_alive() {
@@ -234,8 +236,8 @@ fn a_node_back_from_a_cut_takes_the_others_for_alive() {
     tell(&strict(&[&[fault(Kind::Crash, 0, 7_391)], &[fault(mute, 0, 5_782)]]));
 }
 
-/// With one copy of each slot a delete left no tombstone: a key deleted while its slot moved came
-/// back.
+/// A delete must leave a tombstone even with one copy of each slot. Otherwise a key that is deleted
+/// while its slot moves comes back.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_deleted_key_stays_deleted_where_there_is_one_copy() {
@@ -245,9 +247,9 @@ fn a_deleted_key_stays_deleted_where_there_is_one_copy() {
     tell(&Script { copies: 1, strict: false, ..script });
 }
 
-/// A leaving node was the primary of a slot. One replica had acknowledged its writes, and got the
-/// role by a handover. Then all nodes fenced at once. The other replica had been cut off and knew
-/// nothing of it: it became the primary with its old copy, and an INCR was lost.
+/// A leaving primary hands a slot over to the replica that acknowledged its writes. Then all nodes
+/// fence at once. The other replica was partitioned and missed all this. It must catch up before it
+/// serves as the primary, or writes are lost.
 fn unaware() -> Script {
     let join = Fault { after: 217, ..fault(Kind::Join, 3, 0) };
     let leave = Fault { after: 3_300, ..fault(Kind::Leave, 2, 0) };
@@ -260,9 +262,9 @@ fn a_new_primary_catches_up_with_the_highest_term_of_its_slot() {
     tell_with(&unaware(), 35..38);
 }
 
-/// A node stood still for six seconds just as a DEL had come to its socket. Its client gave it up,
-/// and set the key through another node, which acknowledged it. Then the first node woke and
-/// deleted the key.
+/// Stalls a node for six seconds, with a `DEL` unread in its socket. The client times out and sets
+/// the key through another node, which acknowledges it. The first node must not delete the key when
+/// it resumes.
 pub(crate) fn stops() -> Script {
     let stall = |node| fault(Kind::Stall, node, 5_750);
     strict(&[&[stall(0)], &[stall(1)], &[stall(2)], &[stall(0)]])
@@ -274,9 +276,9 @@ fn a_command_from_before_a_stop_is_not_executed() {
     tell(&stops());
 }
 
-/// A node was cut off for longer than tombstones are kept. It had keys that were deleted meanwhile:
-/// they had been written after its sync, and no repair had looked at them since. They came back
-/// with it. With seed 8 that node takes the slot when it is back.
+/// A node is partitioned for longer than tombstones are kept. It has keys that were written after
+/// its sync, never covered by a repair, and deleted meanwhile. They must not come back with it,
+/// even if it becomes the primary of their slot.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_deleted_key_stays_deleted_after_its_tombstone_is_gone() {
@@ -284,9 +286,9 @@ fn a_deleted_key_stays_deleted_after_its_tombstone_is_gone() {
     tell_with(&Script { forgetful: true, ..script }, 5..12);
 }
 
-/// A node was cut off while another one joined and became the primary of some of its slots. When it
-/// was heard again it did not know the new node, and so found no primary of these slots. It took
-/// the role with its old copies: an INCR was lost.
+/// Partitions a node while another joins and becomes the primary of some of its slots. On its
+/// return it does not know the new node, so it finds no primary for these slots. It must not take
+/// the role with its old copies.
 fn strangers() -> Script {
     let join = Fault { after: 1_000, ..fault(Kind::Join, 3, 0) };
     let script = strict(&[&[fault(Kind::Cut, 1, 6_000), join]]);
@@ -300,8 +302,8 @@ fn a_node_that_does_not_know_every_member_takes_no_role() {
     tell_with(&strangers(), 23..26);
 }
 
-/// A replica that was just being replaced acknowledged a write. The write had not arrived at the
-/// new replica when the primary crashed. The old replica gave its copy up, and an INCR was lost.
+/// A replica that is being replaced acknowledges a write. The primary crashes before the write
+/// reaches the new replica. The write is lost if the former replica has dropped its copy.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_former_replica_keeps_its_copy_until_every_write_has_arrived() {
@@ -311,9 +313,9 @@ fn a_former_replica_keeps_its_copy_until_every_write_has_arrived() {
     }
 }
 
-/// A node came back and died before it had its copies. A former replica had given up the only copy
-/// beside the primary's, because the dead node did not count. When the primary died too, an INCR
-/// was lost.
+/// A node returns and dies again before it has its copies. The dead node must still count, so that
+/// a former replica keeps the only copy besides the primary's. Otherwise writes are lost when the
+/// primary dies too.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_former_replica_is_needed_while_a_member_of_the_set_is_dead() {
@@ -331,17 +333,17 @@ fn nodes_come_and_go_while_everybody_writes() {
     tell(&strict(&[&[join(3)], &[leave(1)], &[join(1)], &[leave(0)], &[join(0)], &[leave(2)]]));
 }
 
-/// Nodes whose clocks are an hour ahead or behind for a while.
+/// Sets the clocks of nodes an hour ahead or behind for a while.
 pub(crate) fn wrong_clocks() -> Script {
     strict(&[&[fault(Kind::Skew, 1, 8_000)], &[fault(Kind::Skew, 0, 8_001)]])
 }
 
-/// Of a thousand keys with a quarter of an hour to live four hundred were gone after ten seconds.
+/// Keys with 15 minutes to live must not expire because one node's clock is an hour ahead.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_wrong_clock_takes_no_key_away() {
     tell(&wrong_clocks());
-    // The node comes back with it.
+    // The node restarts while its clock is wrong.
     let started = |lasts, node| {
         let crash = Fault { after: 1_000, ..fault(Kind::Crash, node, 700) };
         [fault(Kind::Skew, node, lasts), crash]
@@ -350,7 +352,7 @@ fn a_wrong_clock_takes_no_key_away() {
     tell(&Script { saving: true, ..script });
 }
 
-/// The node file was written on the thread on which the fence's tick depends.
+/// Writing the node file must not block the thread that the fence's tick depends on.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_slow_disk_fences_nobody() {
@@ -362,8 +364,8 @@ fn a_slow_disk_fences_nobody() {
     }
 }
 
-/// The ends of all slots of a sync went into the replication queues at once. They came late, and
-/// were sent again behind themselves until nothing came in time (seed 403910).
+/// A sync must not put the final records of all slots into the replication queues at once. On a
+/// slow link they arrive late, and their retries queue behind them until nothing arrives in time.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_joins_over_a_narrow_way() {

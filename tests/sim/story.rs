@@ -1,8 +1,8 @@
-//! What a client was told, and what it must therefore find in the end.
+//! The history of a client's commands and replies, and the final values that it allows.
 //!
-//! A client's keys are its own and it does one thing at a time, so that its story has one order: a
-//! key holds what was acknowledged last, or one of the writes of unknown outcome since then. Claims
-//! (`SET NX`) are for all clients: nobody may be granted what another was granted.
+//! A client has its own keys and runs one command at a time, so its history is totally ordered. A
+//! key holds the last acknowledged value, or that of a later write of unknown outcome. Claims (`SET
+//! NX`) are shared by all clients: each may be granted only once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,24 +14,24 @@ use serde::{Deserialize, Serialize};
 
 use super::client::Client;
 
-/// Hash tags of all keys: so few slots that each is written to all the time, whatever happens to
-/// it.
+/// The number of hash tags. With so few slots, each is written to during every fault.
 const TAGS: u64 = 24;
-/// Seconds that no world lasts.
+/// A TTL in seconds that outlasts any world.
 const LONG: &str = "900";
-/// Tags of logs: of few, so that they become long enough for their changes to travel alone.
+/// The number of hash tags for logs. With so few, logs grow long enough to be replicated as
+/// changes.
 pub(crate) const LOG_TAGS: u64 = 4;
 /// Bytes of each part of a log.
 const LOG_PART: usize = 64;
-/// How often clients try to have each claim.
+/// The number of attempts to take each claim.
 const TRIES: u64 = 8;
 
-/// A command that changes a key.
+/// An operation of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Act {
     /// `SET key value`.
     Set(String, String),
-    /// `SET key value EX seconds`, with seconds that are longer than any world.
+    /// `SET key value EX seconds`, with a TTL that outlasts the world.
     Lend(String, String),
     /// `DEL key`.
     Delete(String),
@@ -41,20 +41,20 @@ pub(crate) enum Act {
     Claim(String, String),
     /// `APPEND key part`.
     Append(String, String),
-    /// `EXPIRE key seconds`, with seconds that are longer than any world.
+    /// `EXPIRE key seconds`, with a TTL that outlasts the world.
     Renew(String),
     /// `MSET` of two keys of one slot to the same value.
     Pair([String; 2], String),
-    /// `MGET` of such keys: nobody ever sees half of what one command wrote.
+    /// `MGET` of such a pair, which must never show half of a write.
     Look([String; 2]),
 }
 
-/// What became of a command, by the word of the node that was asked.
+/// The outcome of a command, as its coordinator reported it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Told {
-    /// Executed; the number is an `INCR`'s.
+    /// Executed. Holds the integer reply, or 0 if there is none.
     Done(i64),
-    /// Executed, and it changed nothing: somebody else has the claim.
+    /// Executed without effect: another client has the claim.
     Refused,
     /// Certainly not executed.
     NotExecuted,
@@ -62,7 +62,7 @@ pub(crate) enum Told {
     Unknown,
 }
 
-/// Commands by what became of them.
+/// The number of commands with each outcome.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Counts {
     /// Acknowledged.
@@ -74,7 +74,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// Adds another client's.
+    /// Adds another client's counts.
     pub(crate) fn add(&mut self, other: Self) {
         self.acknowledged += other.acknowledged;
         self.not_executed += other.not_executed;
@@ -82,25 +82,25 @@ impl Counts {
     }
 }
 
-/// What a key may hold: `None` for no value.
+/// The values that a key may hold. `None` stands for a missing key.
 #[derive(Debug)]
 struct Value {
     acknowledged: Option<String>,
     since: Vec<Option<String>>,
 }
 
-/// How often a counter was raised.
+/// The number of increments of a counter.
 #[derive(Debug, Default)]
 struct Counter {
     acknowledged: i64,
     unknown: i64,
 }
 
-/// The parts of a log in their order, and whether each is certainly there. Others may be.
+/// The parts of a log in order, each with whether it is certainly present.
 #[derive(Debug, Default)]
 struct Log(Vec<(String, bool)>);
 
-/// What all clients claimed.
+/// The claims of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
     tried: u64,
@@ -108,14 +108,14 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    /// The next thing to claim.
+    /// Returns the next key to claim.
     pub(crate) fn next_key(&mut self) -> String {
         let number = self.tried / TRIES;
         self.tried += 1;
         format!("claim:{{{}}}:{number}", number % TAGS)
     }
 
-    /// Notes what became of a claim; panics where two were granted the same.
+    /// Records the outcome of a claim. Panics if two clients were granted the same key.
     pub(crate) fn note(&mut self, act: &Act, told: Told) {
         let (Act::Claim(key, by), Told::Done(_)) = (act, told) else { return };
         let granted = self.granted.entry(key.clone()).or_default();
@@ -123,12 +123,12 @@ impl Claims {
         assert!(granted.len() == 1, "{key} was granted to {granted:?}");
     }
 
-    /// Everything that was granted.
+    /// Returns the keys of all granted claims.
     pub(crate) fn keys(&self) -> Vec<String> {
         self.granted.keys().cloned().collect()
     }
 
-    /// Panics where a claim does not have the value of the client to which it was granted.
+    /// Panics if a claim does not have the value of the client to which it was granted.
     pub(crate) fn check(&self, key: &str, found: Option<&str>) {
         let Some(granted) = self.granted.get(key) else { return };
         assert!(
@@ -138,33 +138,33 @@ impl Claims {
     }
 }
 
-/// The story of one client.
+/// The history of one client.
 #[derive(Debug, Default)]
 pub(crate) struct Story {
-    /// Whose it is.
+    /// The client's index.
     pub(crate) client: usize,
-    /// Whether it is only about keys that are written two at a time.
+    /// Whether the client only writes pairs of keys.
     pub(crate) only_pairs: bool,
-    /// Whether every other act is a script, if it can be.
+    /// Whether every other operation runs as a script, if it has a script form.
     has_scripts: bool,
     number: u64,
     values: BTreeMap<String, Value>,
     counters: BTreeMap<String, Counter>,
     logs: BTreeMap<String, Log>,
-    /// Keys of which a command may have written one: they are looked at next.
+    /// A pair whose write had an unknown outcome. It is read next.
     doubtful: Option<[String; 2]>,
-    /// Commands by what became of them.
+    /// The number of commands with each outcome.
     pub(crate) counts: Counts,
 }
 
 impl Story {
-    /// The story of a client, at its beginning.
+    /// Creates an empty history.
     pub(crate) fn new(client: usize, only_pairs: bool, has_scripts: bool) -> Self {
         Self { client, only_pairs, has_scripts, ..Self::default() }
     }
 
-    /// The next thing to do: keys that are written once, some that are written and deleted again
-    /// and again, counters, claims, and logs.
+    /// Draws the next operation: on a key that is written once, a key that is repeatedly written
+    /// and deleted, a counter, a claim, a log or a pair.
     pub(crate) fn next_act(&mut self, rng: &mut StdRng, claims: &mut Claims) -> Act {
         if let Some(pair) = self.doubtful.take() {
             return Act::Look(pair);
@@ -193,7 +193,7 @@ impl Story {
         }
     }
 
-    /// Carries an act out. Every third one is a transaction.
+    /// Sends an operation. Every third one runs as a transaction.
     pub(crate) async fn send(&self, act: &Act, client: &mut Client) -> io::Result<Reply> {
         if !self.number.is_multiple_of(3) {
             return client.run(&self.words(act)).await;
@@ -217,7 +217,7 @@ impl Story {
         })
     }
 
-    /// The command, or a script that does the same.
+    /// Returns the arguments of the command, or of an equivalent script.
     fn words<'a>(&self, act: &'a Act) -> Vec<&'a str> {
         let is_script = self.has_scripts && self.number.is_multiple_of(2);
         let script = if is_script { act.script() } else { None };
@@ -238,7 +238,7 @@ impl Story {
         ["a", "b"].map(|name| format!("pair:{{{tag}}}:{}:{name}", self.client))
     }
 
-    /// Notes what became of an act; panics where a counter's number or a log's length is
+    /// Records the outcome of an operation. Panics if a counter's value or a log's length is
     /// impossible.
     pub(crate) fn note(&mut self, act: &Act, told: Told) {
         match told {
@@ -295,13 +295,13 @@ impl Story {
         }
     }
 
-    /// Every key that was ever written.
+    /// Returns every key that the client has written.
     pub(crate) fn keys(&self) -> Vec<String> {
         let values = self.values.keys().chain(self.counters.keys());
         values.chain(self.logs.keys()).cloned().collect()
     }
 
-    /// Panics where keys that are only ever written together differ.
+    /// Panics if the two keys of a pair differ.
     pub(crate) fn check_pairs(found: &[(String, Option<String>)]) {
         let found: BTreeMap<&str, &Option<String>> =
             found.iter().map(|(key, value)| (key.as_str(), value)).collect();
@@ -313,7 +313,7 @@ impl Story {
         }
     }
 
-    /// Panics where a key holds what it must not.
+    /// Panics if the history does not allow `key` to hold `found`.
     pub(crate) fn check(&self, key: &str, found: Option<&str>) {
         if let Some(value) = self.values.get(key) {
             let matches = |allowed: &Option<String>| allowed.as_deref() == found;
@@ -359,14 +359,14 @@ impl Counter {
 }
 
 impl Act {
-    /// Panics at a reply that shows half of what one command wrote.
+    /// Panics if `reply` shows half of a write to a pair.
     pub(crate) fn check(&self, reply: &io::Result<Reply>) {
         if let (Self::Look(keys), Ok(Reply::Array(values))) = (self, reply) {
             assert!(values.windows(2).all(|pair| pair[0] == pair[1]), "{keys:?} are {values:?}");
         }
     }
 
-    /// A script that does the same.
+    /// Returns an equivalent `EVAL` command, if there is one.
     fn script(&self) -> Option<Vec<&str>> {
         Some(match self {
             Self::Increment(key) => vec!["EVAL", "return redis.call('incr', KEYS[1])", "1", key],
@@ -397,7 +397,7 @@ impl Act {
         })
     }
 
-    /// The command.
+    /// Returns the arguments of the plain command.
     fn args(&self) -> Vec<&str> {
         match self {
             Self::Set(key, value) => vec!["SET", key, value],
@@ -413,7 +413,7 @@ impl Act {
     }
 }
 
-/// Watches a key if it is found missing; tells whether it is.
+/// Watches `key` if it is missing. Returns whether it is.
 async fn watch_missing(client: &mut Client, key: &str) -> io::Result<bool> {
     let is_missing = client.run(&["WATCH", key]).await?.as_error().is_none()
         && client.run(&["GET", key]).await? == Reply::Null;
@@ -424,7 +424,7 @@ async fn watch_missing(client: &mut Client, key: &str) -> io::Result<bool> {
 }
 
 impl Told {
-    /// What a reply says; panics at one that a healthy node does not give.
+    /// Classifies a reply. Panics on one that a healthy node does not send.
     pub(crate) fn by(reply: &io::Result<Reply>) -> Self {
         match reply {
             Ok(Reply::Integer(number)) => Self::Done(*number),

@@ -1,5 +1,5 @@
-//! Workers that take elements from queues, and wait until there are any. Each element is taken
-//! once, in the order of its queue, and none is lost but with a command of unknown outcome.
+//! Workers that pop elements from queues with `BLPOP`. Each element is popped once and in order.
+//! Only a command of unknown outcome may lose one.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,23 +13,23 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::client::Client;
 
-/// Queues, each in a slot of its own.
+/// The number of queues, each in its own slot.
 pub(crate) const QUEUES: usize = 3;
 const WORKERS: usize = 3;
 
-/// What the workers and who gives them work were told.
+/// The outcomes that were reported to the producer and the workers.
 #[derive(Debug, Default)]
 struct Known {
-    /// Elements that came to a queue, and whether that is certain.
+    /// The pushed elements, each with whether the push was acknowledged.
     given: BTreeMap<u64, bool>,
     taken: BTreeSet<u64>,
-    /// Commands of unknown outcome that may have taken one.
+    /// The number of pops of unknown outcome, each of which may have removed an element.
     perhaps_taken: usize,
-    /// Fields that were raised for certain, and perhaps.
+    /// The number of acknowledged increments of the `done` hash.
     counted: (i64, i64),
 }
 
-/// What became of a command.
+/// The outcome of a command.
 enum Came {
     Reply(Reply),
     /// It was not executed.
@@ -56,8 +56,8 @@ pub(crate) fn queue(number: usize) -> String {
     format!("queue:{number}")
 }
 
-/// Gives and takes work until it is `over`. Then looks through one node, which is told late, what
-/// is left.
+/// Pushes and pops elements until `over` returns true. Then checks the remaining elements through
+/// the `settled` node.
 pub(crate) async fn work(
     seed: u64,
     nodes: Vec<SocketAddr>,
@@ -134,7 +134,7 @@ async fn take(
             Came::Reply(_) | Came::Nothing => continue,
         };
         assert!(known.borrow_mut().taken.insert(element), "{element} of {queue} was taken twice");
-        // Whose coming is not certain may have come late.
+        // A push of unknown outcome may have been executed late, and so out of order.
         if known.borrow().given.get(&element) == Some(&true) {
             let before = last.insert(queue, element);
             assert!(before < Some(element), "{element} came behind {before:?}");

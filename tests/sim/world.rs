@@ -1,4 +1,5 @@
-//! Three nodes and a fourth that comes and goes, clients and troubles, in one simulated world.
+//! One simulated world: its nodes and clients, the loop that injects faults, and the checks of the
+//! cluster's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -31,13 +32,13 @@ use super::story::{Claims, Counts, Story, Told};
 use super::workers::work;
 use super::{bank, members, sleepers, story, workers};
 
-/// As many at each of the first nodes.
+/// The number of clients: two for each initial node.
 const CLIENTS: usize = 2 * FIRST_NODES;
-/// In one of so many worlds a client keeps values itself.
+/// One in this many worlds has a client with a local cache.
 const KEEPER_EVERY: u64 = 4;
-/// In one of so many there are workers who take elements from queues.
+/// One in this many worlds has workers that pop from queues.
 const WORKERS_EVERY: u64 = 3;
-/// In one of so many there are transactions over several slots.
+/// One in this many worlds has transactions over several slots.
 pub(crate) const BANK_EVERY: u64 = 3;
 const CLIENT_PORT: u16 = 6379;
 const CLUSTER_PORT: u16 = 16_379;
@@ -45,49 +46,49 @@ const PEER_PORT: u16 = 7401;
 const GOSSIP_PORT: u16 = 7400;
 /// 2026-11-21, when the simulated worlds begin.
 const EPOCH: WallMillis = WallMillis(1_795_219_200_000);
-/// The simulator's step, and the grain of all times on its network.
+/// The simulator's step, and the resolution of all times on its network.
 const TICK: Duration = Duration::from_millis(2);
-/// How often the world is looked at, in milliseconds.
+/// The interval between inspections of the world, in milliseconds.
 const LOOK_EVERY: u64 = 100;
-/// How often in a row everything must be found in order.
+/// The number of consecutive inspections that must find the world settled.
 const CALM_LOOKS: u32 = 5;
-/// The longest that the world may take to settle after a trouble has ended.
+/// The longest time that the world may take to settle after an episode of faults.
 pub(crate) const SETTLING_MAX: Duration = Duration::from_secs(30);
-/// How long a command of unknown outcome may still be under way.
+/// The longest time that a command of unknown outcome may remain in flight.
 const STRAGGLING: Duration = Duration::from_secs(3);
-/// How far a clock is wrong, where it is.
+/// The offset of a skewed clock.
 const SKEW_MILLIS: i64 = 3_600_000;
-/// How long each call to a slow disk takes.
+/// The duration of each operation on a slow disk.
 const SLOW: Duration = Duration::from_millis(1_500);
-/// How often nodes write their snapshot files, where they do.
+/// The interval of periodic snapshots, in worlds that have them.
 const SAVING: Duration = Duration::from_secs(2);
-/// How old tombstones become, where they are forgotten.
+/// The tombstone grace in worlds with `Script::forgetful`.
 const FORGETTING: Duration = Duration::from_secs(1);
 /// The weight of a node that holds more than others.
 const HEAVY: Weight = Weight::new(2).expect("a weight");
-/// Keys of a client's pipelines.
+/// The number of keys in a client's pipelines.
 const PIPELINE_KEYS: usize = 4;
-/// Keys that one `MGET` asks for.
+/// The number of keys in one `MGET`.
 const KEYS_AT_ONCE: usize = 50;
 
-/// What became of a world.
+/// The result of a world that passed its checks.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Outcome {
     /// The seed.
     pub(crate) seed: u64,
-    /// The faults that it had.
+    /// The injected faults.
     pub(crate) faults: Vec<Fault>,
-    /// Commands of all clients by what became of them.
+    /// The commands of all clients, by outcome.
     pub(crate) counts: Counts,
-    /// The longest time from the end of a fault until everything was in its place again.
+    /// The longest time that the world took to settle.
     pub(crate) slowest: Duration,
-    /// Primary roles that nodes took though nobody handed them over, over all nodes.
+    /// The number of primary roles taken without a handover, over all nodes.
     pub(crate) taken_over: usize,
     /// Slots that were synced, over all nodes.
     pub(crate) synced: usize,
-    /// How often nodes were fenced.
+    /// The number of times that a node was fenced.
     pub(crate) fences: u64,
-    /// What happened, in simulated milliseconds.
+    /// The events, with their times in simulated milliseconds.
     pub(crate) history: Vec<(u64, String)>,
 }
 
@@ -103,28 +104,28 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// What the world, its nodes and its clients share.
+/// The state that the world shares with its nodes and clients.
 #[derive(Default)]
 struct Stage {
-    /// The nodes that run now, as far as a check needs them.
+    /// The state of each running node.
     running: BTreeMap<usize, Arc<Shared>>,
     /// The nodes that belong to the cluster.
     wanted: BTreeSet<usize>,
-    /// Nodes that were told to stop and have.
+    /// The nodes that have completed a graceful stop.
     stopped: BTreeSet<usize>,
-    /// What they keep, from one life to the next.
+    /// The disk of each node, which survives restarts.
     storages: BTreeMap<usize, MemoryStorage>,
-    /// The clocks of their present lives, and how they are told to stop.
+    /// The controls of each node's latest process.
     lives: BTreeMap<usize, Life>,
-    /// Milliseconds by which the clocks of their hosts are wrong.
+    /// The clock offset of each host, in milliseconds.
     skews: BTreeMap<usize, i64>,
-    /// The clients are to stop writing and to check what they find.
+    /// Whether the clients should stop writing and check their keys.
     checking: bool,
-    /// Everything was found in order after the clients' last look.
+    /// Whether the world has settled after the clients' final checks.
     over: bool,
     claims: Claims,
     counts: Counts,
-    /// Clients that found everything as it must be.
+    /// The number of clients whose final checks passed.
     satisfied: usize,
     taken_over: usize,
     synced: usize,
@@ -132,7 +133,7 @@ struct Stage {
     history: Vec<(u64, String)>,
 }
 
-/// What the world does to a node that runs.
+/// The handles with which the world controls a running node.
 struct Life {
     clock: Arc<SimulatedClock>,
     stop: Arc<Notify>,
@@ -140,7 +141,7 @@ struct Life {
 }
 
 impl Stage {
-    /// Sets the clock of a node's host wrong; 0 is right.
+    /// Sets the clock offset of a node's host. 0 corrects the clock.
     fn set_skew(&mut self, node: usize, millis: i64) {
         self.skews.insert(node, millis);
         if let Some(life) = self.lives.get(&node) {
@@ -155,26 +156,26 @@ fn on(stage: &SharedStage) -> MutexGuard<'_, Stage> {
     stage.lock().expect("whoever panics ends the world")
 }
 
-/// What the world waits for.
+/// The phase of a world.
 enum Moment {
-    /// Everything comes to its place.
+    /// Waiting for the cluster to settle.
     Settling { since: u64, calm: u32 },
-    /// The next trouble.
+    /// Waiting for the next episode of faults.
     Quiet { until: u64, trouble: Trouble },
-    /// The trouble's end.
+    /// Waiting for the episode to end.
     Troubled { began: u64, faults: Vec<(Fault, Course)> },
-    /// The clients' last look.
+    /// Waiting for the clients' final checks.
     Checking,
-    /// Everything is in its place once more.
+    /// Waiting for the cluster to settle for the last time.
     Ending { since: u64 },
 }
 
-/// A copy of a slot: its digest, its number of keys, its term, and whether its node is the primary.
+/// One node's copy of a slot.
 type Copy = (u64, u64, Term, bool);
-/// Slots with their copies.
+/// The copies of each slot that is not yet consistent.
 type Differing = BTreeMap<u16, Vec<Copy>>;
 
-/// How far a fault has come.
+/// The progress of a fault.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Course {
     Coming,
@@ -189,17 +190,17 @@ pub(crate) struct World {
     stage: SharedStage,
     names: Names,
     slowest: Duration,
-    /// What differed at the last look.
+    /// The slots whose copies differed at the last inspection.
     differing: Differing,
 }
 
 impl World {
-    /// The world of a seed.
+    /// Creates the world of a seed.
     pub(crate) fn new(seed: u64) -> Self {
         Self::scripted(seed, Script::draw(&mut StdRng::seed_from_u64(seed)))
     }
 
-    /// A world with these troubles; the seed draws everything else.
+    /// Creates a world with a fixed script. Everything else is drawn from the seed.
     pub(crate) fn scripted(seed: u64, script: Script) -> Self {
         let stage = Stage { wanted: (0..script.nodes).collect(), ..Stage::default() };
         let hosts = NODES.max(script.nodes);
@@ -216,7 +217,7 @@ impl World {
         }
     }
 
-    /// Runs the world to its end; panics where a promise was broken.
+    /// Runs the world to its end. Panics if an invariant is violated.
     pub(crate) fn run(mut self) -> Outcome {
         let mut sim = turmoil::Builder::new()
             .rng_seed(self.seed)
@@ -253,7 +254,8 @@ impl World {
         }
         for client in 0..CLIENTS {
             let seed = self.seed.wrapping_mul(37).wrapping_add(client as u64);
-            // In every other world, because faults in commands are told better without.
+            // Only every other world has scripts: bugs in commands are easier to diagnose without
+            // them.
             let has_scripts = self.seed % 2 == 1;
             let story = Story::new(client, self.script.only_pairs, has_scripts);
             sim.client(format!("c{client}"), write_and_check(story, seed, self.stage.clone()));
@@ -277,7 +279,7 @@ impl World {
         });
     }
 
-    /// Looks at the world and goes on to its next moment.
+    /// Checks the invariants, and returns the next phase.
     fn turn(
         &mut self,
         sim: &mut Sim<'_>,
@@ -317,7 +319,7 @@ impl World {
         }
     }
 
-    /// Lets the faults of a trouble begin, go on and end.
+    /// Starts, advances and ends the faults of an episode.
     fn go_on(
         &self,
         sim: &mut Sim<'_>,
@@ -350,14 +352,15 @@ impl World {
         Moment::Troubled { began, faults }
     }
 
-    /// Whether a fault may end now: where there is no other copy a node is not killed in its stop.
+    /// Returns whether a fault may end now. A stopping node is not killed during a `Kind::Stop`, or
+    /// if it has the only copy.
     fn may_end(&self, fault: &Fault) -> bool {
         let is_patient =
             fault.kind == Kind::Stop || self.script.copies == 1 && fault.kind == Kind::Restart;
         !is_patient || on(&self.stage).stopped.contains(&fault.node)
     }
 
-    /// What a fault does to the node itself.
+    /// Applies the fault's effect on the node itself.
     fn begin(&self, fault: &Fault) {
         let mut stage = on(&self.stage);
         match fault.kind {
@@ -418,13 +421,15 @@ impl World {
         }
     }
 
-    /// Why the world is not in order; panics if it has not been for too long. Copies that differ as
-    /// they did at the last look are not equal; others may have a write on its way.
+    /// Returns the reason why the world has not settled, if any. Panics after [`SETTLING_MAX`].
+    ///
+    /// Copies count as unequal only if they differ exactly as at the last inspection. Other
+    /// differences may be writes in flight.
     fn unsettled(&mut self, now: u64, since: u64) -> Option<String> {
         let stage = on(&self.stage);
         let copies = usize::from(self.script.copies);
         let disorder = disorder(&stage.wanted, &stage.running);
-        // A look at every slot is dear: the first one that is in order begins the comparison.
+        // Comparing all slots is expensive, so wait until the roles have settled.
         let differing = match disorder {
             Some(_) => Differing::new(),
             None => differing_slots(&stage.running, copies),
@@ -489,7 +494,7 @@ impl World {
     }
 }
 
-/// A node runs no more; what it did counts.
+/// Removes a node from the running ones, and adds its counters to the totals.
 fn retire(stage: &mut Stage, node: usize) {
     if let Some(shared) = stage.running.remove(&node) {
         stage.taken_over += shared.tallies().taken_over;
@@ -506,8 +511,9 @@ fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).expect("a simulation is short")
 }
 
-/// Why the world is not in order: all nodes must be there and agree on one placement. Each slot
-/// must have one primary, and every copy of its replica set must be in sync.
+/// Returns the reason why the roles have not settled, if any. All nodes must be running and agree
+/// on one placement. Each slot must have one primary, and every copy of its replica set must be in
+/// sync.
 fn disorder(wanted: &BTreeSet<usize>, running: &BTreeMap<usize, Arc<Shared>>) -> Option<String> {
     if !running.keys().eq(wanted) {
         return Some(format!("nodes {:?} run, not {wanted:?}", running.keys()));
@@ -529,7 +535,7 @@ fn disorder(wanted: &BTreeSet<usize>, running: &BTreeMap<usize, Arc<Shared>>) ->
     None
 }
 
-/// A few slots that have not one primary or not every copy in sync, and how the nodes have them.
+/// Describes a few slots that lack exactly one primary or have a copy out of sync.
 fn odd_slots(running: &BTreeMap<usize, Arc<Shared>>) -> String {
     let mut states: BTreeMap<u16, Vec<(usize, SlotFacts)>> = BTreeMap::new();
     for (node, shared) in running {
@@ -552,7 +558,7 @@ fn odd_slots(running: &BTreeMap<usize, Arc<Shared>>) -> String {
     lines.concat()
 }
 
-/// Panics where two copies of a value have one version and not one content.
+/// Panics if two copies of a value have the same version but different contents.
 fn check_contents(running: &BTreeMap<usize, Arc<Shared>>, slots: impl Iterator<Item = Slot>) {
     for slot in slots {
         for (node, shared) in running {
@@ -572,7 +578,7 @@ fn check_contents(running: &BTreeMap<usize, Arc<Shared>>, slots: impl Iterator<I
     }
 }
 
-/// The slots of values whose changes travel without them.
+/// Returns the slots of the values that are replicated as changes.
 fn changing_slots() -> impl Iterator<Item = Slot> {
     let logs = (0..story::LOG_TAGS).map(|tag| tag.to_string());
     let keys =
@@ -580,7 +586,7 @@ fn changing_slots() -> impl Iterator<Item = Slot> {
     keys.map(|key| slot_of(key.as_bytes()))
 }
 
-/// The entries that one copy of a differing slot has and another has not.
+/// Describes the entries of differing slots that some copies lack.
 fn odd_entries(running: &BTreeMap<usize, Arc<Shared>>, slots: &[u16], wanted: usize) -> String {
     let mut lines = Vec::new();
     for slot in slots.iter().take(2).copied().filter_map(Slot::new) {
@@ -596,7 +602,7 @@ fn odd_entries(running: &BTreeMap<usize, Arc<Shared>>, slots: &[u16], wanted: us
     lines.concat()
 }
 
-/// Slots that have not exactly one primary and as many equal copies as are wanted.
+/// Returns the slots that lack exactly one primary or `wanted` equal copies.
 fn differing_slots(running: &BTreeMap<usize, Arc<Shared>>, wanted: usize) -> Differing {
     let mut by_slot = vec![Vec::with_capacity(wanted); usize::from(SLOTS)];
     for node in running.values() {
@@ -615,7 +621,7 @@ fn differing_slots(running: &BTreeMap<usize, Arc<Shared>>, wanted: usize) -> Dif
     differing.collect()
 }
 
-/// A node's life, from a start to a crash.
+/// Runs a node from its start until it stops, leaves or crashes.
 async fn live(
     node: usize,
     seed: u64,
@@ -699,7 +705,7 @@ fn config(node: usize, script: &Script) -> Config {
     config
 }
 
-/// Writes through one node until told to stop, then reads everything it ever wrote through each.
+/// Writes until the checks begin, then reads all of the client's keys through each node.
 async fn write_and_check(
     mut story: Story,
     seed: u64,
@@ -748,7 +754,7 @@ async fn write_and_check(
     Ok(())
 }
 
-/// Keeps values of keys until told to stop, then looks whether they are still so.
+/// Runs the caching client until the checks begin, then checks its cache.
 async fn keep_and_check(seed: u64, stage: SharedStage) -> Result<(), Box<dyn std::error::Error>> {
     let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
     let mut keeper = Keeper::new(seed, (0..FIRST_NODES).map(address).collect());
@@ -760,7 +766,7 @@ async fn keep_and_check(seed: u64, stage: SharedStage) -> Result<(), Box<dyn std
     Ok(())
 }
 
-/// Has workers take elements from queues until told to stop, then looks for what is left.
+/// Runs the workloads on queues, the large set and blocked clients, each with its final check.
 async fn work_and_check(seed: u64, stage: SharedStage) -> Result<(), Box<dyn std::error::Error>> {
     let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
     let (nodes, over) = (|| (0..FIRST_NODES).map(address).collect(), || on(&stage).checking);
@@ -773,7 +779,7 @@ async fn work_and_check(seed: u64, stage: SharedStage) -> Result<(), Box<dyn std
     Ok(())
 }
 
-/// Runs transactions until told to stop, then checks what they have left.
+/// Runs transactions until the checks begin, then checks their results and that no lock remains.
 async fn trade_and_check(
     seed: u64,
     is_whole: bool,
@@ -804,12 +810,12 @@ async fn settled_node(stage: &SharedStage) -> SocketAddr {
     SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT)
 }
 
-/// What a client sends many commands at a time.
+/// The pipelining workload of a client.
 struct Pipelines {
     rng: StdRng,
     client: usize,
-    /// Names of keys are used until a connection is lost: what was sent over it may still be under
-    /// way.
+    /// The generation of the key names. It changes when a connection is lost, since commands sent
+    /// over it may still be in flight.
     names: usize,
     model: Model,
     steps: usize,
@@ -821,7 +827,7 @@ impl Pipelines {
         Self { rng, client, names: 0, model: Model::new(format!("p{client}.0")), steps: 0 }
     }
 
-    /// Now and then sends a pipeline, and looks whether its commands ran in their order.
+    /// Occasionally sends a pipeline, and checks that its commands ran in order.
     async fn send_one(&mut self, client: &mut Client) {
         if !self.rng.random_ratio(1, 6) {
             return;
