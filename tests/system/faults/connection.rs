@@ -1,4 +1,4 @@
-//! One client's connection: to one node of several, and to the next one where that is gone.
+//! A client's connection to one of several nodes, which can move on to the next.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use crate::support::resp::{Client, Reply};
 
-/// The longest that a connection may take to come about.
+/// The timeout for connecting.
 const CONNECTING_MAX: Duration = Duration::from_secs(1);
-/// The longest wait for one reply: more than the budget of a command.
+/// The timeout for one reply. It is longer than the deadline of a command.
 const REPLY_MAX: Duration = Duration::from_secs(3);
 
-/// Why a command has no reply.
+/// The reason why a command has no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Broken {
-    /// It was not sent: nobody accepted the connection, or the node had closed it before.
+    /// The command was not sent: connecting failed, or the node had closed the connection.
     Unsent,
-    /// It was sent, and the connection broke or nothing came in time.
+    /// The command was sent, and the connection broke or timed out.
     Sent,
 }
 
-/// A connection of a client that knows all nodes. It connects when it is needed.
+/// The connection of a client that knows all nodes. It connects on demand.
 pub(crate) struct Connection {
     addresses: Arc<[SocketAddr]>,
     node: usize,
@@ -28,23 +28,23 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// A client of the nodes at `addresses` that begins at `node`.
+    /// Creates a client of the nodes at `addresses` that starts at `node`.
     pub(crate) const fn new(addresses: Arc<[SocketAddr]>, node: usize) -> Self {
         Self { addresses, node, client: None }
     }
 
-    /// Goes on at that node.
+    /// Switches to the given node.
     pub(crate) fn go_to(&mut self, node: usize) {
         self.node = node;
         self.client = None;
     }
 
-    /// Goes on at the next node.
+    /// Switches to the next node.
     pub(crate) fn go_on(&mut self) {
         self.go_to((self.node + 1) % self.addresses.len());
     }
 
-    /// Runs one command at the present node.
+    /// Runs one command at the current node.
     pub(crate) fn run(&mut self, args: &[&str]) -> Result<Reply, Broken> {
         if let Some(client) = &self.client
             && client.is_closed().unwrap_or(true)

@@ -1,21 +1,21 @@
-//! Figures of a run: how many commands, what became of them, and how long they took.
+//! Statistics of a run: the number of commands, their outcomes, and their latencies.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// How long after a fault commands are looked at for its own 99th percentile.
+/// The period after a fault for which a separate 99th percentile is reported.
 const AFTER_FAULT: Duration = Duration::from_secs(5);
 
-/// How many faults are listed one by one.
+/// The largest number of faults that are listed individually.
 const LISTED_MAX: usize = 20;
 
-/// When a whole command ran, from its first try to its last, counted from the start of the load.
+/// The timing of one command, including its retries, relative to the start of the load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
-    /// Its beginning.
+    /// The start of the first attempt.
     pub(crate) began: Duration,
-    /// Its end.
+    /// The end of the last attempt.
     pub(crate) ended: Duration,
     /// Whether it was executed for certain.
     pub(crate) done: bool,
@@ -27,18 +27,18 @@ impl Sample {
     }
 }
 
-/// Commands by what became of them.
+/// The number of commands with each outcome.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     /// Every command.
     pub(crate) samples: Vec<Sample>,
-    /// Commands that were not repeated when their connection broke.
+    /// Commands that were not retried after their connection broke.
     pub(crate) unknown_by_connection: usize,
-    /// Connections that broke, or on which nothing came in time, after a command was sent.
+    /// Connections that broke or timed out after a command was sent.
     pub(crate) lost: usize,
     /// Connections that were refused, or found closed before a command was sent.
     pub(crate) unsent: usize,
-    /// Reads of a counter that found less than the same client had read before.
+    /// Reads of a counter that returned less than an earlier read by the same client.
     pub(crate) went_back: usize,
     failed: BTreeMap<String, usize>,
     unknown: BTreeMap<String, usize>,
@@ -46,22 +46,22 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// Counts a command that was certainly not executed, and not tried again.
+    /// Counts a command that was certainly not executed, and not retried.
     pub(crate) fn failed(&mut self, why: &str) {
         *self.failed.entry(why.to_owned()).or_default() += 1;
     }
 
-    /// Counts a command of which a node said that its outcome is not known.
+    /// Counts a command whose outcome a node reported as unknown.
     pub(crate) fn unknown(&mut self, why: &str) {
         *self.unknown.entry(why.to_owned()).or_default() += 1;
     }
 
-    /// Counts a try that is followed by another one.
+    /// Counts an attempt that is retried.
     pub(crate) fn repeated(&mut self, why: &str) {
         *self.repeated.entry(why.to_owned()).or_default() += 1;
     }
 
-    /// Adds another client's.
+    /// Adds another client's counts.
     pub(crate) fn add(&mut self, other: Self) {
         self.samples.extend(other.samples);
         self.unknown_by_connection += other.unknown_by_connection;
@@ -80,7 +80,7 @@ impl Counts {
         }
     }
 
-    /// How long commands took: of all, and of those that ended soon after each of the `faults`.
+    /// Returns the latencies of all commands, and of those that ran soon after one of the `faults`.
     pub(crate) fn latencies(&self, faults: &[Duration]) -> Latencies {
         let all = self.samples.iter().map(|sample| sample.length());
         let mut after = Vec::new();
@@ -100,30 +100,30 @@ impl Counts {
     }
 }
 
-/// How long commands took, each list in order.
+/// The latencies of commands. Each list of durations is sorted.
 pub(crate) struct Latencies {
     all: Vec<Duration>,
     after: Vec<Duration>,
-    /// The longest after each fault.
+    /// The highest latency after each fault.
     worst: Vec<Duration>,
-    /// Commands after each fault, in their order, that failed or whose outcome is not known.
+    /// The number of commands that failed or had an unknown outcome, for each fault in order.
     undone: Vec<usize>,
 }
 
-/// In order.
+/// Collects durations in ascending order.
 pub(crate) fn sorted(times: impl IntoIterator<Item = Duration>) -> Vec<Duration> {
     let mut times: Vec<Duration> = times.into_iter().collect();
     times.sort_unstable();
     times
 }
 
-/// The time that so many of a hundred do not exceed.
+/// Returns a percentile of sorted durations.
 pub(crate) fn percentile(sorted: &[Duration], percent: usize) -> Duration {
     let rank = (sorted.len() * percent).div_ceil(100).max(1);
     sorted.get(rank - 1).copied().unwrap_or_default()
 }
 
-/// A time in milliseconds.
+/// Formats a duration in milliseconds.
 pub(crate) fn ms(time: Duration) -> String {
     format!("{:.1}", time.as_secs_f64() * 1e3)
 }

@@ -1,26 +1,26 @@
-//! What was found broken: counted by kind, with the first cases in words.
+//! The violated guarantees of a run, counted by kind, with descriptions of the first cases.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Mutex;
 
-/// How many cases of one kind are told in words.
+/// The largest number of cases of one kind that are printed.
 const TOLD_MAX: usize = 12;
 
-/// Kinds of broken promises.
+/// The kind of a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// An acknowledged value is missing, or another one stands in its place.
+    /// An acknowledged value is missing, or the key has another value.
     Missing,
-    /// A key that was deleted is there again.
+    /// A deleted key has reappeared.
     Back,
-    /// A counter is lower or higher than it can be, or went back.
+    /// A counter has an impossible value, or has decreased.
     Counter,
-    /// Something was granted twice, or to nobody who was granted it.
+    /// A claim was granted twice, or is held by a client that was not granted it.
     Claim,
-    /// A read under load did not find what had been acknowledged before it began.
+    /// A read under load missed a write that was acknowledged before the read began.
     Stale,
-    /// A reply that no healthy node gives.
+    /// A reply that no healthy node sends.
     Reply,
 }
 
@@ -40,25 +40,25 @@ impl Kind {
     }
 }
 
-/// What was found, by all clients.
+/// The violations that all clients have found.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     cases: Mutex<BTreeMap<Kind, Vec<String>>>,
 }
 
 impl Findings {
-    /// Notes one case.
+    /// Records one violation.
     pub(crate) fn note(&self, kind: Kind, case: String) {
         self.cases.lock().expect("nobody panics with it").entry(kind).or_default().push(case);
     }
 
-    /// The kind of each case.
+    /// Returns the kind of each violation.
     pub(crate) fn kinds(&self) -> Vec<Kind> {
         let cases = self.cases.lock().expect("nobody panics with it");
         cases.iter().flat_map(|(kind, cases)| vec![*kind; cases.len()]).collect()
     }
 
-    /// Panics if there is any, with the first cases of each kind.
+    /// Panics with the first cases of each kind, if there is any violation.
     pub(crate) fn assert_none(&self) {
         let cases = self.cases.lock().expect("nobody panics with it");
         let told: Vec<String> = cases

@@ -1,8 +1,8 @@
-//! The load: writers and readers spread over all nodes, each a thread with a connection of its own.
+//! The load: writers and readers spread over all nodes, each with its own thread and connection.
 //!
-//! A client paces itself, and who had to wait long sends no burst afterwards. A command that was
-//! certainly not executed is tried again as client libraries do it, at the next node where the
-//! connection broke; what may have been executed is sent again only if that changes nothing.
+//! A client paces itself, and sends no burst after a long wait. Like a client library, it retries a
+//! command that was certainly not executed, at the next node if the connection broke. A command
+//! that may have been executed is retried only if it is idempotent.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,64 +25,64 @@ use crate::support::resp::Reply;
 const WRITERS: usize = 8;
 /// Clients that read.
 const READERS: usize = 2;
-/// From one write of a client to the next: 2,000 writes a second by all.
+/// The interval between a client's writes. Together the clients make 2,000 writes a second.
 const WRITE_EVERY: Duration = Duration::from_millis(4);
-/// From one read of a client to the next.
+/// The interval between a client's reads.
 const READ_EVERY: Duration = Duration::from_millis(5);
-/// How long a client repeats a command that is certainly not executed.
+/// How long a client keeps retrying a command.
 const REPEATING_MAX: Duration = Duration::from_secs(10);
-/// Between two tries of one command.
+/// The delay between two attempts of a command.
 const BACK_OFF: Duration = Duration::from_millis(3);
 
-/// How far behind its pace a client may fall and still catch up: threads wake up late.
+/// How far a client may fall behind its pace and still catch up. Threads wake up late.
 const LATE_MAX: Duration = Duration::from_millis(20);
 
-/// Lets time pass: for pacing, and as long as a fault is to last.
+/// Sleeps, to pace a client or to let a fault last.
 #[expect(clippy::disallowed_methods, reason = "clients are paced, and faults have a length")]
 pub(crate) fn pass(time: Duration) {
     std::thread::sleep(time);
 }
 
-/// What all clients share.
+/// The state that all clients share.
 #[derive(Debug)]
 struct Shared {
     addresses: Arc<[SocketAddr]>,
     stopped: AtomicBool,
-    /// Raised when clients are to spread over the nodes again.
+    /// Incremented when the clients should spread over the nodes again.
     calls: AtomicUsize,
     homes: Mutex<Vec<usize>>,
     claims: Claims,
-    /// How often each counter was raised for certain.
+    /// The number of acknowledged increments of each counter.
     counters: Vec<AtomicI64>,
-    /// Keys that are written once and were acknowledged.
+    /// The write-once keys whose writes were acknowledged, with their values.
     published: Mutex<Vec<(String, String)>>,
     findings: Arc<Findings>,
     began: Instant,
 }
 
-/// Clients at work.
+/// The running clients.
 pub(crate) struct Load {
     shared: Arc<Shared>,
     writers: Vec<JoinHandle<(Story, Counts)>>,
     readers: Vec<JoinHandle<Counts>>,
 }
 
-/// What the clients did and were told.
+/// The histories and statistics of a finished load.
 pub(crate) struct Done {
-    /// One story for each writer.
+    /// One history for each writer.
     pub(crate) stories: Vec<Story>,
-    /// What they claimed.
+    /// The claims of all writers.
     pub(crate) claims: Claims,
-    /// Figures of writes.
+    /// The statistics of writes.
     pub(crate) writes: Counts,
-    /// Figures of reads.
+    /// The statistics of reads.
     pub(crate) reads: Counts,
-    /// How long they worked.
+    /// The duration of the load.
     pub(crate) time: Duration,
 }
 
 impl Load {
-    /// Starts the clients, at home at the first `nodes` of the addresses.
+    /// Starts the clients, spread over the first `nodes` addresses.
     pub(crate) fn start(
         addresses: Arc<[SocketAddr]>,
         nodes: usize,
@@ -111,7 +111,7 @@ impl Load {
         Self { shared, writers, readers }
     }
 
-    /// When the clients began.
+    /// Returns the start of the load.
     pub(crate) fn began(&self) -> Instant {
         self.shared.began
     }
@@ -122,7 +122,7 @@ impl Load {
         self.shared.calls.fetch_add(1, Ordering::Release);
     }
 
-    /// Stops the clients, each after its present command.
+    /// Stops each client after its current command.
     pub(crate) fn stop(mut self) -> Done {
         self.shared.stopped.store(true, Ordering::Relaxed);
         let (mut stories, mut writes, mut reads) =
@@ -172,7 +172,7 @@ impl Worker {
         Self { number, shared, rng, connection, calls: 0, counts: Counts::default() }
     }
 
-    /// Calls `once` at even distances until the clients are stopped.
+    /// Calls `once` at regular intervals until the clients are stopped.
     fn paced(&mut self, every: Duration, mut once: impl FnMut(&mut Self)) {
         let mut due = now();
         while !self.shared.stopped.load(Ordering::Relaxed) {
@@ -226,8 +226,8 @@ impl Worker {
         self.counts
     }
 
-    /// Reads a counter: it is not below what was acknowledged before, nor below what this client
-    /// saw.
+    /// Reads a counter, which must not be below its acknowledged increments. A value below this
+    /// client's previous read is only counted.
     fn read_counter(&mut self, shared: &Shared, seen: &mut BTreeMap<usize, i64>) {
         let counter = self.rng.random_range(0..shared.counters.len());
         let acknowledged = shared.counters[counter].load(Ordering::Acquire);
@@ -275,7 +275,7 @@ impl Worker {
         self.perform(&act.args(), act.is_repeatable()).0
     }
 
-    /// Runs a command until it is known what became of it, or that this cannot be known.
+    /// Runs a command, with retries, and returns its outcome and its last reply.
     fn perform(&mut self, args: &[&str], repeatable: bool) -> (Told, Option<Reply>) {
         let began = now();
         let mut perhaps = false;
@@ -319,7 +319,7 @@ impl Worker {
         (told, reply)
     }
 
-    /// What a reply says; none where the command is to be tried again.
+    /// Classifies a reply. Returns `None` if the command should be retried.
     fn judge(&mut self, args: &[&str], reply: &Reply, late: bool) -> Option<Told> {
         let text = match reply {
             Reply::Int(number) => return Some(Told::Done(*number)),

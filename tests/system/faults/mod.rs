@@ -1,16 +1,20 @@
-//! Real processes under load while nodes are killed, stopped, restarted, joined, left, and not
-//! heard.
+//! Real processes under load, while nodes are killed, stalled, restarted, added, removed or cut
+//! off.
 //!
-//! Each scenario has three nodes with two copies of everything, eight clients that write about
-//! 2,000 commands a second and two that read, spread over all nodes. A client keeps its story: what
-//! was executed, what certainly was not, and what it does not know (`story`). In the end every key
-//! is read at every node: nothing acknowledged is missing, nothing deleted is back, counters are
-//! what they can be, and nothing was granted twice. Times are printed and not judged.
+//! Each scenario (`scenario`) has three nodes with two copies of each slot. Eight clients write
+//! about 2,000 commands a second and two read, spread over all nodes (`load`, `connection`). Each
+//! writer records the outcomes of its commands (`history`). In the end every key is read at every
+//! node. No acknowledged write may be missing, no deleted key may be back, counters must have
+//! possible values, and no claim may be granted twice (`findings`). Latencies are printed but not
+//! checked (`figures`). `proof` tests the checker itself.
 //!
-//! The scenarios take minutes, so they run only when they are asked for:
-//! `cargo test --release --test system faults -- --ignored --nocapture`. `CHICKADEE_ROUNDS` says
-//! how many nodes are killed, restarted or stopped, and `CHICKADEE_SECONDS` how long a node is
-//! stopped or not heard. `CHICKADEE_LOGS` names a folder for the nodes' logs of a failed scenario.
+//! The scenarios take minutes, so they are ignored by default:
+//! ```text
+//! cargo test --release --test system faults -- --ignored --nocapture
+//! ```
+//! - `CHICKADEE_ROUNDS`: how many times a node is killed, restarted or stalled.
+//! - `CHICKADEE_SECONDS`: how long a node is stalled or loses datagrams.
+//! - `CHICKADEE_LOGS`: a folder for the nodes' logs of a failed scenario.
 
 mod connection;
 mod figures;
@@ -27,9 +31,9 @@ use scenario::{NODES, Scenario, asked};
 
 use crate::support::{namespace, now};
 
-/// How long a killed node is down: less than it keeps its place.
+/// How long a killed node is down. It is less than the ring's grace period.
 const DOWN: Duration = Duration::from_secs(3);
-/// Keys that are there before nodes are restarted in good order.
+/// The number of keys that are written before a rolling restart.
 const LOADED: usize = 300_000;
 /// All nodes of a cluster of three.
 const ALL: [usize; NODES] = [0, 1, 2];
@@ -52,7 +56,7 @@ fn killed_nodes_cost_nothing_acknowledged_where_shortfall_is_an_error() {
     kill_in_turn("error");
 }
 
-/// Each node in turn is killed, stays away for a moment, and comes back with its id and no data.
+/// Kills each node in turn, and restarts it after a moment with its id and no data.
 fn kill_in_turn(shortfall: &str) {
     let mut scenario = Scenario::new("kill -9 of each node in turn", shortfall);
     scenario.start_load();
@@ -80,7 +84,7 @@ fn restarts_in_turn_cost_nothing_where_shortfall_is_an_error() {
     restart_in_turn("error");
 }
 
-/// Each node in turn is stopped in good order and started again, beside much data.
+/// Stops each node gracefully in turn and restarts it, with a large data set.
 fn restart_in_turn(shortfall: &str) {
     let mut scenario = Scenario::new("restart of each node in turn", shortfall);
     let bytes = scenario.write_before(LOADED);
@@ -95,7 +99,7 @@ fn restart_in_turn(shortfall: &str) {
         let stopped = scenario.since_fault();
         scenario.cluster.nodes[number].start();
         scenario.settle(&ALL);
-        // What the restarted node counted is gone with its process.
+        // The restarted node's counters started again from zero.
         let after = ALL.iter().map(|node| scenario.received(*node));
         let moved: f64 = after
             .zip(before)
@@ -126,7 +130,7 @@ fn joining_and_leaving_cost_nothing_where_shortfall_is_an_error() {
     join_and_leave("error");
 }
 
-/// A fourth node joins, then one of the first leaves, then the fourth.
+/// Lets a fourth node join. Then one of the first three leaves, and then the fourth.
 fn join_and_leave(shortfall: &str) {
     let mut scenario = Scenario::new("a fourth node joins, two leave", shortfall);
     scenario.start_load();
@@ -159,7 +163,7 @@ fn a_stopped_node_does_nothing_old_when_it_goes_on_where_shortfall_is_an_error()
     stop_and_continue("error");
 }
 
-/// Each node in turn stands still, with clients that come back to it meanwhile, and goes on.
+/// Suspends and resumes each node in turn. Clients reconnect to it while it is suspended.
 fn stop_and_continue(shortfall: &str) {
     let mut scenario = Scenario::new("each node in turn stands still", shortfall);
     scenario.start_load();
@@ -169,7 +173,7 @@ fn stop_and_continue(shortfall: &str) {
         scenario.fault();
         scenario.cluster.nodes[stopped].signal("STOP");
         pass(part);
-        // What they send to it now lies there until it goes on.
+        // Their commands now wait in its sockets until it resumes.
         for _ in 0..2 {
             scenario.spread(&ALL);
             pass(part);
@@ -195,7 +199,7 @@ fn a_node_not_heard_for_moments_counts_right_where_shortfall_is_an_error() {
     drop_datagrams("error");
 }
 
-/// All datagrams from and to one node are lost for a quarter of each second.
+/// Drops all datagrams from and to one node for a quarter of each second.
 fn drop_datagrams(shortfall: &str) {
     if !namespace::is_inside() {
         let _turn = scenario::turn();

@@ -1,9 +1,10 @@
-//! Each kind of broken promise, shown to be found in a story that has it and in no other.
+//! Tests of the checker: it reports each kind of violation in a history that has it, and in no
+//! other.
 
 use super::findings::{Findings, Kind};
 use super::story::{Act, Claims, Stories, Story, Told};
 
-/// What is found where these acts of one client end with `key` as `found`.
+/// Returns the violations if one client runs `operations`, and `key` finally holds `found`.
 fn found(acts: &[(Act, Told)], key: &str, found: Option<&str>) -> Vec<Kind> {
     let (mut story, claims, findings) = (Story::new(0), Claims::default(), Findings::default());
     for (act, told) in acts {

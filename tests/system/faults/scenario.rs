@@ -1,4 +1,4 @@
-//! A scenario: a cluster under load, what is done to it, and what must be found in the end.
+//! A scenario: a cluster under load, the faults injected into it, and the final checks.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -15,24 +15,24 @@ use super::story::Stories;
 use crate::support::resp::{Client, Reply};
 use crate::support::{Cluster, free_port, now, wait_for};
 
-/// Nodes at the start of each scenario: seeds of one another.
+/// The number of nodes at the start of a scenario. All of them are seeds.
 pub(crate) const NODES: usize = 3;
-/// Nodes that may run at the same time, a joining one included.
+/// The largest number of nodes, including a joining one.
 const NODES_MAX: usize = 4;
-/// How long the load goes on between two faults while nothing is wrong.
+/// How long the load runs on a healthy cluster between two faults.
 const IN_ORDER: Duration = Duration::from_secs(2);
-/// Keys that are read with one command.
+/// The number of keys in one `MGET` or `MSET`.
 const KEYS_A_READ: usize = 200;
 
-/// Scenarios measure times: one runs at a time.
+/// Serializes the scenarios, because they measure latencies.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-/// The right to run, until it is dropped.
+/// Waits until no other scenario runs, and excludes others until the guard is dropped.
 pub(crate) fn turn() -> MutexGuard<'static, ()> {
     ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A number that the environment may give.
+/// Returns the number in an environment variable, or `default` if it is not set.
 pub(crate) fn asked(name: &str, otherwise: u64) -> u64 {
     let said = std::env::var(name).ok();
     said.map_or(otherwise, |text| text.parse().expect("the variable is a number"))
@@ -45,10 +45,10 @@ pub(crate) struct Scenario {
     /// Its nodes.
     pub(crate) cluster: Cluster,
     addresses: Arc<[SocketAddr]>,
-    /// Sockets that keep the client ports from others while their nodes are down.
+    /// Sockets that reserve the client ports while their nodes are down.
     _kept: Vec<socket2::Socket>,
     seeds: Vec<u16>,
-    /// Keys that were there before the load, with their values.
+    /// The keys that were written before the load, with their values.
     loaded: Vec<(String, String)>,
     faults: Vec<Instant>,
     settled: Vec<Duration>,
@@ -58,7 +58,7 @@ pub(crate) struct Scenario {
 }
 
 impl Scenario {
-    /// Three nodes with two copies of everything, acknowledged by both.
+    /// Starts three nodes with two copies of each slot. Both copies acknowledge writes.
     pub(crate) fn new(name: &str, shortfall: &str) -> Self {
         let turn = turn();
         let shortfall_setting = format!("cluster.acks_shortfall={shortfall}");
@@ -107,7 +107,7 @@ impl Scenario {
         self.cluster.add_at(peer_port, &self.seeds, &settings)
     }
 
-    /// Writes `count` keys before the load begins; how many bytes they and their values have.
+    /// Writes `count` keys before the load begins. Returns the total bytes of keys and values.
     pub(crate) fn write_before(&mut self, count: usize) -> usize {
         let pair = |number: usize| (format!("loaded:{number}"), format!("{number:0100}"));
         self.loaded = (0..count).map(pair).collect();
@@ -115,7 +115,7 @@ impl Scenario {
         for (chunk, pairs) in self.loaded.chunks(KEYS_A_READ).enumerate() {
             let words = pairs.iter().flat_map(|(key, value)| [key.as_str(), value.as_str()]);
             let words: Vec<&str> = std::iter::once("MSET").chain(words).collect();
-            // A busy machine may refuse it for a moment; written twice it is the same.
+            // A busy machine may refuse the write for a moment. It is safe to retry.
             let client = &mut clients[chunk % NODES];
             wait_for("keys written before the load", || {
                 (!client.run(&words).is_error()).then_some(())
@@ -135,35 +135,35 @@ impl Scenario {
         self.load.as_ref().expect("the load goes on").spread(nodes);
     }
 
-    /// Lets the load go on for a while over these nodes, which are in order.
+    /// Runs the load for a while on these nodes, which must be healthy.
     pub(crate) fn work_in_order(&self, nodes: &[usize]) {
         self.spread(nodes);
         pass(IN_ORDER);
     }
 
-    /// Notes that a fault begins now.
+    /// Records that a fault begins now.
     pub(crate) fn fault(&mut self) {
         self.faults.push(now());
     }
 
-    /// How long ago the last fault began.
+    /// Returns the time since the last fault began.
     pub(crate) fn since_fault(&self) -> Duration {
         self.faults.last().map(Instant::elapsed).unwrap_or_default()
     }
 
-    /// Waits until these nodes, and no other, form a cluster in order; notes how long that took.
+    /// Waits until exactly these nodes form a healthy cluster, and records how long that took.
     pub(crate) fn settle(&mut self, nodes: &[usize]) {
         let began = now();
         self.cluster.wait_agreed(nodes, nodes.len() as u64);
         self.settled.push(began.elapsed());
     }
 
-    /// Adds to what is told in the end.
+    /// Adds a note to the final summary.
     pub(crate) fn tell(&mut self, note: &str) {
         self.notes.push(format!("{note}; "));
     }
 
-    /// Stops the load, reads every key at every one of these nodes, and prints what was found.
+    /// Stops the load, checks every key at each of these nodes, and prints a summary.
     #[expect(clippy::print_stdout, reason = "what a scenario measured is shown with --nocapture")]
     pub(crate) fn finish(mut self, nodes: &[usize]) {
         let load = self.load.take().expect("the load goes on");
@@ -199,7 +199,7 @@ impl Scenario {
         self.findings.assert_none();
     }
 
-    /// Reads every key at every node; how many there are.
+    /// Checks every key at every node. Returns the number of keys.
     fn check(&self, nodes: &[usize], done: &Done) -> usize {
         let stories = Stories { stories: &done.stories, claims: &done.claims };
         let keys = stories.keys();
@@ -244,7 +244,7 @@ impl Scenario {
         });
     }
 
-    /// Bytes of syncs that a node received since it was started.
+    /// Returns the bytes that a node has received in syncs since it started.
     pub(crate) fn received(&self, node: usize) -> f64 {
         let received = "direction=\"received\"";
         self.cluster.nodes[node].metric("chickadee_sync_bytes_total", received)
@@ -269,7 +269,7 @@ impl Drop for Scenario {
     }
 }
 
-/// The values of these keys, by one command.
+/// Reads the values of `keys` with one `MGET`.
 fn read_all(client: &mut Client, keys: &[&str]) -> Vec<Option<String>> {
     let words: Vec<&str> = std::iter::once("MGET").chain(keys.iter().copied()).collect();
     let reply = client.run(&words);
@@ -278,8 +278,8 @@ fn read_all(client: &mut Client, keys: &[&str]) -> Vec<Option<String>> {
     values.iter().map(Reply::text).collect()
 }
 
-/// A socket that has a port of the system's choice and does not listen: nobody is given the port,
-/// and a node that wants it by name gets it all the same.
+/// Reserves a free port with a socket that is bound but does not listen. The system assigns the
+/// port to nobody else, but a node can still bind it explicitly.
 fn kept_port() -> socket2::Socket {
     let made = || {
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;

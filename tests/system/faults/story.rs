@@ -1,9 +1,9 @@
-//! What a client was told, and what it must therefore find in the end.
+//! The history of a client's commands and replies, and the final values that it allows.
 //!
-//! A client's keys are its own and it does one thing at a time, so that its story has one order: a
-//! key holds what was acknowledged last, or one of the writes of unknown outcome since then. Every
-//! value is written once only, so that it tells which command wrote it. Claims (`SET NX`) are for
-//! all clients: nobody may be granted what another was granted, nor the same one twice.
+//! A client has its own keys and runs one command at a time, so its history is totally ordered. A
+//! key holds the last acknowledged value, or that of a later write of unknown outcome. Values are
+//! unique, so each identifies the command that wrote it. Claims (`SET NX`) are shared by all
+//! clients: each may be granted only once.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -13,34 +13,34 @@ use rand::rngs::StdRng;
 
 use super::findings::{Findings, Kind};
 
-/// Keys that one client writes and deletes again and again.
+/// The number of keys that one client repeatedly writes and deletes.
 const OFTEN: u64 = 40;
-/// Counters of one client.
+/// The number of counters of one client.
 pub(crate) const COUNTERS: usize = 16;
-/// How often clients try to have each claim.
+/// The number of attempts to take each claim.
 const TRIES: usize = 8;
 
 /// A command that changes a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Act {
-    /// `SET key value` of a key that is written this once.
+    /// `SET key value` of a key that is written only once.
     Once(String, String),
-    /// `SET key value` of a key that is written again and again.
+    /// `SET key value` of a key that is written repeatedly.
     Set(String, String),
     /// `DEL key`.
     Delete(String),
-    /// `INCR` of the client's counter of that number.
+    /// `INCR` of the client's counter with this index.
     Increment(usize, String),
-    /// `SET key value NX` of the claim of that number.
+    /// `SET key value NX` of the claim with this index.
     Claim(usize, String, String),
 }
 
-/// What became of a command.
+/// The outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Told {
-    /// Executed; the number is an `INCR`'s.
+    /// Executed. Holds the integer reply, or 0 if there is none.
     Done(i64),
-    /// Executed, and it changed nothing: somebody else has the claim.
+    /// Executed without effect: another client has the claim.
     Refused,
     /// Certainly not executed.
     NotExecuted,
@@ -49,7 +49,7 @@ pub(crate) enum Told {
 }
 
 impl Act {
-    /// The command.
+    /// Returns the arguments of the command.
     pub(crate) fn args(&self) -> Vec<&str> {
         match self {
             Self::Once(key, value) | Self::Set(key, value) => vec!["SET", key, value],
@@ -59,13 +59,13 @@ impl Act {
         }
     }
 
-    /// Whether it may be sent again when it is not known whether it was executed.
+    /// Returns whether the command is safe to retry after an unknown outcome.
     pub(crate) const fn is_repeatable(&self) -> bool {
         matches!(self, Self::Once(..) | Self::Set(..) | Self::Delete(_))
     }
 }
 
-/// The key of a client's counter.
+/// Returns the key of a client's counter.
 pub(crate) fn counter_key(client: usize, number: usize) -> String {
     format!("counter:{client}:{number}")
 }
@@ -74,7 +74,7 @@ fn claim_key(number: usize) -> String {
     format!("claim:{number}")
 }
 
-/// What a key may hold: `None` for no value.
+/// The values that a key may hold. `None` stands for a missing key.
 #[derive(Debug, Default)]
 struct Value {
     acknowledged: Option<String>,
@@ -93,7 +93,7 @@ impl Value {
     }
 }
 
-/// How often a counter was raised.
+/// The number of increments of a counter.
 #[derive(Debug, Default)]
 struct Counter {
     acknowledged: i64,
@@ -119,14 +119,14 @@ impl Counter {
     }
 }
 
-/// One thing that clients compete for.
+/// A key that clients compete for.
 #[derive(Debug, Default)]
 struct Claim {
     granted: Vec<String>,
     unknown: Vec<String>,
 }
 
-/// What all clients claimed.
+/// The claims of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
     tried: std::sync::atomic::AtomicUsize,
@@ -166,7 +166,7 @@ impl Claims {
     }
 }
 
-/// The story of one client.
+/// The history of one client.
 #[derive(Debug)]
 pub(crate) struct Story {
     client: usize,
@@ -176,13 +176,13 @@ pub(crate) struct Story {
 }
 
 impl Story {
-    /// The story of a client, at its beginning.
+    /// Creates an empty history.
     pub(crate) fn new(client: usize) -> Self {
         let counters = (0..COUNTERS).map(|_| Counter::default()).collect();
         Self { client, number: 0, values: BTreeMap::new(), counters }
     }
 
-    /// The next thing to do.
+    /// Draws the next operation.
     pub(crate) fn next_act(&mut self, rng: &mut StdRng, claims: &Claims) -> Act {
         let (client, number) = (self.client, self.number);
         self.number += 1;
@@ -206,7 +206,7 @@ impl Story {
         format!("often:{}:{}", self.client, rng.random_range(0..OFTEN))
     }
 
-    /// Notes what became of an act.
+    /// Records the outcome of an operation.
     pub(crate) fn note(&mut self, act: &Act, told: Told, claims: &Claims, findings: &Findings) {
         match act {
             Act::Once(key, value) | Act::Set(key, value) => {
@@ -246,17 +246,17 @@ impl Story {
     }
 }
 
-/// The stories of all clients, at their end.
+/// The final histories of all clients.
 #[derive(Debug)]
 pub(crate) struct Stories<'a> {
     /// One for each writer, in order.
     pub(crate) stories: &'a [Story],
-    /// What they claimed.
+    /// The claims of all writers.
     pub(crate) claims: &'a Claims,
 }
 
 impl Stories<'_> {
-    /// Every key that was ever written.
+    /// Returns every key that was ever written.
     pub(crate) fn keys(&self) -> Vec<String> {
         let counters = |story: &Story| {
             let client = story.client;
@@ -270,7 +270,7 @@ impl Stories<'_> {
         keys
     }
 
-    /// Notes whether a key holds what it must not.
+    /// Records a violation if the histories do not allow `key` to hold `found`.
     pub(crate) fn check(&self, key: &str, found: Option<&str>, findings: &Findings) {
         let mut words = key.split(':');
         let (family, first) = (words.next().unwrap_or_default(), words.next());

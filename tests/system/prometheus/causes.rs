@@ -1,8 +1,8 @@
-//! Alerts whose causes can be made on one machine: each cause is made, its alert seen to fire, the
-//! cause ended, and the alert seen to clear.
+//! Alerts whose causes can be provoked on one machine. Each test provokes the cause, waits for the
+//! alert to fire, removes the cause, and waits for the alert to clear.
 //!
-//! Windows and waits of the rules are seconds here (`server`). What needs a network of its own, or
-//! another clock, is made by `causes_of_the_host`.
+//! `server` shortens the rules' windows and delays to seconds. Causes that need a network namespace
+//! or a fake clock are in `host_causes`.
 
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -12,27 +12,27 @@ use super::{Certificates, REPAIR_OFTEN};
 use crate::support::resp::Client;
 use crate::support::{Cluster, PATIENCE, free_port, now, pause, wait_for};
 
-/// Clients that a node lets in.
+/// The connection limit of a node.
 const CLIENTS: usize = 40;
-/// How long a node stands still once it is suspected: not so long that it is dead.
+/// How long a node stays stalled once it is suspected. It is too short to be declared dead.
 const STILL: Duration = Duration::from_millis(2_500);
-/// How long a node stands still that is merely slow.
+/// The length of each stall of a node that is merely slow.
 const SLOW: Duration = Duration::from_millis(60);
-/// How long all alerts may take that follow from a node that stands still.
+/// The timeout for all alerts that a stalled node causes.
 const STANDING_STILL: Duration = Duration::from_mins(4);
 
-/// A cluster of three with a Prometheus that watches it.
+/// A cluster of three nodes and the Prometheus that monitors it.
 pub(crate) struct Watched {
     pub(super) cluster: Cluster,
     prometheus: Prometheus,
     certificates: Certificates,
-    /// The admin port of the third node, which it keeps.
+    /// The fixed admin port of the third node.
     admin: u16,
 }
 
 impl Watched {
-    /// All nodes have these settings; the second one refuses writes that do not fit. `None` where
-    /// there is no Prometheus.
+    /// Starts the nodes with the `extra` settings. The second node refuses writes when it is full.
+    /// Returns `None` if Prometheus is not installed.
     pub(crate) fn start(own: &[&str]) -> Option<Self> {
         let certificates = Certificates::new();
         let mut settings = certificates.settings();
@@ -52,7 +52,8 @@ impl Watched {
         Some(watched)
     }
 
-    /// The alerts that fire and whose names begin so; `None` while Prometheus does not answer.
+    /// Returns the firing alerts whose names start with `alert`, or `None` if Prometheus does not
+    /// respond.
     fn firing(&self, alert: &str) -> Option<Vec<String>> {
         let query = format!("ALERTS{{alertname=~\"{alert}.*\",alertstate=\"firing\"}}");
         self.prometheus.values_of("alertname", &query)
@@ -62,12 +63,12 @@ impl Watched {
         self.firing(alert).is_some_and(|firing| !firing.is_empty())
     }
 
-    /// Whether none of these fires, by the word of Prometheus.
+    /// Returns whether Prometheus responds, and reports no firing alert with this prefix.
     pub(super) fn is_clear(&self, alert: &str) -> bool {
         self.firing(alert).is_some_and(|firing| firing.is_empty())
     }
 
-    /// Goes on with a cause until all these alerts have fired, each at some time.
+    /// Repeats `cause` until each of the alerts has been seen firing.
     pub(super) fn fire(&self, alerts: &[&str], mut cause: impl FnMut(&Cluster)) {
         let (mut left, deadline) = (alerts.to_vec(), now() + PATIENCE);
         while !left.is_empty() {
@@ -78,7 +79,7 @@ impl Watched {
         }
     }
 
-    /// Waits until none of these fires; the empty name stands for all.
+    /// Waits until none of the alerts fires. The empty name matches all alerts.
     pub(super) fn clear(&self, alerts: &[&str]) {
         for alert in alerts {
             let deadline = now() + PATIENCE;
@@ -127,7 +128,7 @@ impl Watched {
         self.clear(&["ChickadeeGossipRejected"]);
     }
 
-    /// In the place of a node comes one with another secret.
+    /// Replaces a node by one with a different secret.
     pub(crate) fn a_node_has_another_secret(&mut self) {
         self.cluster.nodes[2].terminate();
         self.fire(&["ChickadeeDown"], |_| {});
@@ -154,8 +155,7 @@ impl Watched {
         self.clear(&["ChickadeeDown", "ChickadeeUnderReplicated"]);
     }
 
-    /// Again and again a node stands still under load, until it is suspected, and for some seconds
-    /// more.
+    /// Repeatedly stalls a node under load, until it is suspected and for some seconds more.
     pub(crate) fn a_node_stands_still(&self) {
         let mut load = Load::at(self.cluster.nodes[0].address("client"));
         let mut left = vec![
@@ -185,7 +185,7 @@ impl Watched {
         self.clear(&[""]);
     }
 
-    /// A node stands still for moments again and again, with commands under way that need it.
+    /// Repeatedly stalls a node for a moment, while commands that need it are in flight.
     pub(crate) fn a_node_is_slow(&self) {
         let mut load = Load::at(self.cluster.nodes[0].address("client"));
         let node = &self.cluster.nodes[2];
@@ -200,7 +200,7 @@ impl Watched {
         self.clear(&[""]);
     }
 
-    /// More is written than fits.
+    /// Writes more data than the nodes can hold.
     pub(crate) fn memory_is_full(&self) {
         let mut load = Load::at(self.cluster.nodes[0].address("client"));
         self.fire(&["ChickadeeEvictingHard", "ChickadeeWritesRefused"], |_| load.fill());
@@ -208,10 +208,11 @@ impl Watched {
     }
 }
 
-/// Commands that are sent before the first reply is read: so many of each sort.
+/// The number of commands of each kind that are sent before the first reply is read.
 const AT_ONCE: usize = 32;
 
-/// Reads, counts, and values of which a few hundred fill a node, over one connection.
+/// A workload on one connection: reads, increments, and values so large that a few hundred fill a
+/// node.
 struct Load {
     client: Client,
     number: usize,
@@ -222,7 +223,7 @@ impl Load {
         Self { client: Client::connect(address), number: 0 }
     }
 
-    /// Many fail while a node stands still.
+    /// Sends one batch and reads its replies. Many commands fail while a node is stalled.
     fn go_on(&mut self) {
         self.send();
         self.receive();
@@ -241,7 +242,7 @@ impl Load {
         self.receive_replies(3 * AT_ONCE);
     }
 
-    /// Writes nothing but new large values: once a node is full, each takes the place of another.
+    /// Writes only new large values. Once a node is full, each one evicts another.
     fn fill(&mut self) {
         for _ in 0..AT_ONCE {
             self.send_large();

@@ -1,5 +1,5 @@
-//! Alerts whose causes are a host's: its network, which is one of the test's own, and its clock, by
-//! `libfaketime` where that is installed.
+//! Alerts that are caused by the host: by its network (a namespace of the test's own), or by its
+//! clock (through `libfaketime`, if installed).
 
 use std::env::consts::ARCH;
 use std::path::Path;
@@ -9,7 +9,7 @@ use crate::support::skip::skip;
 use crate::support::{namespace, wait_for};
 
 impl Watched {
-    /// A node is started with a clock that is seconds ahead.
+    /// Restarts a node with a clock that is three seconds ahead.
     pub(crate) fn a_clock_is_wrong(&mut self) {
         let library = format!("/usr/lib/{ARCH}-linux-gnu/faketime/libfaketime.so.1");
         if !Path::new(&library).exists() {
@@ -31,7 +31,7 @@ impl Watched {
         self.is_well_again();
     }
 
-    /// All datagrams of a node are dropped, until its place is given away and for longer.
+    /// Drops all datagrams of a node, until after it has been removed from the ring.
     pub(crate) fn a_node_is_cut_off(&self) {
         namespace::drop_datagrams(&namespace::ports_of(self.cluster.nodes[2].pid()));
         self.fire(&["ChickadeeMembershipSplit"], |_| {});
@@ -39,7 +39,7 @@ impl Watched {
         self.is_well_again();
     }
 
-    /// A node is alive by its gossip, and no call comes to it.
+    /// Blocks a node's peer port, while its gossip keeps it alive.
     pub(crate) fn a_peer_answers_gossip_only(&self) {
         namespace::drop_datagrams(&[self.cluster.nodes[2].address("peer").port()]);
         wait_for("repair rounds that are cut off are told", || {
@@ -49,8 +49,7 @@ impl Watched {
         self.is_well_again();
     }
 
-    /// Waits until nothing fires. A node that was started counts as late until its first repair
-    /// round.
+    /// Waits until no alert fires. A restarted node counts as overdue until its first repair round.
     fn is_well_again(&self) {
         self.cluster.wait_settled(3);
         wait_for("a repair round that came to its end clears the alert", || {

@@ -1,5 +1,4 @@
-//! Grafana's dashboards of `deploy/grafana`, read as JSON: their panels, their queries, and what is
-//! wrong with them.
+//! Static checks of the panels and queries of the Grafana dashboards in `deploy/grafana`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::unknown;
 
-/// Panels that ask no data source.
+/// The panel types that have no queries.
 const WITHOUT_QUERIES: [&str; 2] = ["row", "alertlist"];
 
-/// The dashboards' file names without their ending.
+/// The dashboards' file names, without the extension.
 pub(crate) const NAMES: [&str; 2] = ["overview", "node"];
 
 /// Reads a dashboard.
@@ -30,13 +29,13 @@ fn text<'a>(of: &'a Value, key: &str) -> &'a str {
     of[key].as_str().unwrap_or("")
 }
 
-/// Every query of a dashboard, variables in it.
+/// Returns all queries of a dashboard, with their variables unexpanded.
 pub(crate) fn queries(dashboard: &Value) -> Vec<String> {
     let targets = list(dashboard, "panels").iter().flat_map(|panel| list(panel, "targets"));
     targets.map(|target| text(target, "expr").to_owned()).collect()
 }
 
-/// A query with these in the place of its variables.
+/// Substitutes the variables of a query.
 pub(crate) fn filled_in(query: &str, cluster: &str, instance: &str) -> String {
     query
         .replace("$cluster", cluster)
@@ -44,7 +43,7 @@ pub(crate) fn filled_in(query: &str, cluster: &str, instance: &str) -> String {
         .replace("$__rate_interval", "15s")
 }
 
-/// What is wrong with a dashboard.
+/// Returns the defects of a dashboard.
 pub(crate) fn faults(dashboard: &Value) -> Vec<String> {
     let mut faults = Vec::new();
     let mut ids = BTreeSet::new();
@@ -105,7 +104,7 @@ fn query_faults(panel: &Value) -> impl Iterator<Item = String> {
     found.into_iter().filter(|(is_so, _)| *is_so).map(|(_, fault)| fault.to_owned())
 }
 
-/// Panels that stand on each other, or outside.
+/// Reports panels that overlap or lie outside the grid.
 fn place_faults(dashboard: &Value) -> Vec<String> {
     let mut taken = BTreeSet::new();
     let mut faults = Vec::new();
@@ -135,7 +134,7 @@ fn the_dashboards_are_sound() {
     }
 }
 
-/// Spoils a dashboard.
+/// An edit that introduces a defect into a dashboard.
 type Change<'a> = &'a dyn Fn(&mut Value);
 
 #[test]

@@ -1,6 +1,9 @@
-//! What Prometheus makes of a cluster: the metrics of live nodes, the alerts and recorded series of
-//! `deploy/prometheus`, and every query of the dashboards of `deploy/grafana`. Tests that need
-//! `promtool` or `prometheus` are skipped where these are missing.
+//! Tests of the monitoring setup: the metrics of live nodes, the alerts and recording rules in
+//! `deploy/prometheus`, and every query of the dashboards in `deploy/grafana`. Tests are skipped if
+//! they need `promtool` or `prometheus` and it is missing.
+//!
+//! `server` runs Prometheus, `dashboards` checks the dashboards' JSON, and `causes` and
+//! `host_causes` provoke alerts.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
@@ -31,7 +34,7 @@ fn deployed(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/prometheus").join(name)
 }
 
-/// The metrics that a query names; recorded series, which have colons, are left out.
+/// Returns the metrics that a query names, except recorded series, whose names have colons.
 fn named(text: &str) -> BTreeSet<String> {
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
     let words = text.split(|c: char| !is_part(c));
@@ -39,7 +42,7 @@ fn named(text: &str) -> BTreeSet<String> {
     metrics.map(str::to_owned).collect()
 }
 
-/// The name of the catalog behind a series of a histogram.
+/// Strips the suffix of a histogram series, which leaves its name in the catalog.
 fn base(name: &str) -> &str {
     let suffixes = ["_bucket", "_sum", "_count"];
     suffixes.iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name)
@@ -63,7 +66,8 @@ fn the_rules_name_metrics_of_the_catalog_only() {
     );
 }
 
-/// What `promtool` says with this input, if it is there: whether it is content, and its words.
+/// Runs `promtool` on `input`. Returns whether it succeeded, and its output, or `None` if it is not
+/// installed.
 fn promtool(arguments: &[&str], input: &str) -> Option<(bool, String)> {
     let mut command = Command::new("promtool");
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -117,20 +121,20 @@ fn the_metrics_of_a_live_node_are_as_prometheus_wants_them() {
     }
 }
 
-/// What clients do with a cluster, mistakes among it.
+/// Client traffic to a cluster, including some errors.
 struct Traffic {
     clients: Vec<Client>,
     number: usize,
 }
 
 impl Traffic {
-    /// A client of each node.
+    /// Connects a client to each node.
     fn of(cluster: &Cluster) -> Self {
         let clients = (0..cluster.nodes.len()).map(|number| cluster.client(number)).collect();
         Self { clients, number: 0 }
     }
 
-    /// Hits, misses, writes that expire at once, and two errors, at every node.
+    /// Causes hits, misses, expiries and two errors at every node.
     fn go_on(&mut self) {
         self.number += 1;
         for (node, client) in self.clients.iter_mut().enumerate() {
@@ -147,7 +151,7 @@ impl Traffic {
         }
     }
 
-    /// More than fits.
+    /// Writes more data than the nodes can hold.
     fn overflow(&mut self) {
         let value = vec![b'v'; 64 * 1024];
         for number in 0..700 {
@@ -164,7 +168,7 @@ fn cert(arguments: &[&str]) {
     assert!(program().arg("cert").args(arguments).status().unwrap().success(), "{arguments:?}");
 }
 
-/// A certificate with which nodes serve clients, as the command line makes it.
+/// A folder with a CA and a certificate for the client port, created by the command line.
 struct Certificates(tempfile::TempDir);
 
 impl Certificates {
@@ -179,7 +183,7 @@ impl Certificates {
         self.0.path().to_str().unwrap()
     }
 
-    /// Puts one in place that is valid so long.
+    /// Installs a new certificate that is valid for the given period.
     fn issue(&self, valid: &str) {
         let next = tempfile::tempdir_in(self.at()).unwrap();
         let out = next.path().to_str().unwrap();
@@ -189,7 +193,7 @@ impl Certificates {
         }
     }
 
-    /// Puts no certificate in place.
+    /// Overwrites the certificate with invalid text.
     fn spoil(&self) {
         fs::write(self.0.path().join("node.pem"), "no certificate\n").unwrap();
     }
@@ -204,10 +208,10 @@ impl Certificates {
     }
 }
 
-/// How long every query may take to have its series.
+/// The timeout for all queries to have series.
 const ALL_SERIES: Duration = Duration::from_mins(4);
 
-/// Waits until each of `queries` has a series, while clients go on.
+/// Generates traffic until each of `queries` has a series.
 fn wait_all_series(prometheus: &Prometheus, mut queries: Vec<String>, traffic: &mut Traffic) {
     let deadline = now() + ALL_SERIES;
     while !queries.is_empty() {
@@ -218,7 +222,7 @@ fn wait_all_series(prometheus: &Prometheus, mut queries: Vec<String>, traffic: &
     }
 }
 
-/// Every query of both dashboards, for every node.
+/// Returns every query of both dashboards, for every node.
 fn dashboard_queries(cluster: &Cluster) -> Vec<String> {
     let status = cluster.nodes[0].status().unwrap();
     let name = status["cluster"].as_str().unwrap();
@@ -260,7 +264,7 @@ fn a_real_prometheus_has_series_for_every_panel_and_rule_and_no_alert_fires_in_h
     let wrong = "rate(chickadee_reads_total{result=\"hitt\"}[15s])".to_owned();
     assert_eq!(prometheus.without_series(vec![wrong.clone()]), [wrong], "it would find a fault");
 
-    // Everything but what the traffic did on purpose, and what a busy machine may do.
+    // No alert fires, except those that the traffic or a busy machine may cause.
     let expected = "ChickadeeSlow|ChickadeeEvictingHard";
     prometheus
         .wait_series(&format!("ALERTS{{alertstate=\"firing\",alertname!~\"{expected}\"}}"), 0);

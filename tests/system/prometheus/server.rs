@@ -1,4 +1,4 @@
-//! A real Prometheus that finds the nodes by asking one of them.
+//! A real Prometheus that discovers the nodes through one of them.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -12,7 +12,7 @@ use super::deployed;
 use crate::support::skip::skip;
 use crate::support::{free_port, wait_for};
 
-/// A Prometheus of this test's own.
+/// A Prometheus process that belongs to this test.
 pub(crate) struct Prometheus {
     child: Child,
     port: u16,
@@ -20,8 +20,8 @@ pub(crate) struct Prometheus {
 }
 
 impl Prometheus {
-    /// `None` where there is no such program. Its rules look back and wait for seconds where those
-    /// that are deployed do for minutes.
+    /// Starts Prometheus, or returns `None` if it is not installed. The windows and delays of the
+    /// deployed rules are shortened from minutes to seconds.
     pub(crate) fn start(seed: SocketAddr) -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
         let rules = fs::read_to_string(deployed("rules.yml")).unwrap();
@@ -31,7 +31,7 @@ impl Prometheus {
         });
         let hasty = hasty.collect::<Vec<_>>().join("\n");
         let hasty = hasty.replace("[5m]", "[10s]").replace("[15m]", "[40s]");
-        // Several times `REPAIR_OFTEN`.
+        // Several times `SHORT_REPAIR_INTERVAL`.
         let hasty = hasty.replace("_timestamp_seconds > 900", "_timestamp_seconds > 20");
         fs::write(folder.path().join("rules.yml"), hasty).unwrap();
         let config = format!(
@@ -58,7 +58,7 @@ impl Prometheus {
         }
     }
 
-    /// What is under `data` in the answer of `GET path`; `None` while it does not answer.
+    /// Returns the `data` field of the response to `GET path`, or `None` if there is no response.
     fn data(&self, path: &str) -> Option<Value> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
@@ -70,12 +70,12 @@ impl Prometheus {
         Some(body["data"].take())
     }
 
-    /// How many series a query gives; `None` while it does not answer.
+    /// Returns the number of series of a query, or `None` if there is no response.
     pub(crate) fn series(&self, query: &str) -> Option<usize> {
         Some(self.answer(query)?.len())
     }
 
-    /// The values of a label in the series that a query gives; `None` while it does not answer.
+    /// Returns the values of a label in the series of a query, or `None` if there is no response.
     pub(crate) fn values_of(&self, label: &str, query: &str) -> Option<Vec<String>> {
         let value = |series: &Value| Some(series["metric"][label].as_str()?.to_owned());
         Some(self.answer(query)?.iter().filter_map(value).collect())
@@ -91,21 +91,21 @@ impl Prometheus {
         serde_json::from_value(data["result"].take()).ok()
     }
 
-    /// Waits until a query gives so many series.
+    /// Waits until a query returns `count` series.
     pub(crate) fn wait_series(&self, query: &str, count: usize) {
         wait_for(&format!("{count} series of {query}"), || {
             (self.series(query)? == count).then_some(())
         });
     }
 
-    /// Those of `queries` that give no series.
+    /// Returns the queries that have no series.
     pub(crate) fn without_series(&self, mut queries: Vec<String>) -> Vec<String> {
         queries.retain(|query| self.series(query).unwrap_or(0) == 0);
         queries
     }
 
-    /// Every rule as a query for its series: a recorded one by its name, an alert by its
-    /// expression, in which comparisons answer 0 or 1 and leave nothing out.
+    /// Returns a query for each rule: the name of a recording rule, or the expression of an alert.
+    /// Comparisons get the `bool` modifier, so that they filter no series out.
     pub(crate) fn rules(&self) -> Vec<String> {
         let data = wait_for("prometheus tells its rules", || {
             let data = self.data("/api/v1/rules")?;

@@ -1,5 +1,5 @@
-//! Chromium without a window, driven over a pipe by its debugging protocol: messages are JSON and
-//! end with a zero byte.
+//! Headless Chromium, driven by its debugging protocol over a pipe. Each message is JSON,
+//! terminated by a zero byte.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -13,7 +13,7 @@ const SCRIPT: &str = "exec chromium --headless=new --no-sandbox --disable-gpu --
                       --disable-background-networking --disable-component-update --disable-sync \
                       --remote-debugging-pipe --user-data-dir=\"$0\" 3<&0 4>&1 1>&2 2>/dev/null";
 
-/// How a page is looked at.
+/// The width and color scheme of a screenshot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Look {
     pub(crate) width: u32,
@@ -27,7 +27,7 @@ pub(crate) struct Browser {
     output: BufReader<ChildStdout>,
     session: Option<String>,
     number: u64,
-    /// What the page complained of.
+    /// The page's exceptions, console messages and log entries.
     said: Vec<String>,
     _profile: tempfile::TempDir,
 }
@@ -77,12 +77,12 @@ impl Browser {
         }
     }
 
-    /// Goes to an address.
+    /// Navigates to `url`.
     pub(crate) fn open(&mut self, url: &str) {
         self.call("Page.navigate", &json!({ "url": url }));
     }
 
-    /// The value of an expression on the page.
+    /// Evaluates an expression on the page.
     pub(crate) fn run(&mut self, expression: &str) -> Value {
         let asked = json!({ "expression": expression, "returnByValue": true });
         let answer = self.call("Runtime.evaluate", &asked);
@@ -90,13 +90,13 @@ impl Browser {
         answer["result"]["value"].clone()
     }
 
-    /// The text of an element; empty if there is none.
+    /// Returns the text of an element, or an empty string if there is none.
     pub(crate) fn text(&mut self, selector: &str) -> String {
         let text = self.run(&format!("document.querySelector({selector:?})?.textContent ?? ''"));
         text.as_str().unwrap_or_default().replace('\u{a0}', " ")
     }
 
-    /// Keeps a picture of the page, for people, beside the test's program.
+    /// Saves a screenshot in Cargo's temporary folder, for people to inspect.
     pub(crate) fn keep(&mut self, name: &str, look: Look) {
         let Look { width, dark } = look;
         let size =
@@ -113,7 +113,7 @@ impl Browser {
         fs::write(file, bytes).unwrap();
     }
 
-    /// What the page complained of, but for complaints with one of these words.
+    /// Takes the page's messages, except those that contain one of the `expected` texts.
     pub(crate) fn faults(&mut self, expected: &[&str]) -> Vec<String> {
         self.run("0");
         let is_fault = |said: &String| !expected.iter().any(|word| said.contains(word));

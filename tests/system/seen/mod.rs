@@ -1,5 +1,5 @@
-//! What an operator sees: the status page in a real browser, and `top` on a terminal, while a node
-//! dies and the others make its copies anew.
+//! The operator's views: the status page in a real browser, and `top` on a terminal, while a node
+//! dies and the others restore its copies.
 //!
 //! The browser is Chromium. `tests/system/seen/run` runs its test and can update the README's
 //! picture.
@@ -19,8 +19,8 @@ use browser::{Browser, Look};
 use crate::support::skip::skip;
 use crate::support::{Cluster, pause, wait_for};
 
-/// A name that would run if it were put into the page as markup. No node takes such a name, so the
-/// page is told that one has it.
+/// A name that would run a script if it were inserted as markup. No node accepts such a name, so
+/// the test injects it into the page's state.
 const HOSTILE: &str = "<img src=x onerror=alert(1)>";
 
 /// Clients that read and write as long as the test runs.
@@ -81,7 +81,7 @@ fn the_page_tells_the_story_of_a_death_until_all_is_whole() {
         wait_for(what, || said(browser).contains(what).then_some(()));
     };
     until(&mut browser, "All well: 3 nodes, every key has 2 copies.");
-    // What it shows is what the node says.
+    // The page agrees with the node's status.
     let status = cluster.nodes[0].status().unwrap();
     assert_eq!(status["verdict"]["said"], "All well: 3 nodes, every key has 2 copies.");
     let serves = browser.text("#ring .node:first-child .safe b").replace(',', "");
@@ -112,7 +112,7 @@ fn the_page_tells_the_story_of_a_death_until_all_is_whole() {
     for event in ["n2 does not answer.", "took over", "n2 is given up as dead.", "copies again."] {
         assert!(events.contains(event), "{event}: {events}");
     }
-    // A node that answers no more is not shown as well.
+    // The page must not keep showing a healthy cluster when its own node stops responding.
     cluster.nodes[0].kill();
     until(&mut browser, "n0 no longer answers this page.");
     assert_eq!(browser.faults(&["ERR_", "Failed to load"]), [""; 0]);
@@ -149,7 +149,7 @@ fn top_shows_the_cluster_until_a_key_ends_it() {
     };
     shows("All well: 3 nodes");
     cluster.nodes[2].kill();
-    // Only what changed is drawn: words that stood there before are not drawn again.
+    // Only changed cells are redrawn, so a sentence may arrive in fragments.
     shows("n2");
     shows("answer.");
     pause();
