@@ -1,8 +1,8 @@
-//! What a command costs beside Redis: CPU time of all server processes, as a ratio in one run, so
-//! that the machine and what else it does count little: `cargo bench --bench redis`.
+//! Compares the cost of commands with Redis: `cargo bench --bench redis`.
 //!
-//! Loads and servers take turns. Each figure is the median of the rounds, with their range. Needs
-//! `redis-server` and `redis-benchmark`.
+//! Each figure is a ratio of the CPU time of all server processes within one run, so the machine
+//! and its other load matter little. Runs against the two sides alternate. The median of the rounds
+//! is printed with their range. Needs `redis-server` and `redis-benchmark`.
 
 #![expect(clippy::missing_docs_in_private_items, clippy::print_stdout, reason = "a benchmark")]
 
@@ -21,12 +21,12 @@ use support::resp::{Client, Reply};
 use support::{Cluster, free_port, now, wait_for};
 
 const ROUNDS: usize = 9;
-/// The lengths of pipelines, and how many commands one round sends with each.
+/// The pipeline depths, each with the number of commands in one round.
 const PIPELINES: [(u32, u32); 3] = [(1, 20_000), (16, 150_000), (64, 300_000)];
 const KEYS: &str = "200000";
 const CLIENTS: &str = "50";
 const VALUE: &str = "100";
-/// The time that servers have for what is on its way between them.
+/// The time that servers get to finish the replication in flight.
 const AFTERWARDS: Duration = Duration::from_millis(50);
 
 /// Commands on many collections of about ten items.
@@ -50,13 +50,13 @@ const LARGE: [&str; 7] = [
     "ZRANGE z 1000 1009",
 ];
 
-/// Server processes that answer at a port.
+/// A group of server processes, and the port that the benchmark connects to.
 struct Servers {
     port: u16,
     pids: Vec<u32>,
 }
 
-/// A Redis server in a folder of its own, ended with this.
+/// A Redis server in a temporary folder. It is killed on drop.
 struct Redis {
     process: Child,
     _folder: TempDir,
@@ -86,12 +86,12 @@ impl Servers {
         Self { port: cluster.nodes[at].address("client").port(), pids }
     }
 
-    /// CPU time of all processes so far.
+    /// Returns the total CPU time of all processes so far.
     fn cpu(&self) -> Duration {
         Duration::from_nanos(self.pids.iter().map(|pid| cpu_nanos(*pid)).sum())
     }
 
-    /// Microseconds of CPU time for one of `count` commands.
+    /// Runs `count` commands, and returns the CPU time per command in microseconds.
     fn cost(&self, pipeline: u32, count: u32, command: &[&str]) -> f64 {
         let before = self.cpu();
         let (port, pipeline, number) =
@@ -108,14 +108,14 @@ impl Servers {
     }
 }
 
-/// For how long all threads of a process have run. Its ticks would be too coarse for a round.
+/// Returns the CPU time of all threads of a process. Clock ticks would be too coarse for a round.
 fn cpu_nanos(pid: u32) -> u64 {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the server runs").flatten();
     let stats = threads.filter_map(|it| fs::read_to_string(it.path().join("schedstat")).ok());
     stats.filter_map(|stat| stat.split(' ').next()?.parse::<u64>().ok()).sum()
 }
 
-/// Prints what `ours` costs of `others`, for each length of pipelines.
+/// Prints the ratio of the costs of two commands, for each pipeline depth.
 fn compare(what: &str, servers: (&Servers, &Servers), commands: [&[&str]; 2]) {
     compare_at(&PIPELINES, what, servers, commands);
 }
@@ -152,7 +152,7 @@ fn compare_collections(what: &str, servers: (&Servers, &Servers), commands: &[&s
     }
 }
 
-/// Has nearly all keys of a command written at both servers.
+/// Runs a command so often on both sides that nearly all of its keys exist.
 fn fill((ours, others): (&Servers, &Servers), command: &str) {
     let text = command.replace('#', "__rand_int__");
     for servers in [ours, others] {
@@ -160,7 +160,7 @@ fn fill((ours, others): (&Servers, &Servers), command: &str) {
     }
 }
 
-/// A hash tag whose slot has its primary at this node.
+/// Returns a hash tag whose slot has its primary at this node.
 fn tag_at(cluster: &Cluster, node: usize) -> String {
     let slots = cluster.nodes[node].json("/v1/slots").expect("the node answers");
     let rows = slots["slots"].as_array().expect("a list");

@@ -1,12 +1,16 @@
-//! The longest single calls of the local store, in CPU time of the thread, so that what the machine
-//! does beside it does not count: `cargo bench --bench stalls`.
+//! Measures the longest single calls of the local store: `cargo bench --bench stalls`. Times are
+//! the CPU time of the thread, so other load on the machine does not count.
 //!
-//! Four loads, with one lock held for each call: churn at the budget with sizes that drift, a
-//! million values that expire at once, a hash tag that grows to two million keys, and values of a
-//! million elements that are deleted, expire, and are evicted.
+//! There are four workloads, and each call holds one lock:
 //!
-//! Beside each call of the churn as much arithmetic is timed that touches no memory: where the
-//! thread of a virtual machine is stopped its CPU time goes on, and what that adds shows there.
+//! - churn at the memory budget, with drifting value sizes;
+//! - a million values that expire at once;
+//! - a hash tag that grows to two million keys;
+//! - values of a million elements that are deleted, expired and evicted.
+//!
+//! As a control, each call of the churn is paired with pure arithmetic of about the same duration.
+//! A thread's CPU time keeps running while its virtual machine is paused, and the control shows how
+//! much that adds.
 
 #![expect(clippy::missing_docs_in_private_items, clippy::print_stdout, reason = "a benchmark")]
 
@@ -23,11 +27,11 @@ use rustix::time::{ClockId, clock_gettime};
 const CALLS: u64 = 10_000_000;
 const EXPIRING: u64 = 1_000_000;
 const OF_ONE_TAG: u64 = 2_000_000;
-/// What one sweep looks at, as the node does.
+/// The number of entries that one sweep examines, as in a node.
 const SWEEP_STEP: usize = 512;
 const DUE: WallMillis = WallMillis(2_000_000);
 
-/// How long each call took.
+/// The duration of each call, in nanoseconds.
 struct Spans(Vec<u32>);
 
 impl Spans {
@@ -83,7 +87,7 @@ fn store(limit: u64) -> Store {
     store
 }
 
-/// Writes as the node does: a share of the eviction, then the record.
+/// Writes as a node does: first a share of the eviction, then the record.
 fn write(store: &Store, name: &str, clock: u64, value: &[u8], expires_at: Option<WallMillis>) {
     put(store, name, clock, (BodyRef::String(value), expires_at));
 }
@@ -101,7 +105,7 @@ fn put(store: &Store, name: &str, clock: u64, value: (BodyRef<'_>, Option<WallMi
     shard.write(&place, value, make_room, |_, _| version);
 }
 
-/// Numbers that look drawn (`SplitMix64`).
+/// Returns a pseudo-random number (`SplitMix64`).
 const fn mixed(number: u64) -> u64 {
     let mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -109,7 +113,7 @@ const fn mixed(number: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// What a machine that is left alone takes about as long for as for a call of the churn.
+/// Computes for about as long as one call of the churn takes on an idle machine.
 fn arithmetic(seed: u64) -> u64 {
     (0..1_000).fold(seed, |number, _| mixed(number))
 }
@@ -170,7 +174,7 @@ fn one_tag() {
     spans.tell("their flush");
 }
 
-/// Calls that free the blocks of what is gone, as the node makes them.
+/// Frees the blocks of removed values in steps, as a node does.
 fn free(store: &Store, spans: &mut Spans) {
     for index in 0..store.shards() {
         while spans.time(|| store.lock_shard(index).free_garbage()) {}
@@ -178,7 +182,7 @@ fn free(store: &Store, spans: &mut Spans) {
 }
 
 fn large_values() {
-    // A million fields take about so many blocks.
+    // A million fields take about 12,000 blocks.
     let block = [&u32::try_from(BLOCK).unwrap_or_default().to_le_bytes()[..], &[7; BLOCK]].concat();
     let blocks = block.repeat(12_000);
     let value = BodyRef::Collection(Kind::Hash, BlocksRef::Encoded(&blocks));

@@ -1,5 +1,5 @@
-//! What operations of the local store cost: `cargo bench --bench store`. Figures are for comparing
-//! two versions on one machine, never bounds.
+//! Microbenchmarks of the local store: `cargo bench --bench store`. The figures are for comparing
+//! two versions on one machine. They are not limits.
 //!
 //! Each group works on a store of 64 shards with 200,000 entries of 20-byte keys and 100-byte
 //! values; the evicting ones on a store that holds a quarter of the keys that are written.
@@ -18,7 +18,7 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 const ENTRIES: u64 = 200_000;
 const VALUE: [u8; 100] = [7; 100];
 const NOW: WallMillis = WallMillis(1_000_000);
-/// Keys that are warmed together, as the requests of a pipeline are.
+/// The number of keys that are prefetched together, like the requests of a pipeline.
 const GROUP: usize = 16;
 
 fn place(store: &Store, number: u64) -> KeyPlace {
@@ -39,7 +39,7 @@ fn store(limit: u64) -> Store {
     store
 }
 
-/// Writes as the node does: a little ahead, then room, then the record.
+/// Writes as a node does: evicts ahead, reserves memory, then stores the record.
 fn write(store: &Store, number: u64, clock: u64, expires_at: Option<WallMillis>) {
     let place = place(store, number);
     let version = Version { term: 1, clock, origin: 1 };
@@ -64,7 +64,7 @@ fn filled() -> Store {
     store
 }
 
-/// Numbers below `below` in an order that no cache foresees (Weyl sequence).
+/// Returns numbers below `below` in an order that defeats CPU caches (a Weyl sequence).
 fn scattered(below: u64) -> impl Iterator<Item = u64> {
     (1u64..).map(move |step| step.wrapping_mul(0x9e37_79b9_7f4a_7c15) % below)
 }

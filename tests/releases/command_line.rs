@@ -35,7 +35,7 @@ fn current(socket: &Path, line: &str) -> String {
     ask_at(Path::new(PROGRAM), socket, line)
 }
 
-/// A program on a pseudo-terminal. A test that fails closes the terminal, which ends the program.
+/// A program on a pseudo-terminal. Dropping it closes the terminal, which ends the program.
 struct Terminal(Child);
 
 impl Drop for Terminal {

@@ -1,4 +1,4 @@
-//! What earlier releases offered still works, and what they stored still opens.
+//! Compatibility tests: the interfaces of earlier releases still work, and their data still opens.
 //!
 //! Most tests read the fixtures that `tests/releases/record` made with the program of each release.
 //! The ignored ones run the previous release beside this one: `tests/releases/run` builds it and

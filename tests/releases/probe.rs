@@ -1,4 +1,4 @@
-//! Asks a program for its surface: every name that scripts, dashboards and clients can rely on.
+//! Probes a program for its surface: every name that scripts, dashboards and clients can rely on.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -12,8 +12,8 @@ use crate::release::{add_key, ask, cluster_of, doctor, run};
 use crate::stored::flatten;
 use crate::support::{Cluster, Node, PATIENCE, program_at, wait_for};
 
-/// Routes that answer JSON. HTTP cannot list routes, so each is tried, and a release has those that
-/// it answers.
+/// The routes that return JSON. HTTP cannot list routes, so each is tried to see whether a release
+/// has it.
 const JSON_ROUTES: &[&str] = &[
     "/v1/status",
     "/v1/overview",
@@ -34,10 +34,10 @@ const JSON_ROUTES: &[&str] = &[
     "/v1/largest",
 ];
 
-/// Routes that answer something else.
+/// The routes that return other content.
 const OTHER_ROUTES: &[&str] = &["/", "/metrics", "/healthz", "/readyz", "/v1/events"];
 
-/// Routes that act. Over TCP a node refuses those that it has, and changes nothing.
+/// The routes that change state. Over TCP, a node refuses those that it has with 403.
 const ACTIONS: &[&str] =
     &["leave", "form", "forget", "cluster", "keys/add", "keys/use", "keys/remove"];
 
@@ -60,19 +60,19 @@ const JSON_VERBS: &[&str] = &[
     "del bird",
 ];
 
-/// Labels whose values depend on the members, on the build, or on what has been logged.
+/// The labels whose values depend on the members, the build, or the log.
 const OPEN_LABELS: &[&str] =
     &["peer", "node", "addr", "zone", "version", "revision", "protocol", "placement_id", "level"];
 
-/// Rows of a list that are searched for fields.
+/// The number of rows of a list that are searched for fields.
 const ROWS_READ: usize = 100;
 
-/// Names, each with the type of its value where it is a JSON field that was not null.
+/// A set of names. A JSON field that was not null also has the type of its value.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Surface(pub(crate) BTreeMap<String, String>);
 
 impl Surface {
-    /// Asks `program`, and two nodes of it.
+    /// Probes `program`, and a cluster of two of its nodes.
     pub(crate) fn of(program: &Path) -> Self {
         let mut surface = Self::default();
         surface.add_settings(program);
@@ -106,7 +106,7 @@ impl Surface {
                 }
                 "array"
             }
-            // Its fields are the names of nodes, and their values come with time.
+            // Its fields are node names, and their values appear only over time.
             Value::Object(_) if name.ends_with("past.nodes") => "object",
             Value::Object(fields) => {
                 for (field, value) in fields {
@@ -169,8 +169,8 @@ impl Surface {
         self.add_output("cert show", &shown);
     }
 
-    /// Adds the commands and the fields of their reports. Some series appear with their first
-    /// count, so this also reads and writes keys of both nodes.
+    /// Adds the commands and the fields of their reports. Some series appear only once they are
+    /// counted, so this also reads and writes keys of both nodes.
     fn add_commands(&mut self, cluster: &Cluster) {
         let mut client = cluster.client(0);
         let mut run = |line: &str| {
@@ -252,7 +252,7 @@ impl Surface {
         }
     }
 
-    /// Adds what is only seen when a node leaves.
+    /// Adds the names that appear only when a node leaves.
     fn add_departure(&mut self, program: &Path, cluster: &Cluster) {
         self.add_output("leave", &ask(program, &cluster.nodes[1], "leave --json"));
         let has_event = |overview: &Value| overview["past"]["events"][0].is_object();
@@ -262,7 +262,7 @@ impl Surface {
     }
 }
 
-/// Waits for an overview that is as wanted; `None` if the node's release has no overview.
+/// Waits for an overview that satisfies `wanted`. Returns `None` if the release has no overview.
 pub(crate) fn wait_for_overview(node: &Node, wanted: impl Fn(&Value) -> bool) -> Option<Value> {
     wait_for("the overview is complete", || match node.http("/v1/overview")? {
         (404, _) => Some(None),
@@ -270,7 +270,7 @@ pub(crate) fn wait_for_overview(node: &Node, wanted: impl Fn(&Value) -> bool) ->
     })
 }
 
-/// Sends a request with that `Host` to the admin address, and returns the code of the answer.
+/// Sends a request with the given `Host` to the admin address, and returns the status code.
 fn status_code(admin: SocketAddr, request: &str, host: &str) -> u16 {
     let mut stream = TcpStream::connect(admin).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();

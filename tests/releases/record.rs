@@ -15,7 +15,7 @@ use crate::support::Node;
 use crate::support::resp::{Client, Reply};
 use crate::{replay, surface};
 
-/// The first moment of the year 2200, in milliseconds since 1970.
+/// The start of the year 2200, in milliseconds since 1970.
 const FAR_FUTURE: &str = "7258118400000";
 
 /// Elements of a large collection: enough for several blocks.
@@ -69,7 +69,7 @@ fn script() -> Vec<(String, String)> {
     plain.chain(made).map(|(write, read)| (write, read.to_owned())).collect()
 }
 
-/// Runs the part of the script whose commands the release has, and returns what the node holds.
+/// Runs the commands of the script that the release supports, and returns the node's contents.
 fn fill(node: &Node) -> Contents {
     let client = &mut Client::connect(node.address("client"));
     let commands = read(client, "COMMAND LIST").to_uppercase();

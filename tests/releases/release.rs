@@ -55,7 +55,7 @@ pub(crate) fn cluster_of(program: &Path, count: usize) -> Cluster {
     cluster
 }
 
-/// Runs `program` with these arguments, which must succeed, and returns what it printed.
+/// Runs `program` with these arguments, which must succeed, and returns its output.
 pub(crate) fn run(program: &Path, arguments: &[&str]) -> String {
     let output = program_at(program).args(arguments).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);

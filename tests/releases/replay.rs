@@ -1,4 +1,4 @@
-//! A stand-in for a node: an admin socket that gives recorded answers.
+//! A mock node: an admin socket that serves recorded responses.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -41,7 +41,7 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// Runs `test` with the path of a socket that gives these answers, and 404 for other routes.
+/// Runs `test` with the path of a socket that serves `answers`, and 404 for other routes.
 pub(crate) fn with_answers(answers: &Value, test: impl FnOnce(&Path)) {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("admin.sock");

@@ -1,6 +1,6 @@
-//! A data folder that a release wrote opens whole: identity, key ring, and every key.
+//! The data folder of every release opens without loss: identity, key ring, and every key.
 //!
-//! `contents.json` beside each folder has what the release itself answered before it stopped.
+//! `contents.json`, next to each folder, holds the release's own replies from before it stopped.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -18,14 +18,14 @@ use crate::support::{Cluster, Node, PROGRAM};
 /// The files of a data folder.
 pub(crate) const FILES: [&str; 3] = ["node", "keys", "snapshot"];
 
-/// What a node holds.
+/// The recorded contents of a node.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Contents {
-    /// What [`identity`] returned.
+    /// The result of [`identity`].
     pub(crate) identity: Value,
-    /// Commands that read, each with what [`read`] returned, in the order in which they ran.
+    /// Read commands in the order in which they ran, each with the result of [`read`].
     pub(crate) reads: Vec<(String, String)>,
-    /// Keys, each with its payload of `DUMP` in Base64.
+    /// The keys, each with its `DUMP` payload in Base64.
     pub(crate) dumps: Vec<(String, String)>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn read(client: &mut Client, line: &str) -> String {
     words.join(" ")
 }
 
-/// Returns what the node file and the key ring hold.
+/// Returns the contents of the node file and the key ring.
 pub(crate) fn identity(node: &Node) -> Value {
     let facts = node.json("/v1/cluster").unwrap();
     let key = |key: &Value| format!("{} {} {}", key["id"], key["primary"], key["fingerprint"]);
@@ -73,7 +73,7 @@ fn contents(release: &str) -> Contents {
     contents
 }
 
-/// Copies a file with the mode that a node gives it, which git does not keep.
+/// Copies a file and sets the mode that a node uses, which git does not preserve.
 fn install(from: &Path, to: &Path) {
     fs::copy(from, to).unwrap();
     fs::set_permissions(to, fs::Permissions::from_mode(0o600)).unwrap();

@@ -7,7 +7,7 @@ use crate::probe::Surface;
 use crate::release::{cluster_of, fixtures, recorded_releases, released_program};
 use crate::support::{PROGRAM, wait_for};
 
-/// What cc93d0a had and 83c2581 contradicts. The upgrade page of the manual lists these.
+/// The names of cc93d0a that conflict with 83c2581. The upgrade page of the manual lists them.
 const SUPERSEDED: &[&str] = &[
     // Both label values together would count twice in a sum over the label.
     "series chickadee_handovers_total{result=released}",

@@ -1,5 +1,5 @@
-//! Writes of every type whose result follows from their number, so that a lost write shows, and so
-//! does one that ran twice.
+//! Writes of every type, whose results follow from the round number. A lost or duplicated write is
+//! therefore detectable.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

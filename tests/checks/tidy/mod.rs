@@ -1,8 +1,9 @@
-//! The architecture as a test: what may import what, what a file may do, how it must look.
+//! The architecture as a test: which modules may import which, which APIs a file may use, and how
+//! it is laid out.
 //!
-//! The sources are read as text: comments and string literals are told apart from code, and test
-//! modules are left out, so the checks know names and not meaning. Each check is a function of a
-//! small input and is shown to fail on one that breaks its rule.
+//! The sources are read as text (`source`), without comments, string literals and test modules. The
+//! checks therefore know names, not meaning. `calls` finds cycles of calls. `proof` shows that each
+//! check fails on a small input that breaks its rule.
 
 #![expect(
     clippy::unwrap_used,
@@ -22,13 +23,13 @@ mod calls;
 mod proof;
 mod source;
 
-/// Modules whose files may call each other in a circle: what they read or run is nested itself, or
-/// they are one state machine.
+/// The modules whose files may call each other in a cycle: they process nested input, or form one
+/// state machine.
 const ONE_OBJECT: &[&str] =
     &["script/lua", "membership/service", "membership/swim", "store", "peer/quic"];
 
-/// Which module may import which, bottom first: a module imports only from rows above its own, so
-/// that no cycle is possible.
+/// The modules that each module may import, lowest layer first. A row names only earlier rows, so
+/// no cycle is possible.
 const LAYERS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("runtime", &[]),
@@ -153,7 +154,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("manual", &[]),
 ];
 
-/// Stands in a row of [`LAYERS`] for all of these.
+/// A shorthand in [`LAYERS`] for all of [`VOCABULARY_MODULES`].
 const VOCABULARY: &str = "(vocabulary)";
 const VOCABULARY_MODULES: &[&str] = &[
     "types",
@@ -186,7 +187,7 @@ const PURE: &[&str] = &[
     "membership/swim",
 ];
 
-/// What a pure module must not name.
+/// The names that a pure module must not use.
 const IMPURE: &[&str] = &[
     "tokio",
     "std::fs",
@@ -204,7 +205,7 @@ const IMPURE: &[&str] = &[
     "thread_local",
 ];
 
-/// A thing that only some files may name, and which those are (prefixes of paths below `src/`).
+/// Names that only some files may use. `files` holds prefixes of paths below `src/`.
 struct Only {
     what: &'static str,
     names: &'static [&'static str],
@@ -254,16 +255,17 @@ const ONLY: &[Only] = &[
     },
 ];
 
-/// Files that may hold `unsafe`, each with its section in the decisions page.
+/// The files that may contain `unsafe`. Each is justified in the decisions page.
 const UNSAFE_ALLOWED: &[&str] = &["src/main.rs", "tests/sim/entropy.rs"];
 
-/// Names like a metric's that are none: fields of INFO, HELLO and CLUSTER INFO stand here.
+/// The module whose strings may look like metric names: the fields of `INFO`, `HELLO` and `CLUSTER
+/// INFO`.
 const FIELDS_LIKE_METRICS: &str = "server";
 
 const FORBIDDEN_STEMS: &[&str] =
     &["util", "utils", "helper", "helpers", "common", "misc", "manager", "managers"];
 
-/// Columns that a comment may take: as many as code.
+/// The maximum width of a comment, the same as for code.
 const COMMENT_WIDTH: usize = 100;
 
 fn root() -> PathBuf {
@@ -299,7 +301,7 @@ fn rust_files(folder: &str) -> Vec<Source> {
     rust.map(|path| Source::read(&path, &fs::read_to_string(root().join(&path)).unwrap())).collect()
 }
 
-/// The files of `src/` that are no test modules, nor within one.
+/// Returns the files of `src/`, except test modules and their children.
 fn product() -> Vec<Source> {
     let all = rust_files("src");
     let mut tests = Vec::new();
@@ -450,7 +452,7 @@ fn shape_faults(file: &Source) -> Vec<String> {
         let open = ["TODO", "FIXME", "XXX"].iter().any(|word| {
             word_positions(line, word).any(|at| !line[at + word.len()..].starts_with("(#"))
         });
-        // The row of a table is one line.
+        // A table row cannot be wrapped.
         let is_prose = line.trim_start().starts_with("//") && !line.contains("//! |");
         if is_prose && line.chars().count() > COMMENT_WIDTH {
             faults.push(format!("{}:{}: wider than code may be", file.path, number + 1));

@@ -1,4 +1,4 @@
-//! Each check shown to fail on a small input that breaks its rule.
+//! Tests of the checks: each fails on a small input that breaks its rule.
 
 use std::collections::BTreeSet;
 

@@ -1,12 +1,12 @@
-//! Sources as text: code told apart from comments, string literals and test modules.
+//! A small lexer that separates code from comments, string literals and test modules.
 
 use std::collections::BTreeSet;
 
-/// A source file, read.
+/// A lexed source file.
 pub(crate) struct Source {
-    /// Path below the repository, with `/`.
+    /// The path relative to the repository, with `/` as the separator.
     pub(crate) path: String,
-    /// The text as it stands.
+    /// The original text.
     pub(crate) text: String,
     /// The text with comments, literals and test modules blanked out; lines are kept.
     pub(crate) code: String,
@@ -24,7 +24,7 @@ impl Source {
         Self { path: path.to_owned(), text: text.to_owned(), code, strings, test_children }
     }
 
-    /// Path below `src/`.
+    /// Returns the path relative to `src/`.
     pub(crate) fn below_src(&self) -> &str {
         self.path.strip_prefix("src/").unwrap_or(&self.path)
     }
@@ -43,7 +43,7 @@ impl Source {
         matches!(self.below_src(), "lib.rs" | "main.rs")
     }
 
-    /// Lines of the code that hold `name` as a whole path or word.
+    /// Returns the numbers of the code lines that contain `name` as a whole path or word.
     pub(crate) fn lines_with(&self, name: &str) -> Vec<usize> {
         let hits = |line: &str| word_positions(line, name).next().is_some();
         self.code.lines().enumerate().filter(|(_, l)| hits(l)).map(|(n, _)| n + 1).collect()
@@ -54,7 +54,7 @@ pub(crate) fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// Where `name` stands in `line` without being a part of a longer word.
+/// Returns the offsets of `name` in `line`, except where it is part of a longer word.
 pub(crate) fn word_positions<'a>(line: &'a str, name: &'a str) -> impl Iterator<Item = usize> + 'a {
     line.match_indices(name).map(|(at, _)| at).filter(move |at| {
         let before = line[..*at].chars().next_back();
@@ -65,7 +65,7 @@ pub(crate) fn word_positions<'a>(line: &'a str, name: &'a str) -> impl Iterator<
     })
 }
 
-/// Blanks comments and literals; gives the string literals with their lines.
+/// Blanks out comments and literals. Also returns the string literals with their lines.
 fn lex(text: &str) -> (String, Vec<(usize, String)>) {
     let chars: Vec<char> = text.chars().collect();
     let mut code = String::with_capacity(text.len());
@@ -88,7 +88,7 @@ fn lex(text: &str) -> (String, Vec<(usize, String)>) {
     (code, strings)
 }
 
-/// The end of the comment or literal that begins at `at`; `at` itself if none does.
+/// Returns the end of the comment or literal that begins at `at`, or `at` if none does.
 fn token_end(chars: &[char], at: usize) -> usize {
     let rest = &chars[at..];
     let starts = |text: &str| text.chars().enumerate().all(|(n, c)| rest.get(n) == Some(&c));
@@ -143,7 +143,8 @@ fn literal_text(token: &[char]) -> Option<String> {
     Some(body.strip_prefix('"')?.strip_suffix('"').unwrap_or(body).to_owned())
 }
 
-/// Blanks modules under `#[cfg(test)]`; gives their lines, and the names of those in other files.
+/// Blanks out modules under `#[cfg(test)]`. Also returns their lines, and the names of those that
+/// are in other files.
 fn without_tests(code: &str) -> (String, BTreeSet<usize>, Vec<String>) {
     let mut kept = String::new();
     let (mut lines, mut children) = (BTreeSet::new(), Vec::new());
