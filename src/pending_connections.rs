@@ -63,7 +63,9 @@ pub(crate) struct Place {
 
 impl<T> Default for Places<T> {
     fn default() -> Self {
-        let (holders, counts, sizes) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        let holders = BTreeMap::new();
+        let counts = BTreeMap::new();
+        let sizes = BTreeSet::new();
         Self { holders, counts, sizes, last: 0 }
     }
 }
@@ -75,6 +77,7 @@ impl<T> Places<T> {
     }
 
     /// Returns whether there are no connections.
+    #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.holders.is_empty()
     }
@@ -175,9 +178,9 @@ mod tests {
         }
         let grace = Duration::from_secs(2);
         assert_eq!(places.make_way(crowd, at(2), grace), None);
-        assert_eq!(places.make_way(other, at(2), grace), Some("a"), "not to one of its own");
+        assert_eq!(places.make_way(other, at(2), grace), Some("a"), "another source need not wait");
         places.take(other, at(2), "x");
-        assert_eq!(places.make_way(other, at(2), grace), None, "both have as many then");
+        assert_eq!(places.make_way(other, at(2), grace), None, "both sources would have as many");
         assert_eq!(places.make_way(crowd, at(3), grace), Some("b"));
     }
 

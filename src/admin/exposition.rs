@@ -19,7 +19,8 @@ pub(crate) fn exposition(source: &dyn Source, process: &ProcessMetrics) -> Strin
     if !out.is_empty() && !out.ends_with('\n') {
         out.push('\n');
     }
-    let (status, peers) = (source.status(), source.peers());
+    let status = source.status();
+    let peers = source.peers();
     let certificates = source.certificate_ends();
     let rendered = Rendered { status: &status, peers: &peers, certificates: &certificates };
     write!(out, "{rendered}").expect("writing to a string succeeds");

@@ -86,7 +86,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 impl Bound {
     /// Binds every address and the socket.
     pub async fn bind(config: &AdminConfig) -> Result<Self, AdminError> {
-        let (mut tcp, mut addresses) = (Vec::new(), Vec::new());
+        let mut tcp = Vec::new();
+        let mut addresses = Vec::new();
         for address in config.listen.iter().copied() {
             let fault = |source| AdminError::Listen { address, source };
             let listener = TcpListener::bind(address).await.map_err(fault)?;
@@ -110,7 +111,8 @@ impl Bound {
         // RENAME places tcp_connections
         let places = Connections::new(connections);
         for listener in self.tcp {
-            let (router, stop) = (looking.clone(), group.stop_signal());
+            let router = looking.clone();
+            let stop = group.stop_signal();
             let places = Arc::clone(&places);
             group.spawn_on(executor, "admin http", async move {
                 match TcpListener::from_std(listener) {
@@ -119,8 +121,10 @@ impl Bound {
                 }
             });
         }
-        let (listener, path) = (self.socket, self.path);
-        let (router, places) = (routes::router(source, true), Connections::new(connections));
+        let listener = self.socket;
+        let path = self.path;
+        let router = routes::router(source, true);
+        let places = Connections::new(connections);
         let stop = group.stop_signal();
         group.spawn_on(executor, "admin socket", async move {
             match UnixListener::from_std(listener) {
@@ -219,7 +223,8 @@ struct Connection {
 
 impl Connections {
     fn new(max: usize) -> Arc<Self> {
-        let (clock, open) = (SystemClock::new(), Mutex::default());
+        let clock = SystemClock::new();
+        let open = Mutex::default();
         Arc::new(Self { max, clock, open, ended: Notify::new() })
     }
 
@@ -233,7 +238,9 @@ impl Connections {
 
     /// Registers a connection. At the limit, displaces the oldest connection of the busiest source.
     fn take(self: &Arc<Self>, from: SocketAddr) -> Connection {
-        let (from, now, gives_way) = (from.into(), self.clock.now(), Arc::new(Notify::new()));
+        let from = from.into();
+        let now = self.clock.now();
+        let gives_way = Arc::new(Notify::new());
         let mut open = lock(&self.open);
         if open.len() >= self.max
             && let Some(oldest) = open.make_way(from, now, Duration::ZERO)
@@ -274,7 +281,8 @@ async fn accept_loop<L: Listener>(
         match accepted {
             Ok((stream, from)) => {
                 let connection = connections.take(from);
-                let (router, stop) = (router.clone(), stop.clone());
+                let router = router.clone();
+                let stop = stop.clone();
                 let _it_ends_by_itself = tasks::spawn("admin connection", async move {
                     tokio::select! {
                         biased;
@@ -388,7 +396,7 @@ mod tests {
         let tcp = TcpStream::connect(address).await.unwrap();
         assert_eq!(first_line(tcp, HEALTH).await, "HTTP/1.1 200 OK");
         let oldest = silent.swap_remove(0);
-        assert_eq!(first_line(oldest, "").await, "", "it gave way");
+        assert_eq!(first_line(oldest, "").await, "", "it was displaced");
         group.stop_and_join(Duration::from_secs(10)).await;
     }
 

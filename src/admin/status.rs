@@ -24,7 +24,8 @@ impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(self.0.0) * 1_000_000);
         let at = at.unwrap_or(PrimitiveDateTime::MAX.assume_utc());
-        let (date, time) = (at.date(), at.time());
+        let date = at.date();
+        let time = at.time();
         write!(f, "{:04}-{:02}-{:02}T", date.year(), u8::from(date.month()), date.day())?;
         let (hour, minute, second, milli) = time.as_hms_milli();
         write!(f, "{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
@@ -355,7 +356,7 @@ pub enum Role {
     /// It runs the slot's commands now.
     #[serde(alias = "owner")]
     Primary,
-    /// It holds a copy, or is to get one.
+    /// It holds a copy, or is about to receive one.
     Replica,
 }
 

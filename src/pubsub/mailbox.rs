@@ -46,7 +46,8 @@ pub enum Mail {
 impl Mailbox {
     /// Creates a client's mailbox with a capacity of `limit` bytes. A single message may be larger.
     pub fn new(client: u64, limit: usize) -> Self {
-        let (resp3, filled) = (AtomicBool::new(false), Notify::new());
+        let resp3 = AtomicBool::new(false);
+        let filled = Notify::new();
         Self { client, limit, resp3, waiting: Mutex::default(), filled }
     }
 
@@ -97,7 +98,8 @@ impl Mailbox {
         if waiting.is_over {
             return Mail::Lost;
         }
-        let (mut taken, mut messages) = (0, Vec::new());
+        let mut taken = 0;
+        let mut messages = Vec::new();
         while taken < bytes
             && let Some(message) = waiting.messages.pop_front()
         {

@@ -221,7 +221,9 @@ impl Channels {
 /// once per protocol.
 // RENAME tell send_to_all
 fn tell(to: &Listeners, parts: &[&[u8]]) -> usize {
-    let (mut resp2, mut resp3, mut heard) = (None, None, 0);
+    let mut resp2 = None;
+    let mut resp3 = None;
+    let mut heard = 0;
     for mailbox in to.values().filter(|mailbox| !mailbox.is_over()) {
         let proto = mailbox.proto();
         let encoded = if proto == Proto::Resp2 { &mut resp2 } else { &mut resp3 };

@@ -270,7 +270,8 @@ impl Keeper {
 /// Puts the invalidation of one key, or of all keys for `None`, into a mailbox.
 // RENAME forget send_invalidation
 pub(super) fn forget(mailbox: &Mailbox, name: Option<&[u8]>) {
-    let (mut out, proto) = (Vec::new(), mailbox.proto());
+    let mut out = Vec::new();
+    let proto = mailbox.proto();
     let mut message = Encoder::new(&mut out, proto);
     if proto == Proto::Resp3 {
         message.push(2);
@@ -360,7 +361,7 @@ mod tests {
         assert_eq!(told(&own), ">2 $21 tracking-redir-broken :2 ");
         let own = keeper(&tracked, 3, Proto::Resp2, &[""]);
         tracked.change(b"user:7", NOBODY);
-        assert_eq!(told(&own), "", "RESP2 has no way to tell it");
+        assert_eq!(told(&own), "", "RESP2 has no push messages");
     }
 
     #[test]
@@ -378,7 +379,7 @@ mod tests {
         tracked.end(1);
         assert_eq!((tracked.counts(), lock(&tracked.state).bytes), ((0, 0), 0));
         let Mail::Messages(told) = mailbox.take(usize::MAX) else { panic!("they were lost") };
-        assert_eq!(told.len(), many - left, "who kept them knows");
+        assert_eq!(told.len(), many - left, "each evicted key was invalidated");
     }
 
     #[test]

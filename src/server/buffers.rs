@@ -176,7 +176,7 @@ mod tests {
         let connection = async |_| {
             let (address, now) = ("127.0.0.1:1".parse().unwrap(), server.clock.now());
             let entrance = Entrance::plain(Port::Client);
-            let registered = server.clients.register((address, address), entrance, now, 99);
+            let registered = server.clients.register(address, address, entrance, now, 99);
             let client = &registered.as_ref().unwrap().client;
             let mut held = Held::new(&server, Arc::clone(client));
             let reads_nothing = async {

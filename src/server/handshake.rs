@@ -4,26 +4,24 @@
 //! has arrived, and a stalled one can be displaced by a newer one.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use rustls::server::Acceptor;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::limits;
-use crate::pending_connections::{Place, Places, Source};
+use crate::pending_connections::{Place, Source};
 use crate::runtime::clock::within;
 use crate::runtime::net::TcpStream;
 use crate::runtime::tasks::lock;
 use crate::server::clients::{Client, Dismissal};
+use crate::server::connection::close_reason::Ended;
 use crate::server::connection::linger;
-use crate::server::connection::{Connection, Ended, Origin};
-use crate::server::{Backend, Server};
+use crate::server::connection::{Connection, Origin};
+use crate::server::{Backend, Handshakes, Server};
 use crate::tls::{ClientTls, lacks_certificate};
 use crate::types::{Instant, WallMillis};
-
-/// The handshakes in progress.
-pub(super) type Handshakes = Mutex<Places<Arc<Client>>>;
 
 /// A permit for one handshake. It is released when dropped.
 // RENAME Begun HandshakePermit

@@ -10,8 +10,10 @@ use crate::runtime::clock::sleep_until;
 use crate::runtime::net::{DetachedTcp, TcpListener, TcpStream};
 use crate::runtime::tasks::{Stop, lock};
 use crate::server::clients::{Dismissal, Registered};
+use crate::server::connection::close_reason::Ended;
 use crate::server::connection::linger;
-use crate::server::connection::{Connection, Ended, Origin};
+use crate::server::connection::{Connection, Origin};
+use crate::server::listener_kind::Entrance;
 use crate::server::{Backend, Port, Server};
 use crate::types::Instant;
 
@@ -22,28 +24,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The time within which the runtime has polled the operating system for readiness.
 // RENAME ASKED IO_POLL_DELAY
 const ASKED: Duration = Duration::from_millis(2);
-
-/// The kind of a listener.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Entrance ListenerKind
-pub struct Entrance {
-    /// The kind of clients that it serves.
-    pub port: Port,
-    /// Whether they use TLS.
-    pub tls: bool,
-}
-
-impl Entrance {
-    /// Returns the kind for `port` without TLS.
-    pub const fn plain(port: Port) -> Self {
-        Self { port, tls: false }
-    }
-
-    /// Returns the kind for `port` with TLS.
-    pub const fn tls(port: Port) -> Self {
-        Self { port, tls: true }
-    }
-}
 
 /// A connection that is accepted and registered, and can be served on any thread.
 #[derive(Debug)]
@@ -120,7 +100,7 @@ impl Server {
             };
             match accepted {
                 Ok((stream, from)) => {
-                    if let Some(accepted) = self.admit(stream, from, (entrance, stops)).await {
+                    if let Some(accepted) = self.admit(stream, from, entrance, stops).await {
                         give(accepted);
                     }
                 }
@@ -135,7 +115,7 @@ impl Server {
     pub fn close_old(&self) {
         tracing::warn!(
             clients = self.clients.count(),
-            "this process stood still: the clients that it had are disconnected"
+            "process stalled: disconnecting its clients"
         );
         self.clients.close_all();
         self.stood_still.notify_waiters();
@@ -154,7 +134,8 @@ impl Server {
         &self,
         stream: TcpStream,
         from: SocketAddr,
-        (entrance, stops): (Entrance, u64),
+        entrance: Entrance,
+        stops: u64,
     ) -> Option<Accepted> {
         self.metrics.connections.increment(1);
         let to = stream.local_addr().ok()?;
@@ -163,7 +144,7 @@ impl Server {
             let config = &self.live().config;
             (config.max_clients, config.tcp_keepalive)
         };
-        let Some(registered) = self.clients.register((from, to), entrance, now, max) else {
+        let Some(registered) = self.clients.register(from, to, entrance, now, max) else {
             self.metrics.rejected_limit.increment(1);
             self.stats.reject();
             refuse(stream, entrance, errors::MAX_CLIENTS).await;
@@ -178,7 +159,7 @@ impl Server {
         match stream.detach() {
             Ok(stream) => Some(Accepted { stream, registered, entrance, stops }),
             Err(error) => {
-                tracing::debug!(%error, "a client was gone before it was served");
+                tracing::debug!(%error, "client disconnected before it was served");
                 None
             }
         }
@@ -190,7 +171,7 @@ impl Server {
         let mut stream = match stream.attach() {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::debug!(%error, "a client was gone before it was served");
+                tracing::debug!(%error, "client disconnected before it was served");
                 return;
             }
         };

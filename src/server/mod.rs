@@ -17,7 +17,7 @@
 //! In reading order:
 //!
 //! - `backend` is the interface to the cluster.
-//! - `listener` accepts connections, and `handshake` sets up TLS.
+//! - `listener` accepts connections on each `listener_kind`, and `handshake` sets up TLS.
 //! - `connection` runs the loop of one connection.
 //! - `commands` has the commands that the front end answers itself.
 //! - `auth` has users, passwords and permissions.
@@ -36,11 +36,13 @@ mod commands;
 mod connection;
 mod handshake;
 mod listener;
+mod listener_kind;
 mod monitor;
 mod pause;
 mod session;
 mod slow_log;
 pub mod stats;
+mod topology_cache;
 
 use std::sync::{Arc, Mutex};
 
@@ -53,24 +55,25 @@ pub use backend::{
     Backend, CommandCall, DatabaseFacts, Port, Queued, ServerFacts, SlotRange, Started, Topology,
     TopologyNode, Transaction, Watched,
 };
-pub use listener::{Accepted, Entrance};
+pub use listener::Accepted;
+pub use listener_kind::Entrance;
 
 pub use auth::acl::{Users, UsersError};
 
 use crate::audit::Seldom;
 use crate::config::ClientConfig;
 use crate::metrics::{ServerMetrics, level};
+use crate::pending_connections::Places;
 use crate::runtime::clock::SharedClock;
 use crate::runtime::rng::Randomness;
 use crate::server::auth::throttle::Guesses;
 use crate::server::buffers::Buffers;
-use crate::server::clients::Clients;
-use crate::server::commands::topology::ReplyCache;
-use crate::server::handshake::Handshakes;
+use crate::server::clients::{Client, Clients};
 use crate::server::monitor::Monitors;
 use crate::server::pause::Pause;
 use crate::server::slow_log::SlowLog;
 use crate::server::stats::CommandStats;
+use crate::server::topology_cache::ReplyCache;
 use crate::tls::ClientTls;
 use crate::types::ByteSize;
 
@@ -88,6 +91,9 @@ struct Live {
     /// The TLS configuration, or `None` if no port uses TLS.
     tls: Option<ClientTls>,
 }
+
+/// The TLS handshakes in progress.
+type Handshakes = Mutex<Places<Arc<Client>>>;
 
 /// Converts a size to a gauge value.
 fn size(bytes: ByteSize) -> f64 {

@@ -52,7 +52,7 @@ impl Monitors {
 
     /// Sends a command to all monitors. As in Redis, admin commands and commands that may contain
     /// passwords are skipped. A monitor that does not read is closed, like any subscriber.
-    pub(super) fn show(&self, row: &Row, args: &[&[u8]], now: WallMillis, (db, from): (Db, &str)) {
+    pub(super) fn show(&self, row: &Row, args: &[&[u8]], now: WallMillis, db: Db, from: &str) {
         if has_secrets(row) || row.flags.has(Flags::ADMIN) {
             return;
         }
@@ -108,11 +108,11 @@ mod tests {
         let looks_on = monitors.add(Arc::clone(&mailbox));
         let show = |args: &[&[u8]]| {
             let row = lookup(args[0]).unwrap();
-            monitors.show(row, args, WallMillis(1_795_000_000_123), (Db::default(), "1.2.3.4:5"));
+            monitors.show(row, args, WallMillis(1_795_000_000_123), Db::default(), "1.2.3.4:5");
         };
         show(&[b"set", b"a \"b\"\\", b"\r\n\x00\xc3\xa4"]);
         show(&[b"auth", b"secret"]);
-        let Mail::Messages(shown) = mailbox.take(1_000) else { panic!("it has room") };
+        let Mail::Messages(shown) = mailbox.take(1_000) else { panic!("the mailbox overflowed") };
         let expected = "+1795000000.123000 [0 1.2.3.4:5] \"set\" \"a \\\"b\\\"\\\\\" \"\\r\\n\\x00\\xc3\\xa4\"\r\n";
         assert_eq!(shown, [expected.as_bytes()]);
         drop(looks_on);

@@ -84,9 +84,11 @@ impl SlowLog {
     /// Adds an entry.
     pub(super) fn add(
         &self,
-        (at, took): (WallMillis, Duration),
+        at: WallMillis,
+        took: Duration,
         args: &[&[u8]],
-        (client, client_name): (String, Vec<u8>),
+        client: String,
+        client_name: Vec<u8>,
     ) {
         let cut = |arg: &&[u8]| match arg.get(..ARG_BYTES_MAX) {
             Some(begin) if begin.len() < arg.len() => {
@@ -136,7 +138,7 @@ mod tests {
         log.keep(2);
         let args = [&[b'x'; 200][..]; 40];
         for _ in 0..3 {
-            log.add((WallMillis(1), Duration::ZERO), &args, (String::new(), Vec::new()));
+            log.add(WallMillis(1), Duration::ZERO, &args, String::new(), Vec::new());
         }
         let kept = log.newest(10);
         assert_eq!(kept.iter().map(|entry| entry.id).collect::<Vec<_>>(), [2, 1]);

@@ -121,7 +121,7 @@ pub(super) fn for_hosts(router: Router, hosts: Hosts) -> Router {
 
 fn foreign(host: &str) -> String {
     let setting = keys::ADMIN_HOSTS;
-    format!("{host:?} is no known name of this node: ask its address, or add the name to {setting}")
+    format!("{host:?} is not a known name of this node: use its address, or add it to {setting}")
 }
 
 const ACTIONS_REFUSED: &str = "actions are taken on the admin socket only";
@@ -147,7 +147,7 @@ fn large(answer: Option<Bytes>, kind: &'static str) -> Response {
     }
 }
 
-const UNREAD: &str = "too many ask for such answers, or do not read them: try again in a minute";
+const UNREAD: &str = "too many large responses are requested or unread: try again in a minute";
 
 async fn readyz(State(node): Node) -> Response {
     match node.source.ready() {

@@ -14,12 +14,14 @@ const PAGE: &str = include_str!("../status.html");
 /// injected through a member's name would not run, and nothing is loaded from elsewhere.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let hash = |tag| {
-        let (open, close) = (format!("<{tag}>"), format!("</{tag}>"));
+        let open = format!("<{tag}>");
+        let close = format!("</{tag}>");
         let inside = PAGE.split_once(&open).and_then(|(_, rest)| rest.split_once(&close));
         let inside = inside.map_or("", |(inside, _)| inside);
         format!("'sha256-{}'", STANDARD.encode(digest(&SHA256, inside.as_bytes())))
     };
-    let (style, script) = (hash("style"), hash("script"));
+    let style = hash("style");
+    let script = hash("script");
     format!(
         "default-src 'none'; connect-src 'self'; img-src data:; style-src {style}; \
          script-src {script}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"

@@ -105,7 +105,7 @@ pub(in crate::server) fn ambiguous_lines(
         let word = line.trim();
         let reading = match word.strip_prefix('#') {
             Some(rest) if rest.starts_with(|next: char| next != '#' && !next.is_whitespace()) => {
-                "it begins with #, so it is a comment and no password"
+                "it begins with #, so it is a comment and not a password"
             }
             None if !word.is_empty() && word != line => {
                 "the spaces around it are part of the password"

@@ -24,7 +24,8 @@ impl Server {
     /// user name is not logged, because it may be a misplaced password.
     pub(in crate::server) fn refuse_login(&self, client: &Client, user: &[u8]) -> bool {
         self.metrics.rejected_auth.increment(1);
-        let (from, now) = (client.from(), self.clock.now());
+        let from = client.from();
+        let now = self.clock.now();
         // RENAME is_told is_logged
         let is_told = lock(&self.refused_logins).may(now).is_some();
         if is_told {
@@ -44,7 +45,8 @@ impl Server {
         client: &Arc<Client>,
         answer: Vec<u8>,
     ) -> BoxFuture<'static, Bytes> {
-        let (clock, client) = (Arc::clone(&self.clock), Arc::clone(client));
+        let clock = Arc::clone(&self.clock);
+        let client = Arc::clone(client);
         let until = clock.now() + GUESS_PAUSE;
         Box::pin(async move {
             tokio::select! {
@@ -61,7 +63,7 @@ impl Server {
         let may = lock(&self.refused_browsers).may(self.clock.now());
         if let Some(others) = may {
             let from = client.from();
-            tracing::warn!(target: audit::TARGET, %from, others, "an HTTP request came to a client port");
+            tracing::warn!(target: audit::TARGET, %from, others, "HTTP request received at a client port");
         }
     }
 
@@ -108,7 +110,7 @@ impl Server {
         }
         if untold.others > 0 {
             let count = untold.others;
-            tracing::warn!(target: audit::TARGET, count, "more logins refused from elsewhere");
+            tracing::warn!(target: audit::TARGET, count, "more logins refused from other sources");
         }
         let browsers = lock(&self.refused_browsers).left_out(now);
         if let Some(count) = browsers {

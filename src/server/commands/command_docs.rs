@@ -5,8 +5,8 @@ use crate::command::table::{self, parse};
 use crate::command::{CommandError, Id, Row, glob};
 use crate::limits::COMMAND_NAMES_MAX;
 use crate::resp::Encoder;
-use crate::server::commands::connection::{Refusal, SYNTAX};
-use crate::server::commands::node;
+use crate::server::commands::context::{Refusal, SYNTAX};
+use crate::server::commands::help::help;
 
 const TOO_MANY_NAMES: Refusal =
     Refusal::Fixed("ERR these are more names than there are commands: ask for each of them once");
@@ -54,7 +54,7 @@ pub(in crate::server) fn run(
                 words(access.iter(), reply);
             }
         }
-        (Id::CommandHelp, _) => node::help("command", reply),
+        (Id::CommandHelp, _) => help("command", reply),
         _ => return Err(CommandError::WrongArity(row.name).into()),
     }
     Ok(())

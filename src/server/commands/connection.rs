@@ -8,73 +8,19 @@ use crate::command::number::parse_integer;
 use crate::command::{CommandError, Id, Row};
 use crate::limits;
 use crate::resp::{Encoder, Proto, errors};
+use crate::server::CHICKADEE_VERSION;
 use crate::server::auth::acl::{DEFAULT, Users};
-use crate::server::clients::{Client, Unblocked};
-use crate::server::commands::subscribe::{self, Listening};
-use crate::server::commands::{maintenance, node, tracking};
+use crate::server::clients::{Client, Listening, Unblocked};
+use crate::server::commands::context::{After, Context, Refusal, SYNTAX, mode, on_or_off, whole};
+use crate::server::commands::help::help;
+use crate::server::commands::{maintenance, subscribe, tracking};
 use crate::server::session::{Answers, Session};
-use crate::server::{Backend, CHICKADEE_VERSION, Port, Server};
 use crate::types::{Db, Instant};
 
-/// The action of the connection after a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME After AfterCommand
-pub(in crate::server) enum After {
-    /// Run the next command.
-    Continue,
-    /// Run the next command, and send no reply to this one.
-    Silent,
-    /// Close the connection once the reply is written.
-    Close,
-    /// Delay the reply, then close the connection. Used for a client that guesses passwords.
-    CloseSlowly,
-}
-
-/// The state that commands about the connection and the node can read and change.
-// RENAME Context CommandContext
-pub(in crate::server) struct Context<'a> {
-    pub(in crate::server) server: &'a Server,
-    pub(in crate::server) backend: &'a dyn Backend,
-    pub(in crate::server) client: &'a Client,
-    pub(in crate::server) session: &'a mut Session,
-    pub(in crate::server) port: Port,
-    /// The size limit of the reply in bytes.
-    // RENAME room reply_limit
-    pub(in crate::server) room: usize,
-}
-
-/// The error reply of a refused command.
-// RENAME Refusal ErrorReply
-pub(in crate::server) enum Refusal {
-    /// A constant text.
-    Fixed(&'static str),
-    /// A text built at run time.
-    Text(Vec<u8>),
-    /// A wrong password from a source that has sent many.
-    Guess,
-}
-
-impl From<CommandError> for Refusal {
-    fn from(error: CommandError) -> Self {
-        Self::Text(error.to_string().into_bytes())
-    }
-}
-
-impl Refusal {
-    pub(in crate::server) fn encode(&self, reply: &mut Encoder<'_>) {
-        match self {
-            Self::Fixed(text) => reply.error(text),
-            Self::Text(text) => reply.error(text),
-            Self::Guess => reply.error(errors::WRONGPASS),
-        }
-    }
-}
-
-pub(in crate::server) const SYNTAX: Refusal = Refusal::Fixed(errors::SYNTAX);
 const BAD_NAME: Refusal =
     Refusal::Fixed("ERR Client names cannot contain spaces, newlines or special characters.");
 
-// RENAME Done CommandResult
+// RENAME Done HandlerResult
 type Done = Result<After, Refusal>;
 
 /// Runs a command about the connection and appends its reply.
@@ -157,12 +103,6 @@ fn execute(row: &Row, args: &[&[u8]], context: &mut Context<'_>, out: &mut Vec<u
     Ok(After::Continue)
 }
 
-/// Removes the reply and fails if it exceeded the size limit.
-// RENAME whole check_reply_size
-pub(in crate::server) fn whole(reply: &mut Encoder<'_>) -> Result<(), Refusal> {
-    if reply.take_back() { Err(CommandError::ReplyTooLong.into()) } else { Ok(()) }
-}
-
 fn select(
     number: &[u8],
     context: &mut Context<'_>,
@@ -200,7 +140,8 @@ fn log_in(user: &[u8], password: &[u8], context: &mut Context<'_>) -> Result<(),
         let is_guess = context.server.refuse_login(context.client, user);
         return Err(if is_guess { Refusal::Guess } else { Refusal::Fixed(errors::WRONGPASS) });
     };
-    let (from, name) = (context.client.from(), user.name());
+    let from = context.client.from();
+    let name = user.name();
     tracing::debug!(target: audit::TARGET, %from, user = name, "client logged in");
     context.session.become_user(user, &live);
     context.client.show(|shown| shown.user = Some(user.name().to_owned()));
@@ -218,7 +159,8 @@ fn hello(args: &[&[u8]], context: &mut Context<'_>, out: &mut Vec<u8>) -> Result
         proto = known.ok_or(Refusal::Fixed(errors::NOPROTO))?;
         options = rest;
     }
-    let (mut credentials, mut name) = (None, None);
+    let mut credentials = None;
+    let mut name = None;
     while let [option, rest @ ..] = options {
         options = match rest {
             [user, password, rest @ ..] if option.eq_ignore_ascii_case(b"AUTH") => {
@@ -269,7 +211,7 @@ fn introduce(context: &Context<'_>, reply: &mut Encoder<'_>) {
         reply.bulk(field);
         reply.integer(value);
     }
-    let mode = node::mode(context.port);
+    let mode = mode(context.port);
     for (field, value) in [("mode", mode), ("role", "master")] {
         reply.bulk(field);
         reply.bulk(value);
@@ -347,7 +289,7 @@ fn client(row: &Row, args: &[&[u8]], context: &mut Context<'_>, reply: &mut Enco
             let client = clients.iter().find(|client| client.id() == id);
             reply.integer(i64::from(client.is_some_and(|client| client.unblock(how))));
         }
-        (Id::ClientHelp, _) => node::help("client", reply),
+        (Id::ClientHelp, _) => help("client", reply),
         (_, args) => {
             set_client(row, args, context)?;
             reply.ok();
@@ -405,14 +347,6 @@ fn pause(span: &[u8], mode: Option<&&[u8]>, now: Instant) -> Result<(Instant, bo
         .map_err(|_| Refusal::Fixed("ERR timeout is not an integer or out of range"))?;
     let span = u64::try_from(span).map_err(|_| Refusal::Fixed("ERR timeout is negative"))?;
     Ok((now + Duration::from_millis(span), writes_only))
-}
-
-pub(in crate::server) fn on_or_off(switch: &[u8]) -> Result<bool, Refusal> {
-    match switch.to_ascii_lowercase().as_slice() {
-        b"on" => Ok(true),
-        b"off" => Ok(false),
-        _ => Err(SYNTAX),
-    }
 }
 
 fn set_info(field: &[u8], value: &[u8], context: &Context<'_>) -> Result<(), Refusal> {
@@ -572,7 +506,8 @@ fn kill(filter: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) -> Don
         _ => victims(filter, &context.server.live().users)?,
     };
     let me = context.client.id();
-    let (mut killed, mut after) = (0_usize, After::Continue);
+    let mut killed = 0_usize;
+    let mut after = After::Continue;
     for client in context.server.clients.all() {
         if !victims.include(&client, me) {
             continue;

@@ -5,7 +5,7 @@ use crate::command::number::parse_integer;
 use crate::command::{CommandError, Id, Row};
 use crate::resp::Encoder;
 use crate::server::ServerFacts;
-use crate::server::commands::connection::{Context, Refusal, SYNTAX};
+use crate::server::commands::context::{Context, Refusal, SYNTAX};
 use crate::server::stats::BUCKETS;
 
 /// The number of entries that `SLOWLOG GET` returns by default.
@@ -95,7 +95,8 @@ fn histogram(names: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) {
         reply.bulk("calls");
         reply.integer(i64::try_from(command.calls).unwrap_or(i64::MAX));
         reply.bulk("histogram_usec");
-        let (mut sum, mut spans) = (0, Vec::new());
+        let mut sum = 0;
+        let mut spans = Vec::new();
         for (bound, count) in BUCKETS.iter().zip(command.buckets) {
             sum += count;
             if count > 0 {
@@ -112,7 +113,8 @@ fn histogram(names: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) {
 
 #[expect(clippy::cast_precision_loss, reason = "parts are shown")]
 fn memory_stats(facts: &ServerFacts, context: &Context<'_>, reply: &mut Encoder<'_>) {
-    let (used, entries) = (facts.memory_used.0, facts.memory_entries.0);
+    let used = facts.memory_used.0;
+    let entries = facts.memory_entries.0;
     let resident = facts.memory_resident.map_or(used, |resident| resident.0);
     let keys: u64 = facts.databases.iter().map(|database| database.keys).sum();
     let integers = [

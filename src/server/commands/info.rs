@@ -4,8 +4,7 @@ use std::fmt::Write as _;
 
 use crate::command::REDIS_VERSION;
 use crate::config::MemoryPolicy;
-use crate::server::commands::connection::Context;
-use crate::server::commands::node::mode;
+use crate::server::commands::context::{Context, mode};
 use crate::server::stats::{CommandCounts, quantile_micros};
 use crate::server::{CHICKADEE_VERSION, Port, ServerFacts};
 use crate::types::channel::ChannelKind;

@@ -10,13 +10,16 @@
 //! `help` writes the reply to any `HELP` subcommand, and `transaction` queues commands between
 //! `MULTI` and `EXEC`.
 
-pub(super) mod command_docs;
+mod acl;
+mod command_docs;
 pub(super) mod connection;
-pub(super) mod diagnostics;
-pub(super) mod info;
-pub(super) mod maintenance;
+pub(super) mod context;
+mod diagnostics;
+mod help;
+mod info;
+mod maintenance;
 pub(super) mod node;
-pub(super) mod subscribe;
-pub(super) mod topology;
-pub(super) mod tracking;
+mod subscribe;
+mod topology;
+mod tracking;
 pub(super) mod transaction;

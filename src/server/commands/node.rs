@@ -1,11 +1,11 @@
 //! Commands about the node. Runs `CONFIG`, `TIME` and `ROLE`, and dispatches the others.
 
 use crate::command::number::parse_integer;
-use crate::command::{CommandError, Id, Row, glob, table};
+use crate::command::{CommandError, Id, Row, glob};
 use crate::resp::{Encoder, errors};
-use crate::server::auth::acl;
-use crate::server::commands::connection::{After, Context, Refusal, SYNTAX, whole};
-use crate::server::commands::{command_docs, diagnostics, info, topology};
+use crate::server::commands::context::{After, Context, Refusal, SYNTAX, whole};
+use crate::server::commands::help::help;
+use crate::server::commands::{acl, command_docs, diagnostics, info, topology};
 use crate::server::stats::Before;
 use crate::server::{Port, slow_log};
 use crate::types::{Db, Notices};
@@ -90,28 +90,6 @@ fn is_diagnosis(row: &Row) -> bool {
     families.iter().any(|family| row.name.starts_with(family))
 }
 
-/// Returns the Redis mode that a port emulates.
-pub(in crate::server) const fn mode(port: Port) -> &'static str {
-    match port {
-        Port::Client => "standalone",
-        Port::Cluster => "cluster",
-    }
-}
-
-/// Writes the help of a container command, such as `CLIENT`, from the command table.
-pub(in crate::server) fn help(container: &str, reply: &mut Encoder<'_>) {
-    let rows = table::lookup(container.as_bytes()).map_or(&[][..], |row| row.subcommands);
-    reply.array(rows.len().saturating_mul(2).saturating_add(1));
-    reply.simple(&format!(
-        "{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        container.to_ascii_uppercase()
-    ));
-    for row in rows {
-        reply.simple(&row.last_name().to_ascii_uppercase());
-        reply.simple(&format!("    {}.", row.summary));
-    }
-}
-
 fn time(context: &Context<'_>, reply: &mut Encoder<'_>) {
     let now = context.server.clock.wall().0;
     reply.array(2);
@@ -128,7 +106,8 @@ const SLOW_ENTRIES: &str = "slowlog-max-len";
 
 /// Runs `CONFIG SET`. Setting a read-only parameter to its current value succeeds.
 fn config_set(pairs: &[&[u8]], context: &Context<'_>) -> Result<(), Refusal> {
-    let (known, mut notices) = (parameters(context), None);
+    let known = parameters(context);
+    let mut notices = None;
     let (mut above, mut entries) = context.server.slow.parameters();
     for pair in pairs.chunks(2) {
         let [name, value] = pair else { return Err(SYNTAX) };

@@ -8,88 +8,13 @@ use bytes::Bytes;
 use crate::command::pubsub::check_name;
 use crate::command::{CommandError, Id, Row, glob};
 use crate::limits::{MAILBOX_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
-use crate::pubsub::{Channels, Mail, Mailbox};
+use crate::pubsub::{Mail, Mailbox};
 use crate::resp::{Encoder, errors};
-use crate::server::auth::acl::User;
-use crate::server::clients::Client;
-use crate::server::commands::connection::{Context, Refusal};
+use crate::server::clients::{Client, Listening};
+use crate::server::commands::context::{Context, Refusal};
 use crate::server::session::Session;
 use crate::server::{Port, Server};
-use crate::types::channel::{ByKind, ChannelKind};
-
-/// The memory overhead of a subscription beyond its name, here and in [`Channels`], in bytes.
-// RENAME BESIDE SUBSCRIPTION_OVERHEAD
-const BESIDE: usize = 256;
-
-/// The subscriptions of one client. They end when this is dropped.
-#[derive(Debug, Default)]
-// RENAME Listening Subscriptions
-pub(in crate::server) struct Listening {
-    /// The source and the destination of its messages; `None` until the first subscription.
-    // RENAME to delivery
-    to: Option<(Arc<Channels>, Arc<Mailbox>)>,
-    names: ByKind<BTreeSet<Bytes>>,
-    /// The memory used by the subscriptions, in bytes.
-    bytes: usize,
-}
-
-impl Listening {
-    /// Returns the numbers of channels, patterns and shard channels.
-    pub(in crate::server) fn counts(&self) -> [usize; 3] {
-        [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard]
-            .map(|kind| self.names.of(kind).len())
-    }
-
-    /// Returns the memory in use, in bytes.
-    pub(in crate::server) const fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Returns whether `user` is allowed all of these subscriptions.
-    pub(in crate::server) fn is_allowed(&self, user: &User) -> bool {
-        [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard].into_iter().all(|kind| {
-            let is_pattern = kind == ChannelKind::Pattern;
-            self.names.of(kind).iter().all(|name| user.may_hear(name, is_pattern))
-        })
-    }
-
-    /// Returns the subscription count that a confirmation of this kind reports.
-    // RENAME told reported_count
-    fn told(&self, kind: ChannelKind) -> usize {
-        let [plain, patterns, shard] = self.counts();
-        if kind == ChannelKind::Shard { shard } else { plain + patterns }
-    }
-
-    fn add(&mut self, kind: ChannelKind, name: &[u8]) {
-        let name = Bytes::copy_from_slice(name);
-        if let Some((channels, mailbox)) = &self.to
-            && self.names.of_mut(kind).insert(name.clone())
-        {
-            self.bytes += name.len() + BESIDE;
-            channels.listen(kind, &name, mailbox);
-        }
-    }
-
-    fn remove(&mut self, kind: ChannelKind, name: &[u8]) {
-        if let Some((channels, mailbox)) = &self.to
-            && self.names.of_mut(kind).remove(name)
-        {
-            self.bytes -= name.len() + BESIDE;
-            channels.leave(kind, name, mailbox);
-        }
-    }
-}
-
-impl Drop for Listening {
-    fn drop(&mut self) {
-        let Some((channels, mailbox)) = &self.to else { return };
-        for kind in [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard] {
-            for name in self.names.of(kind) {
-                channels.leave(kind, name, mailbox);
-            }
-        }
-    }
-}
+use crate::types::channel::ChannelKind;
 
 /// Runs a command that subscribes or unsubscribes. Each name gets its own reply.
 pub(in crate::server) fn run(

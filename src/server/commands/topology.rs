@@ -8,57 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
-
-use bytes::Bytes;
 
 use crate::command::{CommandError, Id, Row};
-use crate::resp::{Encoder, Proto, errors};
-use crate::server::commands::connection::{Context, Refusal};
+use crate::resp::{Encoder, errors};
+use crate::server::commands::context::{Context, Refusal};
 use crate::server::{SlotRange, Topology, TopologyNode};
 use crate::types::{MemberState, SLOTS, Slot};
 
 /// The error reply to commands that move slots.
 const AUTOMATIC: &str = "ERR slots are placed automatically; nodes join and leave by themselves";
-
-/// The encoded replies for the current topology. They are large, and every client requests them.
-#[derive(Debug, Default)]
-pub(in crate::server) struct ReplyCache(Mutex<Option<Cached>>);
-
-/// The command, the protocol, and whether the client uses TLS.
-// RENAME Asked CacheKey
-type Asked = (Id, Proto, bool);
-
-#[derive(Debug)]
-// RENAME Cached CachedReplies
-struct Cached {
-    topology: Arc<Topology>,
-    replies: Vec<(Asked, Bytes)>,
-}
-
-impl ReplyCache {
-    fn reply(
-        &self,
-        topology: &Arc<Topology>,
-        key: Asked,
-        encode: impl FnOnce(&mut Vec<u8>),
-    ) -> Bytes {
-        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = || Cached { topology: Arc::clone(topology), replies: Vec::new() };
-        let cached = cached.get_or_insert_with(fresh);
-        if !Arc::ptr_eq(&cached.topology, topology) {
-            *cached = fresh();
-        }
-        if let Some((_, reply)) = cached.replies.iter().find(|(known, _)| *known == key) {
-            return reply.clone();
-        }
-        let mut out = Vec::new();
-        encode(&mut out);
-        let reply = Bytes::from(out);
-        cached.replies.push((key, reply.clone()));
-        reply
-    }
-}
 
 pub(in crate::server) fn run(
     row: &Row,
@@ -85,7 +43,8 @@ pub(in crate::server) fn run(
         }
         _ => return Err(Refusal::Fixed(AUTOMATIC)),
     };
-    let (topology, proto) = (context.backend.topology(), reply.proto());
+    let topology = context.backend.topology();
+    let proto = reply.proto();
     if !context.client.is_tls() {
         let write = |out: &mut Vec<u8>| encode(&topology, &mut Encoder::new(out, proto));
         let key = (row.id, proto, false);
@@ -167,7 +126,8 @@ fn runs(topology: &Topology, with_replicas: bool) -> Vec<Run> {
             nodes.extend(there.iter().copied().cycle().nth(number).or(me));
         }
         nodes.truncate(if with_replicas { usize::MAX } else { 1 });
-        let (first, last) = (range.first.get(), range.last.get());
+        let first = range.first.get();
+        let last = range.last.get();
         match runs.last_mut() {
             Some(run) if run.nodes == nodes && run.last.saturating_add(1) == first => {
                 run.last = last;

@@ -6,56 +6,12 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 
 use crate::command::number::parse_integer;
-use crate::command::table::parse;
-use crate::command::{Flags, Id, Row, Runs};
 use crate::limits::{PREFIX_MAX, PREFIXES_MAX};
-use crate::pubsub::{Channels, Mailbox, ToldTo};
+use crate::pubsub::ToldTo;
 use crate::resp::Encoder;
-use crate::server::commands::connection::{Context, Refusal, SYNTAX, on_or_off};
+use crate::server::commands::context::{Context, Refusal, SYNTAX, on_or_off};
 use crate::server::commands::subscribe;
-
-/// The client-side caching state of a connection. Tracking ends when this is dropped.
-#[derive(Debug)]
-pub(in crate::server) struct Tracking {
-    client: u64,
-    channels: Arc<Channels>,
-    options: Options,
-    /// Whether `CLIENT CACHING` applies to the next command.
-    is_exception: bool,
-}
-
-#[derive(Debug, Default)]
-// RENAME Options TrackingOptions
-struct Options {
-    /// The client that receives the invalidations instead.
-    redirect: Option<Redirect>,
-    /// The selection of keys to track.
-    mode: Mode,
-    has_noloop: bool,
-    prefixes: Vec<Bytes>,
-}
-
-/// A client that receives the invalidations of another one.
-#[derive(Clone, Debug)]
-struct Redirect {
-    client: u64,
-    mailbox: Weak<Mailbox>,
-}
-
-/// The selection of keys for which a client receives invalidations.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// RENAME Mode TrackingMode
-enum Mode {
-    /// The keys that it reads.
-    #[default]
-    Reads,
-    /// The keys that it reads right after `CLIENT CACHING YES`.
-    OptIn,
-    /// The keys that it reads, except right after `CLIENT CACHING NO`.
-    OptOut,
-    /// All keys that begin with one of its prefixes.
-    Broadcast,
-}
+use crate::server::session::tracking::{Mode, Options, Redirect, Tracking};
 
 const OTHER_BROADCAST: Refusal = Refusal::Fixed(
     "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then \
@@ -69,7 +25,9 @@ const OTHER_OPTION: Refusal = Refusal::Fixed(
 impl Options {
     fn parse(mut options: &[&[u8]], context: &Context<'_>) -> Result<Self, Refusal> {
         let mut read = Self::default();
-        let (mut opts_in, mut opts_out, mut broadcasts) = (false, false, false);
+        let mut opts_in = false;
+        let mut opts_out = false;
+        let mut broadcasts = false;
         while let [option, rest @ ..] = options {
             options = rest;
             let name = option.to_ascii_lowercase();
@@ -170,41 +128,6 @@ fn other_client(id: &[u8], context: &Context<'_>) -> Result<Redirect, Refusal> {
     })
 }
 
-impl Tracking {
-    /// Tracks the keys that a command reads, because the client will cache them, and invalidates
-    /// the keys that it writes.
-    // RENAME note record
-    pub(in crate::server) fn note(&self, row: &Row, args: &[&[u8]]) {
-        if row.flags.has(Flags::WRITE) || matches!(row.id, Id::Eval | Id::EvalSha) {
-            parse::keys(row, args).for_each(|name| self.channels.writes(name));
-            if row.runs == Runs::Keyspace {
-                self.channels.miss_events();
-            }
-        }
-        // RENAME keeps is_cached
-        let keeps = match self.options.mode {
-            Mode::Reads => true,
-            Mode::OptIn => self.is_exception,
-            Mode::OptOut => !self.is_exception,
-            Mode::Broadcast => false,
-        };
-        if keeps && (row.flags.has(Flags::READONLY) || row.runs == Runs::Script) {
-            parse::keys(row, args).for_each(|name| self.channels.keeps(self.client, name));
-        }
-    }
-
-    /// Ends the effect of `CLIENT CACHING` after a command, unless that was a `CLIENT` command.
-    pub(in crate::server) fn end_exception(&mut self, row: Option<&Row>) {
-        self.is_exception &= row.is_some_and(|row| row.name.starts_with("client"));
-    }
-}
-
-impl Drop for Tracking {
-    fn drop(&mut self) {
-        self.channels.untrack(self.client);
-    }
-}
-
 /// Runs `CLIENT TRACKING`.
 pub(in crate::server) fn switch(
     switch: &[u8],
@@ -221,7 +144,8 @@ pub(in crate::server) fn switch(
         Some(before) => options.join(before)?,
         None => options.join(&Options { mode: options.mode, ..Options::default() })?,
     }
-    let (client, channels) = (context.client.id(), Arc::clone(context.backend.channels()));
+    let client = context.client.id();
+    let channels = Arc::clone(context.backend.channels());
     let own = subscribe::mailbox(context);
     let to = match &options.redirect {
         None => ToldTo::Itself(own),

@@ -3,13 +3,12 @@
 //! Commands on a common slot are ordered by `cluster::CommandOrder`. The barrier covers commands
 //! that use keys which they do not name, and commands that may run a second time.
 
-use crate::command::{Row, Runs};
-use crate::server::commands::transaction::waits;
+use crate::command::{Id, Row, Runs};
 use crate::server::stats::Route;
 
 /// The kinds of commands that have started since the connection last awaited all replies.
 #[derive(Debug, Default)]
-pub(in crate::server) struct Barrier {
+pub(super) struct Barrier {
     /// A command that may use any key.
     has_wide: bool,
     /// A read over several slots. It runs again if it meets a transaction, and must not see a later
@@ -21,7 +20,7 @@ impl Barrier {
     /// Records that a command with `args` arguments has started.
     #[inline]
     // RENAME note record
-    pub(in crate::server) fn note(&mut self, row: &Row, args: usize, route: Route) {
+    pub(super) fn note(&mut self, row: &Row, args: usize, route: Route) {
         self.has_wide |= row.is_wide() || waits(row);
         self.has_spread_read |= matches!(row.runs, Runs::FanOut(_))
             && !row.is_write()
@@ -32,7 +31,7 @@ impl Barrier {
     /// Returns whether a command has to wait for the replies in flight.
     #[inline]
     // RENAME holds blocks
-    pub(in crate::server) const fn holds(&self, row: &Row) -> bool {
+    pub(super) const fn holds(&self, row: &Row) -> bool {
         match row.runs {
             Runs::Connection | Runs::Node => false,
             Runs::Keyspace | Runs::Nodes | Runs::Script => true,
@@ -42,4 +41,11 @@ impl Barrier {
             }
         }
     }
+}
+
+/// Returns whether a transaction command waits for all earlier commands, and later ones wait for
+/// it.
+// RENAME waits is_barrier
+const fn waits(row: &Row) -> bool {
+    matches!(row.runs, Runs::Transaction) && !matches!(row.id, Id::Multi)
 }

@@ -9,8 +9,8 @@ use crate::command::{Row, Runs};
 use crate::runtime::tasks::BoxFuture;
 use crate::server::backend::KeyPlace;
 use crate::server::clients::Client;
-use crate::server::commands::connection::{self, After};
-use crate::server::commands::node;
+use crate::server::commands::context::{After, Context};
+use crate::server::commands::{connection, node};
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::Replies;
 use crate::server::session::Session;
@@ -19,32 +19,32 @@ use crate::types::WallMillis;
 
 /// A blocking command, such as `BLPOP`, that has no reply yet.
 // RENAME Blocked BlockedCommand
-pub(in crate::server) struct Blocked {
-    pub(in crate::server) reply: BoxFuture<'static, Bytes>,
-    pub(in crate::server) wanted: bool,
+pub(super) struct Blocked {
+    pub(super) reply: BoxFuture<'static, Bytes>,
+    pub(super) wanted: bool,
     /// The size of its arguments in bytes.
-    pub(in crate::server) bytes: usize,
+    pub(super) bytes: usize,
 }
 
 /// Clock values and settings, read once for all requests that run without an await between them.
 #[derive(Default)]
-pub(in crate::server) struct Readings {
+pub(super) struct Readings {
     /// The time at which the first of these requests started.
-    pub(in crate::server) now: WallMillis,
+    pub(super) now: WallMillis,
     /// The time at which the previous request ended and the next one starts, by the coarse clock.
     lap: Duration,
     /// The size limit of all unsent replies together, in bytes.
     // RENAME room reply_limit
-    pub(in crate::server) room: usize,
+    pub(super) room: usize,
 }
 
 impl Readings {
-    pub(in crate::server) fn of(server: &Server) -> Self {
+    pub(super) fn of(server: &Server) -> Self {
         Self { now: server.clock.wall(), lap: server.clock.roughly(), room: server.reply_room(0) }
     }
 
     /// Marks the end of a request that was run, queued or refused, and returns its duration.
-    pub(in crate::server) fn end_lap(&mut self, server: &Server) -> Duration {
+    pub(super) fn end_lap(&mut self, server: &Server) -> Duration {
         let began = std::mem::replace(&mut self.lap, server.clock.roughly());
         self.lap.saturating_sub(began)
     }
@@ -53,29 +53,29 @@ impl Readings {
 /// The parts of a connection that one request uses. They are borrowed separately because the
 /// request's arguments borrow the input buffer.
 // RENAME Parts RequestContext
-pub(in crate::server) struct Parts<'p, B> {
-    pub(in crate::server) server: &'p Server,
-    pub(in crate::server) backend: &'p B,
-    pub(in crate::server) client: &'p Arc<Client>,
-    pub(in crate::server) port: Port,
-    pub(in crate::server) session: &'p mut Session,
-    pub(in crate::server) replies: &'p mut Replies,
+pub(super) struct Parts<'p, B> {
+    pub(super) server: &'p Server,
+    pub(super) backend: &'p B,
+    pub(super) client: &'p Arc<Client>,
+    pub(super) port: Port,
+    pub(super) session: &'p mut Session,
+    pub(super) replies: &'p mut Replies,
     // RENAME turns order
-    pub(in crate::server) turns: &'p Arc<Turns>,
-    pub(in crate::server) readings: &'p mut Readings,
+    pub(super) turns: &'p Arc<Turns>,
+    pub(super) readings: &'p mut Readings,
     // RENAME place key_position
-    pub(in crate::server) place: Option<&'p KeyPlace>,
-    pub(in crate::server) bundles: &'p Bundles,
-    pub(in crate::server) redirects: &'p mut Redirects,
+    pub(super) place: Option<&'p KeyPlace>,
+    pub(super) bundles: &'p Bundles,
+    pub(super) redirects: &'p mut Redirects,
     /// Whether this is the only request in the input buffer.
-    pub(in crate::server) is_alone: bool,
+    pub(super) is_alone: bool,
     /// Receives the pending reply of a blocking command.
-    pub(in crate::server) blocked: &'p mut Option<Blocked>,
+    pub(super) blocked: &'p mut Option<Blocked>,
 }
 
 impl<B: Backend> Parts<'_, B> {
     /// Runs a command about the connection or the node.
-    pub(in crate::server) fn run_local(
+    pub(super) fn run_local(
         &mut self,
         row: &Row,
         args: &[&[u8]],
@@ -83,7 +83,7 @@ impl<B: Backend> Parts<'_, B> {
         room: usize,
         out: &mut Vec<u8>,
     ) -> After {
-        let mut context = connection::Context {
+        let mut context = Context {
             server: self.server,
             backend: self.backend,
             client: self.client,

@@ -1,19 +1,31 @@
 //! Dispatches one request to its handler: the connection, this node, or the cluster.
 
 use std::mem;
+use std::time::Duration;
 
 use crate::command::{Flags, Row, Runs};
 use crate::server::clients::Client;
-use crate::server::commands::connection::After;
+use crate::server::commands::context::After;
 use crate::server::connection::context::{Blocked, Parts};
 use crate::server::monitor::has_secrets;
 use crate::server::stats::Route;
 use crate::server::{Backend, CommandCall, Port, Server, Started, Turns};
 
+/// The destination of a command's reply.
+#[derive(Clone, Copy)]
+struct ReplyTarget {
+    /// Whether the reply is sent to the client (see `CLIENT REPLY`).
+    wanted: bool,
+    /// The offset in the reply buffer at which it starts.
+    offset: usize,
+    /// Its size limit in bytes.
+    limit: usize,
+}
+
 impl<B: Backend> Parts<'_, B> {
     /// Starts a command, and adds its reply to `replies`, either complete or pending. Also reports
     /// the command to monitors, and to the slow log if it occupied the thread for long.
-    pub(in crate::server) fn run(
+    pub(super) fn run(
         &mut self,
         row: &'static Row,
         args: &[&[u8]],
@@ -21,13 +33,12 @@ impl<B: Backend> Parts<'_, B> {
     ) -> (Route, After) {
         if self.server.monitors.any() {
             let from = self.client.from().to_string();
-            self.server.monitors.show(row, args, self.readings.now, (self.session.db, &from));
+            self.server.monitors.show(row, args, self.readings.now, self.session.db, &from);
         }
         let done = self.start(row, args, wanted);
         let took = self.readings.end_lap(self.server);
         if self.server.slow.wants(took) && !has_secrets(row) {
-            let client = (self.client.from().to_string(), self.client.shown().name);
-            self.server.slow.add((self.server.clock.wall(), took), args, client);
+            self.server.log_slow(args, took, self.client);
         }
         done
     }
@@ -35,12 +46,12 @@ impl<B: Backend> Parts<'_, B> {
     // RENAME start dispatch
     fn start(&mut self, row: &'static Row, args: &[&[u8]], wanted: bool) -> (Route, After) {
         let from = self.replies.ready.len();
-        let room = self.readings.room.saturating_sub(from);
+        let limit = self.readings.room.saturating_sub(from);
         match row.runs {
             Runs::Transaction => self.run_transaction(row, args, wanted),
             Runs::Connection | Runs::Node => {
                 let mut out = mem::take(&mut self.replies.ready);
-                let after = self.run_local(row, args, room, &mut out);
+                let after = self.run_local(row, args, limit, &mut out);
                 if after == After::CloseSlowly {
                     let answer = self.server.answer_slowly(self.client, out.split_off(from));
                     self.replies.ready = out;
@@ -51,7 +62,7 @@ impl<B: Backend> Parts<'_, B> {
                 (Route::Local, after)
             }
             Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes | Runs::Script => {
-                self.run_in_cluster(row, args, (wanted, from, room))
+                self.run_in_cluster(row, args, ReplyTarget { wanted, offset: from, limit })
             }
         }
     }
@@ -61,7 +72,7 @@ impl<B: Backend> Parts<'_, B> {
         &mut self,
         row: &'static Row,
         args: &[&[u8]],
-        (wanted, from, room): (bool, usize, usize),
+        ReplyTarget { wanted, offset, limit }: ReplyTarget,
     ) -> (Route, After) {
         if let Some(tracking) = &self.session.tracking {
             // Track the keys before the read, so that no later change is missed.
@@ -76,28 +87,25 @@ impl<B: Backend> Parts<'_, B> {
             }
             None => (row, args),
         };
-        let (db, proto) = (self.session.db, self.session.proto);
-        let (port, now, turns, place) = (self.port, self.readings.now, self.turns, self.place);
-        turns.set_watching(self.session.watched_bytes > 0);
-        let bundles = Some(self.bundles);
+        self.turns.set_watching(self.session.watched_bytes > 0);
         let may_redirect = self.may_redirect(row);
         let call = CommandCall {
             row,
             args,
-            db,
-            proto,
-            port,
-            room,
-            now,
-            turns,
-            place,
-            bundles,
+            db: self.session.db,
+            proto: self.session.proto,
+            port: self.port,
+            room: limit,
+            now: self.readings.now,
+            turns: self.turns,
+            place: self.place,
+            bundles: Some(self.bundles),
             may_redirect,
         };
         let (route, after) = match self.backend.start(&call, &mut self.replies.ready) {
             Started::Done => (Route::Local, After::Continue),
             Started::Written(awaited) => {
-                self.replies.acknowledge(awaited, from);
+                self.replies.acknowledge(awaited, offset);
                 (Route::Local, After::Continue)
             }
             Started::Gathered(place) => {
@@ -114,7 +122,7 @@ impl<B: Backend> Parts<'_, B> {
                 (Route::Proxied, After::Continue)
             }
         };
-        self.note_route(row, route, may_redirect.then_some(from));
+        self.note_route(row, route, may_redirect.then_some(offset));
         (route, after)
     }
 
@@ -142,13 +150,19 @@ impl<B: Backend> Parts<'_, B> {
 }
 
 impl Server {
+    /// Adds a command of `client` to the slow log.
+    fn log_slow(&self, args: &[&[u8]], took: Duration, client: &Client) {
+        let address = client.from().to_string();
+        let name = client.shown().name;
+        self.slow.add(self.clock.wall(), took, args, address, name);
+    }
+
     /// Adds a connection's long lock waits to the slow log.
-    pub(in crate::server) fn log_lock_waits(&self, turns: &Turns, client: &Client) {
+    pub(super) fn log_lock_waits(&self, turns: &Turns, client: &Client) {
         for wait in turns.take_lock_waits().iter().filter(|wait| self.slow.wants(wait.waited)) {
             let mut args: Vec<&[u8]> = wait.args.iter().map(Vec::as_slice).collect();
             args.push(b"(waited for a lock)");
-            let client = (client.from().to_string(), client.shown().name);
-            self.slow.add((self.clock.wall(), wait.waited), &args, client);
+            self.log_slow(&args, wait.waited, client);
         }
     }
 }
@@ -156,6 +170,6 @@ impl Server {
 /// Returns whether a command is slow enough to end a batch, because its reply is built from the
 /// state of the whole node.
 // RENAME is_long ends_batch
-pub(in crate::server) fn is_long(row: &Row) -> bool {
+pub(super) fn is_long(row: &Row) -> bool {
     row.runs == Runs::Node
 }

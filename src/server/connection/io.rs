@@ -16,28 +16,28 @@ use crate::runtime::clock::within;
 use crate::server::Server;
 use crate::server::buffers::Held;
 use crate::server::clients::Client;
-use crate::server::connection::Ended;
+use crate::server::connection::close_reason::Ended;
 use crate::server::connection::outbox::Outbox;
 
 /// A stream with its input and output buffers.
 // RENAME Exchange ConnectionIo
-pub(in crate::server) struct Exchange<'a, S> {
+pub(super) struct Exchange<'a, S> {
     server: &'a Server,
     client: Arc<Client>,
     stream: S,
     /// The received bytes that have not been processed.
-    pub(in crate::server) input: Vec<u8>,
+    pub(super) input: Vec<u8>,
     /// The input length that is needed before parsing can make progress.
-    pub(in crate::server) needed: usize,
+    pub(super) needed: usize,
     /// The unsent replies.
-    pub(in crate::server) outbox: Outbox,
+    pub(super) outbox: Outbox,
     // RENAME room read_size
     room: usize,
     /// Whether the client has sent its last request.
     is_half_closed: bool,
     /// Whether the idle timeout is disabled.
     // RENAME is_patient may_idle
-    pub(in crate::server) is_patient: bool,
+    pub(super) is_patient: bool,
     /// This connection's share of the budget for client buffers.
     // RENAME held buffer_charge
     held: Held<'a>,
@@ -47,7 +47,7 @@ pub(in crate::server) struct Exchange<'a, S> {
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
-    pub(in crate::server) fn new(server: &'a Server, client: &Arc<Client>, stream: S) -> Self {
+    pub(super) fn new(server: &'a Server, client: &Arc<Client>, stream: S) -> Self {
         Self {
             server,
             client: Arc::clone(client),
@@ -55,7 +55,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
             input: Vec::new(),
             needed: 1,
             outbox: Outbox::default(),
-            room: limits::READ_ROOM.0,
+            room: limits::READ_SIZE_MIN,
             is_half_closed: false,
             is_patient: false,
             held: Held::new(server, Arc::clone(client)),
@@ -67,7 +67,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
     /// keeps sending, its requests keep running up to half the output buffer limit: it may read
     /// only after it has sent everything.
     // RENAME is_blocked is_backlogged
-    pub(in crate::server) fn is_blocked(&self) -> bool {
+    pub(super) fn is_blocked(&self) -> bool {
         let waiting = self.outbox.len();
         waiting >= limits::BATCH_REPLY_BYTES
             && (self.input.len() < limits::INPUT_AHEAD
@@ -76,7 +76,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
 
     /// Sets the size of the connection's other buffers, and updates the budget.
     // RENAME holds_beside set_other_bytes
-    pub(in crate::server) fn holds_beside(&mut self, bytes: usize) {
+    pub(super) fn holds_beside(&mut self, bytes: usize) {
         self.beside = bytes;
         self.charge(0);
     }
@@ -90,7 +90,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
     /// Writes and reads until there is work to do: more input or, if requests are `waiting`,
     /// capacity for their replies.
     // RENAME go_on wait_for_work
-    pub(in crate::server) async fn go_on(&mut self, waiting: bool) -> Result<(), Ended> {
+    pub(super) async fn go_on(&mut self, waiting: bool) -> Result<(), Ended> {
         if !waiting || self.input.len() < limits::INPUT_AHEAD {
             self.server.buffers_have_room().await;
             self.make_room();
@@ -102,7 +102,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
         let idle = self.server.live().config.idle_timeout;
         let idle = if self.is_patient { Duration::ZERO } else { idle };
         loop {
-            let (sent, writes) = (self.outbox.sent(), !self.outbox.is_empty());
+            let sent = self.outbox.sent();
+            let writes = !self.outbox.is_empty();
             // RENAME patience timeout
             let patience = match idle {
                 Duration::ZERO if !writes => None,
@@ -177,7 +178,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
         self.server.metrics.bytes_received.increment(length as u64);
         self.server.stats.carried(length as u64, 0);
         if length == room {
-            self.room = (self.room * 2).min(limits::READ_ROOM.1);
+            self.room = (self.room * 2).min(limits::READ_SIZE_MAX);
         }
         Poll::Ready(Ok(length))
     }
@@ -185,7 +186,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
     /// Writes, and reads ahead up to a limit, until the client disconnects. A half-closed
     /// connection counts as disconnected.
     // RENAME watch wait_for_disconnect
-    pub(in crate::server) async fn watch(&mut self) -> Ended {
+    pub(super) async fn watch(&mut self) -> Ended {
         loop {
             let reads = self.input.len() < limits::INPUT_AHEAD;
             if reads {
@@ -208,10 +209,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
     /// much beyond that length.
     // RENAME make_room reserve_input
     fn make_room(&mut self) {
-        let (length, capacity) = (self.input.len(), self.input.capacity());
+        let length = self.input.len();
+        let capacity = self.input.capacity();
         let missing = self.needed.saturating_sub(length);
         // RENAME room read_size
-        let room = self.room.max(missing.min(limits::READ_ROOM.1));
+        let room = self.room.max(missing.min(limits::READ_SIZE_MAX));
         if capacity - length >= room {
             return;
         }
@@ -223,7 +225,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
     }
 
     /// Writes the remaining replies, as long as the client keeps reading.
-    pub(in crate::server) async fn finish(&mut self, ended: &Ended) {
+    pub(super) async fn finish(&mut self, ended: &Ended) {
         while *ended != Ended::Output && !self.outbox.is_empty() {
             let sent = self.outbox.sent();
             let written = poll_fn(|context| self.outbox.poll_write(&mut self.stream, context));
@@ -254,7 +256,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Exchange<'a, S> {
 
     /// Removes the first `consumed` bytes of the input. The rest begins with a request.
     // RENAME forget_input consume_input
-    pub(in crate::server) fn forget_input(&mut self, consumed: usize) {
+    pub(super) fn forget_input(&mut self, consumed: usize) {
         if consumed == self.input.len() {
             self.input.clear();
             self.needed = 1;

@@ -12,7 +12,7 @@ use crate::limits;
 use crate::runtime::clock::within;
 use crate::runtime::net::TcpStream;
 use crate::server::clients::Client;
-use crate::server::connection::Ended;
+use crate::server::connection::close_reason::Ended;
 
 /// The number of bytes discarded per read.
 // RENAME PIECE DISCARD_BYTES
@@ -45,7 +45,7 @@ pub(in crate::server) async fn let_finish(stream: &mut TcpStream, client: &Clien
         tokio::select! {
             biased;
             () = client.closed() => {}
-            () = throw_away(stream, limits::PARTING_TIMEOUT.1) => {}
+            () = throw_away(stream, limits::LINGER_IDLE) => {}
         }
     } else {
         throw_away(stream, Duration::ZERO).await;
@@ -65,5 +65,5 @@ pub(in crate::server) async fn throw_away(stream: &mut TcpStream, silence: Durat
             }
         }
     };
-    let _enough_either_way = within(limits::PARTING_TIMEOUT.0, taken).await;
+    let _enough_either_way = within(limits::LINGER_MAX, taken).await;
 }

@@ -20,16 +20,18 @@
 //! - `signals` has the other events that wake a connection.
 //! - `close_reason` and `linger` end it.
 
-pub(super) mod barrier;
-pub(super) mod context;
-pub(super) mod dispatch;
-pub(super) mod io;
+mod barrier;
+pub(super) mod close_reason;
+mod context;
+mod dispatch;
+mod io;
 pub(super) mod linger;
-pub(super) mod outbox;
-pub(super) mod redirects;
-pub(super) mod replies;
-pub(super) mod requests;
-pub(super) mod signals;
+mod outbox;
+mod redirects;
+mod replies;
+mod requests;
+mod signals;
+mod transaction;
 
 use std::mem;
 use std::sync::Arc;
@@ -45,43 +47,20 @@ use crate::resp::{Args, Encoder, ProtocolError, errors, is_null};
 use crate::runtime::tasks::{self, BoxFuture};
 use crate::server::auth::permission::{admit, renew};
 use crate::server::clients::Client;
-use crate::server::commands::connection::After;
+use crate::server::commands::context::After;
 use crate::server::connection::barrier::Barrier;
+use crate::server::connection::close_reason::Ended;
 use crate::server::connection::context::{Blocked, Parts, Readings};
 use crate::server::connection::dispatch::is_long;
 use crate::server::connection::io::Exchange;
 use crate::server::connection::redirects::Redirects;
-use crate::server::connection::replies::Replies;
+use crate::server::connection::replies::{OutputLimitExceeded, Replies};
 use crate::server::connection::requests::{Ahead, Requests, Stop, is_attack, request_limits};
 use crate::server::connection::signals::{has_mail, told};
 use crate::server::session::Session;
 use crate::server::stats::{BatchCounts, Route};
 use crate::server::{Awaited, Backend, Bundles, Port, Server, Turns};
 use crate::types::Instant;
-
-/// The reason why a connection ended.
-#[derive(Debug, PartialEq, Eq)]
-// RENAME Ended CloseReason
-pub(super) enum Ended {
-    /// The client closed it, or it broke.
-    ByClient,
-    /// The client sent `QUIT`, or an HTTP request, which Redis treats as an attack.
-    Quit,
-    /// The node closed it, for example for `CLIENT KILL` or because it is stopping.
-    // RENAME Told ByNode
-    Told,
-    /// No input arrived for `client.idle_timeout`.
-    Idle,
-    /// The input was not valid RESP.
-    Protocol,
-    /// The client did not read its replies, or they exceeded `client.output_buffer_limit`.
-    Output,
-    /// The buffers of all clients exceeded their budget, and this connection had the largest.
-    Memory,
-    /// The node has stalled since the connection was made.
-    // RENAME StoodStill Stalled
-    StoodStill,
-}
 
 /// The next step after a batch.
 #[derive(Debug, PartialEq, Eq)]
@@ -208,7 +187,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let mut next = Next::Read;
         loop {
             while next == Next::Run && !self.io.is_blocked() {
-                if !self.send_mail() {
+                if self.send_mail().is_err() {
                     return Ended::Output;
                 }
                 self.server.buffers_have_room().await;
@@ -242,7 +221,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 next = Next::Run;
                 continue;
             }
-            if !self.send_mail() {
+            if self.send_mail().is_err() {
                 return Ended::Output;
             }
             let mailbox = self.session.mailbox.clone();
@@ -272,9 +251,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let Some(Blocked { mut reply, wanted, bytes }) = self.blocked.take() else { return Ok(()) };
         let client = Arc::clone(&self.client);
         // Set once the command has found no data and starts to wait.
-        let (mut unblocked, mut ended, proto) = (None, None, self.session.proto);
+        let mut unblocked = None;
+        let mut ended = None;
+        let proto = self.session.proto;
         let reply = loop {
-            if !self.send_mail() {
+            if self.send_mail().is_err() {
                 return Err(Ended::Output);
             }
             self.note_held(bytes);
@@ -322,18 +303,18 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Moves pub/sub messages to the outbox unless the client is backlogged. Fails if the mailbox
     /// has overflowed.
     // RENAME send_mail send_messages
-    fn send_mail(&mut self) -> bool {
-        let Some(mailbox) = &self.session.mailbox else { return true };
+    fn send_mail(&mut self) -> Result<(), OutputLimitExceeded> {
+        let Some(mailbox) = &self.session.mailbox else { return Ok(()) };
         let most = if self.io.is_blocked() { 0 } else { limits::BATCH_REPLY_BYTES };
         let Mail::Messages(messages) = mailbox.take(most) else {
             self.server.metrics.rejected_output.increment(1);
             let from = self.client.from();
             tracing::warn!(%from, "client closed: it does not read the messages of its channels");
-            return false;
+            return Err(OutputLimitExceeded);
         };
         self.io.outbox.push_all(messages);
         self.note_held(0);
-        true
+        Ok(())
     }
 
     /// Runs the buffered requests, up to the limits of a batch, and waits for their replies.
@@ -345,7 +326,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let mut last = None;
         let mut next = Next::Run;
         for _group in 0..limits::BATCH_REQUESTS_MAX / limits::READ_AHEAD_MAX {
-            let (db, input) = (self.session.db, &self.io.input);
+            let db = self.session.db;
+            let input = &self.io.input;
             let (end, stop) = self.requests.read(consumed, input, db, self.backend);
             match self.run_ahead(&mut last).await {
                 Ran::All => {
@@ -373,7 +355,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
         }
         self.io.forget_input(consumed);
-        if !self.await_replies().await {
+        if self.await_replies().await.is_err() {
             return Next::End(Ended::Output);
         }
         self.measure_replies();
@@ -443,7 +425,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 if let Some(room) = room {
                     room.await;
                 }
-                if !self.await_replies().await {
+                if self.await_replies().await.is_err() {
                     return Ran::End(Ended::Output);
                 }
                 self.readings = Readings::of(self.server);
@@ -506,7 +488,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     }
 
     /// Waits for all replies. If they exceed the output buffer limit, discards them all and fails.
-    async fn await_replies(&mut self) -> bool {
+    async fn await_replies(&mut self) -> Result<(), OutputLimitExceeded> {
         self.barrier = Barrier::default();
         if !self.replies.all_at_once() {
             for sent in self.backend.send(&self.bundles) {
@@ -518,9 +500,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let queued = session.queued_bytes();
         let all = replies.await_all(limit, |bytes| io.holds_beside(bytes + queued));
         // Each poll may receive large replies, so poll only while the budget has capacity.
-        let within = self.server.as_buffers_allow(all).await;
-        if within {
-            let (backend, stats, proto) = (self.backend, &self.server.stats, self.session.proto);
+        let result = self.server.as_buffers_allow(all).await;
+        if result.is_ok() {
+            let backend = self.backend;
+            let stats = &self.server.stats;
+            let proto = self.session.proto;
             let unknown = |awaited: &Awaited| {
                 backend.unknown_outcome(awaited, proto).inspect(|text| stats.failed(text))
             };
@@ -531,7 +515,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             tracing::warn!(from = %self.client.from(), "replies exceed the output buffer's limit");
             self.replies.clear();
         }
-        within
+        result
     }
 
     fn refuse(&mut self, error: ProtocolError) -> Next {

@@ -13,7 +13,7 @@ use crate::limits::BUFFER_KEPT_MAX;
 
 /// The unsent bytes of a connection, in order.
 #[derive(Debug, Default)]
-pub(in crate::server) struct Outbox {
+pub(super) struct Outbox {
     parts: VecDeque<Part>,
     /// The number of bytes of the first part that have been written.
     // RENAME taken written
@@ -45,28 +45,28 @@ impl Part {
 
 impl Outbox {
     /// Returns the number of unwritten bytes.
-    pub(in crate::server) const fn len(&self) -> usize {
+    pub(super) const fn len(&self) -> usize {
         self.length
     }
 
     /// Returns whether everything has been written and flushed.
-    pub(in crate::server) const fn is_empty(&self) -> bool {
+    pub(super) const fn is_empty(&self) -> bool {
         self.length == 0 && !self.must_flush
     }
 
     /// Returns the total number of bytes written.
-    pub(in crate::server) const fn sent(&self) -> u64 {
+    pub(super) const fn sent(&self) -> u64 {
         self.sent
     }
 
     /// Returns the memory in use, in bytes.
     // RENAME held memory_bytes
-    pub(in crate::server) const fn held(&self) -> usize {
+    pub(super) const fn held(&self) -> usize {
         self.length + self.spare.capacity()
     }
 
     /// Appends the contents of `buffer`, and replaces it with an empty buffer.
-    pub(in crate::server) fn append(&mut self, buffer: &mut Vec<u8>) {
+    pub(super) fn append(&mut self, buffer: &mut Vec<u8>) {
         if !buffer.is_empty() {
             let spare = self.buffer();
             self.length += buffer.len();
@@ -75,19 +75,19 @@ impl Outbox {
     }
 
     /// Returns an empty buffer, a reused one if possible.
-    pub(in crate::server) fn buffer(&mut self) -> Vec<u8> {
+    pub(super) fn buffer(&mut self) -> Vec<u8> {
         mem::take(&mut self.spare)
     }
 
     /// Appends a large reply without copying it.
-    pub(in crate::server) fn push(&mut self, reply: Bytes) {
+    pub(super) fn push(&mut self, reply: Bytes) {
         self.length += reply.len();
         self.parts.push_back(Part::Shared(reply));
     }
 
     /// Appends messages. Short ones are joined to the preceding replies, because a client that
     /// caches values must receive the invalidation of its own write together with the reply.
-    pub(in crate::server) fn push_all(&mut self, messages: Vec<Bytes>) {
+    pub(super) fn push_all(&mut self, messages: Vec<Bytes>) {
         let has_begun = self.taken > 0 && self.parts.len() == 1;
         let mut joined = match self.parts.pop_back() {
             Some(Part::Own(last)) if !has_begun && !messages.is_empty() => {
@@ -111,7 +111,7 @@ impl Outbox {
     }
 
     /// Writes as much as the stream accepts. Is ready once everything is written and flushed.
-    pub(in crate::server) fn poll_write(
+    pub(super) fn poll_write(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
         context: &mut Context<'_>,

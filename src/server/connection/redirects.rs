@@ -25,7 +25,7 @@ const WRONG: u8 = 4;
 
 /// The routing accuracy of a connection, and the time of its last redirect.
 #[derive(Debug, Default)]
-pub(in crate::server) struct Redirects {
+pub(super) struct Redirects {
     // RENAME right score
     right: u8,
     last: Option<Instant>,
@@ -33,13 +33,13 @@ pub(in crate::server) struct Redirects {
 
 impl Redirects {
     /// Returns whether the next command may be answered with a redirect.
-    pub(in crate::server) fn are_due(&self, now: Instant) -> bool {
+    pub(super) fn are_due(&self, now: Instant) -> bool {
         self.right >= ENOUGH && self.last.is_none_or(|last| now.saturating_since(last) >= PAUSE)
     }
 
     /// Records where a command on keys ran.
     // RENAME note record
-    pub(in crate::server) const fn note(&mut self, route: Route) {
+    pub(super) const fn note(&mut self, route: Route) {
         self.right = match route {
             Route::Local if self.right < MOST => self.right.saturating_add(1),
             Route::Local => MOST,
@@ -48,7 +48,7 @@ impl Redirects {
     }
 
     /// Records that the client was redirected.
-    pub(in crate::server) const fn redirected(&mut self, now: Instant) {
+    pub(super) const fn redirected(&mut self, now: Instant) {
         self.last = Some(now);
     }
 }
@@ -63,7 +63,7 @@ mod tests {
         let (mut redirects, now) = (Redirects::default(), Instant::default());
         for number in 0..1_000 {
             redirects.note(if number % 3 == 0 { Route::Local } else { Route::Proxied });
-            assert!(!redirects.are_due(now), "it sends anything anywhere");
+            assert!(!redirects.are_due(now), "the client has no map");
         }
         (0..ENOUGH).for_each(|_| redirects.note(Route::Local));
         assert!(redirects.are_due(now));

@@ -16,11 +16,15 @@ use crate::server::connection::outbox::Outbox;
 use crate::server::{Awaited, Came, InBundle, Sent, acknowledgements};
 use bytes::Bytes;
 
+/// The error that a client has more unsent replies or messages than its limit allows.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct OutputLimitExceeded;
+
 /// The replies of one batch.
 #[derive(Default)]
-pub(in crate::server) struct Replies {
+pub(super) struct Replies {
     /// The immediate replies, concatenated.
-    pub(in crate::server) ready: Vec<u8>,
+    pub(super) ready: Vec<u8>,
     waiting: Vec<Waiting>,
     /// The bundles of commands that were sent to other nodes and are not answered yet.
     // RENAME together bundles
@@ -106,7 +110,7 @@ impl Wake for Alarm {
 impl Replies {
     /// Appends a reply that is in flight.
     // RENAME wait_for push_pending
-    pub(in crate::server) fn wait_for(&mut self, reply: BoxFuture<'static, Bytes>, wanted: bool) {
+    pub(super) fn wait_for(&mut self, reply: BoxFuture<'static, Bytes>, wanted: bool) {
         let state = State::Pending(reply, Alarm::new(&self.parent));
         self.waiting.push(Waiting { at: self.ready.len(), wanted, state });
     }
@@ -114,27 +118,27 @@ impl Replies {
     /// Appends a reply that arrives as part of a bundle.
     // RENAME wait_in push_bundled
     // RENAME place position
-    pub(in crate::server) fn wait_in(&mut self, place: InBundle, wanted: bool) {
+    pub(super) fn wait_in(&mut self, place: InBundle, wanted: bool) {
         let state = State::InBundle(place);
         self.waiting.push(Waiting { at: self.ready.len(), wanted, state });
     }
 
     /// Adds a sent bundle whose replies must be awaited.
     // RENAME wait_for_all add_bundle
-    pub(in crate::server) fn wait_for_all(&mut self, sent: Sent) {
+    pub(super) fn wait_for_all(&mut self, sent: Sent) {
         self.together.push(Together { sent, alarm: Alarm::new(&self.parent) });
     }
 
     /// Records that the reply at offset `from` is valid only once replicas have acknowledged its
     /// write.
     // RENAME acknowledge require_acks
-    pub(in crate::server) fn acknowledge(&mut self, awaited: Awaited, from: usize) {
+    pub(super) fn acknowledge(&mut self, awaited: Awaited, from: usize) {
         self.written.push(awaited);
         self.places.push(from..self.ready.len());
     }
 
     /// Removes the bytes from offset `from` on, because the client has turned replies off.
-    pub(in crate::server) fn hide(&mut self, from: usize) {
+    pub(super) fn hide(&mut self, from: usize) {
         self.ready.truncate(from);
         if let Some(place) = self.places.last_mut().filter(|place| place.start >= from) {
             *place = from..from;
@@ -144,7 +148,7 @@ impl Replies {
     /// Waits for the acknowledgements of all writes. If `of` returns an error reply for a write,
     /// because its outcome is unknown, that error replaces the write's reply.
     // RENAME count await_acks
-    pub(in crate::server) async fn count(&mut self, mut of: impl FnMut(&Awaited) -> Option<Bytes>) {
+    pub(super) async fn count(&mut self, mut of: impl FnMut(&Awaited) -> Option<Bytes>) {
         acknowledgements(&self.written).await;
         // Go backwards, so that a replacement does not shift the remaining ranges.
         // RENAME place range
@@ -159,29 +163,28 @@ impl Replies {
 
     /// Returns the number of deferred replies.
     // RENAME under_way deferred_count
-    pub(in crate::server) const fn under_way(&self) -> usize {
+    pub(super) const fn under_way(&self) -> usize {
         self.waiting.len()
     }
 
     /// Returns whether no reply is deferred.
     // RENAME all_at_once are_all_immediate
-    pub(in crate::server) const fn all_at_once(&self) -> bool {
+    pub(super) const fn all_at_once(&self) -> bool {
         self.waiting.is_empty()
     }
 
     /// Waits until every reply has arrived. Fails as soon as the received replies together exceed
     /// `max` bytes. Reports their current size to `holds` meanwhile.
-    #[must_use]
-    pub(in crate::server) async fn await_all(
+    pub(super) async fn await_all(
         &mut self,
         max: u64,
         mut holds: impl FnMut(usize),
-    ) -> bool {
+    ) -> Result<(), OutputLimitExceeded> {
         if !self.waiting.is_empty() {
             return poll_fn(|context| self.poll_all(context, max, &mut holds)).await;
         }
         holds(self.ready.len());
-        self.ready.len() as u64 <= max
+        if self.ready.len() as u64 <= max { Ok(()) } else { Err(OutputLimitExceeded) }
     }
 
     fn poll_all(
@@ -189,7 +192,7 @@ impl Replies {
         context: &Context<'_>,
         max: u64,
         holds: &mut impl FnMut(usize),
-    ) -> Poll<bool> {
+    ) -> Poll<Result<(), OutputLimitExceeded>> {
         *self.parent.0.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(context.waker().clone());
         let Self { together, waiting, parent, .. } = self;
@@ -220,17 +223,17 @@ impl Replies {
         let length = self.len();
         holds(length);
         if length as u64 > max {
-            Poll::Ready(false)
+            Poll::Ready(Err(OutputLimitExceeded))
         } else if pending {
             Poll::Pending
         } else {
-            Poll::Ready(true)
+            Poll::Ready(Ok(()))
         }
     }
 
     /// Returns the deferred replies that have arrived.
     // RENAME late arrived
-    pub(in crate::server) fn late(&self) -> impl Iterator<Item = &Bytes> {
+    pub(super) fn late(&self) -> impl Iterator<Item = &Bytes> {
         self.waiting.iter().filter_map(|waiting| match &waiting.state {
             State::Done(reply) => Some(reply),
             State::Pending(..) | State::InBundle(_) => None,
@@ -238,17 +241,18 @@ impl Replies {
     }
 
     /// Returns the size of the available replies in bytes.
-    pub(in crate::server) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.ready.len() + self.late().map(Bytes::len).sum::<usize>()
     }
 
     /// Moves the replies to the outbox, joined into one buffer unless some are large.
     // RENAME leave move_to
-    pub(in crate::server) fn leave(&mut self, outbox: &mut Outbox) {
+    pub(super) fn leave(&mut self, outbox: &mut Outbox) {
         if self.waiting.is_empty() {
             return outbox.append(&mut self.ready);
         }
-        let (mut joined, mut from) = (outbox.buffer(), 0);
+        let mut joined = outbox.buffer();
+        let mut from = 0;
         for waiting in self.waiting.drain(..) {
             joined.extend_from_slice(self.ready.get(from..waiting.at).unwrap_or_default());
             from = waiting.at;
@@ -266,7 +270,7 @@ impl Replies {
     }
 
     /// Discards all replies. Commands in flight continue without being awaited.
-    pub(in crate::server) fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.ready.clear();
         self.ready.shrink_to(limits::BUFFER_KEPT_MAX);
         self.waiting.clear();
@@ -307,7 +311,7 @@ mod tests {
             first.send("1").unwrap();
         };
         let (within, ()) = tokio::join!(replies.await_all(5, |_| {}), late);
-        assert!(within);
+        assert_eq!(within, Ok(()));
         let (mut outbox, mut out) = (Outbox::default(), Vec::new());
         assert_eq!(replies.len(), 5);
         replies.leave(&mut outbox);
@@ -325,7 +329,7 @@ mod tests {
         replies.wait_for(reply(never_reply), true);
         large.send("more than that").unwrap();
         let mut held = 0;
-        assert!(!replies.await_all(5, |bytes| held = bytes).await);
+        assert_eq!(replies.await_all(5, |bytes| held = bytes).await, Err(OutputLimitExceeded));
         assert_eq!(held, 14);
     }
 }

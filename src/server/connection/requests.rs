@@ -15,18 +15,18 @@ use crate::types::Db;
 /// A request that is parsed but has not run.
 #[derive(Debug, Default)]
 // RENAME Ahead ParsedRequest
-pub(in crate::server) struct Ahead {
+pub(super) struct Ahead {
     request: Request,
     /// Its range in the input buffer.
-    pub(in crate::server) range: Range<usize>,
+    pub(super) range: Range<usize>,
     /// Its command, if the command table has one that matches.
-    pub(in crate::server) row: Option<&'static Row>,
+    pub(super) row: Option<&'static Row>,
 }
 
 /// The reason why a group of requests ends.
 #[derive(Clone, Copy, Debug)]
 // RENAME Stop GroupEnd
-pub(in crate::server) enum Stop {
+pub(super) enum Stop {
     /// The group has reached its size limit.
     Full,
     /// The next request is incomplete until the input has this many bytes.
@@ -36,11 +36,11 @@ pub(in crate::server) enum Stop {
 }
 
 /// The request parser of a connection, and the current group of requests.
-pub(in crate::server) struct Requests {
+pub(super) struct Requests {
     parser: RequestParser,
     /// The requests that have not run.
     // RENAME ahead group
-    pub(in crate::server) ahead: Vec<Ahead>,
+    pub(super) ahead: Vec<Ahead>,
     /// The store position of each request's first key, if it is known.
     // RENAME places key_positions
     places: Vec<Option<KeyPlace>>,
@@ -48,7 +48,7 @@ pub(in crate::server) struct Requests {
 
 impl Ahead {
     #[inline]
-    pub(in crate::server) fn args<'a>(&'a self, input: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+    pub(super) fn args<'a>(&'a self, input: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         self.request.each_arg(input.get(self.range.clone()).unwrap_or_default())
     }
 
@@ -60,29 +60,29 @@ impl Ahead {
 }
 
 impl Requests {
-    pub(in crate::server) fn new(limits: RequestLimits) -> Self {
+    pub(super) fn new(limits: RequestLimits) -> Self {
         Self { parser: RequestParser::new(limits), ahead: Vec::new(), places: Vec::new() }
     }
 
     /// Sets the size limits of the following requests.
-    pub(in crate::server) const fn set_limits(&mut self, limits: RequestLimits) {
+    pub(super) const fn set_limits(&mut self, limits: RequestLimits) {
         self.parser.set_limits(limits);
     }
 
     /// Discards the state of a partly parsed request, because parsing resumes at an earlier one.
-    pub(in crate::server) fn start_over(&mut self) {
+    pub(super) fn start_over(&mut self) {
         self.parser.start_over();
     }
 
     /// Returns the store position of the first key of the request at index `at`, if it is known.
     // RENAME place key_position
-    pub(in crate::server) fn place(&self, at: usize) -> Option<&KeyPlace> {
+    pub(super) fn place(&self, at: usize) -> Option<&KeyPlace> {
         self.places.get(at)?.as_ref()
     }
 
     /// Parses up to one group of requests from offset `at`, and prefetches their entries. Returns
     /// the offset after the group, and the reason why the group ends.
-    pub(in crate::server) fn read(
+    pub(super) fn read(
         &mut self,
         mut at: usize,
         all: &[u8],
@@ -114,7 +114,8 @@ impl Requests {
                 }
             }
             let mut args = one.request.each_arg(input);
-            let (name, second) = (args.next().unwrap_or_default(), args.next());
+            let name = args.next().unwrap_or_default();
+            let second = args.next();
             drop(args);
             one.row = parse::look_up(name, second, one.request.len());
             one.range = at..at + one.request.consumed();
@@ -122,7 +123,8 @@ impl Requests {
         };
         // Remove the placeholder of an incomplete request.
         self.ahead.pop_if(|one| one.range.is_empty());
-        let (mut keys, mut writes) = ([None; limits::READ_AHEAD_MAX], false);
+        let mut keys = [None; limits::READ_AHEAD_MAX];
+        let mut writes = false;
         for (key, one) in keys.iter_mut().zip(&self.ahead) {
             *key = one.first_key(all);
             writes |= one.row.is_some_and(Row::is_write);
@@ -136,7 +138,7 @@ impl Requests {
 }
 
 /// Returns the current size limits for the requests of a connection.
-pub(in crate::server) fn request_limits(server: &Server, session: &Session) -> RequestLimits {
+pub(super) fn request_limits(server: &Server, session: &Session) -> RequestLimits {
     if session.authenticated {
         let max = usize::try_from(server.live().config.max_value_size.0).unwrap_or(usize::MAX);
         RequestLimits::trusted(max)
@@ -148,7 +150,7 @@ pub(in crate::server) fn request_limits(server: &Server, session: &Session) -> R
 /// Returns whether the request is the start of an HTTP request. A web page can make a browser send
 /// a POST to a local port, so the connection is closed at once, as in Redis.
 // RENAME is_attack is_http
-pub(in crate::server) fn is_attack(args: &[&[u8]]) -> bool {
+pub(super) fn is_attack(args: &[&[u8]]) -> bool {
     args.first().is_some_and(|name| {
         name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")
     })

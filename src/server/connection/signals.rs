@@ -11,7 +11,7 @@ use crate::server::clients::Unblocked;
 
 /// Waits until `CLIENT UNBLOCK` ends the client's blocking command.
 // RENAME told unblock_requested
-pub(in crate::server) async fn told(
+pub(super) async fn told(
     unblocked: &mut Option<(oneshot::Receiver<Unblocked>, UnderWay)>,
 ) -> Unblocked {
     if let Some((unblocked, _)) = unblocked
@@ -25,7 +25,7 @@ pub(in crate::server) async fn told(
 /// Waits until the mailbox has messages or, if the client is backlogged, until it has many more.
 // RENAME has_mail messages_arrived
 // RENAME is_blocked is_backlogged
-pub(in crate::server) async fn has_mail(mailbox: Option<&Mailbox>, is_blocked: bool) {
+pub(super) async fn has_mail(mailbox: Option<&Mailbox>, is_blocked: bool) {
     match mailbox {
         Some(mailbox) if is_blocked => mailbox.grown(limits::BATCH_REPLY_BYTES).await,
         Some(mailbox) => mailbox.grown(0).await,

@@ -122,7 +122,8 @@ fn read(setting: &'static str, path: &Path) -> Result<String, UsersError> {
     let file = File::open(path).map_err(failed)?;
     let mode = mode_of(&file).map_err(failed)?;
     if mode & 0o007 != 0 {
-        let (file, mode) = (path.display(), format!("{mode:03o}"));
+        let file = path.display();
+        let mode = format!("{mode:03o}");
         tracing::warn!(%file, mode, "a file of passwords is open to other users: run chmod 600");
     }
     let mut bytes = Vec::new();
@@ -138,7 +139,8 @@ fn read(setting: &'static str, path: &Path) -> Result<String, UsersError> {
 /// Parses an ACL file. The error is a line number and a message. The message quotes no word,
 /// because any word may be a mistyped password, or part of a password that contains a space.
 pub(super) fn parse(text: &str) -> Result<Vec<User>, (usize, String)> {
-    let (mut users, mut names) = (Vec::new(), BTreeMap::new());
+    let mut users = Vec::new();
+    let mut names = BTreeMap::new();
     for (number, line) in text_file::entries(text) {
         let wrong = |message: String| (number, message);
         let mut words = line.split_ascii_whitespace();

@@ -10,16 +10,14 @@
 //! all.
 
 mod file;
-mod reply;
 mod user;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use file::UsersError;
-pub(in crate::server) use reply::run;
-pub(in crate::server) use user::DEFAULT;
 pub(crate) use user::User;
+pub(in crate::server) use user::{CATEGORIES, DEFAULT};
 
 use crate::server::auth::password::{Hash, Passwords};
 
@@ -56,7 +54,7 @@ impl Users {
     }
 
     /// Returns all users, sorted by name.
-    fn all(&self) -> impl Iterator<Item = &Arc<User>> {
+    pub(in crate::server) fn all(&self) -> impl Iterator<Item = &Arc<User>> {
         self.by_name.values()
     }
 

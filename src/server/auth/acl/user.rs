@@ -11,7 +11,7 @@ use crate::server::auth::password::{Hash, Passwords};
 pub(in crate::server) const DEFAULT: &str = "default";
 
 /// Categories that Redis knows; some have no command here.
-pub(super) const CATEGORIES: [&str; 21] = [
+pub(in crate::server) const CATEGORIES: [&str; 21] = [
     "keyspace",
     "read",
     "write",
@@ -66,7 +66,7 @@ pub(crate) struct User {
     pub(super) is_on: bool,
     /// Whether any password is accepted.
     pub(super) needs_no_password: bool,
-    pub(super) passwords: Vec<Hash>,
+    pub(in crate::server) passwords: Vec<Hash>,
     rights: Rights,
     /// Whether the command rules start from `+@all`.
     all_commands: bool,
@@ -140,20 +140,20 @@ impl User {
     }
 
     /// Returns the user's flags under their Redis names.
-    pub(super) fn flags(&self) -> impl Iterator<Item = &'static str> {
+    pub(in crate::server) fn flags(&self) -> impl Iterator<Item = &'static str> {
         let on = if self.is_on { "on" } else { "off" };
         std::iter::once(on).chain(self.needs_no_password.then_some("nopass"))
     }
 
     /// Returns the user's command rules.
-    pub(super) fn commands_text(&self) -> String {
+    pub(in crate::server) fn commands_text(&self) -> String {
         let first = if self.all_commands { "+@all" } else { "-@all" };
         let rules = self.command_rules.iter().map(String::as_str);
         std::iter::once(first).chain(rules).collect::<Vec<_>>().join(" ")
     }
 
     /// Returns the user's key rules.
-    pub(super) fn keys_text(&self) -> String {
+    pub(in crate::server) fn keys_text(&self) -> String {
         if self.rights.all_keys {
             return "~*".to_owned();
         }
@@ -161,7 +161,7 @@ impl User {
     }
 
     /// Returns the user's channel rules.
-    pub(super) fn channels_text(&self) -> String {
+    pub(in crate::server) fn channels_text(&self) -> String {
         if self.rights.all_channels {
             return "&*".to_owned();
         }
@@ -169,7 +169,7 @@ impl User {
     }
 
     /// Formats the user as a line of an ACL file.
-    pub(super) fn line(&self) -> String {
+    pub(in crate::server) fn line(&self) -> String {
         let mut words = vec!["user".to_owned(), self.name.to_string()];
         words.extend(self.flags().map(str::to_owned));
         words.extend(self.passwords.iter().map(|hash| format!("#{}", hash.to_hex())));
@@ -224,7 +224,8 @@ impl User {
     /// Applies a rule that consists of a prefix character and a value.
     fn apply_with_value(&mut self, rule: &str) -> Result<(), String> {
         let mut letters = rule.chars();
-        let (sign, value) = (letters.next().unwrap_or(' '), letters.as_str());
+        let sign = letters.next().unwrap_or(' ');
+        let value = letters.as_str();
         match sign {
             '>' => self.add_password(Hash::of(value.as_bytes())),
             '<' => self.remove_password(&Hash::of(value.as_bytes())),

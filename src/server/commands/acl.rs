@@ -5,11 +5,10 @@ use std::fmt::Write;
 use crate::command::number::parse_integer;
 use crate::command::{CommandError, Id, Row, table};
 use crate::resp::{Encoder, errors};
-use crate::server::auth::acl::User;
-use crate::server::auth::acl::user::CATEGORIES;
+use crate::server::auth::acl::{CATEGORIES, User};
 use crate::server::auth::password::Hash;
-use crate::server::commands::connection::{Context, Refusal};
-use crate::server::commands::node;
+use crate::server::commands::context::{Context, Refusal};
+use crate::server::commands::help::help;
 
 const IN_THE_FILE: Refusal = Refusal::Fixed(
     "ERR users are defined in the file of client.acl_file: change it, then ACL LOAD or a reload",
@@ -60,7 +59,7 @@ pub(in crate::server) fn run(
             reply.ok();
         }
         (Id::AclSetUser | Id::AclDelUser | Id::AclSave, _) => return Err(IN_THE_FILE),
-        (Id::AclHelp, _) => node::help("acl", reply),
+        (Id::AclHelp, _) => help("acl", reply),
         (Id::Acl, _) => {
             let sub = args.get(1).copied().unwrap_or_default();
             return Err(Refusal::Text(errors::unknown_subcommand(row.name, sub)));

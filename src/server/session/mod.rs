@@ -3,6 +3,9 @@
 //! `queue` holds the commands of an open transaction, and `tracking` the options of client-side
 //! caching.
 
+pub(super) mod queue;
+pub(super) mod tracking;
+
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
@@ -12,9 +15,9 @@ use crate::pubsub::Mailbox;
 use crate::resp::Proto;
 use crate::server::Live;
 use crate::server::auth::acl::User;
-use crate::server::commands::tracking::Tracking;
-use crate::server::commands::transaction::{Queue, Watches};
 use crate::server::monitor::LooksOn;
+use crate::server::session::queue::{Queue, Watches};
+use crate::server::session::tracking::Tracking;
 use crate::types::Db;
 
 /// The state of a connection, as its own commands change it.

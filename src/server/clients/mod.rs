@@ -6,6 +6,9 @@
 //! `subscriptions` holds a client's pub/sub subscriptions, and `maintenance` its `MOVING`
 //! notification.
 
+pub(super) mod maintenance;
+mod subscriptions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -16,16 +19,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot};
 
+pub(super) use subscriptions::Listening;
+
 use crate::command::table;
 use crate::limits;
 use crate::pending_connections::{Place, Places, Source};
 use crate::pubsub::Mailbox;
 use crate::resp::{Encoder, Proto, errors};
 use crate::runtime::tasks::lock;
+use crate::server::Port;
 use crate::server::auth::acl::{DEFAULT, Users};
-use crate::server::commands::maintenance::Moving;
-use crate::server::commands::subscribe::Listening;
-use crate::server::{Entrance, Port};
+use crate::server::clients::maintenance::Moving;
+use crate::server::listener_kind::Entrance;
 use crate::types::{Db, Instant};
 
 /// The registry of all connected clients.
@@ -184,7 +189,8 @@ impl Clients {
     /// displaced.
     pub(super) fn register(
         self: &Arc<Self>,
-        (from, to): (SocketAddr, SocketAddr),
+        from: SocketAddr,
+        to: SocketAddr,
         entrance: Entrance,
         now: Instant,
         max: usize,

@@ -1,0 +1,86 @@
+//! The context, the results and the argument parsers that all command handlers share.
+
+use crate::command::CommandError;
+use crate::resp::{Encoder, errors};
+use crate::server::clients::Client;
+use crate::server::session::Session;
+use crate::server::{Backend, Port, Server};
+
+/// The action of the connection after a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME After AfterCommand
+pub(in crate::server) enum After {
+    /// Run the next command.
+    Continue,
+    /// Run the next command, and send no reply to this one.
+    Silent,
+    /// Close the connection once the reply is written.
+    Close,
+    /// Delay the reply, then close the connection. Used for a client that guesses passwords.
+    CloseSlowly,
+}
+
+/// The state that commands about the connection and the node can read and change.
+// RENAME Context CommandContext
+pub(in crate::server) struct Context<'a> {
+    pub(in crate::server) server: &'a Server,
+    pub(in crate::server) backend: &'a dyn Backend,
+    pub(in crate::server) client: &'a Client,
+    pub(in crate::server) session: &'a mut Session,
+    pub(in crate::server) port: Port,
+    /// The size limit of the reply in bytes.
+    // RENAME room reply_limit
+    pub(in crate::server) room: usize,
+}
+
+/// The error reply of a refused command.
+// RENAME Refusal ErrorReply
+pub(in crate::server) enum Refusal {
+    /// A constant text.
+    Fixed(&'static str),
+    /// A text built at run time.
+    Text(Vec<u8>),
+    /// A wrong password from a source that has sent many.
+    Guess,
+}
+
+impl From<CommandError> for Refusal {
+    fn from(error: CommandError) -> Self {
+        Self::Text(error.to_string().into_bytes())
+    }
+}
+
+impl Refusal {
+    pub(in crate::server) fn encode(&self, reply: &mut Encoder<'_>) {
+        match self {
+            Self::Fixed(text) => reply.error(text),
+            Self::Text(text) => reply.error(text),
+            Self::Guess => reply.error(errors::WRONGPASS),
+        }
+    }
+}
+
+pub(in crate::server) const SYNTAX: Refusal = Refusal::Fixed(errors::SYNTAX);
+
+/// Removes the reply and fails if it exceeded the size limit.
+// RENAME whole check_reply_size
+pub(in crate::server) fn whole(reply: &mut Encoder<'_>) -> Result<(), Refusal> {
+    if reply.take_back() { Err(CommandError::ReplyTooLong.into()) } else { Ok(()) }
+}
+
+/// Parses `ON` or `OFF`.
+pub(in crate::server) fn on_or_off(switch: &[u8]) -> Result<bool, Refusal> {
+    match switch.to_ascii_lowercase().as_slice() {
+        b"on" => Ok(true),
+        b"off" => Ok(false),
+        _ => Err(SYNTAX),
+    }
+}
+
+/// Returns the Redis mode that a port emulates.
+pub(in crate::server) const fn mode(port: Port) -> &'static str {
+    match port {
+        Port::Client => "standalone",
+        Port::Cluster => "cluster",
+    }
+}
