@@ -1,339 +1,359 @@
-//! Every bound, with its reason and its relatives.
+//! Fixed limits, each with its reason. Compile-time assertions tie related limits together.
 //!
-//! A bound that an operator may want to move is a setting. The bounds here keep the process within
-//! its means whatever its settings say.
+//! A limit that an operator may want to change is a setting instead. The limits here bound the
+//! resource use of the process regardless of its settings.
 
 use std::time::Duration;
 
 // --- peers and lanes ----------------------------------------------------------------------------
 
-/// The largest payload that travels in a lane; above it a call has its own stream. The crossover
-/// was measured between 16 and 64 KiB.
+/// The largest payload sent in a lane; a larger call gets its own stream. The measured crossover is
+/// between 16 and 64 KiB.
 pub const LANE_PAYLOAD_MAX: usize = 32 * 1024;
 
-/// Calls of one lane that may wait for their answer: as many as some thousand clients send at once
-/// with pipelines. Above it a call is answered *busy*.
+/// Maximum calls in flight on one lane: enough for a few thousand pipelining clients. Further calls
+/// fail as *busy*.
 pub(crate) const LANE_IN_FLIGHT_MAX: usize = 32 * 1024;
 
-/// Bytes that one lane may hold before they are written; above it a call is answered *busy*.
+/// Maximum unwritten bytes queued on one lane. Further calls fail as *busy*.
 pub(crate) const LANE_QUEUED_MAX: usize = 8 * 1024 * 1024;
 
-/// Bytes of answers that one lane may hold; above it no more requests are read.
+/// Maximum bytes of unsent responses on one lane. Above it, no more requests are read.
 pub(crate) const LANE_ANSWERS_MAX: usize = 1024 * 1024;
 
-/// The largest payload of a call, on a stream of its own: a value, its key, and some frame.
+/// The largest payload of a call on its own stream: a value, its key, and framing.
 pub(crate) const CALL_PAYLOAD_MAX: usize = 520 * 1024 * 1024;
 
 /// The largest message of a bulk stream: one batch of records, or one record with a large value.
 pub(crate) const BULK_MESSAGE_MAX: usize = CALL_PAYLOAD_MAX;
 
-/// The age at which a request is stale: its caller has long given it up.
+/// The age at which a request is stale: its caller has long since timed out.
 pub(crate) const REQUEST_STALE: Duration = Duration::from_secs(10);
 
-/// The age, since it was read, at which a message of a bulk stream is stale. Where the receiver is
-/// slow several wait, each for its turn.
+/// The time after it was read at which a bulk stream message is stale. Several messages queue up
+/// when the receiver is slow.
 pub(crate) const BULK_STALE: Duration = Duration::from_secs(30);
 
-/// Scripts that may wait for others or for their own thread; above it one is answered *busy*.
+/// Maximum scripts waiting for other scripts or for the script thread. Further ones fail as *busy*.
 pub(crate) const SCRIPTS_WAITING_MAX: usize = 1024;
 
-/// Messages that wait in each direction of a bulk stream.
+/// Maximum messages queued in each direction of a bulk stream.
 pub(crate) const BULK_QUEUE_MAX: usize = 8;
 
 const _: () = assert!(LANE_PAYLOAD_MAX < LANE_ANSWERS_MAX && LANE_PAYLOAD_MAX < LANE_QUEUED_MAX);
 
-/// Bytes of commands that are sent to a node together, and of one that may be among them.
+/// Maximum bytes of a bundle: the commands that are sent to one node together.
 pub(crate) const BUNDLE_MAX: usize = 16 * 1024;
-/// See [`BUNDLE_MAX`].
+/// Maximum bytes of one command in a bundle.
 pub(crate) const BUNDLE_PART_MAX: usize = 4 * 1024;
 
 const _: () = assert!(BUNDLE_MAX + 2 * BUNDLE_PART_MAX < LANE_PAYLOAD_MAX);
 
 // --- replication, syncs and repair --------------------------------------------------------------
 
-/// Bytes of a replication batch at which it is closed; one larger item travels alone.
+/// The size in bytes at which a replication batch is closed. A larger item is sent alone.
 pub(crate) const REPLICATION_BATCH_MAX: usize = 30 * 1024;
 
-/// Bytes that wait in one replication queue; above it the queue is dropped and its slots become
+/// Maximum bytes in one replication queue. Above it, the queue is dropped and its slots become
 /// dirty. There is one queue for each store shard and peer.
 pub const REPLICATION_QUEUE_MAX: usize = 4 * 1024 * 1024;
 
-/// Bytes of a collection above which a copy that lacks it gets it in parts.
+/// The size in bytes above which a collection is sent in chunks to a copy that lacks it.
+// RENAME WHOLE_MAX UNCHUNKED_MAX
 pub(crate) const WHOLE_MAX: usize = 256 * 1024;
 
-/// Bytes at which such a part is closed. One part is under way at a time.
+/// The size in bytes at which a chunk is closed. One chunk is in flight at a time.
+// RENAME PART_BYTES CHUNK_BYTES
 pub(crate) const PART_BYTES: usize = 128 * 1024;
 
-/// Writes that wait until a replica has all parts of a collection.
+/// Maximum writes waiting for a replica to receive all chunks of a collection.
+// RENAME UNFINISHED_MAX CHUNK_WAITERS_MAX
 pub(crate) const UNFINISHED_MAX: usize = 4_096;
 
-/// How long a node keeps the parts of a collection while no further one comes.
+/// How long a node keeps an incomplete collection while it waits for the next chunk.
+// RENAME PARTS_PATIENCE CHUNK_TIMEOUT
 pub(crate) const PARTS_PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long a batch is repeated to a peer that is not gone before it is given up: longer than a
-/// lost packet or a reconnect, shorter than a client waits.
+/// How long a batch is retried to a peer that is not known to be gone: longer than a lost packet or
+/// a reconnect, shorter than a client's timeout.
+// RENAME REPLICATION_PATIENCE REPLICATION_TIMEOUT
 pub(crate) const REPLICATION_PATIENCE: Duration = Duration::from_millis(1_500);
 
-/// Bytes of a message of a sync at which it is closed.
+/// The size in bytes at which a sync message is closed.
 pub(crate) const SYNC_MESSAGE_BYTES: usize = 64 * 1024;
 
-/// Entries that a sync or a repair reads under one hold of a shard lock.
+/// Entries that a sync or a repair reads each time it locks a shard.
 pub(crate) const WALK_STEP: usize = 256;
 
-/// Entries that one `List` answer holds.
+/// Maximum entries in one `List` response.
 pub(crate) const LIST_MAX: usize = 2048;
 
 /// How long nodes wait for each other's slot reports.
 pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// A node whose own last tick is older than this was stopped, or its machine was. Others may have
-/// taken its primary roles meanwhile.
+/// The age of its own last tick above which a node assumes that it, or its machine, was suspended.
+/// Other nodes may have taken its primary roles meanwhile.
 pub(crate) const TICK_LATE: Duration = Duration::from_secs(1);
 
-/// How long a member has to answer a ping before it counts as unreachable. The way through another
-/// member is included.
+/// How long a member has to answer a ping before it counts as unreachable. This includes indirect
+/// pings through other members.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// How long it has to answer the ping of a witness, whose answer must be back in time.
+/// How long a member has to answer a witness's ping. The witness must still report back within
+/// [`PROBE_TIMEOUT`].
 pub(crate) const PING_TIMEOUT: Duration = Duration::from_millis(150);
 
-/// Members through which one that does not answer is pinged.
+/// The number of members that are asked to ping an unresponsive member.
 pub(crate) const PING_WITNESSES: usize = 3;
 
-/// How long a write waits for a failover: for a round under way, the pings, and a round.
+/// How long a write waits for a failover: enough for the round in progress, the pings, and one more
+/// round.
+// RENAME FAILOVER_PATIENCE FAILOVER_TIMEOUT
 pub(crate) const FAILOVER_PATIENCE: Duration = Duration::from_secs(1);
 
 const _: () = assert!(PING_TIMEOUT.as_millis() < PROBE_TIMEOUT.as_millis());
 
-/// How often a node looks whether something must move, when nothing tells it to.
+/// How often a node checks whether slots must move, if no event triggers a check.
 pub(crate) const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 
 const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
 
-// --- commands under way -------------------------------------------------------------------------
+// --- commands in flight -------------------------------------------------------------------------
 
-/// Commands may take one part in this many of the memory budget beside it for large values on their
-/// way.
+/// Large values in transit may use the memory budget divided by this number, in addition to the
+/// budget.
+// RENAME WORKSPACE_PART TRANSIENT_MEMORY_DIVISOR
 pub(crate) const WORKSPACE_PART: u64 = 8;
 
-/// Bytes that they may take at least: some megabytes for each of a dozen clients, or one value of
-/// the largest size.
+/// The lower bound of that allowance, in bytes: a few megabytes for each of a dozen clients, or one
+/// value of the largest size.
+// RENAME WORKSPACE_MIN TRANSIENT_MEMORY_MIN
 pub(crate) const WORKSPACE_MIN: usize = 64 * 1024 * 1024;
 
 // --- commands over many slots -------------------------------------------------------------------
 
-/// Parts of one fan-out that are under way at a time.
+/// Maximum parts of one fan-out in flight at a time.
 pub(crate) const FAN_OUT_MAX: usize = 512;
 
-/// Keys of one command that are looked at without a pause, or under one hold of a shard lock.
+/// Keys of one command that are processed without yielding, or each time a shard is locked.
 pub(crate) const FAN_OUT_STEP: usize = 4096;
 
-/// Keys of a transaction that only reads, up to which it sees them at one moment. One with more is
-/// a pipeline for speed, and would seldom find all of them unchanged.
+/// Maximum keys for which a read-only transaction gets a consistent view. A larger one is a
+/// pipeline used for speed, and would rarely find all of its keys unchanged.
+// RENAME MOMENT_KEYS_MAX CONSISTENT_READ_KEYS_MAX
 pub(crate) const MOMENT_KEYS_MAX: usize = 128;
 
-/// How often such a transaction reads while others change its keys. Then its last replies stand.
+/// Maximum attempts of such a transaction while others change its keys. After that, the replies of
+/// the last attempt are used.
+// RENAME MOMENT_TRIES_MAX CONSISTENT_READ_ATTEMPTS_MAX
 pub(crate) const MOMENT_TRIES_MAX: usize = 4;
-/// Keys after which a `MULTI` without `WATCH` commits and goes on in a new transaction, so that a
-/// bulk load holds few locks at a time. A script does the same after its first `SCAN` or `KEYS`.
+/// The number of keys after which a `MULTI` without `WATCH` commits and continues in a new
+/// transaction, so that a bulk load holds few locks at a time. A script does the same after its
+/// first `SCAN` or `KEYS`.
 pub(crate) const ATOMIC_KEYS_MAX: usize = 16 * 1024;
-/// Keys that a script may touch and changes that it may make, together. The changes of a slot are
-/// applied under one lock.
+/// Maximum sum of the keys that a script touches and the changes that it makes. The changes of a
+/// slot are applied under one lock.
 pub(crate) const SCRIPT_CHANGES_MAX: usize = 400_000;
-/// Messages that a script may publish. Each is sent to all members when the script ends.
+/// Maximum messages that a script may publish. Each is sent to all members when the script ends.
 pub(crate) const SCRIPT_MESSAGES_MAX: usize = 64 * 1024;
-/// Bytes that the draft of a transaction may take, however large the workspace is. Its writes to a
-/// slot must fit one call.
+/// Maximum bytes of a transaction's draft, however much transient memory is allowed. Its writes to
+/// a slot must fit in one call.
 pub(crate) const DRAFT_BYTES_MAX: usize = 512 * 1024 * 1024;
 const _: () = assert!(DRAFT_BYTES_MAX < CALL_PAYLOAD_MAX);
-/// Transactions over several slots that one node coordinates at a time. Others wait.
+/// Maximum multi-slot transactions that one node coordinates at a time. Further ones wait.
 pub(crate) const TRANSACTIONS_MAX: usize = 1024;
-/// Requests of other nodes that wait for locks at one node. Each may occupy a call.
+/// Maximum requests from other nodes waiting for locks at one node. Each may occupy a call.
 pub(crate) const TICKETS_MAX: usize = 3 * 1024;
 const _: () = assert!(TICKETS_MAX < SERVED_LATER_MAX);
 
-/// Keys that one `SCAN` call looks at, whatever its `COUNT` says.
+/// Maximum keys that one `SCAN` call examines, regardless of its `COUNT`.
 pub(crate) const SCAN_COUNT_MAX: usize = 65_536;
 
-/// Bytes of the names on one page of a walk, the last one not counted: a node holds one page of
-/// each other one.
+/// Maximum bytes of key names on one page of a scan, not counting the last name. A node holds one
+/// page from each other node.
 pub(crate) const KEYS_PAGE_BYTES: usize = 64 * 1024;
 
-/// Bytes of a pattern, or of all that one command brings. To compare one with a name takes as many
-/// steps as both lengths multiplied, at worst; prefixes that applications use have some dozen
-/// bytes.
+/// Maximum bytes of a pattern, or of all patterns of one command. In the worst case, matching takes
+/// the pattern length times the name length in steps. Typical prefixes have a few dozen bytes.
 pub(crate) const PATTERN_MAX: usize = 1024;
 
-/// Bytes for the names of hashes with fields that end, of which a node remembers when. The others
-/// are found by a walk over all entries.
+/// Maximum bytes of key names in the index of hashes with expiring fields. Hashes that do not fit
+/// are found by a scan of all entries.
+// RENAME ENDS_BYTES FIELD_EXPIRY_INDEX_BYTES
 pub(crate) const ENDS_BYTES: usize = 8 * 1024 * 1024;
 
-// --- channels -----------------------------------------------------------------------------------
+// --- pub/sub ------------------------------------------------------------------------------------
 
-/// Bytes of a channel's name.
+/// Maximum bytes of a channel name.
 pub(crate) const CHANNEL_MAX: usize = 1024;
 
-/// Bytes of the patterns to which one client listens. Each message is compared with them under a
-/// lock: some milliseconds at worst.
+/// Maximum total bytes of the patterns to which one client subscribes. Each message is matched
+/// against them under a lock, which takes a few milliseconds at worst.
 pub(crate) const PATTERNS_MAX: usize = 16 * 1024;
 
-/// Bytes of messages that wait for one client, where `client.output_buffer_limit` allows more; as
-/// in Redis (`client-output-buffer-limit pubsub`).
+/// Maximum bytes of messages queued for one client, even if `client.output_buffer_limit` allows
+/// more; as in Redis (`client-output-buffer-limit pubsub`).
 pub(crate) const MAILBOX_MAX: usize = 32 * 1024 * 1024;
 
-/// Channels and patterns to which one client listens. Redis has no such limit; a server of
-/// websockets that has a channel for each user comes to some ten thousand.
+/// Maximum channels and patterns to which one client subscribes. Redis has no such limit. A
+/// WebSocket server with one channel per user needs some tens of thousands.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 100_000;
 
-/// Bytes of the names of channels that a node tells another.
+/// Maximum bytes of channel names that a node reports to another node.
 pub(crate) const CHANNEL_NAMES_BYTES: usize = 64 * 1024 * 1024;
 
 // --- ring ---------------------------------------------------------------------------------------
 
-/// Points on the ring at most, over all members and weights: 16 MiB of tokens. Where weights and
-/// `virtual_nodes` ask for more, every member gets fewer points per unit of weight.
+/// Maximum tokens on the ring, over all members and weights: 16 MiB of them. If weights and
+/// `virtual_nodes` ask for more, every member gets fewer tokens per unit of weight.
 pub(crate) const RING_TOKENS_MAX: u32 = 1 << 20;
 
 // --- clients' requests and replies --------------------------------------------------------------
 
-/// The longest inline request, and the longest line that announces a length; as in Redis. Short for
-/// the fuzzer, which would not come that far.
+/// The longest inline request, and the longest length line; as in Redis. It is short when fuzzing,
+/// because the fuzzer would never reach the real limit.
 pub(crate) const REQUEST_LINE_MAX: usize = if cfg!(fuzzing) { 64 } else { 64 * 1024 };
 
-/// Arguments of one request. Redis takes two thousand millions; a cache has no use for more than
-/// a million, and each costs 8 bytes before its command is known.
+/// Maximum arguments of one request. Redis accepts two billion. A cache has no use for more than a
+/// million, and each costs 8 bytes before the command is known.
 pub(crate) const REQUEST_ARGS_MAX: usize = 1024 * 1024;
 
-/// Bytes of one request, all its arguments together; as in Redis (`client-query-buffer-limit`).
+/// Maximum bytes of one request, with all its arguments; as in Redis (`client-query-buffer-limit`).
 pub(crate) const REQUEST_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// Arguments of a request before a client has authenticated; as in Redis.
+/// Maximum arguments of a request before a client has authenticated; as in Redis.
 pub(crate) const REQUEST_ARGS_MAX_BEFORE_AUTH: usize = 10;
 
 /// The longest argument before a client has authenticated; as in Redis.
 pub(crate) const REQUEST_BULK_MAX_BEFORE_AUTH: usize = 16 * 1024;
 
-/// Bytes that a reply may always have, however many wait for the client to read them: a write that
-/// was done can say so.
+/// The reply size in bytes that is always allowed, however much output is unsent. A completed write
+/// can therefore always be acknowledged.
+// RENAME REPLY_ROOM_MIN REPLY_LIMIT_MIN
 pub(crate) const REPLY_ROOM_MIN: usize = 8 * 1024;
 
-/// Bytes that one slot answers to a command, or as many as the largest value has: other commands on
-/// the slot's shard wait meanwhile.
+/// Maximum bytes of one slot's reply to a command, unless the largest value needs more. Other
+/// commands on the slot's shard wait while the reply is built.
 pub(crate) const SLOT_REPLY_MAX: usize = 64 * 1024 * 1024;
 
-/// Names of commands that `COMMAND INFO` and `DOCS` answer at a time: three times as many as there
-/// are. Each takes some kilobytes.
+/// Maximum command names in one `COMMAND INFO` or `COMMAND DOCS`: three times the number of
+/// commands. The reply for each takes a few kilobytes.
 pub(crate) const COMMAND_NAMES_MAX: usize = 1024;
 
-/// How deep a decoded reply may be nested: CLUSTER SHARDS needs four.
+/// Maximum nesting depth of a decoded reply. `CLUSTER SHARDS` needs four.
 pub(crate) const REPLY_DEPTH_MAX: usize = 32;
 
 const _: () = assert!(REQUEST_BYTES_MAX < u32::MAX as usize);
 
 // --- gossip and membership ----------------------------------------------------------------------
 
-/// The largest gossip datagram, envelope included: it fits an Ethernet frame with room for a
+/// The largest gossip datagram, envelope included. It fits in an Ethernet frame even with a
 /// tunnel's headers, so it is never fragmented.
 pub const GOSSIP_DATAGRAM_MAX: usize = 1400;
 
-/// Keys in the gossip key ring: rotation needs two, and a third while two rotations overlap.
+/// Maximum keys in the gossip key ring. Rotation needs two, and a third while two rotations
+/// overlap.
 pub(crate) const GOSSIP_KEYS_MAX: usize = 8;
 
-/// Processes whose packet counters are remembered against replay, about 300 bytes each. Above it
-/// the one that sent nothing for longest is forgotten.
+/// Maximum senders whose packet counters are kept for replay protection, about 300 bytes each.
+/// Above it, the sender that has been silent longest is dropped.
 pub(crate) const GOSSIP_SENDERS_MAX: usize = 4096;
 
-/// Nodes whose removal from the ring is remembered.
+/// Maximum nodes whose removal from the ring is remembered.
 pub(crate) const REMOVED_NOTICES_MAX: usize = 4096;
 
-/// Members that a node alone announces itself to in one round.
+/// The number of members to which a lone node announces itself in one round.
 pub(crate) const ANNOUNCE_FANOUT: usize = 8;
 
-/// Members that a node keeps records and metadata of; above it new ones are not taken in.
+/// Maximum members whose records and metadata a node keeps. Further members are not admitted.
 pub(crate) const MEMBERS_MAX: usize = 10_000;
 
-/// Starters that a node which looks for a cluster remembers.
+/// Maximum other starting nodes that a node remembers while it looks for a cluster.
 pub(crate) const STARTERS_MAX: usize = 1024;
 
-/// Addresses of one seed's name that are asked.
+/// Maximum addresses that are contacted for one seed name.
 pub(crate) const SEED_ADDRESSES_MAX: usize = 16;
 
-/// Commands and peers' requests that wait for the membership task.
+/// Maximum commands and peer requests queued for the membership task.
 pub(crate) const MEMBER_COMMANDS_MAX: usize = 1024;
 
-/// Calls of the membership task that may be under way; above it new ones are left to the next
-/// round.
+/// Maximum calls of the membership task in flight. Further calls are deferred to the next round.
 pub(crate) const MEMBER_CALLS_MAX: usize = 64;
 
-/// Datagrams that the membership task takes in before it looks at anything else.
+/// Maximum datagrams that the membership task receives before it handles other events.
 pub(crate) const DATAGRAM_BATCH: usize = 256;
 
-/// Members that a node exchanges its state with at once after it joined or changed cluster facts.
+/// The number of members with which a node immediately exchanges state after it has joined or
+/// changed the cluster facts.
 pub(crate) const PUSH_PULL_FANOUT: usize = 8;
 
 const _: () = assert!(GOSSIP_SENDERS_MAX >= 2 * 1000, "a restart of all members must fit");
 
 // --- admin HTTP ---------------------------------------------------------------------------------
 
-/// Connections of admin HTTP, over TCP and on the socket each. Scrapers and a few open status pages
-/// need a dozen. Over TCP the oldest gives way to one more.
+/// Maximum admin HTTP connections, counted separately for TCP and the Unix socket. Scrapers and a
+/// few open status pages need a dozen. Over TCP, a new connection displaces the oldest.
 pub(crate) const ADMIN_CONNECTIONS_MAX: usize = 128;
 
-/// How long a client of admin HTTP may take for the head of a request; an idle connection ends
-/// then too.
+/// How long an admin HTTP client may take to send a request head. An idle connection is closed
+/// after the same time.
 pub(crate) const ADMIN_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a connection over TCP lives, whatever it does: a client that does not read an answer is
-/// cut off then. A scraper connects anew.
+/// The maximum lifetime of a TCP connection, active or not. This disconnects clients that do not
+/// read their response. A scraper reconnects.
 pub(crate) const ADMIN_CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long large answers of one kind may be made without a rest. Then the last one is given again
-/// until as much time has passed: a flood of readers takes half of admin's thread.
+/// How long large responses of one kind may be generated without a pause. After that, the last
+/// response is reused for an equal time, so a flood of readers takes at most half of the admin
+/// thread.
+// RENAME ADMIN_ANSWERS_SPAN ADMIN_RESPONSE_BURST
 pub(crate) const ADMIN_ANSWERS_SPAN: Duration = Duration::from_secs(1);
 
-/// Bytes of large answers of one kind that clients have not read yet; above it none is made.
+/// Maximum unread bytes of large responses of one kind. Above it, no new one is generated.
+// RENAME ADMIN_ANSWERS_MAX ADMIN_RESPONSES_MAX
 pub(crate) const ADMIN_ANSWERS_MAX: usize = 16 * 1024 * 1024;
 
 /// The largest body of an action, in bytes.
 pub(crate) const ADMIN_BODY_MAX: usize = 64 * 1024;
 
-/// The longest path of a unix socket: 108 bytes with the closing zero on Linux.
+/// The longest path of a Unix socket: 108 bytes on Linux, including the terminating zero.
 pub(crate) const UNIX_PATH_MAX: usize = 107;
 
-/// Free bytes of disk that a start needs: the node file and the key ring are written beside their
-/// predecessors.
+/// Free disk space in bytes that a node needs to start. The node file and the key ring are written
+/// next to their previous versions.
 pub(crate) const DISK_RESERVE: u64 = 256 * 1024;
 
 // --- store --------------------------------------------------------------------------------------
 
-/// Shards of a store: 64 locks are enough that threads seldom meet, and more of them cost memory.
+/// Maximum shards of a store. With 64 locks threads rarely contend, and more shards cost memory.
 pub(crate) const STORE_SHARDS_MAX: usize = 64;
 
-/// Entries of one part of a slot: what a hash table of 1,024 buckets holds. The longest stretch
-/// that a sweep, a page of a scan or a split works on under one lock.
+/// Maximum entries in one part of a slot: the capacity of a hash table with 1,024 buckets. This
+/// bounds the work that a sweep, a scan page or a split does under one lock.
 pub(crate) const STORE_PART_MAX: usize = 896;
 
-/// Bytes of the allocations that pages are cut from. From 32 MiB on glibc maps every allocation by
-/// itself, whatever was freed before; musl does from far less.
+/// The size in bytes of the slabs from which pages are allocated. From 32 MiB on, glibc maps every
+/// allocation separately, regardless of earlier frees. musl does so from a far smaller size.
 pub(crate) const STORE_SLAB: usize = 33 * 1024 * 1024;
 
-/// Bytes of the budget for each shard at least: [`STORE_SHARD_PAGES`] of 8 KiB.
+/// Minimum budget of a shard, in bytes: [`STORE_SHARD_PAGES`] pages of 8 KiB.
 pub(crate) const STORE_SHARD_MIN: u64 = 1024 * 1024;
 
-/// Pages of a shard at least, where its share of the budget allows them: with fewer the order of
-/// the eviction suffers.
+/// Minimum pages of a shard, if its share of the budget allows. Fewer pages make the eviction order
+/// less accurate.
 pub(crate) const STORE_SHARD_PAGES: u64 = 128;
 
-/// The smallest and the largest page, in bytes.
+/// The smallest page, in bytes.
 pub(crate) const STORE_PAGE_MIN: usize = 2 * 1024;
-/// See [`STORE_PAGE_MIN`]; an entry's place in its page has 16 bits.
+/// The largest page, in bytes. An entry's offset in its page has 16 bits.
 pub(crate) const STORE_PAGE_MAX: usize = 64 * 1024;
 
-/// How many slots one round of the reconciler takes in from each replica whose copy differs, before
-/// this node becomes their primary.
+/// Maximum slots that one reconciler round pulls from each replica whose copy differs, before this
+/// node becomes their primary.
+// RENAME PULLS_AT_ONCE PULLS_PER_ROUND_MAX
 pub(crate) const PULLS_AT_ONCE: usize = 256;
 
-/// How long a tombstone is kept at least.
+/// The minimum time for which a tombstone is kept.
 pub(crate) const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
 
 /// The longest wait of a node with an outdated snapshot for its former members: time for the hosts
@@ -344,73 +364,80 @@ pub(crate) const FORMER_MEMBERS_WAIT_MAX: Duration = Duration::from_mins(10);
 /// large as the memory limit, and the node never removes one.
 pub(crate) const UNUSED_SNAPSHOTS_MAX: usize = 3;
 
-/// Tombstones older than a minute that wait for absent replicas take one part in this many of the
-/// budget at most.
+/// Tombstones that are older than a minute and kept for absent replicas may use at most the budget
+/// divided by this number.
+// RENAME TOMBSTONES_PART OLD_TOMBSTONES_DIVISOR
 pub(crate) const TOMBSTONES_PART: u64 = 8;
 
-/// Deletes of keys that are not there are refused while all tombstones take more than one part in
-/// this many of the budget.
+/// Deletes of absent keys are refused while all tombstones use more than the budget divided by this
+/// number.
+// RENAME TOMBSTONES_MAX_PART ALL_TOMBSTONES_DIVISOR
 pub(crate) const TOMBSTONES_MAX_PART: u64 = 4;
 
-/// Times that a write tries to reserve its room: other writes may take what was made for it.
+/// Maximum attempts of a write to reserve memory. Other writes may take the memory that was freed
+/// for it.
+// RENAME ROOM_TRIES_MAX RESERVE_ATTEMPTS_MAX
 pub(crate) const ROOM_TRIES_MAX: usize = 16;
 
-/// Entries of a page that one step of the eviction goes over.
+/// Entries of a page that one eviction step examines.
 pub(crate) const STORE_EVICT_STEP: usize = 8;
 
-/// Steps of one small write towards the soft limit, at most; the limit itself is always kept.
+/// Maximum eviction steps that one small write takes towards the soft limit. The hard limit is
+/// always enforced.
 pub(crate) const STORE_EVICT_STEPS: usize = 16;
 
 // --- transport ----------------------------------------------------------------------------------
 
-/// Large calls that one lane may have under way: each holds its whole payload. Below the number of
-/// streams that a peer accepts (`TRANSPORT_STREAMS`).
+/// Maximum large calls in flight on one lane; each holds its whole payload. It is below the number
+/// of streams that a peer accepts ([`TRANSPORT_STREAMS`]).
 pub(crate) const LARGE_CALLS_MAX: usize = 32;
 
-/// How long a payload that travels on a stream of its own may stand still. Its whole time has no
-/// bound: 512 MiB take seconds on a fast network and minutes on a slow one.
+/// How long a payload on its own stream may make no progress. The total time is unbounded: 512 MiB
+/// take seconds on a fast network and minutes on a slow one.
 pub(crate) const TRANSFER_STALL: Duration = Duration::from_secs(2);
 
-/// The slowest that a large value travels, in bytes per second: whoever waits for its copies waits
-/// as much longer.
+/// The lowest transfer rate assumed for a large value, in bytes per second. The wait for its
+/// replication is extended accordingly.
 pub(crate) const TRANSFER_RATE_MIN: u64 = 4 * 1024 * 1024;
 
-/// Requests of one lane that may be answered later at a time; above it the lane is not read.
+/// Maximum requests of one lane whose response is deferred. Above it, the lane is not read.
+// RENAME SERVED_LATER_MAX DEFERRED_REQUESTS_MAX
 pub(crate) const SERVED_LATER_MAX: usize = 4096;
 
-/// Streams that a peer may have open on one connection, in each direction.
+/// Maximum streams that a peer may have open on one connection, in each direction.
 pub(crate) const TRANSPORT_STREAMS: u32 = 64;
 
-/// Bytes that a lane writes at a time; more waits for the next round.
+/// Maximum bytes that a lane writes at a time. The rest waits for the next round.
 pub(crate) const LANE_FLUSH_MAX: usize = 256 * 1024;
 
-/// Bytes for which a lane makes room before it reads.
+/// The buffer capacity in bytes that a lane reserves before it reads.
 pub(crate) const LANE_READ_BUFFER: usize = 64 * 1024;
 
-/// Handshakes under way; above it a dialler is not answered and tries again.
+/// Maximum handshakes in progress. Further connection attempts are ignored, and the peer retries.
 pub(crate) const HANDSHAKES_MAX: usize = 256;
 
-/// Handshakes under way above which a dialler must first prove its address.
+/// The number of handshakes in progress above which a peer must first validate its address.
 pub(crate) const HANDSHAKES_BEFORE_RETRY: usize = 32;
 
-/// Connections that peers may have open to this node: 1,000 members with four lanes each, and
-/// bulk; measured, each costs 38 KiB.
+/// Maximum inbound peer connections: 1,000 members with four lanes each, plus bulk connections.
+/// Each costs 38 KiB, as measured.
 pub(crate) const PEER_CONNECTIONS_MAX: usize = 8192;
 
-/// Bytes that diallers may send before their handshake is taken up, all together.
+/// Maximum total bytes buffered for inbound connections whose handshake has not been accepted yet.
 pub(crate) const INCOMING_BUFFER_TOTAL: u64 = 8 * 1024 * 1024;
 
-/// Connections that wait for a thread to take them.
+/// Maximum connections queued for a thread to take over.
 pub(crate) const ACCEPT_QUEUE_MAX: usize = 64;
 
-/// The buffers that UDP sockets of the transport ask for. With the default of 208 KiB, QUIC loses
-/// packets even on loopback.
+/// The buffer size requested for the transport's UDP sockets. With the default of 208 KiB, QUIC
+/// loses packets even on loopback.
 pub(crate) const UDP_BUFFER: usize = 4 * 1024 * 1024;
 
-/// Bytes of one stream that may be on the way; also what a slow reader may make the sender hold.
+/// Maximum bytes in flight on one stream. It also bounds the data that a slow reader can make the
+/// sender hold.
 pub(crate) const STREAM_WINDOW: u32 = 2 * 1024 * 1024;
 
-/// Bytes of one connection that may be on the way, in each direction. Not above `UDP_BUFFER`.
+/// Maximum bytes in flight on one connection, in each direction. At most [`UDP_BUFFER`].
 pub(crate) const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
 const _: () = assert!(LARGE_CALLS_MAX < TRANSPORT_STREAMS as usize);
@@ -419,132 +446,160 @@ const _: () = assert!(CONNECTION_WINDOW as usize <= UDP_BUFFER);
 const _: () = assert!(CONNECTION_WINDOW as u64 / TRANSFER_RATE_MIN < TRANSFER_STALL.as_secs());
 const _: () = assert!(HANDSHAKES_BEFORE_RETRY < HANDSHAKES_MAX);
 
-// --- what happens to keys ---------------------------------------------------------------------
+// --- key events, blocking commands and tracking -------------------------------------------------
 
-/// Bytes of events that a node keeps for those who read them.
+/// Maximum bytes of key events that a node keeps for readers.
 pub(crate) const EVENTS_MAX: usize = 4 * 1024 * 1024;
-/// Bytes of events at which an answer ends.
+/// The size in bytes at which a response with key events is closed.
 pub(crate) const EVENTS_READ_MAX: usize = 48 * 1024;
-/// Events that wait for a program which embeds a node. It misses some if it takes them too slowly.
+/// Maximum events queued for a program that embeds a node. It misses events if it reads too slowly.
+// RENAME FEED_MAX KEY_EVENT_QUEUE_MAX
 pub(crate) const FEED_MAX: usize = 4096;
-/// Commands that may wait at a node until there is something for them to take.
+/// Maximum blocked commands at one node.
+// RENAME WAITING_MAX BLOCKED_MAX
 pub(crate) const WAITING_MAX: usize = 65_536;
-/// How many of them may be of clients of one other node: each has a place in its lane.
+/// The limit that applies to blocked commands from another node's clients. Each occupies a call in
+/// its lane.
+// RENAME WAITING_AFAR_MAX BLOCKED_REMOTE_MAX
 pub(crate) const WAITING_AFAR_MAX: usize = 2_048;
-/// Prefixes of which a client may want to hear.
+/// Maximum key prefixes that a client may track.
 pub(crate) const PREFIXES_MAX: usize = 1_000;
-/// Bytes of one of them.
+/// Maximum bytes of one tracked prefix.
 pub(crate) const PREFIX_MAX: usize = 1_024;
-/// Bytes that a node remembers of the keys that clients keep themselves.
+/// Maximum bytes that a node uses to track the keys that clients cache.
 pub(crate) const TRACKED_MAX: usize = 64 * 1024 * 1024;
 
-// --- connections of clients ---------------------------------------------------------------------
+// --- client connections -------------------------------------------------------------------------
 
-/// Requests that a connection runs before it writes their replies.
+/// Maximum requests that a connection runs before it writes their replies.
 pub(crate) const BATCH_REQUESTS_MAX: usize = 1024;
 
-/// Commands of a transaction. Those on one slot run under one lock, some microseconds each.
+/// Maximum commands in a transaction. Those on one slot run under one lock, a few microseconds
+/// each.
 pub(crate) const TRANSACTION_MAX: usize = 100_000;
 
-/// How long a connection runs requests, or a node those of a peer, before others have their turn on
-/// the thread.
+/// How long a client connection, or the handler of a peer's requests, runs before it yields to
+/// other tasks on the thread.
 pub(crate) const BATCH_TIME: Duration = Duration::from_millis(10);
 
-/// Commands, and parts of commands on keys of several slots, that a connection has under way before
-/// it waits for their replies. One request may pass it.
+/// Maximum commands and parts of multi-slot commands that a connection has in flight before it
+/// waits for their replies. A single request may exceed it.
 pub(crate) const BATCH_PARTS_MAX: usize = 16 * 1024;
 
-/// Replies that a new connection may wait for at a time, before it is known how large they are.
+/// The initial limit on a connection's pending replies, used until their size is known.
+// RENAME UNDER_WAY_FIRST IN_FLIGHT_INITIAL
 pub(crate) const UNDER_WAY_FIRST: usize = 32;
 
-/// Requests that are read ahead of the one that runs. Measured: 16 are enough for the processor to
-/// fetch memory for all at once; more gain nothing.
+/// Maximum requests parsed ahead of the running one. In measurements, 16 let the processor prefetch
+/// memory for all of them at once, and more gain nothing.
 pub(crate) const READ_AHEAD_MAX: usize = 16;
 
-/// Bytes of replies at which a connection stops starting requests and writes.
+/// The size in bytes of buffered replies at which a connection stops starting requests and writes.
 pub(crate) const BATCH_REPLY_BYTES: usize = 256 * 1024;
 
-/// Bytes of replies that wait until the other connections of their thread have run. More leave at
-/// once: all connections would hold theirs at the same time.
+/// Maximum bytes of replies that are held back until the other connections of the thread have run.
+/// Larger output is sent at once, because all connections would hold theirs at the same time.
 pub(crate) const REPLIES_HELD_MAX: usize = 16 * 1024;
 
-/// Bytes of whole requests that are read while the client does not take the replies of earlier
-/// ones.
+/// Maximum bytes of complete requests that are read ahead while the client is not reading earlier
+/// replies.
 pub(crate) const INPUT_AHEAD: usize = 256 * 1024;
 
-/// How long a client may take nothing of the replies that wait for it.
+/// How long a client may leave its pending replies entirely unread.
 pub(crate) const OUTPUT_STALL: Duration = Duration::from_mins(1);
 
-/// Room for one read of a connection that is idle, and of one that fills its room every time.
-pub(crate) const READ_ROOM: (usize, usize) = (1024, 64 * 1024);
+/// The read size in bytes of an idle connection.
+pub(crate) const READ_SIZE_MIN: usize = 1024;
 
-/// Buffers of a connection that have grown beyond this are given back after use.
+/// The read size in bytes of a connection that fills its buffer on every read.
+pub(crate) const READ_SIZE_MAX: usize = 64 * 1024;
+pub(crate) const READ_ROOM: (usize, usize) = (READ_SIZE_MIN, READ_SIZE_MAX);
+
+/// Connection buffers that have grown beyond this size are freed after use.
 pub(crate) const BUFFER_KEPT_MAX: usize = 64 * 1024;
 
-/// How long a refused connection may take to be told why.
+/// How long the node tries to send the reason to a refused connection.
 pub(crate) const REFUSAL_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// How long a client may go on sending after it was refused, and how long it may pause meanwhile:
-/// it reads the reason only once it has sent its request.
-pub(crate) const PARTING_TIMEOUT: (Duration, Duration) =
-    (Duration::from_secs(30), Duration::from_secs(1));
+/// How long a client may keep sending after it was refused. It reads the reason only after it has
+/// sent its whole request.
+pub(crate) const LINGER_MAX: Duration = Duration::from_secs(30);
 
-/// Bytes that are taken from it then, and thrown away.
+/// How long a client may pause while its connection lingers.
+pub(crate) const LINGER_IDLE: Duration = Duration::from_secs(1);
+pub(crate) const PARTING_TIMEOUT: (Duration, Duration) = (LINGER_MAX, LINGER_IDLE);
+
+/// Maximum bytes that are read and discarded from a client while its connection lingers.
+// RENAME PARTING_BYTES_MAX LINGER_BYTES_MAX
 pub(crate) const PARTING_BYTES_MAX: u64 = REQUEST_BYTES_MAX as u64;
 
-/// How long a client may take to log in where that is needed: as long as someone who types it.
+/// How long a client may take to authenticate, if it must: long enough for a person to type.
 pub(crate) const CLIENT_LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long the TLS handshake of a client may take, its first word included.
+/// How long the TLS handshake of a client may take, including the wait for its first message.
 pub(crate) const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// TLS handshakes of clients under way at once: each costs about a millisecond of a shard thread,
-/// so that with more of them all would take too long.
+/// Maximum client TLS handshakes in progress. Each costs about a millisecond of a shard thread, so
+/// with more of them all would take too long.
 pub const CLIENT_HANDSHAKES_MAX: usize = 256;
 
-/// How long a handshake has its place at least while others wait: some round trips over a long way.
+/// The minimum time before a handshake can be displaced by a new one: a few long-distance round
+/// trips.
 pub(crate) const CLIENT_HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
 
-/// One part in this many of all clients may be about to go while others have their places already.
+/// The client limit divided by this number gives the number of displaced connections that may still
+/// be closing while their successors are already admitted.
+// RENAME LEAVING_PART CLOSING_CLIENTS_DIVISOR
 pub(crate) const LEAVING_PART: usize = 8;
 
-/// The longest file of certificates that is read, and how many certificates one may hold.
+/// The longest certificate file that is read, in bytes.
 pub(crate) const CERTIFICATE_FILE_MAX: usize = 1024 * 1024;
 
-/// Certificates in one file.
+/// Maximum certificates in one file.
 pub(crate) const CERTIFICATES_MAX: usize = 256;
 
-/// How long before the end of a certificate the log begins to warn of it, and how often it does.
-pub(crate) const CERTIFICATE_WARNING: (Duration, Duration) =
-    (Duration::from_hours(7 * 24), Duration::from_hours(24));
+/// How long before a certificate expires the node starts to warn.
+pub(crate) const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_hours(7 * 24);
 
-/// Passwords of one user, or lines of the password file: one in use, one to come, and some spare.
+/// How often the node repeats the warning about an expiring certificate.
+pub(crate) const CERTIFICATE_WARNING_INTERVAL: Duration = Duration::from_hours(24);
+pub(crate) const CERTIFICATE_WARNING: (Duration, Duration) =
+    (CERTIFICATE_WARNING_PERIOD, CERTIFICATE_WARNING_INTERVAL);
+
+/// Maximum passwords of one user, or lines of the password file: the current one, the next one, and
+/// spares.
 pub(crate) const PASSWORDS_MAX: usize = 8;
 
-/// The longest file of users or passwords.
+/// The longest user or password file, in bytes.
 pub(crate) const ACL_FILE_MAX: u64 = 1024 * 1024;
 
-/// Wrong passwords that one source may give in [`GUESSES_SPAN`] before it counts as guessing.
+/// The number of wrong passwords that one source may send within [`AUTH_FAILURE_WINDOW`] before it
+/// is throttled.
+// RENAME GUESSES_FREE AUTH_FAILURES_ALLOWED
 pub const GUESSES_FREE: u32 = 10;
 
-/// The span for which wrong passwords are counted, and their source remembered.
+/// The period over which wrong passwords are counted and their source is remembered.
+// RENAME GUESSES_SPAN AUTH_FAILURE_WINDOW
 pub(crate) const GUESSES_SPAN: Duration = Duration::from_mins(1);
 
-/// How long a client that guesses passwords waits for the answer to a wrong one. Its connection
-/// ends with that answer.
+/// How long the reply to a wrong password is delayed for a throttled client. Its connection is
+/// closed after that reply.
+// RENAME GUESS_PAUSE AUTH_FAILURE_DELAY
 pub(crate) const GUESS_PAUSE: Duration = Duration::from_secs(1);
 
-/// Sources of wrong passwords that are remembered, about 100 bytes each.
+/// Maximum sources of wrong passwords that are remembered, about 100 bytes each.
+// RENAME GUESS_SOURCES_MAX AUTH_FAILURE_SOURCES_MAX
 pub(crate) const GUESS_SOURCES_MAX: usize = 1024;
 
-/// Sources of wrong passwords that the log names at a time.
+/// Maximum sources of wrong passwords that are logged at a time.
+// RENAME GUESS_LINES_MAX AUTH_FAILURE_LINES_MAX
 pub(crate) const GUESS_LINES_MAX: usize = 8;
 
-/// Users in one file.
+/// Maximum users in one file.
 pub(crate) const USERS_MAX: usize = 1024;
 
 /// The longest name or library name that a connection may give itself.
 pub(crate) const CLIENT_NAME_MAX: usize = 1024;
 
-const _: () = assert!(READ_ROOM.1 <= BUFFER_KEPT_MAX);
+const _: () = assert!(READ_SIZE_MAX <= BUFFER_KEPT_MAX);
 const _: () = assert!(BATCH_REQUESTS_MAX.is_multiple_of(READ_AHEAD_MAX));

@@ -7,7 +7,7 @@ use std::io;
 
 use super::storage::{Storage, StorageError};
 
-/// How many numbers there are for each name.
+/// The maximum number of files that can be set aside for each name.
 const NUMBERS: usize = 9;
 
 /// Returns all names under which the file `name` can be set aside.
@@ -20,8 +20,8 @@ pub(crate) fn count_unused(storage: &dyn Storage, name: &str) -> Result<usize, S
     unused_names(name).map(|unused| storage.contains(&unused).map(usize::from)).sum()
 }
 
-/// Renames the file `name` to its first free name, and returns where it is now. After an error the
-/// file is still in its place.
+/// Renames the file `name` to its first free name, and returns its new location. After an error the
+/// file still has its old name.
 pub(crate) fn set_aside(storage: &dyn Storage, name: &str) -> Result<String, StorageError> {
     for unused in unused_names(name) {
         if !storage.contains(&unused)? {

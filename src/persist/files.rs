@@ -1,5 +1,7 @@
-//! How a running node reaches its files: calls go to a thread of their own, one after the other, so
-//! that a disk that takes seconds holds up only the tasks that wait for it.
+//! Asynchronous file access for a running node.
+//!
+//! Calls run one at a time on a dedicated thread, so that a slow disk delays only the tasks that
+//! wait for it.
 
 use std::sync::Arc;
 
@@ -11,10 +13,10 @@ use crate::runtime::tasks::Executor;
 
 use super::storage::{Storage, StorageError};
 
-/// A node's files as its tasks use them. Clones share the thread.
+/// A handle to a node's files. Clones share the thread.
 ///
-/// Every part of the node waits for its call before it makes another: so no more calls wait than
-/// there are parts.
+/// Each part of the node awaits its call before it makes another, so the number of parts bounds the
+/// queue.
 #[derive(Clone)]
 pub(crate) struct Files {
     storage: Arc<dyn Storage>,
@@ -24,13 +26,13 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// The files of `storage`, touched on `thread` only.
+    /// Creates a handle that accesses `storage` only on `thread`.
     pub(crate) fn new(storage: Arc<dyn Storage>, thread: Executor, waiting: Gauge) -> Self {
         Self { storage, thread, turn: Arc::new(Semaphore::new(1)), waiting }
     }
 
-    /// Does `work` after what was asked for before. It is done also where the caller does not wait
-    /// for it.
+    /// Runs `work` after all earlier calls. Once started, it completes even if the caller stops
+    /// waiting.
     pub(crate) async fn run<T, E>(
         &self,
         work: impl FnOnce(&dyn Storage) -> Result<T, E> + Send + 'static,
@@ -64,7 +66,7 @@ mod tests {
     use crate::runtime::clock::within;
 
     #[tokio::test(start_paused = true)]
-    async fn calls_are_done_in_their_order_and_without_their_callers_too() {
+    async fn calls_complete_in_order_even_if_abandoned() {
         let storage = MemoryStorage::default();
         storage.set_stall(Duration::from_millis(1_500));
         let waiting = Metrics::unregistered().cluster.files_waiting;

@@ -1,4 +1,4 @@
-//! What the defaults of the settings ask of the machine: name, memory, folder for data,
+//! Properties of the host that determine default settings: name, memory, data folder and
 //! credentials.
 
 use std::collections::BTreeMap;
@@ -12,17 +12,18 @@ use crate::config::settings::SETTINGS;
 use crate::types::ByteSize;
 use crate::types::node::NAME_MAX;
 
-/// Bytes of a credential that are looked at to see whether it is blank.
+/// The number of bytes that are read to decide whether a credential is blank.
+// RENAME BLANK_LOOK BLANK_CHECK_BYTES
 const BLANK_LOOK: u64 = 4096;
-/// The folder of a node that the system runs.
+/// The data folder of a node that runs as a system service.
 const SYSTEM_DATA_DIR: &str = "/var/lib/chickadee";
 
-/// Folders that the environment of a process names.
+/// The folders that are named by environment variables.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Folders {
-    /// `$STATE_DIRECTORY`: where the service manager lets the node keep data.
+    /// `$STATE_DIRECTORY`: the service manager's folder for the node's data.
     pub state: Option<PathBuf>,
-    /// `$RUNTIME_DIRECTORY`: where it lets it have sockets.
+    /// `$RUNTIME_DIRECTORY`: the service manager's folder for the node's sockets.
     pub runtime: Option<PathBuf>,
     /// `$XDG_STATE_HOME`.
     pub state_home: Option<PathBuf>,
@@ -32,7 +33,7 @@ pub(crate) struct Folders {
     pub credentials: Option<PathBuf>,
 }
 
-/// Looks at this machine.
+/// Inspects the host.
 pub(crate) fn this_machine(folders: &Folders) -> Machine {
     let Folders { state, runtime, state_home, home, credentials: folder } = folders;
     let given = |folder: &Option<PathBuf>| folder.clone().filter(|folder| folder.is_absolute());
@@ -46,9 +47,10 @@ pub(crate) fn this_machine(folders: &Folders) -> Machine {
     }
 }
 
-/// The credentials in `folder` that settings know. A blank one is what a unit hands over where the
-/// file that it names is missing. One that cannot be looked at counts as there, so that a node
-/// fails over it and does not start without.
+/// Returns the credentials in `folder` that belong to a setting.
+///
+/// Blank ones are skipped: a service unit passes a blank credential if its source file is missing.
+/// An unreadable one counts as present, so that the node fails instead of starting without it.
 fn credentials(folder: &Path) -> BTreeMap<&'static str, PathBuf> {
     if !folder.is_absolute() {
         return BTreeMap::new();
@@ -62,14 +64,14 @@ fn credentials(folder: &Path) -> BTreeMap<&'static str, PathBuf> {
     files.filter(|(_, path)| is_there(path)).collect()
 }
 
-/// Whether a file has nothing but space, as far as one looks.
+/// Returns whether the first [`BLANK_CHECK_BYTES`] of a file are all white space.
 fn is_blank(path: &Path) -> io::Result<bool> {
     let mut bytes = Vec::new();
     fs::File::open(path)?.take(BLANK_LOOK).read_to_end(&mut bytes)?;
     Ok(bytes.trim_ascii().is_empty())
 }
 
-/// A host's name as far as it can be a node's.
+/// Converts a host name to a valid node name.
 fn as_name(host: &str) -> String {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     host.chars().map(|c| if fits(c) { c } else { '-' }).take(NAME_MAX).collect()
@@ -86,15 +88,14 @@ fn data_dir(state_home: Option<&Path>, home: Option<&Path>) -> PathBuf {
     }
 }
 
-/// Bytes of memory that this process has from the system; `None` where that cannot be read.
+/// Returns the resident memory of this process; `None` if it cannot be read.
 pub(crate) fn resident_memory() -> Option<ByteSize> {
     let pages = fs::read_to_string("/proc/self/statm").ok()?;
     let resident: u64 = pages.split(' ').nth(1)?.parse().ok()?;
     Some(ByteSize(resident.saturating_mul(rustix::param::page_size() as u64)))
 }
 
-/// Processor time that this process has had, for itself and in the system; `None` where that cannot
-/// be read.
+/// Returns the user and system CPU time of this process; `None` if they cannot be read.
 pub(crate) fn processor_time() -> Option<(Duration, Duration)> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
     // The name of the program may have spaces; it ends with the last parenthesis.
@@ -105,8 +106,8 @@ pub(crate) fn processor_time() -> Option<(Duration, Duration)> {
     Some((next()?, next()?))
 }
 
-/// The machine's memory, or what the control group leaves of it. `/proc/meminfo` is not asked:
-/// hardened units cannot see it.
+/// Returns the machine's memory, or the control group's limit if that is lower. `/proc/meminfo` is
+/// not used, because hardened service units cannot see it.
 fn total_memory() -> ByteSize {
     let info = rustix::system::sysinfo();
     let unit = u64::from(info.mem_unit.max(1));
@@ -119,8 +120,8 @@ fn total_memory() -> ByteSize {
     ByteSize(limits.fold(machine, u64::min))
 }
 
-/// The files that may hold a memory limit for the groups of `/proc/self/cgroup`, inherited ones
-/// included; version 2 (`0::/path`) and version 1 (`n:memory:/path`).
+/// Returns the files that may hold a memory limit for the groups in `/proc/self/cgroup` and their
+/// ancestors. Supports version 2 (`0::/path`) and version 1 (`n:memory:/path`).
 fn group_limit_files(groups: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in groups.lines() {
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_the_files_that_are_there() {
+    fn only_known_non_blank_credentials_are_found() {
         let folder = tempfile::tempdir().unwrap();
         assert!(credentials(folder.path()).is_empty());
         fs::write(folder.path().join("secret"), b"x").unwrap();
@@ -160,12 +161,12 @@ mod tests {
         let found = credentials(folder.path());
         assert_eq!(found, BTreeMap::from([("secret", folder.path().join("secret"))]));
         let no_folder = folder.path().join("secret");
-        assert_eq!(credentials(&no_folder).len(), 2, "what cannot be looked at is not passed over");
+        assert_eq!(credentials(&no_folder).len(), 2, "unreadable credentials count as present");
         assert!(credentials(Path::new("")).is_empty(), "a variable that is set to nothing");
     }
 
     #[test]
-    fn names_are_made_to_fit() {
+    fn host_names_become_valid_node_names() {
         assert_eq!(as_name("a b.c!"), "a-b.c-");
         assert_eq!(as_name(&"x".repeat(100)).len(), NAME_MAX);
     }

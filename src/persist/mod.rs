@@ -1,9 +1,12 @@
-//! What a node keeps on disk, and the storage it keeps it in.
+//! The files that a node keeps on disk.
 //!
-//! `storage` is the port: files written whole, in a folder that one process owns; the simulator has
-//! it in memory. `files` is how a running node reaches it. `node_file` has the node's identity and
-//! what it must not forget. `snapshot_file` has the data that it had when it paused. `aside` keeps
-//! files that could not be used. `machine` is what the settings' defaults ask of the host.
+//! - `storage`: the trait for atomically replaced files in a folder that one process owns, with an
+//!   implementation in memory for the simulator.
+//! - `files`: asynchronous access to the storage from a running node.
+//! - `node_file`: the node's identity and the state that must survive a restart.
+//! - `snapshot_file`: the data that the node held when it paused.
+//! - `aside`: renaming of files that could not be used.
+//! - `machine`: the properties of the host that determine default settings.
 
 pub(crate) mod aside;
 pub(crate) mod files;

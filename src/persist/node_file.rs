@@ -1,10 +1,10 @@
-//! The node file: who a node is, and what it must not forget over a restart.
+//! The node file: a node's identity, and the state that must survive a restart.
 //!
-//! Layout: eight bytes of marker `CHKNODE` and the version `1`; the fields in postcard; eight bytes
-//! of xxh3 over everything before, little-endian. A field is never added to a version: a change of
-//! the layout is a new version with its own struct, and the old one stays readable.
+//! Layout: eight bytes with the marker `CHKNODE` and the version `1`; the fields in postcard; eight
+//! bytes of xxh3 over all preceding bytes, little-endian. A field is never added to a version. A
+//! changed layout is a new version with its own struct, and the old one stays readable.
 //!
-//! Version `2` has the cluster level behind the fields of version `1`. It is written only above
+//! Version `2` has the cluster level after the fields of version `1`. It is written only above
 //! level 1. So an older release reads the file as long as a rollback is allowed, and refuses to
 //! start afterwards.
 
@@ -29,50 +29,50 @@ const VERSION_1: u8 = b'1';
 const VERSION_2: u8 = b'2';
 const CHECKSUM_BYTES: usize = 8;
 
-/// A member to be asked at the next start, beside the seeds.
+/// A member to contact at the next start, in addition to the configured seeds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seed {
-    /// The member.
+    /// The member's id.
     pub node: NodeId,
     /// Its peer address.
     pub peer: SocketAddr,
 }
 
-/// What a node keeps.
+/// The persistent state of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFile {
-    /// Its id for life.
+    /// The node's permanent id.
     pub node: NodeId,
-    /// The number of its present start.
+    /// The number of its current start.
     pub generation: Generation,
-    /// A hybrid-clock reading that no stamp of this node has passed.
+    /// An upper bound of all hybrid clock values that this node has issued.
     pub clock_high: u64,
-    /// What the cluster agreed on when it was last heard of; `None` before the first join.
+    /// The last known cluster facts; `None` before the first join.
     pub facts: Option<ClusterFacts>,
-    /// Members last heard of.
+    /// The last known members.
     pub members: Vec<Seed>,
     /// The cluster's level; 0 before the first join.
     #[serde(skip)]
     pub level: u16,
 }
 
-/// Why there is no node file to go on with. It was not changed.
+/// The reason why the node file cannot be used. The file is unchanged.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum NodeFileError {
     /// The storage failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The contents are torn or spoiled. The node may be started anew without the file: it then
-    /// joins as another node.
+    /// The file is truncated or corrupt. The node can be started without the file, and then joins
+    /// as a new node.
     #[error("{path} is damaged ({why}); move it away to start as a new node")]
     Damaged {
         /// The file.
         path: String,
-        /// What did not fit.
+        /// The check that failed.
         why: &'static str,
     },
-    /// Written by a later release; go on with that release.
+    /// A later release wrote the file. Run that release instead.
     #[error("{path} was written by a later release (version {version:?})")]
     Later {
         /// The file.
@@ -98,11 +98,11 @@ pub enum NodeFileError {
 }
 
 impl NodeFile {
-    /// Begins a start: reads the file, or makes one with the id `new_node`, and gives it a
-    /// generation above every earlier one, which is on disk when this returns.
+    /// Prepares the file for a start. Reads it, or creates one with the id `new_node`, and raises
+    /// its generation above every earlier one. The new generation is on disk when this returns.
     ///
-    /// The generation is at least the wall clock's milliseconds, so that a node whose file was
-    /// lost with its id kept elsewhere still comes back with a higher one.
+    /// The generation is at least the wall-clock time in milliseconds. So it still grows if the
+    /// file was lost and the id was kept elsewhere.
     pub fn begin(
         storage: &dyn Storage,
         wall: WallMillis,
@@ -131,7 +131,7 @@ impl NodeFile {
         Err(NodeFileError::Level { path: storage.describe(NAME), level, oldest, newest })
     }
 
-    /// The file as it is; `None` if there is none.
+    /// Reads the file; `None` if it does not exist.
     pub fn read(storage: &dyn Storage) -> Result<Option<Self>, NodeFileError> {
         let path = || storage.describe(NAME);
         let Some(bytes) = storage.read(NAME)? else { return Ok(None) };
@@ -162,6 +162,7 @@ impl NodeFile {
     }
 }
 
+// RENAME Fault DecodeFault
 enum Fault {
     Damaged(&'static str),
     Later(u8),
@@ -248,14 +249,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_comes_back_as_written() {
+    fn a_file_round_trips() {
         let storage = MemoryStorage::default();
         sample().write(&storage).unwrap();
         assert_eq!(NodeFile::read(&storage).unwrap(), Some(sample()));
     }
 
     #[test]
-    fn a_torn_or_spoiled_file_is_refused_by_name() {
+    fn a_truncated_or_corrupt_file_is_refused_by_name() {
         let whole = sample().encode();
         let storage = MemoryStorage::default();
         let refused = |bytes: &[u8]| {

@@ -1,12 +1,12 @@
-//! The snapshot file: what a node had when it paused, so that the others need not send it again.
+//! The snapshot file: the data that a node held when it paused, so that peers need not resend it.
 //!
 //! ```text
 //!  ├─ len u32 ─┼─ xxh3 u64 ─┼─ body ─┤ …   ├─ 0 ─┤
 //! ```
-//! Little-endian. The first body is the head: magic, node id, wall clock, hybrid clock. The others
-//! belong to the cluster layer. A length of 0 ends the file. It is not synced to the disk: a
-//! checksum shows what a power cut has damaged, and everything in the file is compared before it is
-//! used.
+//! All numbers are little-endian. The first body is the head: magic, node id, wall clock, hybrid
+//! clock. The other bodies belong to the cluster layer. A length of 0 ends the file. The file is
+//! not synced to disk: checksums reveal damage from a power cut, and all of its data is compared
+//! with the other copies before use.
 
 use std::io::Read;
 
@@ -19,24 +19,25 @@ use super::storage::{NewFile, Storage, StorageError};
 
 /// The file's name in the node's storage.
 pub(crate) const NAME: &str = "snapshot";
-/// The name of the last file that the cluster went on without.
+/// The name of the last snapshot that the cluster's newer data superseded.
 pub(crate) const SUPERSEDED_NAME: &str = "snapshot-superseded";
 
 const MAGIC: [u8; 8] = *b"CHKSNAP1";
 const HEAD_LEN: usize = MAGIC.len() + 16 + 8 + 8;
 
-/// Whose snapshot it is, and of when.
+/// The origin and time of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotHead {
     /// The node that wrote it.
     pub node: NodeId,
-    /// The time of day when it was begun.
+    /// The wall-clock time at which the snapshot began.
     pub taken_at: WallMillis,
-    /// The hybrid clock's reading then.
+    /// The hybrid clock at that time.
     pub clock: u64,
 }
 
-/// Why a part of a snapshot file cannot be read. Unless stated otherwise, it is the whole rest.
+/// The reason why a snapshot file cannot be read. Unless stated otherwise, the rest of the file is
+/// unusable.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
@@ -46,13 +47,13 @@ pub enum SnapshotError {
     /// The file cannot be read.
     #[error("cannot read the snapshot file: {0}")]
     Read(#[from] std::io::Error),
-    /// The file is none of this program's, or of another version.
+    /// The file is not a snapshot, or has another version.
     #[error("not a snapshot file of this version")]
     Strange,
-    /// The file is torn or was changed.
+    /// The file is truncated or corrupt.
     #[error("the snapshot file is damaged")]
     Damaged,
-    /// One body has a wrong checksum. The caller may go on with the next one.
+    /// One body has a wrong checksum. The caller may continue with the next one.
     #[error("a piece of the snapshot file is damaged")]
     DamagedPiece,
 }
@@ -64,7 +65,7 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Begins a file; the old one stays until [`commit`](Self::commit).
+    /// Starts a new file. The old one stays until [`commit`](Self::commit).
     pub fn begin(storage: &dyn Storage, head: SnapshotHead) -> Result<Self, StorageError> {
         let mut writer = Self { file: storage.create(NAME)?, bytes: 0 };
         let mut body = MAGIC.to_vec();
@@ -85,7 +86,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Puts the file in the place of the old one; gives its length in bytes.
+    /// Replaces the old file with this one, and returns its length in bytes.
     pub fn commit(mut self) -> Result<u64, StorageError> {
         self.file.append(&0u32.to_le_bytes())?;
         self.file.commit()?;
@@ -96,7 +97,7 @@ impl SnapshotWriter {
 /// A snapshot file that is being read.
 pub struct SnapshotReader {
     file: Box<dyn Read + Send>,
-    /// What its head says.
+    /// The head of the file.
     pub head: SnapshotHead,
 }
 
@@ -114,7 +115,7 @@ impl SnapshotReader {
         storage.remove(NAME)
     }
 
-    /// The next body; `None` at the end.
+    /// Reads the next body; `None` at the end of the file.
     pub fn next_body(&mut self) -> Result<Option<Vec<u8>>, SnapshotError> {
         read_body(&mut *self.file)
     }
@@ -138,13 +139,13 @@ fn read_body(file: &mut (dyn Read + Send)) -> Result<Option<Vec<u8>>, SnapshotEr
     exactly(file, &mut length)?;
     let length = u32::from_le_bytes(length);
     if length == 0 {
-        // Nothing is behind the end: else the length of a body was damaged.
+        // No data may follow the end marker. If any does, this was a corrupted length.
         let behind = file.take(1).read_to_end(&mut Vec::new())?;
         return if behind == 0 { Ok(None) } else { Err(SnapshotError::Damaged) };
     }
     let mut sum = [0; 8];
     exactly(file, &mut sum)?;
-    // Not allocated in advance: a damaged length may say anything.
+    // Do not preallocate: a corrupted length may have any value.
     let mut body = Vec::new();
     file.take(length.into()).read_to_end(&mut body)?;
     if body.len() as u64 != u64::from(length) {
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_comes_back() {
+    fn bodies_round_trip() {
         assert!(SnapshotReader::open(&MemoryStorage::default()).unwrap().is_none());
         let (found, error) = bodies(&written(&[b"one", b"two"]));
         assert_eq!(found, [b"one", b"two"]);
@@ -216,9 +217,9 @@ mod tests {
         assert_eq!(bodies(&storage).0, [b"one"]);
     }
 
-    /// The bodies from there on were missing without an error.
+    /// Otherwise the remaining bodies would be dropped without an error.
     #[test]
-    fn a_length_that_was_damaged_to_zero_is_no_end() {
+    fn a_length_corrupted_to_zero_is_an_error() {
         let mut bytes = written(&[b"one", b"two"]).read(NAME).unwrap().unwrap();
         let last = bytes.len() - 4 - 3 - 12;
         assert_eq!(bytes[last], 3);

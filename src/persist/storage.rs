@@ -1,4 +1,4 @@
-//! Named files, written whole or not at all, in a folder that one process owns.
+//! Named files that are replaced atomically, in a folder that one process owns.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -12,21 +12,21 @@ use std::time::Duration;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use thiserror::Error;
 
-/// Why storage did not do as asked.
+/// The reason why a storage operation failed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StorageError {
     /// Another process owns the folder. Nothing was touched; stop it or choose another folder.
     #[error("{0} is in use by another process: give each node a `node.data_dir` of its own")]
     InUse(String),
-    /// The operating system refused. A file that was to be written still has its old contents.
+    /// An I/O operation failed. A file that was being written still has its old contents.
     #[error("{what} {path}: {source}")]
     Io {
-        /// What was tried, as a verb.
+        /// The operation that failed, such as "cannot read".
         what: &'static str,
         /// The file or folder.
         path: String,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// The node is stopping: nothing was done.
@@ -38,23 +38,22 @@ pub enum StorageError {
 ///
 /// Every call blocks the thread for as long as the disk takes.
 pub trait Storage: Send + Sync + 'static {
-    /// The contents of `name`; `None` if there is no such file.
+    /// Returns the contents of `name`; `None` if the file does not exist.
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError>;
 
-    /// Replaces the contents of `name`: once this returns they outlive a power cut, and until then
-    /// the old ones are whole.
+    /// Replaces the contents of `name` atomically. Once this returns, they survive a power cut.
     fn write(&self, name: &str, contents: &[u8]) -> Result<(), StorageError>;
 
-    /// Begins a new file of this name, piece by piece. It is not synced to the disk.
+    /// Starts a new file that is written incrementally. It is not synced to disk.
     fn create(&self, name: &str) -> Result<Box<dyn NewFile>, StorageError>;
 
-    /// The contents of `name`, piece by piece; `None` if there is no such file.
+    /// Opens `name` for incremental reading; `None` if the file does not exist.
     fn open(&self, name: &str) -> Result<Option<Box<dyn Read + Send>>, StorageError>;
 
     /// Removes the file of this name, if there is one.
     fn remove(&self, name: &str) -> Result<(), StorageError>;
 
-    /// Whether there is a file of this name.
+    /// Returns whether the file exists.
     fn contains(&self, name: &str) -> Result<bool, StorageError> {
         Ok(self.open(name)?.is_some())
     }
@@ -67,7 +66,8 @@ pub trait Storage: Send + Sync + 'static {
         let path = self.describe(from);
         let unreadable = fault("cannot read", Path::new(&path));
         let source = self.open(from)?.ok_or_else(|| unreadable(io::ErrorKind::NotFound.into()))?;
-        let (mut source, mut target) = (BufReader::new(source), self.create(to)?);
+        let mut source = BufReader::new(source);
+        let mut target = self.create(to)?;
         loop {
             let bytes = source.fill_buf().map_err(&unreadable)?;
             if bytes.is_empty() {
@@ -86,22 +86,22 @@ pub trait Storage: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Where `name` is, for messages.
+    /// Returns the location of `name`, for use in messages.
     fn describe(&self, name: &str) -> String;
 
-    /// How long each call is to take, where files are simulated and cannot block.
+    /// Returns the artificial delay of each call, for simulated storage that cannot block.
     fn stall(&self) -> Duration {
         Duration::ZERO
     }
 }
 
-/// A file that is being written. The old one of its name stays until it is committed; dropped, it
-/// comes to nothing.
+/// A file that is being written. An old file of the same name stays until the commit. Dropping the
+/// new file discards it.
 pub trait NewFile: Send {
-    /// Appends to it.
+    /// Appends bytes to the file.
     fn append(&mut self, bytes: &[u8]) -> Result<(), StorageError>;
 
-    /// Puts it in the place of the old one.
+    /// Replaces the old file with this one.
     fn commit(self: Box<Self>) -> Result<(), StorageError>;
 }
 
@@ -109,7 +109,7 @@ pub trait NewFile: Send {
 #[derive(Debug)]
 pub struct DirectoryStorage {
     folder: PathBuf,
-    /// Held for its lock, which the system takes back when the process ends, however it ends.
+    /// The lock file. The system releases its lock when the process ends, even by a crash.
     _lock: File,
 }
 
@@ -118,7 +118,7 @@ const LOCK_FILE: &str = "lock";
 const UNFINISHED: &str = "new";
 
 impl DirectoryStorage {
-    /// Takes ownership of `folder`, which is made (for this user alone) if it does not exist.
+    /// Takes ownership of `folder`. If it does not exist, it is created for this user only.
     pub fn open(folder: &Path) -> Result<Self, StorageError> {
         let fault = |what| fault(what, folder);
         fs::DirBuilder::new()
@@ -140,7 +140,7 @@ impl DirectoryStorage {
         }
     }
 
-    /// Removes what a process left that ended while it wrote: it may fill the disk.
+    /// Removes the temporary files of a process that died while writing. They could fill the disk.
     fn clear_unfinished(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.folder)? {
             let path = entry?.path();
@@ -157,7 +157,7 @@ impl DirectoryStorage {
         file.write_all(contents)?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
-        // The rename itself is durable only once the folder is.
+        // The rename is durable only after the folder has been synced.
         File::open(&self.folder)?.sync_all()
     }
 }
@@ -173,12 +173,14 @@ pub(crate) fn available_in(folder: &Path) -> io::Result<Option<u64>> {
     Ok((system.f_blocks > 0).then(|| system.f_bavail.saturating_mul(system.f_frsize)))
 }
 
+// RENAME private private_file_options
 fn private() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).mode(0o600);
     options
 }
 
+// RENAME fault io_error
 fn fault(what: &'static str, path: &Path) -> impl Fn(io::Error) -> StorageError {
     let path = path.display().to_string();
     move |source| StorageError::Io { what, path: path.clone(), source }
@@ -245,6 +247,7 @@ impl Storage for DirectoryStorage {
     }
 }
 
+// RENAME NewInFolder NewDiskFile
 struct NewInFolder {
     file: BufWriter<File>,
     temporary: PathBuf,
@@ -267,7 +270,7 @@ impl NewFile for NewInFolder {
 impl Drop for NewInFolder {
     fn drop(&mut self) {
         if !self.committed {
-            // It may fill the disk. If it cannot be removed, the next one takes its place.
+            // The file could fill the disk. If the removal fails, the next write replaces it.
             let _may_be_gone = fs::remove_file(&self.temporary);
         }
     }
@@ -281,7 +284,7 @@ pub struct MemoryStorage {
 }
 
 impl MemoryStorage {
-    /// Makes a slow disk of it: each call takes so long from now on.
+    /// Simulates a slow disk: from now on, each call takes `stall`.
     pub fn set_stall(&self, stall: Duration) {
         let millis = u64::try_from(stall.as_millis()).unwrap_or(u64::MAX);
         self.stall_millis.store(millis, Ordering::Relaxed);
@@ -300,7 +303,8 @@ impl Storage for MemoryStorage {
     }
 
     fn create(&self, name: &str) -> Result<Box<dyn NewFile>, StorageError> {
-        let (storage, name) = (self.clone(), name.to_owned());
+        let storage = self.clone();
+        let name = name.to_owned();
         Ok(Box::new(NewInMemory { storage, name, contents: Vec::new() }))
     }
 
@@ -323,6 +327,7 @@ impl Storage for MemoryStorage {
     }
 }
 
+// RENAME NewInMemory NewMemoryFile
 struct NewInMemory {
     storage: MemoryStorage,
     name: String,
@@ -346,7 +351,7 @@ mod tests {
 
     use super::*;
 
-    /// What both implementations promise.
+    /// Checks the behaviour that both implementations must have.
     fn contract(storage: &dyn Storage) {
         assert!(storage.read("a").unwrap().is_none());
         storage.write("a", b"one").unwrap();
@@ -398,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_folder_has_a_bound() {
+    fn only_disk_storage_reports_free_space() {
         let folder = tempfile::tempdir().unwrap();
         let storage = DirectoryStorage::open(&folder.path().join("data")).unwrap();
         assert!(storage.available().unwrap().is_some_and(|bytes| bytes > 0));

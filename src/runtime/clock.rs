@@ -1,9 +1,9 @@
-//! The one place that reads a clock.
+//! The only module that reads a clock.
 //!
-//! Everything else is given `now`, or a [`Clock`] to ask. The monotonic reading and the timers come
-//! from the runtime, so that a simulated node lives in its host's virtual time; the wall clock is
-//! the operating system's, or a simulated one with an offset. A node goes by a [`SteadyClock`] made
-//! from one of these.
+//! All other code receives `now` or a [`Clock`]. The monotonic time and the timers come from the
+//! runtime, so that a simulated node runs in its host's virtual time. The wall clock is the
+//! operating system's, or a simulated one with an offset. A node wraps either of them in a
+//! [`SteadyClock`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -11,18 +11,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::types::{Instant, WallMillis};
 
-/// Tells the time and sleeps. One per node, shared by all of its parts.
+/// A source of time. Each node has one, shared by all of its parts.
 pub trait Clock: Send + Sync + 'static {
-    /// The monotonic clock.
+    /// Returns the monotonic time.
     fn now(&self) -> Instant;
-    /// The time of day.
+    /// Returns the wall-clock time.
     fn wall(&self) -> WallMillis;
-    /// Since some fixed moment, to a few milliseconds: a fifth of what [`Clock::now`] costs, for
-    /// what is measured at each command.
+    /// Returns the time since an arbitrary fixed moment, accurate to a few milliseconds. It costs a
+    /// fifth of [`Clock::now`], and is meant for measurements taken on every command.
     fn roughly(&self) -> Duration {
         self.now().since_origin()
     }
-    /// The runtime's instant that stands for `at`, for its timers.
+    /// Converts `at` to the runtime's instant, for use with its timers.
     fn timer(&self, at: Instant) -> tokio::time::Instant;
 }
 
@@ -41,7 +41,7 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// A clock whose origin is this moment.
+    /// Creates a clock whose origin is the current moment.
     #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
     pub fn new() -> Self {
         Self { origin: tokio::time::Instant::now() }
@@ -79,23 +79,24 @@ impl Clock for SystemClock {
 }
 
 /// A simulated clock: the runtime's virtual time, and a wall clock that starts at a fixed date and
-/// may be put wrong by an offset.
+/// can be skewed.
 ///
-/// Outside of the runtime, where a simulation looks at its nodes, there is no virtual time: the
-/// clock shows what it showed last.
+/// Virtual time is not available outside the runtime, where a simulation inspects its nodes. There
+/// the clock returns its last reading.
 #[derive(Debug)]
 pub struct SimulatedClock {
     origin: tokio::time::Instant,
-    /// The time that it showed last, in nanoseconds.
+    /// The last reading, in nanoseconds.
+    // RENAME shown_nanos last_reading_nanos
     shown_nanos: AtomicU64,
     epoch: WallMillis,
     skew_millis: AtomicI64,
-    /// Time of the monotonic clock that the node did not live through.
+    /// The total time by which [`Self::skip`] has advanced the monotonic clock.
     skipped_millis: AtomicU64,
 }
 
 impl SimulatedClock {
-    /// A clock whose wall shows `epoch` at this moment.
+    /// Creates a clock whose wall-clock time is now `epoch`.
     #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
     pub fn new(epoch: WallMillis) -> Self {
         Self {
@@ -107,7 +108,7 @@ impl SimulatedClock {
         }
     }
 
-    /// Puts the monotonic clock ahead: the node finds itself late, as if it had been stopped.
+    /// Advances the monotonic clock, as if the node had been suspended for `span`.
     pub fn skip(&self, span: Duration) {
         let millis = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         self.skipped_millis.fetch_add(millis, Ordering::Relaxed);
@@ -117,7 +118,7 @@ impl SimulatedClock {
         Duration::from_millis(self.skipped_millis.load(Ordering::Relaxed))
     }
 
-    /// Puts the wall clock wrong by `millis` from now on.
+    /// Sets the offset of the wall clock to `millis`.
     pub fn set_skew(&self, millis: i64) {
         self.skew_millis.store(millis, Ordering::Relaxed);
     }
@@ -147,28 +148,30 @@ impl Clock for SimulatedClock {
     }
 }
 
-/// A clock whose time of day does not step with the system's. It starts at the system's time of day
-/// and goes on with the runtime's clock. Only a caller with a reason moves it.
+/// A clock whose wall-clock time does not jump when the system clock is set. It starts at the
+/// system's time and advances with the runtime's clock. Only [`Self::shift`] adjusts it.
 pub struct SteadyClock {
     system: SharedClock,
-    /// The time of day when the runtime's clock began, in milliseconds since the Unix epoch.
+    /// The wall-clock time at the origin of the runtime's clock, in milliseconds since the Unix
+    /// epoch.
+    // RENAME began origin_millis
     began: AtomicI64,
 }
 
 impl SteadyClock {
-    /// A clock that shows what `system` shows now.
+    /// Creates a clock that starts at the current time of `system`.
     pub fn new(system: SharedClock) -> Self {
         let clock = Self { system, began: AtomicI64::new(0) };
         clock.shift(clock.lead());
         clock
     }
 
-    /// Milliseconds by which the system's clock is ahead of this one.
+    /// Returns the milliseconds by which the system clock is ahead of this one.
     pub fn lead(&self) -> i64 {
         self.system.wall().0.cast_signed() - self.wall().0.cast_signed()
     }
 
-    /// Moves the time of day by so many milliseconds.
+    /// Adjusts the wall-clock time by `millis`.
     pub fn shift(&self, millis: i64) {
         self.began.fetch_add(millis, Ordering::Relaxed);
     }
@@ -184,7 +187,7 @@ impl Clock for SteadyClock {
     }
 
     fn wall(&self) -> WallMillis {
-        // By the runtime's own clock: a simulated stop moves `now` alone.
+        // Uses the runtime's own clock, because a simulated suspension advances only `now`.
         let began = self.system.timer(Instant::ORIGIN);
         let passed = self.system.timer(self.system.now()).duration_since(began).as_millis();
         let passed = u64::try_from(passed).unwrap_or(u64::MAX);
@@ -196,7 +199,7 @@ impl Clock for SteadyClock {
     }
 }
 
-/// Waits for `future` at most until `span` from now has passed on the runtime's clock.
+/// Runs `future` with a timeout of `span` on the runtime's clock. Returns `None` on timeout.
 pub async fn within<F: Future>(span: Duration, future: F) -> Option<F::Output> {
     tokio::time::timeout(span, future).await.ok()
 }
@@ -205,8 +208,7 @@ pub async fn within<F: Future>(span: Duration, future: F) -> Option<F::Output> {
 mod tests {
     use super::*;
 
-    /// A look from outside once showed the machine's time: a simulation that it had held up for
-    /// long took its nodes for having stood still.
+    /// With real time, the nodes of a slow simulation would appear to have stalled.
     #[test]
     fn a_simulated_clock_shows_virtual_time_outside_of_the_runtime_too() {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_steady_clock_goes_on_where_the_systems_is_set() {
+    async fn a_steady_clock_ignores_steps_of_the_system_clock() {
         let system = Arc::new(SimulatedClock::new(WallMillis(1_000_000)));
         let clock = SteadyClock::new(Arc::clone(&system) as SharedClock);
         tokio::time::advance(Duration::from_secs(5)).await;

@@ -1,4 +1,9 @@
-//! Access to the host: clock, randomness, sockets and tasks. The simulation replaces each of them.
+//! Access to the host. The simulation replaces the clock, the randomness and the sockets.
+//!
+//! - `clock`: monotonic and wall-clock time.
+//! - `rng`: seedable randomness.
+//! - `net`: TCP and UDP sockets.
+//! - `tasks`: named tasks, task groups and runtime threads.
 
 pub mod clock;
 pub mod net;

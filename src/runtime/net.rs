@@ -1,12 +1,12 @@
-//! The sockets: the operating system's, or the simulator's, chosen at run time.
+//! Sockets of the operating system or of the simulator, chosen at run time.
 //!
-//! Each type is an enum of tokio's and, with the additive feature `simulation`, turmoil's, so that
-//! one build serves both and the code above never knows which it has. Binding never waits; what
-//! has to wait (connecting, resolving, accepting) is async.
+//! Each type is an enum over tokio's socket and, with the additive feature `simulation`, turmoil's.
+//! One build therefore serves both, and callers do not know which they use. Binding never waits.
+//! Connecting, resolving and accepting are async.
 //!
-//! In the simulator every datagram, QUIC's included, passes one function, where a hook of the test
-//! may lose, double or change it (`simulated::set_hook`). TCP has no such hook: the simulator
-//! does not retransmit, so that a lost segment would end the stream.
+//! In the simulator every datagram, including QUIC's, passes through one function, where a test
+//! hook may drop, duplicate or change it (`simulated::set_hook`). TCP has no such hook: the
+//! simulator does not retransmit, so a lost segment would end the stream.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,34 +18,35 @@ use std::time::Duration;
 use quinn::Runtime;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Which network a node lives in.
+/// The network that a node uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Net {
-    /// The operating system's.
+    /// The operating system's network.
     #[default]
     Os,
-    /// The simulator's: only within a host of a running simulation.
+    /// The simulated network. Usable only within a host of a running simulation.
     #[cfg(feature = "simulation")]
     Simulated,
 }
 
-/// A UDP socket for QUIC, and what the system granted it.
+/// A UDP socket for QUIC, and the buffer size that the system granted.
 #[derive(Debug)]
 pub struct QuicSocket {
-    /// The socket as quinn takes it.
+    /// The socket in the form that quinn expects.
     pub socket: Arc<dyn quinn::AsyncUdpSocket>,
-    /// Bytes of the receive buffer, read back: the system clamps silently what was asked for.
+    /// The actual size of the receive buffer in bytes. The system silently clamps the requested
+    /// size.
     pub receive_buffer: usize,
 }
 
-/// How often the other side of an idle connection is asked before it counts as gone.
+/// The number of unanswered keepalive probes after which a connection is considered dead.
 const KEEPALIVE_PROBES: u32 = 3;
 
 /// Pending connections that the system holds for a listener.
 const BACKLOG: i32 = 1024;
 
 impl Net {
-    /// Whether this is the simulator, where everything lives on one runtime.
+    /// Returns whether this is the simulator, where a node runs on a single runtime.
     pub const fn is_simulated(self) -> bool {
         match self {
             Self::Os => false,
@@ -54,7 +55,7 @@ impl Net {
         }
     }
 
-    /// Listens on `address`; port 0 takes any.
+    /// Listens on `address`. Port 0 selects any free port.
     pub fn bind_tcp(self, address: SocketAddr) -> io::Result<TcpListener> {
         match self {
             Self::Os => {
@@ -83,7 +84,8 @@ impl Net {
         }
     }
 
-    /// Binds a UDP socket; port 0 takes any. `buffer` bytes are asked for in each direction.
+    /// Binds a UDP socket, and requests `buffer` bytes in each direction. Port 0 selects any free
+    /// port.
     pub fn bind_udp(self, address: SocketAddr, buffer: usize) -> io::Result<UdpSocket> {
         match self {
             Self::Os => {
@@ -95,7 +97,7 @@ impl Net {
         }
     }
 
-    /// Binds a UDP socket for a QUIC endpoint. `buffer` bytes are asked for in each direction.
+    /// Binds a UDP socket for a QUIC endpoint, and requests `buffer` bytes in each direction.
     pub fn bind_quic(self, address: SocketAddr, buffer: usize) -> io::Result<QuicSocket> {
         match self {
             Self::Os => {
@@ -113,7 +115,7 @@ impl Net {
         }
     }
 
-    /// The addresses of `host:port`, sorted; a name that resolves to none is an error.
+    /// Resolves `host:port` to a sorted list of addresses. An empty result is an error.
     pub async fn resolve(self, host_port: &str) -> io::Result<Vec<SocketAddr>> {
         let mut addresses: Vec<SocketAddr> = match self {
             Self::Os => tokio::net::lookup_host(host_port).await?.collect(),
@@ -129,12 +131,12 @@ impl Net {
     }
 }
 
-/// The address from which a node that listens on `listen` dials out: the same one, any port.
+/// Returns the source address for outgoing connections: the IP address of `listen`, with any port.
 pub const fn outgoing_address(listen: SocketAddr) -> SocketAddr {
     SocketAddr::new(listen.ip(), 0)
 }
 
-/// Linux reports twice what it granted: it counts its own overhead.
+/// Linux reports twice the granted size, because it counts its own overhead.
 const REPORTED_PER_GRANTED: usize = if cfg!(target_os = "linux") { 2 } else { 1 };
 
 fn os_udp(address: SocketAddr, buffer: usize) -> io::Result<std::net::UdpSocket> {
@@ -152,15 +154,15 @@ fn os_udp(address: SocketAddr, buffer: usize) -> io::Result<std::net::UdpSocket>
 
 /// A listening TCP socket.
 pub enum TcpListener {
-    /// The operating system's.
+    /// An operating system listener.
     Os(tokio::net::TcpListener),
-    /// The simulator's.
+    /// A simulated listener.
     #[cfg(feature = "simulation")]
     Simulated(turmoil::net::TcpListener),
 }
 
 impl TcpListener {
-    /// The next connection and where it comes from.
+    /// Accepts the next connection, and returns it with the remote address.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         match self {
             Self::Os(listener) => {
@@ -173,7 +175,7 @@ impl TcpListener {
         }
     }
 
-    /// The address it is bound to, with the real port.
+    /// Returns the bound address, with the actual port.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Os(listener) => listener.local_addr(),
@@ -192,15 +194,15 @@ impl std::fmt::Debug for TcpListener {
 /// A TCP connection.
 #[derive(Debug)]
 pub enum TcpStream {
-    /// The operating system's.
+    /// An operating system connection.
     Os(tokio::net::TcpStream),
-    /// The simulator's.
+    /// A simulated connection.
     #[cfg(feature = "simulation")]
     Simulated(turmoil::net::TcpStream),
 }
 
 impl TcpStream {
-    /// Whether small writes leave at once.
+    /// Sets `TCP_NODELAY`, which sends small writes immediately.
     pub fn set_nodelay(&self, on: bool) -> io::Result<()> {
         match self {
             Self::Os(stream) => stream.set_nodelay(on),
@@ -209,8 +211,8 @@ impl TcpStream {
         }
     }
 
-    /// Ends the connection once the other side is gone without a word: it is asked after `idle`
-    /// without a byte, and then twice more.
+    /// Enables TCP keepalive, which closes the connection if the remote side has vanished. The
+    /// first of three probes is sent after `idle` without traffic.
     pub fn keep_alive(&self, idle: Duration) -> io::Result<()> {
         match self {
             Self::Os(stream) => {
@@ -224,7 +226,7 @@ impl TcpStream {
         }
     }
 
-    /// The other side's address.
+    /// Returns the remote address.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Os(stream) => stream.peer_addr(),
@@ -233,7 +235,7 @@ impl TcpStream {
         }
     }
 
-    /// This side's address.
+    /// Returns the local address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Os(stream) => stream.local_addr(),
@@ -242,7 +244,7 @@ impl TcpStream {
         }
     }
 
-    /// Takes the connection off this thread's runtime, to hand it to another thread's.
+    /// Detaches the connection from this thread's runtime, so that another runtime can take it.
     pub fn detach(self) -> io::Result<DetachedTcp> {
         match self {
             Self::Os(stream) => stream.into_std().map(DetachedTcp::Os),
@@ -252,18 +254,18 @@ impl TcpStream {
     }
 }
 
-/// A TCP connection between two runtimes.
+/// A TCP connection in transit between two runtimes.
 #[derive(Debug)]
 pub enum DetachedTcp {
-    /// The operating system's.
+    /// An operating system connection.
     Os(std::net::TcpStream),
-    /// The simulator's, which has one runtime a host.
+    /// A simulated connection. The simulator has only one runtime per host.
     #[cfg(feature = "simulation")]
     Simulated(turmoil::net::TcpStream),
 }
 
 impl DetachedTcp {
-    /// Gives the connection to the current runtime.
+    /// Attaches the connection to the current runtime.
     pub fn attach(self) -> io::Result<TcpStream> {
         match self {
             Self::Os(stream) => tokio::net::TcpStream::from_std(stream).map(TcpStream::Os),
@@ -340,15 +342,15 @@ impl AsyncWrite for TcpStream {
 /// A UDP socket.
 #[derive(Debug)]
 pub enum UdpSocket {
-    /// The operating system's.
+    /// An operating system socket.
     Os(tokio::net::UdpSocket),
-    /// The simulator's.
+    /// A simulated socket.
     #[cfg(feature = "simulation")]
     Simulated(turmoil::net::UdpSocket),
 }
 
 impl UdpSocket {
-    /// Sends one datagram, waiting for room.
+    /// Sends one datagram, waiting for buffer space.
     pub async fn send_to(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
         match self {
             Self::Os(socket) => socket.send_to(bytes, to).await.map(drop),
@@ -357,7 +359,7 @@ impl UdpSocket {
         }
     }
 
-    /// Sends one datagram if there is room; `WouldBlock` otherwise.
+    /// Sends one datagram, or fails with `WouldBlock` if the buffer is full.
     pub fn try_send_to(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
         match self {
             Self::Os(socket) => socket.try_send_to(bytes, to).map(drop),
@@ -366,7 +368,7 @@ impl UdpSocket {
         }
     }
 
-    /// Waits for a datagram; what does not fit into `buffer` is cut off.
+    /// Waits for a datagram. One that does not fit into `buffer` is truncated.
     pub async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         match self {
             Self::Os(socket) => socket.recv_from(buffer).await,
@@ -375,7 +377,7 @@ impl UdpSocket {
         }
     }
 
-    /// Takes a datagram that is there; `WouldBlock` otherwise.
+    /// Receives a datagram, or fails with `WouldBlock` if none is queued.
     pub fn try_recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         match self {
             Self::Os(socket) => socket.try_recv_from(buffer),
@@ -384,7 +386,7 @@ impl UdpSocket {
         }
     }
 
-    /// Waits until a datagram is there. May return without one.
+    /// Waits until a datagram is queued. May return spuriously.
     pub async fn readable(&self) -> io::Result<()> {
         match self {
             Self::Os(socket) => socket.readable().await,
@@ -393,7 +395,7 @@ impl UdpSocket {
         }
     }
 
-    /// The address it is bound to, with the real port.
+    /// Returns the bound address, with the actual port.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Os(socket) => socket.local_addr(),
@@ -403,7 +405,7 @@ impl UdpSocket {
     }
 }
 
-/// The simulator's side of the sockets: datagrams with their hook, and a UDP socket for quinn.
+/// Simulated sockets: the datagram hook, and a UDP socket for quinn.
 #[cfg(feature = "simulation")]
 pub mod simulated {
     use std::cell::RefCell;
@@ -419,24 +421,24 @@ pub mod simulated {
     use quinn::{AsyncUdpSocket, UdpPoller};
     use turmoil::net::UdpSocket;
 
-    /// What becomes of a datagram.
+    /// A hook's decision about a datagram.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum Fate {
-        /// It goes out as it is.
+        /// Send it unchanged.
         Deliver,
-        /// It is lost.
+        /// Drop it.
         Drop,
-        /// It goes out twice.
+        /// Send it twice.
         Duplicate,
-        /// These bytes go out instead.
+        /// Send these bytes instead.
         Replace(Vec<u8>),
     }
 
-    /// Decides about each datagram of the simulation: its destination and its bytes.
+    /// A function that decides the fate of each simulated datagram from its destination and bytes.
     pub type Hook = Box<dyn FnMut(SocketAddr, &[u8]) -> Fate>;
 
     thread_local! {
-        /// A simulation lives on one thread, so that its hook does too.
+        /// The hook of this thread. A simulation runs on a single thread.
         static HOOK: RefCell<Option<Hook>> = const { RefCell::new(None) };
     }
 
@@ -445,7 +447,7 @@ pub mod simulated {
         HOOK.with_borrow_mut(|slot| *slot = hook);
     }
 
-    /// The one way out for datagrams.
+    /// Sends a datagram through the hook. All simulated datagrams are sent here.
     pub(super) fn send(socket: &UdpSocket, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
         let fate = HOOK.with_borrow_mut(|slot| {
             slot.as_mut().map_or(Fate::Deliver, |decide| decide(to, bytes))
@@ -461,7 +463,8 @@ pub mod simulated {
         socket.try_send_to(bytes, to).map(drop)
     }
 
-    /// Runs what the simulator declares async and never waits for.
+    /// Polls a future once. For simulator functions that are async but never wait.
+    // RENAME at_once poll_once
     pub(super) fn at_once<F: Future>(future: F) -> io::Result<F::Output> {
         match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(output) => Ok(output),
@@ -486,10 +489,11 @@ pub mod simulated {
 
     type Readable = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
 
-    /// A simulated UDP socket as quinn takes it: one datagram at a time, always writable.
+    /// A simulated UDP socket for quinn. It handles one datagram at a time and is always writable.
     pub(super) struct QuicUdp {
         socket: Arc<UdpSocket>,
-        /// The wait for the next datagram. It holds the socket's lock: dropped before receiving.
+        /// The future that waits for the next datagram. It holds the socket's lock, so it is
+        /// dropped before receiving.
         readable: Mutex<Option<Readable>>,
     }
 
@@ -598,7 +602,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_system_asks_whether_a_silent_host_is_there() {
+    async fn keep_alive_sets_the_socket_options() {
         let listener = Net::Os.bind_tcp(LOOPBACK).unwrap();
         let stream = Net::Os.connect_tcp(listener.local_addr().unwrap()).await.unwrap();
         stream.keep_alive(Duration::from_mins(5)).unwrap();
@@ -625,7 +629,7 @@ mod tests {
 
     #[cfg(feature = "simulation")]
     #[test]
-    fn the_simulator_loses_and_doubles_datagrams_as_its_hook_says() {
+    fn the_hook_drops_duplicates_and_replaces_simulated_datagrams() {
         use simulated::{Fate, set_hook};
 
         set_hook(Some(Box::new(|_, bytes| match bytes {

@@ -1,4 +1,4 @@
-//! Tasks with a name and an owner, and latches that parts hold until they are ready.
+//! Named tasks, the groups and threads that own them, and latches that signal readiness.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -29,18 +29,18 @@ struct Inner {
 #[derive(Debug)]
 struct Tasks {
     handles: Vec<(&'static str, JoinHandle<()>)>,
-    /// The number of handles at which finished ones are swept out.
+    /// The number of handles at which those of finished tasks are removed.
     sweep_at: usize,
 }
 
-/// A group of fewer handles is not swept: clients come and go, and each leaves one.
+/// The minimum number of handles for a sweep. Each closed client connection leaves one behind.
 const SWEEP_ABOVE: usize = 256;
 
 impl Tasks {
     fn push(&mut self, name: &'static str, handle: JoinHandle<()>) {
         if self.handles.len() >= self.sweep_at {
             self.handles.retain(|(_, task)| !task.is_finished());
-            // So late that sweeping costs each task a constant, however many run.
+            // Doubling keeps the amortized cost per task constant.
             self.sweep_at = SWEEP_ABOVE.max(2 * self.handles.len());
         }
         self.handles.push((name, handle));
@@ -48,7 +48,7 @@ impl Tasks {
 }
 
 impl TaskGroup {
-    /// An empty group.
+    /// Creates an empty group.
     pub fn new() -> Self {
         let tasks = Tasks { handles: Vec::new(), sweep_at: SWEEP_ABOVE };
         Self { inner: Arc::new(Inner { stop: watch::Sender::new(false), tasks: tasks.into() }) }
@@ -69,18 +69,17 @@ impl TaskGroup {
         lock(&self.inner.tasks).push(name, executor.spawn(name, future));
     }
 
-    /// A signal that fires when the group is told to stop.
+    /// Returns a signal that fires when the group is asked to stop.
     pub fn stop_signal(&self) -> Stop {
         Stop(self.inner.stop.subscribe())
     }
 
-    /// Tells every task to stop; returns at once.
+    /// Asks every task to stop, without waiting.
     pub fn stop(&self) {
         self.inner.stop.send_replace(true);
     }
 
-    /// Tells every task to stop and waits for them, at most `grace`; the rest is aborted and named
-    /// in the log.
+    /// Asks every task to stop and waits at most `grace`. Remaining tasks are aborted and logged.
     pub async fn stop_and_join(&self, grace: Duration) {
         self.stop();
         let tasks = std::mem::take(&mut lock(&self.inner.tasks).handles);
@@ -100,7 +99,7 @@ impl TaskGroup {
         }
     }
 
-    /// Aborts every task at once: a crash, as the simulator needs it.
+    /// Aborts every task immediately. The simulator uses this to crash a node.
     pub fn abort(&self) {
         self.stop();
         for (_, task) in std::mem::take(&mut lock(&self.inner.tasks).handles) {
@@ -115,17 +114,17 @@ impl Default for TaskGroup {
     }
 }
 
-/// Fires once its [`TaskGroup`] is told to stop.
+/// A signal that fires when its [`TaskGroup`] is asked to stop.
 #[derive(Clone, Debug)]
 pub struct Stop(watch::Receiver<bool>);
 
 impl Stop {
-    /// Waits until the group is told to stop, or is gone.
+    /// Waits until the group is asked to stop, or is dropped.
     pub async fn stopped(&mut self) {
         let _gone_counts_as_stopped = self.0.wait_for(|stopped| *stopped).await;
     }
 
-    /// Does work until it ends or the group stops.
+    /// Runs `work` until it completes or the group stops.
     pub async fn until(&mut self, work: impl Future<Output = ()>) {
         tokio::select! {
             biased;
@@ -134,7 +133,7 @@ impl Stop {
         }
     }
 
-    /// Sleeps for a span. Gives `false` at once when the group is told to stop.
+    /// Sleeps for `span`. Returns `false` immediately if the group is asked to stop.
     pub async fn sleep(&mut self, span: Duration) -> bool {
         tokio::select! {
             biased;
@@ -167,17 +166,17 @@ async fn named(name: &'static str, future: BoxFuture<'static, ()>) {
     future.await;
 }
 
-/// Where a task runs.
+/// The runtime on which a task is spawned.
 #[derive(Clone, Debug)]
 pub enum Executor {
-    /// On the runtime of whoever spawns: the one runtime of a simulated node.
+    /// The caller's runtime. A simulated node has only this one.
     Caller,
-    /// On a thread's own runtime.
+    /// The runtime of a dedicated thread.
     Thread(tokio::runtime::Handle),
 }
 
 impl Executor {
-    /// Runs `future` as a named task there.
+    /// Runs `future` as a named task on this executor.
     pub fn spawn(
         &self,
         name: &'static str,
@@ -186,8 +185,8 @@ impl Executor {
         self.spawn_boxed(named(name, Box::pin(future)))
     }
 
-    /// For all futures one: the runtime's own code for a task is long, and would be compiled for
-    /// each.
+    /// Spawns a future that was already boxed. The runtime's code for a task is large, and would
+    /// otherwise be compiled once for each future type.
     #[expect(clippy::disallowed_methods, reason = "this is the place that spawns")]
     fn spawn_boxed(&self, future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         match self {
@@ -196,7 +195,7 @@ impl Executor {
         }
     }
 
-    /// Runs `future` there and gives its output; `None` if the runtime is gone.
+    /// Runs `future` on this executor and returns its output; `None` if the runtime has shut down.
     pub async fn run<T: Send + 'static>(
         &self,
         name: &'static str,
@@ -204,15 +203,15 @@ impl Executor {
     ) -> Option<T> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.spawn(name, async move {
-            // Whoever asked may have given up; then nobody wants the output.
+            // The caller may have stopped waiting for the output.
             let _unheard = sender.send(future.await);
         });
         receiver.await.ok()
     }
 }
 
-/// The stack of a thread. Scripts may call each other two hundred deep, which takes 3 MiB where
-/// nothing is optimised. Only what is used is taken.
+/// The stack size of a thread. Script calls may nest 200 deep, which takes 3 MiB in an unoptimized
+/// build. Only the used part of a stack occupies memory.
 pub(crate) const THREAD_STACK: usize = 8 * 1024 * 1024;
 
 /// A thread with a single-threaded runtime of its own; it ends when this is dropped.
@@ -231,14 +230,14 @@ impl RuntimeThread {
         let (stop, stopped) = tokio::sync::oneshot::channel();
         let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(THREAD_STACK);
         let thread = thread.spawn(move || {
-            // An error says that the sender was dropped, which is a stop as well.
+            // An error means that the sender was dropped, which is also a stop.
             let _either_is_a_stop = runtime.block_on(stopped);
             runtime.shutdown_background();
         })?;
         Ok(Self { executor, stop: Some(stop), thread: Some(thread) })
     }
 
-    /// Where its tasks run.
+    /// Returns the executor of this thread.
     pub(crate) const fn executor(&self) -> &Executor {
         &self.executor
     }
@@ -257,27 +256,27 @@ impl Drop for RuntimeThread {
     }
 }
 
-/// A condition that becomes true once and stays so; many may wait for it.
+/// A condition that becomes true once and stays true. Any number of tasks may wait for it.
 #[derive(Clone, Debug)]
 pub(crate) struct Latch(Arc<watch::Sender<bool>>);
 
 impl Latch {
-    /// A closed latch.
+    /// Creates a closed latch.
     pub(crate) fn new() -> Self {
         Self(Arc::new(watch::Sender::new(false)))
     }
 
-    /// Opens the latch for good.
+    /// Opens the latch permanently.
     pub(crate) fn open(&self) {
         self.0.send_replace(true);
     }
 
-    /// Whether it is open.
+    /// Returns whether the latch is open.
     pub(crate) fn is_open(&self) -> bool {
         *self.0.borrow()
     }
 
-    /// Waits until it is open.
+    /// Waits until the latch is open.
     pub(crate) async fn opened(&self) {
         let mut receiver = self.0.subscribe();
         let _sender_lives_in_self = receiver.wait_for(|open| *open).await;
@@ -290,8 +289,8 @@ impl Default for Latch {
     }
 }
 
-/// Lets the tasks run that are ready on this thread. Other than [`tokio::task::yield_now`] it does
-/// not ask the system for more.
+/// Yields to the tasks that are ready on this thread. Unlike [`tokio::task::yield_now`], it does
+/// not poll the operating system for more events.
 pub(crate) async fn requeue() {
     let mut has_waited = false;
     std::future::poll_fn(|context| {
@@ -304,7 +303,7 @@ pub(crate) async fn requeue() {
     .await;
 }
 
-/// Locks a mutex; a panic of an earlier holder does not spread.
+/// Locks a mutex, ignoring poisoning.
 ///
 /// The process ends on a panic in a core task, so a poisoned lock is only ever seen in tests.
 pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {

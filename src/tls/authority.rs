@@ -1,9 +1,9 @@
-//! Certificates that an operator makes: an authority kept in two files, and what it signs.
+//! Operator-managed certificates: a certificate authority stored in two files, and the certificates
+//! that it signs.
 //!
-//! A node's certificate proves that it belongs to the cluster, by the name
-//! `peer.<cluster>.chickadee`; names of hosts beside it make it good for the ports of clients too.
-//! The keys are ECDSA P-256, which every TLS client knows. Any other authority may sign such a
-//! certificate as well.
+//! A node's certificate proves cluster membership by the name `peer.<cluster>.chickadee`.
+//! Additional host names make it valid for the client ports too. The keys are ECDSA P-256, which
+//! every TLS client supports. Any other authority may sign such a certificate as well.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,17 +19,17 @@ use crate::types::{ClusterName, WallMillis};
 
 use super::identity::seed_server_name;
 
-/// How far the clock of another machine may be behind for a fresh certificate to be valid there.
+/// How far another machine's clock may be behind and still accept a new certificate.
 const SKEW_ALLOWED: Duration = Duration::from_hours(1);
 
-/// Why there is no certificate. Nothing was written.
+/// The reason why no certificate was created. Nothing was written.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub(crate) enum AuthorityError {
-    /// The files of the authority do not hold one.
+    /// The files do not contain a valid authority.
     #[error("not the certificate and the key of an authority: {0}")]
     Load(rcgen::Error),
-    /// The certificate could not be made.
+    /// The certificate could not be generated.
     #[error("cannot make the certificate: {0}")]
     Make(#[from] rcgen::Error),
 }
@@ -48,16 +48,17 @@ impl fmt::Debug for Pair {
     }
 }
 
-/// From when to when a certificate is valid.
+/// The validity period of a certificate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Validity {
-    /// This moment.
+    /// The current time.
     pub now: WallMillis,
-    /// For how long from then.
+    /// The lifetime, counted from `now`.
     pub lasts: Duration,
 }
 
 impl Validity {
+    // RENAME put apply_to
     fn put(self, params: &mut CertificateParams) {
         let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(self.now.0);
         params.not_before = now - SKEW_ALLOWED;
@@ -65,7 +66,7 @@ impl Validity {
     }
 }
 
-/// An authority that can sign.
+/// A certificate authority with its signing key.
 pub(crate) struct Authority(Issuer<'static, KeyPair>);
 
 impl fmt::Debug for Authority {
@@ -75,7 +76,8 @@ impl fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// Makes a new one for a cluster.
+    /// Generates a new authority for a cluster.
+    // RENAME make generate
     pub(crate) fn make(cluster: &ClusterName, validity: Validity) -> Result<Pair, AuthorityError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
@@ -87,7 +89,7 @@ impl Authority {
         Ok(Pair { certificate, key: Zeroizing::new(key.serialize_pem()) })
     }
 
-    /// The authority of these files.
+    /// Loads an authority from its certificate and key in PEM form.
     pub(crate) fn load(certificate: &str, key: &str) -> Result<Self, AuthorityError> {
         // The text of the PEM parser's error may quote the key.
         let unquoted = |error| {
@@ -101,7 +103,7 @@ impl Authority {
         Ok(Self(issuer))
     }
 
-    /// Signs a new key for the node `name`, reached under `hosts` by clients.
+    /// Issues a new key and certificate for the node `name`, which clients reach as `hosts`.
     pub(crate) fn issue(
         &self,
         cluster: &ClusterName,
@@ -124,6 +126,7 @@ impl Authority {
     }
 }
 
+// RENAME named common_name
 fn named(name: String) -> DistinguishedName {
     let mut names = DistinguishedName::new();
     names.push(DnType::CommonName, name);
@@ -138,7 +141,7 @@ mod tests {
     fn the_error_for_a_damaged_key_quotes_nothing_of_it() {
         let validity = Validity { now: WallMillis(1 << 40), lasts: Duration::from_hours(1) };
         let pair = Authority::make(&"test".parse().unwrap(), validity).unwrap();
-        // The parser takes what stands before an empty line for headers.
+        // The parser treats the text before an empty line as headers.
         let body = pair.key.lines().nth(1).unwrap();
         let damaged = pair.key.replace(body, &format!("{body}\n"));
         let error = Authority::load(&pair.certificate, &damaged).unwrap_err().to_string();

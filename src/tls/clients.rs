@@ -1,9 +1,8 @@
-//! TLS on the ports for clients: the operator's certificate, and whose certificates clients must
-//! have.
+//! TLS on the client ports: the node's certificate, and the verification of client certificates.
 //!
-//! Clients are other programs, of any age. So TLS 1.2 is spoken beside 1.3, both with ring's
-//! suites: all of them keep recorded traffic secret when a key leaks later. Sessions are not
-//! resumed: each connection shows a certificate that is valid now, also after a reload.
+//! Clients may be old programs, so TLS 1.2 is supported as well as 1.3. Both use ring's cipher
+//! suites, which all provide forward secrecy. Sessions are not resumed, so each connection presents
+//! a currently valid certificate, also after a reload.
 
 use std::fmt;
 use std::io;
@@ -23,18 +22,18 @@ use crate::types::WallMillis;
 use super::configs::NodeTime;
 use super::pem::{PemError, PemFile, end_of};
 
-/// The files that the settings name.
+/// The configured TLS files for the client ports.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientTlsFiles<'a> {
-    /// The node's certificate and what leads from it to its authority.
+    /// The node's certificate chain.
     pub certificate: &'a Path,
     /// The private key.
     pub key: &'a Path,
-    /// Who signs the certificates of clients; `None` if they need none.
+    /// The authorities for client certificates; `None` if clients need no certificate.
     pub authority: Option<&'a Path>,
 }
 
-/// How TLS is spoken with clients.
+/// The TLS configuration of the client ports.
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<ServerConfig>,
@@ -64,7 +63,7 @@ impl ClientTls {
                 key: files.key.to_owned(),
                 certificate: files.certificate.to_owned(),
             },
-            // What is wrong with the certificate was found above.
+            // Errors in the certificate were already reported above.
             other => key.unusable_key(&other),
         };
         let builder = ServerConfig::builder_with_details(Arc::clone(&provider), time)
@@ -83,18 +82,18 @@ impl ClientTls {
         Ok(Self { config: Arc::new(config), not_after })
     }
 
-    /// The configuration, as rustls takes it.
+    /// Returns the rustls configuration.
     pub fn config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.config)
     }
 
-    /// When the node's certificate ends.
+    /// Returns the expiry of the node's certificate.
     pub const fn not_after(&self) -> WallMillis {
         self.not_after
     }
 }
 
-/// Whether a handshake failed because the client has no certificate that is trusted.
+/// Returns whether a handshake failed because the client has no trusted certificate.
 pub(crate) fn lacks_certificate(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     matches!(
@@ -125,7 +124,7 @@ mod tests {
     use crate::limits::CERTIFICATE_FILE_MAX;
     use crate::runtime::clock::SystemClock;
 
-    /// A certificate and its key, written as an operator's tools would.
+    /// Writes a certificate and its key as an operator's tools would.
     fn write_identity(folder: &Path, name: &str) -> [PathBuf; 2] {
         let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         let files = ["crt", "key"].map(|end| folder.join(format!("{name}.{end}")));
@@ -142,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_with_its_key_is_taken_and_its_end_is_known() {
+    fn a_certificate_with_its_key_is_accepted_and_reports_its_expiry() {
         let folder = tempfile::tempdir().unwrap();
         let [certificate, key] = write_identity(folder.path(), "a");
         let tls = load(&certificate, &key, Some(&certificate)).unwrap();
@@ -154,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_file_is_said_with_its_name_and_setting() {
+    fn errors_name_the_file_and_the_setting() {
         let folder = tempfile::tempdir().unwrap();
         let [certificate, key] = write_identity(folder.path(), "a");
         let [_, other_key] = write_identity(folder.path(), "b");

@@ -1,8 +1,8 @@
-//! How TLS is spoken between nodes: 1.3 only, ring only, both sides prove themselves, no
+//! The TLS configuration between nodes: TLS 1.3 with ring, mutual authentication, and no
 //! resumption.
 //!
-//! A resumed session presents no certificate, and saves nothing that could be measured: tickets
-//! are neither sent nor kept. The clock comes in from outside, so that a simulation repeats itself.
+//! A resumed session presents no certificate, and saves no measurable time. So tickets are neither
+//! sent nor stored. The clock is injected, so that a simulation is reproducible.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::runtime::clock::SharedClock;
 
 use super::credentials::Credentials;
 
-/// What peers agree to speak before anything else: the wire's major version.
+/// The ALPN protocol id, which contains the major version of the wire protocol.
 pub(crate) const ALPN: &[u8] = b"chickadee/1";
 
 /// Why TLS could not be configured. The node must not start.
@@ -40,7 +40,7 @@ pub enum ConfigError {
     Quic(#[from] NoInitialCipherSuite),
 }
 
-/// Gives rustls the node's clock.
+/// An adapter that provides the node's clock to rustls.
 pub(super) struct NodeTime(SharedClock);
 
 impl NodeTime {
@@ -61,8 +61,8 @@ impl TimeProvider for NodeTime {
     }
 }
 
-/// ring's suites of TLS 1.3, the cheapest first: measured, bulk costs 1.45 times as much CPU under
-/// `ChaCha20` as under AES-128.
+/// Returns a provider with ring's TLS 1.3 suites, cheapest first. In measurements, bulk transfer
+/// costs 1.45 times as much CPU with `ChaCha20` as with AES-128.
 fn suites() -> Arc<CryptoProvider> {
     use provider::cipher_suite::{
         TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256,
@@ -85,7 +85,7 @@ fn roots(credentials: &Credentials) -> Result<RootCertStore, rustls::Error> {
     Ok(roots)
 }
 
-/// TLS of the side that is dialled.
+/// Builds the TLS configuration for inbound connections.
 pub(crate) fn quic_server(
     own: &Credentials,
     clock: &SharedClock,
@@ -104,7 +104,7 @@ pub(crate) fn quic_server(
     Ok(config.try_into()?)
 }
 
-/// TLS of the side that dials.
+/// Builds the TLS configuration for outbound connections.
 pub(crate) fn quic_client(
     own: &Credentials,
     clock: &SharedClock,
@@ -118,7 +118,7 @@ pub(crate) fn quic_client(
     Ok(config.try_into()?)
 }
 
-/// What a TLS alert between nodes means to an operator; `None` for alerts that mean no mistrust.
+/// Explains a TLS alert between nodes to an operator; `None` for alerts unrelated to trust.
 ///
 /// The two sides of one failed handshake see the same alert, one as its own and one from the peer.
 pub(crate) const fn describe_alert(alert: u8) -> Option<&'static str> {

@@ -1,11 +1,11 @@
-//! What a node proves itself with to its peers, and which proofs it accepts.
+//! The credentials that a node presents to its peers, and the certificates that it accepts.
 //!
 //! There are two kinds:
 //!
-//! - All of it follows from the secret: then a certificate names the one node that has it.
-//! - An operator made it (`cert`, or another authority): then a certificate names the cluster, by
-//!   `peer.<cluster>.chickadee`. Its bearer's word about its node id is believed, as that of any
-//!   node that has the secret.
+//! - Derived from the secret. A certificate then identifies a single node.
+//! - Supplied by an operator (from `cert`, or another authority). A certificate then identifies
+//!   only the cluster, as `peer.<cluster>.chickadee`. The node id that its holder claims is
+//!   trusted, just as any node with the secret is trusted.
 
 use std::fmt;
 use std::path::Path;
@@ -24,17 +24,17 @@ use super::identity::{ClusterTrust, IdentityError, node_of, node_server_name, se
 use super::pem::{PemError, PemFile, end_of};
 use super::secret::Secret;
 
-/// What a verified certificate of a peer proves.
+/// The fact that a verified peer certificate proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Proof {
-    /// Which node it is.
+    /// The peer's node id.
     Node,
-    /// That it belongs to the cluster.
+    /// The peer's membership of the cluster.
     Cluster,
 }
 
 impl Proof {
-    /// The name by which a known node is dialled.
+    /// Returns the TLS server name used to connect to a known node.
     pub(crate) fn server_name(self, cluster: &ClusterName, node: NodeId) -> String {
         match self {
             Self::Node => node_server_name(cluster, node),
@@ -42,9 +42,8 @@ impl Proof {
         }
     }
 
-    /// The node whose certificate this is, as far as it is proved, for a peer that says to be
-    /// `claimed`; `None` if it is none of this cluster. The certificate must have been verified
-    /// before.
+    /// Returns the node id of a peer that presents `certificate` and claims to be `claimed`; `None`
+    /// if the certificate is not for this cluster. The certificate must already be verified.
     pub(crate) fn node(
         self,
         certificate: &CertificateDer<'_>,
@@ -67,10 +66,10 @@ fn names_cluster(certificate: &CertificateDer<'_>, cluster: &ClusterName) -> boo
     certificate.verify_is_valid_for_subject_name(&name).is_ok()
 }
 
-/// The files of an operator.
+/// The operator's TLS files for peer connections.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerFiles<'a> {
-    /// The node's certificate and what leads from it to its authority.
+    /// The node's certificate chain.
     pub certificate: &'a Path,
     /// Its private key.
     pub key: &'a Path,
@@ -78,7 +77,7 @@ pub(crate) struct PeerFiles<'a> {
     pub authority: &'a Path,
 }
 
-/// What a node proves itself with, and which proofs it accepts.
+/// A node's certificate chain and key, and the roots that it trusts.
 pub(crate) struct Credentials {
     pub(super) roots: Vec<CertificateDer<'static>>,
     pub(super) chain: Vec<CertificateDer<'static>>,
@@ -87,8 +86,11 @@ pub(crate) struct Credentials {
     end: Option<WallMillis>,
 }
 
+// RENAME Key PrivateKey
 enum Key {
+    // RENAME Made Generated
     Made(Zeroizing<Vec<u8>>),
+    // RENAME Read Loaded
     Read(PrivateKeyDer<'static>),
 }
 
@@ -99,7 +101,8 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// What follows from the secret for this start of a node. It outlives the process.
+    /// Derives the credentials for this start of a node from the secret. They stay valid for the
+    /// life of the process.
     pub(crate) fn derived(
         secret: &Secret,
         cluster: &ClusterName,
@@ -117,7 +120,7 @@ impl Credentials {
         })
     }
 
-    /// Reads an operator's files, and checks that this node's peers will take them.
+    /// Reads an operator's files, and checks that this node's peers will accept them.
     pub(crate) fn read(
         files: PeerFiles<'_>,
         cluster: &ClusterName,
@@ -142,21 +145,20 @@ impl Credentials {
                 certificate: certificate.path.to_owned(),
             });
         }
-        let (key, proof) = (Key::Read(private), Proof::Cluster);
-        Ok(Self { roots, chain, key, proof, end: Some(end) })
+        Ok(Self { roots, chain, key: Key::Read(private), proof: Proof::Cluster, end: Some(end) })
     }
 
-    /// What the certificates of peers prove.
+    /// Returns the kind of proof that peer certificates provide.
     pub(crate) const fn proof(&self) -> Proof {
         self.proof
     }
 
-    /// When the node's certificate ends; `None` if it outlives the process.
+    /// Returns the expiry of the node's certificate; `None` if it outlives the process.
     pub(crate) const fn end(&self) -> Option<WallMillis> {
         self.end
     }
 
-    /// The private key, as rustls takes it.
+    /// Returns the private key in the form that rustls expects.
     pub(super) fn key(&self) -> PrivateKeyDer<'static> {
         match &self.key {
             Key::Made(bytes) => PrivatePkcs8KeyDer::from(bytes.to_vec()).into(),
@@ -165,7 +167,8 @@ impl Credentials {
     }
 }
 
-/// Whether this is the key of the first certificate.
+/// Returns whether `key` belongs to the first certificate of `chain`.
+// RENAME fits key_matches
 fn fits(
     key: &PrivateKeyDer<'static>,
     chain: &[CertificateDer<'static>],
@@ -176,12 +179,15 @@ fn fits(
     Ok(!matches!(matched, Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch))))
 }
 
+// RENAME Unfit ChainError
 enum Unfit {
     Root(String),
     Own(String),
 }
 
-/// Whether a peer with the same authorities will take this chain, in both directions.
+/// Checks that a peer with the same authorities will accept this chain, both as client and as
+/// server.
+// RENAME check verify_chain
 fn check(
     chain: &[CertificateDer<'static>],
     roots: &[CertificateDer<'static>],
@@ -189,14 +195,15 @@ fn check(
     now: WallMillis,
 ) -> Result<(), Unfit> {
     let own = |why: String| Unfit::Own(why);
-    let (first, between) = chain.split_first().ok_or_else(|| own("no certificate".to_owned()))?;
+    let (first, intermediates) =
+        chain.split_first().ok_or_else(|| own("no certificate".to_owned()))?;
     let anchors: Result<Vec<_>, _> = roots.iter().map(anchor_from_trusted_cert).collect();
     let anchors = anchors.map_err(|error| Unfit::Root(error.to_string()))?;
     let parsed = EndEntityCert::try_from(first).map_err(|error| own(error.to_string()))?;
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
     for usage in [KeyUsage::server_auth(), KeyUsage::client_auth()] {
         parsed
-            .verify_for_usage(ALGORITHMS, &anchors, between, now, usage, None, None)
+            .verify_for_usage(ALGORITHMS, &anchors, intermediates, now, usage, None, None)
             .map_err(|error| own(untrusted(&error)))?;
     }
     if !names_cluster(first, cluster) {
@@ -205,7 +212,7 @@ fn check(
     Ok(())
 }
 
-/// What a certificate may be signed with.
+/// The accepted signature algorithms.
 const ALGORITHMS: &[&dyn rustls::pki_types::SignatureVerificationAlgorithm] = &[
     algorithms::ECDSA_P256_SHA256,
     algorithms::ECDSA_P384_SHA384,
@@ -215,9 +222,10 @@ const ALGORITHMS: &[&dyn rustls::pki_types::SignatureVerificationAlgorithm] = &[
     algorithms::RSA_PKCS1_2048_8192_SHA512,
 ];
 
+// RENAME untrusted describe_rejection
 fn untrusted(error: &webpki::Error) -> String {
     match error {
-        // The second: by another authority of the same name.
+        // An invalid signature means another authority with the same name.
         webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
             format!("is signed by no authority of {}", keys::CA_FILE)
         }
@@ -278,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_authority_signed_for_the_cluster_is_taken_and_its_end_is_known() {
+    fn a_certificate_signed_for_the_cluster_is_accepted_and_reports_its_expiry() {
         let folder = Folder::new();
         let (ca, signer) = authority(100 * DAY);
         let [ca, _] = folder.write("ca", &ca);
@@ -302,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_peers_would_refuse_is_refused_at_once_with_its_reason() {
+    fn a_certificate_that_peers_would_reject_fails_to_load_with_a_reason() {
         let folder = Folder::new();
         let (ca, signer) = authority(100 * DAY);
         let [ca, ca_key] = folder.write("ca", &ca);

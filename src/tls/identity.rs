@@ -1,13 +1,16 @@
-//! Certificates: the cluster's authority, made alike by every node, and the leaf of this start.
+//! Derived certificates: the cluster's authority, and the leaf certificate for this start of a
+//! node.
 //!
-//! The authority's key is derived from the secret and the cluster's name, and Ed25519 signs alike
-//! each time, so that every node makes the same certificate, byte for byte, and none is ever
-//! stored or sent. Its common name holds a key id: with another secret a peer fails with *unknown
-//! issuer* rather than with a bad signature.
+//! The authority's key is derived from the secret and the cluster name, and Ed25519 signatures are
+//! deterministic. So every node generates an identical certificate, which is never stored or sent.
+//! Its common name contains a key id, so a peer with another secret fails with *unknown issuer*
+//! rather than with a bad signature.
 //!
-//! A leaf says who a node is in three names:
-//! `<node id>.<cluster>.chickadee` (to dial a known node), `peer.<cluster>.chickadee` (to dial a
-//! seed), and the URI `chickadee://<cluster>/node/<node id>` (from which a listener reads the id).
+//! A leaf identifies a node by three names:
+//!
+//! - `<node id>.<cluster>.chickadee`, to connect to a known node;
+//! - `peer.<cluster>.chickadee`, to connect to a seed;
+//! - the URI `chickadee://<cluster>/node/<node id>`, from which a listener reads the id.
 
 use std::fmt;
 use std::time::Duration;
@@ -25,30 +28,30 @@ use crate::types::{ClusterName, NodeId, WallMillis};
 
 use super::secret::{Secret, write_hex};
 
-/// How far the clock of a peer may be behind for a fresh leaf to be valid there.
+/// How far a peer's clock may be behind and still accept a new leaf.
 const SKEW_ALLOWED: Duration = Duration::from_hours(24);
 
-/// How long a leaf is valid. Its key lives in memory only, so that it ends with the process; this
-/// has to outlast any process.
+/// The lifetime of a leaf, which must outlast any process. Its key exists only in memory, and
+/// disappears with the process.
 const LEAF_VALID: Duration = Duration::from_hours(10 * 365 * 24);
 
-/// What stands before the 32 bytes of a seed in the PKCS#8 form of an Ed25519 key.
+/// The prefix of the 32-byte seed in the PKCS#8 encoding of an Ed25519 key.
 const PKCS8_ED25519: [u8; 16] =
     [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
-/// Why there is no certificate. The node must not start.
+/// The reason why no certificate was created. The node must not start.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum IdentityError {
-    /// A certificate could not be made.
+    /// A certificate could not be generated.
     #[error("cannot make a certificate: {0}")]
     Make(#[from] rcgen::Error),
 }
 
-/// The cluster's name as one label of a host name.
+/// Converts the cluster name to a single DNS label.
 ///
-/// A name that is a label stands for itself, in lower case; another is replaced by a hash. Two
-/// names that meet here are told apart by the hello and by their authorities.
+/// A name that is a valid label is used in lower case. Any other name is replaced by a hash. If two
+/// names collide, the hello and the different authorities still distinguish them.
 pub(crate) fn cluster_label(cluster: &ClusterName) -> String {
     let name = cluster.as_str();
     let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
@@ -60,12 +63,12 @@ pub(crate) fn cluster_label(cluster: &ClusterName) -> String {
     format!("x{}", hex(digest(&SHA256, name.as_bytes()).as_ref(), 16))
 }
 
-/// The name by which a known node is dialled.
+/// Returns the TLS server name used to connect to a known node.
 pub(crate) fn node_server_name(cluster: &ClusterName, node: NodeId) -> String {
     format!("{node}.{}.chickadee", cluster_label(cluster))
 }
 
-/// The name by which a seed is dialled, whose node id is not known.
+/// Returns the TLS server name used to connect to a seed, whose node id is unknown.
 pub(crate) fn seed_server_name(cluster: &ClusterName) -> String {
     format!("peer.{}.chickadee", cluster_label(cluster))
 }
@@ -74,7 +77,7 @@ fn node_uri_prefix(cluster: &ClusterName) -> String {
     format!("chickadee://{}/node/", cluster_label(cluster))
 }
 
-/// The first `digits` hex digits of `bytes`.
+/// Returns the first `digits` hex digits of `bytes`.
 fn hex(bytes: &[u8], digits: usize) -> String {
     let mut text = String::with_capacity(bytes.len() * 2);
     write_hex(bytes, &mut text);
@@ -96,7 +99,7 @@ impl fmt::Debug for ClusterTrust {
 }
 
 impl ClusterTrust {
-    /// The authority of a secret and a cluster's name.
+    /// Derives the authority from a secret and a cluster name.
     pub(crate) fn derive(secret: &Secret, cluster: &ClusterName) -> Result<Self, IdentityError> {
         let seed = secret.ca_seed(cluster);
         let mut pkcs8 = Zeroizing::new(Vec::with_capacity(PKCS8_ED25519.len() + seed.len()));
@@ -117,17 +120,17 @@ impl ClusterTrust {
         Ok(Self { cluster: cluster.clone(), certificate, issuer: Issuer::new(params, key) })
     }
 
-    /// The authority's certificate: what peers must be signed by.
+    /// Returns the authority's certificate: the trust root for peers.
     pub(crate) const fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// The name that the authority is bound to.
+    /// Returns the name of the cluster that the authority is bound to.
     pub(crate) const fn cluster(&self) -> &ClusterName {
         &self.cluster
     }
 
-    /// Makes the key and the certificate of this start of `node`.
+    /// Generates the key and the certificate for this start of `node`.
     pub(crate) fn issue(
         &self,
         node: NodeId,
@@ -143,7 +146,7 @@ impl ClusterTrust {
         params.subject_alt_names.push(SanType::URI(uri.try_into()?));
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, node.to_string());
-        // Serials of one length keep the handshakes of a simulation equal from run to run.
+        // Serial numbers of a fixed length keep simulated handshakes reproducible.
         let mut serial = [0; 16];
         let hash = digest(&SHA256, key.public_key_raw());
         serial.iter_mut().zip(hash.as_ref()).for_each(|(to, from)| *to = *from);
@@ -171,20 +174,20 @@ impl fmt::Debug for NodeCertificate {
 }
 
 impl NodeCertificate {
-    /// The chain to present.
+    /// Returns the chain to present.
     pub(crate) fn chain(&self) -> Vec<CertificateDer<'static>> {
         vec![self.certificate.clone()]
     }
 
-    /// The private key (PKCS#8).
+    /// Returns the private key (PKCS#8).
     pub(super) fn into_key(self) -> Zeroizing<Vec<u8>> {
         self.key
     }
 }
 
-/// The node id in a peer's certificate; `None` if it has none for this cluster.
+/// Returns the node id in a peer's certificate; `None` if it has none for this cluster.
 ///
-/// The certificate must have been verified before: this only reads it.
+/// The certificate must already be verified: this only reads it.
 pub(crate) fn node_of(certificate: &CertificateDer<'_>, cluster: &ClusterName) -> Option<NodeId> {
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let prefix = node_uri_prefix(cluster);

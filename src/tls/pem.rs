@@ -1,4 +1,4 @@
-//! PEM files of an operator: certificates and keys, read with errors that name the setting and the
+//! Reading of an operator's certificates and keys from PEM files. Errors name the setting and the
 //! file.
 //!
 //! Any of these files may hold a private key. The errors of the PEM parser quote their input, so
@@ -23,7 +23,8 @@ use crate::types::text_file::{self, BYTE_ORDER_MARK, EncodingError};
 use super::mode_of;
 use super::secret::FORBIDDEN_MODE;
 
-/// Why a file cannot be used. A node must not start with it; a running one stays as it was.
+/// The reason why a file cannot be used. A node must not start with it; a running node keeps its
+/// current configuration.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum PemError {
@@ -34,10 +35,10 @@ pub enum PemError {
         setting: &'static str,
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Others than the owner and its group may read the key, or more than the owner may write it.
+    /// The key file is accessible to other users, or writable by its group.
     #[error(
         "{setting} {}: is open to other users (mode {mode:03o}): run `chmod 600 {}`",
         path.display(), path.display()
@@ -50,17 +51,17 @@ pub enum PemError {
         /// Its permission bits.
         mode: u32,
     },
-    /// The file has none of what it is for.
+    /// The file does not contain the expected item.
     #[error("{setting} {}: holds no {content} in PEM form", path.display())]
     Nothing {
         /// The setting that names it.
         setting: &'static str,
         /// The file.
         path: PathBuf,
-        /// What was looked for.
+        /// The kind of item that was expected.
         content: &'static str,
     },
-    /// The file is larger than any such file.
+    /// The file exceeds the size or certificate limit.
     #[error(
         "{setting} {}: too large: at most {CERTIFICATE_FILE_MAX} bytes and {CERTIFICATES_MAX} \
          certificates are read",
@@ -72,17 +73,17 @@ pub enum PemError {
         /// The file.
         path: PathBuf,
     },
-    /// What the file holds is damaged, or of a kind that cannot be used.
+    /// The contents are corrupt or unsupported.
     #[error("{setting} {}: {why}", path.display())]
     Unusable {
         /// The setting that names it.
         setting: &'static str,
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The description of the problem.
         why: String,
     },
-    /// The key is of another certificate.
+    /// The key does not match the certificate.
     #[error(
         "{setting} {}: is not the key of the certificate in {}; of a chain, the node's own \
          certificate must come first",
@@ -108,13 +109,13 @@ pub(crate) struct PemFile<'a> {
 }
 
 impl PemFile<'_> {
-    /// That the file cannot be used, and why.
+    /// Returns the error that the file is unusable for the reason `why`.
     pub(crate) fn unusable(self, why: &dyn std::fmt::Display) -> PemError {
         let path = self.path.to_owned();
         PemError::Unusable { setting: self.setting, path, why: why.to_string() }
     }
 
-    /// The certificates in the file, in their order; there is at least one.
+    /// Reads the certificates in the file, in order. There is at least one.
     pub(crate) fn certificates(self) -> Result<Vec<CertificateDer<'static>>, PemError> {
         let bytes = self.read(false)?;
         let found: Result<Vec<_>, FormError> =
@@ -127,7 +128,7 @@ impl PemFile<'_> {
         }
     }
 
-    /// The private key in the file, which only its owner (and readers of its group) may see.
+    /// Reads the private key. Only the owner and the group may have access to the file.
     pub(crate) fn private_key(self) -> Result<PrivateKeyDer<'static>, PemError> {
         let bytes = self.read(true)?;
         let without_passphrase = || self.nothing("private key without a passphrase");
@@ -166,7 +167,8 @@ impl PemFile<'_> {
     }
 
     fn read(self, secret: bool) -> Result<Zeroizing<Vec<u8>>, PemError> {
-        let (setting, path) = (self.setting, self.path.to_owned());
+        let setting = self.setting;
+        let path = self.path.to_owned();
         let failed =
             |source| PemError::Read { setting: self.setting, path: self.path.to_owned(), source };
         let file = File::open(self.path).map_err(failed)?;
@@ -174,7 +176,7 @@ impl PemFile<'_> {
         if secret && mode & FORBIDDEN_MODE != 0 {
             return Err(PemError::Exposed { setting, path, mode });
         }
-        // Of its full size from the start: a buffer that grew would leave pieces of a key behind.
+        // Allocate the full size up front: reallocation would leave copies of a key in memory.
         let mut bytes = Zeroizing::new(Vec::with_capacity(CERTIFICATE_FILE_MAX + 1));
         let limit = CERTIFICATE_FILE_MAX as u64 + 1;
         file.take(limit).read_to_end(&mut bytes).map_err(failed)?;
@@ -194,8 +196,8 @@ impl PemFile<'_> {
     }
 }
 
-/// Removes the marks in place, which leaves no copy of a key. The parser would skip the section
-/// behind each of them, and a file that was joined from several may have many.
+/// Removes byte-order marks in place, which leaves no copy of a key. The parser would skip the
+/// section after each mark, and a concatenated file may have many.
 fn remove_byte_order_marks(bytes: &mut Vec<u8>) {
     let mark = BYTE_ORDER_MARK.as_bytes();
     let mut from = 0;
@@ -230,27 +232,29 @@ fn wall(time: ASN1Time) -> WallMillis {
     WallMillis(u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1000))
 }
 
-/// When a certificate ends.
+/// Returns the expiry of a certificate.
+// RENAME end_of expiry_of
 pub(crate) fn end_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, String> {
     Ok(wall(parsed(certificate)?.validity().not_after))
 }
 
-/// What a certificate says, for people.
+/// A human-readable summary of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// RENAME Described CertificateSummary
 pub(crate) struct Described {
-    /// Whose it is.
+    /// The subject's distinguished name.
     pub subject: String,
-    /// Who signed it.
+    /// The issuer's distinguished name.
     pub issuer: String,
-    /// The names that it is good for.
+    /// The subject alternative names.
     pub names: Vec<String>,
-    /// From when it is valid.
+    /// The start of the validity period.
     pub not_before: WallMillis,
-    /// Until when it is valid.
+    /// The end of the validity period.
     pub not_after: WallMillis,
 }
 
-/// What the certificates of a file say.
+/// Summarizes the certificates in a file.
 pub(crate) fn describe(path: &Path) -> Result<Vec<Described>, PemError> {
     let file = PemFile { setting: "file", path };
     let describe = |certificate: &CertificateDer<'_>| {

@@ -1,10 +1,9 @@
-//! Shows on a connection that a node has the cluster's secret, without sending it.
+//! Proof on a connection that a node has the cluster secret, without sending the secret.
 //!
-//! Certificates that follow from the secret prove that already. An operator's own certificates
-//! prove only that an authority signed them. So both sides of every connection send a code. It is
-//! made with a key that follows from the secret, over what only the two ends of this very TLS
-//! session can know. A code holds for one session and one side: a listener can neither use it
-//! elsewhere nor send it back.
+//! Derived certificates already prove this. An operator's certificates prove only that an authority
+//! signed them. So both sides of every connection send a code: an HMAC, keyed from the secret, over
+//! keying material that only the two ends of this TLS session know. A code is valid for one session
+//! and one side, so a listener can neither reuse it elsewhere nor reflect it.
 
 use std::fmt;
 
@@ -15,22 +14,22 @@ use crate::types::ClusterName;
 
 use super::secret::Secret;
 
-/// What the session's material is drawn under (RFC 5705).
+/// The label for exporting the session's keying material (RFC 5705).
 const LABEL: &[u8] = b"EXPORTER-chickadee-secret";
 
-/// A code, as it travels in the hello and its acknowledgement.
+/// A proof code, as sent in the hello and its acknowledgement.
 pub(crate) type Code = [u8; 32];
 
-/// The side of a connection that shows the secret.
+/// The side of a connection that proves possession of the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
-    /// Who opened it.
+    /// The side that opened the connection.
     Dialler,
-    /// Who accepted it.
+    /// The side that accepted the connection.
     Listener,
 }
 
-/// What a node shows, and checks, the possession of the secret with.
+/// The key that creates and verifies proofs of possession of the secret.
 pub(crate) struct Possession(Key);
 
 impl fmt::Debug for Possession {
@@ -40,13 +39,14 @@ impl fmt::Debug for Possession {
 }
 
 impl Possession {
-    /// Of this secret, in this cluster.
+    /// Derives the key from the secret and the cluster name.
     pub(crate) fn new(secret: &Secret, cluster: &ClusterName) -> Self {
         let key = secret.derive("hello", &[cluster.as_str().as_bytes()]);
         Self(Key::new(HMAC_SHA256, key.as_slice()))
     }
 
-    /// The code of one side of a connection whose handshake is done.
+    /// Returns the code for one side of a connection whose handshake is complete.
+    // RENAME show prove
     pub(crate) fn show(&self, connection: &Connection, side: Side) -> Code {
         let mut code = Code::default();
         let tag = ring::hmac::sign(&self.0, &session(connection, side));
@@ -54,12 +54,14 @@ impl Possession {
         code
     }
 
-    /// Whether the other side, which is `side`, has the secret.
+    /// Returns whether `code` proves that the remote side, which is `side`, has the secret.
+    // RENAME is_shown verify
     pub(crate) fn is_shown(&self, connection: &Connection, side: Side, code: &Code) -> bool {
         ring::hmac::verify(&self.0, &session(connection, side), code).is_ok()
     }
 }
 
+// RENAME session session_material
 fn session(connection: &Connection, side: Side) -> [u8; 32] {
     let context: &[u8] = match side {
         Side::Dialler => b"dialler",

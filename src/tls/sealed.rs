@@ -1,7 +1,8 @@
-//! Files that only a node with the secret can read, and that show when they were changed.
+//! Encrypted, tamper-evident files that only a node with the secret can read.
 //!
-//! Layout: the marker, twelve bytes of nonce, AES-256-GCM ciphertext, sixteen bytes of tag. The key
-//! comes from the secret and the purpose; marker and cluster name are authenticated with it.
+//! Layout: the marker, a 12-byte nonce, the AES-256-GCM ciphertext, and a 16-byte tag. The key is
+//! derived from the secret and the purpose. The marker and the cluster name are authenticated as
+//! associated data.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use zeroize::Zeroizing;
@@ -10,7 +11,7 @@ use crate::types::ClusterName;
 
 use super::secret::Secret;
 
-/// What a kind of file is sealed with.
+/// The cipher for one kind of sealed file.
 pub(crate) struct FileSeal {
     key: LessSafeKey,
     marker: &'static [u8],
@@ -24,7 +25,7 @@ impl std::fmt::Debug for FileSeal {
 }
 
 impl FileSeal {
-    /// The seal of the files that begin with `marker`, in this cluster.
+    /// Creates the cipher for this cluster's files that begin with `marker`.
     pub(crate) fn new(secret: &Secret, marker: &'static [u8], cluster: ClusterName) -> Self {
         let key = secret.derive("file", &[marker, cluster.as_str().as_bytes()]);
         let key =
@@ -36,7 +37,8 @@ impl FileSeal {
         Aad::from([self.marker, self.cluster.as_str().as_bytes()].concat())
     }
 
-    /// The contents of a file. `nonce` must be random: files are few, so that none comes twice.
+    /// Encrypts `plain` and returns the file contents. `nonce` must be random; files are written
+    /// rarely enough that none repeats.
     pub(crate) fn seal(&self, nonce: [u8; NONCE_LEN], plain: &[u8]) -> Vec<u8> {
         let mut body = Zeroizing::new(plain.to_vec());
         let tag = self
@@ -50,7 +52,7 @@ impl FileSeal {
         [self.marker, &nonce, &body, tag.as_ref()].concat()
     }
 
-    /// What was sealed; `None` if the file was made under another secret or changed since.
+    /// Decrypts a file; `None` if it was sealed under another secret or has been modified.
     pub(crate) fn open(&self, contents: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let rest = contents.strip_prefix(self.marker)?;
         let (nonce, sealed) = rest.split_first_chunk()?;

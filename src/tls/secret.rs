@@ -1,9 +1,9 @@
-//! The cluster secret: read, checked, wiped on drop; every other key is derived from it.
+//! The cluster secret, from which every other key is derived. It is wiped on drop.
 //!
-//! `keygen` writes 32 random bytes as 64 hex digits and a newline. A file that is hex is decoded;
-//! anything else counts as the bytes it holds, without trailing white space, so that what other
-//! tools write (base64, raw bytes) serves too. Either way at least 32 bytes are asked for: HKDF
-//! spreads randomness, it makes none.
+//! `keygen` writes 32 random bytes as 64 hex digits and a newline. A file that contains only hex
+//! digits is decoded. Any other file is used as raw bytes, without surrounding white space, so the
+//! output of other tools (base64, raw bytes) works too. Either way at least 32 bytes are required,
+//! because HKDF cannot add entropy.
 
 use std::fmt;
 use std::fs::File;
@@ -18,22 +18,22 @@ use crate::types::{ClusterName, NodeId, text_file};
 
 use super::mode_of;
 
-/// The fewest bytes that a secret may have.
+/// The minimum length of a secret in bytes.
 pub(crate) const SECRET_MIN: usize = 32;
 
 /// The longest secret file that is read.
 const FILE_MAX: usize = 4096;
 
-/// Bits of a file's mode that a secret must not have: write for the group, anything for others.
+/// The mode bits that a secret file must not have: write for the group, and any for others.
 pub(super) const FORBIDDEN_MODE: u32 = 0o027;
 
 /// Separates this use of the secret from any other program's.
 const SALT: &[u8] = b"chickadee/v1";
 
-/// Takes the secret's place on loopback when there is none; known to everyone.
+/// The publicly known substitute that is used on loopback when no secret is configured.
 const DEVELOPMENT: &[u8; SECRET_MIN] = b"chickadee development, no secret";
 
-/// Why there is no secret. The node must not start.
+/// The reason why the secret could not be loaded. The node must not start.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum SecretError {
@@ -43,7 +43,7 @@ pub enum SecretError {
         path.display(), path.display()
     )]
     Missing {
-        /// Where it should be.
+        /// The expected path.
         path: PathBuf,
     },
     /// The file could not be read.
@@ -51,10 +51,10 @@ pub enum SecretError {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// Others than the owner and its group may read it, or more than the owner may write it.
+    /// The file is accessible to other users, or writable by its group.
     #[error(
         "the secret file {} is open to other users (mode {mode:03o}): run `chmod 600 {}`",
         path.display(), path.display()
@@ -65,13 +65,13 @@ pub enum SecretError {
         /// Its permission bits.
         mode: u32,
     },
-    /// Too little to be a secret.
+    /// The secret is too short.
     #[error(
         "a secret needs at least {SECRET_MIN} random bytes, this one has {0}: \
          make one with `chickadee keygen`"
     )]
     TooShort(usize),
-    /// Not a secret file at all.
+    /// The file is too long to be a secret file.
     #[error("a secret file has at most {FILE_MAX} bytes")]
     TooLong,
 }
@@ -90,7 +90,7 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
-    /// Reads a secret file, which only its owner (and readers of its group) may see.
+    /// Reads a secret file. Only the owner and the group may have access to it.
     pub(crate) fn read(path: &Path) -> Result<Self, SecretError> {
         let failed = |source| SecretError::Read { path: path.to_owned(), source };
         let mut file = match File::open(path) {
@@ -109,13 +109,14 @@ impl Secret {
         Self::parse(&bytes)
     }
 
-    /// Understands the contents of a secret file or variable.
+    /// Parses the contents of a secret file or environment variable.
     pub(crate) fn parse(contents: &[u8]) -> Result<Self, SecretError> {
         if contents.len() > FILE_MAX {
             return Err(SecretError::TooLong);
         }
         if let Some(encoding) = marked_encoding(contents) {
-            // Not removed: nodes that run with this file would no longer know the node.
+            // The mark is kept: without it, nodes that already run with this file would reject this
+            // node.
             tracing::warn!(
                 encoding,
                 "the secret begins with a byte-order mark, which is part of it: only nodes with \
@@ -130,17 +131,17 @@ impl Secret {
         Ok(Self(bytes))
     }
 
-    /// A secret of random bytes, for `keygen`.
+    /// Creates a secret from random bytes, for `keygen`.
     pub(crate) fn from_random(bytes: [u8; SECRET_MIN]) -> Self {
         Self(Zeroizing::new(bytes.to_vec()))
     }
 
-    /// What is used instead of a secret where there is none. It protects nothing: loopback only.
+    /// Returns the substitute for a missing secret. It protects nothing, and is for loopback only.
     pub(crate) fn development() -> Self {
         Self(Zeroizing::new(DEVELOPMENT.to_vec()))
     }
 
-    /// The contents of a secret file: hex digits and a newline.
+    /// Returns the contents of a secret file: hex digits and a newline.
     pub(crate) fn to_file_text(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::with_capacity(self.0.len() * 2 + 1));
         write_hex(&self.0, &mut text);
@@ -148,34 +149,35 @@ impl Secret {
         text
     }
 
-    /// The seed of the cluster's certificate authority; another name gives another authority.
+    /// Derives the seed of the cluster's certificate authority. Each cluster name has its own.
     pub(crate) fn ca_seed(&self, cluster: &ClusterName) -> DerivedKey {
         self.derive("ca-ed25519", &[cluster.as_str().as_bytes()])
     }
 
-    /// The key under which gossip is sealed.
+    /// Derives the key that seals gossip.
     pub(crate) fn gossip_key(&self, cluster: &ClusterName) -> DerivedKey {
         self.derive("gossip", &[cluster.as_str().as_bytes()])
     }
 
-    /// The seed of key hashes and digests: equal on all nodes, not known outside.
+    /// Derives the seed of key hashes and digests. It is equal on all nodes, and unknown to
+    /// outsiders.
     pub(crate) fn digest_seed(&self, cluster: &ClusterName) -> u64 {
         first_word(&self.derive("digest", &[cluster.as_str().as_bytes()]))
     }
 
-    /// The key of stateless resets of a node's QUIC port: the same after a restart, so that peers
-    /// understand at once that their connections are gone.
+    /// Derives the stateless reset key of a node's QUIC port. It is stable across restarts, so
+    /// peers learn immediately that their connections are gone.
     pub(crate) fn reset_key(&self, node: NodeId) -> DerivedKey {
         self.derive("quic-reset", &[&node.0.to_be_bytes()])
     }
 
-    /// The key of connection ids of a node's QUIC port: without it a restarted node would drop old
-    /// packets before it considers a reset.
+    /// Derives the connection id key of a node's QUIC port. Without a stable key, a restarted node
+    /// would drop old packets before it considers a reset.
     pub(crate) fn connection_id_key(&self, node: NodeId) -> u64 {
         first_word(&self.derive("quic-cid", &[&node.0.to_be_bytes()]))
     }
 
-    /// HKDF-SHA256 of the secret for one purpose and context.
+    /// Derives a key for one purpose and context with HKDF-SHA256.
     pub(crate) fn derive(&self, purpose: &str, context: &[&[u8]]) -> DerivedKey {
         struct Len32;
         impl KeyType for Len32 {
@@ -194,7 +196,7 @@ impl Secret {
             .extract(&self.0)
             .expand(&info, Len32)
             .and_then(|material| material.fill(key.as_mut_slice()))
-            .expect("32 bytes are within what HKDF-SHA256 can give");
+            .expect("32 bytes are within the output limit of HKDF-SHA256");
         key
     }
 }
@@ -245,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_keygen_writes_is_read_back() {
+    fn the_keygen_format_round_trips() {
         let text = secret().to_file_text();
         assert_eq!(text.len(), 65);
         assert_eq!(*Secret::parse(text.as_bytes()).unwrap().0, *secret().0);

@@ -1,41 +1,41 @@
-//! Values that are no strings: their types, and their bytes in numbered blocks.
+//! Collection types, and the storage of a collection as numbered blocks of bytes.
 //!
-//! Who keeps a value, or sends it, knows nothing of what the blocks mean. A change names the bytes
-//! that give way to others, so that it means the same at every copy.
+//! Code that stores or sends a collection treats its blocks as opaque. A change is a splice that
+//! replaces a range of bytes, so it has the same effect on every copy.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The type of a value that is no string.
+/// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
-    /// Fields with texts.
+    /// A map from fields to strings.
     Hash,
-    /// Members.
+    /// An unordered set of members.
     Set,
-    /// Members in the order of their scores.
+    /// A set of members ordered by score.
     Sorted,
-    /// Elements in the order in which they were put there.
+    /// A sequence of elements in insertion order.
     List,
-    /// Entries in the order of their ids.
+    /// A log of entries ordered by id.
     Stream,
 }
 
 impl Kind {
-    /// All of them.
+    /// All collection types.
     pub const ALL: [Self; 5] = [Self::Hash, Self::Set, Self::Sorted, Self::List, Self::Stream];
 
-    /// Its number in messages, files and pages: 1 to 5.
+    /// Returns the type's number in messages, files and pages: 1 to 5.
     pub const fn number(self) -> u8 {
         self as u8 + 1
     }
 
-    /// The type of a number; `None` if there is none.
+    /// Returns the type with this number, if there is one.
     pub fn numbered(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
     }
 
-    /// The name of the type, as `TYPE` gives it.
+    /// Returns the type's name as `TYPE` reports it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Hash => "hash",
@@ -47,48 +47,48 @@ impl Kind {
     }
 }
 
-/// Bytes of the length of a block.
+/// The size in bytes of a block's length prefix.
 const LENGTH: usize = 4;
 
-/// Bytes of a full block. Few have more: those with one long item.
+/// The size in bytes of a full block. Only a block with one long item is larger.
 pub const BLOCK: usize = 2 * 1024;
 
-/// Bytes that the processor takes from memory at once.
+/// The size in bytes of a processor cache line.
 pub const CACHE_LINE: usize = 64;
 
-/// Blocks that somebody keeps.
+/// Read access to the stored blocks of a value.
 pub trait Blocks: Send + Sync {
-    /// How many there are.
+    /// Returns the number of blocks.
     fn count(&self) -> usize;
 
-    /// The bytes of one; none if there is no such block.
+    /// Returns the bytes of a block, or an empty slice if it does not exist.
     fn block(&self, number: usize) -> &[u8];
 
-    /// Bytes of all of them.
+    /// Returns the total size of the blocks in bytes.
     fn bytes(&self) -> usize;
 }
 
 /// The blocks of a value, borrowed.
 #[derive(Clone, Copy)]
 pub enum BlocksRef<'a> {
-    /// There is only one.
+    /// A single block.
     One(&'a [u8]),
-    /// Each behind its length in four bytes, as they travel.
+    /// The wire form: each block follows its four-byte length.
     Encoded(&'a [u8]),
-    /// Where they are kept.
+    /// Blocks in storage.
     Kept(&'a dyn Blocks),
-    /// The same, with some that are others.
+    /// Blocks in storage, overlaid with changed blocks.
     Over(&'a Layer, &'a dyn Blocks),
 }
 
 impl<'a> BlocksRef<'a> {
-    /// Blocks behind their lengths; `None` if the bytes are anything else.
+    /// Wraps length-prefixed blocks. Returns `None` if the bytes are malformed.
     pub fn encoded(bytes: &'a [u8]) -> Option<Self> {
         let length: usize = encoded(bytes).map(|block| block.len() + LENGTH).sum();
         (length == bytes.len()).then_some(Self::Encoded(bytes))
     }
 
-    /// How many there are.
+    /// Returns the number of blocks.
     pub fn count(self) -> usize {
         match self {
             Self::One(_) => 1,
@@ -98,7 +98,7 @@ impl<'a> BlocksRef<'a> {
         }
     }
 
-    /// The bytes of one; none if there is no such block.
+    /// Returns the bytes of a block, or an empty slice if it does not exist.
     #[inline]
     pub fn block(self, number: usize) -> &'a [u8] {
         match self {
@@ -110,16 +110,16 @@ impl<'a> BlocksRef<'a> {
         }
     }
 
-    /// All of them, in order.
+    /// Returns all blocks in order.
     pub fn iter(self) -> impl Iterator<Item = &'a [u8]> {
-        let (travelling, there) = match self {
+        let (wire_bytes, stored) = match self {
             Self::Encoded(bytes) => (bytes, 0),
             Self::One(_) | Self::Kept(_) | Self::Over(..) => (&[][..], self.count()),
         };
-        encoded(travelling).chain((0..there).map(move |number| self.block(number)))
+        encoded(wire_bytes).chain((0..stored).map(move |number| self.block(number)))
     }
 
-    /// Bytes of all of them.
+    /// Returns the total size of the blocks in bytes.
     pub fn bytes(self) -> usize {
         match self {
             Self::Kept(blocks) => blocks.bytes(),
@@ -129,7 +129,7 @@ impl<'a> BlocksRef<'a> {
     }
 }
 
-/// Blocks behind their lengths. It ends where one is not whole.
+/// Iterates over length-prefixed blocks. Stops at a truncated block.
 fn encoded(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first_chunk()?;
@@ -145,7 +145,7 @@ fn encoded_block(bytes: &[u8], number: usize) -> &[u8] {
     encoded(bytes).nth(number).unwrap_or_default()
 }
 
-/// Appends a block behind its length, as [`BlocksRef::Encoded`] has it.
+/// Appends a length-prefixed block, in the form of [`BlocksRef::Encoded`].
 pub fn put_block(out: &mut Vec<u8>, block: &[u8]) {
     out.extend_from_slice(&u32::try_from(block.len()).unwrap_or(u32::MAX).to_le_bytes());
     out.extend_from_slice(block);
@@ -165,28 +165,29 @@ impl fmt::Debug for BlocksRef<'_> {
     }
 }
 
-/// Bytes of a block that give way to others.
+/// The replacement of a range of bytes in one block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Splice<'a> {
-    /// The number of the block; that behind the last one begins a new one.
+    /// The block number. The number after the last block starts a new block.
     pub block: usize,
-    /// Where they begin. If the block ends before that, zeros come between.
+    /// The offset of the range. If the block is shorter, it is padded with zeros.
     pub at: usize,
-    /// How many go.
+    /// The number of bytes to remove.
     pub removed: usize,
-    /// What takes their place.
+    /// The bytes to insert.
     pub part: &'a [u8],
 }
 
 impl Splice<'_> {
-    /// How long a block of so many bytes is afterwards.
+    /// Returns the length after the splice of a block that had `before` bytes.
     pub fn length(&self, before: usize) -> usize {
         let behind = before.saturating_sub(self.at.saturating_add(self.removed));
         self.at.saturating_add(self.part.len()).saturating_add(behind)
     }
 
     fn apply(&self, block: &mut Vec<u8>) {
-        let (before, after) = (block.len(), self.length(block.len()));
+        let before = block.len();
+        let after = self.length(before);
         let tail = self.at.saturating_add(self.removed).min(before)..before;
         let end = after - tail.len();
         if after != before {
@@ -194,28 +195,27 @@ impl Splice<'_> {
             block.copy_within(tail, end);
             block.truncate(after);
         }
-        if let Some(place) = block.get_mut(self.at..end) {
-            place.copy_from_slice(self.part);
+        if let Some(target) = block.get_mut(self.at..end) {
+            target.copy_from_slice(self.part);
         }
     }
 }
 
 /// Blocks that can be changed.
 pub trait BlocksMut {
-    /// What they are now.
+    /// Returns the current blocks.
     fn view(&self) -> BlocksRef<'_>;
 
-    /// Changes one. Where all blocks but the first have become empty they are gone.
+    /// Applies a splice. If all blocks but the first are then empty, they are removed.
     fn splice(&mut self, splice: Splice<'_>);
 }
 
-/// Several splices one after the other, encoded: each as `block u32 | at u32 | removed u32 |
-/// length u32 | part`.
+/// An encoded sequence of splices, each as `block u32 | at u32 | removed u32 | length u32 | part`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Splices<'a>(pub &'a [u8]);
 
 impl<'a> Splices<'a> {
-    /// Appends one to the bytes of others.
+    /// Appends an encoded splice to `out`.
     pub fn put(out: &mut Vec<u8>, splice: &Splice<'_>) {
         for number in [splice.block, splice.at, splice.removed, splice.part.len()] {
             out.extend_from_slice(&u32::try_from(number).unwrap_or(u32::MAX).to_le_bytes());
@@ -223,7 +223,7 @@ impl<'a> Splices<'a> {
         out.extend_from_slice(splice.part);
     }
 
-    /// Reads them one by one. An error says that the bytes are damaged, and ends them.
+    /// Decodes the splices one by one. Malformed bytes yield an error and end the iteration.
     pub fn iter(self) -> impl Iterator<Item = Result<Splice<'a>, Damaged>> {
         let mut left = Some(self.0);
         std::iter::from_fn(move || {
@@ -235,7 +235,7 @@ impl<'a> Splices<'a> {
     }
 }
 
-/// Bytes are no splices.
+/// The error for bytes that are not valid splices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damaged;
 
@@ -248,15 +248,15 @@ fn read_splice(bytes: &[u8]) -> Option<(Splice<'_>, &[u8])> {
     Some((Splice { block: number(block)?, at: number(at)?, removed: number(removed)?, part }, rest))
 }
 
-/// Bytes by which a copied block may grow where it is.
+/// Spare capacity in bytes of a copied block, so that it can grow without reallocation.
 const GROWTH: usize = 64;
 
-/// Blocks in memory: while a value is being made, and for those who copy one.
+/// Owned blocks, for a value that is being built or has been copied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnBlocks(pub Vec<Vec<u8>>);
 
 impl OwnBlocks {
-    /// Becomes a copy of a value that is one block, in the memory that it has.
+    /// Replaces the contents with a copy of a single block, reusing the allocation.
     pub fn begin(&mut self, block: &[u8]) {
         self.0.resize_with(1, Vec::new);
         if let Some(own) = self.0.first_mut() {
@@ -264,7 +264,7 @@ impl OwnBlocks {
         }
     }
 
-    /// Whether it takes no more memory than a value of one block may need.
+    /// Returns whether this uses no more memory than a single-block value may need.
     pub fn is_small(&self) -> bool {
         matches!(&self.0[..], [block] if block.capacity() <= 2 * BLOCK)
     }
@@ -286,7 +286,7 @@ impl Blocks for OwnBlocks {
 
 impl From<BlocksRef<'_>> for OwnBlocks {
     fn from(blocks: BlocksRef<'_>) -> Self {
-        // Most are to be changed.
+        // Most copies are made to be changed.
         let copy = |block: &[u8]| {
             let mut copy = Vec::with_capacity(block.len() + GROWTH);
             copy.extend_from_slice(block);
@@ -317,28 +317,28 @@ impl BlocksMut for OwnBlocks {
     }
 }
 
-/// Blocks that somebody has changed of those that another keeps.
+/// An overlay of changed blocks on top of stored blocks.
 #[derive(Debug, Default)]
 pub struct Layer {
     changed: BTreeMap<usize, Vec<u8>>,
     count: usize,
 }
 
-/// Blocks that are changed in a layer over those that are kept.
+/// A mutable view of stored blocks that writes its changes to a [`Layer`].
 pub struct LayerMut<'b> {
-    /// Where changes go.
+    /// The overlay that receives the changes.
     pub layer: &'b mut Layer,
-    /// What is below.
+    /// The underlying blocks.
     pub kept: &'b dyn Blocks,
 }
 
 impl Layer {
-    /// A layer over these blocks that changes nothing.
+    /// Creates an empty overlay for `kept`.
     pub fn over(kept: &dyn Blocks) -> Self {
         Self { changed: BTreeMap::new(), count: kept.count() }
     }
 
-    /// Bytes of the blocks that are others.
+    /// Returns the total size of the changed blocks in bytes.
     pub fn bytes(&self) -> usize {
         self.changed.values().map(Vec::len).sum()
     }
@@ -365,7 +365,8 @@ impl BlocksMut for LayerMut<'_> {
         splice.apply(bytes);
         let is_emptied = bytes.is_empty();
         self.layer.count = self.layer.count.max(block + 1);
-        let (view, count) = (self.view(), self.layer.count);
+        let view = self.view();
+        let count = self.layer.count;
         if is_emptied && (1..count).all(|it| view.block(it).is_empty()) {
             self.layer.count = 1;
         }
@@ -378,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_are_the_same_wherever_they_are() {
+    fn all_block_representations_are_equal() {
         let mut own = OwnBlocks::default();
         own.splice(Splice { block: 0, at: 2, removed: 0, part: b"ab" });
         own.splice(Splice { block: 1, at: 0, removed: 0, part: b"cde" });
@@ -398,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn splices_come_back_and_damage_is_seen() {
+    fn splices_round_trip_and_truncation_is_detected() {
         let all = [
             Splice { block: 0, at: 7, removed: 0, part: b"part" },
             Splice { block: 3, at: 0, removed: 9, part: b"" },
@@ -418,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_layer_does_what_a_copy_does() {
+    fn a_layer_behaves_like_a_copy() {
         let mut own = OwnBlocks(vec![b"0123".to_vec(), b"abcd".to_vec()]);
         let kept = own.clone();
         let mut layer = Layer::over(&kept);

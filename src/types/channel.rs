@@ -2,18 +2,18 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What a client listens to. Each kind has names of its own.
+/// The kind of a subscription. Each kind has its own namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChannelKind {
     /// A channel of `SUBSCRIBE` and `PUBLISH`.
     Plain,
-    /// Of `PSUBSCRIBE`: all plain channels whose names match.
+    /// A pattern of `PSUBSCRIBE`, which covers all plain channels with a matching name.
     Pattern,
     /// A channel of `SSUBSCRIBE` and `SPUBLISH`, which belongs to a slot.
     Shard,
 }
 
-/// Something for each kind.
+/// One value for each [`ChannelKind`].
 #[derive(Clone, Debug, Default)]
 pub struct ByKind<T> {
     plain: T,
@@ -22,7 +22,7 @@ pub struct ByKind<T> {
 }
 
 impl<T> ByKind<T> {
-    /// That of a kind.
+    /// Returns the value for `kind`.
     pub const fn of(&self, kind: ChannelKind) -> &T {
         match kind {
             ChannelKind::Plain => &self.plain,
@@ -31,7 +31,7 @@ impl<T> ByKind<T> {
         }
     }
 
-    /// That of a kind, to be changed.
+    /// Returns the value for `kind`, mutably.
     pub const fn of_mut(&mut self, kind: ChannelKind) -> &mut T {
         match kind {
             ChannelKind::Plain => &mut self.plain,

@@ -1,129 +1,129 @@
-//! What happens to keys, as clients are told.
+//! Key events, as reported to clients.
 
 /// An event of a key. See <https://redis.io/docs/latest/develop/pubsub/keyspace-notifications/>.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// It was given a value.
+    /// The key was set.
     Set,
-    /// A part of its value was written anew.
+    /// Part of the string was overwritten.
     SetRange,
-    /// Its value became longer.
+    /// The string was appended to.
     Append,
-    /// An integer was added to its value.
+    /// The value was incremented by an integer.
     IncrBy,
-    /// A number was added to its value.
+    /// The value was incremented by a float.
     IncrByFloat,
-    /// A client removed it.
+    /// A client deleted the key.
     Del,
-    /// It was given a time at which it ends.
+    /// An expiry was set.
     Expire,
-    /// It has no such time any more.
+    /// The expiry was removed.
     Persist,
-    /// Its time was over.
+    /// The key expired.
     Expired,
-    /// It made room for others.
+    /// The key was evicted to free memory.
     Evicted,
-    /// A hash was given fields.
+    /// Hash fields were set.
     HSet,
-    /// Fields were removed.
+    /// Hash fields were deleted.
     HDel,
-    /// Fields were given a time at which they end.
+    /// An expiry was set on hash fields.
     HExpire,
-    /// Fields have no such time any more.
+    /// The expiry of hash fields was removed.
     HPersist,
-    /// An integer was added to a field.
+    /// A hash field was incremented by an integer.
     HIncrBy,
-    /// A number was added to a field.
+    /// A hash field was incremented by a float.
     HIncrByFloat,
-    /// A set was given members.
+    /// Members were added to a set.
     SAdd,
-    /// Members were removed.
+    /// Members were removed from a set.
     SRem,
-    /// Members were taken.
+    /// Members were popped from a set.
     SPop,
-    /// A set was made of what others share.
+    /// The intersection of sets was stored.
     SInterStore,
-    /// A set was made of others.
+    /// The union of sets was stored.
     SUnionStore,
-    /// A set was made of what one has and others have not.
+    /// The difference of sets was stored.
     SDiffStore,
-    /// Elements came to the beginning.
+    /// Elements were pushed to the head of a list.
     LPush,
-    /// Elements came to the end.
+    /// Elements were pushed to the tail of a list.
     RPush,
-    /// Elements were taken from the beginning.
+    /// Elements were popped from the head of a list.
     LPop,
-    /// Elements were taken from the end.
+    /// Elements were popped from the tail of a list.
     RPop,
-    /// An element came between others.
+    /// An element was inserted into a list.
     LInsert,
-    /// An element took the place of another.
+    /// A list element was replaced.
     LSet,
-    /// Elements were removed.
+    /// Elements were removed from a list.
     LRem,
-    /// Only a part of the list stayed.
+    /// A list was trimmed.
     LTrim,
-    /// A list was made of what was sorted.
+    /// The result of `SORT` was stored as a list.
     SortStore,
-    /// A sorted set was given members, or other scores.
+    /// Members were added to a sorted set, or their scores were updated.
     ZAdd,
-    /// A score was changed by a number.
+    /// A score was incremented.
     ZIncr,
-    /// Members were removed.
+    /// Members were removed from a sorted set.
     ZRem,
-    /// Members of some ranks were removed.
+    /// Members in a rank range were removed.
     ZRemRangeByRank,
-    /// Members of some scores were removed.
+    /// Members in a score range were removed.
     ZRemRangeByScore,
-    /// Members in a range were removed.
+    /// Members in a lexicographical range were removed.
     ZRemRangeByLex,
-    /// The lowest members were taken.
+    /// The members with the lowest scores were popped.
     ZPopMin,
-    /// The highest members were taken.
+    /// The members with the highest scores were popped.
     ZPopMax,
-    /// A sorted set was made of a part of another.
+    /// A range of a sorted set was stored.
     ZRangeStore,
-    /// A sorted set was made of others.
+    /// The union of sorted sets was stored.
     ZUnionStore,
-    /// A sorted set was made of what others share.
+    /// The intersection of sorted sets was stored.
     ZInterStore,
-    /// A sorted set was made of what one has and others have not.
+    /// The difference of sorted sets was stored.
     ZDiffStore,
-    /// Its value was given to another key.
+    /// The key was the source of a rename.
     RenameFrom,
-    /// It was given the value of another key.
+    /// The key was the destination of a rename.
     RenameTo,
-    /// It was given a copy of another value.
+    /// The key was the destination of a copy.
     CopyTo,
-    /// It was given a dumped value.
+    /// The key was restored from a dump.
     Restore,
-    /// A bit of its value, or a few, were written.
+    /// One or more bits of the string were written.
     SetBit,
-    /// Elements were counted.
+    /// Elements were added to a `HyperLogLog`.
     PfAdd,
-    /// A sorted set was made of places that are near.
+    /// The result of a geospatial search was stored.
     GeoSearchStore,
-    /// An entry came to a stream.
+    /// An entry was added to a stream.
     XAdd,
-    /// Entries of a stream were removed.
+    /// Stream entries were deleted.
     XDel,
-    /// The first entries of a stream were removed.
+    /// A stream was trimmed.
     XTrim,
-    /// A group of consumers was made.
+    /// A consumer group was created.
     XGroupCreate,
-    /// A group of consumers begins elsewhere.
+    /// The last delivered id of a consumer group was set.
     XGroupSetId,
-    /// A group of consumers was removed.
+    /// A consumer group was destroyed.
     XGroupDestroy,
-    /// A consumer was made.
+    /// A consumer was created.
     XGroupCreateConsumer,
-    /// A consumer was removed.
+    /// A consumer was deleted.
     XGroupDelConsumer,
-    /// A stream was given another last id.
+    /// The last id of a stream was set.
     XSetId,
-    /// Its value was moved to another database.
+    /// The key was moved to another database.
     MoveFrom,
-    /// It was given the value of another database.
+    /// The key was moved here from another database.
     MoveTo,
 }
 
@@ -193,27 +193,27 @@ const EVENTS: [(Event, &str, u8); Event::MoveTo as usize + 1] = [
 ];
 
 impl Event {
-    /// Its number between nodes; never 0.
+    /// Returns the event's number in peer messages, which is never 0.
     pub const fn number(self) -> u8 {
         self as u8 + 1
     }
 
-    /// The event of a number.
+    /// Returns the event with this number, if there is one.
     pub fn numbered(number: u8) -> Option<Self> {
         EVENTS.get(usize::from(number).checked_sub(1)?).map(|(event, ..)| *event)
     }
 
-    /// The name in messages.
+    /// Returns the event's name in notifications.
     pub const fn name(self) -> &'static str {
         EVENTS[self as usize].1
     }
 
-    /// The event of a name; `None` if there is none.
+    /// Returns the event with this name, if there is one.
     pub fn named(name: &str) -> Option<Self> {
         EVENTS.iter().find(|(_, known, _)| *known == name).map(|(event, ..)| *event)
     }
 
-    /// The class by which `notify-keyspace-events` asks for it.
+    /// Returns the class letter that enables the event in `notify-keyspace-events`.
     pub const fn class(self) -> u8 {
         EVENTS[self as usize].2
     }

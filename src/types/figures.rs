@@ -1,4 +1,4 @@
-//! What a node tells the others of its work, with each of its slot reports.
+//! Statistics that a node sends to its peers with each slot report.
 
 use std::collections::BTreeMap;
 
@@ -6,35 +6,35 @@ use serde::{Deserialize, Serialize};
 
 use super::{Db, Trailer, WallMillis};
 
-/// Seconds that a [`Span`] lasts.
+/// The length of a [`Span`] in seconds.
 pub const SPAN_SECONDS: u64 = 5;
 
-/// What a node did in one span of time.
+/// The activity of a node during one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// Which one, as [`Span::number_at`] counts them: the same for all nodes.
+    /// The interval's number from [`Span::number_at`], which is the same on all nodes.
     pub number: u64,
-    /// Commands of its clients.
+    /// Commands received from the node's clients.
     pub commands: u64,
     /// Reads that found a live value.
     pub hits: u64,
-    /// Reads that found none.
+    /// Reads that found no live value.
     pub misses: u64,
     /// Commands that failed through no fault of the client.
     pub failures: u64,
-    /// Entries evicted to make room.
+    /// Entries evicted to free memory.
     pub evicted: u64,
-    /// Microseconds within which 99 of 100 commands were answered; 0 if there were none.
+    /// The 99th percentile of command latency in microseconds; 0 if there were no commands.
     pub p99_micros: u64,
 }
 
 impl Span {
-    /// The number of the span that contains a time of day.
+    /// Returns the number of the span that contains a wall-clock time.
     pub const fn number_at(now: WallMillis) -> u64 {
         now.0 / (SPAN_SECONDS * 1_000)
     }
 
-    /// Adds what another node did in the same span. The slower of both counts.
+    /// Adds another node's activity in the same span. The higher latency is kept.
     pub fn add(&mut self, other: &Self) {
         let add = |sum: &mut u64, more: u64| *sum = sum.saturating_add(more);
         add(&mut self.commands, other.commands);
@@ -46,29 +46,29 @@ impl Span {
     }
 }
 
-/// How a node is, and what it did last.
+/// The current state and recent activity of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Figures {
     /// Bytes charged to the memory budget.
     pub used_bytes: u64,
-    /// The budget.
+    /// The memory budget in bytes.
     pub limit_bytes: u64,
-    /// Whether it has nothing to evict, and so refuses writes when the budget is used up.
+    /// Whether the node has nothing to evict, and so refuses writes when the budget is used up.
     pub refuses: bool,
-    /// Keys in memory, copies of others included.
+    /// Keys in memory, including those held as a replica.
     pub keys: u64,
-    /// Clients connected.
+    /// Connected clients.
     pub clients: u32,
-    /// Slots without a primary that it took over since its start.
+    /// Slots without a primary that the node has taken over since its start.
     pub taken_over: u64,
-    /// Slots that began empty there since its start, because no copy was left.
+    /// Slots that restarted empty on the node since its start, because no copy was left.
     pub lost: u64,
-    /// Keys of each database in the slots that it serves, and how many of them expire.
+    /// For each database, the keys in the slots that the node serves, and how many have an expiry.
     pub databases: Vec<(Db, u64, u64)>,
-    /// The last span that is over.
+    /// The last completed span.
     pub last: Span,
-    /// Figures that releases after the first one add. This ends a slot report, so nodes skip what
-    /// they do not know.
+    /// Figures added after the first release. This is the last field of a slot report, so older
+    /// nodes skip it.
     pub more: Trailer<BTreeMap<FigureId, u64>>,
 }
 
@@ -87,7 +87,7 @@ impl FigureId {
     pub const FAILED_SNAPSHOTS: Self = Self(4);
     /// Writes of the node file that failed since the last one that succeeded.
     pub const FAILED_NODE_FILES: Self = Self(5);
-    /// Bytes that the disk lacks for a restart.
+    /// The additional free disk space, in bytes, that a restart needs.
     pub const DISK_SHORTFALL: Self = Self(6);
 }
 

@@ -1,4 +1,4 @@
-//! Keys as the store knows them: the database number is part of the key.
+//! Stored keys, which include the database number.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Slot;
 
-/// The first byte of the stored key of a ledger, where other keys have their database.
+/// The first byte of a ledger's stored key. Other keys have their database number there.
 pub const LEDGER_PREFIX: u8 = u8::MAX;
 
 /// Returns the stored key of the entry that holds a slot's open transactions.
@@ -41,26 +41,26 @@ impl TryFrom<u8> for Db {
 }
 
 impl Db {
-    /// How many databases there are.
+    /// The number of databases.
     pub const COUNT: u8 = 16;
 
-    /// The database of this number; `None` at 16 and above.
+    /// Returns the database with this number; `None` at 16 and above.
     pub const fn new(number: u8) -> Option<Self> {
         if number < Self::COUNT { Some(Self(number)) } else { None }
     }
 
-    /// The number.
+    /// Returns the database number.
     pub const fn get(self) -> u8 {
         self.0
     }
 
-    /// Every database.
+    /// Returns all databases in order.
     pub fn all() -> impl Iterator<Item = Self> {
         (0..Self::COUNT).map(Self)
     }
 }
 
-/// An owned key: the database's byte, then the bytes the client gave.
+/// An owned key: the database byte, then the key name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Bytes")]
 pub struct Key(Bytes);
@@ -80,7 +80,7 @@ impl Borrow<[u8]> for Key {
 }
 
 impl Key {
-    /// The key `name` in database `db`.
+    /// Creates the key `name` in database `db`.
     pub fn new(db: Db, name: &[u8]) -> Self {
         let mut bytes = BytesMut::with_capacity(name.len() + 1);
         bytes.put_u8(db.get());
@@ -94,17 +94,17 @@ impl Key {
         Some(Self(bytes))
     }
 
-    /// The database.
+    /// Returns the key's database.
     pub fn db(&self) -> Db {
         self.0.first().copied().and_then(Db::new).unwrap_or_default()
     }
 
-    /// The bytes the client gave.
+    /// Returns the key name as the client sent it.
     pub fn name(&self) -> &[u8] {
         self.0.get(1..).unwrap_or_default()
     }
 
-    /// The stored bytes: database byte and name.
+    /// Returns the stored bytes: database byte and name.
     pub fn stored(&self) -> &[u8] {
         &self.0
     }

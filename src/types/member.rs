@@ -1,4 +1,4 @@
-//! What nodes tell each other about members: identities, states, metadata, cluster facts.
+//! The data that nodes exchange about members: identities, states, metadata and cluster facts.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,30 +9,31 @@ use serde::{Deserialize, Serialize};
 use super::text::deserialize_heard;
 use super::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
 
-/// Where a node is in its life, announced by itself.
+/// The lifecycle phase of a node, which the node itself announces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
     /// A member that is still syncing its slots; not on the ring yet.
     Joining,
-    /// Back under its node id before it was removed: keeps its place, and is primary of no slot
-    /// yet.
+    /// Restarted under its node id before it was removed. It keeps its ring position, and is not
+    /// yet primary of any slot.
     Returning,
     /// On the ring.
     Active,
-    /// Stopping for a restart: keeps its place, takes no slot.
+    /// Stopping for a restart. It keeps its ring position, and takes no slots.
     Paused,
-    /// Going for good: off the ring, and primary of its slots until it has handed them over.
+    /// Leaving permanently. It is off the ring, but stays primary of its slots until it has handed
+    /// them over.
     Leaving,
 }
 
 impl Phase {
-    /// Whether members of this phase are placed on the ring.
+    /// Returns whether members in this phase are placed on the ring.
     pub const fn on_ring(self) -> bool {
         matches!(self, Self::Returning | Self::Active | Self::Paused)
     }
 
-    /// The phase's name as status and logs print it.
+    /// Returns the phase's name in status output and logs.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Joining => "joining",
@@ -50,7 +51,7 @@ impl fmt::Display for Phase {
     }
 }
 
-/// What the membership protocol says of a member (SWIM).
+/// The state of a member according to the membership protocol (SWIM).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
@@ -60,7 +61,7 @@ pub enum MemberState {
     Suspect,
     /// Did not refute in time.
     Dead,
-    /// Said that it goes for good.
+    /// Announced that it is leaving permanently.
     Left,
 }
 
@@ -68,7 +69,7 @@ impl MemberState {
     /// Every state, in the order in which they are shown.
     pub const ALL: [Self; 4] = [Self::Alive, Self::Suspect, Self::Dead, Self::Left];
 
-    /// The state's name as status, logs and metrics print it.
+    /// Returns the state's name in status output, logs and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Alive => "alive",
@@ -85,18 +86,18 @@ impl fmt::Display for MemberState {
     }
 }
 
-/// The gossiped identity: exactly what placement reads, and where gossip reaches the node.
+/// The gossiped identity of a node: the inputs of placement, and its gossip address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Identity {
     /// The node's id.
     pub node: NodeId,
-    /// Where its gossip socket is reached.
+    /// The address of its gossip socket.
     pub gossip: SocketAddr,
-    /// The number of its present start.
+    /// The number of its current start.
     pub generation: Generation,
-    /// Raised with every change of phase, weight or zone within one generation.
+    /// A counter that grows with every change of phase, weight or zone within one generation.
     pub revision: u16,
-    /// Where it is in its life.
+    /// Its lifecycle phase.
     pub phase: Phase,
     /// Its share of the slots.
     pub weight: Weight,
@@ -104,35 +105,35 @@ pub struct Identity {
     pub zone: u32,
 }
 
-/// What else is known of a node: last writer wins by (generation, revision).
+/// Further metadata of a node. The highest (generation, revision) wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMeta {
-    /// The node this is about.
+    /// The node's id.
     pub node: NodeId,
     /// The generation that wrote it.
     pub generation: Generation,
-    /// Raised with every change within one generation.
+    /// A counter that grows with every change within one generation.
     pub revision: u16,
-    /// The name for people.
+    /// The human-readable name.
     pub name: NodeName,
     /// The zone's name.
     pub zone: Option<Zone>,
-    /// Version of the program.
+    /// The version of the program.
     #[serde(deserialize_with = "deserialize_heard")]
     pub version: String,
-    /// Where QUIC reaches it.
+    /// The QUIC address for peers.
     pub peer: SocketAddr,
-    /// Where plain clients reach it.
+    /// The address for plain clients.
     pub client: SocketAddr,
-    /// Where cluster clients reach it.
+    /// The address for cluster clients.
     pub cluster: SocketAddr,
-    /// Where its admin HTTP is; `None` if it has none over TCP.
+    /// The admin HTTP address; `None` if admin HTTP is not served over TCP.
     pub admin: Option<SocketAddr>,
-    /// Where cluster clients reach it over TLS, if they do.
+    /// The TLS address for cluster clients, if there is one.
     pub cluster_tls: Option<SocketAddr>,
 }
 
-/// What a cluster agrees on; one versioned record, last writer wins.
+/// The cluster-wide settings: one versioned record, last writer wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterFacts {
     /// The cluster's name.
@@ -141,18 +142,18 @@ pub struct ClusterFacts {
     pub replicas: u8,
     /// Virtual nodes per unit of weight.
     pub virtual_nodes: u16,
-    /// How long a dead member keeps its place.
+    /// How long a dead member keeps its ring position.
     pub ring_grace: Duration,
-    /// How long a tombstone is kept at most while a replica is absent.
+    /// The maximum time for which a tombstone is kept while a replica is absent.
     pub tombstone_grace: Duration,
-    /// Order among changes: the higher wins.
+    /// The revision of this record. The higher one wins.
     pub revision: u64,
-    /// Tag of the node that made this revision; settles equal revisions.
+    /// The tag of the node that made this revision. It breaks ties between equal revisions.
     pub origin: u32,
 }
 
 impl ClusterFacts {
-    /// Whether these facts replace `other`.
+    /// Returns whether these facts replace `other`.
     pub fn supersedes(&self, other: &Self) -> bool {
         (self.revision, self.origin) > (other.revision, other.origin)
     }
@@ -165,10 +166,10 @@ pub struct MemberRecord {
     pub identity: Identity,
     /// SWIM's counter that only the member itself raises.
     pub incarnation: u16,
-    /// What the sender believes of it.
+    /// The member's state as the sender sees it.
     pub state: MemberState,
-    /// Whether its place on the ring was given up (`Removed`) at this generation.
+    /// Whether the member was removed from the ring (`Removed`) in this generation.
     pub removed: bool,
-    /// The rest of what is known; `None` if the sender knows only the gossiped part.
+    /// The metadata; `None` if the sender knows only the gossiped identity.
     pub meta: Option<NodeMeta>,
 }

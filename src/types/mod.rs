@@ -1,7 +1,12 @@
-//! Newtypes with no behaviour beyond their own meaning.
+//! Plain value types that all layers share.
 //!
 //! Everything that crosses a boundary between modules, the network or a file has a type here, so
-//! that a slot is never mistaken for a count nor a generation for a clock.
+//! that a slot is never mistaken for a count, or a generation for a clock.
+//!
+//! - Data: `slot`, `key`, `version`, `record`, `blocks`.
+//! - Cluster: `node`, `member`, `level`, `figures`, `trailer`.
+//! - Pub/sub: `channel`, `event`, `notices`.
+//! - Time and text: `time`, `units`, `text`, `text_file`.
 
 pub mod blocks;
 pub mod channel;

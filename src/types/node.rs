@@ -1,4 +1,4 @@
-//! Who a node is: its id, name, generation, zone and weight.
+//! The identity of a node: its id, name, generation, zone and weight.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,18 +11,18 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The longest node, cluster or zone name, in bytes: names appear in DNS labels of certificates.
 pub const NAME_MAX: usize = 63;
 
-/// A node's identity for life: 128 random bits made at its first start and kept on disk.
+/// A node's permanent id: 128 random bits, generated at its first start and kept on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u128);
 
 impl NodeId {
-    /// The id as Redis Cluster clients see it: 40 hex digits, a function of the id alone.
+    /// Returns the id as Redis Cluster clients see it: 40 hex digits, derived from the id alone.
     pub fn to_redis_hex(self) -> String {
         let check = xxh3_64(&self.0.to_le_bytes()) & 0xffff_ffff;
         format!("{:032x}{check:08x}", self.0)
     }
 
-    /// The 32 bits that stand for this node in versions and terms.
+    /// Returns the 32 bits that identify this node in versions and terms.
     pub fn tag(self) -> u32 {
         let [a, b, c, d, ..] = xxh3_64(&self.0.to_le_bytes()).to_le_bytes();
         u32::from_le_bytes([a, b, c, d])
@@ -53,7 +53,7 @@ impl FromStr for NodeId {
     }
 }
 
-/// Why a name was refused. Nothing changed; choose another name.
+/// The reason why a name is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum NameError {
@@ -93,7 +93,7 @@ macro_rules! name_type {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// The name as text.
+            /// Returns the name as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -130,7 +130,7 @@ macro_rules! name_type {
 }
 
 name_type! {
-    /// A node's name for people; unique among the members of a cluster.
+    /// The human-readable name of a node, unique among the members of a cluster.
     NodeName
 }
 name_type! {
@@ -143,7 +143,7 @@ name_type! {
 }
 
 impl Zone {
-    /// The 32 bits of the name that travel in the gossiped identity.
+    /// Returns the 32-bit hash of the name that is sent in the gossiped identity.
     pub fn tag(&self) -> u32 {
         let [a, b, c, d, ..] = xxh3_64(self.0.as_bytes()).to_le_bytes();
         u32::from_le_bytes([a, b, c, d])
@@ -176,15 +176,15 @@ impl From<Weight> for u8 {
 }
 
 impl Weight {
-    /// The weight of a node that was given none.
+    /// The default weight.
     pub const DEFAULT: Self = Self(1);
 
-    /// A weight of 1 to 100; anything else is `None`.
+    /// Returns the weight, or `None` unless it is from 1 to 100.
     pub const fn new(weight: u8) -> Option<Self> {
         if weight >= 1 && weight <= 100 { Some(Self(weight)) } else { None }
     }
 
-    /// The weight as a number.
+    /// Returns the weight as a number.
     pub const fn get(self) -> u8 {
         self.0
     }

@@ -3,10 +3,10 @@
 
 use super::event::Event;
 
-/// Classes that `A` stands for, in the order in which Redis writes them. Modules do not exist
-/// here: their class is taken, and nothing comes of it.
+/// The classes that `A` stands for, in the order in which Redis writes them. The module class is
+/// accepted but has no effect, because there are no modules.
 const ALL: &[u8] = b"g$lshzxetd";
-/// Whether events are published under the key, and under the event.
+/// The letters that enable the keyspace channels and the keyevent channels.
 const SPACES: &[u8] = b"KE";
 
 /// The events that are published: the value of `notify-keyspace-events`.
@@ -25,23 +25,24 @@ impl Notices {
         })
     }
 
-    /// Whether anything is published.
+    /// Returns whether keyspace or keyevent notifications are enabled.
     pub const fn are_on(self) -> bool {
         self.has(b'K') || self.has(b'E')
     }
 
-    /// The names under which an event of a key is published, with the messages.
+    /// Returns the channel and the message of each notification for an event on a key.
     pub fn of(self, event: Event, db: u8, name: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let (mut notices, told) = (Vec::new(), event.name().as_bytes());
+        let mut notices = Vec::new();
+        let event_name = event.name().as_bytes();
         if !self.has(event.class()) {
             return notices;
         }
         if self.has(b'K') {
             let channel = [format!("__keyspace@{db}__:").as_bytes(), name].concat();
-            notices.push((channel, told.to_vec()));
+            notices.push((channel, event_name.to_vec()));
         }
         if self.has(b'E') {
-            let channel = [format!("__keyevent@{db}__:").as_bytes(), told].concat();
+            let channel = [format!("__keyevent@{db}__:").as_bytes(), event_name].concat();
             notices.push((channel, name.to_vec()));
         }
         notices
@@ -51,20 +52,21 @@ impl Notices {
         self.0 & bit(letter) != 0
     }
 
-    /// All of it in one number.
+    /// Returns the setting as a bit mask.
     pub const fn bits(self) -> u16 {
         self.0
     }
 
-    /// What [`Notices::bits`] gave.
+    /// Restores a setting from the result of [`Notices::bits`].
     pub const fn from_bits(bits: u16) -> Self {
         Self(bits)
     }
 }
 
-/// The bit of a letter; 0 if there is no such letter.
+/// Returns the bit of a letter, or 0 for an unknown letter.
 const fn bit(letter: u8) -> u16 {
-    let (mut at, known) = (0, ALL.len() + SPACES.len());
+    let known = ALL.len() + SPACES.len();
+    let mut at = 0;
     while at < known {
         let other = if at < ALL.len() { ALL[at] } else { SPACES[at - ALL.len()] };
         if other == letter {
@@ -79,8 +81,8 @@ impl std::fmt::Display for Notices {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let all = ALL.iter().all(|class| self.has(*class));
         let classes = if all { b"A" } else { ALL };
-        let there = classes.iter().chain(SPACES).filter(|it| **it == b'A' || self.has(**it));
-        there.map(|letter| char::from(*letter)).try_for_each(|letter| write!(f, "{letter}"))
+        let enabled = classes.iter().chain(SPACES).filter(|it| **it == b'A' || self.has(**it));
+        enabled.map(|letter| char::from(*letter)).try_for_each(|letter| write!(f, "{letter}"))
     }
 }
 

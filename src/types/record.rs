@@ -1,10 +1,10 @@
-//! Records: entries as they travel between nodes and into snapshots.
+//! Records: entries in the form in which they are sent between nodes and written to snapshots.
 
 use bytes::Bytes;
 
 use super::{BlocksMut, BlocksRef, Key, Kind, OwnBlocks, Version, WallMillis};
 
-/// What a record says of its key, borrowed.
+/// The borrowed value or tombstone of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyRef<'a> {
     /// The key has this string value.
@@ -16,7 +16,7 @@ pub enum BodyRef<'a> {
 }
 
 impl<'a> BodyRef<'a> {
-    /// Whether the key was deleted.
+    /// Returns whether the key was deleted.
     pub const fn is_tombstone(self) -> bool {
         match self {
             Self::Tombstone => true,
@@ -24,7 +24,7 @@ impl<'a> BodyRef<'a> {
         }
     }
 
-    /// The bytes of the value if they are in one piece; none of a tombstone.
+    /// Returns the bytes of the value if they are contiguous. A tombstone has an empty slice.
     #[inline]
     pub fn whole(self) -> Option<&'a [u8]> {
         match self {
@@ -34,7 +34,7 @@ impl<'a> BodyRef<'a> {
         }
     }
 
-    /// How many bytes the value has.
+    /// Returns the size of the value in bytes.
     pub fn len(self) -> usize {
         match self {
             Self::String(value) => value.len(),
@@ -43,12 +43,12 @@ impl<'a> BodyRef<'a> {
         }
     }
 
-    /// Whether it has none.
+    /// Returns whether the value has no bytes.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// The type of the value; `None` for a string and a tombstone.
+    /// Returns the collection type; `None` for a string or a tombstone.
     pub const fn kind(self) -> Option<Kind> {
         match self {
             Self::Collection(kind, _) => Some(kind),
@@ -57,7 +57,7 @@ impl<'a> BodyRef<'a> {
     }
 }
 
-/// What a record says of its key.
+/// The value or tombstone of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
     /// The key has this string value.
@@ -69,7 +69,7 @@ pub enum Body {
 }
 
 impl Body {
-    /// The same, borrowed.
+    /// Borrows the body.
     pub fn as_ref(&self) -> BodyRef<'_> {
         match self {
             Self::String(value) => BodyRef::String(value),
@@ -84,16 +84,16 @@ impl Body {
 pub struct RecordRef<'a> {
     /// The stored key: database byte and name.
     pub key: &'a [u8],
-    /// Order among the writes of this key.
+    /// The version, which orders the writes of this key.
     pub version: Version,
-    /// When the value stops being served; `None` for never.
+    /// The expiry; `None` if the key does not expire.
     pub expires_at: Option<WallMillis>,
-    /// The value, or that there is none any more.
+    /// The value or tombstone.
     pub body: BodyRef<'a>,
 }
 
 impl RecordRef<'_> {
-    /// An owned copy; `None` if the stored key names no database.
+    /// Returns an owned copy; `None` if the stored key has no valid database byte.
     pub fn to_record(self) -> Option<Record> {
         Some(Record {
             key: Key::from_stored(Bytes::copy_from_slice(self.key))?,
@@ -108,19 +108,20 @@ impl RecordRef<'_> {
     }
 }
 
-/// A part of a large collection, borrowed: some blocks of one version.
+/// A borrowed chunk of a large collection: consecutive blocks of one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartRef<'a> {
-    /// The record, with the blocks of this part only.
+    /// The record, with only the blocks of this chunk.
     pub record: RecordRef<'a>,
-    /// The number of the first of them.
+    /// The number of the chunk's first block.
     pub first: u32,
-    /// Whether the collection ends with them.
+    /// Whether this is the last chunk of the collection.
     pub is_last: bool,
 }
 
 impl<'a> PartRef<'a> {
-    /// A part that fits behind no other one. Only a node that has this version accepts it.
+    /// Creates a chunk that follows no other chunk. Only a node that already has this version
+    /// accepts it.
     pub const fn naming(record: RecordRef<'a>) -> Self {
         Self {
             record: RecordRef { body: BodyRef::Tombstone, ..record },
@@ -130,21 +131,21 @@ impl<'a> PartRef<'a> {
     }
 }
 
-/// A change of a value, borrowed: it leads from one version to another, and most bytes stay.
+/// A borrowed partial update that turns one version of a value into the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeRef<'a> {
     /// The stored key: database byte and name.
     pub key: &'a [u8],
-    /// The version that is changed.
+    /// The version to which the change applies.
     pub base: Version,
-    /// The version that it becomes.
+    /// The resulting version.
     pub version: Version,
-    /// When the value stops being served; `None` for never.
+    /// The expiry; `None` if the key does not expire.
     pub expires_at: Option<WallMillis>,
-    /// Where `part` is written in a string. Zeros lie between the end of the value and it.
+    /// The offset at which `part` is written in a string. A shorter string is padded with zeros.
     pub at: usize,
-    /// What is new of the value; nothing if only the expiry is. Of a string these are the bytes
-    /// that are written, of every other type [`super::Splices`].
+    /// The new data; empty if only the expiry changes. For a string these are the bytes to write,
+    /// and for a collection they are [`super::Splices`].
     pub part: &'a [u8],
 }
 
@@ -153,16 +154,16 @@ pub struct ChangeRef<'a> {
 pub struct Record {
     /// The key with its database.
     pub key: Key,
-    /// Order among the writes of this key.
+    /// The version, which orders the writes of this key.
     pub version: Version,
-    /// When the value stops being served; `None` for never.
+    /// The expiry; `None` if the key does not expire.
     pub expires_at: Option<WallMillis>,
-    /// The value, or that there is none any more.
+    /// The value or tombstone.
     pub body: Body,
 }
 
 impl Record {
-    /// The same, borrowed.
+    /// Borrows the record.
     pub fn as_ref(&self) -> RecordRef<'_> {
         RecordRef {
             key: self.key.stored(),

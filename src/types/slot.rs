@@ -12,37 +12,37 @@ pub const SLOTS: u16 = 16_384;
 pub struct Slot(u16);
 
 impl Slot {
-    /// The slot of number 0.
+    /// Slot 0.
     pub const FIRST: Self = Self(0);
-    /// The slot of the highest number.
+    /// The highest slot.
     pub const LAST: Self = Self(SLOTS - 1);
 
-    /// The slot of this number; `None` at 16,384 and above.
+    /// Returns the slot with this number; `None` at 16,384 and above.
     pub const fn new(number: u16) -> Option<Self> {
         if number < SLOTS { Some(Self(number)) } else { None }
     }
 
-    /// The slot of a hash: its value modulo 16,384.
+    /// Returns the slot of a hash: its value modulo 16,384.
     pub const fn from_hash(hash: u16) -> Self {
         Self(hash % SLOTS)
     }
 
-    /// The slot's number.
+    /// Returns the slot's number.
     pub const fn get(self) -> u16 {
         self.0
     }
 
-    /// The slot's number as an index into a table of all slots.
+    /// Returns the slot's number as an index into a table of all slots.
     pub const fn index(self) -> usize {
         self.0 as usize
     }
 
-    /// Every slot in ascending order.
+    /// Returns all slots in ascending order.
     pub fn all() -> impl DoubleEndedIterator<Item = Self> + ExactSizeIterator {
         (0..SLOTS).map(Self)
     }
 
-    /// This slot and every later one, in ascending order.
+    /// Returns this slot and all later ones, in ascending order.
     pub fn onward(self) -> impl DoubleEndedIterator<Item = Self> + ExactSizeIterator {
         (self.0..SLOTS).map(Self)
     }
@@ -74,17 +74,17 @@ const WORDS: usize = SLOTS as usize / 64;
 pub struct SlotSet(Box<[u64; WORDS]>);
 
 impl SlotSet {
-    /// The empty set.
+    /// Creates an empty set.
     pub fn new() -> Self {
         Self(Box::new([0; WORDS]))
     }
 
-    /// The set of all slots.
+    /// Creates the set of all slots.
     pub fn full() -> Self {
         Self(Box::new([u64::MAX; WORDS]))
     }
 
-    /// The set of a slot and every later one.
+    /// Creates the set of `first` and all later slots.
     pub fn onward(first: Slot) -> Self {
         let mut set = Self::full();
         let (word, bit) = Self::place(first);
@@ -93,7 +93,7 @@ impl SlotSet {
         set
     }
 
-    /// Adds a slot; `true` if it was not in the set.
+    /// Adds a slot. Returns `true` if it was not in the set.
     pub fn insert(&mut self, slot: Slot) -> bool {
         let (word, bit) = Self::place(slot);
         let was = self.0[word] & bit;
@@ -101,7 +101,7 @@ impl SlotSet {
         was == 0
     }
 
-    /// Takes a slot out; `true` if it was in the set.
+    /// Removes a slot. Returns `true` if it was in the set.
     pub fn remove(&mut self, slot: Slot) -> bool {
         let (word, bit) = Self::place(slot);
         let was = self.0[word] & bit;
@@ -109,30 +109,30 @@ impl SlotSet {
         was != 0
     }
 
-    /// Whether the slot is in the set.
+    /// Returns whether the slot is in the set.
     pub fn contains(&self, slot: Slot) -> bool {
         let (word, bit) = Self::place(slot);
         self.0[word] & bit != 0
     }
 
-    /// How many slots are in the set.
+    /// Returns the number of slots in the set.
     pub fn len(&self) -> usize {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// Whether no slot is in the set.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)
     }
 
-    /// The slots of the set in ascending order.
+    /// Returns the slots of the set in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
         self.0.iter().enumerate().flat_map(|(index, word)| {
             let base = u16::try_from(index * 64).unwrap_or(0);
             let mut left = *word;
             std::iter::from_fn(move || {
                 let bit = u16::try_from(left.trailing_zeros()).unwrap_or(0);
-                // Takes the lowest bit away, if there is one.
+                // Clears the lowest set bit, if there is one.
                 let rest = left & left.checked_sub(1)?;
                 left = rest;
                 Some(Slot(base + bit))
@@ -147,14 +147,14 @@ impl SlotSet {
         }
     }
 
-    /// Takes out every slot that is not in `other`.
+    /// Removes every slot that is not in `other`.
     pub fn intersect_with(&mut self, other: &Self) {
         for (mine, theirs) in self.0.iter_mut().zip(other.0.iter()) {
             *mine &= theirs;
         }
     }
 
-    /// The slots that are in `other` too.
+    /// Returns the slots that are in both sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         let mut both = self.clone();
@@ -162,13 +162,14 @@ impl SlotSet {
         both
     }
 
-    /// Takes out every slot of `other`.
+    /// Removes every slot of `other`.
     pub fn subtract(&mut self, other: &Self) {
         for (mine, theirs) in self.0.iter_mut().zip(other.0.iter()) {
             *mine &= !theirs;
         }
     }
 
+    // RENAME place word_and_bit
     const fn place(slot: Slot) -> (usize, u64) {
         (slot.index() / 64, 1 << (slot.0 % 64))
     }
@@ -213,7 +214,7 @@ impl Serialize for SlotSet {
 impl<'de> Deserialize<'de> for SlotSet {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let ranges = Vec::<(Slot, Slot)>::deserialize(deserializer)?;
-        // Otherwise each of thousands of ranges could be all slots.
+        // Without this check, each of thousands of ranges could cover all slots.
         let in_order = ranges.iter().all(|(first, last)| first <= last)
             && ranges.windows(2).all(|pair| matches!(pair, [(_, last), (next, _)] if last < next));
         if !in_order {
@@ -228,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_travels_as_ranges_and_comes_back_equal() {
+    fn a_set_round_trips_as_ranges() {
         let mut set: SlotSet = (10..20).chain(16_380..16_384).filter_map(Slot::new).collect();
         let bytes = postcard::to_stdvec(&set).unwrap();
         assert!(bytes.len() < 16);
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn each_slot_travels_once() {
+    fn overlapping_or_unordered_ranges_are_rejected() {
         let slots = |numbers: &[(u16, u16)]| {
             let ranges: Vec<_> = numbers.iter().map(|(a, b)| (Slot(*a), Slot(*b))).collect();
             postcard::from_bytes::<SlotSet>(&postcard::to_stdvec(&ranges).unwrap())
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_a_slot_begins_with_it() {
+    fn onward_includes_the_first_slot() {
         for first in [0, 1, 63, 64, 65, 16_383] {
             let first = Slot::new(first).unwrap();
             assert_eq!(SlotSet::onward(first), first.onward().collect());

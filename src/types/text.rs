@@ -1,27 +1,28 @@
-//! Text from outside that people will read: in the log, in `/readyz`, on a terminal.
+//! Sanitizing of untrusted text that people will read: in the log, in `/readyz`, on a terminal.
 //!
-//! Another node's words are made harmless where they become a value here, so that whoever shows
-//! that value later need not think of it.
+//! Text from another node is sanitized when it is received, so that code which displays it later
+//! need not do so.
 
 use std::fmt;
 
 use serde::{Deserialize, Deserializer};
 
-/// The most characters of another node's words that are kept.
+/// The maximum number of characters kept of a text from another node.
+// RENAME HEARD_MAX REMOTE_TEXT_MAX
 const HEARD_MAX: usize = 300;
 
-/// Text that stays on its line and that a terminal does not obey: control characters, and those
-/// that change the direction of writing, are escaped.
+/// Escapes control characters and bidirectional formatting characters, so that the text stays on
+/// one line and cannot control a terminal.
 pub fn escaped(text: &str) -> String {
-    let obeyed = |c: char| {
+    let is_special = |c: char| {
         c.is_control()
             || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
-    let escape = |c: char| if obeyed(c) { c.escape_default().to_string() } else { c.into() };
+    let escape = |c: char| if is_special(c) { c.escape_default().to_string() } else { c.into() };
     text.chars().map(escape).collect()
 }
 
-/// What another node said, escaped and not without end.
+/// Escapes and truncates a text from another node.
 pub fn heard(words: &impl fmt::Display) -> String {
     let escaped = escaped(&words.to_string());
     match escaped.char_indices().nth(HEARD_MAX) {
@@ -30,7 +31,7 @@ pub fn heard(words: &impl fmt::Display) -> String {
     }
 }
 
-/// Reads a text of another node as [`heard`] has it.
+/// Deserializes a text from another node and sanitizes it with [`heard`].
 pub fn deserialize_heard<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     String::deserialize(from).map(|words| heard(&words))
 }
@@ -40,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_of_others_stay_on_their_line_and_end() {
+    fn remote_text_is_escaped_and_truncated() {
         assert_eq!(heard(&"no\nready\x1b[2J\u{202e}é"), "no\\nready\\u{1b}[2J\\u{202e}é");
         let long = heard(&"é".repeat(5000));
         assert_eq!(long.chars().count(), HEARD_MAX + 1);

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn blank_lines_and_comments_are_no_entries() {
+    fn entries_skip_blank_lines_and_comments() {
         let text = "\u{feff}\r\n# one\n  #two\n \t\na#b \r\n\u{feff}# three\n\u{feff}c";
         assert_eq!(entries(text).collect::<Vec<_>>(), [(5, "a#b "), (7, "c")]);
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// A point on a node's monotonic clock: the time since that clock's origin.
 ///
-/// Cores receive it as `now`. It says nothing about the time of day and is never sent to a peer.
+/// Cores receive it as `now`. It is unrelated to wall-clock time and is never sent to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(Duration);
 
@@ -15,17 +15,17 @@ impl Instant {
     /// The origin of the clock.
     pub const ORIGIN: Self = Self(Duration::ZERO);
 
-    /// The point `since_origin` after the clock's origin.
+    /// Returns the point `since_origin` after the clock's origin.
     pub const fn from_origin(since_origin: Duration) -> Self {
         Self(since_origin)
     }
 
-    /// The span from the clock's origin to this point.
+    /// Returns the duration since the clock's origin.
     pub const fn since_origin(self) -> Duration {
         self.0
     }
 
-    /// The span from `earlier` to this point; zero if `earlier` is later.
+    /// Returns the duration since `earlier`; zero if `earlier` is later.
     pub const fn saturating_since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
@@ -60,13 +60,13 @@ impl Sub<Duration> for Instant {
 pub struct WallMillis(pub u64);
 
 impl WallMillis {
-    /// This instant moved by `millis`, held within the representable range.
+    /// Adds `millis`, saturating at the largest representable time.
     #[must_use]
     pub const fn saturating_add(self, millis: u64) -> Self {
         Self(self.0.saturating_add(millis))
     }
 
-    /// Milliseconds from `earlier` to this instant; zero if `earlier` is later.
+    /// Returns the milliseconds since `earlier`; zero if `earlier` is later.
     pub const fn saturating_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }

@@ -1,6 +1,6 @@
-//! Optional data behind the last field of a released message.
+//! Optional data after the last field of a released message.
 //!
-//! postcard is positional, and a decoder ignores the bytes behind the fields that it knows. So a
+//! postcard is positional, and a decoder ignores the bytes after the fields that it knows. So a
 //! message can grow at its very end: an older release skips the addition, and a newer one finds it
 //! missing from an older sender. This works only for the last field of the outermost message.
 
@@ -58,7 +58,7 @@ mod tests {
     type Grown = (u16, Trailer<(u8, u8)>);
 
     #[test]
-    fn both_releases_read_what_the_other_writes() {
+    fn old_and_new_releases_read_each_others_messages() {
         let released = postcard::to_stdvec(&300_u16).unwrap();
         assert_eq!(postcard::to_stdvec::<Grown>(&(300, Trailer(None))).unwrap(), released);
         assert_eq!(postcard::from_bytes::<Grown>(&released).unwrap(), (300, Trailer(None)));

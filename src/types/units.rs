@@ -1,4 +1,4 @@
-//! Sizes and spans as people write them: `512MiB`, `250ms`.
+//! Sizes and durations in human-readable form: `512MiB`, `250ms`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,14 +11,14 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct ByteSize(pub u64);
 
-/// Why a size or span was not understood. Nothing changed.
+/// The reason why a size or duration could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum UnitError {
     /// Not a size.
     #[error("not a size: {0:?}; write a number and B, KiB, MiB, GiB or TiB, as in `512MiB`")]
     Size(String),
-    /// Not a span of time.
+    /// Not a duration.
     #[error("not a span of time: {0:?}; write a number and ms, s, m, h or d, as in `250ms`")]
     Span(String),
 }
@@ -29,7 +29,7 @@ fn split(text: &str) -> (&str, &str) {
     (&text[..end], text[end..].trim())
 }
 
-/// `number × unit`, exactly where the number is whole.
+/// Returns `number × unit`. The result is exact if the number is an integer.
 fn scaled(number: &str, unit: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if whole.is_empty() || fraction.len() > 9 {
@@ -78,7 +78,7 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// Reads a span such as `250ms`, `5s`, `10m`; a bare number is seconds.
+/// Parses a duration such as `250ms`, `5s` or `10m`. A bare number means seconds.
 pub fn parse_span(text: &str) -> Result<Duration, UnitError> {
     let (number, unit) = split(text);
     let wrong = || UnitError::Span(text.to_owned());
@@ -94,7 +94,7 @@ pub fn parse_span(text: &str) -> Result<Duration, UnitError> {
     scaled(number, nanos).map(|nanos| Duration::from_micros(nanos / 1_000)).ok_or_else(wrong)
 }
 
-/// Writes a span in its largest whole unit.
+/// Formats a duration in the largest unit that divides it evenly.
 pub fn format_span(span: Duration) -> String {
     let millis = span.as_millis();
     match millis {
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_and_spans_come_back_as_written() {
+    fn sizes_and_durations_round_trip() {
         for text in ["512MiB", "4GiB", "1.5KiB", "17B"] {
             assert_eq!(text.parse::<ByteSize>().unwrap().to_string(), text);
         }

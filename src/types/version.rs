@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The term of a primary's role: each taking of the role is a new, higher term.
+/// The term of a primary's role. Each time a node takes the role, a new, higher term begins.
 ///
 /// Ordered by counter, then by the node's tag (`NodeId::tag`). The counter has 16 bits: it grows by
 /// one whenever a slot gets another primary.
@@ -10,24 +10,25 @@ use serde::{Deserialize, Serialize};
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Term {
-    /// How often the role of the slot's primary was taken.
+    /// The number of times that the slot's primary role has been taken.
     pub counter: u16,
     /// The tag of the node that took it.
     pub node: u32,
 }
 
 impl Term {
-    /// The counter of the term of a slot that began empty while members were dead: every other term
-    /// is higher.
+    /// The term counter of a slot that started empty while members were dead. Every other term is
+    /// higher.
     pub const HOLLOW: u16 = 0;
 
-    /// Whether the slot began empty under this term while members were dead that may have it.
+    /// Returns whether the slot started empty in this term, while dead members may still hold its
+    /// data.
     #[must_use]
     pub const fn is_hollow(self) -> bool {
         self.counter == Self::HOLLOW
     }
 
-    /// The next term above this one, taken by `node`.
+    /// Returns the next term, taken by `node`.
     #[must_use]
     pub const fn next(self, node: u32) -> Self {
         Self { counter: self.counter.saturating_add(1), node }
@@ -52,12 +53,12 @@ pub struct Version {
 impl Version {
     /// The lowest version: below every stamped one.
     pub const ZERO: Self = Self { term: 0, clock: 0, origin: 0 };
-    /// At or above every stamped one.
+    /// The highest version: at or above every stamped one.
     pub const MAX: Self = Self { term: u16::MAX, clock: (1 << 48) - 1, origin: u32::MAX };
-    /// The bytes of an encoded version.
+    /// The size of an encoded version in bytes.
     pub const BYTES: usize = 12;
 
-    /// The fixed encoding: term, six bytes of clock, origin; all little-endian.
+    /// Encodes the version as term, six bytes of clock, and origin, all little-endian.
     #[must_use]
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
@@ -67,7 +68,7 @@ impl Version {
         bytes
     }
 
-    /// Reads what [`Version::to_bytes`] wrote.
+    /// Decodes the result of [`Version::to_bytes`].
     #[must_use]
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         let [t0, t1, c0, c1, c2, c3, c4, c5, o0, o1, o2, o3] = bytes;
