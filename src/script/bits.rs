@@ -1,12 +1,13 @@
-//! `bit`: the bits of a number, as `LuaJIT` has them.
+//! The `bit` library: bitwise operations as in `LuaJIT`.
 
 use crate::script::lua::{Arguments, Error, Library, Outcome, Vm};
 
-/// From here on numbers have no fraction, and their lowest bits are those of the integer: 2^52 +
-/// 2^51.
+/// The bias 2^52 + 2^51. Adding it rounds a number to an integer, and leaves that integer in the
+/// lowest bits of the float.
+// RENAME INTEGERS ROUNDING_BIAS
 const INTEGERS: f64 = 6_755_399_441_055_744.0;
 
-/// Adds the table.
+/// Registers the library.
 pub(super) fn add(library: &Library) {
     library.add(
         "bit",
@@ -29,15 +30,16 @@ pub(super) fn add(library: &Library) {
     );
 }
 
-/// The lowest 32 bits of a number, which is rounded to an integer.
+/// Rounds an argument to an integer and returns its lowest 32 bits.
 fn bits(vm: &Vm<'_>, arguments: Arguments<'_>, number: usize) -> Result<u32, Error> {
     let moved = vm.number(arguments, number)? + INTEGERS;
-    #[expect(clippy::cast_possible_truncation, reason = "that is asked")]
+    #[expect(clippy::cast_possible_truncation, reason = "the truncation is intended")]
     Ok(moved.to_bits() as u32)
 }
 
+// RENAME give push_bits
 fn give(vm: &mut Vm<'_>, bits: u32) {
-    vm.give(f64::from(bits.cast_signed()));
+    vm.push_result(f64::from(bits.cast_signed()));
 }
 
 fn change(vm: &mut Vm<'_>, arguments: Arguments<'_>, change: fn(u32) -> u32) -> Outcome {
@@ -56,7 +58,8 @@ fn combine(vm: &mut Vm<'_>, arguments: Arguments<'_>, combine: fn(u32, u32) -> u
 }
 
 fn shift(vm: &mut Vm<'_>, arguments: Arguments<'_>, shift: fn(u32, u32) -> u32) -> Outcome {
-    let (value, by) = (bits(vm, arguments, 0)?, bits(vm, arguments, 1)?);
+    let value = bits(vm, arguments, 0)?;
+    let by = bits(vm, arguments, 1)?;
     give(vm, shift(value, by & 31));
     Ok(())
 }
@@ -66,6 +69,6 @@ fn to_hex(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let digits = vm.integer_or(arguments, 1, 8)?;
     let text = if digits < 0 { format!("{value:08X}") } else { format!("{value:08x}") };
     let count = usize::try_from(digits.unsigned_abs()).unwrap_or(8).min(8);
-    vm.give(text.get(8 - count..).unwrap_or_default());
+    vm.push_result(text.get(8 - count..).unwrap_or_default());
     Ok(())
 }

@@ -1,20 +1,22 @@
-//! `cjson`: JSON as values of a script, and back. Errors have the texts of lua-cjson.
+//! The `cjson` library: JSON encoding and decoding. Error messages match lua-cjson.
 
 use std::fmt::Write;
 use std::rc::Rc;
 
 use crate::script::lua::{Arguments, Error, Library, Outcome, Table, Value, Vm, write_with};
 
-/// How deep arrays and objects may lie inside each other.
+/// The maximum nesting depth of arrays and objects.
 const DEPTH_MAX: usize = 1_000;
-/// An array may have so many times more places than values, if it has more places than this.
-const SPARSE: (usize, usize) = (2, 10);
-/// Characters of a number that are looked at.
+/// The maximum ratio of an array's length to its number of values.
+const SPARSE_RATIO: usize = 2;
+/// The length up to which an array is exempt from [`SPARSE_RATIO`].
+const SPARSE_SAFE_LENGTH: usize = 10;
+/// The maximum number of characters that are examined for a number.
 const NUMBER_MAX: usize = 400;
-/// Digits of a number.
+/// The significant digits of an encoded number.
 const DIGITS: usize = 14;
 
-/// Adds the table.
+/// Registers the library.
 pub(super) fn add(library: &Library) {
     let table = library.add(
         "cjson",
@@ -35,7 +37,7 @@ pub(super) fn add(library: &Library) {
     table.define("_VERSION", "2.1.0");
 }
 
-/// What would last for the scripts of others is refused.
+/// Rejects a change of settings, because it would persist for other clients' scripts.
 fn setting(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
     Err(vm.error("the settings of cjson cannot be changed here: they are those of all scripts"))
 }
@@ -44,12 +46,14 @@ fn encode(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if arguments.count != 1 {
         return Err(vm.bad_argument(0, "expected 1 argument"));
     }
-    let (value, mut out) = (vm.argument(arguments, 0), Vec::new());
+    let value = vm.argument(arguments, 0);
+    let mut out = Vec::new();
     write(vm, &value, 0, &mut out)?;
-    vm.give(out);
+    vm.push_result(out);
     Ok(())
 }
 
+// RENAME refused encode_error
 fn refused(vm: &Vm<'_>, kind: &str, why: &str) -> Error {
     vm.error(&format!("Cannot serialise {kind}: {why}"))
 }
@@ -91,20 +95,28 @@ fn write(vm: &mut Vm<'_>, value: &Value, depth: usize, out: &mut Vec<u8>) -> Out
     Ok(())
 }
 
-/// The length of an array; `None` if a table has other keys.
+/// Returns the length of an array; `None` if the table has keys other than positive integers.
 fn length(vm: &mut Vm<'_>, table: &Table) -> Result<Option<usize>, Error> {
-    let (mut greatest, mut count, mut key) = (0, 0, Value::Nil);
+    let mut greatest = 0;
+    let mut count = 0;
+    let mut key = Value::Nil;
     while let Some((next, _)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
         let Value::Number(number) = next else { return Ok(None) };
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "looked at")]
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "checked below"
+        )]
         let index = number as usize;
         if index == 0 || !Value::from(index).is(&next) {
             return Ok(None);
         }
-        (greatest, count, key) = (greatest.max(index), count + 1, next);
+        greatest = greatest.max(index);
+        count += 1;
+        key = next;
         vm.work(1)?;
     }
-    if greatest > SPARSE.1 && greatest > count * SPARSE.0 {
+    if greatest > SPARSE_SAFE_LENGTH && greatest > count * SPARSE_RATIO {
         return Err(refused(vm, "table", "excessively sparse array"));
     }
     Ok(Some(greatest))
@@ -112,7 +124,8 @@ fn length(vm: &mut Vm<'_>, table: &Table) -> Result<Option<usize>, Error> {
 
 fn write_object(vm: &mut Vm<'_>, table: &Table, depth: usize, out: &mut Vec<u8>) -> Outcome {
     out.push(b'{');
-    let (mut is_first, mut key) = (true, Value::Nil);
+    let mut is_first = true;
+    let mut key = Value::Nil;
     while let Some((next, value)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
         if !is_first {
             out.push(b',');
@@ -171,24 +184,27 @@ fn decode(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         Token::End => {}
         other => return Err(reader.unexpected(vm, "the end", &other)),
     }
-    vm.give(value);
+    vm.push_result(value);
     Ok(())
 }
 
 enum Token {
+    // RENAME Opens Open
     Opens(u8),
+    // RENAME Closes Close
     Closes(u8),
     Colon,
     Comma,
     Value(Value),
     End,
+    // RENAME Wrong Invalid
     Wrong(&'static str),
 }
 
 struct Reader<'t> {
     text: &'t [u8],
     at: usize,
-    /// Where the last word began.
+    /// The offset of the last token.
     start: usize,
 }
 
@@ -236,7 +252,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A number or a name.
+    /// Reads a number or a literal name.
     fn word(&mut self) -> Token {
         let rest = self.text.get(self.at..).unwrap_or_default();
         for (name, value) in [
@@ -251,7 +267,7 @@ impl Reader<'_> {
         }
         let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
         let length = rest.iter().take(NUMBER_MAX).take_while(|byte| is_part(byte)).count();
-        // As many characters as make a number, as strtod takes them.
+        // Like `strtod`, takes the longest prefix that is a number.
         let number = (1..=length).rev().find_map(|length| {
             let word = Value::from(rest.get(..length)?);
             word.to_number().map(|number| (number, length))
@@ -306,7 +322,7 @@ impl Reader<'_> {
         }
     }
 
-    /// One or two groups of four digits, the first behind its `\u`.
+    /// Reads the hex digits after a `\u`, and the second half of a surrogate pair if there is one.
     fn unicode(&mut self) -> Option<char> {
         let start = self.at - 2;
         let group = |at: usize| {
@@ -332,7 +348,8 @@ impl Reader<'_> {
     fn value(&mut self, vm: &mut Vm<'_>, token: Token, depth: usize) -> Result<Value, Error> {
         vm.work(1)?;
         if depth >= DEPTH_MAX && matches!(token, Token::Opens(_)) {
-            let (depth, place) = (depth + 1, self.at);
+            let depth = depth + 1;
+            let place = self.at;
             return Err(vm.error(&format!(
                 "Found too many nested data structures ({depth}) at character {place}"
             )));
@@ -390,5 +407,5 @@ impl Reader<'_> {
 }
 
 fn set(table: &Rc<Table>, key: Value, value: Value) {
-    let _a_new_table_takes_it = table.set(key, value);
+    let _new_table_is_writable = table.set(key, value);
 }

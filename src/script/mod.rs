@@ -1,15 +1,18 @@
-//! Scripts: `EVAL` and its like, with what Redis gives a script beside Lua itself.
+//! Script execution for `EVAL` and related commands: Lua, and the libraries that Redis adds to it.
 //!
-//! [`run`] runs a script against whatever [`Commands`] its caller has. It knows neither slots nor
-//! nodes. Texts, conversions and edges are those of Redis 7.0.15; `tests/nodes/oracle` asks both.
+//! [`run`] runs a script against the [`Commands`] that its caller provides. It knows nothing of
+//! slots or nodes. Messages, conversions and edge cases match Redis 7.0.15; `tests/nodes/oracle`
+//! compares the two.
 //!
-//! - `redis` has `redis.call` and the rest of that table, `replies` turns replies into values and
-//!   back.
-//! - `json`, `msgpack`, `structs` and `bits` are the libraries that Redis brings along.
-//! - `texts` keeps the scripts that clients call by their hash.
+//! - `lua`: the interpreter.
+//! - `shebang`: the flags in a script's first line.
+//! - `redis`: `redis.call` and the rest of the `redis` table.
+//! - `replies`: conversion between replies and Lua values.
+//! - `json`, `msgpack`, `structs`, `bits`: the libraries that Redis bundles.
+//! - `texts`: the cache of scripts that clients call by hash.
 
 #![warn(clippy::indexing_slicing)]
-#![expect(clippy::unnecessary_wraps, reason = "all functions that scripts call have one shape")]
+#![expect(clippy::unnecessary_wraps, reason = "all native functions share one signature")]
 
 mod bits;
 mod json;
@@ -34,47 +37,50 @@ use crate::script::lua::{Error, Host, Library, Value, Vm, load};
 pub use crate::script::lua::Stop;
 pub(crate) use texts::{Sha, Texts};
 
-/// Bytes of the texts of which a thread keeps what it compiled: some twenty times as many.
+/// Maximum source bytes of the compiled scripts that a thread caches. The compiled form is about
+/// twenty times as large.
 const COMPILED_MAX: usize = 512 * 1024;
-/// Bytes that a text takes beside its own.
+/// The overhead in bytes that is charged for each cached script.
+// RENAME HEAD ENTRY_OVERHEAD
 const HEAD: usize = 256;
-/// Bytes of a script.
+/// Maximum bytes of a script.
 pub(crate) const TEXT_MAX: usize = 1024 * 1024;
-/// Bytes of a script that is compiled in a moment.
+/// Maximum bytes of a script that still compiles quickly.
 pub(crate) const SHORT_MAX: usize = 64 * 1024;
 
-/// A script as it is called.
+/// One invocation of a script.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
-    /// Its text.
+    /// The source code.
     pub text: &'a [u8],
     /// The table `KEYS`.
     pub keys: &'a [&'a [u8]],
     /// The table `ARGV`.
     pub arguments: &'a [&'a [u8]],
-    /// Whether it may only read.
+    /// Whether the script may only read.
     pub is_read_only: bool,
-    /// The encoded rights of its user; `None` if it may do everything.
+    /// The encoded rights of the script's user; `None` if unrestricted.
     pub rights: Option<&'a [u8]>,
-    /// Bytes that its values may take.
+    /// The memory limit for the script's values, in bytes.
     pub memory: usize,
     /// The seed of `math.random`.
     pub random_seed: u64,
 }
 
-/// Where the commands of a script run.
+/// The executor of a script's commands.
 pub trait Commands {
-    /// Whether the script may go on that has done so much more work: a thousand is about ten
-    /// microseconds.
+    /// Charges `work` units to the script, and checks whether it may continue. A thousand units
+    /// take about ten microseconds.
     ///
     /// # Errors
-    /// Why it is stopped.
+    /// Returns the reason why the script must stop.
+    // RENAME look charge_work
     fn look(&mut self, work: usize) -> Result<(), Stop>;
 
     /// Runs a command and appends its reply.
     ///
     /// # Errors
-    /// The script cannot go on here.
+    /// Returns the reason why the script must stop.
     fn run(
         &mut self,
         row: &'static Row,
@@ -87,21 +93,22 @@ thread_local! {
     static ENGINE: RefCell<Engine> = RefCell::new(Engine::new());
 }
 
-/// What a thread keeps from script to script.
+/// The per-thread state that is reused between scripts.
 struct Engine {
     library: Library,
     compiled: Compiled,
 }
 
-/// Scripts that were compiled, by their texts, and the bytes of those. To hash a short text takes
-/// longer than to compare it with a few others.
+/// A cache of compiled scripts, keyed by source. It is a tree, because hashing a short source takes
+/// longer than comparing it with a few others.
 #[derive(Default)]
+// RENAME Compiled CompileCache
 struct Compiled {
     functions: BTreeMap<Box<[u8]>, Value>,
     bytes: usize,
 }
 
-/// What a script sees of the node.
+/// The interface between a running script and the node.
 struct Session<'c> {
     commands: &'c mut dyn Commands,
     proto: Proto,
@@ -112,7 +119,7 @@ struct Session<'c> {
 /// Runs a script and appends its reply.
 ///
 /// # Errors
-/// Why it was stopped. Then nothing is appended.
+/// Returns the reason why the script was stopped. Nothing is appended in that case.
 pub fn run(
     call: &Call<'_>,
     commands: &mut dyn Commands,
@@ -121,10 +128,10 @@ pub fn run(
     ENGINE.with_borrow_mut(|engine| engine.run(call, commands, reply))
 }
 
-/// Whether a text is a script.
+/// Checks that `text` is a valid script.
 ///
 /// # Errors
-/// The error reply that says what is wrong with it.
+/// Returns the error reply that describes the problem.
 pub(crate) fn check(text: &[u8]) -> Result<(), String> {
     shebang::is_read_only(text)?;
     ENGINE.with_borrow_mut(|engine| engine.compiled.function(text).map(drop))
@@ -193,7 +200,7 @@ impl Engine {
         for (name, words) in [("KEYS", call.keys), ("ARGV", call.arguments)] {
             let table = vm.table(words.len());
             for (index, word) in (1_usize..).zip(words) {
-                let _a_new_table_takes_it = table.set(Value::from(index), Value::from(*word));
+                let _new_table_is_writable = table.set(Value::from(index), Value::from(*word));
             }
             library.globals.define(name, Value::Table(table));
         }

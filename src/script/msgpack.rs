@@ -1,13 +1,38 @@
-//! `cmsgpack`: `MessagePack` as values of a script, and back.
+//! The `cmsgpack` library: `MessagePack` encoding and decoding.
 
 use crate::script::lua::{Arguments, Error, Library, Outcome, Table, Value, Vm};
 
-/// How deep tables are written; below that stands `nil`.
+/// The maximum depth of encoded tables. Deeper ones are encoded as `nil`.
+// RENAME WRITTEN_DEPTH ENCODE_DEPTH_MAX
 const WRITTEN_DEPTH: usize = 16;
-/// How deep arrays and maps are read.
+/// The maximum depth of decoded arrays and maps.
+// RENAME READ_DEPTH DECODE_DEPTH_MAX
 const READ_DEPTH: usize = 500;
 
-/// Adds the table.
+/// The type bytes of the headers of a string, an array or a map.
+struct HeaderFormat {
+    /// The type byte that includes the length, for lengths below `fixed_limit`.
+    fixed: u8,
+    fixed_limit: usize,
+    /// The type bytes that precede a length of 8, 16 or 32 bits.
+    with_u8: Option<u8>,
+    with_u16: u8,
+    with_u32: u8,
+}
+
+const STRING: HeaderFormat = HeaderFormat {
+    fixed: 0xa0,
+    fixed_limit: 32,
+    with_u8: Some(0xd9),
+    with_u16: 0xda,
+    with_u32: 0xdb,
+};
+const ARRAY: HeaderFormat =
+    HeaderFormat { fixed: 0x90, fixed_limit: 16, with_u8: None, with_u16: 0xdc, with_u32: 0xdd };
+const MAP: HeaderFormat =
+    HeaderFormat { fixed: 0x80, fixed_limit: 16, with_u8: None, with_u16: 0xde, with_u32: 0xdf };
+
+/// Registers the library.
 pub(super) fn add(library: &Library) {
     let table = library.add(
         "cmsgpack",
@@ -31,22 +56,21 @@ fn pack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         let value = vm.argument(arguments, number);
         write(vm, &value, 0, &mut out)?;
     }
-    vm.give(out);
+    vm.push_result(out);
     Ok(())
 }
 
-/// Writes the head of something that has a length: its short form if it fits, or the first of the
-/// longer ones that does.
-fn write_head(out: &mut Vec<u8>, short: (u8, usize), long: [Option<u8>; 3], length: usize) {
-    if length < short.1 {
-        out.push(short.0 | u8::try_from(length).unwrap_or(0));
-    } else if let (Some(kind), Ok(length)) = (long[0], u8::try_from(length)) {
+/// Writes the header of a string, array or map in the shortest form that fits `length`.
+fn write_head(out: &mut Vec<u8>, format: &HeaderFormat, length: usize) {
+    if length < format.fixed_limit {
+        out.push(format.fixed | u8::try_from(length).unwrap_or(0));
+    } else if let (Some(kind), Ok(length)) = (format.with_u8, u8::try_from(length)) {
         out.extend_from_slice(&[kind, length]);
-    } else if let (Some(kind), Ok(length)) = (long[1], u16::try_from(length)) {
-        out.push(kind);
+    } else if let Ok(length) = u16::try_from(length) {
+        out.push(format.with_u16);
         out.extend_from_slice(&length.to_be_bytes());
     } else {
-        out.push(long[2].unwrap_or_default());
+        out.push(format.with_u32);
         out.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
     }
 }
@@ -57,7 +81,7 @@ fn write(vm: &mut Vm<'_>, value: &Value, depth: usize, out: &mut Vec<u8>) -> Out
         Value::Number(number) => write_number(*number, out),
         Value::Text(text) => {
             vm.room_behind(out.len(), text.len())?;
-            write_head(out, (0xa0, 32), [Some(0xd9), Some(0xda), Some(0xdb)], text.len());
+            write_head(out, &STRING, text.len());
             out.extend_from_slice(text);
         }
         Value::Table(table) if depth < WRITTEN_DEPTH => return write_table(vm, table, depth, out),
@@ -67,11 +91,14 @@ fn write(vm: &mut Vm<'_>, value: &Value, depth: usize, out: &mut Vec<u8>) -> Out
 }
 
 fn write_number(number: f64, out: &mut Vec<u8>) {
-    #[expect(clippy::cast_possible_truncation, reason = "what does not fit is not the same")]
-    #[expect(clippy::float_cmp, clippy::cast_precision_loss, reason = "the same")]
+    #[expect(clippy::cast_possible_truncation, reason = "a truncated value fails the comparison")]
+    #[expect(clippy::float_cmp, clippy::cast_precision_loss, reason = "an exact round-trip check")]
     let integer = Some(number as i64).filter(|it| *it as f64 == number && *it != i64::MAX);
     let Some(integer) = integer else {
-        #[expect(clippy::cast_possible_truncation, reason = "what does not fit is not the same")]
+        #[expect(
+            clippy::cast_possible_truncation,
+            reason = "a truncated value fails the comparison"
+        )]
         let short = number as f32;
         #[expect(clippy::float_cmp, reason = "only if nothing is lost")]
         if f64::from(short) == number {
@@ -100,7 +127,9 @@ fn write_number(number: f64, out: &mut Vec<u8>) {
 }
 
 fn write_table(vm: &mut Vm<'_>, table: &Table, depth: usize, out: &mut Vec<u8>) -> Outcome {
-    let (mut pairs, mut is_array, mut key) = (Vec::new(), true, Value::Nil);
+    let mut pairs = Vec::new();
+    let mut is_array = true;
+    let mut key = Value::Nil;
     while let Some((next, value)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
         is_array &= next.is(&Value::from(pairs.len() + 1));
         key = next.clone();
@@ -108,9 +137,9 @@ fn write_table(vm: &mut Vm<'_>, table: &Table, depth: usize, out: &mut Vec<u8>) 
         vm.work(1)?;
     }
     if is_array {
-        write_head(out, (0x90, 16), [None, Some(0xdc), Some(0xdd)], pairs.len());
+        write_head(out, &ARRAY, pairs.len());
     } else {
-        write_head(out, (0x80, 16), [None, Some(0xde), Some(0xdf)], pairs.len());
+        write_head(out, &MAP, pairs.len());
     }
     for (key, value) in pairs {
         if !is_array {
@@ -122,21 +151,23 @@ fn write_table(vm: &mut Vm<'_>, table: &Table, depth: usize, out: &mut Vec<u8>) 
 }
 
 fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    read_some(vm, arguments, (0, 0))
+    read_some(vm, arguments, 0, 0)
 }
 
 fn unpack_one(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let from = vm.integer_or(arguments, 1, 0)?;
-    read_some(vm, arguments, (1, from))
+    read_some(vm, arguments, 1, from)
 }
 
 fn unpack_limit(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (limit, from) = (vm.integer(arguments, 1)?, vm.integer_or(arguments, 2, 0)?);
-    read_some(vm, arguments, (limit, from))
+    let limit = vm.integer(arguments, 1)?;
+    let from = vm.integer_or(arguments, 2, 0)?;
+    read_some(vm, arguments, limit, from)
 }
 
-/// Reads values from a place on: all of them, or a place to go on and at most `limit`.
-fn read_some(vm: &mut Vm<'_>, arguments: Arguments<'_>, (limit, from): (i64, i64)) -> Outcome {
+/// Decodes values starting at offset `from`. If `limit` is 0, returns all values. Otherwise returns
+/// the next offset (-1 at the end) and at most `limit` values.
+fn read_some(vm: &mut Vm<'_>, arguments: Arguments<'_>, limit: i64, from: i64) -> Outcome {
     let text = vm.text(arguments, 0)?;
     let length = text.len();
     if from < 0 || limit < 0 {
@@ -148,19 +179,20 @@ fn read_some(vm: &mut Vm<'_>, arguments: Arguments<'_>, (limit, from): (i64, i64
         return Err(vm.error(&format!("Start offset {from} greater than input length {length}.")));
     };
     let mut reader = Reader { text: &text, at };
-    let (mut values, limit) = (Vec::new(), usize::try_from(limit).unwrap_or(usize::MAX));
+    let mut values = Vec::new();
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     while reader.at < length && (limit == 0 || values.len() < limit) {
         values.push(reader.value(vm, 0)?);
     }
     if limit > 0 {
         if reader.at >= length {
-            vm.give(-1.0);
+            vm.push_result(-1.0);
         } else {
-            vm.give(reader.at);
+            vm.push_result(reader.at);
         }
     }
     for value in values {
-        vm.give(value);
+        vm.push_result(value);
     }
     Ok(())
 }
@@ -178,7 +210,7 @@ impl<'t> Reader<'t> {
         Ok(taken)
     }
 
-    /// An unsigned number of up to eight bytes.
+    /// Reads an unsigned big-endian integer of up to eight bytes.
     fn integer(&mut self, vm: &Vm<'_>, length: usize) -> Result<u64, Error> {
         let bytes = self.take(vm, length)?;
         Ok(bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
@@ -206,7 +238,7 @@ impl<'t> Reader<'t> {
                 number(f64::from(f32::from_bits(bits)))
             }
             0xcb => number(f64::from_bits(self.integer(vm, 8)?)),
-            // As in Redis: the highest bit is a sign.
+            // As in Redis, the highest bit is treated as a sign.
             0xcf => number(self.integer(vm, 8)?.cast_signed() as f64),
             0xcc..=0xce => number(self.integer(vm, 1 << (kind - 0xcc))? as f64),
             0xd0..=0xd3 => {
@@ -244,7 +276,7 @@ impl<'t> Reader<'t> {
         let table = vm.table(0);
         for index in 1..=length {
             let value = self.value(vm, depth + 1)?;
-            let _a_new_table_takes_it = table.set(Value::from(index), value);
+            let _new_table_is_writable = table.set(Value::from(index), value);
         }
         Ok(Value::Table(table))
     }
@@ -261,6 +293,7 @@ impl<'t> Reader<'t> {
     }
 }
 
+// RENAME go_deeper check_depth
 fn go_deeper(vm: &Vm<'_>, depth: usize) -> Outcome {
     if depth < READ_DEPTH { Ok(()) } else { Err(vm.error("Bad data format in input.")) }
 }

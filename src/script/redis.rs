@@ -1,4 +1,4 @@
-//! The table `redis` of a script.
+//! The `redis` table that scripts see.
 
 use crate::command::REDIS_VERSION;
 use crate::resp::Reply;
@@ -9,14 +9,15 @@ use crate::script::lua::{
 use super::replies::{error_of, field, value_of};
 use super::texts::Sha;
 
-/// The work of a command.
+/// The work units charged for a command.
+// RENAME COMMAND COMMAND_WORK
 const COMMAND: usize = 100;
-/// Bytes of a line that a script logs.
+/// Maximum bytes of a line that a script logs.
 const LINE_MAX: usize = 1_024;
-/// Digits with which a number is sent to a command.
+/// The significant digits of a number that is passed to a command.
 const DIGITS: usize = 17;
 
-/// Adds the table, and what the global one says of names that are not there.
+/// Registers the table, and the handler for access to undefined globals.
 pub(super) fn add(library: &Library) {
     let table = library.add(
         "redis",
@@ -55,13 +56,14 @@ pub(super) fn add(library: &Library) {
     library.globals.set_metatable(Some(metatable));
 }
 
-/// The version as one number: a byte for each part.
+/// Returns the Redis version as a number with one byte per component.
 fn version_number() -> f64 {
     let parts = REDIS_VERSION.split('.').map(|part| part.parse::<u8>().unwrap_or(0));
     parts.fold(0.0, |number, part| number * 256.0 + f64::from(part))
 }
 
-/// A global name that is not there.
+/// Raises the error for access to an undefined global.
+// RENAME unknown undefined_global
 fn unknown(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let name = vm.argument(arguments, 1);
     let name = vm.text_of(&name)?;
@@ -70,12 +72,13 @@ fn unknown(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Err(format!("{}{text}", vm.place(2)).into())
 }
 
-/// Raises an error of Redis.
+/// Creates a Redis error for raising.
+// RENAME raised redis_error
 fn raised(vm: &mut Vm<'_>, text: &str) -> Error {
     Error::Raised(error_of(vm, text.as_bytes().to_vec()))
 }
 
-/// The text of an error with which a script ended.
+/// Returns the message of the error with which a script ended.
 pub(super) fn text_of_error(vm: &mut Vm<'_>, value: &Value) -> Vec<u8> {
     let text = match value {
         Value::Table(table) => match table.get(&Value::from("err")).to_text() {
@@ -90,7 +93,7 @@ pub(super) fn text_of_error(vm: &mut Vm<'_>, value: &Value) -> Vec<u8> {
     text.into_iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }).collect()
 }
 
-/// Returns the words of a command, or the error that says why the arguments are none.
+/// Converts the arguments to the words of a command, or returns the error message.
 fn words_of(vm: &Vm<'_>, arguments: Arguments<'_>) -> Result<Vec<Text>, &'static str> {
     if arguments.count == 0 {
         return Err("ERR Please specify at least one argument for this redis lib call");
@@ -106,7 +109,7 @@ fn words_of(vm: &Vm<'_>, arguments: Arguments<'_>) -> Result<Vec<Text>, &'static
     Ok(words)
 }
 
-/// Runs a command. Gives its reply, which may be an error.
+/// Runs a command and returns its reply, which may be an error.
 fn run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let words = match words_of(vm, arguments) {
         Ok(words) => words,
@@ -130,17 +133,17 @@ fn call(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     {
         return Err(Error::Raised(value));
     }
-    vm.give(value);
+    vm.push_result(value);
     Ok(())
 }
 
 fn pcall(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let value = run(vm, arguments)?;
-    vm.give(value);
+    vm.push_result(value);
     Ok(())
 }
 
-/// The text of a reply that a script makes by itself.
+/// Returns the single string argument of `error_reply` or `status_reply`.
 fn only_text(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Result<Vec<u8>, Value> {
     match vm.argument(arguments, 0) {
         Value::Text(text) if arguments.count == 1 => Ok(text.to_vec()),
@@ -152,13 +155,13 @@ fn error_reply(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let error = match only_text(vm, arguments) {
         Ok(text) => {
             let text = text.strip_prefix(b"-").unwrap_or(&text);
-            // A first word tells what kind of error it is.
+            // The first word is the error code.
             let prefix: &[u8] = if text.contains(&b' ') { b"" } else { b"ERR " };
             error_of(vm, [prefix, text].concat())
         }
         Err(error) => error,
     };
-    vm.give(error);
+    vm.push_result(error);
     Ok(())
 }
 
@@ -167,7 +170,7 @@ fn status_reply(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         Ok(text) => field(vm, "ok", text),
         Err(error) => error,
     };
-    vm.give(status);
+    vm.push_result(status);
     Ok(())
 }
 
@@ -177,7 +180,7 @@ fn sha1hex(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     }
     let text = vm.argument(arguments, 0).to_text();
     vm.work(text.as_ref().map_or(0, |text| text.len() / 8))?;
-    vm.give(Sha::of(text.as_deref().unwrap_or_default()).to_string());
+    vm.push_result(Sha::of(text.as_deref().unwrap_or_default()).to_string());
     Ok(())
 }
 
@@ -221,7 +224,8 @@ fn set_protocol(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-/// What a script writes always reaches the copies: by its effects, together.
+/// Implements `redis.set_repl`, which only checks its argument. A script's writes are always
+/// replicated together, as effects.
 fn set_replication(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if arguments.count != 1 {
         return Err(raised(vm, "ERR redis.set_repl() requires two arguments."));
@@ -235,11 +239,11 @@ fn set_replication(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 fn replicate_commands(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
-    vm.give(true);
+    vm.push_result(true);
     Ok(())
 }
 
-/// Whether the script's user may run a command.
+/// Implements `redis.acl_check_cmd`: returns whether the script's user may run a command.
 fn may_run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let words = words_of(vm, arguments).map_err(|text| raised(vm, text))?;
     let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
@@ -247,12 +251,13 @@ fn may_run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let Some(may) = vm.host().may_run(&words) else {
         return Err(raised(vm, "ERR Invalid command passed to redis.acl_check_cmd()"));
     };
-    vm.give(may);
+    vm.push_result(may);
     Ok(())
 }
 
-/// The debugger of Redis, which is not here.
+/// Stands in for the functions of the Redis debugger, which is not supported.
+// RENAME nothing debugger_stub
 fn nothing(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
-    vm.give(false);
+    vm.push_result(false);
     Ok(())
 }

@@ -1,12 +1,12 @@
-//! Replies as values of a script, and what a script returns as a reply.
+//! Conversion of command replies to Lua values, and of a script's result to a reply.
 
 use crate::resp::{Encoder, Reply};
 use crate::script::lua::{Error, Stop, Table, Value, Vm};
 
-/// How deep the arrays of a reply may lie inside each other.
+/// The maximum nesting depth of a script's reply.
 const DEPTH_MAX: usize = 100;
 
-/// A reply as a script sees it.
+/// Converts a reply to a Lua value.
 pub(super) fn value_of(vm: &mut Vm<'_>, reply: Reply) -> Value {
     match reply {
         Reply::Bulk(text) => Value::from(text),
@@ -28,7 +28,8 @@ pub(super) fn value_of(vm: &mut Vm<'_>, reply: Reply) -> Value {
         Reply::Map(pairs) => {
             let table = vm.table(0);
             for (key, value) in pairs {
-                let (key, value) = (value_of(vm, key), value_of(vm, value));
+                let key = value_of(vm, key);
+                let value = value_of(vm, value);
                 set(&table, key, value);
             }
             field(vm, "map", Value::Table(table))
@@ -53,7 +54,7 @@ pub(super) fn value_of(vm: &mut Vm<'_>, reply: Reply) -> Value {
     }
 }
 
-/// An error as `redis.pcall` gives it.
+/// Creates an error table, as `redis.pcall` returns it.
 pub(super) fn error_of(vm: &mut Vm<'_>, text: Vec<u8>) -> Value {
     let error = field(vm, "err", text);
     if let Value::Table(table) = &error {
@@ -62,7 +63,7 @@ pub(super) fn error_of(vm: &mut Vm<'_>, text: Vec<u8>) -> Value {
     error
 }
 
-/// A table with one field.
+/// Creates a table with one field.
 pub(super) fn field(vm: &mut Vm<'_>, name: &str, value: impl Into<Value>) -> Value {
     let table = vm.table(0);
     set(&table, name.into(), value.into());
@@ -70,10 +71,10 @@ pub(super) fn field(vm: &mut Vm<'_>, name: &str, value: impl Into<Value>) -> Val
 }
 
 fn set(table: &Table, key: Value, value: Value) {
-    let _a_new_table_takes_it = table.set(key, value);
+    let _new_table_is_writable = table.set(key, value);
 }
 
-/// Appends what a script returned.
+/// Appends a script's result as a reply.
 pub(super) fn encode(vm: &mut Vm<'_>, value: &Value, reply: &mut Encoder<'_>) -> Result<(), Stop> {
     match write(vm, value, reply, 0) {
         Err(Error::Stopped(stop)) => Err(stop),
@@ -100,8 +101,8 @@ fn write(
     Ok(())
 }
 
-/// A number without its fraction, as the processors of servers cut it off.
-#[expect(clippy::cast_possible_truncation, reason = "what does not fit was looked at")]
+/// Truncates a number to an integer. Like x86-64, returns `i64::MIN` if it is out of range.
+#[expect(clippy::cast_possible_truncation, reason = "the range is checked")]
 fn integer(number: f64) -> i64 {
     if number.abs() < 2_f64.powi(63) { number as i64 } else { i64::MIN }
 }
@@ -146,7 +147,7 @@ fn write_table(
         reply.verbatim(format, &*text);
         return Ok(());
     }
-    // Up to the first nil.
+    // The array ends at the first nil.
     let mut length = 0;
     while !table.get_at(length + 1).is_nil() {
         length += 1;
@@ -166,7 +167,8 @@ fn write_keys(
     depth: usize,
     is_map: bool,
 ) -> Result<(), Error> {
-    let (mut pairs, mut key) = (Vec::new(), Value::Nil);
+    let mut pairs = Vec::new();
+    let mut key = Value::Nil;
     while let Some((next, value)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
         key = next.clone();
         pairs.push((next, value));

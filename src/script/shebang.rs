@@ -1,13 +1,13 @@
-//! The first line of a script that says how it wants to run: `#!lua flags=no-writes`.
+//! The optional first line of a script that declares its flags: `#!lua flags=no-writes`.
 
-/// What scripts may ask for. Only the first has a meaning here.
+/// The accepted flags. Only the first has an effect.
 const FLAGS: [&str; 5] =
     ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// Whether a script asks to be kept from writing.
+/// Returns whether a script declares that it does not write.
 ///
 /// # Errors
-/// The error reply that says what is wrong with its first line.
+/// Returns the error reply for an invalid first line.
 pub(super) fn is_read_only(text: &[u8]) -> Result<bool, String> {
     if !text.starts_with(b"#!") {
         return Ok(false);
@@ -36,7 +36,8 @@ pub(super) fn is_read_only(text: &[u8]) -> Result<bool, String> {
     Ok(is_read_only)
 }
 
-/// The script itself: it begins at the end of that line, so that its lines keep their numbers.
+/// Returns the script without its shebang. The line break is kept, so line numbers do not change.
+// RENAME behind strip
 pub(super) fn behind(text: &[u8]) -> &[u8] {
     if !text.starts_with(b"#!") {
         return text;

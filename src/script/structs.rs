@@ -1,34 +1,38 @@
-//! `struct`: numbers and texts as the bytes of C structures (Roberto Ierusalimschy's library).
+//! The `struct` library by Roberto Ierusalimschy: packs numbers and strings as C structures.
 
 use crate::script::lua::{Arguments, Error, Library, Outcome, Value, Vm};
 
-/// The longest integer.
+/// The maximum size of an integer in bytes.
 const INTEGER_MAX: usize = 32;
-/// The strongest alignment of a machine.
+/// The largest native alignment.
 const NATIVE_ALIGNMENT: usize = 8;
 
-/// Adds the table.
+/// Registers the library.
 pub(super) fn add(library: &Library) {
     library.add("struct", &[("pack", pack), ("size", size), ("unpack", unpack)]);
 }
 
-/// One part of a structure.
+/// One field of a structure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Part StructField
 enum Part {
     Signed(usize),
     Unsigned(usize),
     Float,
     Double,
-    /// A text that ends with a zero.
+    /// A zero-terminated string.
+    // RENAME Ended ZeroTerminated
     Ended,
-    /// A text of so many bytes; 0 for all that there are.
+    /// A string of this many bytes. With 0, the length comes from the data.
     Text(usize),
     Padding,
 }
 
-/// Reads a description part by part.
+/// A parser that yields the fields of a format string.
+// RENAME Shape FormatParser
 struct Shape<'t> {
     rest: &'t [u8],
+    // RENAME is_big is_big_endian
     is_big: bool,
     alignment: usize,
 }
@@ -48,7 +52,7 @@ impl<'t> Shape<'t> {
             .map(|digits| digits.parse().unwrap_or(usize::MAX))
     }
 
-    /// The next part; `None` at the end.
+    /// Returns the next field; `None` at the end.
     fn next(&mut self, vm: &Vm<'_>) -> Result<Option<Part>, Error> {
         loop {
             let Some((letter, rest)) = self.rest.split_first() else { return Ok(None) };
@@ -95,13 +99,14 @@ impl<'t> Shape<'t> {
         }
     }
 
-    /// How many bytes lie between a place and the next part.
+    /// Returns the padding in bytes that aligns a field at offset `at`.
+    // RENAME gap padding
     fn gap(&self, part: Part, at: usize) -> usize {
         let length = part.length();
-        let has_place =
+        let is_aligned =
             matches!(part, Part::Signed(_) | Part::Unsigned(_) | Part::Float | Part::Double);
         let alignment = length.min(self.alignment);
-        if !has_place || alignment <= 1 || !alignment.is_power_of_two() {
+        if !is_aligned || alignment <= 1 || !alignment.is_power_of_two() {
             return 0;
         }
         at.next_multiple_of(alignment) - at
@@ -122,7 +127,9 @@ impl Part {
 
 fn pack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
-    let (mut shape, mut out, mut number) = (Shape::new(&text), Vec::new(), 1);
+    let mut shape = Shape::new(&text);
+    let mut out = Vec::new();
+    let mut number = 1;
     while let Some(part) = shape.next(vm)? {
         vm.room_behind(out.len(), part.length())?;
         out.resize(out.len() + shape.gap(part, out.len()), 0);
@@ -135,7 +142,7 @@ fn pack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
                 let integer = vm.integer(arguments, number)?;
                 put(&mut out, &integer.to_le_bytes(), length, shape.is_big, integer < 0);
             }
-            #[expect(clippy::cast_possible_truncation, reason = "that is asked")]
+            #[expect(clippy::cast_possible_truncation, reason = "the truncation is intended")]
             Part::Float => {
                 let bytes = (vm.number(arguments, number)? as f32).to_le_bytes();
                 put(&mut out, &bytes, 4, shape.is_big, false);
@@ -157,11 +164,11 @@ fn pack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         }
         number += 1;
     }
-    vm.give(out);
+    vm.push_result(out);
     Ok(())
 }
 
-/// Appends the lowest bytes of a number, with its sign in front of them if there are not so many.
+/// Appends the lowest `length` bytes of a number, sign-extended if it has fewer.
 fn put(out: &mut Vec<u8>, bytes: &[u8], length: usize, is_big: bool, is_negative: bool) {
     let start = out.len();
     let fill = if is_negative { 0xff } else { 0 };
@@ -173,7 +180,8 @@ fn put(out: &mut Vec<u8>, bytes: &[u8], length: usize, is_big: bool, is_negative
 
 fn size(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
-    let (mut shape, mut size) = (Shape::new(&text), 0_usize);
+    let mut shape = Shape::new(&text);
+    let mut size = 0_usize;
     while let Some(part) = shape.next(vm)? {
         if matches!(part, Part::Ended | Part::Text(0)) {
             let option = if part == Part::Ended { "s" } else { "c0" };
@@ -181,12 +189,13 @@ fn size(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         }
         size = size.saturating_add(shape.gap(part, size)).saturating_add(part.length());
     }
-    vm.give(size);
+    vm.push_result(size);
     Ok(())
 }
 
 fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (text, data) = (vm.text(arguments, 0)?, vm.text(arguments, 1)?);
+    let text = vm.text(arguments, 0)?;
+    let data = vm.text(arguments, 1)?;
     let from = vm.integer_or(arguments, 2, 1)?;
     let Some(mut at) = usize::try_from(from).ok().and_then(|from| from.checked_sub(1)) else {
         return Err(vm.bad_argument(2, "offset must be 1 or greater"));
@@ -196,13 +205,13 @@ fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     while let Some(part) = shape.next(vm)? {
         at = at.saturating_add(shape.gap(part, at));
         let length = match (part, &last) {
-            // The number before it tells its length.
+            // The preceding number is the length.
             (Part::Text(0), Value::Number(length)) => {
                 vm.take_back();
                 #[expect(
                     clippy::cast_possible_truncation,
                     clippy::cast_sign_loss,
-                    reason = "it is one"
+                    reason = "the value is a length"
                 )]
                 let length = *length as usize;
                 length
@@ -232,9 +241,9 @@ fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         }
         vm.room(bytes.len())?;
         last = value_of(part, bytes, shape.is_big);
-        vm.give(last.clone());
+        vm.push_result(last.clone());
     }
-    vm.give(at + 1);
+    vm.push_result(at + 1);
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The texts of scripts by their hash, for `EVALSHA`.
+//! The cache of script sources by hash, for `EVALSHA`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,33 +7,34 @@ use super::TEXT_MAX;
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-/// Bytes of all texts that a node keeps.
+/// Maximum bytes of all sources that a node caches.
 const TEXTS_MAX: usize = 16 * 1024 * 1024;
-/// Bytes that a text takes beside its own.
+/// The overhead in bytes that is charged for each source.
+// RENAME HEAD ENTRY_OVERHEAD
 const HEAD: usize = 128;
 
-/// The SHA-1 of a script's text, by which clients call it.
+/// The SHA-1 of a script's source, by which clients call it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Sha([u8; 20]);
 
 impl Sha {
-    /// The hash of a text.
+    /// Computes the hash of a source.
     pub(crate) fn of(text: &[u8]) -> Self {
         let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
         Self(hash.as_ref().try_into().unwrap_or_default())
     }
 
-    /// The hash as it travels between nodes.
+    /// Returns the bytes of the hash, as sent between nodes.
     pub(crate) const fn bytes(self) -> [u8; 20] {
         self.0
     }
 
-    /// A hash that came from another node.
+    /// Wraps a hash that was received from another node.
     pub(crate) const fn from_bytes(bytes: [u8; 20]) -> Self {
         Self(bytes)
     }
 
-    /// Reads 40 hexadecimal digits; `None` if it is anything else.
+    /// Parses exactly 40 hexadecimal digits.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let mut bytes = [0; 20];
         let (pairs, []) = text.as_chunks::<2>() else { return None };
@@ -55,18 +56,20 @@ impl fmt::Display for Sha {
     }
 }
 
-/// The texts that a node keeps. What was not used for the longest time goes first.
+/// A node's cache of script sources. The least recently used one is evicted first.
 #[derive(Debug, Default)]
+// RENAME Texts SourceCache
 pub(crate) struct Texts {
     known: BTreeMap<Sha, (Bytes, u64)>,
-    /// When each was used last.
+    /// The hashes, ordered by the time of their last use.
     uses: BTreeMap<u64, Sha>,
     now: u64,
     bytes: usize,
 }
 
 impl Texts {
-    /// Keeps the text of a hash, unless it is too long for a script.
+    /// Caches a source under its hash, unless it exceeds the size limit of a script.
+    // RENAME keep insert
     pub(crate) fn keep(&mut self, sha: Sha, text: &[u8]) {
         if text.len() <= TEXT_MAX && self.find(sha).is_none() {
             self.bytes += text.len() + HEAD;
@@ -82,7 +85,7 @@ impl Texts {
         }
     }
 
-    /// The text of a hash, which counts as a use.
+    /// Returns the source with this hash, and marks it as used.
     pub(crate) fn find(&mut self, sha: Sha) -> Option<Bytes> {
         self.now += 1;
         let (text, used) = self.known.get_mut(&sha)?;
@@ -92,17 +95,18 @@ impl Texts {
         Some(text.clone())
     }
 
-    /// Whether a text is there.
+    /// Returns whether the source with this hash is cached.
+    // RENAME has contains
     pub(crate) fn has(&self, sha: Sha) -> bool {
         self.known.contains_key(&sha)
     }
 
-    /// How many texts there are, and the bytes that they take.
+    /// Returns the number of cached sources and their size in bytes.
     pub(crate) fn size(&self) -> (usize, usize) {
         (self.known.len(), self.bytes)
     }
 
-    /// Forgets all.
+    /// Removes all sources.
     pub(crate) fn clear(&mut self) {
         *self = Self { now: self.now, ..Self::default() };
     }
@@ -126,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_used_stays_when_others_go() {
+    fn a_recently_used_source_survives_eviction() {
         let mut texts = Texts::default();
         let used = Sha::of(b"return 0");
         texts.keep(used, b"return 0");

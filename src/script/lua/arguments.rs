@@ -1,4 +1,4 @@
-//! What functions of this program ask of their arguments. Errors have the texts of Lua 5.1.
+//! Argument checks for native functions. Error messages match Lua 5.1.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use super::value::Value;
 use super::vm::{Arguments, Vm};
 
 impl Vm<'_> {
-    /// The error of an argument, which is counted from 0.
+    /// Creates the error for an invalid argument. `number` counts from 0.
     pub(crate) fn bad_argument(&self, number: usize, why: &str) -> Error {
         let called = self.calls.frames.last().filter(|_| self.is_direct());
         let called =
@@ -25,7 +25,7 @@ impl Vm<'_> {
         self.error(&text)
     }
 
-    /// The error of an argument of another type.
+    /// Creates the error for an argument of the wrong type.
     pub(crate) fn wrong_type(
         &self,
         arguments: Arguments<'_>,
@@ -37,10 +37,10 @@ impl Vm<'_> {
         self.bad_argument(number, &format!("{wanted} expected, got {kind}"))
     }
 
-    /// An argument that must be there.
+    /// Returns a required argument of any type.
     ///
     /// # Errors
-    /// It is not.
+    /// The argument is missing.
     pub(crate) fn any(&self, arguments: Arguments<'_>, number: usize) -> Result<Value, Error> {
         if number >= arguments.count {
             return Err(self.bad_argument(number, "value expected"));
@@ -48,28 +48,28 @@ impl Vm<'_> {
         Ok(self.argument(arguments, number))
     }
 
-    /// A number, or a text that says one.
+    /// Returns an argument as a number. A numeric string is converted.
     ///
     /// # Errors
-    /// It is neither.
+    /// The argument is neither a number nor a numeric string.
     pub(crate) fn number(&self, arguments: Arguments<'_>, number: usize) -> Result<f64, Error> {
         let value = self.argument(arguments, number).to_number();
         value.ok_or_else(|| self.wrong_type(arguments, number, "number"))
     }
 
-    /// A number without its fraction.
+    /// Returns a numeric argument, truncated to an integer.
     ///
     /// # Errors
-    /// It is no number.
-    #[expect(clippy::cast_possible_truncation, reason = "it is cut off")]
+    /// The argument is not numeric.
+    #[expect(clippy::cast_possible_truncation, reason = "the truncation is intended")]
     pub(crate) fn integer(&self, arguments: Arguments<'_>, number: usize) -> Result<i64, Error> {
         self.number(arguments, number).map(|number| number as i64)
     }
 
-    /// The same, or something else where there is none.
+    /// Returns an optional integer argument, or `otherwise` if it is missing or `nil`.
     ///
     /// # Errors
-    /// It is there, and no number.
+    /// The argument is present but not numeric.
     pub(crate) fn integer_or(
         &self,
         arguments: Arguments<'_>,
@@ -82,19 +82,19 @@ impl Vm<'_> {
         self.integer(arguments, number)
     }
 
-    /// A text, or a number as text.
+    /// Returns an argument as a string. A number is converted.
     ///
     /// # Errors
-    /// It is neither.
+    /// The argument is neither a string nor a number.
     pub(crate) fn text(&self, arguments: Arguments<'_>, number: usize) -> Result<Text, Error> {
         let value = self.argument(arguments, number).to_text();
         value.ok_or_else(|| self.wrong_type(arguments, number, "string"))
     }
 
-    /// A table.
+    /// Returns a table argument.
     ///
     /// # Errors
-    /// It is none.
+    /// The argument is not a table.
     pub(crate) fn table_at(
         &self,
         arguments: Arguments<'_>,
@@ -106,10 +106,10 @@ impl Vm<'_> {
         }
     }
 
-    /// A function.
+    /// Returns a function argument.
     ///
     /// # Errors
-    /// It is none.
+    /// The argument is not a function.
     pub(crate) fn function_at(
         &self,
         arguments: Arguments<'_>,

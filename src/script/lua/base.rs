@@ -1,4 +1,4 @@
-//! The functions that have no table: `pairs`, `pcall`, `tostring` and the like.
+//! The base library: global functions such as `pairs`, `pcall` and `tostring`.
 
 use std::rc::Rc;
 
@@ -9,12 +9,12 @@ use super::table::Table;
 use super::value::{Native, Run, Value};
 use super::vm::{self, Arguments, Outcome, Vm};
 
-/// Values that `unpack` gives at most.
+/// Maximum values that `unpack` returns.
 const UNPACKED_MAX: i64 = 7_990;
-/// Bytes of a script's name in errors.
+/// Maximum bytes of a chunk name in error messages.
 const NAME_MAX: usize = 60;
 
-/// Adds them to the global table.
+/// Registers the functions in the global table.
 pub(super) fn add(library: &Library) {
     let functions: [(&'static str, Run); 19] = [
         ("assert", assert),
@@ -65,13 +65,15 @@ fn assert(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 fn collect_garbage(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let what = match vm.argument(arguments, 0) {
+    let option = match vm.argument(arguments, 0) {
         Value::Nil => "collect".into(),
         _ => vm.text(arguments, 0)?,
     };
-    match &*what {
-        b"count" => vm.give(kilobytes()),
-        b"collect" | b"stop" | b"restart" | b"step" | b"setpause" | b"setstepmul" => vm.give(0.0),
+    match &*option {
+        b"count" => vm.push_result(kilobytes()),
+        b"collect" | b"stop" | b"restart" | b"step" | b"setpause" | b"setstepmul" => {
+            vm.push_result(0.0)
+        }
         other => {
             let option = String::from_utf8_lossy(other);
             return Err(vm.bad_argument(0, &format!("invalid option '{option}'")));
@@ -86,7 +88,7 @@ fn kilobytes() -> f64 {
 }
 
 fn gc_info(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
-    vm.give(kilobytes().floor());
+    vm.push_result(kilobytes().floor());
     Ok(())
 }
 
@@ -111,7 +113,7 @@ fn get_metatable(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         Value::Text(_) => Value::Table(Rc::clone(&vm.library.of_text)),
         _ => Value::Nil,
     };
-    vm.give(metatable);
+    vm.push_result(metatable);
     Ok(())
 }
 
@@ -129,20 +131,20 @@ fn set_metatable(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         return Err(vm.failure("Attempt to modify a readonly table"));
     }
     table.set_metatable(metatable);
-    vm.give(Value::Table(table));
+    vm.push_result(Value::Table(table));
     Ok(())
 }
 
-/// What a script is called whose text is no file's.
+/// Formats the name of a loaded chunk for error messages.
 fn name_of_script(name: &[u8]) -> String {
     let text = String::from_utf8_lossy(name);
     if let Some(name) = text.strip_prefix(['=', '@']) {
         return name.chars().take(NAME_MAX - 1).collect();
     }
     let line = text.lines().next().unwrap_or_default();
-    let room = NAME_MAX - "[string \"...\"]".len() - 1;
-    if line.len() < text.len() || line.len() > room {
-        let start: String = line.chars().take(room).collect();
+    let capacity = NAME_MAX - "[string \"...\"]".len() - 1;
+    if line.len() < text.len() || line.len() > capacity {
+        let start: String = line.chars().take(capacity).collect();
         return format!("[string \"{start}...\"]");
     }
     format!("[string \"{line}\"]")
@@ -151,10 +153,10 @@ fn name_of_script(name: &[u8]) -> String {
 fn load_text(vm: &mut Vm<'_>, source: &[u8], name: &[u8]) -> Outcome {
     vm.room(source.len().saturating_mul(8))?;
     match vm::load(source, &name_of_script(name)) {
-        Ok(function) => vm.give(function),
+        Ok(function) => vm.push_result(function),
         Err(text) => {
-            vm.give(Value::Nil);
-            vm.give(text);
+            vm.push_result(Value::Nil);
+            vm.push_result(text);
         }
     }
     Ok(())
@@ -185,8 +187,8 @@ fn load(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
                 source.extend_from_slice(&part);
             }
             _ => {
-                vm.give(Value::Nil);
-                vm.give("reader function must return a string");
+                vm.push_result(Value::Nil);
+                vm.push_result("reader function must return a string");
                 return Ok(());
             }
         }
@@ -201,32 +203,33 @@ fn next(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         return Err(vm.failure("invalid key to 'next'"));
     };
     if key.is_nil() {
-        vm.give(Value::Nil);
+        vm.push_result(Value::Nil);
     } else {
-        vm.give(key);
-        vm.give(value);
+        vm.push_result(key);
+        vm.push_result(value);
     }
     Ok(())
 }
 
-/// The value that a function keeps.
+/// Returns the first upvalue of the called function.
+// RENAME kept first_upvalue
 fn kept(arguments: Arguments<'_>) -> Value {
     arguments.native.kept.borrow().first().cloned().unwrap_or_default()
 }
 
 fn pairs(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
-    vm.give(kept(arguments));
-    vm.give(Value::Table(table));
-    vm.give(Value::Nil);
+    vm.push_result(kept(arguments));
+    vm.push_result(Value::Table(table));
+    vm.push_result(Value::Nil);
     Ok(())
 }
 
 fn ipairs(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
-    vm.give(kept(arguments));
-    vm.give(Value::Table(table));
-    vm.give(0.0);
+    vm.push_result(kept(arguments));
+    vm.push_result(Value::Table(table));
+    vm.push_result(0.0);
     Ok(())
 }
 
@@ -235,29 +238,29 @@ fn next_of_array(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let index = usize::try_from(vm.integer(arguments, 1)?).unwrap_or(0) + 1;
     let value = table.get_at(index);
     if !value.is_nil() {
-        vm.give(index);
+        vm.push_result(index);
     }
-    vm.give(value);
+    vm.push_result(value);
     Ok(())
 }
 
 fn pcall(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let function = vm.any(arguments, 0)?;
-    let passed = vm.arguments(arguments, 1);
-    match vm.call(&function, &passed) {
+    let call_arguments = vm.arguments(arguments, 1);
+    match vm.call(&function, &call_arguments) {
         Ok(results) => {
-            vm.give(true);
+            vm.push_result(true);
             vm.given.extend(results);
         }
         Err(Error::Raised(value)) => {
             vm.failed_at = None;
-            // An error of Redis is told as its text.
+            // A Redis error table is returned as its message.
             let text = match &value {
                 Value::Table(table) => table.get(&Value::from("err")),
                 _ => Value::Nil,
             };
-            vm.give(false);
-            vm.give(if text.to_text().is_some() { text } else { value });
+            vm.push_result(false);
+            vm.push_result(if text.to_text().is_some() { text } else { value });
         }
         Err(stopped) => return Err(stopped),
     }
@@ -265,10 +268,11 @@ fn pcall(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 fn xpcall(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (function, handler) = (vm.any(arguments, 0)?, vm.any(arguments, 1)?);
+    let function = vm.any(arguments, 0)?;
+    let handler = vm.any(arguments, 1)?;
     match vm.call(&function, &[]) {
         Ok(results) => {
-            vm.give(true);
+            vm.push_result(true);
             vm.given.extend(results);
         }
         Err(Error::Raised(value)) => {
@@ -277,7 +281,7 @@ fn xpcall(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
                 Err(Error::Raised(value)) => vec![value],
                 other => other?,
             };
-            vm.give(false);
+            vm.push_result(false);
             vm.given.extend(handled);
         }
         Err(stopped) => return Err(stopped),
@@ -286,29 +290,32 @@ fn xpcall(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 fn raw_equal(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (one, other) = (vm.any(arguments, 0)?, vm.any(arguments, 1)?);
-    vm.give(one.is(&other));
+    let one = vm.any(arguments, 0)?;
+    let other = vm.any(arguments, 1)?;
+    vm.push_result(one.is(&other));
     Ok(())
 }
 
 fn raw_get(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (table, key) = (vm.table_at(arguments, 0)?, vm.any(arguments, 1)?);
-    vm.give(table.get(&key));
+    let table = vm.table_at(arguments, 0)?;
+    let key = vm.any(arguments, 1)?;
+    vm.push_result(table.get(&key));
     Ok(())
 }
 
 fn raw_set(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
-    let (key, value) = (vm.any(arguments, 1)?, vm.any(arguments, 2)?);
+    let key = vm.any(arguments, 1)?;
+    let value = vm.any(arguments, 2)?;
     table.set(key, value).map_err(|refused| vm.failure(refused.text()))?;
-    vm.give(Value::Table(table));
+    vm.push_result(Value::Table(table));
     Ok(())
 }
 
 fn select(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let others = arguments.count.saturating_sub(1);
     if matches!(vm.argument(arguments, 0), Value::Text(text) if text.first() == Some(&b'#')) {
-        vm.give(others);
+        vm.push_result(others);
         return Ok(());
     }
     let number = vm.integer(arguments, 0)?;
@@ -327,7 +334,7 @@ fn to_number(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let value = vm.any(arguments, 0)?;
     let base = vm.integer_or(arguments, 1, 10)?;
     if base == 10 {
-        vm.give(value.to_number().map_or(Value::Nil, Value::Number));
+        vm.push_result(value.to_number().map_or(Value::Nil, Value::Number));
         return Ok(());
     }
     let text = vm.text(arguments, 0)?;
@@ -354,20 +361,20 @@ fn to_number(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         Some(if is_negative { number.wrapping_neg() } else { number })
     });
     #[expect(clippy::cast_precision_loss, reason = "as Lua does")]
-    vm.give(number.map_or(Value::Nil, |number| Value::Number(number as f64)));
+    vm.push_result(number.map_or(Value::Nil, |number| Value::Number(number as f64)));
     Ok(())
 }
 
 fn to_string(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let value = vm.any(arguments, 0)?;
     let text = vm.text_of(&value)?;
-    vm.give(text);
+    vm.push_result(text);
     Ok(())
 }
 
 fn kind(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let kind = vm.any(arguments, 0)?.kind();
-    vm.give(kind);
+    vm.push_result(kind);
     Ok(())
 }
 
@@ -388,11 +395,11 @@ fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-/// The value of a whole number.
+/// Returns the value at an integer key.
 pub(super) fn value_at(table: &Table, index: i64) -> Value {
     match usize::try_from(index) {
         Ok(index) if index > 0 => table.get_at(index),
-        #[expect(clippy::cast_precision_loss, reason = "keys are such numbers")]
+        #[expect(clippy::cast_precision_loss, reason = "table keys are floats")]
         _ => table.get(&Value::Number(index as f64)),
     }
 }

@@ -1,4 +1,4 @@
-//! What the machine runs: instructions on the registers of a function.
+//! Bytecode: instructions that operate on the registers of a function.
 
 use std::rc::Rc;
 
@@ -6,80 +6,95 @@ use super::text::Text;
 use super::value::Value;
 use super::{compiler, parser};
 
-/// A register of the function that runs.
+/// A register of the running function.
 pub(super) type Register = u8;
 
-/// As many values as there are.
+/// The count that stands for a variable number of values.
 pub(super) const OPEN: u8 = u8::MAX;
 
 /// A register, or a constant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Operand(pub(super) u16);
 
-/// The first number of an operand that stands for a constant.
+/// The lowest operand that refers to a constant. Lower ones are registers.
+// RENAME CONSTANTS FIRST_CONSTANT
 pub(super) const CONSTANTS: u16 = 256;
 
-/// One instruction. What it changes comes first.
+/// The destination and the operands of an arithmetic instruction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct BinaryOperands {
+    pub(super) to: Register,
+    pub(super) left: Operand,
+    pub(super) right: Operand,
+}
+
+/// An instruction. The destination comes first.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Op {
     Move(Register, Register),
     Constant(Register, u32),
-    /// `nil` to so many registers.
+    /// Sets this many registers to `nil`.
     Nil(Register, u8),
     Boolean(Register, bool),
-    /// From here on functions share the variable in this register.
+    /// Moves the variable in this register into a cell that closures can share.
     Share(Register),
-    /// The value of a shared variable, and a new one for it.
+    /// Reads a shared local variable. `SetShared` writes it.
     GetShared(Register, Register),
     SetShared(Register, Register),
-    /// The same for one that the function captured.
+    /// Reads an upvalue. `SetCaptured` writes it.
     GetCaptured(Register, u8),
     SetCaptured(u8, Register),
     GetGlobal(Register, u32),
     SetGlobal(u32, Register),
-    /// Something of a table by its key.
+    /// Reads a table field by key.
     Index(Register, Register, Operand),
     SetIndex(Register, Operand, Operand),
-    /// A method by its name, and behind it the value whose method it is.
+    /// Loads a method by name, and puts its receiver in the next register.
     Method(Register, Register, Operand),
-    Add(Register, Operand, Operand),
-    Subtract(Register, Operand, Operand),
-    Multiply(Register, Operand, Operand),
-    Divide(Register, Operand, Operand),
-    Modulo(Register, Operand, Operand),
-    Power(Register, Operand, Operand),
+    Add(BinaryOperands),
+    Subtract(BinaryOperands),
+    Multiply(BinaryOperands),
+    Divide(BinaryOperands),
+    Modulo(BinaryOperands),
+    Power(BinaryOperands),
     Minus(Register, Register),
     Not(Register, Register),
     Length(Register, Register),
-    /// Joins so many values, from the second register on.
+    /// Concatenates this many values, starting at the second register.
     Concat(Register, Register, u8),
     Jump(i32),
-    /// Jumps if the value counts as this.
+    /// Jumps if the value's truthiness equals the flag.
     JumpIf(Register, bool, i32),
-    /// Compares; the jump behind it is taken if the answer is this.
+    /// Compares two operands. The following jump is taken if the result equals the flag.
     Equal(bool, Operand, Operand),
     Less(bool, Operand, Operand),
     LessEqual(bool, Operand, Operand),
-    /// Calls with so many arguments, which lie behind the function, and takes so many results.
+    /// Calls a function with this many arguments in the following registers, and takes this many
+    /// results.
     Call(Register, u8, u8),
-    /// The same in the place of the function that runs.
+    /// Calls a function, replacing the running frame.
     TailCall(Register, u8),
     Return(Register, u8),
-    /// A loop over numbers: its number, limit and step, and then the variable.
+    /// Prepares a numeric `for`. The registers hold the counter, limit, step and loop variable.
+    // RENAME CountStart NumericForStart
     CountStart(Register, i32),
+    // RENAME CountNext NumericForNext
     CountNext(Register, i32),
-    /// A loop over what a function gives: the function, its two arguments, and then so many
-    /// variables. The jump behind it goes on.
+    /// Advances a generic `for`. The registers hold the iterator, its two arguments, and this many
+    /// loop variables. The following jump continues the loop.
+    // RENAME EachNext GenericForNext
     EachNext(Register, u8),
     Table(Register, u16),
-    /// Puts so many values into the table in front of them, behind its first ones.
+    /// Stores this many values from the following registers in the table, after the given number of
+    /// items.
     List(Register, u8, u32),
     Function(Register, u32),
-    /// The arguments that have no name.
+    /// Loads the variable arguments.
+    // RENAME Rest Varargs
     Rest(Register, u8),
 }
 
-/// A function as the machine runs it.
+/// A compiled function.
 #[derive(Debug)]
 pub(super) struct Code {
     pub(super) ops: Vec<Op>,
@@ -87,49 +102,53 @@ pub(super) struct Code {
     pub(super) lines: Vec<u32>,
     pub(super) constants: Vec<Value>,
     pub(super) functions: Vec<Rc<Self>>,
-    /// Which variables a new function captures: whether it is one of this frame, and which.
+    /// The source of each upvalue: whether it is a register of the enclosing frame rather than one
+    /// of its upvalues, and the index.
     pub(super) captures: Vec<(bool, u8)>,
     pub(super) registers: u8,
     pub(super) parameters: u8,
     pub(super) is_variadic: bool,
     /// The register of the variable `arg`.
     pub(super) arg: Option<Register>,
-    /// What the operands of instructions are called, for errors.
+    /// The source names of operands, for error messages.
     pub(super) names: Vec<Name>,
-    /// What the script is called.
+    /// The name of the script.
     pub(super) script: Rc<str>,
 }
 
-/// What a value is called in the script.
+/// The source name of an instruction's operand.
 #[derive(Clone, Debug)]
+// RENAME Name OperandName
 pub(super) struct Name {
-    /// The instruction.
+    /// The index of the instruction.
     pub(super) at: usize,
-    /// Its operand, in the order of the script.
+    /// The index of the operand, in source order.
     pub(super) operand: u8,
     pub(super) kind: &'static str,
     pub(super) text: Text,
 }
 
 impl Code {
-    /// Understands a script.
+    /// Parses and compiles a script.
+    // RENAME of compile
     pub(super) fn of(source: &[u8], script: &str) -> Result<Rc<Self>, String> {
         let tree = parser::parse(source);
         let code = tree.and_then(|tree| compiler::compile(&tree, &script.into()));
         code.map(Rc::new).map_err(|error| format!("{script}:{}: {}", error.line, error.text))
     }
 
-    /// The line of the instruction before this one.
+    /// Returns the line of the instruction before `next`.
     pub(super) fn line(&self, next: usize) -> u32 {
         next.checked_sub(1).and_then(|at| self.lines.get(at)).copied().unwrap_or_default()
     }
 
-    /// The place of the instruction before this one: `script:line: `.
+    /// Returns the location of the instruction before `next`, as `script:line: `.
+    // RENAME place location
     pub(super) fn place(&self, next: usize) -> String {
         format!("{}:{}: ", self.script, self.line(next))
     }
 
-    /// What an operand is called: ` global 'x'`. Empty if it has no name.
+    /// Describes an operand, as in ` global 'x'`. The result is empty if it has no name.
     pub(super) fn name_of(&self, at: usize, operand: u8) -> String {
         let name = self.names_at(at).find(|name| name.operand == operand);
         name.map_or_else(String::new, |name| {
@@ -137,7 +156,8 @@ impl Code {
         })
     }
 
-    /// What a function is called by the instruction that calls it.
+    /// Returns the name of the function that the instruction at `at` calls.
+    // RENAME called callee_name
     pub(super) fn called(&self, at: usize) -> Option<&Name> {
         self.names_at(at).next()
     }

@@ -1,4 +1,4 @@
-//! Coroutines: a stack of calls that can be left and gone on with.
+//! Call stacks, and the coroutines that suspend and resume them.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -6,37 +6,43 @@ use std::rc::Rc;
 use super::heap;
 use super::value::{Function, Value};
 
-/// Bytes of a coroutine beside its values.
+/// The overhead in bytes that is charged for a coroutine, in addition to its values.
+// RENAME HEAD COROUTINE_OVERHEAD
 const HEAD: usize = 256;
 
-/// The calls of a coroutine, or of the script itself, with their values.
+/// The call frames and registers of a coroutine, or of the main script.
 #[derive(Debug, Default)]
+// RENAME Calls CallStack
 pub(super) struct Calls {
-    /// The registers of all functions that were called, one behind the other.
+    /// The registers of all active functions, in call order.
     pub(super) stack: Vec<Value>,
     pub(super) frames: Vec<Frame>,
-    /// Where the results of what it waits for go, and how many are wanted.
+    /// The stack index and the wanted number of results of the pending `yield`.
+    // RENAME waits pending_yield
     pub(super) waits: Option<(usize, u8)>,
 }
 
-/// A function that runs.
+/// The state of an active function call.
 #[derive(Debug)]
 pub(super) struct Frame {
     pub(super) function: Rc<Function>,
     /// The next instruction.
     pub(super) next: usize,
-    /// Where its registers begin.
+    /// The stack index of the first register.
     pub(super) base: usize,
-    /// Where its results go, and how many are wanted.
+    /// The stack index for the results, and the number that the caller wants.
     pub(super) results: (usize, u8),
-    /// The arguments that have no name.
+    /// The variable arguments.
+    // RENAME rest varargs
     pub(super) rest: Rest,
-    /// Whether a function of this program waits for it.
+    /// Whether native code made this call, and so waits for it to return.
+    // RENAME is_first is_entry
     pub(super) is_first: bool,
 }
 
-/// Arguments that have no name; they count as memory.
+/// The variable arguments of a call. They are charged as memory.
 #[derive(Debug, Default)]
+// RENAME Rest Varargs
 pub(super) struct Rest(Vec<Value>);
 
 impl Rest {
@@ -58,13 +64,13 @@ impl Drop for Rest {
     }
 }
 
-/// What a coroutine does at the moment.
+/// The status of a coroutine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Status {
     #[default]
     Suspended,
     Running,
-    /// It waits for another one that it has resumed.
+    /// It has resumed another coroutine, and waits for it.
     Normal,
     Dead,
 }
@@ -72,23 +78,26 @@ pub(super) enum Status {
 /// A coroutine.
 #[derive(Debug)]
 pub(crate) struct Coroutine {
-    /// Its calls while it does not run.
+    /// The call stack, while the coroutine is not running.
     pub(super) calls: RefCell<Calls>,
     pub(super) status: Cell<Status>,
-    /// What it runs, until it has begun.
+    /// The body, until the coroutine has started.
     pub(super) function: RefCell<Value>,
 }
 
 impl Coroutine {
     pub(super) fn new(function: Value) -> Rc<Self> {
         heap::take(HEAD);
-        let (calls, status) = (RefCell::default(), Cell::default());
+        let calls = RefCell::default();
+        let status = Cell::default();
         Rc::new(Self { calls, status, function: RefCell::new(function) })
     }
 
-    /// Forgets everything, also what holds the coroutine itself.
+    /// Drops all contents, which breaks any reference cycle through this coroutine.
+    // RENAME cut_open break_cycles
     pub(super) fn cut_open(&self) {
-        let (_calls, function) = (self.calls.take(), self.function.take());
+        let _calls = self.calls.take();
+        let function = self.function.take();
         heap::free(std::iter::once(function));
     }
 }
@@ -101,7 +110,8 @@ impl Drop for Coroutine {
 }
 
 impl Calls {
-    /// Makes the stack longer.
+    /// Extends the stack to `length`, and charges the memory.
+    // RENAME reach grow
     pub(super) fn reach(&mut self, length: usize) {
         let before = self.stack.capacity();
         self.stack.resize(length, Value::Nil);

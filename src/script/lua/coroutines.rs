@@ -1,4 +1,4 @@
-//! `coroutine`: calls that are left and gone on with.
+//! The `coroutine` library.
 
 use std::mem;
 use std::rc::Rc;
@@ -10,10 +10,10 @@ use super::library::Library;
 use super::value::{Native, Value};
 use super::vm::{Arguments, Outcome, Vm};
 
-/// Coroutines that may have resumed each other.
+/// Maximum nesting depth of active coroutines.
 const RUNNING_MAX: usize = 100;
 
-/// Adds the table.
+/// Registers the library.
 pub(super) fn add(library: &Library) {
     library.add(
         "coroutine",
@@ -33,14 +33,14 @@ fn create(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         return Err(vm.bad_argument(0, "Lua function expected"));
     };
     let coroutine = vm.coroutine(Value::Function(function));
-    vm.give(Value::Coroutine(coroutine));
+    vm.push_result(Value::Coroutine(coroutine));
     Ok(())
 }
 
 fn wrap(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     create(vm, arguments)?;
     let coroutine = vm.given.pop().unwrap_or_default();
-    vm.give(Value::Native(Native::keeping("wrap", go_on_wrapped, vec![coroutine])));
+    vm.push_result(Value::Native(Native::keeping("wrap", go_on_wrapped, vec![coroutine])));
     Ok(())
 }
 
@@ -56,19 +56,20 @@ fn resume(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let passed = vm.arguments(arguments, 1);
     match vm.resume(&coroutine, passed) {
         Ok(results) => {
-            vm.give(true);
+            vm.push_result(true);
             vm.given.extend(results);
         }
         Err(Error::Raised(value)) => {
             vm.failed_at = None;
-            vm.give(false);
-            vm.give(value);
+            vm.push_result(false);
+            vm.push_result(value);
         }
         Err(stopped) => return Err(stopped),
     }
     Ok(())
 }
 
+// RENAME go_on_wrapped resume_wrapped
 fn go_on_wrapped(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let kept = arguments.native.kept.borrow().first().cloned();
     let Some(Value::Coroutine(coroutine)) = kept else { return Ok(()) };
@@ -88,13 +89,13 @@ fn go_on_wrapped(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn running(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
     let running = vm.running.last().cloned();
-    vm.give(running.map_or(Value::Nil, Value::Coroutine));
+    vm.push_result(running.map_or(Value::Nil, Value::Coroutine));
     Ok(())
 }
 
 fn status(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let status = coroutine_at(vm, arguments)?.status.get();
-    vm.give(match status {
+    vm.push_result(match status {
         Status::Suspended => "suspended",
         Status::Running => "running",
         Status::Normal => "normal",
@@ -103,6 +104,7 @@ fn status(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
+// RENAME leave yield_values
 fn leave(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if vm.running.is_empty() || vm.depth != vm.floor || !vm.is_direct() {
         return Err("attempt to yield across metamethod/C-call boundary".into());
@@ -112,7 +114,7 @@ fn leave(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 impl Vm<'_> {
-    /// Goes on with a coroutine until it is left or over. Gives what it gives.
+    /// Resumes a coroutine until it yields or returns, and returns the values that it passes back.
     fn resume(
         &mut self,
         coroutine: &Rc<Coroutine>,
@@ -127,18 +129,20 @@ impl Vm<'_> {
         if self.running.len() >= RUNNING_MAX {
             return Err("C stack overflow".into());
         }
-        if let Some(before) = self.running.last() {
-            before.status.set(Status::Normal);
+        if let Some(resumer) = self.running.last() {
+            resumer.status.set(Status::Normal);
         }
         coroutine.status.set(Status::Running);
         let outer = mem::replace(&mut self.calls, coroutine.calls.take());
-        let (top, floor, is_direct) = (self.top, self.floor, self.is_direct());
+        let top = self.top;
+        let floor = self.floor;
+        let is_direct = self.is_direct();
         self.running.push(Rc::clone(coroutine));
         self.depth += 1;
         self.floor = self.depth;
-        let went = self.go_on(coroutine, passed);
+        let outcome = self.go_on(coroutine, passed);
         let line = self.calls.frames.last().map(|frame| frame.function.code.line(frame.next));
-        coroutine.status.set(match went {
+        coroutine.status.set(match outcome {
             Err(Error::Yielded) => Status::Suspended,
             _ => Status::Dead,
         });
@@ -147,20 +151,21 @@ impl Vm<'_> {
         self.set_direct(is_direct);
         self.running.pop();
         coroutine.calls.replace(mem::replace(&mut self.calls, outer));
-        if let Some(before) = self.running.last() {
-            before.status.set(Status::Running);
+        if let Some(resumer) = self.running.last() {
+            resumer.status.set(Status::Running);
         }
-        match went {
+        match outcome {
             Err(Error::Yielded) => Ok(mem::take(&mut self.yielded)),
             Err(error) => {
                 self.failed_at = self.failed_at.or(line);
                 coroutine.cut_open();
                 Err(error)
             }
-            went => went,
+            outcome => outcome,
         }
     }
 
+    // RENAME go_on run_coroutine
     fn go_on(&mut self, coroutine: &Coroutine, passed: Vec<Value>) -> Result<Vec<Value>, Error> {
         let function = coroutine.function.take();
         if let Some((at, wanted)) = self.calls.waits.take() {

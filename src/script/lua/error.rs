@@ -1,28 +1,29 @@
-//! Why a script, or a part of it, came to no end.
+//! The reasons why a script or a call does not complete.
 
 use super::value::Value;
 
-/// An error on its way through the calls of a script.
+/// An error that unwinds the calls of a script.
 #[derive(Clone, Debug)]
 pub(crate) enum Error {
-    /// The script, or a function that it called, raised this. The script can catch it.
+    /// A value raised by the script or by a function that it called. The script can catch it.
     Raised(Value),
-    /// The script was stopped. It cannot catch that.
+    /// The script was stopped. It cannot catch this.
     Stopped(Stop),
-    /// A coroutine is left for a while; no error.
+    /// A coroutine yielded. This is not a failure.
     Yielded,
 }
 
-/// Why a script was stopped.
+/// The reason why a script was stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// It took too long.
+    /// It exceeded its time limit.
     Time,
-    /// Its values took more memory than they may.
+    /// Its values exceeded the memory limit.
     Memory,
-    /// Somebody asked for it.
+    /// It was killed on request.
     Killed,
-    /// It would have to begin anew.
+    /// It must be restarted from the beginning.
+    // RENAME Again Restart
     Again,
 }
 

@@ -1,13 +1,15 @@
-//! `string.format`, in the ways of C.
+//! `string.format`, compatible with C's `printf`.
 
 use super::number::{Notation, c_text};
 use super::vm::{Arguments, Outcome, Vm};
 
-/// The work of a number with hundreds of digits.
+/// The work units charged for formatting a number with hundreds of digits.
+// RENAME LONG_NUMBER LONG_NUMBER_WORK
 const LONG_NUMBER: usize = 7_000;
 
-/// How one value is written.
+/// The flags, width and precision of one conversion.
 #[derive(Clone, Copy, Debug, Default)]
+// RENAME Shape FormatSpec
 struct Shape {
     is_left: bool,
     has_plus: bool,
@@ -18,19 +20,20 @@ struct Shape {
     precision: Option<usize>,
 }
 
-/// `string.format`.
+/// Implements `string.format`.
 pub(super) fn format(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let template = vm.text(arguments, 0)?;
-    let (mut out, mut number) = (Vec::with_capacity(template.len()), 0);
+    let mut out = Vec::with_capacity(template.len());
+    let mut number = 0;
     let mut rest = &*template;
-    while let Some((byte, behind)) = rest.split_first() {
-        rest = behind;
+    while let Some((byte, tail)) = rest.split_first() {
+        rest = tail;
         if *byte != b'%' {
             out.push(*byte);
             continue;
         }
-        if let Some(behind) = rest.strip_prefix(b"%") {
-            rest = behind;
+        if let Some(tail) = rest.strip_prefix(b"%") {
+            rest = tail;
             out.push(b'%');
             continue;
         }
@@ -39,22 +42,23 @@ pub(super) fn format(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         if number >= arguments.count {
             return Err(vm.bad_argument(number, "no value"));
         }
-        let Some((letter, behind)) = rest.split_first() else {
+        let Some((letter, tail)) = rest.split_first() else {
             return Err(vm.error("invalid option '%' to 'format'"));
         };
-        rest = behind;
-        write(vm, arguments, number, (*letter, shape), &mut out)?;
+        rest = tail;
+        write(vm, arguments, number, *letter, shape, &mut out)?;
     }
     vm.room(out.len())?;
-    vm.give(out);
+    vm.push_result(out);
     Ok(())
 }
 
 /// Reads flags, width and precision.
+// RENAME shape parse_spec
 fn shape(vm: &Vm<'_>, rest: &mut &[u8]) -> Result<Shape, super::error::Error> {
     let mut shape = Shape::default();
     let mut flags = 0;
-    while let Some((flag, behind)) = rest.split_first() {
+    while let Some((flag, tail)) = rest.split_first() {
         match flag {
             b'-' => shape.is_left = true,
             b'+' => shape.has_plus = true,
@@ -63,7 +67,8 @@ fn shape(vm: &Vm<'_>, rest: &mut &[u8]) -> Result<Shape, super::error::Error> {
             b'0' => shape.has_zeros = true,
             _ => break,
         }
-        (*rest, flags) = (behind, flags + 1);
+        *rest = tail;
+        flags += 1;
     }
     if flags > 5 {
         return Err(vm.error("invalid format (repeated flags)"));
@@ -71,20 +76,20 @@ fn shape(vm: &Vm<'_>, rest: &mut &[u8]) -> Result<Shape, super::error::Error> {
     let mut digits = || {
         let mut number = None;
         for _ in 0..2 {
-            let Some((digit @ b'0'..=b'9', behind)) = rest.split_first() else { break };
+            let Some((digit @ b'0'..=b'9', tail)) = rest.split_first() else { break };
             number = Some(number.unwrap_or(0) * 10 + usize::from(digit - b'0'));
-            *rest = behind;
+            *rest = tail;
         }
         number
     };
     shape.width = digits().unwrap_or(0);
-    if let Some(behind) = rest.strip_prefix(b".") {
-        *rest = behind;
+    if let Some(tail) = rest.strip_prefix(b".") {
+        *rest = tail;
         let mut precision = 0;
         for _ in 0..2 {
-            let Some((digit @ b'0'..=b'9', behind)) = rest.split_first() else { break };
+            let Some((digit @ b'0'..=b'9', tail)) = rest.split_first() else { break };
             precision = precision * 10 + usize::from(digit - b'0');
-            *rest = behind;
+            *rest = tail;
         }
         shape.precision = Some(precision);
     }
@@ -94,7 +99,7 @@ fn shape(vm: &Vm<'_>, rest: &mut &[u8]) -> Result<Shape, super::error::Error> {
     Ok(shape)
 }
 
-/// Appends a number without a sign, in the base that the letter names.
+/// Appends an unsigned integer in the base that `letter` selects.
 fn unsigned(integer: u64, letter: u8, shape: Shape, out: &mut Vec<u8>) {
     let digits = match letter {
         b'u' => integer.to_string(),
@@ -116,7 +121,8 @@ fn write(
     vm: &mut Vm<'_>,
     arguments: Arguments<'_>,
     number: usize,
-    (letter, shape): (u8, Shape),
+    letter: u8,
+    shape: Shape,
     out: &mut Vec<u8>,
 ) -> Outcome {
     let precision = shape.precision.unwrap_or(6);
@@ -136,7 +142,7 @@ fn write(
         }
         b'e' | b'E' | b'f' | b'g' | b'G' => {
             let value = vm.number(arguments, number)?;
-            // All digits of such a number are written one by one.
+            // The digits of such a number are generated one by one, which is slow.
             vm.work(if value.abs() > 1e18 || precision > 20 { LONG_NUMBER } else { 20 })?;
             let notation = match letter {
                 b'f' => Notation::Fixed,
@@ -181,7 +187,8 @@ fn signed(is_negative: bool, digits: String, shape: Shape, out: &mut Vec<u8>) {
     whole(sign, digits, shape, out);
 }
 
-/// Digits with what stands before them, and the zeros between them.
+/// Appends the prefix and the digits, with zero padding between them.
+// RENAME whole write_digits
 fn whole(prefix: &str, mut digits: String, shape: Shape, out: &mut Vec<u8>) {
     if shape.precision == Some(0) && digits == "0" {
         digits.clear();
@@ -206,7 +213,7 @@ fn pad(text: &[u8], shape: Shape, out: &mut Vec<u8>) {
     }
 }
 
-/// A text as Lua reads it again.
+/// Appends a string as a quoted Lua literal.
 fn quote(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     for byte in text {

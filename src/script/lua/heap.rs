@@ -1,11 +1,10 @@
-//! The memory that the scripts of a thread hold.
+//! Memory accounting and freeing for the scripts of one thread.
 //!
-//! Values are counted by their users and freed with the last one. Nothing stops to collect garbage.
-//! What holds itself in a circle is cut open when the script ends (`Vm::end`).
+//! Values are reference-counted, so there are no garbage collection pauses. Reference cycles are
+//! broken when the script ends (`Vm::end`).
 //!
-//! A value may hold another one that holds another one, a million deep. To free them one inside
-//! the other would take as much stack. So they wait in a list, and whoever frees first goes
-//! through it.
+//! Values may be nested a million deep, and dropping them recursively would overflow the stack. So
+//! they are queued in a list, which the outermost call of `free` drains.
 
 use std::cell::{Cell, RefCell};
 
@@ -16,25 +15,29 @@ use super::value::Value;
 thread_local! {
     static USED: Cell<usize> = const { Cell::new(0) };
     static SEED: Cell<u64> = const { Cell::new(0) };
+    // RENAME LEFT PENDING
     static LEFT: RefCell<Vec<Value>> = const { RefCell::new(Vec::new()) };
     static IS_FREEING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Bytes that all values of this thread take.
+/// Returns the bytes used by all values of this thread.
 pub(super) fn used() -> usize {
     USED.get()
 }
 
+// RENAME take charge
 pub(super) fn take(bytes: usize) {
     USED.set(USED.get().wrapping_add(bytes));
 }
 
+// RENAME give_back release
 pub(super) fn give_back(bytes: usize) {
-    // At the end of a thread nobody counts any more.
+    // The counter may already be destroyed when the thread exits.
     let _is_gone = USED.try_with(|used| used.set(used.get().wrapping_sub(bytes)));
 }
 
-/// Makes the hashes of this thread's tables hard to foresee. To be called before there are any.
+/// Seeds this thread's table hashes, to make them unpredictable. Must be called before any table
+/// exists.
 pub(super) fn seed(seed: u64) {
     SEED.set(seed);
 }
@@ -44,12 +47,12 @@ pub(super) fn hash(bytes: &[u8]) -> u64 {
 }
 
 pub(super) fn hash_number(bits: u64) -> u64 {
-    // Two rounds of multiplication: the low and the high bits both depend on all of the number.
+    // Two multiplications make both the low and the high bits depend on the whole input.
     let mixed = (bits ^ SEED.get()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (mixed ^ (mixed >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93)
 }
 
-/// Frees values whose holder is gone, one after the other.
+/// Drops the values of a freed container iteratively.
 pub(super) fn free(values: impl Iterator<Item = Value>) {
     let mut values = values.filter(Value::holds_others).peekable();
     if values.peek().is_none() {

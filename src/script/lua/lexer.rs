@@ -1,35 +1,39 @@
-//! The words of a script.
+//! The lexer, which splits source code into tokens.
 
 use super::number;
 use super::text::Text;
 
-/// One word.
+/// A token.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {
     End,
     Name(Text),
     Text(Text),
     Number(f64),
-    /// A word of the language.
+    /// A keyword.
+    // RENAME Word Keyword
     Word(&'static str),
-    /// A sign of one to three characters.
+    /// An operator or punctuation of one to three characters.
+    // RENAME Sign Symbol
     Sign(&'static str),
-    /// A character that stands for nothing.
+    /// An invalid character.
     Other(u8),
 }
 
+// RENAME WORDS KEYWORDS
 const WORDS: [&str; 21] = [
     "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in", "local",
     "nil", "not", "or", "repeat", "return", "then", "true", "until", "while",
 ];
 
-/// Signs, the longer ones first.
+/// All symbols, longest first.
+// RENAME SIGNS SYMBOLS
 const SIGNS: [&str; 26] = [
     "...", "..", "==", "~=", "<=", ">=", "+", "-", "*", "/", "%", "^", "#", "<", ">", "=", "(",
     ")", "{", "}", "[", "]", ";", ":", ",", ".",
 ];
 
-/// Why a script is not understood.
+/// An error in the source code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SyntaxError {
     pub(super) text: String,
@@ -38,13 +42,13 @@ pub(super) struct SyntaxError {
 
 type Result<T> = std::result::Result<T, SyntaxError>;
 
-/// Reads one word after the other.
+/// A reader of consecutive tokens.
 #[derive(Clone, Debug)]
 pub(super) struct Lexer<'s> {
     source: &'s [u8],
     at: usize,
     line: u32,
-    /// Where the last word began.
+    /// The offset of the last token.
     start: usize,
 }
 
@@ -53,12 +57,12 @@ impl<'s> Lexer<'s> {
         Self { source, at: 0, line: 1, start: 0 }
     }
 
-    /// The line of the last word.
+    /// Returns the line of the last token.
     pub(super) const fn line(&self) -> u32 {
         self.line
     }
 
-    /// An error beside the last word.
+    /// Creates an error near the last token.
     pub(super) fn error(&self, text: &str) -> SyntaxError {
         let near = self.source.get(self.start..self.at).unwrap_or_default();
         let near = if self.start >= self.source.len() { b"<eof>" } else { near };
@@ -112,9 +116,10 @@ impl<'s> Lexer<'s> {
         Ok(())
     }
 
-    /// Goes to the next line: an end of one or of two characters.
+    /// Consumes a line break of one or two characters.
     fn end_line(&mut self) {
-        let (first, second) = (self.peek(0), self.peek(1));
+        let first = self.peek(0);
+        let second = self.peek(1);
         let is_pair = matches!(second, Some(b'\n' | b'\r')) && second != first;
         self.at += if is_pair { 2 } else { 1 };
         self.line += 1;
@@ -145,6 +150,7 @@ impl<'s> Lexer<'s> {
         number::parse(text).map(Token::Number).ok_or_else(|| self.error("malformed number"))
     }
 
+    // RENAME sign symbol
     fn sign(&mut self, byte: u8) -> Token {
         let rest = self.source.get(self.at..).unwrap_or_default();
         let sign = SIGNS.iter().find(|sign| rest.starts_with(sign.as_bytes()));
@@ -152,15 +158,15 @@ impl<'s> Lexer<'s> {
         sign.map_or(Token::Other(byte), |sign| Token::Sign(sign))
     }
 
-    /// How many `=` lie between the two brackets that begin a long string here.
+    /// Returns the number of `=` in the long bracket that opens here, if there is one.
     fn level(&self) -> Option<usize> {
         let rest = self.source.get(self.at..)?.strip_prefix(b"[")?;
         let level = rest.iter().take_while(|byte| **byte == b'=').count();
         (rest.get(level) == Some(&b'[')).then_some(level)
     }
 
-    /// A long string or comment, which begins here.
-    fn long(&mut self, what: &str) -> Result<Vec<u8>> {
+    /// Reads the long string or comment that starts here.
+    fn long(&mut self, kind: &str) -> Result<Vec<u8>> {
         let level = self.level().unwrap_or_default();
         self.at += level + 2;
         if matches!(self.peek(0), Some(b'\n' | b'\r')) {
@@ -171,7 +177,7 @@ impl<'s> Lexer<'s> {
             match self.peek(0) {
                 None => {
                     self.start = self.source.len();
-                    return Err(self.error(&format!("unfinished long {what}")));
+                    return Err(self.error(&format!("unfinished long {kind}")));
                 }
                 Some(b']') if self.closes(level) => {
                     self.at += level + 2;
@@ -217,7 +223,7 @@ impl<'s> Lexer<'s> {
         }
     }
 
-    /// What a backslash and the characters behind it stand for.
+    /// Decodes an escape sequence and appends it to `text`.
     fn escape(&mut self, text: &mut Vec<u8>) -> Result<()> {
         self.at += 1;
         let Some(byte) = self.peek(0) else { return Ok(()) };

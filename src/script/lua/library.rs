@@ -1,4 +1,4 @@
-//! What every script finds: the global table, and the methods of strings.
+//! The environment of every script: the global table and the string methods.
 
 use std::rc::Rc;
 
@@ -7,12 +7,13 @@ use super::table::Table;
 use super::text::Text;
 use super::value::{Native, Run, Value};
 
-/// What a metatable may say about a value.
+/// An event that a metatable can handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Event MetaEvent
 pub(crate) enum Event {
-    /// What is not there.
+    /// A read of a missing key.
     Index,
-    /// What is set and was not there.
+    /// An assignment to a missing key.
     NewIndex,
     /// The value is called.
     Call,
@@ -28,7 +29,7 @@ pub(crate) enum Event {
     Modulo,
     /// `^`
     Power,
-    /// `-` in front of it.
+    /// Unary `-`
     Minus,
     /// `..`
     Concat,
@@ -38,9 +39,9 @@ pub(crate) enum Event {
     Less,
     /// `<=`
     LessEqual,
-    /// Its text.
+    /// A conversion by `tostring`.
     Text,
-    /// What is told in the place of the metatable.
+    /// A call of `getmetatable`, which returns this field instead of the metatable.
     Metatable,
 }
 
@@ -63,13 +64,14 @@ const EVENTS: [&str; 16] = [
     "__metatable",
 ];
 
-/// The functions and tables that every script has. They stay from script to script: none can change
-/// them.
+/// The functions and tables available to every script. They are reused between scripts, so they are
+/// read-only.
 #[derive(Debug)]
 pub(crate) struct Library {
     /// The global table.
     pub globals: Rc<Table>,
-    /// What strings have in the place of a metatable.
+    /// The metatable of strings.
+    // RENAME of_text string_metatable
     pub of_text: Rc<Table>,
     events: [Text; EVENTS.len()],
     /// `math.random`, which keeps the state of its generator.
@@ -77,8 +79,8 @@ pub(crate) struct Library {
 }
 
 impl Library {
-    /// The library of Lua 5.1, without what reaches out of a script. The seed makes the hashes of
-    /// this thread's tables hard to foresee.
+    /// Creates the Lua 5.1 library, without the functions that access the system. `seed` makes this
+    /// thread's table hashes unpredictable.
     pub(crate) fn new(seed: u64) -> Self {
         heap::seed(seed);
         let globals = Table::new(0);
@@ -92,12 +94,12 @@ impl Library {
         library
     }
 
-    /// Makes `math.random` return the numbers that follow from a seed.
+    /// Seeds `math.random`.
     pub(crate) fn seed_random(&self, seed: u64) {
         self.random.iter().for_each(|generator| super::maths::seed_random(generator, seed));
     }
 
-    /// Adds a table of functions under a name.
+    /// Adds a global table of functions.
     pub(crate) fn add(&self, name: &str, functions: &[(&'static str, Run)]) -> Rc<Table> {
         let table = Table::new(0);
         for (name, run) in functions {
@@ -107,9 +109,10 @@ impl Library {
         table
     }
 
-    /// From now on no script can change what is here.
+    /// Makes the library read-only for scripts.
     pub(crate) fn protect(&self) {
-        let (globals, mut key) = (&self.globals, Value::Nil);
+        let globals = &self.globals;
+        let mut key = Value::Nil;
         while let Some((next, value)) = globals.next(&key).filter(|(next, _)| !next.is_nil()) {
             if let Value::Table(table) = value {
                 table.protect();
@@ -120,7 +123,7 @@ impl Library {
         globals.metatable().iter().for_each(|metatable| metatable.protect());
     }
 
-    /// The name of an event in a metatable.
+    /// Returns the metatable key for an event.
     pub(super) fn name_of(&self, event: Event) -> &Text {
         let [first, ..] = &self.events;
         self.events.get(event as usize).unwrap_or(first)

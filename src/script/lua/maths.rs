@@ -1,4 +1,4 @@
-//! `math`: functions on numbers.
+//! The `math` library.
 
 use std::f64::consts::PI;
 
@@ -8,7 +8,7 @@ use super::library::Library;
 use super::value::{Native, Run, Value};
 use super::vm::{Arguments, Outcome, Vm};
 
-/// Constants of the generator of random numbers (Knuth's MMIX).
+/// The constants of the linear congruential generator (Knuth's MMIX).
 const MULTIPLIER: u64 = 6_364_136_223_846_793_005;
 const INCREMENT: u64 = 1_442_695_040_888_963_407;
 
@@ -18,7 +18,7 @@ macro_rules! of_one {
             fn run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
                 let function: fn(f64) -> f64 = $function;
                 let number = vm.number(arguments, 0)?;
-                vm.give(function(number));
+                vm.push_result(function(number));
                 Ok(())
             }
             run as Run
@@ -26,7 +26,7 @@ macro_rules! of_one {
     };
 }
 
-/// Adds the table.
+/// Registers the library, and returns the function `math.random`.
 pub(super) fn add(library: &Library) -> Rc<Native> {
     let functions = of_one![
         ("abs", f64::abs),
@@ -73,8 +73,9 @@ pub(super) fn add(library: &Library) -> Rc<Native> {
 }
 
 fn of_two(vm: &mut Vm<'_>, arguments: Arguments<'_>, run: fn(f64, f64) -> f64) -> Outcome {
-    let (one, other) = (vm.number(arguments, 0)?, vm.number(arguments, 1)?);
-    vm.give(run(one, other));
+    let one = vm.number(arguments, 0)?;
+    let other = vm.number(arguments, 1)?;
+    vm.push_result(run(one, other));
     Ok(())
 }
 
@@ -92,7 +93,8 @@ fn remainder(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn frexp(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let number = vm.number(arguments, 0)?;
-    let (mut part, mut exponent) = (number, 0.0);
+    let mut part = number;
+    let mut exponent = 0.0;
     if number != 0.0 && number.is_finite() {
         while part.abs() >= 1.0 {
             part /= 2.0;
@@ -103,17 +105,18 @@ fn frexp(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
             exponent -= 1.0;
         }
     }
-    vm.give(part);
-    vm.give(exponent);
+    vm.push_result(part);
+    vm.push_result(exponent);
     Ok(())
 }
 
 fn ldexp(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (number, exponent) = (vm.number(arguments, 0)?, vm.integer(arguments, 1)?);
-    // In two steps: the power alone may be too large or too small.
+    let number = vm.number(arguments, 0)?;
+    let exponent = vm.integer(arguments, 1)?;
+    // Scales in two steps, because the power alone may overflow or underflow.
     let exponent = i32::try_from(exponent.clamp(-2_200, 2_200)).unwrap_or(0);
     let half = exponent / 2;
-    vm.give(number * 2_f64.powi(half) * 2_f64.powi(exponent - half));
+    vm.push_result(number * 2_f64.powi(half) * 2_f64.powi(exponent - half));
     Ok(())
 }
 
@@ -125,7 +128,7 @@ fn extreme(vm: &mut Vm<'_>, arguments: Arguments<'_>, is_better: fn(f64, f64) ->
             best = other;
         }
     }
-    vm.give(best);
+    vm.push_result(best);
     Ok(())
 }
 
@@ -139,8 +142,8 @@ fn min(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn modf(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let number = vm.number(arguments, 0)?;
-    vm.give(number.trunc());
-    vm.give(if number.is_infinite() { 0.0 } else { number.fract() });
+    vm.push_result(number.trunc());
+    vm.push_result(if number.is_infinite() { 0.0 } else { number.fract() });
     Ok(())
 }
 
@@ -151,7 +154,7 @@ pub(super) fn seed_random(generator: &Native, seed: u64) {
     }
 }
 
-/// The next random number from 0 to 1. Its state is the one value that the function keeps.
+/// Returns the next random number in `[0, 1)`. The state is the generator's only upvalue.
 fn draw(generator: &Native) -> f64 {
     let mut kept = generator.kept.borrow_mut();
     let Some(Value::Number(state)) = kept.first_mut() else { return 0.0 };
@@ -166,7 +169,7 @@ fn random(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let drawn = draw(arguments.native);
     let (from, to) = match arguments.count {
         0 => {
-            vm.give(drawn);
+            vm.push_result(drawn);
             return Ok(());
         }
         1 => (1.0, vm.number(arguments, 0)?.trunc()),
@@ -177,7 +180,7 @@ fn random(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         let number = usize::from(arguments.count > 1);
         return Err(vm.bad_argument(number, "interval is empty"));
     }
-    vm.give((drawn * (to - from + 1.0)).floor() + from);
+    vm.push_result((drawn * (to - from + 1.0)).floor() + from);
     Ok(())
 }
 

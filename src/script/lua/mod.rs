@@ -1,17 +1,18 @@
-//! Lua 5.1, as scripts of Redis speak it.
+//! An interpreter for Lua 5.1, as used by Redis scripts.
 //!
-//! A script comes from anyone who may send commands, so nothing that it does may end, stall or fill
-//! the node. Each step counts as work, each value as memory, and the program around the script says
-//! when it has had enough. There is no unsafe code and nothing that reaches out of a script.
+//! Any client may send a script, so no script may crash the node, hang it or exhaust its memory.
+//! Each step is charged as work and each value as memory, and the host decides when to stop the
+//! script. There is no unsafe code, and scripts have no access to the system.
 //!
-//! 1. `lexer`, `parser` and `syntax`: from the text to its tree.
-//! 2. `compiler` and `code`: from the tree to instructions on registers.
-//! 3. `vm`, `run` and `operators`: the machine. `coroutine` has what it works on.
-//! 4. `value`, `text` and `table`: what scripts work with; `heap` counts and frees it.
-//! 5. `library`: what every script finds, by `base`, `maths`, `strings`, `tables`, `coroutines`.
+//! 1. `lexer`, `parser`, `syntax`: from source code to a syntax tree.
+//! 2. `compiler`, `code`: from the tree to register instructions.
+//! 3. `vm`, `run`, `operators`, `error`: the virtual machine. `coroutine` has its call stacks.
+//! 4. `value`, `text`, `table`, `number`: Lua values. `heap` accounts for them and frees them.
+//! 5. `library`: the standard library, made of `base`, `maths`, `strings` (with `pattern` and
+//!    `format`), `tables` and `coroutines`. `arguments` checks their arguments.
 
 #![warn(clippy::indexing_slicing)]
-#![expect(clippy::unnecessary_wraps, reason = "all functions that scripts call have one shape")]
+#![expect(clippy::unnecessary_wraps, reason = "all native functions share one signature")]
 
 mod arguments;
 mod base;
@@ -38,14 +39,13 @@ mod text;
 mod value;
 mod vm;
 
-pub(crate) use coroutine::Coroutine;
 pub(crate) use error::Error;
 pub use error::Stop;
-pub(crate) use library::{Event, Library};
+pub(crate) use library::Library;
 pub(crate) use number::write_with;
-pub(crate) use table::{Refused, Table};
+pub(crate) use table::Table;
 pub(crate) use text::Text;
-pub(crate) use value::{Captured, Function, Native, Run, Value};
+pub(crate) use value::{Native, Value};
 pub(crate) use vm::{Arguments, Host, Outcome, Vm, load};
 
 #[cfg(test)]

@@ -1,42 +1,44 @@
-//! Numbers as text, in the ways of C: `strtod` and `printf`.
+//! Conversion between numbers and strings, compatible with C's `strtod` and `printf`.
 
 use std::fmt::Write;
 
-/// Digits with which Lua writes a number.
+/// The significant digits with which Lua formats a number.
 const DIGITS: usize = 14;
-/// Bytes of the longest text that is taken for a number. To read one takes time.
+/// The longest string that is parsed as a number, in bytes. This bounds the parsing time.
 const TEXT_MAX: usize = 1_000;
-/// Up to here whole numbers are written with all their digits.
+/// The magnitude below which integers are formatted with all their digits.
+// RENAME WHOLE_MAX PLAIN_INTEGER_MAX
 const WHOLE_MAX: f64 = 1e14;
 
-/// How `printf` writes a number.
+/// A floating-point conversion of `printf`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Notation {
-    /// `%f`: with this many digits behind the point.
+    /// `%f`: the precision is the number of digits after the point.
     Fixed,
     /// `%e`: one digit before the point, and an exponent.
     Scientific,
-    /// `%g`: the shorter of both, with this many digits in all.
+    /// `%g`: the shorter of the two; the precision is the number of significant digits.
     General,
 }
 
-/// A number as Lua writes it: `%.14g`.
+/// Formats a number as Lua does: `%.14g`.
 pub(super) fn write(number: f64) -> String {
     write_with(number, DIGITS)
 }
 
-/// A number as `printf` writes it with `%.{digits}g`.
+/// Formats a number as `printf` does with `%.{digits}g`.
 pub(crate) fn write_with(number: f64, digits: usize) -> String {
-    #[expect(clippy::float_cmp, reason = "a whole number is the same as its integer")]
-    #[expect(clippy::cast_possible_truncation, reason = "a saturated one is not the same")]
-    #[expect(clippy::cast_precision_loss, reason = "there is none below 2^53")]
+    #[expect(clippy::float_cmp, reason = "an exact test for an integer")]
+    #[expect(clippy::cast_possible_truncation, reason = "a saturated value fails the comparison")]
+    #[expect(clippy::cast_precision_loss, reason = "integers below 2^53 are exact")]
     if number.abs() < WHOLE_MAX && number == number as i64 as f64 && !is_negative_zero(number) {
         return (number as i64).to_string();
     }
     c_text(number, Notation::General, digits, false)
 }
 
-/// A number as `printf` writes it. `alternate` keeps the point and the zeros, as the flag `#` does.
+/// Formats a number as `printf` does. `alternate` is the flag `#`, which keeps the point and
+/// trailing zeros.
 pub(super) fn c_text(number: f64, notation: Notation, precision: usize, alternate: bool) -> String {
     if !number.is_finite() {
         let sign = if number.is_sign_negative() { "-" } else { "" };
@@ -52,14 +54,14 @@ pub(super) fn c_text(number: f64, notation: Notation, precision: usize, alternat
             if exponent < -4 || exponent >= all {
                 return if alternate { text } else { without_zeros(&text) };
             }
-            let behind = usize::try_from(all - 1 - exponent).unwrap_or(0);
-            let text = with_point(format!("{number:.behind$}"), alternate);
+            let decimals = usize::try_from(all - 1 - exponent).unwrap_or(0);
+            let text = with_point(format!("{number:.decimals$}"), alternate);
             if alternate { text } else { without_zeros(&text) }
         }
     }
 }
 
-/// The number that a text says, as `strtod` reads it; `None` if there is anything else.
+/// Parses a number as `strtod` does; `None` if the string contains anything else.
 pub(super) fn parse(text: &[u8]) -> Option<f64> {
     if text.len() > TEXT_MAX {
         return None;
@@ -79,7 +81,7 @@ pub(super) fn parse(text: &[u8]) -> Option<f64> {
     hex.map_or_else(|| digits.parse().ok(), parse_hex).map(|number: f64| number * sign)
 }
 
-/// A hexadecimal number, with a fraction and a binary exponent if it has them.
+/// Parses a hexadecimal number with an optional fraction and binary exponent.
 fn parse_hex(text: &str) -> Option<f64> {
     let (digits, exponent) = match text.split_once(['p', 'P']) {
         Some((digits, exponent)) => (digits, exponent.parse::<i32>().ok()?),
@@ -89,7 +91,8 @@ fn parse_hex(text: &str) -> Option<f64> {
     if whole.is_empty() && fraction.is_empty() {
         return None;
     }
-    let (mut number, mut place) = (0.0, 1.0);
+    let mut number = 0.0;
+    let mut place = 1.0;
     for digit in whole.chars() {
         number = number * 16.0 + f64::from(digit.to_digit(16)?);
     }
@@ -104,7 +107,7 @@ fn is_negative_zero(number: f64) -> bool {
     number == 0.0 && number.is_sign_negative()
 }
 
-/// The text of `%e`, and its exponent.
+/// Formats a number with `%e`, and also returns the exponent.
 fn scientific(number: f64, precision: usize, alternate: bool) -> (String, i32) {
     let text = format!("{number:.precision$e}");
     let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
@@ -122,7 +125,7 @@ fn with_point(mut text: String, alternate: bool) -> String {
     text
 }
 
-/// Drops the zeros at the end of a fraction, and the point if nothing is left behind it.
+/// Removes trailing zeros from a fraction, and the point if no digit follows it.
 fn without_zeros(text: &str) -> String {
     let (digits, exponent) = text.find('e').map_or((text, ""), |at| text.split_at(at));
     if !digits.contains('.') {

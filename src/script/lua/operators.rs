@@ -1,4 +1,4 @@
-//! What operators mean for values that are no numbers, and what metatables say about them.
+//! The general case of operators: coercion of non-numbers, and metamethods.
 
 use super::error::Error;
 use super::heap;
@@ -9,11 +9,11 @@ use super::text::Text;
 use super::value::Value;
 use super::vm::{Outcome, Vm};
 
-/// Tables that ask each other for a value.
+/// The maximum length of an `__index` or `__newindex` chain.
 const HOPS_MAX: usize = 100;
 
 impl Value {
-    /// A field of a table; `None` if its metatable must be asked.
+    /// Returns a field of a table; `None` if a metatable must be consulted.
     pub(super) fn field(&self, key: &Self) -> Option<Self> {
         let Self::Table(table) = self else { return None };
         let value = match key {
@@ -25,7 +25,8 @@ impl Value {
 }
 
 impl Vm<'_> {
-    /// What a value's metatable says about an event; `nil` if nothing.
+    /// Returns a value's metamethod for `event`, or `nil`.
+    // RENAME event metamethod
     pub(super) fn event(&self, value: &Value, event: Event) -> Value {
         let name = self.library.name_of(event);
         match value {
@@ -37,14 +38,16 @@ impl Vm<'_> {
         }
     }
 
-    /// An error of the machine: with the place of the script, unless a function of this program
-    /// runs.
+    /// Creates a runtime error. It includes the source location, unless a native function is
+    /// running.
+    // RENAME failure runtime_error
     pub(super) fn failure(&self, text: &str) -> Error {
         if self.is_native() { text.into() } else { self.error(text) }
     }
 
-    /// The error of an operation on a value that does not have it.
-    pub(super) fn fault(&self, what: &str, value: &Value, operand: u8) -> Error {
+    /// Creates the error for an operation that the type of `value` does not support.
+    // RENAME fault type_error
+    pub(super) fn fault(&self, action: &str, value: &Value, operand: u8) -> Error {
         let name = match self.calls.frames.last() {
             Some(frame) if !self.is_native() => {
                 frame.function.code.name_of(frame.next.wrapping_sub(1), operand)
@@ -53,16 +56,16 @@ impl Vm<'_> {
         };
         let kind = value.kind();
         self.failure(&if name.is_empty() {
-            format!("attempt to {what} a {kind} value")
+            format!("attempt to {action} a {kind} value")
         } else {
-            format!("attempt to {what}{name} (a {kind} value)")
+            format!("attempt to {action}{name} (a {kind} value)")
         })
     }
 
-    /// A field of a value.
+    /// Returns a field of a value.
     ///
     /// # Errors
-    /// The value has no fields, or its metatable's function raised one.
+    /// The value cannot be indexed, or its metamethod raised an error.
     pub(crate) fn index(&mut self, of: &Value, key: &Value) -> Result<Value, Error> {
         let mut of = of.clone();
         for _ in 0..HOPS_MAX {
@@ -85,7 +88,8 @@ impl Vm<'_> {
     /// Sets a field of a value.
     ///
     /// # Errors
-    /// The value has no such field, or it is not to be changed.
+    /// The value cannot be indexed or is read-only, the key is invalid, or a metamethod raised an
+    /// error.
     pub(crate) fn set_index(&mut self, of: &Value, key: Value, value: Value) -> Outcome {
         let mut of = of.clone();
         for _ in 0..HOPS_MAX {
@@ -113,7 +117,7 @@ impl Vm<'_> {
         Err(self.failure("loop in settable"))
     }
 
-    /// The result of an operator between two values.
+    /// Applies an arithmetic operator to two values.
     pub(super) fn arithmetic(
         &mut self,
         event: Event,
@@ -138,6 +142,7 @@ impl Vm<'_> {
         self.call_for_one(&operator, &[one.clone(), other.clone()])
     }
 
+    // RENAME event_of_both binary_metamethod
     fn event_of_both(&self, event: Event, one: &Value, other: &Value) -> Value {
         let first = self.event(one, event);
         if first.is_nil() { self.event(other, event) } else { first }
@@ -162,7 +167,7 @@ impl Vm<'_> {
         }
     }
 
-    /// Joins values that lie beside each other.
+    /// Concatenates `count` consecutive stack values, starting at `first`.
     pub(super) fn concat(&mut self, first: usize, count: usize) -> Result<Value, Error> {
         let values = self.calls.stack.get(first..first + count).unwrap_or_default();
         let texts: Option<Vec<Text>> = values.iter().map(Value::to_text).collect();
@@ -171,7 +176,7 @@ impl Vm<'_> {
             let texts: Vec<&[u8]> = texts.iter().map(|text| &**text).collect();
             return Ok(Value::from(texts.concat()));
         }
-        // From the last to the first, in pairs: metatables are asked.
+        // Concatenates in pairs from right to left, so that metamethods apply.
         let mut joined = self.at(first + count - 1).clone();
         for number in (0..count - 1).rev() {
             let one = self.at(first + number).clone();
@@ -195,7 +200,7 @@ impl Vm<'_> {
         Ok(joined)
     }
 
-    /// Whether two values are equal, by their metatables if these agree.
+    /// Returns whether two values are equal. Uses `__eq` if both have the same metamethod.
     pub(super) fn equals(&mut self, one: &Value, other: &Value) -> Result<bool, Error> {
         if one.is(other) {
             return Ok(true);
@@ -206,7 +211,8 @@ impl Vm<'_> {
         self.ask_both(Event::Equal, one, other).map(|answer| answer.unwrap_or(false))
     }
 
-    /// What both values' metatables say, if it is the same function.
+    /// Calls the comparison metamethod if both values have the same one.
+    // RENAME ask_both call_comparison
     fn ask_both(
         &mut self,
         event: Event,
@@ -221,10 +227,10 @@ impl Vm<'_> {
         Ok(Some(answer.is_true()))
     }
 
-    /// Whether one value is less than another.
+    /// Returns whether one value is less than another.
     ///
     /// # Errors
-    /// They cannot be compared.
+    /// The values cannot be compared.
     pub(crate) fn is_less(&mut self, one: &Value, other: &Value) -> Result<bool, Error> {
         match (one, other) {
             (Value::Number(one), Value::Number(other)) => Ok(one < other),
@@ -251,7 +257,8 @@ impl Vm<'_> {
     }
 
     fn incomparable(&self, one: &Value, other: &Value) -> Error {
-        let (one, other) = (one.kind(), other.kind());
+        let one = one.kind();
+        let other = other.kind();
         self.failure(&if one == other {
             format!("attempt to compare two {one} values")
         } else {
@@ -259,10 +266,10 @@ impl Vm<'_> {
         })
     }
 
-    /// A value as `tostring` writes it.
+    /// Converts a value to a string, as `tostring` does.
     ///
     /// # Errors
-    /// Its metatable's function raised one, or gave no text.
+    /// The `__tostring` metamethod raised an error, or returned no string.
     pub(crate) fn text_of(&mut self, value: &Value) -> Result<Text, Error> {
         let writer = self.event(value, Event::Text);
         if !writer.is_nil() {
@@ -276,7 +283,7 @@ impl Vm<'_> {
             Value::Boolean(is) => if *is { "true" } else { "false" }.into(),
             Value::Null => "userdata: NULL".into(),
             _ => value.to_text().unwrap_or_else(|| {
-                // As an address looks, and not one: those are nobody's business.
+                // A hash that looks like an address. Real addresses must not leak to scripts.
                 let number = heap::hash_number(value.address().unwrap_or_default() as u64) >> 16;
                 format!("{}: {number:#x}", value.kind()).into()
             }),
@@ -285,7 +292,7 @@ impl Vm<'_> {
 }
 
 impl Refused {
-    /// Why, in the words of Lua.
+    /// Returns Lua's message for this error.
     pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::NilKey => "table index is nil",

@@ -1,34 +1,38 @@
-//! Patterns of Lua. A match counts its steps, so that it ends when the script's time does.
+//! Lua pattern matching. Each step is charged as work, so the script's time limit also ends a
+//! match.
 
 use std::ops::Range;
 
 use super::error::Error;
 use super::vm::Vm;
 
-/// Parts of a text that a pattern may take out.
+/// Maximum captures of a pattern.
 pub(super) const CAPTURES_MAX: usize = 32;
-/// Parts of a pattern that may wait for each other.
+/// The maximum recursion depth of a match.
 const DEPTH_MAX: usize = 200;
 
-/// What a pattern took out of a text.
+/// A capture of a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Taken PatternCapture
 pub(super) enum Taken {
-    /// It begins here, and its end is not reached yet.
+    /// An unfinished capture that starts at this offset.
     Open(usize),
-    /// The bytes from here to there.
+    /// The bytes between two offsets.
+    // RENAME Part Range
     Part(usize, usize),
-    /// Only where it is.
+    /// A position capture, `()`.
     Position(usize),
 }
 
 type Result<T> = std::result::Result<T, Error>;
 
-/// A pattern and the text that it is held against.
+/// The state of matching a pattern against a string.
 pub(super) struct Matcher<'t, 'v, 'h> {
-    /// Counts the steps.
+    /// The VM to which the steps are charged.
     vm: &'v mut Vm<'h>,
     text: &'t [u8],
     pattern: &'t [u8],
+    // RENAME taken capture_stack
     pub(super) taken: Vec<Taken>,
     depth: usize,
 }
@@ -38,18 +42,19 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         Self { vm, text, pattern, taken: Vec::new(), depth: 0 }
     }
 
+    // RENAME wrong fail
     fn wrong<T>(&self, text: &str) -> Result<T> {
         Err(self.vm.error(text))
     }
 
-    /// Where the match ends that begins at a place; `None` if there is none.
+    /// Returns the end of the match that starts at `at`, if there is one.
     pub(super) fn matches(&mut self, at: usize) -> Result<Option<usize>> {
         self.taken.clear();
         self.depth = 0;
         self.go(at, 0)
     }
 
-    /// What was taken out; the whole match if the pattern takes nothing.
+    /// Returns the captures, or the whole match if the pattern has none.
     pub(super) fn captures(&self, whole: &Range<usize>) -> Result<Vec<Taken>> {
         if self.taken.is_empty() {
             return Ok(vec![Taken::Part(whole.start, whole.end)]);
@@ -68,11 +73,13 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         self.text.get(at).copied()
     }
 
+    // RENAME sign pattern_byte
     fn sign(&self, at: usize) -> Option<u8> {
         self.pattern.get(at).copied()
     }
 
     /// Matches the pattern from `part` on against the text from `at` on.
+    // RENAME go match_from
     fn go(&mut self, at: usize, part: usize) -> Result<Option<usize>> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
@@ -83,6 +90,7 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         end
     }
 
+    // RENAME go_on match_items
     fn go_on(&mut self, mut at: usize, mut part: usize) -> Result<Option<usize>> {
         loop {
             self.step()?;
@@ -135,7 +143,8 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         }
     }
 
-    /// As many as possible, and then fewer until the rest matches.
+    /// Matches as many repetitions as possible, then backtracks until the rest matches.
+    // RENAME many match_greedy
     fn many(&mut self, at: usize, part: usize, end: usize) -> Result<Option<usize>> {
         let mut count = 0;
         while self.is_one(at + count, part, end) {
@@ -151,7 +160,8 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         }
     }
 
-    /// As few as possible.
+    /// Matches as few repetitions as possible.
+    // RENAME few match_lazy
     fn few(&mut self, mut at: usize, part: usize, end: usize) -> Result<Option<usize>> {
         loop {
             if let Some(found) = self.go(at, end + 1)? {
@@ -193,19 +203,21 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         Ok(found)
     }
 
-    /// The same text as an earlier part.
+    /// Matches a back reference to an earlier capture.
+    // RENAME again back_reference
     fn again(&mut self, at: usize, digit: u8) -> Result<Option<usize>> {
         let number = usize::from(digit).wrapping_sub(usize::from(b'1'));
         let Some(Taken::Part(start, end)) = self.taken.get(number).copied() else {
             return self.wrong("invalid capture index");
         };
-        let (earlier, rest) = (self.text.get(start..end), self.text.get(at..));
+        let earlier = self.text.get(start..end);
+        let rest = self.text.get(at..);
         self.vm.work((end - start) / 16)?;
         let is_same = earlier.zip(rest).is_some_and(|(earlier, rest)| rest.starts_with(earlier));
         Ok(is_same.then_some(at + end - start))
     }
 
-    /// `%bxy`: from x to the y that belongs to it.
+    /// Matches `%bxy`: a balanced string from `x` to the corresponding `y`.
     fn balance(&mut self, at: usize, part: usize) -> Result<Option<usize>> {
         let (Some(opens), Some(closes)) = (self.sign(part), self.sign(part + 1)) else {
             return self.wrong("unbalanced pattern");
@@ -213,7 +225,8 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         if self.byte(at) != Some(opens) {
             return Ok(None);
         }
-        let (mut at, mut open) = (at + 1, 1_usize);
+        let mut at = at + 1;
+        let mut open = 1_usize;
         while let Some(byte) = self.byte(at) {
             self.step()?;
             at += 1;
@@ -229,7 +242,7 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         Ok(None)
     }
 
-    /// `%f[set]`: here the set begins. Gives where the pattern goes on.
+    /// Matches `%f[set]`: a transition into the set. Returns the next offset in the pattern.
     fn frontier(&mut self, at: usize, part: usize) -> Result<Option<usize>> {
         if self.sign(part) != Some(b'[') {
             return self.wrong("missing '[' after '%f' in pattern");
@@ -241,7 +254,7 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         Ok(is_here.then_some(end))
     }
 
-    /// Where the sign or the set ends that begins here.
+    /// Returns the end of the character class that starts at `part`.
     fn end_of_class(&self, part: usize) -> Result<usize> {
         match self.sign(part) {
             Some(b'%') if self.sign(part + 1).is_none() => {
@@ -254,7 +267,7 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
                     at += 1;
                 }
                 loop {
-                    // The first sign belongs to the set, whatever it is.
+                    // The first character always belongs to the set, even if it is `]`.
                     match self.sign(at) {
                         None => return self.wrong("malformed pattern (missing ']')"),
                         Some(b'%') => at += 2,
@@ -269,6 +282,7 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         }
     }
 
+    // RENAME is_one matches_single
     fn is_one(&self, at: usize, part: usize, end: usize) -> bool {
         let Some(byte) = self.byte(at) else { return false };
         match self.sign(part) {
@@ -279,12 +293,14 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         }
     }
 
-    /// Whether a byte is in the set from the bracket at `part` to the one at `last`.
+    /// Returns whether a byte is in the set between the brackets at `part` and `last`.
     fn is_in_set(&self, byte: u8, part: usize, last: usize) -> bool {
-        let is_other = self.sign(part + 1) == Some(b'^');
-        let mut at = part + 1 + usize::from(is_other);
+        let is_negated = self.sign(part + 1) == Some(b'^');
+        let mut at = part + 1 + usize::from(is_negated);
         while at < last {
-            let (first, next, third) = (self.sign(at), self.sign(at + 1), self.sign(at + 2));
+            let first = self.sign(at);
+            let next = self.sign(at + 1);
+            let third = self.sign(at + 2);
             let (is_in, length) = match (first, next, third) {
                 (Some(b'%'), Some(class), _) => (is_of_class(byte, class), 2),
                 (Some(from), Some(b'-'), Some(to)) if at + 2 < last => {
@@ -293,11 +309,11 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
                 (first, ..) => (first == Some(byte), 1),
             };
             if is_in {
-                return !is_other;
+                return !is_negated;
             }
             at += length;
         }
-        is_other
+        is_negated
     }
 }
 

@@ -1,24 +1,35 @@
-//! The loop that runs a script's instructions.
+//! The interpreter loop.
 
 use std::ops::{Add as _, Div as _, Mul as _, Sub as _};
 use std::rc::Rc;
 
-use super::code::{CONSTANTS, Code, OPEN, Op, Operand, Register};
+use super::code::{BinaryOperands, CONSTANTS, Code, OPEN, Op, Operand, Register};
 use super::coroutine::Frame;
 use super::error::Error;
 use super::library::Event::{self, Add, Divide, Modulo, Multiply, Power, Subtract};
 use super::value::{Captured, Function, Value};
 use super::vm::{BYTES_AT_ONCE, Outcome, Vm};
 
-/// What follows when a function is left.
+/// The next step after control leaves a function.
 enum Next {
-    /// Another one runs.
+    /// Continue with the frame that is now on top.
     Frame,
-    /// The first one is over: where its results are, and how many.
+    /// The entry frame has returned, with the stack index and the number of its results.
+    // RENAME Over Finished
     Over((usize, usize)),
 }
 
-/// What an instruction reads.
+/// The position of the running instruction.
+#[derive(Clone, Copy)]
+struct Site<'c> {
+    code: &'c Code,
+    /// The stack index of the frame's first register.
+    base: usize,
+    /// The index of the following instruction.
+    next: usize,
+}
+
+/// Returns the register or constant that an operand refers to.
 fn read<'v>(stack: &'v [Value], code: &'v Code, base: usize, operand: Operand) -> &'v Value {
     let found = match operand.0.checked_sub(CONSTANTS) {
         Some(constant) => code.constants.get(usize::from(constant)),
@@ -32,8 +43,7 @@ fn jump(next: usize, by: i32) -> usize {
 }
 
 impl Vm<'_> {
-    /// Runs the functions that were entered, until the first of them is over. Tells where its
-    /// results are.
+    /// Runs until the entry frame returns. Returns the stack index and the number of its results.
     pub(super) fn run(&mut self) -> Result<(usize, usize), Error> {
         loop {
             if let Next::Over(results) = self.run_function()? {
@@ -42,7 +52,9 @@ impl Vm<'_> {
         }
     }
 
-    /// Notes where the function is that runs, before something that may fail or call others.
+    /// Saves the position of the running function, before an operation that may fail or call other
+    /// functions.
+    // RENAME pause save_position
     fn pause(&mut self, next: usize) {
         self.is_script();
         if let Some(frame) = self.calls.frames.last_mut() {
@@ -53,22 +65,24 @@ impl Vm<'_> {
 
     fn run_function(&mut self) -> Result<Next, Error> {
         let Some(frame) = self.calls.frames.last() else { return Ok(Next::Over((0, 0))) };
-        let (function, base, mut next) = (Rc::clone(&frame.function), frame.base, frame.next);
+        let function = Rc::clone(&frame.function);
+        let base = frame.base;
+        let mut next = frame.next;
         let code = &*function.code;
         while let Some(op) = code.ops.get(next).copied() {
             next += 1;
-            let site = (code, base, next);
+            let site = Site { code, base, next };
             match op {
                 Op::Move(to, from) => {
                     self.put(base + usize::from(to), self.at(base + usize::from(from)).clone());
                 }
                 Op::Index(to, from, key) => {
-                    let value = self.field(code, (base, from, key), next)?;
+                    let value = self.field(site, from, key)?;
                     self.put(base + usize::from(to), value);
                 }
-                Op::Add(to, a, b) => self.compute(site, (to, a, b), Add, f64::add)?,
-                Op::Subtract(to, a, b) => self.compute(site, (to, a, b), Subtract, f64::sub)?,
-                Op::Multiply(to, a, b) => self.compute(site, (to, a, b), Multiply, f64::mul)?,
+                Op::Add(operands) => self.compute(site, operands, Add, f64::add)?,
+                Op::Subtract(operands) => self.compute(site, operands, Subtract, f64::sub)?,
+                Op::Multiply(operands) => self.compute(site, operands, Multiply, f64::mul)?,
                 Op::Jump(by) => {
                     next = jump(next, by);
                     if by < 0 {
@@ -114,45 +128,45 @@ impl Vm<'_> {
         Ok(self.leave(base, 0))
     }
 
-    /// A field of a value in a register.
-    fn field(
-        &mut self,
-        code: &Code,
-        (base, from, key): (usize, Register, Operand),
-        next: usize,
-    ) -> Result<Value, Error> {
-        let (of, key) =
-            (self.at(base + usize::from(from)), read(&self.calls.stack, code, base, key));
+    /// Returns a field of the value in a register.
+    fn field(&mut self, site: Site<'_>, from: Register, key: Operand) -> Result<Value, Error> {
+        let Site { code, base, next } = site;
+        let of = self.at(base + usize::from(from));
+        let key = read(&self.calls.stack, code, base, key);
         if let Some(value) = of.field(key) {
             return Ok(value);
         }
-        let (of, key) = (of.clone(), key.clone());
+        let of = of.clone();
+        let key = key.clone();
         self.pause(next);
         self.index(&of, &key)
     }
 
-    /// How many values an instruction is about.
+    /// Returns the number of values that an instruction takes, resolving [`OPEN`].
     const fn count(&self, at: usize, count: u8) -> usize {
         if count == OPEN { self.end.saturating_sub(at) } else { count as usize }
     }
 
-    /// The next round of a loop over numbers; `false` if it is over.
+    /// Advances a numeric `for` loop. Returns `false` if it has finished.
+    // RENAME counts step_numeric_for
     fn counts(&mut self, at: usize) -> bool {
         let (Value::Number(number), Value::Number(limit), Value::Number(step)) =
             (self.at(at), self.at(at + 1), self.at(at + 2))
         else {
             return false;
         };
-        let (number, limit, step) = (number + step, *limit, *step);
-        let goes_on = if step > 0.0 { number <= limit } else { limit <= number };
-        if goes_on {
+        let number = number + step;
+        let limit = *limit;
+        let step = *step;
+        let continues = if step > 0.0 { number <= limit } else { limit <= number };
+        if continues {
             self.put(at, Value::Number(number));
             self.put(at + 3, Value::Number(number));
         }
-        goes_on
+        continues
     }
 
-    /// Whether a comparison has the answer for which the jump behind it stands.
+    /// Evaluates a comparison, and returns whether the jump after it is taken.
     fn compares(&mut self, op: Op, code: &Code, base: usize, next: usize) -> Result<bool, Error> {
         let (Op::Equal(expected, one, other)
         | Op::Less(expected, one, other)
@@ -166,14 +180,16 @@ impl Vm<'_> {
             self.work(work)?;
         }
         let stack = &self.calls.stack;
-        let (one, other) = (read(stack, code, base, one), read(stack, code, base, other));
+        let one = read(stack, code, base, one);
+        let other = read(stack, code, base, other);
         let answer = match (op, one, other) {
             (Op::Less(..), Value::Number(one), Value::Number(other)) => one < other,
             (Op::LessEqual(..), Value::Number(one), Value::Number(other)) => one <= other,
             (Op::Equal(..), one, other) if one.is(other) => true,
             (Op::Equal(..), Value::Table(_), Value::Table(_))
             | (Op::Less(..) | Op::LessEqual(..), ..) => {
-                let (one, other) = (one.clone(), other.clone());
+                let one = one.clone();
+                let other = other.clone();
                 self.pause(next);
                 match op {
                     Op::Equal(..) => self.equals(&one, &other)?,
@@ -186,7 +202,7 @@ impl Vm<'_> {
         Ok(answer == expected)
     }
 
-    /// Ends a function: its results go where they are wanted.
+    /// Returns from a function, and moves its results to the caller's registers.
     fn leave(&mut self, at: usize, count: usize) -> Next {
         let Some(frame) = self.calls.frames.pop() else { return Next::Over((at, 0)) };
         let (to, wanted) = frame.results;
@@ -199,7 +215,7 @@ impl Vm<'_> {
                 *place = value;
             }
         }
-        // What nobody can reach any more is freed.
+        // Frees the values in registers that are no longer reachable.
         let used = (at + count).max(frame.base + usize::from(frame.function.code.registers));
         if let Some(left) = stack.get_mut(to + wanted..used) {
             left.fill(Value::Nil);
@@ -208,8 +224,9 @@ impl Vm<'_> {
         if frame.is_first { Next::Over((to, wanted)) } else { Next::Frame }
     }
 
-    /// Calls a function in the place of the one that runs. If it is none of the script it is called
-    /// as usual, and what it gives is returned next.
+    /// Replaces the running frame with a tail call. Anything but a script function is called
+    /// normally, and the next instruction returns its results.
+    // RENAME call_last tail_call
     fn call_last(&mut self, base: usize, at: Register, count: u8) -> Result<bool, Error> {
         let at = base + usize::from(at);
         let count = self.count(at + 1, count);
@@ -230,20 +247,24 @@ impl Vm<'_> {
         Ok(true)
     }
 
-    /// Computes with two numbers; other values go by the metamethod of `event`.
+    /// Applies `result` to two numbers. Other operands are coerced, or use the metamethod for
+    /// `event`.
     #[inline]
     fn compute(
         &mut self,
-        (code, base, next): (&Code, usize, usize),
-        (to, one, other): (Register, Operand, Operand),
+        site: Site<'_>,
+        operands: BinaryOperands,
         event: Event,
         result: impl FnOnce(f64, f64) -> f64,
     ) -> Outcome {
+        let Site { code, base, next } = site;
+        let BinaryOperands { to, left, right } = operands;
         let stack = &self.calls.stack;
-        let value = match (read(stack, code, base, one), read(stack, code, base, other)) {
+        let value = match (read(stack, code, base, left), read(stack, code, base, right)) {
             (Value::Number(one), Value::Number(other)) => Value::Number(result(*one, *other)),
             (one, other) => {
-                let (one, other) = (one.clone(), other.clone());
+                let one = one.clone();
+                let other = other.clone();
                 self.pause(next);
                 self.arithmetic(event, &one, &other)?
             }
@@ -252,7 +273,7 @@ impl Vm<'_> {
         Ok(())
     }
 
-    /// The value of a global variable.
+    /// Returns the value of a global variable.
     fn global_value(&mut self, name: &Value, next: usize) -> Result<Value, Error> {
         let globals = Value::Table(Rc::clone(&self.library.globals));
         if let Some(value) = globals.field(name) {
@@ -263,6 +284,7 @@ impl Vm<'_> {
     }
 
     /// Puts the values of `...` into the registers from `to` on.
+    // RENAME spread_rest load_varargs
     fn spread_rest(&mut self, to: usize, wanted: u8) -> Outcome {
         let since = self.given.len();
         let most = if wanted == OPEN { usize::MAX } else { usize::from(wanted) };
@@ -273,7 +295,7 @@ impl Vm<'_> {
         self.place_results(to, wanted, since)
     }
 
-    /// Instructions that run less often.
+    /// Executes the less frequent instructions. Returns the index of the next instruction.
     fn run_other(
         &mut self,
         op: Op,
@@ -321,13 +343,15 @@ impl Vm<'_> {
                 self.set_index(&globals, constant(name), value)?;
             }
             Op::SetIndex(table, key, value) => {
-                let (of, key, value) =
-                    (self.at(register(table)).clone(), read(self, key), read(self, value));
+                let of = self.at(register(table)).clone();
+                let key = read(self, key);
+                let value = read(self, value);
                 self.pause(next);
                 self.set_index(&of, key, value)?;
             }
             Op::Method(to, from, name) => {
-                let (of, name) = (self.at(register(from)).clone(), read(self, name));
+                let of = self.at(register(from)).clone();
+                let name = read(self, name);
                 self.pause(next);
                 let method = self.index(&of, &name)?;
                 self.put(register(to) + 1, of);
@@ -345,12 +369,12 @@ impl Vm<'_> {
         base: usize,
         next: usize,
     ) -> Result<usize, Error> {
-        let site = (&*function.code, base, next);
+        let site = Site { code: &function.code, base, next };
         let register = |number: Register| base + usize::from(number);
         match op {
-            Op::Divide(to, a, b) => self.compute(site, (to, a, b), Divide, f64::div)?,
-            Op::Modulo(to, a, b) => self.compute(site, (to, a, b), Modulo, modulo)?,
-            Op::Power(to, a, b) => self.compute(site, (to, a, b), Power, f64::powf)?,
+            Op::Divide(operands) => self.compute(site, operands, Divide, f64::div)?,
+            Op::Modulo(operands) => self.compute(site, operands, Modulo, modulo)?,
+            Op::Power(operands) => self.compute(site, operands, Power, f64::powf)?,
             Op::GetCaptured(to, number) => {
                 let value = function.captured.get(usize::from(number)).map(|it| it.get());
                 self.put(register(to), value.unwrap_or_default());
@@ -387,14 +411,14 @@ impl Vm<'_> {
                 return Ok(jump(next, by));
             }
             Op::EachNext(at, count) => return self.next_of_each(register(at), count, next),
-            Op::Table(to, room) => {
-                let table = self.table(usize::from(room));
+            Op::Table(to, capacity) => {
+                let table = self.table(usize::from(capacity));
                 self.put(register(to), Value::Table(table));
             }
             Op::List(table, count, start) => self.fill(register(table), count, start as usize)?,
             Op::Function(to, number) => {
-                let made = self.close(function, base, number as usize);
-                self.put(register(to), made);
+                let closure = self.close(function, base, number as usize);
+                self.put(register(to), closure);
             }
             Op::Rest(to, wanted) => self.spread_rest(register(to), wanted)?,
             _ => {}
@@ -402,7 +426,8 @@ impl Vm<'_> {
         Ok(next)
     }
 
-    /// Puts the values behind a table into it.
+    /// Moves the values in the registers after a table into its array.
+    // RENAME fill set_list
     fn fill(&mut self, at: usize, count: u8, start: usize) -> Outcome {
         let count = self.count(at + 1, count);
         self.work(count)?;
@@ -414,7 +439,8 @@ impl Vm<'_> {
         Ok(())
     }
 
-    /// Makes a function with the variables around it.
+    /// Creates a closure, and captures its upvalues.
+    // RENAME close make_closure
     fn close(&mut self, function: &Function, base: usize, number: usize) -> Value {
         let Some(code) = function.code.functions.get(number) else { return Value::Nil };
         let captured = code.captures.iter().map(|(is_local, number)| {
@@ -430,15 +456,16 @@ impl Vm<'_> {
         Value::Function(Rc::new(Function::new(Rc::clone(code), captured)))
     }
 
-    /// Begins a loop over numbers; its first round comes with the next instruction of the loop.
+    /// Prepares a numeric `for` loop. Its `NumericForNext` instruction starts the first iteration.
+    // RENAME begin_count prepare_numeric_for
     fn begin_count(&mut self, at: usize) -> Outcome {
         let mut bounds = [0.0; 3];
-        for ((number, bound), what) in
+        for ((number, bound), name) in
             bounds.iter_mut().enumerate().zip(["initial value", "limit", "step"])
         {
             *bound = match self.at(at + number).to_number() {
                 Some(number) => number,
-                None => return Err(self.error(&format!("'for' {what} must be a number"))),
+                None => return Err(self.error(&format!("'for' {name} must be a number"))),
             };
         }
         let [start, limit, step] = bounds;
@@ -448,7 +475,9 @@ impl Vm<'_> {
         Ok(())
     }
 
-    /// The next round of a loop over what a function gives.
+    /// Advances a generic `for` loop by calling its iterator. Returns the index of the next
+    /// instruction.
+    // RENAME next_of_each step_generic_for
     fn next_of_each(&mut self, at: usize, count: u8, next: usize) -> Result<usize, Error> {
         let call = at + 3;
         for number in 0..3 {
@@ -482,11 +511,12 @@ impl Vm<'_> {
     }
 }
 
-fn shared(value: &Value, look: impl FnOnce(&Captured) -> Value) -> Value {
-    if let Value::Captured(captured) = value { look(captured) } else { Value::Nil }
+// RENAME shared with_upvalue
+fn shared(value: &Value, access: impl FnOnce(&Captured) -> Value) -> Value {
+    if let Value::Captured(captured) = value { access(captured) } else { Value::Nil }
 }
 
-/// What is left of a division that is rounded down.
+/// Returns the remainder of a floored division.
 pub(super) fn modulo(one: f64, other: f64) -> f64 {
     one - (one / other).floor() * other
 }

@@ -1,4 +1,4 @@
-//! `string`: functions on texts. They are the methods of texts too.
+//! The `string` library, whose functions are also the methods of strings.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -11,12 +11,13 @@ use super::text::Text;
 use super::value::{Native, Value};
 use super::vm::{Arguments, Outcome, Vm};
 
-/// Bytes that `byte` gives at most.
+/// Maximum values that `byte` returns.
 const BYTES_MAX: usize = 7_990;
-/// What makes a pattern more than a text.
+/// The characters that have a special meaning in a pattern.
+// RENAME SIGNS SPECIAL_CHARACTERS
 const SIGNS: &[u8] = b"^$*+?.([%-";
 
-/// Adds the table.
+/// Registers the library.
 pub(super) fn add(library: &Library) {
     let table = library.add(
         "string",
@@ -41,11 +42,12 @@ pub(super) fn add(library: &Library) {
     library.of_text.define("__index", Value::Table(Rc::clone(&table)));
 }
 
-/// Where a part of a text lies that is counted from 1, or from the end.
+/// Converts inclusive Lua positions, which count from 1 or from the end, to a byte range.
 fn range(length: usize, from: i64, to: i64) -> Range<usize> {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     let place = |at: i64| if at < 0 { at.saturating_add(length).saturating_add(1) } else { at };
-    let (from, to) = (place(from).max(1), place(to).min(length));
+    let from = place(from).max(1);
+    let to = place(to).min(length);
     if from > to {
         return 0..0;
     }
@@ -70,7 +72,7 @@ fn char(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         let byte = u8::try_from(vm.integer(arguments, number)?);
         text.push(byte.map_err(|_| vm.bad_argument(number, "invalid value"))?);
     }
-    vm.give(text);
+    vm.push_result(text);
     Ok(())
 }
 
@@ -81,14 +83,15 @@ fn dump(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn length(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let length = vm.text(arguments, 0)?.len();
-    vm.give(length);
+    vm.push_result(length);
     Ok(())
 }
 
+// RENAME changed transform
 fn changed(vm: &mut Vm<'_>, arguments: Arguments<'_>, change: fn(&[u8]) -> Vec<u8>) -> Outcome {
     let text = vm.text(arguments, 0)?;
     vm.room(text.len())?;
-    vm.give(change(&text));
+    vm.push_result(change(&text));
     Ok(())
 }
 
@@ -108,21 +111,24 @@ fn repeat(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
     let times = usize::try_from(vm.integer(arguments, 1)?).unwrap_or(0);
     vm.room(text.len().saturating_mul(times))?;
-    vm.give(text.repeat(if text.is_empty() { 0 } else { times }));
+    vm.push_result(text.repeat(if text.is_empty() { 0 } else { times }));
     Ok(())
 }
 
+// RENAME part substring
 fn part(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
-    let (from, to) = (vm.integer(arguments, 1)?, vm.integer_or(arguments, 2, -1)?);
+    let from = vm.integer(arguments, 1)?;
+    let to = vm.integer_or(arguments, 2, -1)?;
     let part = text.get(range(text.len(), from, to)).unwrap_or_default();
     vm.room(part.len())?;
-    vm.give(part);
+    vm.push_result(part);
     Ok(())
 }
 
 fn find(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (text, pattern) = (vm.text(arguments, 0)?, vm.text(arguments, 1)?);
+    let text = vm.text(arguments, 0)?;
+    let pattern = vm.text(arguments, 1)?;
     let is_plain =
         vm.argument(arguments, 3).is_true() || !pattern.iter().any(|byte| SIGNS.contains(byte));
     let from = start(vm, arguments, &text)?;
@@ -131,36 +137,38 @@ fn find(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         let rest = text.get(from..).unwrap_or_default();
         let found = memchr::memmem::find(rest, &pattern).map(|at| from + at);
         if let Some(at) = found {
-            vm.give(at + 1);
-            vm.give(at + pattern.len());
+            vm.push_result(at + 1);
+            vm.push_result(at + pattern.len());
         } else {
-            vm.give(Value::Nil);
+            vm.push_result(Value::Nil);
         }
         return Ok(());
     }
     let Some(found) = search(vm, &text, &pattern, from)? else {
-        vm.give(Value::Nil);
+        vm.push_result(Value::Nil);
         return Ok(());
     };
-    vm.give(found.whole.start + 1);
-    vm.give(found.whole.end);
+    vm.push_result(found.whole.start + 1);
+    vm.push_result(found.whole.end);
     if found.says_so {
         give_taken(vm, &text, &found.taken);
     }
     Ok(())
 }
 
+// RENAME first first_match
 fn first(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (text, pattern) = (vm.text(arguments, 0)?, vm.text(arguments, 1)?);
+    let text = vm.text(arguments, 0)?;
+    let pattern = vm.text(arguments, 1)?;
     let from = start(vm, arguments, &text)?;
     match search(vm, &text, &pattern, from)? {
         Some(found) => give_taken(vm, &text, &found.taken),
-        None => vm.give(Value::Nil),
+        None => vm.push_result(Value::Nil),
     }
     Ok(())
 }
 
-/// Where a search begins: the third argument.
+/// Returns the offset at which a search starts, from the third argument.
 fn start(vm: &Vm<'_>, arguments: Arguments<'_>, text: &[u8]) -> Result<usize, Error> {
     let from = vm.integer_or(arguments, 2, 1)?;
     let length = i64::try_from(text.len()).unwrap_or(i64::MAX);
@@ -168,14 +176,16 @@ fn start(vm: &Vm<'_>, arguments: Arguments<'_>, text: &[u8]) -> Result<usize, Er
     Ok(usize::try_from(from).unwrap_or(0).min(text.len()))
 }
 
-/// A match: where it lies, what was taken out, and whether the pattern says so.
+/// The range and the captures of a match.
 struct Match {
     whole: Range<usize>,
+    // RENAME taken captures
     taken: Vec<Taken>,
+    // RENAME says_so has_explicit_captures
     says_so: bool,
 }
 
-/// The match that begins at a place.
+/// Returns the match that starts at `at`, if there is one.
 fn match_at(
     vm: &mut Vm<'_>,
     text: &[u8],
@@ -189,7 +199,7 @@ fn match_at(
     Ok(Some(Match { whole, taken, says_so: !matcher.taken.is_empty() }))
 }
 
-/// The first match from a place on.
+/// Returns the first match at or after `from`.
 fn search(
     vm: &mut Vm<'_>,
     text: &[u8],
@@ -207,6 +217,7 @@ fn search(
     Ok(None)
 }
 
+// RENAME taken_value capture_value
 fn taken_value(text: &[u8], taken: Taken) -> Value {
     match taken {
         Taken::Part(start, end) => Value::from(text.get(start..end).unwrap_or_default()),
@@ -214,14 +225,17 @@ fn taken_value(text: &[u8], taken: Taken) -> Value {
     }
 }
 
+// RENAME give_taken push_captures
 fn give_taken(vm: &mut Vm<'_>, text: &[u8], taken: &[Taken]) {
     vm.given.extend(taken.iter().map(|taken| taken_value(text, *taken)));
 }
 
+// RENAME every gmatch
 fn every(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (text, pattern) = (vm.text(arguments, 0)?, vm.text(arguments, 1)?);
+    let text = vm.text(arguments, 0)?;
+    let pattern = vm.text(arguments, 1)?;
     let kept = vec![Value::Text(text), Value::Text(pattern), Value::Number(0.0)];
-    vm.give(Value::Native(Native::keeping("gmatch", next_match, kept)));
+    vm.push_result(Value::Native(Native::keeping("gmatch", next_match, kept)));
     Ok(())
 }
 
@@ -230,13 +244,17 @@ fn next_match(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let [Value::Text(text), Value::Text(pattern), Value::Number(from)] = kept.as_slice() else {
         return Ok(());
     };
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it was a place")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the value was an offset"
+    )]
     let from = *from as usize;
-    // A ^ stands for itself here.
+    // Here a `^` is a literal, not an anchor.
     for at in from..=text.len() {
         let Some(found) = match_at(vm, text, pattern, at)? else { continue };
         give_taken(vm, text, &found.taken);
-        // Behind an empty match the next one begins a byte later.
+        // After an empty match, the next one starts one byte later.
         let end = found.whole.end;
         let next = if end == at { end + 1 } else { end };
         if let Some(place) = arguments.native.kept.borrow_mut().last_mut() {
@@ -244,12 +262,13 @@ fn next_match(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         }
         return Ok(());
     }
-    vm.give(Value::Nil);
+    vm.push_result(Value::Nil);
     Ok(())
 }
 
 fn replace(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (text, pattern) = (vm.text(arguments, 0)?, vm.text(arguments, 1)?);
+    let text = vm.text(arguments, 0)?;
+    let pattern = vm.text(arguments, 1)?;
     let by = match vm.argument(arguments, 2) {
         by @ (Value::Table(_) | Value::Function(_) | Value::Native(_)) => by,
         other => other
@@ -259,11 +278,13 @@ fn replace(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     };
     let all = i64::try_from(text.len()).unwrap_or(i64::MAX).saturating_add(1);
     let times = vm.integer_or(arguments, 3, all)?;
-    let (is_fixed, pattern) = match pattern.strip_prefix(b"^") {
+    let (is_anchored, pattern) = match pattern.strip_prefix(b"^") {
         Some(rest) => (true, rest),
         None => (false, &*pattern),
     };
-    let (mut replaced, mut count, mut at) = (Vec::new(), 0, 0);
+    let mut replaced = Vec::new();
+    let mut count = 0;
+    let mut at = 0;
     while count < times {
         let found = match_at(vm, &text, pattern, at)?;
         if let Some(found) = &found {
@@ -280,19 +301,19 @@ fn replace(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
                 None => break,
             },
         }
-        if is_fixed {
+        if is_anchored {
             break;
         }
     }
     replaced.extend_from_slice(text.get(at..).unwrap_or_default());
     vm.room(replaced.len())?;
-    vm.give(replaced);
+    vm.push_result(replaced);
     #[expect(clippy::cast_precision_loss, reason = "lengths in memory are far below 2^53")]
-    vm.give(count as f64);
+    vm.push_result(count as f64);
     Ok(())
 }
 
-/// Appends what stands in the place of a match.
+/// Appends the replacement for a match.
 fn put_replacement(
     vm: &mut Vm<'_>,
     text: &[u8],
@@ -324,7 +345,8 @@ fn put_replacement(
     Ok(())
 }
 
-/// Appends a text in which `%1` stands for what was taken out first, and `%0` for the whole match.
+/// Appends a template in which `%1` to `%9` stand for captures, and `%0` for the whole match.
+// RENAME fill expand_template
 fn fill(
     vm: &mut Vm<'_>,
     template: &Text,

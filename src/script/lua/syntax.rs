@@ -1,22 +1,22 @@
-//! What a script says, as a tree.
+//! The syntax tree.
 //!
-//! Its depth is bounded: what lies beside each other stands in lists, and what lies inside each
-//! other is counted by the parser.
+//! Its depth is bounded: sequences such as operator chains are stored as lists, and the parser
+//! limits nesting.
 
 use super::text::Text;
 
-/// A function; the script itself is one.
+/// A function. The script itself is one too.
 #[derive(Debug, Default)]
 pub(super) struct FunctionTree {
-    /// All local variables, in the order in which they begin. The first ones are the parameters.
+    /// All local variables in declaration order. The first ones are the parameters.
     pub(super) locals: Vec<Local>,
-    /// How many parameters there are.
+    /// The number of parameters.
     pub(super) parameters: usize,
-    /// Whether it takes more arguments than it has names for.
+    /// Whether the function takes variable arguments.
     pub(super) is_variadic: bool,
-    /// The variable `arg`, which has them in a table, if the function asks for it.
+    /// The local variable `arg`, a table of the variable arguments, if the function uses it.
     pub(super) arg: Option<usize>,
-    /// The variables around it that it uses.
+    /// The upvalues.
     pub(super) captures: Vec<Capture>,
     pub(super) body: Block,
     pub(super) line: u32,
@@ -26,17 +26,17 @@ pub(super) struct FunctionTree {
 #[derive(Debug)]
 pub(super) struct Local {
     pub(super) name: Text,
-    /// Whether a function inside its scope uses it.
+    /// Whether a nested function uses the variable.
     pub(super) is_captured: bool,
 }
 
-/// A variable around a function.
+/// An upvalue: a variable of an enclosing function.
 #[derive(Debug)]
 pub(super) struct Capture {
     pub(super) name: Text,
-    /// Whether it is a local variable of the function around this one, or one that it captures.
+    /// Whether it is a local variable of the enclosing function, rather than one of its upvalues.
     pub(super) is_local: bool,
-    /// Its number there.
+    /// The index among those local variables or upvalues.
     pub(super) number: usize,
 }
 
@@ -50,21 +50,24 @@ pub(super) struct Statement {
 
 #[derive(Debug)]
 pub(super) enum StatementKind {
-    /// `local a, b = …`: the first variable and how many.
+    /// `local a, b = …`: the first variable, the number of variables, and the values.
     Local(usize, usize, Vec<Expression>),
-    /// `local function f`, which knows itself.
+    /// `local function f`, where `f` is in scope in its own body.
     LocalFunction(usize, Box<FunctionTree>),
     Assign(Vec<Expression>, Vec<Expression>),
     Call(Expression),
     Do(Block),
     While(Expression, Block),
-    /// The condition sees the variables of the block.
+    /// `repeat … until`. The block's variables are in scope in the condition.
     Repeat(Block, Expression),
     /// Conditions with their blocks, and the block of `else`.
     If(Vec<(Expression, Block)>, Block),
-    /// The variable; start, limit and step.
+    /// A numeric `for`: the variable; the start, limit and step; and the body.
+    // RENAME Count NumericFor
     Count(usize, Box<[Expression; 3]>, Block),
-    /// The first variable and how many; the expressions behind `in`.
+    /// A generic `for`: the first variable, the number of variables, the expressions after `in`,
+    /// and the body.
+    // RENAME Each GenericFor
     Each(usize, usize, Vec<Expression>, Block),
     Return(Vec<Expression>),
     Break,
@@ -77,6 +80,7 @@ pub(super) enum Expression {
     Number(f64),
     Text(Text),
     /// `...`
+    // RENAME Rest Varargs
     Rest,
     Function(Box<FunctionTree>),
     Table(Vec<Field>, u32),
@@ -84,11 +88,12 @@ pub(super) enum Expression {
     Captured(usize),
     Global(Text),
     Unary(Unary, Box<Self>, u32),
-    /// The first operand, and what is done to it in turn.
+    /// The first operand, and the binary operations that are applied to it in order.
     Chain(Box<Self>, Vec<(Binary, Self, u32)>),
-    /// Something, and what is taken from it in turn: `a.b[c](d):e()`.
+    /// An expression with index and call suffixes: `a.b[c](d):e()`.
     Suffixed(Box<Self>, Vec<(Suffix, u32)>),
-    /// In brackets: one value at most.
+    /// A parenthesized expression, which yields exactly one value.
+    // RENAME One Parenthesized
     One(Box<Self>),
 }
 
@@ -153,7 +158,8 @@ impl Binary {
         })
     }
 
-    /// How strongly it binds its left and its right operand.
+    /// Returns the operator's left and right precedence.
+    // RENAME strength precedence
     pub(super) const fn strength(self) -> (u8, u8) {
         match self {
             Self::Or => (1, 1),
@@ -173,7 +179,8 @@ impl Binary {
 }
 
 impl Expression {
-    /// Whether a value can be assigned to it.
+    /// Returns whether the expression can be assigned to.
+    // RENAME can_be_set is_assignable
     pub(super) fn can_be_set(&self) -> bool {
         match self {
             Self::Local(_) | Self::Captured(_) | Self::Global(_) => true,
@@ -182,7 +189,8 @@ impl Expression {
         }
     }
 
-    /// Whether it may have any number of values.
+    /// Returns whether the expression can yield any number of values.
+    // RENAME is_open is_multi_valued
     pub(super) fn is_open(&self) -> bool {
         match self {
             Self::Rest => true,

@@ -1,8 +1,8 @@
-//! Tables: an array for the keys 1, 2, 3 …, and a hash table for all others.
+//! Lua tables: an array for the keys 1, 2, 3 …, and a hash table for all other keys.
 //!
-//! The array ends with a value that is not `nil`, so that its length is the length of the table.
-//! Entries of the hash table stay in the order in which they came, and one that was removed keeps
-//! its place until the table grows: a walk goes on behind any key, also one that it has removed.
+//! The array never ends with `nil`, so its length is the length of the table. Hash entries stay in
+//! insertion order, and a removed one keeps its position until the table grows. So a traversal can
+//! continue after any key, even one that it has removed.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
@@ -13,12 +13,13 @@ use super::heap;
 use super::text::Text;
 use super::value::Value;
 
-/// Bytes of an empty table.
+/// The overhead in bytes that is charged for a table.
+// RENAME HEAD TABLE_OVERHEAD
 const HEAD: usize = 176;
-/// Entries that an index may have before removed ones are looked for.
+/// The minimum number of hash entries at which removed ones are compacted away.
 const ENTRIES_MIN: usize = 8;
 
-/// A table of a script.
+/// A Lua table.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     parts: RefCell<Parts>,
@@ -27,46 +28,50 @@ pub(crate) struct Table {
 }
 
 #[derive(Default)]
+// RENAME Parts TableData
 struct Parts {
     /// The values of the keys from 1 on.
     array: Vec<Value>,
-    /// All other keys with their values; `nil` for one that was removed.
+    /// All other keys with their values. A removed key has the value `nil`.
     entries: Vec<(Value, Value)>,
-    /// Where each key is among the entries.
+    /// The index of each key in `entries`.
+    // RENAME places index
     places: HashTable<u32>,
-    /// How many entries were removed.
+    /// The number of removed entries.
     removed: usize,
-    /// How many values of the array were removed since it was empty, at most.
+    /// An upper bound of the `nil` values set in the array since it was last empty.
     holes: usize,
-    /// Bytes that were counted for all this.
+    /// The bytes currently charged for these allocations.
+    // RENAME counted charged
     counted: usize,
 }
 
-/// Why a table does not take a value.
+/// The reason why an assignment to a table failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Refused TableSetError
 pub(crate) enum Refused {
     /// The key is `nil`.
     NilKey,
-    /// The key is not a number that equals itself.
+    /// The key is NaN.
     NanKey,
-    /// The table is not to be changed.
+    /// The table is read-only.
     ReadOnly,
 }
 
 impl Table {
-    /// An empty table, with room for so many values of an array.
-    pub(crate) fn new(room: usize) -> Rc<Self> {
+    /// Creates an empty table whose array has the given capacity.
+    pub(crate) fn new(capacity: usize) -> Rc<Self> {
         heap::take(HEAD);
         let table = Rc::new(Self::default());
-        if room > 0 {
+        if capacity > 0 {
             let mut parts = table.parts.borrow_mut();
-            parts.array.reserve_exact(room);
+            parts.array.reserve_exact(capacity);
             parts.count();
         }
         table
     }
 
-    /// The value of a key; `nil` if there is none.
+    /// Returns the value of a key, or `nil`.
     pub(crate) fn get(&self, key: &Value) -> Value {
         let parts = self.parts.borrow();
         match key {
@@ -78,7 +83,7 @@ impl Table {
         }
     }
 
-    /// The value of a name.
+    /// Returns the value of a string key, or `nil`.
     pub(crate) fn get_text(&self, name: &Text) -> Value {
         let parts = self.parts.borrow();
         let is_it = |at: &u32| matches!(parts.entry(*at), Some((Value::Text(it), _)) if it == name);
@@ -86,7 +91,7 @@ impl Table {
         place.and_then(|at| parts.entry(*at)).map_or(Value::Nil, |(_, value)| value.clone())
     }
 
-    /// The value of a number from 1 on.
+    /// Returns the value at a 1-based index, or `nil`.
     pub(crate) fn get_at(&self, index: usize) -> Value {
         let parts = self.parts.borrow();
         if (1..=parts.array.len()).contains(&index) {
@@ -96,10 +101,10 @@ impl Table {
         self.get(&Value::from(index))
     }
 
-    /// Gives a key a value; `nil` removes it.
+    /// Sets the value of a key. The value `nil` removes the key.
     ///
     /// # Errors
-    /// There is no such key, or the table is not to be changed. Nothing is changed then.
+    /// The key is `nil` or NaN, or the table is read-only. The table is then unchanged.
     pub(crate) fn set(&self, key: Value, value: Value) -> Result<(), Refused> {
         if self.is_read_only.get() {
             return Err(Refused::ReadOnly);
@@ -111,7 +116,7 @@ impl Table {
                 let mut parts = self.parts.borrow_mut();
                 match place_in_array(number) {
                     Some(at) if at <= parts.array.len() => parts.set_at(at, value),
-                    // There is only one zero.
+                    // Adding zero turns -0 into 0.
                     _ => parts.set(Value::Number(number + 0.0), value),
                 }
             }
@@ -120,25 +125,25 @@ impl Table {
         Ok(())
     }
 
-    /// Gives a name a value, whether the table may be changed or not.
+    /// Sets a string key, even if the table is read-only.
     pub(crate) fn define(&self, name: &str, value: impl Into<Value>) {
         let _before = self.parts.borrow_mut().set(name.into(), value.into());
     }
 
-    /// Puts values into the array, behind the `start` first ones.
+    /// Stores values in the array after its first `start` items.
     pub(super) fn set_list(&self, start: usize, values: impl ExactSizeIterator<Item = Value>) {
         let mut parts = self.parts.borrow_mut();
         if parts.array.len() < start {
-            // Values before were nil.
+            // The earlier items ended with nil, and were trimmed.
             parts.array.resize(start, Value::Nil);
         }
         for (at, value) in (start..).zip(values) {
             if !parts.places.is_empty() {
-                // It may have come by its key before.
+                // The key may already be in the hash table.
                 parts.set(Value::from(at + 1), Value::Nil);
             }
             match parts.array.get_mut(at) {
-                Some(there) => *there = value,
+                Some(stored) => *stored = value,
                 None => parts.array.push(value),
             }
         }
@@ -147,19 +152,19 @@ impl Table {
         parts.count();
     }
 
-    /// How many values the array has: `#`.
+    /// Returns the length of the array, as `#` does.
     pub(crate) fn len(&self) -> usize {
         self.parts.borrow().array.len()
     }
 
-    /// Whether nothing is in it.
+    /// Returns whether the table is empty.
     pub(crate) fn is_empty(&self) -> bool {
         let parts = self.parts.borrow();
         parts.array.is_empty() && parts.entries.len() == parts.removed
     }
 
-    /// The key and the value behind this key; `nil` begins the walk and ends it. `None` if there is
-    /// no such key.
+    /// Returns the key and value after `key`. A `nil` key starts a traversal, and is returned at
+    /// its end. Returns `None` if `key` is not in the table.
     pub(crate) fn next(&self, key: &Value) -> Option<(Value, Value)> {
         let parts = self.parts.borrow();
         let from = match key {
@@ -175,18 +180,19 @@ impl Table {
         Some(entry.map_or((Value::Nil, Value::Nil), Clone::clone))
     }
 
-    /// How many places a walk may pass that have no value.
+    /// Returns an upper bound of the empty positions that a traversal may have to skip.
     pub(super) fn gaps(&self) -> usize {
         let parts = self.parts.borrow();
         parts.removed + parts.holes
     }
 
-    /// The values of the array, to look at.
+    /// Borrows the values of the array.
     pub(crate) fn array(&self) -> Ref<'_, [Value]> {
         Ref::map(self.parts.borrow(), |parts| parts.array.as_slice())
     }
 
-    /// Puts a value into the array and moves those behind it; or takes one out.
+    /// Inserts `value` into the array at `at`, or removes the item there if `value` is `None`.
+    /// Later items are shifted.
     pub(super) fn splice(&self, at: usize, value: Option<Value>) -> Option<Value> {
         let mut parts = self.parts.borrow_mut();
         if at >= parts.array.len() {
@@ -203,32 +209,33 @@ impl Table {
         Some(Value::Nil)
     }
 
-    /// Its metatable.
+    /// Returns the metatable.
     pub(crate) fn metatable(&self) -> Option<Rc<Self>> {
         self.metatable.borrow().clone()
     }
 
-    /// Whether it has one.
+    /// Returns whether the table has a metatable.
     pub(crate) fn has_metatable(&self) -> bool {
         self.metatable.borrow().is_some()
     }
 
-    /// Gives it a metatable, or none.
+    /// Sets or removes the metatable.
     pub(crate) fn set_metatable(&self, metatable: Option<Rc<Self>>) {
         let _before = self.metatable.replace(metatable);
     }
 
-    /// From now on nothing in it can be changed by a script.
+    /// Makes the table read-only for scripts.
     pub(crate) fn protect(&self) {
         self.is_read_only.set(true);
     }
 
-    /// Whether it cannot be changed.
+    /// Returns whether the table is read-only.
     pub(crate) fn is_read_only(&self) -> bool {
         self.is_read_only.get()
     }
 
-    /// Forgets everything, also what holds the table itself.
+    /// Drops all contents, which breaks any reference cycle through this table.
+    // RENAME cut_open break_cycles
     pub(super) fn cut_open(&self) {
         let parts = self.parts.take();
         self.set_metatable(None);
@@ -260,6 +267,7 @@ impl Parts {
         self.entries.get(at as usize)
     }
 
+    // RENAME place position
     fn place(&self, key: &Value) -> Option<usize> {
         let is_it = |at: &u32| self.entry(*at).is_some_and(|(it, _)| it.is(key));
         self.places.find(hash(key), is_it).map(|at| *at as usize)
@@ -270,11 +278,12 @@ impl Parts {
         entry.map_or(Value::Nil, |(_, value)| value.clone())
     }
 
-    /// Sets a value of the array, or the first behind it. Gives the one before.
+    /// Sets an item of the array, or appends one directly after its end. Returns the previous
+    /// value.
     fn set_at(&mut self, at: usize, value: Value) -> Value {
-        if let Some(there) = self.array.get_mut(at) {
-            let before = std::mem::replace(there, value);
-            self.holes += usize::from(there.is_nil());
+        if let Some(stored) = self.array.get_mut(at) {
+            let before = std::mem::replace(stored, value);
+            self.holes += usize::from(stored.is_nil());
             if self.array.last().is_some_and(Value::is_nil) {
                 self.trim();
             }
@@ -283,26 +292,26 @@ impl Parts {
         if value.is_nil() {
             return self.set(Value::from(at + 1), value);
         }
-        // It may have come before those in front of it.
+        // The key may be in the hash table, if it was set before the lower indices.
         let before = if self.places.is_empty() {
             Value::Nil
         } else {
             self.set(Value::from(at + 1), Value::Nil)
         };
-        let room = self.array.capacity();
+        let capacity = self.array.capacity();
         self.array.push(value);
         self.adopt();
-        if self.array.capacity() != room {
+        if self.array.capacity() != capacity {
             self.count();
         }
         before
     }
 
-    /// Sets a value of the hash table. Gives the one before.
+    /// Sets a value in the hash table. Returns the previous value.
     fn set(&mut self, key: Value, value: Value) -> Value {
-        if let Some((_, there)) = self.place(&key).and_then(|at| self.entries.get_mut(at)) {
-            let before = std::mem::replace(there, value);
-            match (before.is_nil(), there.is_nil()) {
+        if let Some((_, stored)) = self.place(&key).and_then(|at| self.entries.get_mut(at)) {
+            let before = std::mem::replace(stored, value);
+            match (before.is_nil(), stored.is_nil()) {
                 (false, true) => self.removed += 1,
                 (true, false) => self.removed -= 1,
                 _ => {}
@@ -326,7 +335,8 @@ impl Parts {
         Value::Nil
     }
 
-    /// Drops removed entries if that is enough.
+    /// Drops the removed entries if they make up at least half of all entries.
+    // RENAME make_room compact
     fn make_room(&mut self) {
         if self.entries.len() < ENTRIES_MIN || self.removed < self.entries.len() / 2 {
             return;
@@ -342,7 +352,8 @@ impl Parts {
         }
     }
 
-    /// Takes over from the hash table what continues the array.
+    /// Moves the keys that continue the array from the hash table to the array.
+    // RENAME adopt migrate_to_array
     fn adopt(&mut self) {
         while !self.places.is_empty() {
             let next = Value::from(self.array.len() + 1);
@@ -354,7 +365,7 @@ impl Parts {
         }
     }
 
-    /// The array ends with a value.
+    /// Removes trailing `nil` values from the array.
     fn trim(&mut self) {
         while self.array.pop_if(|value| value.is_nil()).is_some() {}
         if self.array.is_empty() {
@@ -362,7 +373,9 @@ impl Parts {
         }
     }
 
-    /// Where a walk goes on behind a key, the array and the entries in one row.
+    /// Returns the traversal position after `key`. Positions count the array first, then the
+    /// entries.
+    // RENAME place_behind position_after
     fn place_behind(&self, key: &Value) -> Option<usize> {
         let in_array = match key {
             Value::Number(number) => place_in_array(*number),
@@ -373,12 +386,13 @@ impl Parts {
         }
         match self.place(key) {
             Some(at) => Some(self.array.len() + at + 1),
-            // It was at the end of the array until it was removed.
+            // The key was at the end of the array, and has been removed.
             None => in_array.map(|_| self.array.len()),
         }
     }
 
-    /// Counts the memory anew.
+    /// Updates the memory charge to match the current capacities.
+    // RENAME count update_charge
     fn count(&mut self) {
         let bytes = self.array.capacity() * size_of::<Value>()
             + self.entries.capacity() * size_of::<(Value, Value)>()
@@ -394,15 +408,16 @@ impl Parts {
 
 impl std::fmt::Debug for Parts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // A table may hold itself.
+        // Prints only the sizes, because a table may contain itself.
         write!(f, "{} + {}", self.array.len(), self.entries.len())
     }
 }
 
-/// Where the array has a number, if it may have it.
-#[expect(clippy::float_cmp, reason = "a whole number is the same as its integer")]
-#[expect(clippy::cast_possible_truncation, reason = "another one is not the same")]
-#[expect(clippy::cast_precision_loss, clippy::cast_sign_loss, reason = "the same")]
+/// Returns the 0-based array index for a number, if it is a positive integer.
+#[expect(clippy::float_cmp, reason = "an exact test for an integer")]
+#[expect(clippy::cast_possible_truncation, reason = "a truncated value fails the comparison")]
+#[expect(clippy::cast_precision_loss, clippy::cast_sign_loss, reason = "an exact round-trip check")]
+// RENAME place_in_array array_index
 fn place_in_array(number: f64) -> Option<usize> {
     let index = number as usize;
     (index >= 1 && index as f64 == number).then(|| index - 1)
@@ -411,7 +426,7 @@ fn place_in_array(number: f64) -> Option<usize> {
 fn hash(key: &Value) -> u64 {
     match key {
         Value::Text(text) => text.hash(),
-        // There is only one zero.
+        // Adding zero turns -0 into 0.
         Value::Number(number) => heap::hash_number((number + 0.0).to_bits()),
         Value::Boolean(is) => heap::hash_number(u64::from(*is)),
         key => heap::hash_number(key.address().unwrap_or_default() as u64),

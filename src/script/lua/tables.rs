@@ -1,4 +1,4 @@
-//! `table`: functions on arrays.
+//! The `table` library.
 
 use super::error::Error;
 use super::library::Library;
@@ -6,7 +6,7 @@ use super::table::Table;
 use super::value::Value;
 use super::vm::{Arguments, Outcome, Vm};
 
-/// Adds the table.
+/// Registers the library.
 pub(super) fn add(library: &Library) {
     library.add(
         "table",
@@ -26,12 +26,13 @@ pub(super) fn add(library: &Library) {
 
 fn concat(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
-    let between = match vm.argument(arguments, 1) {
+    let separator = match vm.argument(arguments, 1) {
         Value::Nil => "".into(),
         _ => vm.text(arguments, 1)?,
     };
     let length = i64::try_from(table.len()).unwrap_or(i64::MAX);
-    let (from, to) = (vm.integer_or(arguments, 2, 1)?, vm.integer_or(arguments, 3, length)?);
+    let from = vm.integer_or(arguments, 2, 1)?;
+    let to = vm.integer_or(arguments, 3, length)?;
     let mut joined = Vec::new();
     for index in from..=to {
         let value = super::base::value_at(&table, index);
@@ -40,26 +41,27 @@ fn concat(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
             let text = format!("invalid value ({kind}) at index {index} in table for 'concat'");
             return Err(vm.error(&text));
         };
-        if joined.len() + text.len() + between.len() > joined.capacity() {
-            vm.room(2 * (joined.len() + text.len() + between.len()))?;
+        if joined.len() + text.len() + separator.len() > joined.capacity() {
+            vm.room(2 * (joined.len() + text.len() + separator.len()))?;
         }
         vm.work(1)?;
         joined.extend_from_slice(&text);
         if index != to {
-            joined.extend_from_slice(&between);
+            joined.extend_from_slice(&separator);
         }
     }
-    vm.give(joined);
+    vm.push_result(joined);
     Ok(())
 }
 
 fn for_each(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (table, function) = (vm.table_at(arguments, 0)?, vm.function_at(arguments, 1)?);
+    let table = vm.table_at(arguments, 0)?;
+    let function = vm.function_at(arguments, 1)?;
     let mut key = Value::Nil;
     while let Some((next, value)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
         let answer = vm.call_for_one(&function, &[next.clone(), value])?;
         if !answer.is_nil() {
-            vm.give(answer);
+            vm.push_result(answer);
             break;
         }
         key = next;
@@ -68,11 +70,12 @@ fn for_each(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 fn for_each_index(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (table, function) = (vm.table_at(arguments, 0)?, vm.function_at(arguments, 1)?);
+    let table = vm.table_at(arguments, 0)?;
+    let function = vm.function_at(arguments, 1)?;
     for index in 1..=table.len() {
         let answer = vm.call_for_one(&function, &[Value::from(index), table.get_at(index)])?;
         if !answer.is_nil() {
-            vm.give(answer);
+            vm.push_result(answer);
             break;
         }
     }
@@ -81,7 +84,7 @@ fn for_each_index(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn length(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let length = vm.table_at(arguments, 0)?.len();
-    vm.give(length);
+    vm.push_result(length);
     Ok(())
 }
 
@@ -92,7 +95,8 @@ fn set_length(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn greatest(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
-    let (mut greatest, mut key) = (0.0, Value::Nil);
+    let mut greatest = 0.0;
+    let mut key = Value::Nil;
     while let Some((next, _)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
         if let Value::Number(number) = next {
             greatest = f64::max(greatest, number);
@@ -100,31 +104,32 @@ fn greatest(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         vm.work(1)?;
         key = next;
     }
-    vm.give(greatest);
+    vm.push_result(greatest);
     Ok(())
 }
 
 fn set(vm: &Vm<'_>, table: &Table, index: i64, value: Value) -> Outcome {
-    #[expect(clippy::cast_precision_loss, reason = "keys are such numbers")]
+    #[expect(clippy::cast_precision_loss, reason = "table keys are floats")]
     let key = Value::Number(index as f64);
     table.set(key, value).map_err(|refused| vm.failure(refused.text()))
 }
 
 fn insert(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
-    let behind = i64::try_from(table.len()).unwrap_or(i64::MAX).saturating_add(1);
+    let end = i64::try_from(table.len()).unwrap_or(i64::MAX).saturating_add(1);
     match arguments.count {
         2 => {
             let value = vm.argument(arguments, 1);
-            set(vm, &table, behind, value)
+            set(vm, &table, end, value)
         }
         3 => {
-            let (at, value) = (vm.integer(arguments, 1)?, vm.argument(arguments, 2));
+            let at = vm.integer(arguments, 1)?;
+            let value = vm.argument(arguments, 2);
             if table.is_read_only() {
                 return Err(vm.failure("Attempt to modify a readonly table"));
             }
-            let place = usize::try_from(at - 1).ok().filter(|_| at < behind);
-            vm.work(usize::try_from(behind.saturating_sub(at)).unwrap_or(0) / 16 + 1)?;
+            let place = usize::try_from(at - 1).ok().filter(|_| at < end);
+            vm.work(usize::try_from(end.saturating_sub(at)).unwrap_or(0) / 16 + 1)?;
             match place {
                 Some(place) if table.splice(place, Some(value.clone())).is_some() => Ok(()),
                 _ => set(vm, &table, at, value),
@@ -146,7 +151,7 @@ fn remove(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     }
     vm.work(usize::try_from(last - at).unwrap_or(0) / 16 + 1)?;
     let removed = usize::try_from(at - 1).ok().and_then(|place| table.splice(place, None));
-    vm.give(removed.unwrap_or_default());
+    vm.push_result(removed.unwrap_or_default());
     Ok(())
 }
 
@@ -161,12 +166,12 @@ fn sort(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     }
     let mut values = table.array().to_vec();
     let sorted = Sort { order, values: &mut values }.run(vm);
-    // What was sorted until an error stays so.
+    // After an error the table stays partially sorted.
     table.set_list(0, values.into_iter());
     sorted
 }
 
-/// The quicksort of Lua 5.1: values that are equal end in the same order as there.
+/// The quicksort of Lua 5.1. Equal values end up in the same order as in the reference interpreter.
 struct Sort<'v> {
     order: Value,
     values: &'v mut [Value],
@@ -176,7 +181,7 @@ impl Sort<'_> {
     fn run(&mut self, vm: &mut Vm<'_>) -> Outcome {
         let mut open = vec![(0, self.values.len())];
         while let Some((mut low, end)) = open.pop() {
-            // The last one belongs to it.
+            // `high` is inclusive.
             let Some(mut high) = end.checked_sub(1) else { continue };
             while low < high {
                 self.order_pair(vm, low, high)?;
@@ -195,7 +200,7 @@ impl Sort<'_> {
                 let pivot = self.at(middle);
                 self.values.swap(middle, high - 1);
                 let middle = self.part(vm, low, high, &pivot)?;
-                // The shorter part first; the other one waits.
+                // Sorts the shorter part first, and defers the other.
                 if middle - low < high - middle {
                     open.push((middle + 1, high + 1));
                     high = middle.saturating_sub(1);
@@ -223,7 +228,8 @@ impl Sort<'_> {
     }
 
     fn is_less(&self, vm: &mut Vm<'_>, one: usize, other: usize) -> Result<bool, Error> {
-        let (one, other) = (self.at(one), self.at(other));
+        let one = self.at(one);
+        let other = self.at(other);
         self.compare(vm, &one, &other)
     }
 
@@ -235,7 +241,8 @@ impl Sort<'_> {
         Ok(vm.call_for_one(&self.order, &[one.clone(), other.clone()])?.is_true())
     }
 
-    /// Puts what is less than the pivot before the rest. Gives the pivot's place.
+    /// Partitions the range around the pivot, and returns the pivot's index.
+    // RENAME part partition
     fn part(
         &mut self,
         vm: &mut Vm<'_>,
@@ -243,7 +250,8 @@ impl Sort<'_> {
         high: usize,
         pivot: &Value,
     ) -> Result<usize, Error> {
-        let (mut from, mut to) = (low, high - 1);
+        let mut from = low;
+        let mut to = high - 1;
         loop {
             from += 1;
             while self.compare(vm, &self.at(from), pivot)? {

@@ -1,8 +1,9 @@
-//! What scripts do, and what none can do.
+//! Tests of the language semantics and of the resource limits.
 
 use super::*;
 
-/// Lets a script do so much work.
+/// A host that allows a fixed amount of work.
+// RENAME Work WorkBudget
 struct Work(usize);
 
 impl Host for Work {
@@ -29,9 +30,10 @@ impl Host for Work {
 
 const MEMORY: usize = 16 << 20;
 
-/// Runs a script. Gives its first result as text, or why there is none.
+/// Runs a script. Returns its first result as a string, or the reason why it failed.
 fn run(source: &str) -> String {
-    let (library, mut work) = (Library::new(1), Work(3_000_000));
+    let library = Library::new(1);
+    let mut work = Work(3_000_000);
     let before = heap::used();
     let mut vm = Vm::new(&library, &mut work, MEMORY);
     let ended = load(source.as_bytes(), "test").map_err(Error::from).and_then(|function| {
@@ -82,6 +84,7 @@ fn functions_share_the_variables_around_them() {
 }
 
 #[test]
+// RENAME a_coroutine_goes_on_where_it_was_left a_coroutine_resumes_where_it_yielded
 fn a_coroutine_goes_on_where_it_was_left() {
     let source = "local next = coroutine.wrap(function(a) local b = coroutine.yield(a + 1) \
                   return b * 2 end) return next(1) .. next(10)";
@@ -89,6 +92,7 @@ fn a_coroutine_goes_on_where_it_was_left() {
 }
 
 #[test]
+// RENAME an_error_says_where_and_what an_error_names_its_line_and_cause
 fn an_error_says_where_and_what() {
     for (source, error) in [
         ("local x\nx.y = 1", "test:2: attempt to index local 'x' (a nil value)"),
@@ -101,7 +105,7 @@ fn an_error_says_where_and_what() {
     }
 }
 
-/// Each of these ended, stalled or filled the process of one interpreter or another.
+/// Each of these scripts is known to crash, hang or exhaust the memory of some Lua interpreter.
 #[test]
 fn no_script_ends_stalls_or_fills_the_node() {
     let deep = |start: &str, part: &str, middle: &str, end: &str| {
@@ -148,7 +152,7 @@ fn no_script_ends_stalls_or_fills_the_node() {
         ]
         .map(str::to_owned),
     );
-    // It ends, and what it leaves is freed: `run` looks.
+    // Each script must end. `run` checks that all of its memory is freed.
     let run_all = move || scripts.iter().for_each(|script| drop(run(script)));
     let thread =
         std::thread::Builder::new().stack_size(crate::runtime::tasks::THREAD_STACK).spawn(run_all);

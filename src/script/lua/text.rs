@@ -1,4 +1,4 @@
-//! Strings of Lua: any bytes, shared, and freed with their last user.
+//! Lua strings: immutable, reference-counted byte strings.
 
 use std::cell::Cell;
 use std::fmt;
@@ -7,21 +7,23 @@ use std::rc::Rc;
 
 use super::heap;
 
-/// Bytes that a string takes beside its own.
+/// The overhead in bytes that is charged for a string.
+// RENAME HEAD STRING_OVERHEAD
 const HEAD: usize = 48;
 
-/// A string of a script.
+/// A Lua string.
 #[derive(Clone)]
 pub(crate) struct Text(Rc<Shared>);
 
+// RENAME Shared TextData
 struct Shared {
-    /// 0 until somebody asks.
+    /// The cached hash; 0 until it is first computed.
     hash: Cell<u64>,
     bytes: Box<[u8]>,
 }
 
 impl Text {
-    /// Takes these bytes.
+    /// Creates a string, and charges its memory.
     pub(crate) fn new(bytes: impl Into<Box<[u8]>>) -> Self {
         let bytes = bytes.into();
         heap::take(HEAD + bytes.len());

@@ -1,4 +1,4 @@
-//! The values of Lua.
+//! Lua values.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use super::table::Table;
 use super::text::Text;
 use super::vm::{Arguments, Outcome, Vm};
 
-/// One value.
+/// A Lua value.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Value {
     /// `nil`.
@@ -27,57 +27,63 @@ pub(crate) enum Value {
     Table(Rc<Table>),
     /// A function that the script defined.
     Function(Rc<Function>),
-    /// A function of this program.
+    /// A native function.
     Native(Rc<Native>),
     /// A coroutine.
     Coroutine(Rc<Coroutine>),
-    /// `cjson.null`: something that is not `nil`.
+    /// `cjson.null`, which is distinct from `nil`.
     Null,
-    /// A local variable that functions inside its scope use too. No script sees this itself.
+    /// The cell of a local variable that closures capture. It is never visible to scripts.
     Captured(Rc<Captured>),
 }
 
-/// A function that the script defined, with the variables around it.
+/// A closure: a function that the script defined, with its upvalues.
 #[derive(Debug)]
 pub(crate) struct Function {
     pub(super) code: Rc<Code>,
     pub(super) captured: Box<[Rc<Captured>]>,
 }
 
-/// What a function of this program does: it reads its arguments, and gives the number of results
-/// or an error.
+/// The implementation of a native function. It reads its arguments, and returns results with
+/// [`Vm::push_result`].
+// RENAME Run NativeFn
 pub(crate) type Run = fn(&mut Vm<'_>, Arguments<'_>) -> Outcome;
 
-/// A function of this program.
+/// A function that is implemented in Rust.
 pub(crate) struct Native {
-    /// Its name in error texts.
+    /// The name used in error messages.
     pub name: &'static str,
-    /// What it does.
+    /// The implementation.
     pub run: Run,
-    /// What it keeps from call to call.
+    /// The state that persists between calls.
+    // RENAME kept upvalues
     pub kept: RefCell<Vec<Value>>,
 }
 
-/// A variable that several functions use.
+/// A variable that is shared with closures.
 #[derive(Debug, Default)]
+// RENAME Captured Upvalue
 pub(crate) struct Captured(pub(super) RefCell<Value>);
 
-/// Bytes of a function, and of a variable that is captured.
+/// The overhead in bytes that is charged for a function, and for an upvalue.
+// RENAME FUNCTION FUNCTION_OVERHEAD
 const FUNCTION: usize = 64;
+// RENAME CAPTURED UPVALUE_OVERHEAD
 const CAPTURED: usize = 48;
 
 impl Value {
-    /// Whether it counts as true: everything does but `nil` and `false`.
+    /// Returns whether the value is truthy: anything but `nil` and `false`.
     pub(crate) const fn is_true(&self) -> bool {
         !matches!(self, Self::Nil | Self::Boolean(false))
     }
 
-    /// Whether it is `nil`.
+    /// Returns whether the value is `nil`.
     pub(crate) const fn is_nil(&self) -> bool {
         matches!(self, Self::Nil)
     }
 
-    /// The name of its type.
+    /// Returns the name of the value's type.
+    // RENAME kind type_name
     pub(crate) const fn kind(&self) -> &'static str {
         match self {
             Self::Nil => "nil",
@@ -91,19 +97,20 @@ impl Value {
         }
     }
 
-    /// Whether two values are the same, without asking their metatables.
+    /// Returns whether two values are equal, without consulting metatables.
+    // RENAME is raw_equals
     pub(crate) fn is(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Nil, Self::Nil) | (Self::Null, Self::Null) => true,
             (Self::Boolean(one), Self::Boolean(other)) => one == other,
-            #[expect(clippy::float_cmp, reason = "that is what == means")]
+            #[expect(clippy::float_cmp, reason = "this is Lua's `==`")]
             (Self::Number(one), Self::Number(other)) => one == other,
             (Self::Text(one), Self::Text(other)) => one == other,
             _ => self.address().is_some_and(|address| other.address() == Some(address)),
         }
     }
 
-    /// The number that it is, or that its text says.
+    /// Converts a number or a numeric string to a number.
     pub(crate) fn to_number(&self) -> Option<f64> {
         match self {
             Self::Number(number) => Some(*number),
@@ -112,7 +119,7 @@ impl Value {
         }
     }
 
-    /// The text that it is, or that its number is written as.
+    /// Converts a string or a number to a string.
     pub(crate) fn to_text(&self) -> Option<Text> {
         match self {
             Self::Text(text) => Some(text.clone()),
@@ -121,7 +128,7 @@ impl Value {
         }
     }
 
-    /// What tells two tables or functions apart.
+    /// Returns the address that identifies a reference value, such as a table or a function.
     pub(super) fn address(&self) -> Option<usize> {
         Some(match self {
             Self::Table(table) => Rc::as_ptr(table).addr(),
@@ -133,7 +140,7 @@ impl Value {
         })
     }
 
-    /// Whether other values may be freed with it.
+    /// Returns whether dropping this value may drop other values.
     pub(super) const fn holds_others(&self) -> bool {
         matches!(
             self,
@@ -185,12 +192,13 @@ impl Drop for Function {
 }
 
 impl Native {
-    /// A function that keeps nothing.
+    /// Creates a native function without state.
     pub(crate) fn new(name: &'static str, run: Run) -> Rc<Self> {
         Self::keeping(name, run, Vec::new())
     }
 
-    /// A function that begins with these values.
+    /// Creates a native function with initial state.
+    // RENAME keeping with_upvalues
     pub(crate) fn keeping(name: &'static str, run: Run, kept: Vec<Value>) -> Rc<Self> {
         heap::take(FUNCTION + kept.len() * size_of::<Value>());
         Rc::new(Self { name, run, kept: RefCell::new(kept) })

@@ -1,7 +1,7 @@
-//! The machine that runs scripts, as functions of this program see it.
+//! The virtual machine, and its interface for native functions.
 //!
-//! A function of the script runs in the loop of `run`, and so do those that it calls. A function of
-//! this program that calls one of the script's begins another such loop; how many there may be is
+//! Script functions, and the script functions that they call, run in the interpreter loop of `run`.
+//! A native function that calls a script function starts a nested loop. The nesting depth is
 //! bounded.
 
 use std::rc::{Rc, Weak};
@@ -14,91 +14,103 @@ use super::library::Library;
 use super::table::Table;
 use super::value::{Captured, Function, Native, Value};
 
-/// Loops of the machine that may run one inside the other.
+/// Maximum nested interpreter loops.
 const DEPTH_MAX: usize = 180;
-/// Functions of a script that may have called each other.
+/// Maximum call frames on one stack.
 const FRAMES_MAX: usize = 20_000;
-/// Registers of all of them.
+/// Maximum registers of all frames on one stack.
 const STACK_MAX: usize = 500_000;
-/// Work between two looks at the time and the memory: about ten microseconds.
+/// Work units between two checks of the time and memory limits: about ten microseconds.
+// RENAME SLICE CHECK_INTERVAL
 const SLICE: usize = 1_000;
-/// Bytes that are copied in the time of one instruction.
+/// Bytes that can be copied in the time of one instruction.
+// RENAME BYTES_AT_ONCE BYTES_PER_WORK_UNIT
 pub(super) const BYTES_AT_ONCE: usize = 64;
-/// Values that are copied in the time of one instruction.
+/// Values that can be copied in the time of one instruction.
+// RENAME VALUES_AT_ONCE VALUES_PER_WORK_UNIT
 const VALUES_AT_ONCE: usize = 8;
-/// Tables and variables after which the machine looks which of them are gone.
+/// The minimum number of tracked objects at which those already freed are removed from the list.
+// RENAME BORN_MAX SWEEP_MIN
 const BORN_MAX: usize = 1_024;
 
-/// How a function of this program ended; what it answers was [given](Vm::give).
+/// The outcome of a native function. Its results are passed to [`Vm::push_result`].
 pub(crate) type Outcome = Result<(), Error>;
 
-/// What the program around a script does for it.
+/// The services that the embedding program provides to a script.
 pub(crate) trait Host {
-    /// Whether the script may go on that has done so much more work. Asked every ten microseconds
-    /// or so, or after something that took longer.
+    /// Charges `work` units to the script, and checks whether it may continue. Called about every
+    /// ten microseconds, or after a longer operation.
     ///
     /// # Errors
-    /// Why it is stopped.
+    /// Returns the reason why the script must stop.
+    // RENAME look charge_work
     fn look(&mut self, work: usize) -> Result<(), Stop>;
 
-    /// Runs a command of Redis and appends its reply.
+    /// Runs a Redis command and appends its reply.
     ///
     /// # Errors
-    /// The script cannot go on here.
+    /// Returns the reason why the script must stop.
     fn command(&mut self, words: &[&[u8]], reply: &mut Vec<u8>) -> Result<(), Stop>;
 
     /// Returns whether the script's user may run a command; `None` if there is no such command.
     fn may_run(&self, words: &[&[u8]]) -> Option<bool>;
 
-    /// From now on replies have the types of RESP3, or those of RESP2.
+    /// Selects RESP3 or RESP2 for the replies of later commands.
     fn set_resp3(&mut self, is_resp3: bool);
 
-    /// Which of them they have.
+    /// Returns whether replies use RESP3.
     fn is_resp3(&self) -> bool;
 }
 
-/// The arguments with which a function of this program was called.
+/// The arguments of a call to a native function.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arguments<'n> {
     pub(super) at: usize,
-    /// How many there are.
+    /// The number of arguments.
     pub count: usize,
-    /// The function.
+    /// The called function.
     pub native: &'n Native,
 }
 
-/// The machine.
+/// The virtual machine for one run of a script.
 pub(crate) struct Vm<'h> {
     pub(super) calls: Calls,
     pub(super) library: &'h Library,
     host: &'h mut dyn Host,
-    /// What functions of this program answered, until it is where it belongs.
+    /// The results of native functions, until they are moved to their registers.
+    // RENAME given results
     pub(super) given: Vec<Value>,
-    /// The first place of the stack that nobody uses.
+    /// The first unused stack index.
     pub(super) top: usize,
-    /// Where values end whose number is open.
+    /// The stack index after the last value of a variable-length list.
     pub(super) end: usize,
-    /// How many loops run one inside the other, and how many when the coroutine went on.
+    /// The number of nested interpreter loops.
     pub(super) depth: usize,
+    /// The value of `depth` when the running coroutine was resumed. It can yield only at that depth.
+    // RENAME floor resume_depth
     pub(super) floor: usize,
-    /// The coroutines that have resumed each other.
+    /// The active coroutines, each resumed by the one before it.
     pub(super) running: Vec<Rc<Coroutine>>,
-    /// What the coroutine gives that is left at this moment.
+    /// The values of the `yield` in progress.
     pub(super) yielded: Vec<Value>,
     /// The line of the script at which the last error was raised.
     pub(super) failed_at: Option<u32>,
-    /// Whether the function of this program that runs was called by the script itself.
+    /// Whether the running native function was called directly by script code.
     is_direct: bool,
-    /// Whether a function of this program runs, and not the script itself.
+    /// Whether a native function is running, rather than script code.
     is_native: bool,
-    /// Work since the last look.
+    /// The work units since the last check of the limits.
     work: usize,
     memory_max: usize,
+    /// The objects whose cycles [`Self::end`] breaks.
+    // RENAME born tracked
     born: Vec<Born>,
+    // RENAME born_max sweep_at
     born_max: usize,
 }
 
-/// Something that may hold itself.
+/// A weak reference to an object that can be part of a reference cycle.
+// RENAME Born TrackedObject
 enum Born {
     Table(Weak<Table>),
     Captured(Weak<Captured>),
@@ -106,6 +118,7 @@ enum Born {
 }
 
 impl Born {
+    // RENAME is_gone is_freed
     fn is_gone(&self) -> bool {
         match self {
             Self::Table(it) => it.strong_count() == 0,
@@ -116,7 +129,7 @@ impl Born {
 }
 
 impl<'h> Vm<'h> {
-    /// A machine whose values may take so many bytes beside those that the thread has already.
+    /// Creates a VM whose values may use `memory` bytes beyond the thread's current use.
     pub(crate) fn new(library: &'h Library, host: &'h mut dyn Host, memory: usize) -> Self {
         Self {
             calls: Calls::default(),
@@ -139,15 +152,16 @@ impl<'h> Vm<'h> {
         }
     }
 
-    /// What the program around the script does for it.
+    /// Returns the host.
     pub(crate) fn host(&mut self) -> &mut dyn Host {
         self.host
     }
 
-    /// Notes work of so many instructions.
+    /// Charges the work of `amount` instructions.
     ///
     /// # Errors
     /// The script is stopped.
+    // RENAME work charge
     pub(crate) fn work(&mut self, amount: usize) -> Outcome {
         self.work = self.work.saturating_add(amount);
         if self.work < SLICE {
@@ -160,18 +174,21 @@ impl<'h> Vm<'h> {
         self.host.look(work).map_err(Error::Stopped)
     }
 
-    /// Notes that so many bytes are about to be written.
+    /// Checks that `bytes` more fit within the memory limit, and charges the work of writing them.
     ///
     /// # Errors
-    /// The script is stopped: there is no room for them, or its time is over.
+    /// The script is stopped, because it exceeds its memory or time limit.
+    // RENAME room reserve
     pub(crate) fn room(&mut self, bytes: usize) -> Outcome {
         self.room_behind(0, bytes)
     }
 
-    /// Notes that so many bytes are about to be written behind others that no value has yet.
+    /// Works like [`Self::reserve`] for appending to a buffer of `written` bytes that is not yet
+    /// charged as a value.
     ///
     /// # Errors
-    /// The script is stopped: there is no room for them, or its time is over.
+    /// The script is stopped, because it exceeds its memory or time limit.
+    // RENAME room_behind reserve_append
     pub(crate) fn room_behind(&mut self, written: usize, bytes: usize) -> Outcome {
         if heap::used().saturating_add(written).saturating_add(bytes) > self.memory_max {
             return Err(Error::Stopped(Stop::Memory));
@@ -179,30 +196,31 @@ impl<'h> Vm<'h> {
         self.work(bytes / BYTES_AT_ONCE + 1)
     }
 
-    /// An argument; `nil` if there are not so many.
+    /// Returns an argument, or `nil` if it is missing.
     pub(crate) fn argument(&self, arguments: Arguments<'_>, number: usize) -> Value {
         if number < arguments.count { self.at(arguments.at + number).clone() } else { Value::Nil }
     }
 
-    /// All arguments from a number on.
+    /// Returns all arguments from index `from` on.
     pub(crate) fn arguments(&self, arguments: Arguments<'_>, from: usize) -> Vec<Value> {
         let all = self.calls.stack.get(arguments.at..arguments.at + arguments.count);
         all.and_then(|all| all.get(from..)).unwrap_or_default().to_vec()
     }
 
-    /// Answers a value, behind those that were answered already.
-    pub(crate) fn give(&mut self, value: impl Into<Value>) {
+    /// Appends a result of the running native function.
+    pub(crate) fn push_result(&mut self, value: impl Into<Value>) {
         self.given.push(value.into());
     }
 
-    /// Takes back what was answered last.
+    /// Removes the last result.
+    // RENAME take_back pop_result
     pub(crate) fn take_back(&mut self) {
         self.given.pop();
     }
 
-    /// An empty table that may hold itself, as all that scripts can change.
-    pub(crate) fn table(&mut self, room: usize) -> Rc<Table> {
-        let table = Table::new(room);
+    /// Creates an empty table and tracks it. Any table that scripts can change may form a cycle.
+    pub(crate) fn table(&mut self, capacity: usize) -> Rc<Table> {
+        let table = Table::new(capacity);
         self.note(Born::Table(Rc::downgrade(&table)));
         table
     }
@@ -219,6 +237,7 @@ impl<'h> Vm<'h> {
         coroutine
     }
 
+    // RENAME note track
     fn note(&mut self, born: Born) {
         if self.born.len() >= self.born_max {
             self.born.retain(|born| !born.is_gone());
@@ -227,10 +246,10 @@ impl<'h> Vm<'h> {
         self.born.push(born);
     }
 
-    /// Calls a function. Gives all its results.
+    /// Calls a function and returns all its results.
     ///
     /// # Errors
-    /// The function raised one, or was stopped.
+    /// The function raised an error, or the script was stopped.
     pub(crate) fn call(
         &mut self,
         function: &Value,
@@ -241,10 +260,10 @@ impl<'h> Vm<'h> {
         Ok(results.iter_mut().map(std::mem::take).collect())
     }
 
-    /// Calls a function. Gives its first result.
+    /// Calls a function and returns its first result.
     ///
     /// # Errors
-    /// The function raised one, or was stopped.
+    /// The function raised an error, or the script was stopped.
     pub(crate) fn call_for_one(
         &mut self,
         function: &Value,
@@ -255,7 +274,7 @@ impl<'h> Vm<'h> {
         Ok(first.map(std::mem::take).unwrap_or_default())
     }
 
-    /// Calls a function above everything that is in use. Tells where its results are.
+    /// Calls a function on top of the stack. Returns the stack index and the number of its results.
     fn call_above(
         &mut self,
         function: &Value,
@@ -265,7 +284,8 @@ impl<'h> Vm<'h> {
         if self.depth >= DEPTH_MAX {
             return Err(self.error("stack overflow"));
         }
-        let (at, frames) = (self.top, self.calls.frames.len());
+        let at = self.top;
+        let frames = self.calls.frames.len();
         let runs = (self.is_direct, self.is_native);
         self.reach(at + arguments.len() + 1)?;
         self.put(at, function.clone());
@@ -294,8 +314,9 @@ impl<'h> Vm<'h> {
         ran
     }
 
-    /// Calls what lies at a place of the stack, with the arguments behind it. Its results take its
-    /// place. `true` if it is a function of the script, which has yet to run.
+    /// Calls the value at stack index `at`, with the `count` arguments after it. The results
+    /// replace it. Returns `true` if it is a script function, whose frame has been pushed but has
+    /// not run yet.
     pub(super) fn call_at(&mut self, at: usize, count: usize, wanted: u8) -> Result<bool, Error> {
         match self.at(at) {
             Value::Function(function) => {
@@ -328,7 +349,8 @@ impl<'h> Vm<'h> {
 
     fn enter(&mut self, function: Rc<Function>, at: usize, count: usize, wanted: u8) -> Outcome {
         let code = Rc::clone(&function.code);
-        let (base, named) = (at + 1, usize::from(code.parameters));
+        let base = at + 1;
+        let named = usize::from(code.parameters);
         self.work(count / VALUES_AT_ONCE)?;
         if self.calls.frames.len() >= FRAMES_MAX {
             return Err(self.error("stack overflow"));
@@ -379,7 +401,7 @@ impl<'h> Vm<'h> {
         }
     }
 
-    /// Puts what was given since then where somebody waits for it.
+    /// Moves the pending results from index `since` on to the stack, starting at `at`.
     pub(super) fn place_results(&mut self, at: usize, wanted: u8, since: usize) -> Outcome {
         let count = self.given.len().saturating_sub(since);
         self.end = at + count;
@@ -392,7 +414,8 @@ impl<'h> Vm<'h> {
         Ok(())
     }
 
-    /// Makes the stack long enough.
+    /// Grows the stack to at least `length`.
+    // RENAME reach ensure_stack
     pub(super) fn reach(&mut self, length: usize) -> Outcome {
         if length <= self.calls.stack.len() {
             return Ok(());
@@ -414,7 +437,8 @@ impl<'h> Vm<'h> {
         }
     }
 
-    /// The script itself runs again.
+    /// Records that script code is running again.
+    // RENAME is_script mark_in_script
     pub(super) const fn is_script(&mut self) {
         (self.is_direct, self.is_native) = (true, false);
     }
@@ -423,7 +447,7 @@ impl<'h> Vm<'h> {
         self.is_direct = is_direct;
     }
 
-    /// Whether a function of this program runs, and not the script itself.
+    /// Returns whether a native function is running, rather than script code.
     pub(super) const fn is_native(&self) -> bool {
         self.is_native
     }
@@ -432,32 +456,34 @@ impl<'h> Vm<'h> {
         self.is_direct
     }
 
-    /// Where the script is: `name:line: `. Level 1 is the function that called this one, level 2
-    /// the one that called that.
+    /// Returns a source location as `name:line: `. Level 1 is the caller of the running function,
+    /// and level 2 is its caller.
+    // RENAME place location
     pub(crate) fn place(&self, level: usize) -> String {
         let frames = &self.calls.frames;
         let above = if self.is_direct { level } else { level.saturating_sub(1) };
         let Some(at) = frames.len().checked_sub(above).filter(|at| *at < frames.len()) else {
             return String::new();
         };
-        // Between them may lie a function of this program, which has no lines.
+        // A native function, which has no lines, may lie between the frames.
         if frames.iter().skip(at + 1).any(|frame| frame.is_first) {
             return String::new();
         }
         frames.get(at).map_or_else(String::new, |frame| frame.function.code.place(frame.next))
     }
 
-    /// An error with the place of the script.
+    /// Creates an error with the current source location.
     pub(crate) fn error(&self, text: &str) -> Error {
         format!("{}{text}", self.place(1)).into()
     }
 
-    /// The line of the script at which the error was raised with which it ended.
+    /// Returns the line at which the error that ended the script was raised.
     pub(crate) fn failed_at(&self) -> u32 {
         self.failed_at.unwrap_or_default()
     }
 
-    /// Frees what holds itself. To be called when the script has ended.
+    /// Breaks all reference cycles, so that they are freed. Must be called when the script has
+    /// ended.
     pub(crate) fn end(mut self) {
         self.calls = Calls::default();
         self.given.clear();
@@ -471,10 +497,10 @@ impl<'h> Vm<'h> {
     }
 }
 
-/// Makes a function of a script's text.
+/// Compiles source code to a function.
 ///
 /// # Errors
-/// What is wrong with the text.
+/// Returns the message of the syntax error.
 pub(crate) fn load(source: &[u8], name: &str) -> Result<Value, String> {
     let code = Code::of(source, name)?;
     Ok(Value::Function(Rc::new(Function::new(code, Box::default()))))

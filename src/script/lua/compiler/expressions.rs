@@ -1,22 +1,23 @@
-//! Expressions: their values in registers, and conditions as jumps.
+//! Compilation of expressions: values go into registers, and conditions become jumps.
 
 use std::rc::Rc;
 
-use crate::script::lua::code::{Code, OPEN, Op, Operand, Register};
+use crate::script::lua::code::{BinaryOperands, Code, OPEN, Op, Operand, Register};
 use crate::script::lua::syntax::{Binary, Expression, Field, FunctionTree, Suffix, Unary};
 use crate::script::lua::text::Text;
 use crate::script::lua::value::Value;
 
 use super::{Compiler, Jumps, Result, compile};
 
-/// Values of a table that are put there at a time.
+/// The number of items that a table constructor stores with one instruction.
+// RENAME LIST_AT_ONCE LIST_BATCH
 const LIST_AT_ONCE: u8 = 50;
-/// Conditions in a row that are turned into jumps one inside the other.
+/// The longest operator chain that is compiled recursively into jumps.
 const JUMPS_MAX: usize = 32;
 
 impl Compiler<'_> {
-    /// Puts the value of an expression into a register. If that is a variable's, the expression
-    /// must read before it writes: see [`reads_first`].
+    /// Evaluates an expression into a register. If the register belongs to a variable, the
+    /// expression must read before it writes: see [`reads_first`].
     pub(super) fn value(&mut self, expression: &Expression, to: Register) -> Result<()> {
         let free = self.free;
         match expression {
@@ -89,16 +90,18 @@ impl Compiler<'_> {
 
     fn table(&mut self, fields: &[Field], line: u32, to: Register) -> Result<()> {
         let items = fields.iter().filter(|field| matches!(field, Field::Item(_))).count();
-        // Its items lie behind it.
+        // The items need the registers directly after the table.
         let table = if self.free == to + 1 { to } else { self.reserve()? };
         self.line = line;
         self.emit(Op::Table(table, u16::try_from(items).unwrap_or(u16::MAX)));
-        let (mut waiting, mut done) = (0, 0_u32);
+        let mut waiting = 0;
+        let mut done = 0_u32;
         for (number, field) in fields.iter().enumerate() {
             match field {
                 Field::Pair(key, value) => {
                     let free = self.free;
-                    let (key, value) = (self.operand(key)?, self.operand(value)?);
+                    let key = self.operand(key)?;
+                    let value = self.operand(value)?;
                     self.emit(Op::SetIndex(table, key, value));
                     self.free = free;
                 }
@@ -128,14 +131,16 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Operators in a row: each takes what those before it have come to.
+    /// Compiles a chain of binary operators. Each takes the result so far as its left operand.
     fn chain(
         &mut self,
         first: &Expression,
         rest: &[(Binary, Expression, u32)],
         to: Register,
     ) -> Result<()> {
-        let (free, mut left, mut name) = (self.free, None, name_of(self.tree, first));
+        let free = self.free;
+        let mut left = None;
+        let mut name = name_of(self.tree, first);
         for (operator, right, line) in rest {
             if matches!(operator, Binary::And | Binary::Or) {
                 match left.take() {
@@ -149,7 +154,7 @@ impl Compiler<'_> {
                 self.value(right, to)?;
                 self.land(vec![skip]);
             } else if *operator == Binary::Concat {
-                // All that are joined in a row lie beside each other.
+                // All operands of a concatenation go into consecutive registers.
                 let from = self.reserve()?;
                 match left.take() {
                     None => self.value(first, from)?,
@@ -195,8 +200,9 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Puts the next value to join behind the others. What follows it in a chain of its own is
-    /// joined with them.
+    /// Evaluates the next operand of a concatenation into a new register. If it is itself a
+    /// concatenation, evaluates only its left operand and returns the right one.
+    // RENAME joined concat_operand
     fn joined<'e>(
         &mut self,
         value: &'e Expression,
@@ -215,7 +221,7 @@ impl Compiler<'_> {
         Ok(None)
     }
 
-    /// Compares; the jump behind it is taken if the answer is `expected`.
+    /// Emits a comparison. The following jump is taken if the result equals `expected`.
     fn compare(&mut self, operator: Binary, expected: bool, one: Operand, other: Operand) {
         self.emit(match operator {
             Binary::Equal => Op::Equal(expected, one, other),
@@ -227,7 +233,8 @@ impl Compiler<'_> {
         });
     }
 
-    /// Jumps if an expression counts as `when`, and goes on if not.
+    /// Emits jumps that are taken if the expression's truthiness equals `when`. Otherwise execution
+    /// falls through.
     pub(super) fn branch(&mut self, expression: &Expression, when: bool) -> Result<Jumps> {
         let free = self.free;
         let jumps = match expression {
@@ -257,7 +264,7 @@ impl Compiler<'_> {
         };
         match operator {
             Binary::And | Binary::Or => {
-                // One operand decides alone if it counts as this.
+                // An operand with this truthiness short-circuits the operator.
                 let decides = *operator == Binary::Or;
                 let mut jumps = self.branch_chain(first, before, decides)?;
                 if decides == when {
@@ -276,7 +283,8 @@ impl Compiler<'_> {
             | Binary::NotEqual
                 if before.is_empty() =>
             {
-                let (one, other) = (self.operand(first)?, self.operand(right)?);
+                let one = self.operand(first)?;
+                let other = self.operand(right)?;
                 self.line = *line;
                 self.compare(*operator, when, one, other);
                 Ok(vec![self.emit(Op::Jump(0))])
@@ -289,8 +297,8 @@ impl Compiler<'_> {
         }
     }
 
-    /// Puts as many values of an open expression as are wanted into registers from `to` on, which
-    /// is the last one in use.
+    /// Evaluates `wanted` values of a multi-valued expression into the registers from `to` on. `to`
+    /// must be the last register in use.
     pub(super) fn results(
         &mut self,
         expression: &Expression,
@@ -304,8 +312,7 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Something, and what is taken from it in turn. If it ends with a call, that gives `wanted`
-    /// values.
+    /// Compiles an expression with index and call suffixes. A final call yields `wanted` values.
     pub(super) fn suffixed(
         &mut self,
         first: &Expression,
@@ -317,7 +324,7 @@ impl Compiler<'_> {
         let mut at = if let Some(register) = self.own(first) {
             register
         } else {
-            // What follows needs the registers behind it.
+            // The suffixes need the registers after this one.
             let register = if free == to + 1 { to } else { self.reserve()? };
             self.value(first, register)?;
             register
@@ -369,8 +376,9 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// The register behind those that were in use before: it has what came before, if that is no
+    /// Reserves the register `free` again. It holds the intermediate result, unless that is a
     /// variable.
+    // RENAME next reserve_again
     fn next(&mut self, free: Register) -> Result<Register> {
         self.free = free;
         self.reserve()
@@ -379,27 +387,28 @@ impl Compiler<'_> {
 
 pub(super) fn is_same(one: &Value, other: &Value) -> bool {
     match (one, other) {
-        // Zero and minus zero are equal, and not the same.
+        // 0 and -0 compare equal, but are different constants.
         (Value::Number(one), Value::Number(other)) => one.to_bits() == other.to_bits(),
         (Value::Text(one), Value::Text(other)) => one == other,
         _ => false,
     }
 }
 
-fn arithmetic(operator: Binary, to: Register, one: Operand, other: Operand) -> Option<Op> {
+fn arithmetic(operator: Binary, to: Register, left: Operand, right: Operand) -> Option<Op> {
+    let operands = BinaryOperands { to, left, right };
     Some(match operator {
-        Binary::Add => Op::Add(to, one, other),
-        Binary::Subtract => Op::Subtract(to, one, other),
-        Binary::Multiply => Op::Multiply(to, one, other),
-        Binary::Divide => Op::Divide(to, one, other),
-        Binary::Modulo => Op::Modulo(to, one, other),
-        Binary::Power => Op::Power(to, one, other),
+        Binary::Add => Op::Add(operands),
+        Binary::Subtract => Op::Subtract(operands),
+        Binary::Multiply => Op::Multiply(operands),
+        Binary::Divide => Op::Divide(operands),
+        Binary::Modulo => Op::Modulo(operands),
+        Binary::Power => Op::Power(operands),
         _ => return None,
     })
 }
 
-/// Whether an expression reads everything before its value is written: it may be put where one of
-/// its operands is.
+/// Returns whether an expression reads all its operands before it writes its result. It may then be
+/// evaluated into the register of one of its operands.
 pub(super) fn reads_first(expression: &Expression) -> bool {
     let is_plain = |it: &Expression| {
         matches!(
@@ -425,7 +434,7 @@ pub(super) fn reads_first(expression: &Expression) -> bool {
     }
 }
 
-/// What an expression is called in errors.
+/// Returns the kind and name of an expression, for error messages.
 pub(super) fn name_of(
     tree: &FunctionTree,
     expression: &Expression,

@@ -1,7 +1,8 @@
-//! From the tree of a function to its instructions.
+//! The compiler, which turns the syntax tree of a function into instructions.
 //!
-//! Each variable has a register while it is seen. What is needed for a moment lies in the registers
-//! behind them, and is given up in the opposite order.
+//! Each variable has a register while it is in scope. Temporaries use the registers above them, and
+//! are released in reverse order. This file compiles statements; `expressions` compiles
+//! expressions.
 
 mod expressions;
 
@@ -13,29 +14,30 @@ use super::syntax::{Block, Expression, FunctionTree, Statement, StatementKind, S
 use super::text::Text;
 use super::value::Value;
 
-/// Registers that a function may have.
+/// Maximum registers of a function.
 const REGISTERS_MAX: u8 = 250;
 
 use expressions::{is_same, name_of, name_of_last, reads_first};
 
 type Result<T> = std::result::Result<T, SyntaxError>;
 
-/// Jumps whose end is not known yet.
+/// Jumps whose target is not known yet.
 type Jumps = Vec<usize>;
 
 struct Compiler<'t> {
     tree: &'t FunctionTree,
     code: Code,
-    /// The register of each variable that has begun.
+    /// The register of each declared variable.
+    // RENAME places local_registers
     places: Vec<Register>,
-    /// The first register that is free.
+    /// The first free register.
     free: Register,
     line: u32,
-    /// The jumps out of each loop that is open.
+    /// The jumps out of each enclosing loop.
     breaks: Vec<Jumps>,
 }
 
-/// Makes the instructions of a function.
+/// Compiles a function.
 pub(super) fn compile(tree: &FunctionTree, script: &Rc<str>) -> Result<Code> {
     let mut compiler = Compiler {
         tree,
@@ -71,9 +73,10 @@ pub(super) fn compile(tree: &FunctionTree, script: &Rc<str>) -> Result<Code> {
     Ok(compiler.code)
 }
 
-/// How far it is from a jump to an instruction.
+/// Returns the offset of a jump at `from` to the instruction at `to`.
 fn distance(from: usize, to: usize) -> i32 {
-    let (from, to) = (i64::try_from(from), i64::try_from(to));
+    let from = i64::try_from(from);
+    let to = i64::try_from(to);
     i32::try_from(to.unwrap_or(0) - from.unwrap_or(0) - 1).unwrap_or(0)
 }
 
@@ -100,7 +103,7 @@ impl Compiler<'_> {
     }
 
     fn constant(&mut self, value: Value) -> u32 {
-        // The last ones: a function names the same things close together.
+        // Searches only the latest constants: repeated uses tend to be close together.
         let known = self.code.constants.iter().enumerate().rev().take(64);
         let place = known.into_iter().find_map(|(at, known)| is_same(known, &value).then_some(at));
         let place = place.unwrap_or_else(|| {
@@ -111,15 +114,16 @@ impl Compiler<'_> {
     }
 
     fn set_jump(&mut self, at: usize, to: usize) {
-        let far = distance(at, to);
+        let offset = distance(at, to);
         if let Some(
             Op::Jump(by) | Op::JumpIf(_, _, by) | Op::CountStart(_, by) | Op::CountNext(_, by),
         ) = self.code.ops.get_mut(at)
         {
-            *by = far;
+            *by = offset;
         }
     }
 
+    // RENAME land patch_to_here
     fn land(&mut self, jumps: Jumps) {
         let here = self.here();
         for jump in jumps {
@@ -132,7 +136,8 @@ impl Compiler<'_> {
         self.set_jump(jump, to);
     }
 
-    /// A variable begins with the value of its register.
+    /// Binds a variable to the register that holds its initial value.
+    // RENAME begin bind_local
     fn begin(&mut self, number: usize, register: Register) {
         if let Some(place) = self.places.get_mut(number) {
             *place = register;
@@ -146,11 +151,13 @@ impl Compiler<'_> {
         self.tree.locals.get(number).is_some_and(|local| local.is_captured)
     }
 
+    // RENAME place local_register
     fn place(&self, number: usize) -> Register {
         self.places.get(number).copied().unwrap_or_default()
     }
 
-    /// The register of an expression that is a variable of this function alone.
+    /// Returns the register of an expression that is a local variable which no closure captures.
+    // RENAME own unshared_register
     fn own(&self, expression: &Expression) -> Option<Register> {
         match expression {
             Expression::Local(number) if !self.is_shared(*number) => Some(self.place(*number)),
@@ -179,10 +186,10 @@ impl Compiler<'_> {
                 if self.is_shared(*variable) {
                     self.emit(Op::Nil(register, 1));
                     self.begin(*variable, register);
-                    let made = self.reserve()?;
-                    self.function(function, made)?;
-                    self.emit(Op::SetShared(register, made));
-                    self.free = made;
+                    let closure = self.reserve()?;
+                    self.function(function, closure)?;
+                    self.emit(Op::SetShared(register, closure));
+                    self.free = closure;
                 } else {
                     self.begin(*variable, register);
                     self.function(function, register)?;
@@ -204,7 +211,7 @@ impl Compiler<'_> {
             StatementKind::If(parts, otherwise) => self.conditions(parts, otherwise)?,
             StatementKind::Count(variable, bounds, body) => self.count(*variable, bounds, body)?,
             StatementKind::Each(first, count, values, body) => {
-                self.each((*first, *count), values, body)?;
+                self.each(*first, *count, values, body)?;
             }
             StatementKind::Return(values) => self.give_back(values)?,
             StatementKind::Break => {
@@ -218,23 +225,25 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// The body of a loop, how it goes on, and where the jumps out of it land.
+    /// Compiles a loop body, then its continuation with `continuation`, and patches the jumps out
+    /// of the loop.
     fn loop_body(
         &mut self,
         body: &Block,
         out: Jumps,
-        goes_on: impl FnOnce(&mut Self),
+        continuation: impl FnOnce(&mut Self),
     ) -> Result<()> {
         self.breaks.push(out);
         self.block(body)?;
-        goes_on(self);
+        continuation(self);
         let out = self.breaks.pop().unwrap_or_default();
         self.land(out);
         Ok(())
     }
 
     fn repeat(&mut self, body: &Block, condition: &Expression) -> Result<()> {
-        let (start, free) = (self.here(), self.free);
+        let start = self.here();
+        let free = self.free;
         self.breaks.push(Jumps::new());
         for statement in body {
             self.statement(statement)?;
@@ -248,6 +257,7 @@ impl Compiler<'_> {
         Ok(())
     }
 
+    // RENAME conditions if_statement
     fn conditions(&mut self, parts: &[(Expression, Block)], otherwise: &Block) -> Result<()> {
         let mut ends = Jumps::new();
         for (number, (condition, block)) in parts.iter().enumerate() {
@@ -263,6 +273,7 @@ impl Compiler<'_> {
         Ok(())
     }
 
+    // RENAME count numeric_for
     fn count(&mut self, variable: usize, bounds: &[Expression; 3], body: &Block) -> Result<()> {
         let at = self.free;
         for bound in bounds {
@@ -281,9 +292,11 @@ impl Compiler<'_> {
         })
     }
 
+    // RENAME each generic_for
     fn each(
         &mut self,
-        (first, count): (usize, usize),
+        first: usize,
+        count: usize,
         values: &[Expression],
         body: &Block,
     ) -> Result<()> {
@@ -295,7 +308,7 @@ impl Compiler<'_> {
             let register = self.reserve()?;
             self.begin(number, register);
         }
-        // The function is called behind its variables' registers.
+        // Makes sure that the frame has three more registers for the iterator call.
         for _ in 0..3 {
             self.reserve()?;
         }
@@ -309,6 +322,7 @@ impl Compiler<'_> {
         })
     }
 
+    // RENAME give_back return_statement
     fn give_back(&mut self, values: &[Expression]) -> Result<()> {
         let at = self.free;
         if let [only] = values {
@@ -324,7 +338,8 @@ impl Compiler<'_> {
                     self.code.lines.pop();
                     self.emit(Op::TailCall(function, count));
                 }
-                // Also behind a call: only functions of the script take the place of this one.
+                // A tail call needs this too, because only script functions replace the running
+                // frame.
                 self.emit(Op::Return(at, OPEN));
                 return Ok(());
             }
@@ -343,9 +358,10 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Puts values into the next registers: exactly `count`.
+    /// Evaluates expressions into the next registers, adjusted to exactly `count` values.
     fn values(&mut self, values: &[Expression], count: usize) -> Result<()> {
-        let (at, mut filled) = (self.free, 0);
+        let at = self.free;
+        let mut filled = 0;
         for (number, value) in values.iter().enumerate() {
             let register = self.reserve()?;
             let is_last = number + 1 == values.len();
@@ -365,7 +381,8 @@ impl Compiler<'_> {
             }
         }
         if filled < count {
-            let (start, left) = (self.free, u8::try_from(count - filled).unwrap_or(REGISTERS_MAX));
+            let start = self.free;
+            let left = u8::try_from(count - filled).unwrap_or(REGISTERS_MAX);
             for _ in 0..left {
                 self.reserve()?;
             }
@@ -375,7 +392,7 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Puts values into the next registers: all that there are. Gives their number.
+    /// Evaluates all expressions into the next registers. Returns their number, or [`OPEN`].
     fn list(&mut self, values: &[Expression]) -> Result<u8> {
         for (number, value) in values.iter().enumerate() {
             let register = self.reserve()?;
@@ -402,7 +419,8 @@ impl Compiler<'_> {
             return Ok(());
         }
         let places: Result<Vec<_>> = targets.iter().map(|it| self.target(it, true)).collect();
-        let (places, at) = (places?, self.free);
+        let places = places?;
+        let at = self.free;
         self.values(values, targets.len())?;
         let stores: Vec<_> = targets.iter().zip(places).zip(at..).collect();
         for ((target, place), from) in stores.into_iter().rev() {
@@ -411,21 +429,21 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Finds out where an assignment goes. What it needs is kept from changes if others are
-    /// assigned to beside it.
-    fn target(&mut self, target: &Expression, is_beside: bool) -> Result<Place> {
+    /// Evaluates the target of an assignment. In a multiple assignment its table and key are
+    /// copied, so that the other assignments cannot change them.
+    fn target(&mut self, target: &Expression, is_multiple: bool) -> Result<Place> {
         let Expression::Suffixed(first, suffixes) = target else { return Ok(Place::Variable) };
         let Some(((Suffix::Index(key), line), before)) = suffixes.split_last() else {
             return Ok(Place::Variable);
         };
-        let table = if is_beside || !before.is_empty() {
+        let table = if is_multiple || !before.is_empty() {
             let register = self.reserve()?;
             self.suffixed(first, before, register, 1)?;
             register
         } else {
             self.register(first)?
         };
-        let key_operand = if is_beside && self.own(key).is_some() {
+        let key_operand = if is_multiple && self.own(key).is_some() {
             let register = self.reserve()?;
             self.value(key, register)?;
             Operand(u16::from(register))
@@ -460,13 +478,14 @@ impl Compiler<'_> {
         }
     }
 
+    // RENAME note record_name
     fn note(&mut self, at: usize, operand: u8, name: Option<(&'static str, Text)>) {
         if let Some((kind, text)) = name {
             self.code.names.push(Name { at, operand, kind, text });
         }
     }
 
-    /// A register that has the value: the variable's own, or a new one.
+    /// Returns a register with the expression's value: the variable's own, or a new one.
     fn register(&mut self, expression: &Expression) -> Result<Register> {
         if let Some(register) = self.own(expression) {
             return Ok(register);
@@ -493,7 +512,8 @@ impl Compiler<'_> {
     }
 }
 
-/// Where an assignment goes.
+/// The target of an assignment.
+// RENAME Place AssignTarget
 enum Place {
     Variable,
     Index(Register, Operand, u32, Option<(&'static str, Text)>),

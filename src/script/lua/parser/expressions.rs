@@ -1,11 +1,12 @@
-//! Expressions: operators by their strength, and what is taken from a value.
+//! Parsing of expressions: operator precedence, table constructors, indexing and calls.
 
 use crate::script::lua::lexer::Token;
 use crate::script::lua::syntax::{Binary, Expression, Field, Suffix, Unary};
 
 use super::{Parser, Result};
 
-/// How strongly `not`, `#` and `-` bind.
+/// The precedence of `not`, `#` and unary `-`.
+// RENAME UNARY_STRENGTH UNARY_PRECEDENCE
 const UNARY_STRENGTH: u8 = 8;
 
 impl Parser<'_> {
@@ -21,7 +22,8 @@ impl Parser<'_> {
         self.operands(0)
     }
 
-    /// An expression whose operators bind more strongly than `limit`.
+    /// Parses an expression whose operators have a higher precedence than `limit`.
+    // RENAME operands subexpression
     fn operands(&mut self, limit: u8) -> Result<Expression> {
         self.enter()?;
         let line = self.lexer.line();
@@ -114,7 +116,7 @@ impl Parser<'_> {
         Ok(Field::Item(self.expression()?))
     }
 
-    /// A name or something in brackets, and what is taken from it.
+    /// Parses a name or a parenthesized expression, with its index and call suffixes.
     pub(super) fn suffixed(&mut self) -> Result<Expression> {
         let line = self.lexer.line();
         let first = if self.take("(")? {

@@ -1,4 +1,6 @@
-//! From the text of a script to its tree. Errors have the texts of Lua 5.1.
+//! The parser, which turns source code into a syntax tree. Error messages match Lua 5.1.
+//!
+//! This file parses statements and resolves names; `expressions` parses expressions.
 
 mod expressions;
 
@@ -8,11 +10,11 @@ use super::syntax::{
 };
 use super::text::Text;
 
-/// How deep blocks and expressions may lie inside each other.
+/// The maximum nesting depth of blocks and expressions.
 const LEVELS_MAX: usize = 200;
-/// How many local variables a function may see at a time.
+/// Maximum local variables in scope in one function.
 const LOCALS_MAX: usize = 200;
-/// How many variables around it a function may use.
+/// Maximum upvalues of one function.
 const CAPTURES_MAX: usize = 60;
 
 type Result<T> = std::result::Result<T, SyntaxError>;
@@ -20,23 +22,24 @@ type Result<T> = std::result::Result<T, SyntaxError>;
 struct Parser<'s> {
     lexer: Lexer<'s>,
     token: Token,
-    /// The line of the word before.
+    /// The line of the previous token.
     last_line: u32,
-    /// The functions that are open, the inner one last.
+    /// The functions being parsed, innermost last.
     functions: Vec<Open>,
     levels: usize,
 }
 
-/// A function that is being read.
+/// A function that is being parsed.
 #[derive(Default)]
+// RENAME Open FunctionScope
 struct Open {
     tree: FunctionTree,
-    /// The variables that can be seen, the last one first found.
+    /// The variables in scope. Later ones shadow earlier ones.
     visible: Vec<(Text, usize)>,
     loops: usize,
 }
 
-/// Reads a script.
+/// Parses a script.
 pub(super) fn parse(source: &[u8]) -> Result<FunctionTree> {
     let mut lexer = Lexer::new(source);
     let token = lexer.next()?;
@@ -62,36 +65,36 @@ impl Parser<'_> {
         Ok(std::mem::replace(&mut self.token, next))
     }
 
-    fn is(&self, what: &str) -> bool {
-        matches!(self.token, Token::Word(it) | Token::Sign(it) if it == what)
+    fn is(&self, token: &str) -> bool {
+        matches!(self.token, Token::Word(it) | Token::Sign(it) if it == token)
     }
 
-    fn take(&mut self, what: &str) -> Result<bool> {
-        let is_it = self.is(what);
+    fn take(&mut self, token: &str) -> Result<bool> {
+        let is_it = self.is(token);
         if is_it {
             self.advance()?;
         }
         Ok(is_it)
     }
 
-    fn expect(&mut self, what: &str) -> Result<()> {
-        if self.take(what)? { Ok(()) } else { Err(self.expected(what)) }
+    fn expect(&mut self, token: &str) -> Result<()> {
+        if self.take(token)? { Ok(()) } else { Err(self.expected(token)) }
     }
 
-    /// Expects the end of what began at `line`.
-    fn close(&mut self, what: &str, opened: &str, line: u32) -> Result<()> {
-        if self.take(what)? {
+    /// Expects the token that closes the construct `opened` at `line`.
+    fn close(&mut self, token: &str, opened: &str, line: u32) -> Result<()> {
+        if self.take(token)? {
             return Ok(());
         }
         if line == self.lexer.line() {
-            return Err(self.expected(what));
+            return Err(self.expected(token));
         }
-        let text = format!("'{what}' expected (to close '{opened}' at line {line})");
+        let text = format!("'{token}' expected (to close '{opened}' at line {line})");
         Err(self.lexer.error(&text))
     }
 
-    fn expected(&self, what: &str) -> SyntaxError {
-        self.lexer.error(&format!("'{what}' expected"))
+    fn expected(&self, token: &str) -> SyntaxError {
+        self.lexer.error(&format!("'{token}' expected"))
     }
 
     fn name(&mut self) -> Result<Text> {
@@ -117,14 +120,15 @@ impl Parser<'_> {
         self.functions.last_mut()
     }
 
-    /// Begins a variable that nobody sees yet.
+    /// Declares a local variable, which is not in scope yet. Returns its number.
     fn declare(&mut self, name: Text) -> usize {
         let Some(function) = self.function() else { return 0 };
         function.tree.locals.push(Local { name, is_captured: false });
         function.tree.locals.len() - 1
     }
 
-    /// From here on the variables from `first` on are seen.
+    /// Brings the variables from `first` on into scope.
+    // RENAME show bring_into_scope
     fn show(&mut self, first: usize) -> Result<()> {
         let Some(function) = self.function() else { return Ok(()) };
         let new = function.tree.locals.iter().enumerate().skip(first);
@@ -141,7 +145,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// What a name stands for.
+    /// Resolves a name to a local variable, an upvalue or a global.
     fn resolve(&mut self, name: Text) -> Result<Expression> {
         let depth = self.functions.len();
         let found = self.functions.iter().enumerate().rev().find_map(|(at, function)| {
@@ -157,7 +161,7 @@ impl Parser<'_> {
             let Some(function) = self.function() else { return Ok(Expression::Global(name)) };
             let tree = &mut function.tree;
             if tree.is_variadic && tree.line != 0 && *name == *b"arg" {
-                // The way of Lua 5.0, which 5.1 still has.
+                // The implicit `arg` table of Lua 5.0, which 5.1 still supports.
                 tree.locals.push(Local { name: name.clone(), is_captured: false });
                 let number = tree.locals.len() - 1;
                 tree.arg = Some(number);
@@ -173,8 +177,10 @@ impl Parser<'_> {
         {
             local.is_captured = true;
         }
-        // Each function on the way hands it on to the next.
-        let (mut number, mut is_local, mut is_full) = (number, true, None);
+        // Each enclosing function captures the variable and passes it on to the next.
+        let mut number = number;
+        let mut is_local = true;
+        let mut is_full = None;
         for function in self.functions.iter_mut().skip(at + 1) {
             let captures = &mut function.tree.captures;
             let known =
@@ -200,7 +206,8 @@ impl Parser<'_> {
             || ["end", "else", "elseif", "until"].iter().any(|word| self.is(word))
     }
 
-    /// Statements up to the word that ends them. Their variables are not seen behind it.
+    /// Parses statements up to the keyword that ends the block. Their variables then go out of
+    /// scope.
     fn block(&mut self) -> Result<Block> {
         let seen = self.function().map_or(0, |function| function.visible.len());
         let block = self.statements()?;
@@ -208,6 +215,7 @@ impl Parser<'_> {
         Ok(block)
     }
 
+    // RENAME hide truncate_scope
     fn hide(&mut self, seen: usize) {
         if let Some(function) = self.function() {
             function.visible.truncate(seen);
@@ -271,7 +279,7 @@ impl Parser<'_> {
         }
     }
 
-    /// An assignment or a call.
+    /// Parses an assignment or a call.
     fn plain_statement(&mut self) -> Result<StatementKind> {
         let first = self.suffixed()?;
         if !self.is("=") && !self.is(",") {
@@ -295,6 +303,7 @@ impl Parser<'_> {
         Ok(StatementKind::Assign(targets, self.expressions()?))
     }
 
+    // RENAME conditions if_statement
     fn conditions(&mut self, line: u32) -> Result<StatementKind> {
         let mut parts = Vec::new();
         loop {
@@ -374,7 +383,8 @@ impl Parser<'_> {
         self.advance()?;
         let name = self.name()?;
         let first = self.resolve(name)?;
-        let (mut suffixes, mut is_method) = (Vec::new(), false);
+        let mut suffixes = Vec::new();
+        let mut is_method = false;
         while !is_method && (self.is(".") || self.is(":")) {
             is_method = self.is(":");
             self.advance()?;
@@ -412,7 +422,7 @@ impl Parser<'_> {
         Ok(StatementKind::Local(first, count, values))
     }
 
-    /// The parameters and the body of a function.
+    /// Parses the parameters and the body of a function.
     fn function_body(&mut self, is_method: bool, line: u32) -> Result<FunctionTree> {
         let tree = FunctionTree { line, ..FunctionTree::default() };
         self.functions.push(Open { tree, ..Open::default() });
