@@ -44,29 +44,29 @@ unsafe impl GlobalAlloc for Allocator {
         }
     }
 
-    unsafe fn dealloc(&self, piece: *mut u8, layout: Layout) {
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: As above. The block came from the allocator that its size selects.
         unsafe {
             if is_large(layout.size()) {
-                System.dealloc(piece, layout);
+                System.dealloc(block, layout);
             } else {
-                MiMalloc.dealloc(piece, layout);
+                MiMalloc.dealloc(block, layout);
             }
         }
     }
 
-    unsafe fn realloc(&self, piece: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: As above. When a block moves to the other allocator, the smaller of the two sizes
         // is copied. The caller guarantees that the new size is valid for this alignment.
         unsafe {
             match (is_large(layout.size()), is_large(size)) {
-                (true, true) => System.realloc(piece, layout, size),
-                (false, false) => MiMalloc.realloc(piece, layout, size),
+                (true, true) => System.realloc(block, layout, size),
+                (false, false) => MiMalloc.realloc(block, layout, size),
                 _ => {
                     let new = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
                     if !new.is_null() {
-                        piece.copy_to_nonoverlapping(new, layout.size().min(size));
-                        self.dealloc(piece, layout);
+                        block.copy_to_nonoverlapping(new, layout.size().min(size));
+                        self.dealloc(block, layout);
                     }
                     new
                 }
@@ -84,15 +84,15 @@ mod tests {
     use super::LARGE;
 
     #[test]
-    fn a_piece_keeps_its_contents_whichever_way_it_grows_or_shrinks() {
+    fn reallocation_keeps_the_contents_across_allocators() {
         let byte = |at: usize| u8::try_from(at % 251).expect("it is below 251");
-        let mut piece: Vec<u8> = Vec::new();
+        let mut block: Vec<u8> = Vec::new();
         for length in [10, LARGE - 1, LARGE, 5 * LARGE, LARGE + 1, LARGE - 1, 3 * LARGE, 7] {
-            piece.truncate(length);
-            piece.shrink_to_fit();
-            piece.reserve_exact(length - piece.len());
-            piece.extend((piece.len()..length).map(byte));
-            assert!(piece.iter().enumerate().all(|(at, found)| *found == byte(at)), "{length}");
+            block.truncate(length);
+            block.shrink_to_fit();
+            block.reserve_exact(length - block.len());
+            block.extend((block.len()..length).map(byte));
+            assert!(block.iter().enumerate().all(|(at, found)| *found == byte(at)), "{length}");
         }
         assert!(vec![0_u8; 2 * LARGE].iter().all(|found| *found == 0));
     }

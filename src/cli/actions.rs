@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::admin::status::Left;
-use crate::cli::admin_client::{Ask, query_escaped};
+use crate::cli::admin_client::{AdminClient, query_escaped};
 use crate::cli::answer::Field;
 use crate::cli::failure::Failure;
 use crate::cli::inspect::facts_page;
@@ -20,31 +20,31 @@ use crate::types::units::{format_span, parse_span};
 const SLACK: Duration = Duration::from_secs(10);
 
 /// How often the node is polled until it has started to leave.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs `leave`. Exits with 1 if the node stays, or if it was forced to leave with the only copy of
 /// some slots.
 pub(super) async fn leave(
-    ask: &Ask,
+    admin_client: &AdminClient,
     timeout: Option<Duration>,
     force: bool,
     output: Output,
 ) -> Result<(), Failure> {
     let default = find(keys::LEAVE_TIMEOUT).and_then(|row| parse_span(row.default).ok());
     // The node's own timeout is unknown here, and may be longer than the default.
-    let patience = timeout.or_else(|| default.map(|span| span * 4)).unwrap_or(SLACK) + SLACK;
+    let request_timeout = timeout.or_else(|| default.map(|span| span * 4)).unwrap_or(SLACK) + SLACK;
     let path = match timeout {
         Some(span) => format!("/v1/leave?force={force}&timeout={}", format_span(span)),
         None => format!("/v1/leave?force={force}"),
     };
-    let mut asked = pin!(ask.post::<Left>(&path, patience));
+    let mut request = pin!(admin_client.post::<Left>(&path, request_timeout));
     let left = tokio::select! {
         biased;
         // The node is gone, refused, or left immediately: there is no progress to report.
-        done = &mut asked => done?,
-        () = leaving(ask) => {
+        done = &mut request => done?,
+        () = wait_until_leaving(admin_client) => {
             output::note("leaving: slots are handed over");
-            asked.await?
+            request.await?
         }
     };
     let json = serde_json::json!({ "slots_remaining": left.slots_remaining });
@@ -57,10 +57,10 @@ pub(super) async fn leave(
 }
 
 /// Waits until the node reports that it is leaving. Never returns if it does not.
-async fn leaving(ask: &Ask) {
+async fn wait_until_leaving(admin_client: &AdminClient) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let status = ask.get::<Value>("/v1/status").await;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let status = admin_client.get::<Value>("/v1/status").await;
         if status.is_ok_and(|status| status["phase"] == Phase::Leaving.as_str()) {
             return;
         }
@@ -68,23 +68,27 @@ async fn leaving(ask: &Ask) {
 }
 
 /// Runs `form`.
-pub(super) async fn form(ask: &Ask, output: Output) -> Result<(), Failure> {
-    let _nothing_to_say: Value = ask.post("/v1/form", SLACK).await?;
+pub(super) async fn form(admin_client: &AdminClient, output: Output) -> Result<(), Failure> {
+    let _response: Value = admin_client.post("/v1/form", SLACK).await?;
     let json = serde_json::json!({ "formed": true });
     output.page(&Page { json, head: &[], rows: vec![vec!["formed".to_owned()]] })
 }
 
 /// Runs `forget`.
-pub(super) async fn forget(ask: &Ask, member: &str, output: Output) -> Result<(), Failure> {
+pub(super) async fn forget(
+    admin_client: &AdminClient,
+    member: &str,
+    output: Output,
+) -> Result<(), Failure> {
     let path = format!("/v1/forget?member={}", query_escaped(member));
-    let _nothing_to_say: Value = ask.post(&path, SLACK).await?;
+    let _response: Value = admin_client.post(&path, SLACK).await?;
     let json = serde_json::json!({ "forgotten": member });
     output.page(&Page { json, head: &[], rows: vec![vec![format!("forgot {member}")]] })
 }
 
 /// Runs `cluster upgrade`, and prints the resulting level.
-pub(super) async fn upgrade(ask: &Ask, output: Output) -> Result<(), Failure> {
-    let status: Value = ask.get("/v1/status").await?;
+pub(super) async fn upgrade(admin_client: &AdminClient, output: Output) -> Result<(), Failure> {
+    let status: Value = admin_client.get("/v1/status").await?;
     let status = Field(&status);
     let Some(before) = status.at("level.current").0.as_u64() else {
         return Err(Failure::Failed(format!(
@@ -93,24 +97,26 @@ pub(super) async fn upgrade(ask: &Ask, output: Output) -> Result<(), Failure> {
             status.at("node").at("version")
         )));
     };
-    let answer: Value = ask.post("/v1/cluster/upgrade", SLACK).await?;
+    let answer: Value = admin_client.post("/v1/cluster/upgrade", SLACK).await?;
     let after = Field(&answer).at("current");
-    let said = if after.0.as_u64() == Some(before) {
+    let message = if after.0.as_u64() == Some(before) {
         format!("the cluster is at level {after} already")
     } else {
         format!("raised the cluster from level {before} to {after}")
     };
     let json = serde_json::json!({ "level": after.0, "previous_level": before });
-    output.page(&Page { json, head: &[], rows: vec![vec![said]] })
+    output.page(&Page { json, head: &[], rows: vec![vec![message]] })
 }
 
 /// Runs `cluster set`, and prints the resulting facts.
 pub(super) async fn set_fact(
-    ask: &Ask,
-    (key, value): (&str, &str),
+    admin_client: &AdminClient,
+    key: &str,
+    value: &str,
     output: Output,
 ) -> Result<(), Failure> {
-    let (name, value) = (query_escaped(key), query_escaped(value));
-    let facts = ask.post(&format!("/v1/cluster?name={name}&value={value}"), SLACK).await?;
+    let name = query_escaped(key);
+    let value = query_escaped(value);
+    let facts = admin_client.post(&format!("/v1/cluster?name={name}&value={value}"), SLACK).await?;
     output.page(&facts_page(facts))
 }

@@ -28,7 +28,7 @@ use crate::runtime::tasks;
 use crate::types::text::escaped;
 
 /// The timeout of a query. Actions have their own timeouts.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The largest response that is read.
 const ANSWER_MAX: usize = 64 << 20;
@@ -38,14 +38,14 @@ const SYSTEM_SOCKET: &str = "/run/chickadee/admin.sock";
 
 /// A client of one node's admin API. Each request opens a new connection.
 #[derive(Clone, Debug)]
-pub(super) enum Ask {
+pub(super) enum AdminClient {
     /// `host:port`.
     Tcp(String),
     /// The path of the Unix socket.
     Unix(PathBuf),
 }
 
-impl fmt::Display for Ask {
+impl fmt::Display for AdminClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp(address) => f.write_str(address),
@@ -54,10 +54,10 @@ impl fmt::Display for Ask {
     }
 }
 
-impl Ask {
+impl AdminClient {
     /// Returns the client for a read-only verb: as the flags say, else for the default admin
     /// address.
-    pub(super) fn looking(common: &Common) -> Result<Self, Failure> {
+    pub(super) fn for_query(common: &Common) -> Result<Self, Failure> {
         match (&common.socket, &common.addr) {
             (Some(socket), _) => Ok(Self::Unix(socket.clone())),
             (None, Some(address)) => Self::tcp(address),
@@ -117,12 +117,12 @@ impl Ask {
 
     /// Returns the decoded response to `GET path`.
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.answer(Method::GET, path, Bytes::new(), PATIENCE).await
+        self.answer(Method::GET, path, Bytes::new(), TIMEOUT).await
     }
 
     /// Returns the response to `GET path`, or `None` if the node's release lacks that route.
     pub(super) async fn get_if_offered(&self, path: &str) -> Result<Option<Value>, Failure> {
-        let (code, body) = self.send_within(Method::GET, path, Bytes::new(), PATIENCE).await?;
+        let (code, body) = self.send_within(Method::GET, path, Bytes::new(), TIMEOUT).await?;
         if lacks_route(code, &body) {
             return Ok(None);
         }
@@ -133,9 +133,9 @@ impl Ask {
     pub(super) async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, Failure> {
-        self.answer(Method::POST, path, Bytes::new(), patience).await
+        self.answer(Method::POST, path, Bytes::new(), timeout).await
     }
 
     /// Returns the decoded response to `POST path` with a body.
@@ -143,14 +143,14 @@ impl Ask {
         &self,
         path: &str,
         body: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, Failure> {
-        self.answer(Method::POST, path, body, patience).await
+        self.answer(Method::POST, path, body, timeout).await
     }
 
     /// Returns the response to `GET path` as text.
     pub(super) async fn text(&self, path: &str) -> Result<String, Failure> {
-        let (code, body) = self.send_within(Method::GET, path, Bytes::new(), PATIENCE).await?;
+        let (code, body) = self.send_within(Method::GET, path, Bytes::new(), TIMEOUT).await?;
         if code != StatusCode::OK {
             return Err(Failure::Failed(format!("{self} answered {code} to {path}")));
         }
@@ -159,7 +159,7 @@ impl Ask {
 
     /// Returns the reasons why the node is not ready, or an empty list if it is ready.
     pub(super) async fn reasons(&self) -> Result<Vec<String>, Failure> {
-        let (code, body) = self.send_within(Method::GET, "/readyz", Bytes::new(), PATIENCE).await?;
+        let (code, body) = self.send_within(Method::GET, "/readyz", Bytes::new(), TIMEOUT).await?;
         if code != StatusCode::SERVICE_UNAVAILABLE {
             return Ok(Vec::new());
         }
@@ -175,9 +175,9 @@ impl Ask {
         method: Method,
         path: &str,
         body: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, Failure> {
-        let (code, body) = self.send_within(method, path, body, patience).await?;
+        let (code, body) = self.send_within(method, path, body, timeout).await?;
         self.decode(path, code, &body)
     }
 
@@ -216,11 +216,11 @@ impl Ask {
         method: Method,
         path: &str,
         body: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(StatusCode, Bytes), Failure> {
         let late =
-            || Failure::TimedOut(format!("the node at {self} did not answer within {patience:?}"));
-        within(patience, self.send(method, path, body)).await.ok_or_else(late)?
+            || Failure::TimedOut(format!("the node at {self} did not answer within {timeout:?}"));
+        within(timeout, self.send(method, path, body)).await.ok_or_else(late)?
     }
 
     async fn send(
@@ -237,11 +237,11 @@ impl Ask {
                 // Send the IP address as `Host`, because a node rejects host names that it does not
                 // know.
                 let host = stream.peer_addr().map_err(unreachable)?.to_string();
-                self.exchange(stream, &host, (method, path, body)).await
+                self.exchange(stream, &host, method, path, body).await
             }
             Self::Unix(socket) => {
                 let stream = UnixStream::connect(socket).await.map_err(unreachable)?;
-                self.exchange(stream, "localhost", (method, path, body)).await
+                self.exchange(stream, "localhost", method, path, body).await
             }
         }
     }
@@ -250,7 +250,9 @@ impl Ask {
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         host: &str,
-        (method, path, body): (Method, &str, Bytes),
+        method: Method,
+        path: &str,
+        body: Bytes,
     ) -> Result<(StatusCode, Bytes), Failure> {
         let lost = |error: hyper::Error| {
             Failure::Unreachable(if error.is_parse() {
@@ -303,10 +305,10 @@ mod tests {
 
     #[test]
     fn an_address_needs_its_port() {
-        assert!(Ask::tcp("localhost:9400").is_ok());
-        assert_eq!(Ask::tcp("[::1]:9400").unwrap().host(), "[::1]");
+        assert!(AdminClient::tcp("localhost:9400").is_ok());
+        assert_eq!(AdminClient::tcp("[::1]:9400").unwrap().host(), "[::1]");
         for wrong in ["localhost", ":1", "a:0", "a:b", ""] {
-            assert!(Ask::tcp(wrong).is_err(), "{wrong}");
+            assert!(AdminClient::tcp(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -17,8 +17,8 @@ use crate::types::{ClusterName, Db, NodeName};
 
 /// Builds the examples below a verb's help, each with a description.
 macro_rules! examples {
-    ($($line:literal => $what:literal,)*) => {
-        concat!("Examples:" $(, "\n  ", $line, "\n      ", $what)*)
+    ($($line:literal => $description:literal,)*) => {
+        concat!("Examples:" $(, "\n  ", $line, "\n      ", $description)*)
     };
 }
 
@@ -123,7 +123,7 @@ pub(super) enum Verb {
     #[command(after_help = "Keys: q, Escape or Ctrl-C end it.")]
     Top,
     #[command(flatten)]
-    Look(Look),
+    InspectVerb(InspectVerb),
     #[command(flatten)]
     Data(Data),
     /// Leave the cluster permanently and stop the node
@@ -198,7 +198,7 @@ pub(super) enum Verb {
 
 /// Verbs that inspect a node.
 #[derive(Debug, Subcommand)]
-pub(super) enum Look {
+pub(super) enum InspectVerb {
     /// Show the members and their states
     Members {
         #[command(flatten)]
@@ -505,7 +505,7 @@ fn flag_of(row: &Setting) -> String {
 }
 
 /// Suggests the setting whose flag ends in an unknown flag: `--client-listen` for `--listen`.
-pub(super) fn name_setting(error: &mut clap::Error) {
+pub(super) fn suggest_setting(error: &mut clap::Error) {
     let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidArg) else { return };
     let ending = format!("-{}", unknown.trim_start_matches('-'));
     let meant = SETTINGS
@@ -566,7 +566,8 @@ impl clap::FromArgMatches for SettingFlags {
             }
         }
         for (key, value) in matches.get_many::<(String, String)>(SET).unwrap_or_default() {
-            let (key, values) = (key.clone(), vec![value.clone()]);
+            let key = key.clone();
+            let values = vec![value.clone()];
             flags.push(Flag { written: format!("--set {key}"), key, values });
         }
         Ok(Self(flags))
@@ -588,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn every_verb_stands_in_one_group_of_the_help() {
+    fn every_verb_is_in_one_group_of_the_help() {
         let command = command();
         let mut verbs: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
         verbs.push("help");
@@ -620,10 +621,10 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_flag_names_the_setting_that_ends_so() {
+    fn an_unknown_flag_suggests_the_setting_with_that_suffix() {
         for (given, meant) in [("--listen", "--client-listen"), ("--data-dir", "--node-data-dir")] {
             let mut error = Args::try_parse_from(["chickadee", "serve", given, "1"]).unwrap_err();
-            name_setting(&mut error);
+            suggest_setting(&mut error);
             let text = error.to_string();
             assert!(text.contains(&format!("'{meant}'")), "{text}");
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::cli::admin_client::Ask;
+use crate::cli::admin_client::AdminClient;
 use crate::cli::args::Data;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format, Output, Page, printable, span};
@@ -22,24 +22,31 @@ const SCAN_COUNT: &[u8] = b"1000";
 const VALUE_MAX: u64 = 512 << 20;
 
 /// Runs a data verb.
-pub(super) async fn data(ask: &Ask, data: &Data, output: Output) -> Result<(), Failure> {
+pub(super) async fn data(
+    admin_client: &AdminClient,
+    data: &Data,
+    output: Output,
+) -> Result<(), Failure> {
     match data {
-        Data::Get { key, db } => get(&mut connect(ask, db.db).await?, key, output).await,
+        Data::Get { key, db } => get(&mut connect(admin_client, db.db).await?, key, output).await,
         Data::Set { key, value, ttl, db } => {
             let value = value_of(value)?;
-            set(&mut connect(ask, db.db).await?, key, &value, *ttl, output).await
+            set(&mut connect(admin_client, db.db).await?, key, &value, *ttl, output).await
         }
-        Data::Del { keys, db } => del(&mut connect(ask, db.db).await?, keys, output).await,
-        Data::Ttl { key, db } => ttl(&mut connect(ask, db.db).await?, key, output).await,
-        Data::Scan { pattern, db } => scan(&mut connect(ask, db.db).await?, pattern, output).await,
+        Data::Del { keys, db } => del(&mut connect(admin_client, db.db).await?, keys, output).await,
+        Data::Ttl { key, db } => ttl(&mut connect(admin_client, db.db).await?, key, output).await,
+        Data::Scan { pattern, db } => {
+            scan(&mut connect(admin_client, db.db).await?, pattern, output).await
+        }
     }
 }
 
 /// Asks the node for its client address, connects there, logs in, and selects the database.
-async fn connect(ask: &Ask, db: Db) -> Result<RespClient, Failure> {
-    let status: Value = ask.get("/v1/status").await?;
+async fn connect(admin_client: &AdminClient, db: Db) -> Result<RespClient, Failure> {
+    let status: Value = admin_client.get("/v1/status").await?;
     let address = SocketAddr::deserialize(&status["addresses"]["client"]);
-    let address = reachable(address.map_err(|error| ask.unreadable(&error))?, ask.host());
+    let address =
+        reachable(address.map_err(|error| admin_client.unreadable(&error))?, admin_client.host());
     let mut client = RespClient::connect(&address).await?;
     if let Some(password) = std::env::var_os(PASSWORD_VARIABLE) {
         let user = std::env::var_os(USER_VARIABLE);

@@ -18,16 +18,15 @@ use crate::cli::serve::one_signal;
 use crate::runtime::clock::within;
 
 /// How long the cluster may take to become ready.
-const READY_WITHIN: Duration = Duration::from_mins(1);
+const READY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How often the nodes are polled during startup.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the cluster until a signal arrives or its last node exits.
 pub(super) async fn dev(args: DevArgs, output: Output) -> Result<(), Failure> {
     let folder = Folder::new()?;
-    let DevArgs { nodes: count, base_port, set, logs } = &args;
-    let (count, base_port, logs) = (*count, *base_port, *logs);
+    let DevArgs { nodes: count, base_port, ref set, logs } = args;
     let plan = Plan { folder: &folder, nodes: count, base_port, set, logs };
     let mut nodes = Vec::new();
     let done = tokio::select! {
@@ -42,7 +41,7 @@ pub(super) async fn dev(args: DevArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn run(plan: &Plan<'_>, nodes: &mut Vec<DevNode>, output: Output) -> Result<(), Failure> {
-    let ready = within(READY_WITHIN, async {
+    let ready = within(READY_TIMEOUT, async {
         nodes.push(plan.start(0, None)?);
         let first = until(nodes, 0, |_| true).await?;
         let seed = first.addresses.peer.to_string();
@@ -56,7 +55,7 @@ async fn run(plan: &Plan<'_>, nodes: &mut Vec<DevNode>, output: Output) -> Resul
         Ok(ready)
     })
     .await;
-    let late = || Failure::TimedOut(format!("the cluster was not ready within {READY_WITHIN:?}"));
+    let late = || Failure::TimedOut(format!("the cluster was not ready within {READY_TIMEOUT:?}"));
     let ready = ready.ok_or_else(late)??;
     output.page(&page(nodes, &ready))?;
     output::note(&things_to_try(nodes, &ready));
@@ -75,19 +74,20 @@ async fn until(
     wanted: impl Fn(&Status) -> bool,
 ) -> Result<Status, Failure> {
     loop {
-        let asked = match nodes.get(index) {
-            Some(node) => node.ask.get::<Status>("/v1/status").await,
+        let response = match nodes.get(index) {
+            Some(node) => node.admin_client.get::<Status>("/v1/status").await,
             None => return Err(Failure::Failed("BUG: no such node".to_owned())),
         };
-        if let Ok(status) = asked
+        if let Ok(status) = response
             && wanted(&status)
         {
             return Ok(status);
         }
-        if let Some((index, status)) = within(ASK_EVERY, any_ended(nodes)).await {
+        if let Some((index, status)) = within(POLL_INTERVAL, any_ended(nodes)).await {
             let Some(node) = nodes.get_mut(index) else { continue };
-            node.tell_last_lines().await;
-            let (name, how) = (&node.name, ending(&status));
+            node.print_last_lines().await;
+            let name = &node.name;
+            let how = ending(&status);
             return Err(Failure::Failed(format!("{name} did not start ({how}); its log says why")));
         }
     }
@@ -120,7 +120,7 @@ fn things_to_try(nodes: &[DevNode], ready: &[Status]) -> String {
         (format!("kill -9 {last}"), "one node dies, and the others go on"),
     ];
     let width = lines.iter().map(|(line, _)| line.len()).max().unwrap_or(0);
-    let lines = lines.map(|(line, what)| format!("  {line:<width$}  {what}\n"));
+    let lines = lines.map(|(line, description)| format!("  {line:<width$}  {description}\n"));
     format!("\nTry:\n{}\nCtrl-C ends it and leaves nothing behind.", lines.concat())
 }
 
@@ -138,7 +138,7 @@ fn page(nodes: &[DevNode], ready: &[Status]) -> Page {
                 serde_json::json!({
                     "name": node.name,
                     "pid": node.pid(),
-                    "socket": node.ask.to_string(),
+                    "socket": node.admin_client.to_string(),
                     "addresses": status.addresses,
                 })
             })

@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 
-use crate::cli::admin_client::Ask;
+use crate::cli::admin_client::AdminClient;
 use crate::cli::failure::Failure;
 use crate::cli::serve::{THROWAWAY_MARK, remove_throwaway};
 use crate::cli::service;
@@ -27,7 +27,7 @@ use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{self, lock};
 
 /// The default client port of the first node.
-const USUAL_PORT: u16 = 6379;
+const DEFAULT_PORT: u16 = 6379;
 
 /// Share of the machine's memory that all nodes together may use, in percent.
 const MEMORY_SHARE: u16 = 60;
@@ -101,14 +101,14 @@ impl Ports {
     }
 
     /// Replaces each port that is in use by 0, and reports it to `on_in_use`.
-    pub(super) fn or_others(self, mut tell: impl FnMut(u16)) -> Self {
+    pub(super) fn replace_used(self, mut on_in_use: impl FnMut(u16)) -> Self {
         let tcp = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
         let udp = |port| UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
         let mut choose = |port, is_free: &dyn Fn(u16) -> bool| {
             if is_free(port) {
                 return port;
             }
-            tell(port);
+            on_in_use(port);
             0
         };
         Self {
@@ -127,7 +127,7 @@ pub(super) struct DevNode {
     /// Its name.
     pub(super) name: String,
     /// A client for its admin socket.
-    pub(super) ask: Ask,
+    pub(super) admin_client: AdminClient,
     child: Child,
     /// Open as long as this process lives. The node exits when it closes.
     _stdin: Option<tokio::process::ChildStdin>,
@@ -162,7 +162,7 @@ impl Plan<'_> {
     /// Starts node `index`, counted from 0. `seed` is the peer address of a running node.
     pub(super) fn start(&self, index: u16, seed: Option<&str>) -> Result<DevNode, Failure> {
         let name = format!("node{}", index + 1);
-        let ask = Ask::Unix(self.folder.socket(&name));
+        let admin_client = AdminClient::Unix(self.folder.socket(&name));
         let program = std::env::current_exe()
             .map_err(|error| Failure::Failed(format!("cannot find this program: {error}")))?;
         let mut command = Command::new(program);
@@ -186,23 +186,24 @@ impl Plan<'_> {
         let mut child = command
             .spawn()
             .map_err(|error| Failure::Failed(format!("cannot start {name}: {error}")))?;
-        let (mut logs, last_lines) = (Vec::new(), LastLines::default());
+        let mut logs = Vec::new();
+        let last_lines = LastLines::default();
         logs.extend(
-            child.stdout.take().map(|lines| pass_on(&name, lines, (self.logs, &last_lines))),
+            child.stdout.take().map(|lines| forward_lines(&name, lines, self.logs, &last_lines)),
         );
         logs.extend(
-            child.stderr.take().map(|lines| pass_on(&name, lines, (self.logs, &last_lines))),
+            child.stderr.take().map(|lines| forward_lines(&name, lines, self.logs, &last_lines)),
         );
         let stdin = child.stdin.take();
-        Ok(DevNode { name, ask, child, _stdin: stdin, logs, last_lines })
+        Ok(DevNode { name, admin_client, child, _stdin: stdin, logs, last_lines })
     }
 
     /// Returns the ports of a node. Default ports that are in use are replaced. Client ports that
     /// the user chose are not, because the user relies on them.
     fn ports(&self, index: u16) -> Result<Ports, Failure> {
-        let usual = Ports::of(self.base_port.unwrap_or(USUAL_PORT), index)?;
+        let usual = Ports::of(self.base_port.unwrap_or(DEFAULT_PORT), index)?;
         let mut missing = None;
-        let ports = usual.or_others(|port| {
+        let ports = usual.replace_used(|port| {
             if self.base_port.is_some() && [usual.client, usual.cluster].contains(&port) {
                 missing = Some(port);
             }
@@ -240,9 +241,9 @@ impl Plan<'_> {
 
 impl DevNode {
     /// Prints the last log lines of a node that has exited, unless they were printed already.
-    pub(super) async fn tell_last_lines(&mut self) {
+    pub(super) async fn print_last_lines(&mut self) {
         for log in self.logs.drain(..) {
-            let _what_it_left_running_may_hold_the_pipe = within(LAST_LINES_WITHIN, log).await;
+            let _a_child_may_hold_the_pipe = within(LAST_LINES_TIMEOUT, log).await;
         }
         lock(&self.last_lines).drain(..).for_each(|line| output::note(&line));
     }
@@ -263,22 +264,24 @@ impl DevNode {
             output::note(&format!("dev: cannot end {}: {error}", self.name));
         }
         for log in self.logs {
-            let _what_it_left_running_may_hold_the_pipe = within(LAST_LINES_WITHIN, log).await;
+            let _a_child_may_hold_the_pipe = within(LAST_LINES_TIMEOUT, log).await;
         }
     }
 }
 
 /// How long to wait for the last log lines of a node that has exited.
-const LAST_LINES_WITHIN: Duration = Duration::from_secs(1);
+const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Prefixes each line of a node's output with its name. Prints the lines to stderr if `is_printed`,
 /// and otherwise keeps the latest in `last`.
-fn pass_on(
+fn forward_lines(
     name: &str,
     lines: impl AsyncRead + Send + Unpin + 'static,
-    (is_printed, last): (bool, &LastLines),
+    is_printed: bool,
+    last: &LastLines,
 ) -> JoinHandle<()> {
-    let (name, last) = (name.to_owned(), Arc::clone(last));
+    let name = name.to_owned();
+    let last = Arc::clone(last);
     tasks::spawn("node's log", async move {
         let mut lines = BufReader::new(lines).lines();
         while let Ok(Some(line)) = lines.next_line().await {
@@ -314,12 +317,13 @@ mod tests {
     fn another_port_takes_the_place_of_one_in_use() {
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let (tcp, udp) = (tcp.local_addr().unwrap().port(), udp.local_addr().unwrap().port());
+        let tcp = tcp.local_addr().unwrap().port();
+        let udp = udp.local_addr().unwrap().port();
         let free = Ports { client: 0, cluster: 0, gossip: 0, peer: 0, admin: 0 };
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         let ports = Ports { client: tcp, gossip: udp, ..free };
-        assert_eq!(ports.or_others(|port| told.push(port)), free);
-        assert_eq!(told, [tcp, udp]);
+        assert_eq!(ports.replace_used(|port| reported.push(port)), free);
+        assert_eq!(reported, [tcp, udp]);
     }
 
     #[test]

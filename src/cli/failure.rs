@@ -17,7 +17,7 @@ pub(super) enum Failure {
     /// The operation timed out.
     TimedOut(String),
     /// The reader of stdout has closed it. This is not reported as an error.
-    Unread,
+    OutputClosed,
     /// A second signal, with this number, ended the program immediately.
     Signal(u8),
 }
@@ -30,7 +30,7 @@ impl Failure {
             Self::Usage(_) => USAGE,
             Self::Unreachable(_) => 3,
             Self::TimedOut(_) => 4,
-            Self::Unread => 0,
+            Self::OutputClosed => 0,
             Self::Signal(number) => 128 + *number,
         }
     }
@@ -42,7 +42,7 @@ impl Failure {
             | Self::Usage(text)
             | Self::Unreachable(text)
             | Self::TimedOut(text) => Some(text),
-            Self::Unhealthy | Self::Unread | Self::Signal(_) => None,
+            Self::Unhealthy | Self::OutputClosed | Self::Signal(_) => None,
         }
     }
 }

@@ -47,7 +47,7 @@ pub(super) fn config(verb: &ConfigVerb, output: Output) -> Result<(), Failure> {
     match verb {
         ConfigVerb::Check { file } => {
             sources::service_settings(file.as_deref(), &[])?;
-            if let Some(variables) = sources::passed_over() {
+            if let Some(variables) = sources::ignored_variables() {
                 output::note(&format!("ignored, they describe a Kubernetes service: {variables}"));
             }
             output::note("settings are good");
@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_secret_is_64_hex_digits_and_never_the_same() {
-        let (one, other) = (new_secret(), new_secret());
+        let one = new_secret();
+        let other = new_secret();
         assert_ne!(one, other);
         assert_eq!(one.len(), 65);
         assert!(one.trim_end().chars().all(|c| c.is_ascii_hexdigit()));

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::admin::stats::Stats;
-use crate::cli::admin_client::{Ask, query_escaped};
+use crate::cli::admin_client::{AdminClient, query_escaped};
 use crate::cli::answer::{ABSENT, Field};
-use crate::cli::args::{Look, RingVerb, Watch};
+use crate::cli::args::{InspectVerb, RingVerb, Watch};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output, Page, in_utc, printable, span};
 use crate::cli::report::{slots_rows, stats_rows};
@@ -18,17 +18,21 @@ use crate::types::units::format_span;
 use crate::types::{Instant, MemberState};
 
 /// How often `--watch` refreshes.
-const WATCH_EVERY: Duration = Duration::from_secs(1);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long members that left are shown.
 const DEPARTED_SHOWN: Duration = Duration::from_mins(10);
 
 /// Runs `status`. Exits with 1 if the node is not ready.
-pub(super) async fn status(ask: &Ask, watch: Watch, output: Output) -> Result<(), Failure> {
+pub(super) async fn status(
+    admin_client: &AdminClient,
+    watch: Watch,
+    output: Output,
+) -> Result<(), Failure> {
     loop {
-        let status: Value = ask.get("/v1/status").await?;
+        let status: Value = admin_client.get("/v1/status").await?;
         let ready = Field(&status).at("ready").is_true();
-        let why = if ready { Vec::new() } else { ask.reasons().await? };
+        let why = if ready { Vec::new() } else { admin_client.reasons().await? };
         let lead = verdict(Field(&status).at("verdict"), output);
         let page = status_page(status, &why);
         if !watch.watch {
@@ -36,7 +40,7 @@ pub(super) async fn status(ask: &Ask, watch: Watch, output: Output) -> Result<()
             return if ready { Ok(()) } else { Err(Failure::Unhealthy) };
         }
         output.redraw(&lead, &page)?;
-        tokio::time::sleep(WATCH_EVERY).await;
+        tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
 
@@ -52,28 +56,32 @@ fn verdict(verdict: Field<'_>, output: Output) -> String {
 }
 
 /// Runs one of the other inspection verbs.
-pub(super) async fn look(ask: &Ask, look: &Look, output: Output) -> Result<(), Failure> {
-    let watch = match look {
-        Look::Members { watch }
-        | Look::Ring { watch, verb: _ }
-        | Look::Slots { watch, all: _ }
-        | Look::Peers { watch }
-        | Look::Stats { watch, all: _ } => *watch,
-        Look::Explain { key: _, db: _ } => Watch { watch: false },
+pub(super) async fn run(
+    admin_client: &AdminClient,
+    inspect_verb: &InspectVerb,
+    output: Output,
+) -> Result<(), Failure> {
+    let watch = match inspect_verb {
+        InspectVerb::Members { watch }
+        | InspectVerb::Ring { watch, verb: _ }
+        | InspectVerb::Slots { watch, all: _ }
+        | InspectVerb::Peers { watch }
+        | InspectVerb::Stats { watch, all: _ } => *watch,
+        InspectVerb::Explain { key: _, db: _ } => Watch { watch: false },
     };
     let mut last = None;
     if !watch.watch {
-        return output.page(&page(ask, look, output, &mut last).await?);
+        return output.page(&page(admin_client, inspect_verb, output, &mut last).await?);
     }
     loop {
-        output.redraw("", &page(ask, look, output, &mut last).await?)?;
-        tokio::time::sleep(WATCH_EVERY).await;
+        output.redraw("", &page(admin_client, inspect_verb, output, &mut last).await?)?;
+        tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
 
 /// Runs `cluster show`.
-pub(super) async fn cluster(ask: &Ask, output: Output) -> Result<(), Failure> {
-    output.page(&facts_page(ask.get("/v1/cluster").await?))
+pub(super) async fn cluster(admin_client: &AdminClient, output: Output) -> Result<(), Failure> {
+    output.page(&facts_page(admin_client.get("/v1/cluster").await?))
 }
 
 /// Returns the page of the cluster facts. Durations are formatted as in the settings.
@@ -94,34 +102,36 @@ pub(super) fn facts_page(json: Value) -> Page {
 
 /// Returns the page of a verb. `last` holds the previous sample of the counters, for rates.
 async fn page(
-    ask: &Ask,
-    look: &Look,
+    admin_client: &AdminClient,
+    inspect_verb: &InspectVerb,
     output: Output,
     last: &mut Option<(Stats, Instant)>,
 ) -> Result<Page, Failure> {
-    let in_short = output.format == Format::Table;
-    Ok(match look {
-        Look::Members { .. } => members_page(ask.get("/v1/members").await?),
-        Look::Ring { verb: None, .. } => ring_page(ask.get("/v1/ring").await?),
-        Look::Ring { verb: Some(RingVerb::Locate { key }), .. } => {
+    let summarize = output.format == Format::Table;
+    Ok(match inspect_verb {
+        InspectVerb::Members { .. } => members_page(admin_client.get("/v1/members").await?),
+        InspectVerb::Ring { verb: None, .. } => ring_page(admin_client.get("/v1/ring").await?),
+        InspectVerb::Ring { verb: Some(RingVerb::Locate { key }), .. } => {
             let path = format!("/v1/ring/locate?key={}", query_escaped(key));
-            located_page(ask.get(&path).await?)
+            located_page(admin_client.get(&path).await?)
         }
-        Look::Slots { all, .. } => {
-            let json = ask.get("/v1/slots").await?;
-            if *all || !in_short {
+        InspectVerb::Slots { all, .. } => {
+            let json = admin_client.get("/v1/slots").await?;
+            if *all || !summarize {
                 slots_page(json)
             } else {
                 let rows = slots_rows(Field(&json).at("slots"));
                 Page { json, head: &["ROLE", "IN SYNC", "SLOTS", "KEYS"], rows }
             }
         }
-        Look::Peers { .. } => peers_page(ask.get("/v1/peers").await?),
-        Look::Stats { all, .. } if *all || !in_short => stats_page(&stats(ask).await?),
-        Look::Stats { .. } => stats_report(ask, last).await?,
-        Look::Explain { key, db } => {
+        InspectVerb::Peers { .. } => peers_page(admin_client.get("/v1/peers").await?),
+        InspectVerb::Stats { all, .. } if *all || !summarize => {
+            stats_page(&stats(admin_client).await?)
+        }
+        InspectVerb::Stats { .. } => stats_report(admin_client, last).await?,
+        InspectVerb::Explain { key, db } => {
             let path = format!("/v1/explain?db={}&key={}", db.get(), query_escaped(key));
-            explained_page(ask.get(&path).await?)
+            explained_page(admin_client.get(&path).await?)
         }
     })
 }
@@ -176,7 +186,8 @@ pub(super) fn status_page(json: Value, why: &[String]) -> Page {
         ring.at("slots_out_of_sync"),
         ring.at("slots_under_replicated")
     );
-    let (used, limit) = (store.at("used_bytes").size(), store.at("limit_bytes").size());
+    let used = store.at("used_bytes").size();
+    let limit = store.at("limit_bytes").size();
     let row = |name: &str, value: String| vec![name.to_owned(), value];
     let rows = vec![
         row(
@@ -266,21 +277,25 @@ fn peers_page(json: Value) -> Page {
     Page { json, head, rows }
 }
 
-async fn stats(ask: &Ask) -> Result<Stats, Failure> {
-    ask.get("/v1/stats").await.map(Stats::with_aliases)
+async fn stats(admin_client: &AdminClient) -> Result<Stats, Failure> {
+    admin_client.get("/v1/stats").await.map(Stats::with_aliases)
 }
 
 /// Returns the summary of `stats`. Rates need two samples, so the first call takes a second longer.
-async fn stats_report(ask: &Ask, last: &mut Option<(Stats, Instant)>) -> Result<Page, Failure> {
+async fn stats_report(
+    admin_client: &AdminClient,
+    last: &mut Option<(Stats, Instant)>,
+) -> Result<Page, Failure> {
     let clock = SystemClock::new();
     let (before, since) = if let Some(known) = last.take() {
         known
     } else {
-        let first = (stats(ask).await?, clock.now());
-        tokio::time::sleep(WATCH_EVERY).await;
+        let first = (stats(admin_client).await?, clock.now());
+        tokio::time::sleep(WATCH_INTERVAL).await;
         first
     };
-    let (stats, now) = (stats(ask).await?, clock.now());
+    let stats = stats(admin_client).await?;
+    let now = clock.now();
     let rows = stats_rows(&before, &stats, now.saturating_since(since));
     let page = Page { json: json(&stats), head: &["", "TOTAL", "A SECOND"], rows };
     *last = Some((stats, now));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use crate::cli::admin_client::Ask;
+use crate::cli::admin_client::AdminClient;
 use crate::cli::answer::Field;
 use crate::cli::args::KeysVerb;
 use crate::cli::failure::Failure;
@@ -16,27 +16,31 @@ use crate::cli::output::{self, Output, Page};
 use crate::tls::Secret;
 
 /// How long a change may take: each member has a second to confirm.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The longest secret that is read from stdin.
 const INPUT_MAX: u64 = 4096;
 
 /// Runs a `keys` verb.
-pub(super) async fn keys(ask: &Ask, verb: &KeysVerb, output: Output) -> Result<(), Failure> {
+pub(super) async fn keys(
+    admin_client: &AdminClient,
+    verb: &KeysVerb,
+    output: Output,
+) -> Result<(), Failure> {
     match verb {
-        KeysVerb::List => output.page(&listed(ask.get("/v1/keys").await?)),
+        KeysVerb::List => output.page(&keys_page(admin_client.get("/v1/keys").await?)),
         KeysVerb::Add { file } => {
             let secret = Bytes::from(secret(file)?.to_file_text().as_bytes().to_vec());
-            let changed = ask.post_body("/v1/keys/add", secret, PATIENCE).await?;
-            done("added", changed, output)
+            let changed = admin_client.post_body("/v1/keys/add", secret, TIMEOUT).await?;
+            print_change("added", changed, output)
         }
         KeysVerb::Use { id } => {
-            let changed = ask.post(&format!("/v1/keys/use?id={id}"), PATIENCE).await?;
-            done("in use", changed, output)
+            let changed = admin_client.post(&format!("/v1/keys/use?id={id}"), TIMEOUT).await?;
+            print_change("in use", changed, output)
         }
         KeysVerb::Remove { id } => {
-            let changed = ask.post(&format!("/v1/keys/remove?id={id}"), PATIENCE).await?;
-            done("removed", changed, output)
+            let changed = admin_client.post(&format!("/v1/keys/remove?id={id}"), TIMEOUT).await?;
+            print_change("removed", changed, output)
         }
     }
 }
@@ -54,19 +58,19 @@ fn secret(file: &Path) -> Result<Secret, Failure> {
     read.map_err(|error| Failure::Failed(error.to_string()))
 }
 
-fn listed(json: Value) -> Page {
+fn keys_page(json: Value) -> Page {
     let row = |key: Field<'_>| vec![key.cell("id"), key.cell("primary"), key.cell("fingerprint")];
     let rows = Field(&json).items().map(row).collect();
     Page { json, head: &["ID", "SEALS", "FINGERPRINT"], rows }
 }
 
-fn done(what: &str, json: Value, output: Output) -> Result<(), Failure> {
+fn print_change(action: &str, json: Value, output: Output) -> Result<(), Failure> {
     let changed = Field(&json);
     let late: Vec<String> = changed.at("late").items().map(|name| name.to_string()).collect();
     if !late.is_empty() {
         let late = late.join(", ");
         output::note(&format!("not confirmed yet by {late}: they get it within a minute"));
     }
-    let rows = vec![vec![format!("key {} {what}", changed.at("id"))]];
+    let rows = vec![vec![format!("key {} {action}", changed.at("id"))]];
     output.page(&Page { json, head: &[], rows })
 }

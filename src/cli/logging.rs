@@ -41,22 +41,22 @@ impl Level {
 pub(super) fn start(config: &LogConfig) -> Result<Level, Failure> {
     let filter = log_filter::parse(&config.level).map_err(Failure::Usage)?;
     let (filter, handle) = reload::Layer::new(filter);
-    let counted = Counted(LogMessages::of_process());
-    let layer = shape(config.format)?.and_then(counted).with_filter(filter);
+    let counted = EventCounter(LogMessages::of_process());
+    let layer = format_layer(config.format)?.and_then(counted).with_filter(filter);
     if let Err(error) = tracing_subscriber::registry().with(layer).try_init() {
         tracing::debug!(%error, "logging was already started");
     }
     Ok(Level(handle))
 }
 
-fn shape(format: LogFormat) -> Result<Box<dyn Layer<Registry> + Send + Sync>, Failure> {
+fn format_layer(format: LogFormat) -> Result<Box<dyn Layer<Registry> + Send + Sync>, Failure> {
     let terminal = io::stderr().is_terminal();
     let colour = terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let text = || fmt::layer().with_writer(io::stderr).with_ansi(colour);
     Ok(match format {
         LogFormat::Json => text().json().flatten_event(true).boxed(),
         LogFormat::Auto if leads_to_journal() => {
-            let to_journal = Prioritized(io::stderr);
+            let to_journal = PriorityPrefix(io::stderr);
             fmt::layer().with_writer(to_journal).with_ansi(false).without_time().boxed()
         }
         LogFormat::Auto | LogFormat::Text => text().boxed(),
@@ -86,16 +86,16 @@ fn journal() -> Result<tracing_journald::Layer, Failure> {
 /// Returns whether stderr is the stream that the service manager connected to the journal. The
 /// variable alone proves nothing: a child of a service inherits it even with another stderr.
 fn leads_to_journal() -> bool {
-    let Ok(told) = std::env::var("JOURNAL_STREAM") else { return false };
+    let Ok(journal_stream) = std::env::var("JOURNAL_STREAM") else { return false };
     let stderr = io::stderr().as_fd().try_clone_to_owned().map(File::from);
     let stream = stderr.and_then(|file| file.metadata());
-    stream.is_ok_and(|stream| told == format!("{}:{}", stream.dev(), stream.ino()))
+    stream.is_ok_and(|stream| journal_stream == format!("{}:{}", stream.dev(), stream.ino()))
 }
 
 /// A writer factory that prefixes each line with its journal priority (`sd-daemon(3)`).
-struct Prioritized<W>(W);
+struct PriorityPrefix<W>(W);
 
-impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for Prioritized<W> {
+impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for PriorityPrefix<W> {
     type Writer = Lines<W::Writer>;
 
     fn make_writer(&'a self) -> Self::Writer {
@@ -140,9 +140,9 @@ impl<W: Write> Write for Lines<W> {
 }
 
 /// A layer that counts events by level.
-struct Counted(&'static LogMessages);
+struct EventCounter(&'static LogMessages);
 
-impl<S: Subscriber> Layer<S> for Counted {
+impl<S: Subscriber> Layer<S> for EventCounter {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         if let Some(counter) = self.0.counter(*event.metadata().level()) {
             counter.fetch_add(1, Ordering::Relaxed);
@@ -158,9 +158,9 @@ mod tests {
 
     /// A writer that captures its input.
     #[derive(Clone, Default)]
-    struct Kept(Arc<Mutex<Vec<u8>>>);
+    struct Capture(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Kept {
+    impl Write for Capture {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().unwrap().extend_from_slice(bytes);
             Ok(bytes.len())
@@ -175,12 +175,12 @@ mod tests {
     fn every_line_for_the_journal_has_its_priority_and_every_event_is_counted() {
         static MESSAGES: std::sync::OnceLock<LogMessages> = std::sync::OnceLock::new();
         let messages = MESSAGES.get_or_init(LogMessages::default);
-        let kept = Kept::default();
-        let made = kept.clone();
-        let text = fmt::layer().with_writer(Prioritized(move || made.clone()));
+        let capture = Capture::default();
+        let made = capture.clone();
+        let text = fmt::layer().with_writer(PriorityPrefix(move || made.clone()));
         let text = text.with_ansi(false).without_time().with_target(false);
         let layer = text
-            .and_then(Counted(messages))
+            .and_then(EventCounter(messages))
             .with_filter(Targets::new().with_default(tracing::Level::DEBUG));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
             tracing::error!(node = "n1", "lost\nfor good");
@@ -190,7 +190,7 @@ mod tests {
             tracing::debug!("detail");
             tracing::trace!("not asked for");
         });
-        let written = String::from_utf8(kept.0.lock().unwrap().clone()).unwrap();
+        let written = String::from_utf8(capture.0.lock().unwrap().clone()).unwrap();
         assert_eq!(
             written,
             "<3>ERROR lost\n<3>for good node=\"n1\"\n<4> WARN odd\n<4> WARN odd again\n<6> INFO well\n\

@@ -46,7 +46,7 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches;
 
-use crate::cli::admin_client::Ask;
+use crate::cli::admin_client::AdminClient;
 use crate::cli::args::{Args, ClusterVerb, Verb};
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -57,7 +57,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let args = match parsed.and_then(|matches| Args::from_arg_matches(&matches)) {
         Ok(args) => args,
         Err(mut error) => {
-            args::name_setting(&mut error);
+            args::suggest_setting(&mut error);
             let _there_is_no_better_place = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(failure::USAGE));
         }
@@ -91,31 +91,37 @@ fn dispatch(args: Args) -> Result<(), Failure> {
         match verb {
             Verb::Dev(dev) => dev::dev(dev, output).await,
             Verb::Status { wait, timeout, watch } => match wait {
-                Some(goal) => wait::wait(&Ask::looking(&common)?, goal, timeout, output).await,
-                None => inspect::status(&Ask::looking(&common)?, watch, output).await,
+                Some(goal) => {
+                    wait::wait(&AdminClient::for_query(&common)?, goal, timeout, output).await
+                }
+                None => inspect::status(&AdminClient::for_query(&common)?, watch, output).await,
             },
-            Verb::Top => top::top(&Ask::looking(&common)?, output).await,
-            Verb::Look(look) => inspect::look(&Ask::looking(&common)?, &look, output).await,
-            Verb::Data(data) => data::data(&Ask::looking(&common)?, &data, output).await,
+            Verb::Top => top::top(&AdminClient::for_query(&common)?, output).await,
+            Verb::InspectVerb(inspect_verb) => {
+                inspect::run(&AdminClient::for_query(&common)?, &inspect_verb, output).await
+            }
+            Verb::Data(data) => data::data(&AdminClient::for_query(&common)?, &data, output).await,
             Verb::Leave { timeout, force } => {
-                actions::leave(&Ask::for_action(&common).await?, timeout, force, output).await
+                actions::leave(&AdminClient::for_action(&common).await?, timeout, force, output)
+                    .await
             }
             Verb::Doctor(args) => doctor::doctor(&args, &common, output).await,
-            Verb::Form => actions::form(&Ask::for_action(&common).await?, output).await,
+            Verb::Form => actions::form(&AdminClient::for_action(&common).await?, output).await,
             Verb::Forget { member } => {
-                actions::forget(&Ask::for_action(&common).await?, &member, output).await
+                actions::forget(&AdminClient::for_action(&common).await?, &member, output).await
             }
             Verb::Keys { verb } => {
-                keys::keys(&Ask::for_action(&common).await?, &verb, output).await
+                keys::keys(&AdminClient::for_action(&common).await?, &verb, output).await
             }
             Verb::Cluster { verb: ClusterVerb::Show } => {
-                inspect::cluster(&Ask::looking(&common)?, output).await
+                inspect::cluster(&AdminClient::for_query(&common)?, output).await
             }
             Verb::Cluster { verb: ClusterVerb::Set { key, value } } => {
-                actions::set_fact(&Ask::for_action(&common).await?, (&key, &value), output).await
+                actions::set_fact(&AdminClient::for_action(&common).await?, &key, &value, output)
+                    .await
             }
             Verb::Cluster { verb: ClusterVerb::Upgrade } => {
-                actions::upgrade(&Ask::for_action(&common).await?, output).await
+                actions::upgrade(&AdminClient::for_action(&common).await?, output).await
             }
             Verb::Serve(_)
             | Verb::Keygen { .. }

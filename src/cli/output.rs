@@ -111,7 +111,7 @@ impl Output {
 pub(super) fn write(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| match error.kind() {
-        io::ErrorKind::BrokenPipe => Failure::Unread,
+        io::ErrorKind::BrokenPipe => Failure::OutputClosed,
         _ => Failure::Failed(format!("cannot write to stdout: {error}")),
     })
 }
@@ -151,11 +151,11 @@ pub(super) fn in_utc(text: &str) -> String {
         let marks = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':'), (19, b'Z')];
         marks.iter().all(|(at, mark)| word.as_bytes().get(*at) == Some(mark))
     };
-    let told = text.split(' ').map(|word| match word.get(11..19).filter(|_| is_time(word)) {
+    let formatted = text.split(' ').map(|word| match word.get(11..19).filter(|_| is_time(word)) {
         Some(time) => format!("{time} UTC{}", &word[20..]),
         None => word.to_owned(),
     });
-    told.collect::<Vec<_>>().join(" ")
+    formatted.collect::<Vec<_>>().join(" ")
 }
 
 /// Formats a number with about three digits and an SI suffix.
@@ -206,21 +206,21 @@ mod tests {
     }
 
     #[test]
-    fn times_in_sentences_are_told_in_utc() {
-        let told = in_utc("ä died at 2026-11-18T11:06:40Z. From 2026-11-18T11:07:10Z on.");
-        assert_eq!(told, "ä died at 11:06:40 UTC. From 11:07:10 UTC on.");
+    fn times_in_sentences_are_shown_in_utc() {
+        let formatted = in_utc("ä died at 2026-11-18T11:06:40Z. From 2026-11-18T11:07:10Z on.");
+        assert_eq!(formatted, "ä died at 11:06:40 UTC. From 11:07:10 UTC on.");
         assert_eq!(in_utc("Terms: 20 Z"), "Terms: 20 Z");
     }
 
     #[test]
     fn numbers_keep_three_digits() {
-        let said = [0.0, 7.0, 999.4, 9_999.0, 12_345.0, 1_234_567.0, 45.6e9].map(short);
-        assert_eq!(said.join(" "), "0 7 999 9999 12.3k 1.23M 45.6G");
+        let texts = [0.0, 7.0, 999.4, 9_999.0, 12_345.0, 1_234_567.0, 45.6e9].map(short);
+        assert_eq!(texts.join(" "), "0 7 999 9999 12.3k 1.23M 45.6G");
     }
 
     #[test]
     fn spans_are_short() {
-        let said: Vec<String> = [0.0004, 0.0123, 3.0, 600.0, 9000.0, 200_000.0].map(span).to_vec();
-        assert_eq!(said, ["400us", "12.3ms", "3s", "10m", "2.5h", "2.3d"]);
+        let texts: Vec<String> = [0.0004, 0.0123, 3.0, 600.0, 9000.0, 200_000.0].map(span).to_vec();
+        assert_eq!(texts, ["400us", "12.3ms", "3s", "10m", "2.5h", "2.3d"]);
     }
 }

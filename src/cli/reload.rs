@@ -9,7 +9,7 @@ use tracing::{error, info, warn};
 use crate::cli::args::ServeArgs;
 use crate::cli::failure::Failure;
 use crate::cli::logging::Level;
-use crate::cli::service::Manager;
+use crate::cli::service::ServiceManager;
 use crate::cli::sources;
 use crate::config::Config;
 use crate::config::keys;
@@ -42,10 +42,10 @@ impl Reload {
     }
 
     /// Reloads the settings at each SIGHUP. Never returns.
-    pub(super) async fn follow(mut self, node: &Node, manager: &Manager) {
+    pub(super) async fn follow(mut self, node: &Node, manager: &ServiceManager) {
         while self.hangups.recv().await.is_some() {
             manager.reloading(node);
-            let reloaded = self.again(node);
+            let reloaded = self.reload_once(node);
             node.note_reload(reloaded.is_ok());
             if let Err(why) = reloaded {
                 error!("the settings were not applied, the previous ones stay: {why}");
@@ -56,7 +56,7 @@ impl Reload {
         std::future::pending::<()>().await;
     }
 
-    fn again(&mut self, node: &Node) -> Result<(), String> {
+    fn reload_once(&mut self, node: &Node) -> Result<(), String> {
         let loaded = sources::settings(self.file.as_deref(), &self.flags, self.form)
             .map_err(|failure| failure.message().unwrap_or("failed").to_owned())?;
         let (config, reloaded) =

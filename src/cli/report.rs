@@ -14,7 +14,7 @@ use crate::types::ByteSize;
 type Line = (&'static str, &'static [&'static str], bool);
 
 /// The lines for counters.
-const DONE: &[Line] = &[
+const COUNTERS: &[Line] = &[
     ("commands", &["commands_total_"], false),
     ("errors", &["command_errors_total_"], false),
     ("reads that hit", &["reads_total_hit"], false),
@@ -31,7 +31,7 @@ const DONE: &[Line] = &[
 ];
 
 /// The lines for gauges.
-const LEVELS: &[Line] = &[
+const GAUGES: &[Line] = &[
     ("keys", &["keys"], false),
     ("keys that expire", &["keys_with_ttl"], false),
     ("clients", &["clients_plain", "clients_cluster", "clients_tls"], false),
@@ -51,7 +51,7 @@ fn sum(stats: &Stats, names: &[&str]) -> Option<f64> {
     values.reduce(|sum, value| sum + value).or_else(|| is_family.then_some(0.0))
 }
 
-fn said(value: Option<f64>, is_bytes: bool) -> String {
+fn format_value(value: Option<f64>, is_bytes: bool) -> String {
     let Some(value) = value else { return ABSENT.to_owned() };
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a sum of counts")]
     if is_bytes { ByteSize(value as u64).to_string() } else { short(value) }
@@ -61,14 +61,14 @@ fn said(value: Option<f64>, is_bytes: bool) -> String {
 /// gauges.
 pub(super) fn stats_rows(before: &Stats, now: &Stats, between: Duration) -> Vec<Vec<String>> {
     let seconds = between.as_secs_f64().max(0.001);
-    let done = DONE.iter().map(|(name, counters, is_bytes)| {
+    let done = COUNTERS.iter().map(|(name, counters, is_bytes)| {
         let total = sum(now, counters);
         let rate =
             total.zip(sum(before, counters)).map(|(now, then)| (now - then).max(0.0) / seconds);
-        vec![(*name).to_owned(), said(total, *is_bytes), said(rate, *is_bytes)]
+        vec![(*name).to_owned(), format_value(total, *is_bytes), format_value(rate, *is_bytes)]
     });
-    let levels = LEVELS.iter().map(|(name, gauges, is_bytes)| {
-        vec![(*name).to_owned(), said(sum(now, gauges), *is_bytes), String::new()]
+    let levels = GAUGES.iter().map(|(name, gauges, is_bytes)| {
+        vec![(*name).to_owned(), format_value(sum(now, gauges), *is_bytes), String::new()]
     });
     done.chain(levels).collect()
 }

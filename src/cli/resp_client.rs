@@ -11,7 +11,7 @@ use crate::cli::failure::Failure;
 use crate::runtime::clock::within;
 
 /// How long one command may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest line and the largest bulk string of a reply. A node's replies stay below both.
 const LINE_MAX: u64 = 64 << 10;
@@ -59,7 +59,7 @@ impl From<std::io::Error> for Fault {
 impl RespClient {
     /// Connects to a node's client address.
     pub(super) async fn connect(address: &str) -> Result<Self, Failure> {
-        let connected = within(PATIENCE, TcpStream::connect(address)).await;
+        let connected = within(TIMEOUT, TcpStream::connect(address)).await;
         let unreachable = |why: String| {
             Failure::Unreachable(format!("no node serves clients at {address}: {why}"))
         };
@@ -74,7 +74,7 @@ impl RespClient {
 
     /// Runs one command; an error reply is a failure.
     pub(super) async fn run(&mut self, parts: &[&[u8]]) -> Result<Reply, Failure> {
-        let asked = within(PATIENCE, async {
+        let result = within(TIMEOUT, async {
             let mut request = format!("*{}\r\n", parts.len()).into_bytes();
             for part in parts {
                 request.extend_from_slice(format!("${}\r\n", part.len()).as_bytes());
@@ -85,7 +85,7 @@ impl RespClient {
             read_reply(&mut self.stream, DEPTH_MAX).await
         })
         .await;
-        match asked {
+        match result {
             Some(Ok(reply)) => Ok(reply),
             Some(Err(Fault::Refused(why))) if why.starts_with("NOAUTH") => {
                 Err(Failure::Failed(format!("{why} {PASSWORD_HINT}")))

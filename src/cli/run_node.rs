@@ -1,7 +1,7 @@
 //! The one place where the command line starts a node.
 
 use crate::cli::reload::Reload;
-use crate::cli::service::Manager;
+use crate::cli::service::ServiceManager;
 use crate::config::Config;
 use crate::node::{Error, Node};
 use crate::runtime::tasks::{BoxFuture, Latch};
@@ -32,7 +32,8 @@ pub(super) fn run_node(
     reload: Reload,
 ) -> BoxFuture<'static, Result<(), NodeFailure>> {
     Box::pin(async move {
-        let (manager, patience) = (Manager::default(), config.cluster.leave_timeout);
+        let manager = ServiceManager::default();
+        let stop_timeout = config.cluster.leave_timeout;
         let node = Node::start(config).await?;
         let life = async {
             tokio::select! {
@@ -42,7 +43,7 @@ pub(super) fn run_node(
                 () = reload.follow(&node, &manager) => {}
             }
         };
-        manager.tell(&node, patience, life).await;
+        manager.report_until(&node, stop_timeout, life).await;
         Ok(())
     })
 }

@@ -32,7 +32,7 @@ pub(super) fn runtime() -> Result<Runtime, Failure> {
 pub(super) fn serve(args: &ServeArgs) -> Result<(), Failure> {
     let loaded = sources::settings(args.config.as_deref(), &args.settings.0, args.form)?;
     let level = logging::start(&loaded.config.log)?;
-    if let Some(variables) = sources::passed_over() {
+    if let Some(variables) = sources::ignored_variables() {
         warn!(
             variables,
             "variables of a Kubernetes service were ignored, `enableServiceLinks: false` keeps them out"

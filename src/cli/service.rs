@@ -16,48 +16,48 @@ use crate::types::Phase;
 pub(super) const NOTIFY_VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// How often the service manager is notified.
-const EVERY: Duration = Duration::from_millis(500);
+const TICK: Duration = Duration::from_millis(500);
 /// The liveness check may take the watchdog interval divided by this.
-const WATCHDOG_PART: u32 = 3;
+const WATCHDOG_DIVISOR: u32 = 3;
 /// The timeout extension that a starting or stopping node requests each time.
-const LONGER: Duration = Duration::from_secs(30);
+const EXTENSION: Duration = Duration::from_secs(30);
 /// A new node that has not found its cluster counts as started after this time, because hosts may
 /// be installed one after the other.
-const ALONE: Duration = Duration::from_secs(10);
+const ALONE_TIMEOUT: Duration = Duration::from_secs(10);
 /// For how many ticks beyond its timeout a stop that makes no progress keeps requesting extensions.
-const STOP_LOOKS: u32 = 60;
+const STOP_EXTRA_TICKS: u32 = 60;
 
 /// The service manager.
 #[derive(Default)]
-pub(super) struct Manager {
+pub(super) struct ServiceManager {
     is_ready: AtomicBool,
 }
 
-impl Manager {
+impl ServiceManager {
     /// Reports the node's state until `life` completes. A stop may take `stop_timeout`.
-    pub(super) async fn tell(
+    pub(super) async fn report_until(
         &self,
         node: &Node,
-        patience: Duration,
+        stop_timeout: Duration,
         life: impl Future<Output = ()>,
     ) {
         if std::env::var_os(NOTIFY_VARIABLE).is_none() {
             return life.await;
         }
-        let mut teller = Teller::new(self, patience);
-        let alone = tokio::time::sleep(ALONE);
+        let mut notifier = Notifier::new(self, stop_timeout);
+        let alone = tokio::time::sleep(ALONE_TIMEOUT);
         tokio::pin!(life, alone);
         loop {
-            teller.tell(node);
+            notifier.report(node);
             tokio::select! {
                 biased;
                 () = &mut life => return,
                 // Report a stop immediately: it may be over before the next tick.
-                () = node.told_to_stop(), if !teller.is_stopping => {}
-                () = &mut alone, if !teller.has_waited => teller.has_waited = true,
+                () = node.told_to_stop(), if !notifier.is_stopping => {}
+                () = &mut alone, if !notifier.has_waited => notifier.has_waited = true,
                 () = async {
-                    teller.feed(node).await;
-                    tokio::time::sleep(EVERY).await;
+                    notifier.feed_watchdog(node).await;
+                    tokio::time::sleep(TICK).await;
                 } => {}
             }
         }
@@ -70,7 +70,7 @@ impl Manager {
             return;
         }
         match NotifyState::monotonic_usec_now() {
-            Ok(now) => say(&[NotifyState::Reloading, now]),
+            Ok(now) => send(&[NotifyState::Reloading, now]),
             Err(error) => debug!(%error, "no monotonic clock"),
         }
     }
@@ -78,7 +78,7 @@ impl Manager {
     /// Reports that a reload has ended, successfully or not.
     pub(super) fn reloaded(&self, node: &Node) {
         if self.is_served_by(node) {
-            say(&[NotifyState::Ready]);
+            send(&[NotifyState::Ready]);
         }
     }
 
@@ -87,25 +87,25 @@ impl Manager {
     }
 }
 
-struct Teller<'a> {
-    manager: &'a Manager,
+struct Notifier<'a> {
+    manager: &'a ServiceManager,
     /// For how many ticks a stop may request extensions.
-    stop_looks: u32,
+    stop_ticks: u32,
     /// Ticks since the stop began. A change of status resets the part beyond the stop's timeout.
-    looks: u32,
+    ticks: u32,
     has_waited: bool,
     is_stuck: bool,
     is_stopping: bool,
     status: String,
 }
 
-impl<'a> Teller<'a> {
-    fn new(manager: &'a Manager, patience: Duration) -> Self {
-        let looks = patience.as_millis() / EVERY.as_millis();
+impl<'a> Notifier<'a> {
+    fn new(manager: &'a ServiceManager, stop_timeout: Duration) -> Self {
+        let ticks = stop_timeout.as_millis() / TICK.as_millis();
         Self {
             manager,
-            stop_looks: u32::try_from(looks).unwrap_or(u32::MAX).saturating_add(STOP_LOOKS),
-            looks: 0,
+            stop_ticks: u32::try_from(ticks).unwrap_or(u32::MAX).saturating_add(STOP_EXTRA_TICKS),
+            ticks: 0,
             has_waited: false,
             is_stuck: false,
             is_stopping: false,
@@ -113,19 +113,20 @@ impl<'a> Teller<'a> {
         }
     }
 
-    fn tell(&mut self, node: &Node) {
-        let (status, reasons) = (node.status(), node.reasons());
-        let mut news = Vec::new();
+    fn report(&mut self, node: &Node) {
+        let status = node.status();
+        let reasons = node.reasons();
+        let mut states = Vec::new();
         let stops = node.is_stopping();
         if stops && !self.is_stopping {
             self.is_stopping = true;
-            news.push(NotifyState::Stopping);
+            states.push(NotifyState::Stopping);
         }
         let waits = self.has_waited && node.has_nothing_to_lose();
         let mut starts = !self.manager.is_ready.load(Ordering::Relaxed);
         if starts && !stops && (reasons.is_empty() || waits) {
             self.manager.is_ready.store(true, Ordering::Relaxed);
-            news.push(NotifyState::Ready);
+            states.push(NotifyState::Ready);
             // An extension would now apply to the watchdog as well.
             starts = false;
         }
@@ -133,31 +134,32 @@ impl<'a> Teller<'a> {
         let changed = line != self.status;
         if changed {
             self.status = line;
-            news.push(NotifyState::Status(&self.status));
+            states.push(NotifyState::Status(&self.status));
         }
-        self.looks += u32::from(stops);
+        self.ticks += u32::from(stops);
         if changed {
-            self.looks = self.looks.min(self.stop_looks - STOP_LOOKS);
+            self.ticks = self.ticks.min(self.stop_ticks - STOP_EXTRA_TICKS);
         }
-        let goes_on = if stops { self.looks < self.stop_looks } else { starts && !self.is_stuck };
-        if goes_on {
-            let micros = u32::try_from(LONGER.as_micros()).unwrap_or(u32::MAX);
-            news.push(NotifyState::ExtendTimeoutUsec(micros));
+        let needs_extension =
+            if stops { self.ticks < self.stop_ticks } else { starts && !self.is_stuck };
+        if needs_extension {
+            let micros = u32::try_from(EXTENSION.as_micros()).unwrap_or(u32::MAX);
+            states.push(NotifyState::ExtendTimeoutUsec(micros));
         }
-        say(&news);
+        send(&states);
     }
 
     /// Notifies the watchdog if all parts of the node respond. A stopping node is not checked,
     /// because its parts are shutting down.
-    async fn feed(&mut self, node: &Node) {
+    async fn feed_watchdog(&mut self, node: &Node) {
         let Some(watchdog) = sd_notify::watchdog_enabled() else { return };
         if node.is_stopping() {
-            return say(&[NotifyState::Watchdog]);
+            return send(&[NotifyState::Watchdog]);
         }
-        let pulse = node.pulse(watchdog / WATCHDOG_PART).await;
+        let pulse = node.pulse(watchdog / WATCHDOG_DIVISOR).await;
         self.is_stuck = pulse.is_err();
         match pulse {
-            Ok(()) => say(&[NotifyState::Watchdog]),
+            Ok(()) => send(&[NotifyState::Watchdog]),
             Err(stuck) => {
                 warn!("{stuck} did not answer, the watchdog is not notified");
             }
@@ -165,9 +167,9 @@ impl<'a> Teller<'a> {
     }
 }
 
-fn say(news: &[NotifyState<'_>]) {
-    if !news.is_empty()
-        && let Err(error) = notify(news)
+fn send(states: &[NotifyState<'_>]) {
+    if !states.is_empty()
+        && let Err(error) = notify(states)
     {
         debug!(%error, "the service manager could not be notified");
     }
@@ -177,8 +179,8 @@ fn say(news: &[NotifyState<'_>]) {
 fn line(status: &Status, reasons: &[String], stops: bool) -> String {
     let ring = &status.ring;
     if stops {
-        let to_do = if status.phase == Phase::Leaving { "leaving" } else { "pausing" };
-        return format!("{to_do}: primary of {} slots", ring.slots_primary);
+        let action = if status.phase == Phase::Leaving { "leaving" } else { "pausing" };
+        return format!("{action}: primary of {} slots", ring.slots_primary);
     }
     if !reasons.is_empty() {
         return reasons.join("; ");

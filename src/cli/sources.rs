@@ -81,7 +81,7 @@ fn environment() -> BTreeMap<String, String> {
 
 /// Returns the names of Kubernetes service variables that look like settings, or `None` if there
 /// are none.
-pub(super) fn passed_over() -> Option<String> {
+pub(super) fn ignored_variables() -> Option<String> {
     let environment = environment();
     let names = service_variables(&environment);
     (!names.is_empty()).then(|| names.join(" "))

@@ -13,7 +13,7 @@ use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Row, Sparkline, Table};
 
-use crate::cli::admin_client::Ask;
+use crate::cli::admin_client::AdminClient;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, in_utc, printable, short, span};
 use crate::cli::{inspect, lenient};
@@ -22,9 +22,9 @@ use crate::runtime::clock::{Clock, SystemClock};
 use crate::types::{ByteSize, Instant};
 
 /// How often the node is polled.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the keyboard is polled.
-const KEYS_EVERY: Duration = Duration::from_millis(100);
+const KEYBOARD_INTERVAL: Duration = Duration::from_millis(100);
 /// The height of the history plot.
 const PLOT_ROWS: u16 = 4;
 
@@ -37,34 +37,37 @@ struct Screen {
     /// The tables that replace the overview of a node that has none.
     tables: Option<String>,
     /// The error of the last poll, if it failed.
-    silent: Option<String>,
+    poll_error: Option<String>,
     /// Whether to use colours.
     colour: bool,
 }
 
 /// Runs until `q`, Escape or Ctrl-C.
-pub(super) async fn top(ask: &Ask, output: Output) -> Result<(), Failure> {
+pub(super) async fn top(admin_client: &AdminClient, output: Output) -> Result<(), Failure> {
     if !output.terminal {
         let why = "top needs a terminal; `chickadee status --watch` does not";
         return Err(Failure::Usage(why.to_owned()));
     }
     // Query before taking over the screen, so that an error stays visible after the exit.
-    let mut screen = look_at(ask, output).await?;
+    let mut screen = fetch_screen(admin_client, output).await?;
     let mut terminal = ratatui::try_init().map_err(|error| broken(&error))?;
-    let done = watch(ask, output, &mut terminal, &mut screen).await;
+    let done = watch(admin_client, output, &mut terminal, &mut screen).await;
     ratatui::restore();
     done
 }
 
 /// Fetches the content of the screen from the node.
-async fn look_at(ask: &Ask, output: Output) -> Result<Screen, Failure> {
+async fn fetch_screen(admin_client: &AdminClient, output: Output) -> Result<Screen, Failure> {
     let mut screen = Screen { colour: output.colour, ..Screen::default() };
-    if let Some(json) = ask.get_if_offered("/v1/overview").await? {
+    if let Some(json) = admin_client.get_if_offered("/v1/overview").await? {
         let overview = lenient::read(&json, &mut screen.gaps);
-        screen.overview = overview.map_err(|error| ask.unreadable(&error))?;
+        screen.overview = overview.map_err(|error| admin_client.unreadable(&error))?;
     } else {
-        let status = inspect::status_page(ask.get("/v1/status").await?, &ask.reasons().await?);
-        let members = inspect::members_page(ask.get("/v1/members").await?);
+        let status = inspect::status_page(
+            admin_client.get("/v1/status").await?,
+            &admin_client.reasons().await?,
+        );
+        let members = inspect::members_page(admin_client.get("/v1/members").await?);
         screen.tables = Some(format!("{}\n{}", output.table(&status), output.table(&members)));
     }
     Ok(screen)
@@ -75,7 +78,7 @@ fn broken(error: &io::Error) -> Failure {
 }
 
 async fn watch(
-    ask: &Ask,
+    admin_client: &AdminClient,
     output: Output,
     terminal: &mut ratatui::DefaultTerminal,
     screen: &mut Screen,
@@ -84,11 +87,11 @@ async fn watch(
     let mut next: Instant = clock.now();
     loop {
         if clock.now() >= next {
-            next = clock.now() + LOOK_EVERY;
-            match look_at(ask, output).await {
+            next = clock.now() + REFRESH_INTERVAL;
+            match fetch_screen(admin_client, output).await {
                 Ok(next) => *screen = next,
                 Err(failure) => {
-                    screen.silent = Some(failure.message().unwrap_or("no answer").to_owned());
+                    screen.poll_error = Some(failure.message().unwrap_or("no answer").to_owned());
                 }
             }
         }
@@ -100,7 +103,7 @@ async fn watch(
                 return Ok(());
             }
         }
-        tokio::time::sleep(KEYS_EVERY).await;
+        tokio::time::sleep(KEYBOARD_INTERVAL).await;
     }
 }
 
@@ -126,7 +129,7 @@ impl Screen {
 
 fn draw(frame: &mut Frame<'_>, screen: &Screen) {
     if let Some(tables) = &screen.tables {
-        let head = screen.silent.as_deref().unwrap_or("This node's release has no overview");
+        let head = screen.poll_error.as_deref().unwrap_or("This node's release has no overview");
         frame.render_widget(Paragraph::new(format!("{head}; q ends\n\n{tables}")), frame.area());
         return;
     }
@@ -183,7 +186,7 @@ fn gaps(screen: &Screen) -> Line<'static> {
 
 fn sentences(screen: &Screen) -> Vec<Line<'_>> {
     let verdict = &screen.overview.present.verdict;
-    if let Some(why) = &screen.silent {
+    if let Some(why) = &screen.poll_error {
         let said = format!("{} does not answer any more.", screen.overview.present.node);
         let old = format!("What follows is from {} UTC.", clock(screen.overview.present.now));
         let style = screen.style(Level::Care).add_modifier(Modifier::BOLD);
@@ -223,8 +226,8 @@ const COLUMNS: [Column; 10] = [
 ];
 
 /// Formats one of a node's figures, or returns a dash if it reported none.
-fn figure(node: &NodeRow, say: impl Fn(&RowFigures) -> String) -> String {
-    node.figures.as_ref().map_or_else(|| "-".to_owned(), say)
+fn figure(node: &NodeRow, format_figure: impl Fn(&RowFigures) -> String) -> String {
+    node.figures.as_ref().map_or_else(|| "-".to_owned(), format_figure)
 }
 
 fn table(screen: &Screen, width: u16) -> Table<'_> {
@@ -271,10 +274,10 @@ mod tests {
     use ratatui::backend::TestBackend;
 
     use super::*;
-    use crate::overview::{Event as Happened, Kind, Verdict};
+    use crate::overview::{Event as JournalEvent, Kind, Verdict};
 
     #[test]
-    fn the_verdict_and_what_happened_stand_on_the_screen() {
+    fn the_screen_shows_the_verdict_and_the_events() {
         let mut overview = Overview::default();
         overview.present.node = "node1".to_owned();
         overview.present.verdict = Verdict {
@@ -282,7 +285,7 @@ mod tests {
             said: "node3 died at 2026-11-18T11:06:40Z. All data is served.".to_owned(),
             ..Verdict::default()
         };
-        overview.past.events = vec![Happened {
+        overview.past.events = vec![JournalEvent {
             at: 1_795_000_000_123,
             kind: Kind::Suspect,
             level: Level::Care,
@@ -299,7 +302,7 @@ mod tests {
         assert!(text.contains("11:06:40  node3 does not answer."), "{text}");
         screen.gaps.insert("serves is missing".to_owned());
         assert!(shown(&screen).contains("From another release: serves is missing"));
-        screen.silent = Some("no node answers at a:1".to_owned());
+        screen.poll_error = Some("no node answers at a:1".to_owned());
         assert!(shown(&screen).contains("node1 does not answer any more."));
     }
 }

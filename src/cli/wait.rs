@@ -6,7 +6,7 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 use serde_json::Value;
 
-use crate::cli::admin_client::Ask;
+use crate::cli::admin_client::AdminClient;
 use crate::cli::answer::Field;
 use crate::cli::args::{Goal, Watch};
 use crate::cli::failure::Failure;
@@ -17,11 +17,11 @@ use crate::types::MemberState;
 use crate::types::units::format_span;
 
 /// How often the node is polled.
-const EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits for `goal`, then shows the status. It also waits for a node that does not answer yet.
 pub(super) async fn wait(
-    ask: &Ask,
+    admin_client: &AdminClient,
     goal: Goal,
     timeout: Duration,
     output: Output,
@@ -29,11 +29,11 @@ pub(super) async fn wait(
     let progress = ProgressBar::new_spinner();
     let mut missing = "no answer yet".to_owned();
     let reached = within(timeout, async {
-        while let Err(why) = check(ask, goal).await {
+        while let Err(why) = check(admin_client, goal).await {
             progress.set_message(why.clone());
             progress.tick();
             missing = why;
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     })
     .await;
@@ -42,18 +42,19 @@ pub(super) async fn wait(
         let span = format_span(timeout);
         return Err(Failure::TimedOut(format!("not reached within {span}: {missing}")));
     }
-    inspect::status(ask, Watch { watch: false }, output).await
+    inspect::status(admin_client, Watch { watch: false }, output).await
 }
 
 /// Checks whether the goal is reached. The error describes the unmet condition.
-async fn check(ask: &Ask, goal: Goal) -> Result<(), String> {
-    let own = ready_status(ask).await?;
+async fn check(admin_client: &AdminClient, goal: Goal) -> Result<(), String> {
+    let own = ready_status(admin_client).await?;
     if goal == Goal::Ready {
         return Ok(());
     }
     // Let the node query the others: their advertised addresses may be unreachable from here.
-    let Some(all) = ask.get_if_offered("/v1/converged").await.map_err(|it| reason(&it))? else {
-        return check_each_member(ask, &own, goal).await;
+    let Some(all) = admin_client.get_if_offered("/v1/converged").await.map_err(|it| reason(&it))?
+    else {
+        return check_each_member(admin_client, &own, goal).await;
     };
     let all = Field(&all);
     let reached = all.at(if goal == Goal::Converged { "converged" } else { "replicated" });
@@ -63,8 +64,12 @@ async fn check(ask: &Ask, goal: Goal) -> Result<(), String> {
 
 /// Queries each member at its admin address. This is the fallback for releases without
 /// `/v1/converged`.
-async fn check_each_member(ask: &Ask, own: &Value, goal: Goal) -> Result<(), String> {
-    let members: Value = ask.get("/v1/members").await.map_err(|it| reason(&it))?;
+async fn check_each_member(
+    admin_client: &AdminClient,
+    own: &Value,
+    goal: Goal,
+) -> Result<(), String> {
+    let members: Value = admin_client.get("/v1/members").await.map_err(|it| reason(&it))?;
     for member in Field(&members).items() {
         let name = member.at("name");
         let state = member.at("state").text();
@@ -74,7 +79,7 @@ async fn check_each_member(ask: &Ask, own: &Value, goal: Goal) -> Result<(), Str
         let status = match member.at("admin").text() {
             _ if member.at("self").is_true() => own.clone(),
             Some(address) if state == Some(MemberState::Alive.as_str()) => {
-                ready_status(&Ask::Tcp(address.to_owned())).await?
+                ready_status(&AdminClient::Tcp(address.to_owned())).await?
             }
             _ => continue,
         };
@@ -91,14 +96,14 @@ async fn check_each_member(ask: &Ask, own: &Value, goal: Goal) -> Result<(), Str
 }
 
 /// Returns the status of a ready node. Otherwise the error has its reasons or its phase.
-async fn ready_status(ask: &Ask) -> Result<Value, String> {
-    let json: Value = ask.get("/v1/status").await.map_err(|it| reason(&it))?;
+async fn ready_status(admin_client: &AdminClient) -> Result<Value, String> {
+    let json: Value = admin_client.get("/v1/status").await.map_err(|it| reason(&it))?;
     let status = Field(&json);
     if status.at("ready").is_true() {
         return Ok(json);
     }
     let name = status.at("node").at("name");
-    Err(match ask.reasons().await {
+    Err(match admin_client.reasons().await {
         Ok(reasons) if !reasons.is_empty() => {
             format!("{name} is not ready: {}", reasons.join("; "))
         }

@@ -435,7 +435,8 @@ mod tests {
 
     #[test]
     fn zero_is_allowed_only_where_it_means_something() {
-        let (min, max) = (Duration::from_secs(1), Duration::from_secs(9));
+        let min = Duration::from_secs(1);
+        let max = Duration::from_secs(9);
         assert!(parse(Kind::Span { min, max, zero: None }, "0").is_err());
         assert!(parse(Kind::Span { min, max, zero: Some("never") }, "0").is_ok());
         assert!(parse(Kind::Span { min, max, zero: Some("never") }, "10s").is_err());

@@ -111,7 +111,8 @@ fn key(row: &Row) -> Key {
 
 impl Handle for Counter {
     fn registered(recorder: &PrometheusRecorder, row: &Row) -> Self {
-        let (name, help) = (KeyName::from_const_str(row.name), SharedString::const_str(row.help));
+        let name = KeyName::from_const_str(row.name);
+        let help = SharedString::const_str(row.help);
         recorder.describe_counter(name, None::<Unit>, help);
         recorder.register_counter(&key(row), &METADATA)
     }
@@ -119,7 +120,8 @@ impl Handle for Counter {
 
 impl Handle for Gauge {
     fn registered(recorder: &PrometheusRecorder, row: &Row) -> Self {
-        let (name, help) = (KeyName::from_const_str(row.name), SharedString::const_str(row.help));
+        let name = KeyName::from_const_str(row.name);
+        let help = SharedString::const_str(row.help);
         recorder.describe_gauge(name, None::<Unit>, help);
         recorder.register_gauge(&key(row), &METADATA)
     }

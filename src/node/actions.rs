@@ -78,7 +78,8 @@ impl Actions for NodeSource {
         Box::pin(async move {
             let node = &self.0;
             let table = node.members.table();
-            let (facts, level) = (&table.facts, table.level.current);
+            let facts = &table.facts;
+            let level = table.level.current;
             let wished = node.config.with_fact(facts, &name, &value)?;
             let change = FactsChange {
                 replicas: changed(facts.replicas, wished.replicas),

@@ -22,26 +22,26 @@ use crate::ring::slot_of;
 use crate::runtime::tasks::{BoxFuture, Executor};
 use crate::types::{ClusterFacts, Db, MemberState, NodeId, Slot, WallMillis};
 
-use super::Inner;
+use super::NodeState;
 
 /// The admin API's handle to a running node.
-pub(super) struct NodeSource(pub(super) Arc<Inner>);
+pub(super) struct NodeSource(pub(super) Arc<NodeState>);
 
 pub(super) fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-impl Inner {
+impl NodeState {
     /// Starts the overview task on `executor`, and the admin server if its ports are bound.
-    pub(super) fn serve_admin(self: &Arc<Self>, bound: Option<Bound>, there: &Executor) {
+    pub(super) fn serve_admin(self: &Arc<Self>, bound: Option<Bound>, executor: &Executor) {
         let served = Served {
             source: Arc::new(NodeSource(Arc::clone(self))),
             hosts: Hosts::new(self.own_names()),
             connections: self.descriptors.admin,
         };
-        self.keep_overview(there);
+        self.spawn_overview(executor);
         if let Some(bound) = bound {
-            bound.serve(served, &self.tasks, there);
+            bound.serve(served, &self.tasks, executor);
         }
     }
 
@@ -66,7 +66,7 @@ impl NodeSource {
         view.table.get(node).map_or_else(|| node.to_string(), MemberInfo::name)
     }
 
-    fn say_lack(&self, node: NodeId, lack: Lack) -> String {
+    fn describe_lack(&self, node: NodeId, lack: Lack) -> String {
         let name = self.name(node);
         match lack {
             Lack::Unreachable => format!("{name} does not answer"),
@@ -78,7 +78,8 @@ impl NodeSource {
     }
 
     fn stalled_intent(&self) -> Option<crate::admin::status::StalledIntent> {
-        let (intent, view) = (self.0.shared.stalled_intent()?, self.0.shared.view());
+        let intent = self.0.shared.stalled_intent()?;
+        let view = self.0.shared.view();
         Some(crate::admin::status::StalledIntent {
             slot: intent.slot.get(),
             home_slot: intent.home.get(),
@@ -161,7 +162,8 @@ impl Source for NodeSource {
             .members
             .iter()
             .map(|member| {
-                let (identity, meta) = (&member.identity, member.meta.as_ref());
+                let identity = &member.identity;
+                let meta = member.meta.as_ref();
                 let rtt = stats.get(&identity.node).and_then(|stats| stats.rtt);
                 let is_self = identity.node == view.me;
                 // The member table omits an admin address that only this host can reach.
@@ -201,7 +203,8 @@ impl Source for NodeSource {
             .filter(|member| member.identity.node != view.me)
             .map(|member| {
                 let node = member.identity.node;
-                let (stats, meta) = (stats.get(&node), member.meta.as_ref());
+                let stats = stats.get(&node);
+                let meta = member.meta.as_ref();
                 Peer {
                     id: node.to_string(),
                     name: member.name(),
@@ -226,10 +229,10 @@ impl Source for NodeSource {
     #[expect(deprecated, reason = "fills the aliases")]
     fn ring(&self) -> Ring {
         let view = self.0.shared.view();
-        let mut places: BTreeMap<NodeId, (u32, u32)> = BTreeMap::new();
+        let mut slot_counts_by_node: BTreeMap<NodeId, (u32, u32)> = BTreeMap::new();
         for slot in Slot::all() {
             for (place, node) in view.placement.replica_set(slot).enumerate() {
-                let counts = places.entry(node).or_default();
+                let counts = slot_counts_by_node.entry(node).or_default();
                 if place == 0 {
                     counts.0 += 1;
                 } else {
@@ -242,7 +245,8 @@ impl Source for NodeSource {
             .members()
             .iter()
             .map(|member| {
-                let (preferred, replica) = places.get(&member.node).copied().unwrap_or_default();
+                let (preferred, replica) =
+                    slot_counts_by_node.get(&member.node).copied().unwrap_or_default();
                 let known = view.table.get(member.node);
                 let zone = known.and_then(|known| known.meta.as_ref()?.zone.clone());
                 RingNode {
@@ -285,10 +289,11 @@ impl Source for NodeSource {
     fn explain(&self, db: Db, key: Bytes) -> BoxFuture<'_, Explained> {
         Box::pin(async move {
             // Run on the control thread, which owns the lanes of this handle.
-            let (inner, name) = (Arc::clone(&self.0), key.clone());
-            let asked = async move { inner.control.explain(db, &name).await };
-            let asked = self.0.control_thread.run("explain", asked).await;
-            let (slot, reports) = asked.unwrap_or_else(|| (slot_of(&key), Vec::new()));
+            let inner = Arc::clone(&self.0);
+            let name = key.clone();
+            let query = async move { inner.control.explain(db, &name).await };
+            let query = self.0.control_thread.run("explain", query).await;
+            let (slot, reports) = query.unwrap_or_else(|| (slot_of(&key), Vec::new()));
             let set: Vec<NodeId> = self.0.shared.view().placement.replica_set(slot).collect();
             let mut copies: Vec<(usize, Copy)> = reports
                 .into_iter()
@@ -328,8 +333,8 @@ impl Source for NodeSource {
         Box::pin(async move {
             // Run on the control thread, which owns the lanes of this handle.
             let inner = Arc::clone(&self.0);
-            let asked = async move { inner.control.agreement().await };
-            let Some(agreement) = self.0.control_thread.run("agreement", asked).await else {
+            let query = async move { inner.control.agreement().await };
+            let Some(agreement) = self.0.control_thread.run("agreement", query).await else {
                 let missing = vec!["this node is stopping".to_owned()];
                 return Convergence { converged: false, replicated: false, missing };
             };
@@ -337,7 +342,7 @@ impl Source for NodeSource {
             let own = self.0.reasons().into_iter().map(|why| format!("this node: {why}"));
             let others = lacks.into_iter().filter(|(node, _)| *node != self.0.me);
             let mut missing: Vec<String> =
-                own.chain(others.map(|(node, lack)| self.say_lack(node, lack))).collect();
+                own.chain(others.map(|(node, lack)| self.describe_lack(node, lack))).collect();
             let converged = missing.is_empty();
             if under_replicated > 0 {
                 missing.push(format!("{under_replicated} slots lack a copy"));

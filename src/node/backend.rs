@@ -19,18 +19,18 @@ use crate::server::{
 use crate::store::{Access, KeyPlace, Store, Totals};
 use crate::types::{ByteSize, Db, Instant, MemberState, Phase, Slot};
 
-use super::Inner;
+use super::NodeState;
 
 /// The server's backend on one shard thread.
 pub(super) struct FrontEnd {
     cache: Cache,
-    node: Arc<Inner>,
+    node: Arc<NodeState>,
     /// The cached topology, with the view that it was built from.
     topology: Mutex<Option<(Arc<View>, Arc<Topology>)>>,
 }
 
 impl FrontEnd {
-    pub(super) fn new(cache: Cache, node: Arc<Inner>) -> Self {
+    pub(super) fn new(cache: Cache, node: Arc<NodeState>) -> Self {
         Self { cache, node, topology: Mutex::default() }
     }
 
@@ -123,7 +123,8 @@ impl Backend for FrontEnd {
     }
 
     fn topology(&self) -> Arc<Topology> {
-        let (shared, view) = (self.cache.shared(), self.cache.view());
+        let shared = self.cache.shared();
+        let view = self.cache.view();
         let ready = self.node.reasons().is_empty();
         let mut cached = lock(&self.topology);
         if let Some((of, topology)) = cached.as_ref()
@@ -218,7 +219,8 @@ fn topology(shared: &Shared, view: &View, ready: bool) -> Topology {
         .members
         .iter()
         .filter_map(|member| {
-            let (meta, node) = (member.meta.as_ref()?, member.identity.node);
+            let meta = member.meta.as_ref()?;
+            let node = member.identity.node;
             let is_serving = shared.is_serving(view, node);
             let is_coming = matches!(member.identity.phase, Phase::Joining | Phase::Returning);
             let state = match member.state {
@@ -249,6 +251,7 @@ fn topology(shared: &Shared, view: &View, ready: bool) -> Topology {
         }
     }
     ranges.retain(|range| !range.nodes.is_empty());
-    let (me, placement_id) = (view.me, view.placement.id().get());
+    let me = view.me;
+    let placement_id = view.placement.id().get();
     Topology { me, nodes, ranges, ready, placement_id }
 }

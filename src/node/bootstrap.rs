@@ -25,12 +25,12 @@ use crate::types::{ClusterFacts, Identity, NodeId, NodeMeta, Phase, Zone};
 
 use super::certificates::{client_tls, peer_credentials};
 use super::key_file::KeyFile;
-use super::node_file_writer::FileKeeper;
-use super::ports::is_reached;
+use super::node_file_writer::NodeFileWriter;
+use super::ports::is_reachable;
 use super::{Addresses, Error, Seams};
 
 /// The inputs from which a node's parts are built.
-pub(super) struct Ground {
+pub(super) struct Bootstrap {
     pub(super) config: Config,
     pub(super) seams: Seams,
     /// The node's steady clock. `seams.clock` is the same object.
@@ -46,10 +46,10 @@ pub(super) struct Ground {
     secret: Secret,
 }
 
-impl Ground {
+impl Bootstrap {
     /// Reads the files that the settings name, and starts a new generation in the node file. This
     /// blocks the thread, which is harmless because nothing else runs yet.
-    pub(super) fn lay(config: Config, mut seams: Seams) -> Result<Self, Error> {
+    pub(super) fn load(config: Config, mut seams: Seams) -> Result<Self, Error> {
         let clock = Arc::new(SteadyClock::new(seams.clock));
         seams.clock = Arc::clone(&clock) as SharedClock;
         let secret = match &config.security.secret_file {
@@ -78,7 +78,8 @@ impl Ground {
         metrics: &Metrics,
         tasks: &TaskGroup,
     ) -> TransportOptions {
-        let (config, seams) = (&self.config, &self.seams);
+        let config = &self.config;
+        let seams = &self.seams;
         TransportOptions {
             net: seams.net,
             listen: config.peer.listen,
@@ -102,10 +103,11 @@ impl Ground {
     pub(super) fn members(
         &self,
         addresses: Addresses,
-        keeper: FileKeeper,
+        node_file: NodeFileWriter,
         files: Files,
     ) -> MembersOptions {
-        let (config, file) = (&self.config, &self.file);
+        let config = &self.config;
+        let file = &self.file;
         let cluster = &config.cluster;
         let kept = file.facts.clone().filter(|facts| facts.name == cluster.name);
         let key_file = key_file(config, &self.seams, &self.secret);
@@ -118,12 +120,12 @@ impl Ground {
             level: if kept.is_some() { file.level } else { 0 },
             levels: self.seams.protocols,
             upgrade_grace: cluster.upgrade_grace,
-            facts: kept.unwrap_or_else(|| self.wished_facts()),
+            facts: kept.unwrap_or_else(|| self.configured_facts()),
             seeds: cluster.join.iter().map(|seed| seed_address(seed)).collect(),
             last_known: file.members.iter().map(|seed| (seed.node, seed.peer)).collect(),
             form: cluster.form,
             codec: MemberCodec { encode: encode_member, decode: decode_member },
-            on_generation: Box::new(move |it| Box::pin(keeper.clone().note_generation(it))),
+            on_generation: Box::new(move |it| Box::pin(node_file.clone().note_generation(it))),
             on_keys: Box::new(move |record| key_file.write(&record, files.clone())),
         }
     }
@@ -152,13 +154,13 @@ impl Ground {
             peer: addresses.peer,
             client: addresses.client,
             cluster: addresses.cluster,
-            admin: addresses.admin.filter(|admin| is_reached(*admin, addresses.peer)),
+            admin: addresses.admin.filter(|admin| is_reachable(*admin, addresses.peer)),
             cluster_tls: addresses.cluster_tls,
         }
     }
 
     /// Returns the cluster facts from the settings. They apply only if this node forms the cluster.
-    fn wished_facts(&self) -> ClusterFacts {
+    fn configured_facts(&self) -> ClusterFacts {
         let cluster = &self.config.cluster;
         ClusterFacts {
             name: cluster.name.clone(),
@@ -172,10 +174,11 @@ impl Ground {
     }
 
     /// Returns the file access that runs on `thread`, and the writer of the node file.
-    pub(super) fn files(&self, thread: Executor, metrics: &Metrics) -> (Files, FileKeeper) {
-        let (storage, metrics) = (Arc::clone(&self.seams.storage), &metrics.cluster);
+    pub(super) fn files(&self, thread: Executor, metrics: &Metrics) -> (Files, NodeFileWriter) {
+        let storage = Arc::clone(&self.seams.storage);
+        let metrics = &metrics.cluster;
         let files = Files::new(storage, thread, metrics.files_waiting.clone());
-        (files.clone(), FileKeeper::new(self.file.clone(), files))
+        (files.clone(), NodeFileWriter::new(self.file.clone(), files))
     }
 
     /// Returns the options of the cluster layer.

@@ -12,10 +12,10 @@ use crate::runtime::tasks::Executor;
 use crate::tls::{ClientTls, ClientTlsFiles, Credentials, PeerFiles};
 use crate::types::WallMillis;
 
-use super::{Error, Inner};
+use super::{Error, NodeState};
 
 /// How often the certificates are checked for expiry.
-const LOOK_INTERVAL: Duration = Duration::from_hours(1);
+const CHECK_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Reads the TLS settings for clients. Returns `None` if no TLS port is configured.
 pub(super) fn client_tls(config: &Config, clock: &SharedClock) -> Result<Option<ClientTls>, Error> {
@@ -28,7 +28,7 @@ pub(super) fn client_tls(config: &Config, clock: &SharedClock) -> Result<Option<
     };
     let authority = client.tls_client_ca_file.as_deref();
     let tls = ClientTls::read(ClientTlsFiles { certificate, key, authority }, clock)?;
-    warn_of_end("client", tls.not_after(), clock.wall());
+    warn_of_expiry("client", tls.not_after(), clock.wall());
     Ok(Some(tls))
 }
 
@@ -46,13 +46,13 @@ pub(super) fn peer_credentials(
     let files = PeerFiles { certificate, key, authority };
     let credentials = Credentials::read(files, &config.cluster.name, now)?;
     if let Some(end) = credentials.end() {
-        warn_of_end("peer", end, now);
+        warn_of_expiry("peer", end, now);
     }
     Ok(Some(credentials))
 }
 
 /// Logs a warning if a certificate has expired or soon will. Returns whether it warned.
-fn warn_of_end(used_for: &'static str, end: WallMillis, now: WallMillis) -> bool {
+fn warn_of_expiry(used_for: &'static str, end: WallMillis, now: WallMillis) -> bool {
     let left = Duration::from_millis(end.0.saturating_sub(now.0));
     if left > CERTIFICATE_WARNING.0 {
         return false;
@@ -70,7 +70,7 @@ fn warn_of_end(used_for: &'static str, end: WallMillis, now: WallMillis) -> bool
     true
 }
 
-impl Inner {
+impl NodeState {
     /// Returns the expiry of each certificate that the operator provided, with its use: `client` or
     /// `peer`.
     pub(super) fn certificate_ends(&self) -> impl Iterator<Item = (&'static str, WallMillis)> {
@@ -92,17 +92,19 @@ impl Inner {
         if self.certificate_ends().next().is_none() {
             return;
         }
-        let (inner, mut stop) = (Arc::clone(self), self.tasks.stop_signal());
+        let inner = Arc::clone(self);
+        let mut stop = self.tasks.stop_signal();
         self.tasks.spawn_on(control, "certificate", async move {
             // The first check happened when they were read.
             let mut next = inner.clock.now() + CERTIFICATE_WARNING.1;
-            while stop.sleep(LOOK_INTERVAL).await {
-                let (now, wall) = (inner.clock.now(), inner.clock.wall());
+            while stop.sleep(CHECK_INTERVAL).await {
+                let now = inner.clock.now();
+                let wall = inner.clock.wall();
                 if now < next {
                     continue;
                 }
                 for (used_for, end) in inner.certificate_ends() {
-                    if warn_of_end(used_for, end, wall) {
+                    if warn_of_expiry(used_for, end, wall) {
                         next = now + CERTIFICATE_WARNING.1;
                     }
                 }
@@ -116,10 +118,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_certificate_is_told_a_week_before() {
+    fn the_warning_starts_a_week_before_expiry() {
         let day = 86_400_000;
-        assert!(!warn_of_end("peer", WallMillis(30 * day), WallMillis(22 * day)));
-        assert!(warn_of_end("peer", WallMillis(30 * day), WallMillis(23 * day)));
-        assert!(warn_of_end("peer", WallMillis(30 * day), WallMillis(31 * day)));
+        assert!(!warn_of_expiry("peer", WallMillis(30 * day), WallMillis(22 * day)));
+        assert!(warn_of_expiry("peer", WallMillis(30 * day), WallMillis(23 * day)));
+        assert!(warn_of_expiry("peer", WallMillis(30 * day), WallMillis(31 * day)));
     }
 }

@@ -177,7 +177,8 @@ impl Cache {
         let turn = self.next.fetch_add(1, Ordering::Relaxed) % self.shards.len();
         let shard = &self.shards[turn];
         let owned: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        let (cache, db) = (shard.cache.clone(), self.db);
+        let cache = shard.cache.clone();
+        let db = self.db;
         let run = async move { run(&cache, db, &owned).await };
         let encoded = match &shard.executor {
             // Already on the node's runtime: no need to change tasks.
@@ -203,7 +204,8 @@ async fn run(cache: &cluster::Cache, db: Db, args: &[Bytes]) -> Result<Bytes, Er
     if matches!(row.runs, Runs::Connection | Runs::Node | Runs::Transaction) {
         return Err(Error::Command(format!("{} does not run on keys", row.name)));
     }
-    let (proto, now) = (Proto::Resp3, cache.shared().wall());
+    let proto = Proto::Resp3;
+    let now = cache.shared().wall();
     let turns = Arc::default();
     let alone = CommandCall::alone(row, &args, &turns, now);
     let call = CommandCall { db, proto, ..alone };

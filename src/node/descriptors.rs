@@ -12,11 +12,11 @@ use crate::limits::{ADMIN_CONNECTIONS_MAX, LEAVING_PART};
 use super::shards::shards_of;
 
 /// Descriptors reserved for files, ports, the control and admin threads, and inherited ones.
-const OWN: u64 = 80;
+const RESERVED: u64 = 80;
 /// Descriptors reserved for each shard thread: its wakers and its sockets to peers.
-const OF_A_SHARD: u64 = 8;
+const RESERVED_PER_SHARD: u64 = 8;
 /// The minimum number of admin HTTP connections, for TCP and for the Unix socket each.
-const ADMIN_LEAST: u64 = 4;
+const ADMIN_MIN: u64 = 4;
 
 /// The connection limits that the descriptor budget allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,8 +45,8 @@ impl Descriptors {
 
     fn share(limit: Option<u64>, shards: usize) -> Self {
         let Some(limit) = limit else { return Self::UNLIMITED };
-        let left = limit.saturating_sub(OWN + OF_A_SHARD * shards as u64);
-        let admin = (left / 8).clamp(ADMIN_LEAST, ADMIN_CONNECTIONS_MAX as u64);
+        let left = limit.saturating_sub(RESERVED + RESERVED_PER_SHARD * shards as u64);
+        let admin = (left / 8).clamp(ADMIN_MIN, ADMIN_CONNECTIONS_MAX as u64);
         // Connections that are being closed still hold a descriptor.
         let part = LEAVING_PART as u64;
         let clients = left.saturating_sub(2 * admin + 1) * part / (part + 1);
@@ -56,7 +56,8 @@ impl Descriptors {
 
     /// Returns the client settings with `max_clients` capped to the budget.
     pub(super) fn fit(self, config: &ClientConfig) -> ClientConfig {
-        let (wanted, possible) = (config.max_clients, self.clients);
+        let wanted = config.max_clients;
+        let possible = self.clients;
         if wanted > possible {
             tracing::warn!(
                 setting = keys::MAX_CLIENTS,
@@ -76,7 +77,11 @@ pub(crate) fn files_for(config: &Config) -> u64 {
 
 const fn needed(clients: u64, shards: usize) -> u64 {
     let leaving = clients / LEAVING_PART as u64 + 2;
-    OWN + OF_A_SHARD * shards as u64 + 2 * ADMIN_CONNECTIONS_MAX as u64 + clients + leaving
+    RESERVED
+        + RESERVED_PER_SHARD * shards as u64
+        + 2 * ADMIN_CONNECTIONS_MAX as u64
+        + clients
+        + leaving
 }
 
 #[cfg(test)]
@@ -89,7 +94,7 @@ mod tests {
             let shared = Descriptors::share(Some(limit), shards);
             let leaving = shared.clients / LEAVING_PART + 1;
             let taken = (shared.clients + leaving + 2 * shared.admin) as u64;
-            let own = OWN + OF_A_SHARD * shards as u64;
+            let own = RESERVED + RESERVED_PER_SHARD * shards as u64;
             assert!(taken + own <= limit, "{limit}: {shared:?}");
             assert!(taken + own + 3 >= limit, "{limit}: {shared:?} leaves some unused");
         }

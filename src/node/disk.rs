@@ -26,7 +26,7 @@ pub(super) struct Disk {
     pub(super) files: Files,
     pub(super) health: DiskHealth,
     /// Held by the task that writes or removes the snapshot file.
-    pub(super) turn: Semaphore,
+    pub(super) snapshot_lock: Semaphore,
     /// Whether a snapshot file existed at startup.
     pub(super) had_snapshot: bool,
     /// The number of unused files at the last count.
@@ -47,7 +47,7 @@ impl Disk {
         let disk = Self {
             files,
             health: DiskHealth::new(storage),
-            turn: Semaphore::new(1),
+            snapshot_lock: Semaphore::new(1),
             had_snapshot: storage.contains(NAME)?,
             unused: AtomicUsize::new(0),
             is_stuck: AtomicBool::new(false),

@@ -13,7 +13,7 @@ use crate::persist::{Storage, StorageError};
 use crate::runtime::tasks::Executor;
 use crate::store::Totals;
 
-use super::Inner;
+use super::NodeState;
 
 /// How often the free space is measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
@@ -62,13 +62,14 @@ impl DiskHealth {
     }
 }
 
-impl Inner {
+impl NodeState {
     /// Starts the task that measures the free space, if the storage has a limit.
     pub(super) fn watch_disk(self: &Arc<Self>, control: &Executor) {
         if self.disk.health.available.load(Ordering::Relaxed) == UNBOUNDED {
             return;
         }
-        let (inner, mut stop) = (Arc::clone(self), self.tasks.stop_signal());
+        let inner = Arc::clone(self);
+        let mut stop = self.tasks.stop_signal();
         self.tasks.spawn_on(control, "disk", async move {
             while stop.sleep(MEASURE_INTERVAL).await {
                 tokio::select! {
@@ -82,7 +83,7 @@ impl Inner {
 
     async fn measure_disk(&self) {
         // A snapshot in progress uses space that replacing the old file is about to free.
-        let _no_snapshot = self.disk.turn.acquire().await;
+        let _no_snapshot = self.disk.snapshot_lock.acquire().await;
         let measured = |storage: &dyn Storage| Ok::<_, StorageError>(measure(storage));
         match self.disk.files.run(measured).await {
             Ok(bytes) => self.disk.health.available.store(bytes, Ordering::Relaxed),
@@ -98,7 +99,7 @@ impl Inner {
         let needed = DISK_RESERVE + if self.config.snapshot.enabled { records } else { 0 };
         let faults = DiskFaults {
             failed_snapshots: failed_snapshots.load(Ordering::Relaxed),
-            failed_node_files: self.keeper.failures(),
+            failed_node_files: self.node_file.failures(),
             shortfall: needed.saturating_sub(available.load(Ordering::Relaxed)),
         };
         let metrics = &self.metrics.cluster;

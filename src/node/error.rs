@@ -148,7 +148,7 @@ mod tests {
             (errors::after_writes(errors::OOM), Outcome::OutOfMemory),
             // An earlier part was stored, so a retry is not safe.
             (errors::after_writes(&try_again), Outcome::Other),
-            (errors::WRONGTYPE.to_owned(), Outcome::Other),
+            ("ERR syntax error".to_owned(), Outcome::Other),
             (String::new(), Outcome::Other),
         ] {
             assert_eq!(Error::Command(text.clone()).outcome(), outcome, "{text}");

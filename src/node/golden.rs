@@ -69,7 +69,8 @@ fn the_node_file_keeps_its_bytes() {
 
 #[test]
 fn the_snapshot_file_keeps_its_bytes() {
-    let (mut golden, written) = (Golden::open("snapshot_file"), MemoryStorage::default());
+    let mut golden = Golden::open("snapshot_file");
+    let written = MemoryStorage::default();
     let taken_at = WallMillis(0x2122_2324_2526);
     let head = SnapshotHead { node: NODE, taken_at, clock: 0x3132_3334_3536 };
     let mut writer = SnapshotWriter::begin(&written, head).unwrap();
@@ -87,7 +88,8 @@ fn the_snapshot_file_keeps_its_bytes() {
 /// The nonce of the file is random. So the written file is opened, and sealed with a fixed one.
 #[tokio::test]
 async fn the_key_ring_file_keeps_its_bytes() {
-    let (mut golden, storage) = (Golden::open("key_file"), MemoryStorage::default());
+    let mut golden = Golden::open("key_file");
+    let storage = MemoryStorage::default();
     let waiting = Metrics::unregistered().cluster.files_waiting;
     let files = Files::new(Arc::new(storage.clone()), Executor::Caller, waiting);
     let keys = vec![(4, KeyBytes([0x44; 32])), (200, KeyBytes([0x55; 32]))];
@@ -103,7 +105,7 @@ async fn the_key_ring_file_keeps_its_bytes() {
 }
 
 #[tokio::test]
-async fn what_is_derived_from_the_secret_stays() {
+async fn keys_derived_from_the_secret_keep_their_bytes() {
     let mut golden = Golden::open("secret");
     let text = golden.check("file", secret().to_file_text().as_bytes());
     let secret = Secret::parse(&text).unwrap();

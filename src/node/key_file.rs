@@ -46,7 +46,7 @@ impl KeyFile {
         secret: &Secret,
     ) -> Result<VersionedKeys, StorageError> {
         if let Some(contents) = storage.read(NAME)? {
-            if let Some(keys) = understand(&self.seal, &self.cluster, &contents) {
+            if let Some(keys) = decode(&self.seal, &self.cluster, &contents) {
                 return Ok(keys);
             }
             tracing::warn!(
@@ -69,10 +69,11 @@ impl KeyFile {
             chunk.iter_mut().zip(word).for_each(|(to, from)| *to = from);
         }
         let sealed = self.seal.seal(nonce, &plain);
-        let (seal, cluster) = (Arc::clone(&self.seal), self.cluster.clone());
+        let seal = Arc::clone(&self.seal);
+        let cluster = self.cluster.clone();
         let replace = move |storage: &dyn Storage| {
             let present = storage.read(NAME)?;
-            if present.is_some_and(|contents| understand(&seal, &cluster, &contents).is_none()) {
+            if present.is_some_and(|contents| decode(&seal, &cluster, &contents).is_none()) {
                 let file = aside::set_aside(storage, NAME)?;
                 tracing::warn!(file, "key ring that could not be read is set aside");
             }
@@ -87,7 +88,7 @@ impl KeyFile {
     }
 }
 
-fn understand(seal: &FileSeal, cluster: &ClusterName, contents: &[u8]) -> Option<VersionedKeys> {
+fn decode(seal: &FileSeal, cluster: &ClusterName, contents: &[u8]) -> Option<VersionedKeys> {
     let record: KeyRingRecord = postcard::from_bytes(&seal.open(contents)?).ok()?;
     VersionedKeys::of_record(cluster.clone(), &record)
 }

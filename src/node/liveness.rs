@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use crate::runtime::clock::within;
 
 use super::client::ShardHandle;
-use super::{Inner, Node};
+use super::{Node, NodeState};
 
 /// A part of a node that did not respond in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,9 +41,9 @@ impl Node {
     /// # Errors
     ///
     /// Returns the first part that did not respond within `timeout`, or that has ended.
-    pub async fn pulse(&self, patience: Duration) -> Result<(), Stuck> {
+    pub async fn pulse(&self, timeout: Duration) -> Result<(), Stuck> {
         let mut at = Stuck::Shard(0);
-        let passed = within(patience, self.pass_through(&mut at)).await.flatten();
+        let passed = within(timeout, self.pass_through(&mut at)).await.flatten();
         passed.ok_or(at)
     }
 
@@ -64,7 +64,7 @@ impl Node {
 }
 
 /// Starts a task on a shard's thread that takes and releases every store lock.
-fn pass_locks(inner: &Arc<Inner>, shard: &ShardHandle) -> oneshot::Receiver<()> {
+fn pass_locks(inner: &Arc<NodeState>, shard: &ShardHandle) -> oneshot::Receiver<()> {
     let (done, passed) = oneshot::channel();
     let shared = Arc::clone(&inner.shared);
     shard.executor.spawn("pulse", async move {

@@ -80,7 +80,7 @@ use admin_source::NodeSource;
 use client::ShardHandle;
 use descriptors::Descriptors;
 use disk::Disk;
-use node_file_writer::FileKeeper;
+use node_file_writer::NodeFileWriter;
 use shards::Threads;
 
 /// A node's interfaces to its host. The simulation replaces them.
@@ -117,13 +117,13 @@ pub struct Seams {
 /// }
 /// ```
 pub struct Node {
-    inner: Arc<Inner>,
+    inner: Arc<NodeState>,
     /// Declared last, so that the runtimes are dropped after everything that uses them.
     _threads: Threads,
 }
 
 /// The state that the parts of a running node share.
-pub(crate) struct Inner {
+pub(crate) struct NodeState {
     config: Config,
     me: NodeId,
     generation: Generation,
@@ -134,7 +134,7 @@ pub(crate) struct Inner {
     resident_at_start: ByteSize,
     clock: SharedClock,
     disk: Disk,
-    keeper: FileKeeper,
+    node_file: NodeFileWriter,
     metrics: Metrics,
     recorder: PrometheusHandle,
     addresses: Addresses,
@@ -297,11 +297,11 @@ impl Drop for Node {
     }
 }
 
-impl Inner {
+impl NodeState {
     /// Writes the node file if it is out of date.
     async fn update_node_file(&self) {
-        self.keeper.remember(self.shared.members_to_remember());
-        self.keeper.note(&self.members.table(), self.shared.newest_stamp()).await;
+        self.node_file.remember(self.shared.members_to_remember());
+        self.node_file.note(&self.members.table(), self.shared.newest_stamp()).await;
     }
 
     fn note_reload(&self, successful: bool) {

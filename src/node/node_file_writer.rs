@@ -20,7 +20,7 @@ const CLOCK_RESERVE_MILLIS: u64 = 10_000;
 
 /// A handle that persists the state that must survive a restart.
 #[derive(Clone)]
-pub(super) struct FileKeeper {
+pub(super) struct NodeFileWriter {
     state: Arc<Mutex<State>>,
     files: Files,
     /// The clock's high-water mark at startup. All timestamps of this run are above it.
@@ -29,7 +29,7 @@ pub(super) struct FileKeeper {
 
 struct State {
     /// The content on disk.
-    kept: NodeFile,
+    stored: NodeFile,
     /// The content that should be on disk.
     wanted: NodeFile,
     /// Members that stay in the file even if the member table lacks them.
@@ -44,12 +44,12 @@ fn reserved(mark: u64, newest: u64) -> u64 {
     if mark < at(CLOCK_RESERVE_MILLIS / 2) { at(CLOCK_RESERVE_MILLIS) } else { mark }
 }
 
-impl FileKeeper {
+impl NodeFileWriter {
     /// Creates a writer. `file` must be the current content on disk.
     pub(super) fn new(file: NodeFile, files: Files) -> Self {
         let floor = file.clock_high;
         let state =
-            State { kept: file.clone(), wanted: file, remembered: BTreeSet::new(), failures: 0 };
+            State { stored: file.clone(), wanted: file, remembered: BTreeSet::new(), failures: 0 };
         Self { state: Arc::new(Mutex::new(state)), files, floor }
     }
 
@@ -93,7 +93,7 @@ impl FileKeeper {
         {
             let mut state = lock(&self.state);
             change(&mut state.wanted);
-            if state.wanted == state.kept {
+            if state.wanted == state.stored {
                 state.failures = 0;
                 return;
             }
@@ -102,9 +102,9 @@ impl FileKeeper {
         let written = self.files.run(move |storage| {
             let wanted = lock(&state).wanted.clone();
             // An earlier queued write may have stored this content already.
-            if wanted != lock(&state).kept {
+            if wanted != lock(&state).stored {
                 wanted.write(storage)?;
-                lock(&state).kept = wanted;
+                lock(&state).stored = wanted;
             }
             Ok::<(), NodeFileError>(())
         });
@@ -128,11 +128,11 @@ mod tests {
     use crate::runtime::tasks::Executor;
     use crate::types::{ClusterFacts, LevelReport, NodeId, WallMillis};
 
-    fn keeper(storage: &MemoryStorage) -> (NodeFile, FileKeeper) {
+    fn new_writer(storage: &MemoryStorage) -> (NodeFile, NodeFileWriter) {
         let waiting = Metrics::unregistered().cluster.files_waiting;
         let files = Files::new(Arc::new(storage.clone()), Executor::Caller, waiting);
         let file = NodeFile::begin(storage, WallMillis(1), || NodeId(7)).unwrap();
-        (file.clone(), FileKeeper::new(file, files))
+        (file.clone(), NodeFileWriter::new(file, files))
     }
 
     fn table() -> MemberTable {
@@ -159,30 +159,30 @@ mod tests {
     /// Pausing renews the generation. If that reset the file to its content at startup, the
     /// restarted node would form a second cluster beside its old one.
     #[tokio::test]
-    async fn a_new_generation_keeps_what_was_noted_before() {
+    async fn a_new_generation_keeps_the_other_fields() {
         let storage = MemoryStorage::default();
-        let (first, keeper) = keeper(&storage);
+        let (first, node_file) = new_writer(&storage);
         let stamp = hlc::reading_at(WallMillis(1_795_000_000_000));
-        keeper.note(&table(), stamp).await;
-        keeper.clone().note_generation(Generation(first.generation.0 + 5)).await;
-        let kept = NodeFile::read(&storage).unwrap().unwrap();
-        assert_eq!(kept.generation, Generation(first.generation.0 + 5));
-        assert_eq!(kept.clock_high, reserved(0, stamp));
-        assert_eq!(kept.facts, Some(table().facts));
+        node_file.note(&table(), stamp).await;
+        node_file.clone().note_generation(Generation(first.generation.0 + 5)).await;
+        let stored = NodeFile::read(&storage).unwrap().unwrap();
+        assert_eq!(stored.generation, Generation(first.generation.0 + 5));
+        assert_eq!(stored.clock_high, reserved(0, stamp));
+        assert_eq!(stored.facts, Some(table().facts));
     }
 
     /// The periodic update must not write and sync an unchanged file.
     #[tokio::test(start_paused = true)]
-    async fn a_file_is_written_when_something_is_new() {
+    async fn the_file_is_written_only_when_it_changes() {
         let storage = MemoryStorage::default();
-        let (_, keeper) = keeper(&storage);
+        let (_, node_file) = new_writer(&storage);
         let second = |second: u64| hlc::reading_at(WallMillis(1_795_000_000_000 + second * 1_000));
-        keeper.note(&table(), 0).await;
+        node_file.note(&table(), 0).await;
         let mut writes = Vec::new();
         // The node issues timestamps for twenty seconds, then goes idle.
         for now in 0..60 {
             storage.remove("node").unwrap();
-            keeper.note(&table(), second(now.min(20))).await;
+            node_file.note(&table(), second(now.min(20))).await;
             if storage.read("node").unwrap().is_some() {
                 writes.push(now);
             }

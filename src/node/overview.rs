@@ -11,11 +11,11 @@ use crate::runtime::tasks::Executor;
 use crate::server::stats::{BUCKETS, p99_micros};
 use crate::types::{FigureId, Figures, Instant, Span, Trailer};
 
-use super::Inner;
+use super::NodeState;
 use super::backend::served_databases;
 
 /// How often the overview is rebuilt.
-const EVERY: Duration = Duration::from_secs(1);
+const REBUILD_INTERVAL: Duration = Duration::from_secs(1);
 /// How long evictions of keys without an expiry are reported after the last one.
 const EVICTIONS_REPORTED: Duration = Duration::from_mins(10);
 
@@ -44,7 +44,7 @@ impl EvictionRun {
 
 /// The node's counters at the start of a span.
 #[derive(Debug, Default)]
-struct Counted {
+struct CounterSample {
     /// The number of the span.
     number: u64,
     commands: u64,
@@ -55,10 +55,10 @@ struct Counted {
     answered: [u64; BUCKETS.len() + 1],
 }
 
-impl Counted {
+impl CounterSample {
     /// Returns the activity between these counters and `now`, which starts the next span. A counter
     /// that was reset in between yields 0.
-    fn turn(&mut self, now: Self) -> Span {
+    fn finish_span(&mut self, now: Self) -> Span {
         let mut answered = now.answered;
         answered.iter_mut().zip(self.answered).for_each(|(all, before)| {
             *all = all.saturating_sub(before);
@@ -77,19 +77,20 @@ impl Counted {
     }
 }
 
-impl Inner {
+impl NodeState {
     /// Starts a task on `executor` that rebuilds the overview every second until the node stops.
-    pub(super) fn keep_overview(self: &Arc<Self>, there: &Executor) {
+    pub(super) fn spawn_overview(self: &Arc<Self>, executor: &Executor) {
         let inner = Arc::clone(self);
-        self.tasks.spawn_on(there, "overview", async move {
+        self.tasks.spawn_on(executor, "overview", async move {
             let mut stop = inner.tasks.stop_signal();
-            let (mut observer, mut last) = (Observer::default(), Span::default());
+            let mut observer = Observer::default();
+            let mut last = Span::default();
             let mut evictions = EvictionRun::default();
-            let (mut counted, _) = inner.count(last, &mut evictions);
+            let (mut sample, _) = inner.count(last, &mut evictions);
             loop {
                 let (now, mut figures) = inner.count(last, &mut evictions);
-                if now.number != counted.number {
-                    last = counted.turn(now);
+                if now.number != sample.number {
+                    last = sample.finish_span(now);
                     figures.last = last;
                 }
                 inner.shared.tell(figures);
@@ -98,7 +99,7 @@ impl Inner {
                 tokio::select! {
                     biased;
                     () = stop.stopped() => return,
-                    () = tokio::time::sleep(EVERY) => {}
+                    () = tokio::time::sleep(REBUILD_INTERVAL) => {}
                 }
             }
         });
@@ -116,10 +117,11 @@ impl Inner {
     }
 
     /// Returns the node's current counters, and the figures that it reports to its peers.
-    fn count(&self, last: Span, evictions: &mut EvictionRun) -> (Counted, Figures) {
-        let (wall, stats) = (self.clock.wall(), self.server.stats());
+    fn count(&self, last: Span, evictions: &mut EvictionRun) -> (CounterSample, Figures) {
+        let wall = self.clock.wall();
+        let stats = self.server.stats();
         let totals = self.shared.store().totals(wall);
-        let counted = Counted {
+        let sample = CounterSample {
             number: Span::number_at(wall),
             commands: stats.total_calls(),
             hits: totals.reads.hits,
@@ -154,7 +156,7 @@ impl Inner {
         for (id, value) in warnings.into_iter().filter(|(_, value)| *value > 0) {
             figures.set(id, value);
         }
-        (counted, figures)
+        (sample, figures)
     }
 
     /// Subscribes to the overview.

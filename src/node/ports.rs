@@ -48,7 +48,8 @@ impl Ports {
                 entrances.push((tcp(what, *address)?, entrance));
             }
         }
-        let (what, address) = (keys::GOSSIP_LISTEN, config.gossip.listen);
+        let what = keys::GOSSIP_LISTEN;
+        let address = config.gossip.listen;
         let gossip = net.bind_udp(address, UDP_BUFFER).map_err(|source| Error::Bind {
             what,
             address,
@@ -79,29 +80,30 @@ impl Ports {
         let cluster_tls = first(Entrance::tls(Port::Cluster), keys::CLUSTER_TLS_LISTEN)?;
         let gossip = bound(self.gossip.local_addr(), keys::GOSSIP_LISTEN, config.gossip.listen)?;
         let admin = self.admin.as_ref().and_then(|admin| admin.addresses().first().copied());
-        let wished = [
+        let wanted = [
             (keys::CLIENT_ADVERTISE, config.client.advertise, client),
             (keys::CLUSTER_ADVERTISE, config.client.cluster_advertise, cluster),
             (keys::GOSSIP_ADVERTISE, config.gossip.advertise, gossip),
             (keys::PEER_ADVERTISE, config.peer.advertise, peer),
         ];
         let others = [admin, client_tls, cluster_tls].into_iter().flatten();
-        let all = wished.iter().map(|(_, set, bound)| set.unwrap_or(*bound)).chain(others);
-        let Ways { seeds, out, end_here } = self.ways(config, &all.collect::<Vec<_>>()).await;
+        let all = wanted.iter().map(|(_, set, bound)| set.unwrap_or(*bound)).chain(others);
+        let Routes { seeds, out, seeds_are_local } =
+            self.routes(config, &all.collect::<Vec<_>>()).await;
         let host = seeds.or(out);
-        let lost = wished.iter().filter(|(_, set, bound)| seeds.lacks(set.unwrap_or(*bound)));
+        let lost = wanted.iter().filter(|(_, set, bound)| seeds.lacks(set.unwrap_or(*bound)));
         let lost: Vec<&str> = lost.map(|(key, ..)| *key).collect();
         let [client, cluster, gossip, peer] =
-            wished.map(|(_, set, bound)| advertised(set, bound, host));
+            wanted.map(|(_, set, bound)| advertised(set, bound, host));
         let admin = admin.map(|admin| advertised(None, admin, host));
-        if !lost.is_empty() && !end_here {
+        if !lost.is_empty() && !seeds_are_local {
             tracing::warn!(
                 settings = lost.join(", "),
                 told = %host.any.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()),
                 "no address to advertise was found on the way to a seed: a guess is used, set these settings"
             );
         }
-        if admin.is_some_and(|admin| !is_reached(admin, peer)) {
+        if admin.is_some_and(|admin| !is_reachable(admin, peer)) {
             tracing::warn!(
                 setting = keys::ADMIN_LISTEN,
                 "admin HTTP is reachable from this host only: the other members leave it out of /v1/sd"
@@ -124,37 +126,38 @@ impl Ports {
     }
 
     /// Finds this host's addresses, if any address in `wanted` is unspecified.
-    async fn ways(&self, config: &Config, wished: &[SocketAddr]) -> Ways {
-        let mut ways = Ways::default();
-        let lacks = |seeds: HostAddresses| wished.iter().any(|address| seeds.lacks(*address));
-        if self.net.is_simulated() || !lacks(ways.seeds) {
-            return ways;
+    async fn routes(&self, config: &Config, wanted: &[SocketAddr]) -> Routes {
+        let mut routes = Routes::default();
+        let lacks = |seeds: HostAddresses| wanted.iter().any(|address| seeds.lacks(*address));
+        if self.net.is_simulated() || !lacks(routes.seeds) {
+            return routes;
         }
-        ways.end_here = !config.cluster.join.is_empty();
+        routes.seeds_are_local = !config.cluster.join.is_empty();
         for seed in &config.cluster.join {
             let resolved = self.net.resolve(&seed_address(seed)).await.unwrap_or_default();
-            ways.end_here &= resolved.first().is_some_and(|target| target.ip().is_loopback());
+            routes.seeds_are_local &=
+                resolved.first().is_some_and(|target| target.ip().is_loopback());
             for target in resolved {
-                ways.seeds.take(route_to(target));
+                routes.seeds.take(route_to(target));
             }
-            if !lacks(ways.seeds) {
-                return ways;
+            if !lacks(routes.seeds) {
+                return routes;
             }
         }
         for target in OUTSIDE {
-            ways.out.take(route_to(target));
+            routes.out.take(route_to(target));
         }
-        ways
+        routes
     }
 }
 
 /// The source addresses of this host's routes to the seeds, and of its default routes.
 #[derive(Default)]
-struct Ways {
+struct Routes {
     seeds: HostAddresses,
     out: HostAddresses,
     /// Whether there are seeds and all are on this host. Then any local address works.
-    end_here: bool,
+    seeds_are_local: bool,
 }
 
 /// Addresses outside every local network, for finding the default route. They are reserved for
@@ -191,13 +194,13 @@ impl HostAddresses {
         if unspecified.is_ipv4() { self.v4 } else { self.any }
     }
 
-    fn lacks(self, wished: SocketAddr) -> bool {
-        wished.ip().is_unspecified() && self.instead_of(wished.ip()).is_none()
+    fn lacks(self, wanted: SocketAddr) -> bool {
+        wanted.ip().is_unspecified() && self.instead_of(wanted.ip()).is_none()
     }
 }
 
 /// Returns whether hosts that reach a node at `peer` can also reach its admin HTTP at `admin`.
-pub(super) fn is_reached(admin: SocketAddr, peer: SocketAddr) -> bool {
+pub(super) fn is_reachable(admin: SocketAddr, peer: SocketAddr) -> bool {
     !admin.ip().is_loopback() || peer.ip().is_loopback()
 }
 
@@ -275,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unspecified_address_is_never_told() {
+    fn an_unspecified_address_is_never_advertised() {
         let found = host(&["10.0.0.3"]);
         for (set, bound, told) in [
             (None, "0.0.0.0:7401", "10.0.0.3:7401"),
@@ -294,7 +297,7 @@ mod tests {
 
     /// A host's own name often resolves to loopback on that host, and may be the first seed.
     #[test]
-    fn a_route_to_this_host_itself_tells_nothing() {
+    fn a_loopback_route_is_ignored() {
         assert_eq!(route_to(at("127.0.1.1:9")).map(|ip| ip.is_loopback()), Some(true));
         assert_eq!(host(&["127.0.0.1", "::1", "0.0.0.0"]), HostAddresses::default());
         let both = host(&["127.0.0.1", "fd00::2", "10.0.0.3"]);
@@ -304,9 +307,10 @@ mod tests {
     }
 
     #[test]
-    fn admin_on_loopback_is_told_within_one_host_only() {
-        let (here, out) = (at("127.0.0.1:9400"), at("10.0.0.3:7401"));
-        assert!(is_reached(here, at("127.0.0.1:7401")) && is_reached(at("10.0.0.3:9400"), out));
-        assert!(!is_reached(here, out));
+    fn admin_on_loopback_is_advertised_within_one_host_only() {
+        let here = at("127.0.0.1:9400");
+        let out = at("10.0.0.3:7401");
+        assert!(is_reachable(here, at("127.0.0.1:7401")) && is_reachable(at("10.0.0.3:9400"), out));
+        assert!(!is_reachable(here, out));
     }
 }

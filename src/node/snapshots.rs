@@ -9,10 +9,10 @@ use crate::persist::{Files, SnapshotHead, SnapshotWriter, StorageError};
 use crate::runtime::tasks::{Executor, Stop};
 use crate::types::{Slot, WallMillis};
 
-use super::Inner;
+use super::NodeState;
 
 /// Bytes that are written to or read from the file in one call.
-pub(super) const AT_A_TIME: usize = 1 << 20;
+pub(super) const BATCH_BYTES: usize = 1 << 20;
 
 fn seconds(wall: WallMillis) -> f64 {
     Duration::from_millis(wall.0).as_secs_f64()
@@ -20,12 +20,12 @@ fn seconds(wall: WallMillis) -> f64 {
 
 /// Snapshot pieces that are not written yet.
 #[derive(Default)]
-struct Pieces {
+struct PieceBuffer {
     pieces: Vec<Vec<u8>>,
     bytes: usize,
 }
 
-impl Pieces {
+impl PieceBuffer {
     fn push(&mut self, piece: Vec<u8>) {
         self.bytes += piece.len();
         self.pieces.push(piece);
@@ -47,18 +47,19 @@ impl Pieces {
 }
 
 /// The size of a written snapshot.
-struct Written {
+struct SnapshotSize {
     keys: u64,
     bytes: u64,
 }
 
-impl Inner {
+impl NodeState {
     /// Starts the task that writes periodic snapshots, if `snapshot.interval` is set.
     pub(super) fn begin_snapshots(self: &Arc<Self>, control: &Executor) {
         let every = self.config.snapshot.interval;
         if !every.is_zero() {
-            let keeping = Arc::clone(self).keep_snapshots(every, self.tasks.stop_signal());
-            self.tasks.spawn_on(control, "snapshots", keeping);
+            let task =
+                Arc::clone(self).write_snapshots_periodically(every, self.tasks.stop_signal());
+            self.tasks.spawn_on(control, "snapshots", task);
         }
     }
 
@@ -68,7 +69,7 @@ impl Inner {
         if !self.config.snapshot.enabled {
             return;
         }
-        let _one_at_a_time = self.disk.turn.acquire().await;
+        let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
         let Some(clock) = self.shared.snapshot_clock() else {
             tracing::info!("snapshot not written: the existing file was not loaded yet");
             return;
@@ -80,7 +81,7 @@ impl Inner {
         }
         let began = self.clock.now();
         match self.write_snapshot(clock).await {
-            Ok(Written { keys, bytes }) => {
+            Ok(SnapshotSize { keys, bytes }) => {
                 let took = self.clock.now().saturating_since(began);
                 let metrics = &self.metrics.cluster;
                 metrics.snapshot_written.set(seconds(self.clock.wall()));
@@ -96,11 +97,12 @@ impl Inner {
         }
     }
 
-    async fn write_snapshot(&self, clock: u64) -> Result<Written, StorageError> {
+    async fn write_snapshot(&self, clock: u64) -> Result<SnapshotSize, StorageError> {
         let head = SnapshotHead { node: self.me, taken_at: self.clock.wall(), clock };
         let files = &self.disk.files;
         let mut writer = files.run(move |storage| SnapshotWriter::begin(storage, head)).await?;
-        let (mut keys, mut waiting) = (0, Pieces::default());
+        let mut keys = 0;
+        let mut waiting = PieceBuffer::default();
         for slot in Slot::all() {
             let mut from = Some(0);
             while let Some(hash) = from {
@@ -111,7 +113,7 @@ impl Inner {
                     // Let gossip run in between.
                     tokio::task::yield_now().await;
                 }
-                if waiting.bytes >= AT_A_TIME {
+                if waiting.bytes >= BATCH_BYTES {
                     writer = waiting.flush(files, writer).await?;
                 }
                 keys += entries;
@@ -119,10 +121,10 @@ impl Inner {
             }
         }
         writer = waiting.flush(files, writer).await?;
-        Ok(Written { keys, bytes: files.run(move |_| writer.commit()).await? })
+        Ok(SnapshotSize { keys, bytes: files.run(move |_| writer.commit()).await? })
     }
 
-    async fn keep_snapshots(self: Arc<Self>, every: Duration, mut stop: Stop) {
+    async fn write_snapshots_periodically(self: Arc<Self>, every: Duration, mut stop: Stop) {
         loop {
             let saved = async {
                 tokio::time::sleep(every).await;

@@ -26,16 +26,16 @@ use crate::server::{Entrance, Server};
 use crate::types::{MemberState, NodeId, Phase};
 
 use super::backend::FrontEnd;
-use super::bootstrap::Ground;
+use super::bootstrap::Bootstrap;
 use super::client::ShardHandle;
 use super::descriptors::Descriptors;
 use super::disk::Disk;
 use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
-use super::{Error, Inner, Node, Seams};
+use super::{Error, Node, NodeState, Seams};
 
 /// How often the node file is checked for changes to write.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts a node on its own threads, with its files in `storage`.
 pub(super) async fn on_threads(config: Config, storage: Arc<dyn Storage>) -> Result<Node, Error> {
@@ -72,31 +72,31 @@ async fn start(
     seams: Seams,
     Executors { control, admin, files, scripts, shards, port }: Executors,
     descriptors: Descriptors,
-) -> Result<Arc<Inner>, Error> {
-    let mut ground = Ground::lay(config, seams)?;
+) -> Result<Arc<NodeState>, Error> {
+    let mut bootstrap = Bootstrap::load(config, seams)?;
     let (metrics, recorder) = Metrics::new();
-    let (files, keeper) = ground.files(files, &metrics);
-    let disk = Disk::open(files.clone(), &*ground.seams.storage, &metrics)?;
+    let (files, node_file) = bootstrap.files(files, &metrics);
+    let disk = Disk::open(files.clone(), &*bootstrap.seams.storage, &metrics)?;
     let tasks = TaskGroup::new();
-    let ports = Ports::bind(&ground.config, ground.seams.net).await?;
+    let ports = Ports::bind(&bootstrap.config, bootstrap.seams.net).await?;
     let directory = Arc::new(LateDirectory::default());
-    let transport = bind_peers(&port, ground.transport(&directory, &metrics, &tasks)).await?;
-    let addresses = ports.addresses(&ground.config, transport.local_addr()).await?;
-    let options = ground.members(addresses, keeper.clone(), files);
+    let transport = bind_peers(&port, bootstrap.transport(&directory, &metrics, &tasks)).await?;
+    let addresses = ports.addresses(&bootstrap.config, transport.local_addr()).await?;
+    let options = bootstrap.members(addresses, node_file.clone(), files);
     let (members, service) = Members::prepare(options);
     directory.set(members.clone());
 
-    let parts = ground.cluster_parts(&metrics, members.table(), scripts);
-    let shared = cluster::Shared::new(ground.cluster_options(), parts);
+    let parts = bootstrap.cluster_parts(&metrics, members.table(), scripts);
+    let shared = cluster::Shared::new(bootstrap.cluster_options(), parts);
     let joined: Arc<dyn MemberPort> = Arc::new(members.clone());
     let control_peers = transport.peers(0)?;
     let control_cache = cluster::Cache::new(Arc::clone(&shared), Arc::clone(&control_peers));
     let handles = serve_peers(&shards, &transport, &shared, &joined, &tasks).await?;
-    let gossip = members_parts(&ground.seams, ports.gossip, control_peers, &metrics, &tasks);
-    let Ground { config, seams: Seams { clock, rng, .. }, file, admission, .. } = ground;
+    let gossip = members_parts(&bootstrap.seams, ports.gossip, control_peers, &metrics, &tasks);
+    let Bootstrap { config, seams: Seams { clock, rng, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
     let server = Server::new(options, admission, (Arc::clone(&clock), rng), metrics.server.clone());
-    let inner = Arc::new(Inner {
+    let inner = Arc::new(NodeState {
         me: file.node,
         generation: file.generation,
         is_new: file.facts.is_none(),
@@ -104,7 +104,7 @@ async fn start(
         resident_at_start: resident_memory().unwrap_or_default(),
         clock,
         disk,
-        keeper,
+        node_file,
         recorder,
         addresses,
         members,
@@ -130,7 +130,7 @@ async fn start(
     service.start(gossip);
     run(&inner, &joined, &control);
     accept_clients(&inner, ports.entrances);
-    inner.say_started();
+    inner.log_started();
     Ok(inner)
 }
 
@@ -154,12 +154,12 @@ fn members_parts(
 }
 
 /// Spawns the background tasks of a running node.
-fn run(inner: &Arc<Inner>, port: &Arc<dyn MemberPort>, control: &Executor) {
+fn run(inner: &Arc<NodeState>, port: &Arc<dyn MemberPort>, control: &Executor) {
     let tasks = &inner.tasks;
     let transport = Arc::clone(&inner.transport);
     tasks.spawn_on(control, "peer port", async move { transport.run().await });
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
-    tasks.spawn_on(control, "node file", keep_file(Arc::clone(inner)));
+    tasks.spawn_on(control, "node file", maintain_node_file(Arc::clone(inner)));
     inner.begin_snapshots(control);
     inner.watch_disk(control);
     inner.watch_certificate(control);
@@ -172,7 +172,7 @@ fn run(inner: &Arc<Inner>, port: &Arc<dyn MemberPort>, control: &Executor) {
 }
 
 /// Publishes every member table to the cluster layer, and disconnects dead members.
-async fn follow_members(inner: Arc<Inner>) {
+async fn follow_members(inner: Arc<NodeState>) {
     let mut tables = inner.members.subscribe();
     let mut stop = inner.tasks.stop_signal();
     loop {
@@ -196,12 +196,12 @@ async fn follow_members(inner: Arc<Inner>) {
 }
 
 /// Keeps the node file up to date: clock reservation, cluster facts, level and known members.
-async fn keep_file(inner: Arc<Inner>) {
+async fn maintain_node_file(inner: Arc<NodeState>) {
     let mut stop = inner.tasks.stop_signal();
     loop {
         let noted = async {
             inner.update_node_file().await;
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         };
         tokio::select! {
             biased;
@@ -233,7 +233,8 @@ async fn serve_peers(
 ) -> Result<Vec<ShardHandle>, Error> {
     let mut handles = Vec::with_capacity(shards.len());
     for (number, executor) in shards.iter().enumerate() {
-        let (transport, shared) = (Arc::clone(transport), Arc::clone(shared));
+        let transport = Arc::clone(transport);
+        let shared = Arc::clone(shared);
         let acceptor = transport.acceptor();
         let peers = match executor {
             Executor::Caller => transport.peers(number),
@@ -253,7 +254,7 @@ async fn serve_peers(
 
 /// Accepts clients once the cluster can serve them, and assigns them to the shards round-robin.
 /// Clients that connect earlier are rejected.
-fn accept_clients(inner: &Arc<Inner>, entrances: Vec<(TcpListener, Entrance)>) {
+fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(TcpListener, Entrance)>) {
     let front_ends: Vec<(Executor, Arc<FrontEnd>)> = inner
         .shards
         .iter()
@@ -262,7 +263,8 @@ fn accept_clients(inner: &Arc<Inner>, entrances: Vec<(TcpListener, Entrance)>) {
             (shard.executor.clone(), Arc::new(front_end))
         })
         .collect();
-    let (node, mut stop) = (Arc::clone(inner), inner.tasks.stop_signal());
+    let node = Arc::clone(inner);
+    let mut stop = inner.tasks.stop_signal();
     inner.tasks.spawn("close old clients", async move {
         loop {
             tokio::select! {
@@ -280,12 +282,13 @@ fn accept_clients(inner: &Arc<Inner>, entrances: Vec<(TcpListener, Entrance)>) {
         let mut turns = front_ends.clone().into_iter().cycle();
         let listeners = inner.listeners.clone();
         listeners.clone().spawn("accept clients", async move {
-            let (server, mut stop) = (Arc::clone(&inner.server), listeners.stop_signal());
+            let server = Arc::clone(&inner.server);
+            let mut stop = listeners.stop_signal();
             let served = async {
                 tokio::select! {
                     biased;
                     () = stop.stopped() => {}
-                    () = inner.has_active_member() => {}
+                    () = inner.wait_for_active_member() => {}
                 }
             };
             server.turn_away((&listener, entrance), served).await;
@@ -302,8 +305,8 @@ fn accept_clients(inner: &Arc<Inner>, entrances: Vec<(TcpListener, Entrance)>) {
     }
 }
 
-impl Inner {
-    fn say_started(&self) {
+impl NodeState {
+    fn log_started(&self) {
         tracing::info!(
             node = %self.config.node.name,
             id = %self.me,
@@ -316,7 +319,7 @@ impl Inner {
     }
 
     /// Waits until the node knows an active member, itself or another.
-    async fn has_active_member(&self) {
+    async fn wait_for_active_member(&self) {
         let mut views = self.shared.view_changes();
         loop {
             let view = self.shared.view();

@@ -1,6 +1,6 @@
 //! The most commonly needed statistics of an embedded node.
 
-use super::Inner;
+use super::NodeState;
 
 /// A node's memory use, and its activity since it started.
 ///
@@ -28,7 +28,7 @@ pub struct Stats {
     pub clients: usize,
 }
 
-impl Inner {
+impl NodeState {
     pub(super) fn stats(&self) -> Stats {
         let totals = self.shared.store().totals(self.clock.wall());
         let gone = self.shared.counts();

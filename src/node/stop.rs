@@ -11,16 +11,16 @@ use std::time::Duration;
 use crate::runtime::tasks::lock;
 use crate::types::{Instant, MemberState, Phase};
 
-use super::Inner;
+use super::NodeState;
 
 /// How often a stopping node checks its progress.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// How long clients get to reconnect elsewhere after they were asked to.
 const MOVING_GRACE: Duration = Duration::from_secs(1);
 /// How long tasks get to finish.
 const TASK_GRACE: Duration = Duration::from_secs(2);
 
-impl Inner {
+impl NodeState {
     /// Hands the primary roles over to the next in-sync replicas and stops. The node keeps its
     /// position on the ring.
     pub(super) async fn pause(self: Arc<Self>) {
@@ -178,7 +178,7 @@ impl Inner {
                 tracing::debug!(left = count, "not done yet");
                 last = count;
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 

@@ -12,14 +12,14 @@ pub(super) fn has_disk_faults(scene: &Scene) -> Option<Verdict> {
     let members = scene.members.iter().filter(|member| member.is_well());
     let faulty: Vec<_> = members.filter_map(|it| Some((it.name.as_str(), fault(it)?))).collect();
     let (first, fault) = faulty.first()?;
-    let who = names(faulty.iter().map(|(name, _)| *name));
+    let subjects = names(faulty.iter().map(|(name, _)| *name));
     let said = match faulty.len() {
-        1 => format!("The disk of {who} is full or failing."),
-        _ => format!("The disks of {who} are full or failing."),
+        1 => format!("The disk of {subjects} is full or failing."),
+        _ => format!("The disks of {subjects} are full or failing."),
     };
     let cost = format!("{first} {fault}. A stop may lose its keys, and its next start may fail.");
     let advice = format!(
-        "Do not restart {who}. Free space in `node.data_dir` or repair it first; the log has the \
+        "Do not restart {subjects}. Free space in `node.data_dir` or repair it first; the log has the \
          error."
     );
     Some(Verdict { level: Level::Care, said, cost, advice })
@@ -42,7 +42,7 @@ fn fault(member: &Member) -> Option<String> {
 mod tests {
     use super::*;
     use crate::overview::tests::scene;
-    use crate::overview::verdict::{Watched, verdict_on};
+    use crate::overview::verdict::{Observations, verdict_on};
 
     #[test]
     fn a_fault_of_any_disk_warns_against_a_restart() {
@@ -53,7 +53,7 @@ mod tests {
         ] {
             let mut scene = scene(3);
             scene.members[1].figures.as_mut().unwrap().set(id, value);
-            let verdict = verdict_on(&scene, Watched::default());
+            let verdict = verdict_on(&scene, Observations::default());
             assert_eq!(verdict.level, Level::Care);
             assert_eq!(verdict.said, "The disk of node2 is full or failing.");
             assert!(verdict.cost.starts_with(cost), "{}", verdict.cost);

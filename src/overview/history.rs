@@ -98,13 +98,13 @@ mod tests {
         let mut history = History::default();
         let mut scene = scene(3);
         let number = Span::number_at(NOW) - 2;
-        let tell = |scene: &mut Scene, number| {
+        let report = |scene: &mut Scene, number| {
             for (member, commands) in scene.members.iter_mut().zip([5, 10, 20]) {
                 let last = Span { number, commands, p99_micros: commands, ..Span::default() };
                 member.figures.as_mut().unwrap().last = last;
             }
         };
-        tell(&mut scene, number);
+        report(&mut scene, number);
         history.note(&scene);
         history.note(&scene);
         let all = history.of_all(NOW);
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!((last.number, last.commands, last.p99_micros), (number, 35, 20));
         assert!(all.iter().rev().skip(1).all(Option::is_none));
         // Reports from a clock that is off by an hour are ignored.
-        tell(&mut scene, number + 720);
+        report(&mut scene, number + 720);
         history.note(&scene);
         assert_eq!(history.of_all(NOW), all);
         scene.now = WallMillis(NOW.0 + 11 * MINUTE);

@@ -14,7 +14,7 @@ use super::words::{count, names};
 /// The most events that are kept.
 const EVENTS_MAX: usize = 100;
 /// Takeovers within this many milliseconds are reported as one event.
-const TOGETHER_MILLIS: u64 = 5_000;
+const TAKEOVER_MERGE_MILLIS: u64 = 5_000;
 
 /// The type of an event, which selects its icon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ pub struct Event {
 pub(super) struct Journal {
     events: VecDeque<Event>,
     /// The previous scene. `None` before the first one, which produces no events.
-    last: Option<Looked>,
+    last: Option<PreviousScene>,
     /// The latest takeover, which further ones are merged into.
     takeover: Option<Takeover>,
 }
@@ -68,7 +68,7 @@ struct Takeover {
 }
 
 #[derive(Debug)]
-struct Looked {
+struct PreviousScene {
     members: BTreeMap<NodeId, Member>,
     is_short: bool,
 }
@@ -83,7 +83,7 @@ impl Journal {
     pub(super) fn note(&mut self, scene: &Scene) {
         let is_short = scene.slots.short > 0;
         let members = scene.members.iter().map(|member| (member.node, member.clone())).collect();
-        let Some(last) = self.last.replace(Looked { members, is_short }) else { return };
+        let Some(last) = self.last.replace(PreviousScene { members, is_short }) else { return };
         if scene.waiting_for.is_some() {
             return;
         }
@@ -102,7 +102,7 @@ impl Journal {
     /// Records takeovers of slots. Nodes take over a failed member's slots one after the other, so
     /// they share one event. If no member is missing, a node is only taking back its own slots,
     /// which is not recorded.
-    fn note_takeovers(&mut self, scene: &Scene, last: &Looked) {
+    fn note_takeovers(&mut self, scene: &Scene, last: &PreviousScene) {
         if scene.members.iter().all(Member::is_well) {
             return;
         }
@@ -119,7 +119,8 @@ impl Journal {
         if news.is_empty() {
             return;
         }
-        let is_same = |known: &Takeover| scene.now.0.saturating_sub(known.at) < TOGETHER_MILLIS;
+        let is_same =
+            |known: &Takeover| scene.now.0.saturating_sub(known.at) < TAKEOVER_MERGE_MILLIS;
         let known = self.takeover.take().filter(is_same);
         if let Some(known) = &known {
             self.events.retain(|event| event.at != known.at || event.text != known.text);
@@ -159,14 +160,14 @@ impl Journal {
 fn news(scene: &Scene, before: Option<&Member>, now: &Member) -> Option<(Kind, Level, String)> {
     let name = &now.name;
     let Some(before) = before else {
-        let (kind, level, what) = match now.phase {
+        let (kind, level, description) = match now.phase {
             _ if now.state != MemberState::Alive => return None,
             Phase::Joining => {
                 (Kind::Joining, Level::Busy, "joins and asks the others for its data")
             }
             _ => (Kind::Whole, Level::Well, "has joined and serves its share"),
         };
-        return Some((kind, level, format!("{name} {what}.")));
+        return Some((kind, level, format!("{name} {description}.")));
     };
     if now.is_dead() && !before.is_dead() {
         let grace = scene.ring_grace.as_secs();
@@ -177,7 +178,7 @@ fn news(scene: &Scene, before: Option<&Member>, now: &Member) -> Option<(Kind, L
         };
         return Some((Kind::Dead, Level::Bad, format!("{name} is given up as dead.{place}")));
     }
-    let (kind, level, what) = match (before.phase, now.phase) {
+    let (kind, level, description) = match (before.phase, now.phase) {
         _ if now.state == MemberState::Left && before.state != MemberState::Left => {
             (Kind::Paused, Level::Soft, "has left the cluster")
         }
@@ -206,7 +207,7 @@ fn news(scene: &Scene, before: Option<&Member>, now: &Member) -> Option<(Kind, L
         _ if before.is_suspect() => (Kind::Alive, Level::Well, "answers again"),
         _ => return None,
     };
-    Some((kind, level, format!("{name} {what}.")))
+    Some((kind, level, format!("{name} {description}.")))
 }
 
 #[cfg(test)]
@@ -221,8 +222,9 @@ mod tests {
     }
 
     #[test]
-    fn a_death_is_told_from_the_first_doubt_to_the_last_copy() {
-        let (mut journal, mut scene) = (Journal::default(), scene(3));
+    fn a_death_is_recorded_from_suspicion_to_recovery() {
+        let mut journal = Journal::default();
+        let mut scene = scene(3);
         journal.note(&scene);
         let step = |scene: &mut Scene, change: &mut dyn FnMut(&mut Scene)| {
             change(scene);
@@ -258,7 +260,8 @@ mod tests {
 
     #[test]
     fn a_restart_is_no_death() {
-        let (mut journal, mut scene) = (Journal::default(), scene(3));
+        let mut journal = Journal::default();
+        let mut scene = scene(3);
         journal.note(&scene);
         for (phase, state, answers) in [
             (Phase::Paused, MemberState::Alive, true),

@@ -36,7 +36,7 @@ pub use verdict::Verdict;
 
 use history::History;
 use journal::Journal;
-use verdict::{Watched, verdict_on};
+use verdict::{Observations, verdict_on};
 
 /// How long placements may differ. They do so briefly whenever a member joins or leaves.
 const DISAGREE_MILLIS: u64 = 10_000;
@@ -198,7 +198,7 @@ pub struct Observer {
     /// When each unresponsive member stopped answering.
     silent: BTreeMap<NodeId, WallMillis>,
     /// Dead members whose copies have all been restored.
-    mended: BTreeSet<NodeId>,
+    restored: BTreeSet<NodeId>,
     /// When slots began to lack a primary.
     unserved_since: Option<u64>,
     /// Each member's last reported count of slots that were reset because no copy was left.
@@ -213,7 +213,7 @@ impl Observer {
         let now = scene.now;
         scene.members.retain(|member| is_shown(member, now));
         self.note_silent(&mut scene);
-        self.note_mended(&mut scene);
+        self.note_restored(&mut scene);
         self.note_losses(&scene);
         self.history.note(&scene);
         self.journal.note(&scene);
@@ -228,17 +228,19 @@ impl Observer {
         let disagree = lasts(&mut self.disagree_since, placements.len() > 1) >= DISAGREE_MILLIS;
         let is_lost = lasts(&mut self.lost_since, scene.waiting_for.is_some()) >= LOST_MILLIS;
         let unserved = lasts(&mut self.unserved_since, scene.slots.unserved > 0) >= UNSERVED_MILLIS;
-        let whole_in = self.whole_in(&scene);
-        let (failures, loss) = (self.history.failures(), self.loss);
-        let watched = Watched { disagree, is_lost, unserved, loss, whole_in, failures };
-        let verdict = verdict_on(&scene, watched);
+        let recovery_eta = self.recovery_eta(&scene);
+        let failures = self.history.failures();
+        let loss = self.loss;
+        let observations =
+            Observations { disagree, is_lost, unserved, loss, recovery_eta, failures };
+        let verdict = verdict_on(&scene, observations);
         let own = scene.members.iter().find(|member| member.is_self);
         let present = Present {
             now: now.0,
             cluster: scene.cluster.clone(),
             node: own.map_or_else(String::new, |own| own.name.clone()),
             verdict,
-            moves: moves(&scene, whole_in),
+            moves: moves(&scene, recovery_eta),
             nodes: scene.members.iter().map(row).collect(),
         };
         Overview { present, past: self.past(&scene) }
@@ -261,14 +263,14 @@ impl Observer {
     }
 
     /// Sets `is_mended` for dead members that are off the ring, once no slot lacks a copy.
-    fn note_mended(&mut self, scene: &mut Scene) {
+    fn note_restored(&mut self, scene: &mut Scene) {
         for member in &mut scene.members {
             if !member.is_dead() {
-                self.mended.remove(&member.node);
+                self.restored.remove(&member.node);
             } else if scene.slots.short == 0 && !member.is_placed {
-                self.mended.insert(member.node);
+                self.restored.insert(member.node);
             }
-            member.is_mended = self.mended.contains(&member.node);
+            member.is_mended = self.restored.contains(&member.node);
         }
     }
 
@@ -303,8 +305,9 @@ impl Observer {
 
     /// Estimates the time until all copies are restored, from the average rate so far. Returns
     /// `None` while there is no progress.
-    fn whole_in(&mut self, scene: &Scene) -> Option<Duration> {
-        let (now, short) = (scene.now.0, scene.slots.short);
+    fn recovery_eta(&mut self, scene: &Scene) -> Option<Duration> {
+        let now = scene.now.0;
+        let short = scene.slots.short;
         if short == 0 {
             self.repairing = None;
             return None;
@@ -315,7 +318,8 @@ impl Observer {
             self.repairing = Some((now, short));
             return None;
         }
-        let (done, took) = (u64::from(at_first - short), now.saturating_sub(began));
+        let done = u64::from(at_first - short);
+        let took = now.saturating_sub(began);
         Some(Duration::from_millis(took * u64::from(short) / done))
     }
 }
@@ -391,8 +395,8 @@ fn state_of(member: &Member) -> (&'static str, Level, Option<String>) {
     ("alive", Level::Well, None)
 }
 
-fn moves(scene: &Scene, whole_in: Option<Duration>) -> Vec<Move> {
-    let left = whole_in.map_or_else(String::new, words::about);
+fn moves(scene: &Scene, recovery_eta: Option<Duration>) -> Vec<Move> {
+    let left = recovery_eta.map_or_else(String::new, words::about);
     let mut moves = Vec::new();
     for member in scene.members.iter().filter(|it| it.is_well() && it.share.awaits > 0) {
         let has = member.share.serves + member.share.copies;
@@ -491,53 +495,57 @@ mod tests {
     }
 
     #[test]
-    fn an_estimate_follows_from_what_was_done() {
-        let (mut observer, mut scene) = (Observer::default(), scene(3));
-        let mut look = |short, after: u64| {
+    fn the_estimate_follows_the_progress() {
+        let mut observer = Observer::default();
+        let mut scene = scene(3);
+        let mut observe_after = |short, after: u64| {
             (scene.slots.short, scene.slots.single) = (short, short);
             scene.now.0 += after;
             observer.observe(scene.clone()).present.verdict.cost
         };
-        assert!(!look(1_000, 0).contains("fully replicated"), "it waits");
-        assert!(!look(1_000, 20_000).contains("fully replicated"), "it still waits");
-        assert!(look(800, 5_000).contains("fully replicated in about 20 s"));
-        assert!(look(0, 5_000).contains("No command has failed"));
+        assert!(!observe_after(1_000, 0).contains("fully replicated"), "it waits");
+        assert!(!observe_after(1_000, 20_000).contains("fully replicated"), "it still waits");
+        assert!(observe_after(800, 5_000).contains("fully replicated in about 20 s"));
+        assert!(observe_after(0, 5_000).contains("No command has failed"));
     }
 
     #[test]
     fn slots_without_a_primary_count_once_nobody_took_them() {
-        let (mut observer, mut scene) = (Observer::default(), scene(3));
+        let mut observer = Observer::default();
+        let mut scene = scene(3);
         scene.slots.unserved = 5;
-        let mut looks = (0..4).map(|_| {
+        let mut verdicts = (0..4).map(|_| {
             scene.now.0 += 1_000;
             observer.observe(scene.clone()).present.verdict
         });
-        let [first, .., last] = [(); 4].map(|()| looks.next().unwrap());
+        let [first, .., last] = [(); 4].map(|()| verdicts.next().unwrap());
         assert_eq!((first.level, last.level), (Level::Busy, Level::Bad));
         assert!(!first.said.contains("All data is served"), "{}", first.said);
     }
 
     /// The verdict must not report a healthy cluster right after lost slots were reset to empty.
     #[test]
-    fn what_was_lost_is_told_for_ten_minutes() {
-        let (mut observer, mut scene) = (Observer::default(), scene(3));
-        let mut look = |scene: &mut Scene, after| {
+    fn a_loss_is_reported_for_ten_minutes() {
+        let mut observer = Observer::default();
+        let mut scene = scene(3);
+        let mut observe_after = |scene: &mut Scene, after| {
             scene.now.0 += after;
             observer.observe(scene.clone())
         };
-        look(&mut scene, 0);
+        observe_after(&mut scene, 0);
         scene.members[0].figures.as_mut().unwrap().lost = 5_488;
-        let Overview { present, past } = look(&mut scene, 1_000);
+        let Overview { present, past } = observe_after(&mut scene, 1_000);
         assert_eq!(present.verdict.level, Level::Care);
         assert!(present.verdict.said.starts_with("33 % of the keys were lost at 2026"));
         assert_eq!(past.events[0].text, "5,488 slots had no copy left and begin empty.");
-        assert_eq!(look(&mut scene, 9 * MINUTE).present.verdict.level, Level::Care);
-        assert_eq!(look(&mut scene, MINUTE).present.verdict.level, Level::Well);
+        assert_eq!(observe_after(&mut scene, 9 * MINUTE).present.verdict.level, Level::Care);
+        assert_eq!(observe_after(&mut scene, MINUTE).present.verdict.level, Level::Well);
     }
 
     #[test]
     fn an_older_death_is_not_the_reason_of_a_later_stop() {
-        let (mut observer, mut scene) = (Observer::default(), scene(3));
+        let mut observer = Observer::default();
+        let mut scene = scene(3);
         (scene.members[2].state, scene.members[2].is_placed) = (MemberState::Dead, false);
         assert_eq!(observer.observe(scene.clone()).present.verdict.level, Level::Well);
         (scene.members[1].phase, scene.slots.short) = (Phase::Paused, 9);
@@ -547,7 +555,8 @@ mod tests {
 
     #[test]
     fn departed_members_leave_the_page() {
-        let (mut observer, mut scene) = (Observer::default(), scene(3));
+        let mut observer = Observer::default();
+        let mut scene = scene(3);
         (scene.members[1].state, scene.members[2].state) = (MemberState::Left, MemberState::Dead);
         scene.members[2].is_placed = false;
         let mut names = |after| {
@@ -560,8 +569,9 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_disagree_for_a_while_are_told_apart() {
-        let (mut observer, mut scene) = (Observer::default(), scene(3));
+    fn a_lasting_disagreement_names_both_sides() {
+        let mut observer = Observer::default();
+        let mut scene = scene(3);
         scene.members[2].placement = Some(8);
         assert_eq!(observer.observe(scene.clone()).present.verdict.level, Level::Well);
         scene.now.0 += DISAGREE_MILLIS;

@@ -43,7 +43,7 @@ mod tests {
     use crate::types::WallMillis;
 
     #[test]
-    fn a_pending_upgrade_says_what_it_waits_for() {
+    fn a_pending_upgrade_names_its_condition() {
         let mut report = LevelReport { current: 2, supported: 2, ..LevelReport::default() };
         assert_eq!(pending_upgrade(&report), None);
         report.current = 1;

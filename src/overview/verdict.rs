@@ -28,7 +28,7 @@ pub struct Verdict {
 
 /// The conclusions that the observer draws from several scenes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Watched {
+pub(super) struct Observations {
     /// Whether the nodes have had different placements for a while.
     pub(super) disagree: bool,
     /// Whether the node has been looking for its cluster for a while.
@@ -38,7 +38,7 @@ pub(super) struct Watched {
     /// When slots were last reset because no copy was left, and how many in the last ten minutes.
     pub(super) loss: Option<(WallMillis, u64)>,
     /// The estimated time until all copies are restored.
-    pub(super) whole_in: Option<Duration>,
+    pub(super) recovery_eta: Option<Duration>,
     /// Commands that failed in the last ten minutes, client errors excluded.
     pub(super) failures: u64,
 }
@@ -46,7 +46,7 @@ pub(super) struct Watched {
 const NOT_NOW: &str = "Do not restart another node now.";
 
 /// Returns the verdict of the first rule that matches.
-pub(super) fn verdict_on(scene: &Scene, watched: Watched) -> Verdict {
+pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
     let rules = [
         looks_for_cluster,
         awaits_former_members,
@@ -62,8 +62,8 @@ pub(super) fn verdict_on(scene: &Scene, watched: Watched) -> Verdict {
         has_unused_snapshots,
         meets_other_release,
     ];
-    let judged = rules.iter().find_map(|rule| rule(scene, watched));
-    judged.unwrap_or_else(|| is_well(scene, watched))
+    let judged = rules.iter().find_map(|rule| rule(scene, observations));
+    judged.unwrap_or_else(|| is_well(scene, observations))
 }
 
 fn verdict(level: Level, said: String, cost: String, advice: impl Into<String>) -> Verdict {
@@ -93,12 +93,12 @@ fn silent(members: &[&Member]) -> WallMillis {
     silent.max().unwrap_or_default()
 }
 
-fn looks_for_cluster(scene: &Scene, watched: Watched) -> Option<Verdict> {
+fn looks_for_cluster(scene: &Scene, observations: Observations) -> Option<Verdict> {
     let waits = scene.waiting_for.as_ref()?;
     if let Some(mismatch) = incompatible_releases(&scene.level) {
         return Some(mismatch);
     }
-    let level = if watched.is_lost { Level::Care } else { Level::Busy };
+    let level = if observations.is_lost { Level::Care } else { Level::Busy };
     let own = scene.members.iter().find(|member| member.is_self);
     let name = own.map_or("This node", |own| own.name.as_str());
     let advice = "Start one of its seeds, or give it the cluster's secret. If it is the first node \
@@ -111,7 +111,7 @@ fn looks_for_cluster(scene: &Scene, watched: Watched) -> Option<Verdict> {
     ))
 }
 
-fn awaits_former_members(scene: &Scene, _: Watched) -> Option<Verdict> {
+fn awaits_former_members(scene: &Scene, _: Observations) -> Option<Verdict> {
     let members = match scene.snapshots.awaited_members {
         0 => return None,
         1 => "one former member".to_owned(),
@@ -124,7 +124,7 @@ fn awaits_former_members(scene: &Scene, _: Watched) -> Option<Verdict> {
     Some(verdict(Level::Bad, said, cost.to_owned(), advice))
 }
 
-fn has_unused_snapshots(scene: &Scene, _: Watched) -> Option<Verdict> {
+fn has_unused_snapshots(scene: &Scene, _: Observations) -> Option<Verdict> {
     let files = match scene.snapshots.unused {
         0 => return None,
         1 => "a snapshot file that was".to_owned(),
@@ -142,11 +142,11 @@ fn has_unused_snapshots(scene: &Scene, _: Watched) -> Option<Verdict> {
     Some(verdict(Level::Care, said, cost, advice))
 }
 
-fn has_members_too_old(scene: &Scene, _: Watched) -> Option<Verdict> {
+fn has_members_too_old(scene: &Scene, _: Observations) -> Option<Verdict> {
     incompatible_releases(&scene.level).filter(|_| !scene.level.unsupported_by.is_empty())
 }
 
-fn meets_other_release(scene: &Scene, _: Watched) -> Option<Verdict> {
+fn meets_other_release(scene: &Scene, _: Observations) -> Option<Verdict> {
     incompatible_releases(&scene.level)
 }
 
@@ -166,46 +166,55 @@ fn part(slots: u32) -> String {
     }
 }
 
-fn lacks_data(scene: &Scene, watched: Watched) -> Option<Verdict> {
-    if !watched.unserved {
+fn lacks_data(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    if !observations.unserved {
         return None;
     }
     let gone = of(scene, |it| it.is_missed() || it.is_suspect());
     let said = format!("{} of the keys are not served.", part(scene.slots.unserved));
-    let (who, at) = (named(&gone), time(silent(&gone)));
+    let subjects = named(&gone);
+    let at = time(silent(&gone));
     let slots = count(scene.slots.gone);
     let paused = of(scene, |it| it.phase == Phase::Paused && it.is_placed);
     let (cost, advice) = if gone.is_empty() && !paused.is_empty() {
-        let (who, slots) = (named(&paused), count(scene.slots.unserved));
-        let cost = format!("{who} stopped and could not hand over {slots} slots.");
-        (cost, format!("Start {who} again now: after `cluster.ring_grace` these slots are lost."))
+        let subjects = named(&paused);
+        let slots = count(scene.slots.unserved);
+        let cost = format!("{subjects} stopped and could not hand over {slots} slots.");
+        (
+            cost,
+            format!("Start {subjects} again now: after `cluster.ring_grace` these slots are lost."),
+        )
     } else if gone.is_empty() {
         let cost = format!("{} slots have no primary.", count(scene.slots.unserved));
         (cost, "Wait until the nodes have agreed on their primaries.".to_owned())
     } else if scene.slots.gone == 0 {
         let cost =
-            format!("{who} stopped answering at {at}; the others are taking the slots over.");
+            format!("{subjects} stopped answering at {at}; the others are taking the slots over.");
         (cost, NOT_NOW.to_owned())
     } else if gone.iter().all(|it| it.is_dead()) {
         let until = time(WallMillis(since(&gone).0.saturating_add(millis(scene.ring_grace))));
         let advice =
             format!("Only cut off? Reconnect one by {until}: after that these slots begin empty.");
-        (format!("{who} stopped answering at {at}; {slots} slots had their copies there."), advice)
+        (
+            format!("{subjects} stopped answering at {at}; {slots} slots had their copies there."),
+            advice,
+        )
     } else {
         let cost =
-            format!("{who} stopped answering at {at}; {slots} slots had their copies there.");
+            format!("{subjects} stopped answering at {at}; {slots} slots had their copies there.");
         (cost, "Only cut off? Reconnect one soon: later these slots begin empty.".to_owned())
     };
     Some(verdict(Level::Bad, said, cost, advice))
 }
 
-fn has_lost_data(scene: &Scene, watched: Watched) -> Option<Verdict> {
-    let (at, slots) = watched.loss?;
+fn has_lost_data(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    let (at, slots) = observations.loss?;
     let slots = u32::try_from(slots).unwrap_or(u32::MAX).min(SLOTS.into());
     let said = format!("{} of the keys were lost at {}.", part(slots), time(at));
     let dead = of(scene, Member::is_dead);
-    let who = if dead.is_empty() { "The nodes that died".to_owned() } else { named(&dead) };
-    let cost = format!("{who} had the only copies of {} slots, which begin empty.", count(slots));
+    let subjects = if dead.is_empty() { "The nodes that died".to_owned() } else { named(&dead) };
+    let cost =
+        format!("{subjects} had the only copies of {} slots, which begin empty.", count(slots));
     let advice = match scene.slots.short {
         0 => "The cluster works, and your applications fill it again.",
         _ => NOT_NOW,
@@ -217,8 +226,8 @@ fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn disagrees(scene: &Scene, watched: Watched) -> Option<Verdict> {
-    if !watched.disagree {
+fn disagrees(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    if !observations.disagree {
         return None;
     }
     let own = scene.members.iter().find(|member| member.is_self)?.placement;
@@ -230,25 +239,25 @@ fn disagrees(scene: &Scene, watched: Watched) -> Option<Verdict> {
 }
 
 /// Describes how many slots lack copies, and for how much longer.
-fn short(scene: &Scene, watched: Watched) -> String {
+fn short(scene: &Scene, observations: Observations) -> String {
     let (few, copies) = match scene.slots {
         slots if slots.single > 0 => (slots.single, "one copy"),
         slots => (slots.short, "too few copies"),
     };
     let few = format!("{} of {} slots have {copies}", count(few), count(SLOTS.into()));
-    match watched.whole_in {
+    match observations.recovery_eta {
         Some(span) => format!("{few}; fully replicated in {}.", about(span)),
         None => format!("{few}."),
     }
 }
 
-fn has_lost_nodes(scene: &Scene, watched: Watched) -> Option<Verdict> {
+fn has_lost_nodes(scene: &Scene, observations: Observations) -> Option<Verdict> {
     let dead = of(scene, Member::is_missed);
     if dead.is_empty() || scene.slots.short == 0 {
         return None;
     }
     let said = format!("{} died at {}. {}", named(&dead), time(silent(&dead)), served(scene));
-    let mut cost = short(scene, watched);
+    let mut cost = short(scene, observations);
     if let Some(waits) = dead.iter().filter(|it| it.is_placed).map(|it| it.since.0).max() {
         let from = time(WallMillis(waits + millis(scene.ring_grace)));
         cost = format!("{cost} New copies are made from {from} on.");
@@ -256,7 +265,7 @@ fn has_lost_nodes(scene: &Scene, watched: Watched) -> Option<Verdict> {
     Some(verdict(Level::Care, said, cost, NOT_NOW))
 }
 
-fn misses_nodes(scene: &Scene, _: Watched) -> Option<Verdict> {
+fn misses_nodes(scene: &Scene, _: Observations) -> Option<Verdict> {
     let missed = of(scene, Member::is_suspect);
     let [first, ..] = missed[..] else { return None };
     let all = scene.members.len();
@@ -283,7 +292,7 @@ fn misses_nodes(scene: &Scene, _: Watched) -> Option<Verdict> {
     Some(verdict(Level::Care, said, cost, advice))
 }
 
-fn refuses_writes(scene: &Scene, _: Watched) -> Option<Verdict> {
+fn refuses_writes(scene: &Scene, _: Observations) -> Option<Verdict> {
     let full = of(scene, |member| {
         // Less memory is free than the store's largest page needs.
         let is_full = |it: &Figures| {
@@ -300,20 +309,22 @@ fn refuses_writes(scene: &Scene, _: Watched) -> Option<Verdict> {
     Some(verdict(Level::Care, said, cost, "Raise `memory.limit`, or add a node."))
 }
 
-fn moves(scene: &Scene, watched: Watched) -> Option<Verdict> {
+fn moves(scene: &Scene, observations: Observations) -> Option<Verdict> {
     // A member that died while joining or leaving counts as dead. A paused one is expected back.
     let is = |phase| {
         let is_there = move |it: &Member| it.state != MemberState::Left && !it.is_dead();
         of(scene, move |member| member.phase == phase && is_there(member))
     };
-    let (paused, returning) = (is(Phase::Paused), is(Phase::Returning));
-    let (joining, leaving) = (is(Phase::Joining), is(Phase::Leaving));
+    let paused = is(Phase::Paused);
+    let returning = is(Phase::Returning);
+    let joining = is(Phase::Joining);
+    let leaving = is(Phase::Leaving);
     let copies = if scene.slots.short == 0 {
         format!("Every key has {}.", copies(scene))
     } else {
         served(scene)
     };
-    let (who, does) = if !paused.is_empty() {
+    let (subjects, does) = if !paused.is_empty() {
         (&paused, one_or_more(&paused, "is stopped for a restart", "are stopped for a restart"))
     } else if !returning.is_empty() {
         (&returning, one_or_more(&returning, "is coming back", "are coming back"))
@@ -323,14 +334,14 @@ fn moves(scene: &Scene, watched: Watched) -> Option<Verdict> {
         (&leaving, one_or_more(&leaving, "is leaving", "are leaving"))
     } else if scene.slots.short > 0 {
         let said = format!("Copies are being made. {}", served(scene));
-        return Some(verdict(Level::Busy, said, short(scene, watched), NOT_NOW));
+        return Some(verdict(Level::Busy, said, short(scene, observations), NOT_NOW));
     } else if scene.slots.unserved > 0 {
         let said = format!("Slots change their primary. {}", served(scene));
         return Some(verdict(Level::Busy, said, String::new(), NOT_NOW));
     } else {
         return None;
     };
-    let parts = who.iter().map(|member| member.share);
+    let parts = subjects.iter().map(|member| member.share);
     let (has, awaits) = parts.fold((0, 0), |(has, awaits), share| {
         (has + share.serves + share.copies, awaits + share.awaits)
     });
@@ -343,13 +354,13 @@ fn moves(scene: &Scene, watched: Watched) -> Option<Verdict> {
         _ => format!("{} % of the data has been transferred.", has * 100 / (has + awaits)),
     };
     let cost =
-        if scene.slots.short > 0 { format!("{cost} {}", short(scene, watched)) } else { cost };
+        if scene.slots.short > 0 { format!("{cost} {}", short(scene, observations)) } else { cost };
     let advice = if paused.is_empty() {
         "Nothing to do. Let it finish before you restart a node."
     } else {
         "Start it again before you stop another node."
     };
-    Some(verdict(Level::Busy, format!("{} {does}. {copies}", named(who)), cost, advice))
+    Some(verdict(Level::Busy, format!("{} {does}. {copies}", named(subjects)), cost, advice))
 }
 
 /// Describes how many copies each key can have with the current members.
@@ -366,12 +377,12 @@ fn saw(scene: &Scene, at: WallMillis) -> bool {
     scene.members.iter().any(|member| member.is_self && member.since <= at)
 }
 
-fn is_well(scene: &Scene, watched: Watched) -> Verdict {
+fn is_well(scene: &Scene, observations: Observations) -> Verdict {
     let there = of(scene, Member::is_well);
     let nodes = one_or_more(&there, "node", "nodes");
     let said = format!("All well: {} {nodes}, every key has {}.", there.len(), copies(scene));
     let dead = of(scene, Member::is_dead);
-    let cost = match watched.failures {
+    let cost = match observations.failures {
         _ if !dead.is_empty() && saw(scene, silent(&dead)) => {
             let at = time(silent(&dead));
             format!("{} died at {at}; all data was on other nodes too.", named(&dead))
@@ -420,12 +431,12 @@ mod tests {
     use crate::overview::tests::{NOW, scene};
 
     fn said(scene: &Scene) -> (Level, String) {
-        let Verdict { level, said, cost, advice } = verdict_on(scene, Watched::default());
+        let Verdict { level, said, cost, advice } = verdict_on(scene, Observations::default());
         (level, format!("{said} | {cost} | {advice}"))
     }
 
     #[test]
-    fn a_dead_node_is_no_good_news_until_all_is_whole() {
+    fn a_dead_node_is_a_warning_until_its_copies_are_restored() {
         let mut scene = scene(3);
         let well = "All well: 3 nodes, every key has 2 copies. | No command has failed in the last ten \
                     minutes. | You may restart a node, one at a time.";
@@ -441,8 +452,9 @@ mod tests {
                     copy. New copies are made from 2026-11-18T11:07:10Z on. | Do not restart another node now.";
         assert_eq!(said(&scene), (Level::Care, dead.to_owned()));
         scene.members[2].is_placed = false;
-        let watched = Watched { whole_in: Some(Duration::from_secs(38)), ..Watched::default() };
-        let cost = verdict_on(&scene, watched).cost;
+        let observations =
+            Observations { recovery_eta: Some(Duration::from_secs(38)), ..Observations::default() };
+        let cost = verdict_on(&scene, observations).cost;
         assert_eq!(cost, "5,461 of 16,384 slots have one copy; fully replicated in about 40 s.");
         (scene.slots.single, scene.slots.short) = (0, 0);
         let whole = "All well: 2 nodes, every key has 2 copies. | node3 died at 2026-11-18T11:06:40Z; all data \
@@ -450,7 +462,7 @@ mod tests {
                      restarted, one at a time.";
         assert_eq!(said(&scene), (Level::Well, whole.to_owned()));
         scene.members[0].since.0 += 1;
-        let cost = verdict_on(&scene, Watched::default()).cost;
+        let cost = verdict_on(&scene, Observations::default()).cost;
         assert_eq!(cost, "node3 died at 2026-11-18T11:06:40Z.", "this node came later");
     }
 
@@ -461,8 +473,8 @@ mod tests {
             member.state = MemberState::Dead;
         }
         (scene.slots.gone, scene.slots.unserved, scene.slots.short) = (4_784, 4_784, 16_384);
-        let watched = Watched { unserved: true, ..Watched::default() };
-        let Verdict { level, said, cost, advice } = verdict_on(&scene, watched);
+        let observations = Observations { unserved: true, ..Observations::default() };
+        let Verdict { level, said, cost, advice } = verdict_on(&scene, observations);
         let text = format!("{said} | {cost} | {advice}");
         assert_eq!(level, Level::Bad);
         assert_eq!(
@@ -480,7 +492,8 @@ mod tests {
             (member.phase, member.state) = (Phase::Paused, MemberState::Dead);
         }
         (scene.slots.gone, scene.slots.unserved) = (4_784, 4_784);
-        let verdict = verdict_on(&scene, Watched { unserved: true, ..Watched::default() });
+        let verdict =
+            verdict_on(&scene, Observations { unserved: true, ..Observations::default() });
         assert_eq!(verdict.level, Level::Bad);
         assert_eq!(verdict.cost, "node2 and node3 stopped and could not hand over 4,784 slots.");
     }
@@ -514,11 +527,11 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_says_for_what() {
+    fn a_node_without_a_cluster_gives_the_reason() {
         let mut scene = scene(1);
         scene.waiting_for = Some("looking for members: 10.0.0.1:7401 (no answer)".to_owned());
-        let watched = Watched { is_lost: true, ..Watched::default() };
-        let lost = verdict_on(&scene, watched);
+        let observations = Observations { is_lost: true, ..Observations::default() };
+        let lost = verdict_on(&scene, observations);
         assert_eq!((lost.level, &*lost.said), (Level::Care, "node1 has not found its cluster."));
         assert_eq!(lost.cost, "It is looking for members: 10.0.0.1:7401 (no answer).");
         assert_eq!(scene.now, NOW);

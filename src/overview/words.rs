@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_said_as_people_write_them() {
+    fn numbers_names_and_estimates_are_formatted() {
         assert_eq!(
             [7, 999, 1_000, 16_384, 1_234_567].map(count).join(" "),
             "7 999 1,000 16,384 1,234,567"

@@ -47,7 +47,7 @@ async fn a_program_keeps_bytes_numbers_and_values() -> Result<(), Box<dyn Error>
 }
 
 #[tokio::test]
-async fn errors_say_what_happened() -> Result<(), Box<dyn Error>> {
+async fn errors_describe_their_cause() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
     let node = started(&folder).await?;
     let cache = node.cache();
@@ -100,10 +100,11 @@ async fn a_write_beyond_the_budget_is_out_of_memory() -> Result<(), Box<dyn Erro
 }
 
 #[tokio::test]
-async fn a_program_hears_what_happens_to_keys() -> Result<(), Box<dyn Error>> {
+async fn a_program_receives_key_events() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
     let node = started(&folder).await?;
-    let (cache, mut events) = (node.cache(), node.cache().events());
+    let cache = node.cache();
+    let mut events = node.cache().events();
     assert_eq!(events.next().await, Some(KeyEvent::Missed), "it is heard from now on");
     cache.set("a", "1").await?;
     cache.in_database(Db::new(3).expect("there are 16")).increment("n", 1).await?;
@@ -127,7 +128,7 @@ async fn a_program_hears_what_happens_to_keys() -> Result<(), Box<dyn Error>> {
 }
 
 #[tokio::test]
-async fn databases_are_apart_and_figures_move() -> Result<(), Box<dyn Error>> {
+async fn databases_are_separate_and_stats_count_reads() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
     let node = started(&folder).await?;
     let (zero, one): (Cache, Cache) =
@@ -151,11 +152,12 @@ async fn databases_are_apart_and_figures_move() -> Result<(), Box<dyn Error>> {
 
 /// The service watchdog relies on this check to find a hung part.
 #[tokio::test]
-async fn a_pulse_goes_through_every_lock() -> Result<(), Box<dyn Error>> {
+async fn the_liveness_check_takes_every_lock() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
     let node = started(&folder).await?;
     assert_eq!(node.pulse(Duration::from_secs(20)).await, Ok(()));
-    let (held, release) = (std::sync::mpsc::channel::<()>(), std::sync::mpsc::channel::<()>());
+    let held = std::sync::mpsc::channel::<()>();
+    let release = std::sync::mpsc::channel::<()>();
     let shared = std::sync::Arc::clone(node.cluster());
     let holder = std::thread::spawn(move || {
         let last = shared.store().shards() - 1;

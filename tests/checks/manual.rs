@@ -160,7 +160,7 @@ fn the_deployed_scrape_config_is_good() {
 }
 
 #[test]
-fn what_the_readme_links_to_exists() {
+fn the_links_of_the_readme_resolve() {
     let readme = fs::read_to_string(root().join("README.md")).unwrap();
     let links = readme.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     let local: Vec<&str> = links.filter(|link| !link.contains("://")).collect();

@@ -70,7 +70,8 @@ mod tests {
             (Validity::Bad("no certificate in it".to_owned()), Fail),
         ];
         for (validity, expected) in cases {
-            let (key, path) = (keys::TLS_CERT_FILE, "/etc/chickadee/client.pem".into());
+            let key = keys::TLS_CERT_FILE;
+            let path = "/etc/chickadee/client.pem".into();
             facts.certificates = vec![CertificateFile { key, path, validity }];
             let found = &certificates(&facts)[0];
             assert_eq!(found.level, expected, "{found:?}");

@@ -14,17 +14,17 @@ use super::Finding;
 use super::facts::{Facts, NodeFacts};
 
 /// The clock offset to a peer that causes a warning, in seconds. The alert uses the same value.
-const CLOCK_OFF: f64 = 1.0;
+const CLOCK_OFFSET_WARN: f64 = 1.0;
 /// The clock offset that fails the check, in seconds.
-const CLOCK_WRONG: f64 = 5.0;
+const CLOCK_OFFSET_FAIL: f64 = 5.0;
 /// The largest accepted ratio between two members' memory per unit of weight.
-const MEMORY_UNEVEN: f64 = 1.2;
+const MEMORY_RATIO_MAX: f64 = 1.2;
 
 /// A value causes a warning if it exceeds both the node's memory limit divided by this, and
-/// [`VALUE_NOTED`].
-const VALUE_LARGE: u64 = 20;
-/// See [`VALUE_LARGE`].
-const VALUE_NOTED: ByteSize = ByteSize(16 << 20);
+/// [`LARGE_VALUE_MIN`].
+const LARGE_VALUE_DIVISOR: u64 = 20;
+/// See [`LARGE_VALUE_DIVISOR`].
+const LARGE_VALUE_MIN: ByteSize = ByteSize(16 << 20);
 
 fn alive(node: &NodeFacts) -> impl Iterator<Item = &Member> {
     node.members.iter().filter(|member| member.state == MemberState::Alive)
@@ -40,7 +40,7 @@ pub(super) fn node(facts: &Facts) -> Vec<Finding> {
     let name = &node.status.node.name;
     vec![if node.reasons.is_empty() {
         let up = span(node.status.uptime_seconds);
-        Finding::ok(CHECK, format!("{name} is ready, up {up}, asked at {}", node.asked))
+        Finding::ok(CHECK, format!("{name} is ready, up {up}, asked at {}", node.endpoint))
     } else {
         Finding::fail(
             CHECK,
@@ -81,7 +81,8 @@ pub(super) fn members(facts: &Facts) -> Vec<Finding> {
             "`systemctl status chickadee` there; a host that is permanently gone needs no action",
         ));
     }
-    let (there, copies) = (node.ring.nodes.len(), node.ring.replicas);
+    let there = node.ring.nodes.len();
+    let copies = node.ring.replicas;
     let short = node.status.ring.slots_under_replicated;
     if there < usize::from(copies) {
         findings.push(Finding::warn(
@@ -126,10 +127,10 @@ pub(super) fn transactions(facts: &Facts) -> Vec<Finding> {
 pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "cluster facts";
     let Some(node) = facts.node_here() else { return Vec::new() };
-    let wished = &facts.config().cluster;
+    let configured = &facts.config().cluster;
     let is_given = |key| facts.loaded.origin(key) != Origin::Default;
     let mut findings = Vec::new();
-    let name = wished.name.as_str();
+    let name = configured.name.as_str();
     if is_given(keys::CLUSTER_NAME) && name != node.status.cluster {
         findings.push(Finding::fail(
             CHECK,
@@ -140,10 +141,10 @@ pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
             ),
         ));
     }
-    if is_given(keys::REPLICAS) && wished.replicas != node.ring.replicas {
+    if is_given(keys::REPLICAS) && configured.replicas != node.ring.replicas {
         findings.push(Finding::warn(
             CHECK,
-            format!("{} copies, the settings say {}", node.ring.replicas, wished.replicas),
+            format!("{} copies, the settings say {}", node.ring.replicas, configured.replicas),
             format!(
                 "{} applies only when a cluster is formed: make the settings agree",
                 keys::REPLICAS
@@ -151,7 +152,8 @@ pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
         ));
     }
     if findings.is_empty() {
-        let (cluster, copies) = (&node.status.cluster, node.ring.replicas);
+        let cluster = &node.status.cluster;
+        let copies = node.ring.replicas;
         findings.push(Finding::ok(CHECK, format!("{cluster}, {copies} copies of each slot")));
     }
     findings
@@ -167,10 +169,11 @@ pub(super) fn clocks(facts: &Facts) -> Vec<Finding> {
     let offsets: Vec<(String, f64)> = node.peers.iter().filter_map(offset).collect();
     let far = |limit: f64| {
         let far = offsets.iter().filter(move |(_, offset)| offset.abs() >= limit);
-        let tell = |(name, offset): &(String, f64)| format!("{name} is {offset:+.3} s off");
-        far.map(tell).collect::<Vec<_>>().join(", ")
+        let describe = |(name, offset): &(String, f64)| format!("{name} is {offset:+.3} s off");
+        far.map(describe).collect::<Vec<_>>().join(", ")
     };
-    let (wrong, off) = (far(CLOCK_WRONG), far(CLOCK_OFF));
+    let wrong = far(CLOCK_OFFSET_FAIL);
+    let off = far(CLOCK_OFFSET_WARN);
     let fix =
         "`chronyc tracking` or `timedatectl` on both, `chronyc makestep` on the one that is wrong";
     let worst = offsets.iter().map(|(_, offset)| offset.abs()).fold(0.0, f64::max);
@@ -244,8 +247,8 @@ pub(super) fn largest_value(facts: &Facts) -> Vec<Finding> {
     let Some(largest) = &node.largest else { return Vec::new() };
     let bytes = ByteSize(largest.bytes);
     let found = format!("{bytes}: {} in database {}", largest.key, largest.db);
-    let is_large = largest.bytes > node.status.store.limit_bytes / VALUE_LARGE;
-    vec![if is_large && largest.bytes > VALUE_NOTED.0 {
+    let is_large = largest.bytes > node.status.store.limit_bytes / LARGE_VALUE_DIVISOR;
+    vec![if is_large && largest.bytes > LARGE_VALUE_MIN.0 {
         Finding::warn(CHECK, found, "divide it among several keys: the nodes share them")
     } else {
         Finding::ok(CHECK, found)
@@ -279,8 +282,9 @@ pub(super) fn memory_per_weight(facts: &Facts) -> Vec<Finding> {
         size(most.0),
         shares.len()
     );
-    vec![if most.0 > least.0 * MEMORY_UNEVEN {
-        let (limit, weight) = (keys::MEMORY_LIMIT, keys::WEIGHT);
+    vec![if most.0 > least.0 * MEMORY_RATIO_MAX {
+        let limit = keys::MEMORY_LIMIT;
+        let weight = keys::WEIGHT;
         Finding::warn(
             CHECK,
             format!("{found}: it evicts while others have free memory"),
@@ -457,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_member_that_holds_up_an_upgrade_is_told() {
+    fn a_dead_member_that_blocks_an_upgrade_is_reported() {
         let waiting = |state| {
             let facts = with(|node| {
                 let waiting_for = vec!["n2".to_owned()];
@@ -478,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_that_differ_are_told_with_their_members() {
+    fn different_versions_are_reported_with_their_members() {
         assert_eq!(versions(&with(|_| {}))[0].level, Ok);
         let facts = with(|node| {
             node.members[1].version = Some("0.2.0".to_owned());

@@ -21,9 +21,9 @@ pub(super) struct Facts {
     /// The snapshot files in it that a node has set aside.
     pub(super) set_aside: SetAsideFiles,
     /// The secret file; `None` if none is set.
-    pub(super) secret: Option<Readable>,
+    pub(super) secret: Option<SecretFileState>,
     /// The file of client passwords; `None` if none is set.
-    pub(super) password: Option<Readable>,
+    pub(super) password: Option<SecretFileState>,
     /// The files of certificates.
     pub(super) certificates: Vec<CertificateFile>,
     /// The wall-clock time.
@@ -70,7 +70,7 @@ pub(super) enum Folder {
     /// It is writable. Holds the free space, if the system reports it.
     Writable(Option<ByteSize>),
     /// It does not exist, but can be created. Holds the free space.
-    ToBeMade(Option<ByteSize>),
+    Creatable(Option<ByteSize>),
     /// It cannot be written to or created. Holds the reason.
     Refused(String),
 }
@@ -86,7 +86,7 @@ pub(super) struct SetAsideFiles {
 
 /// The state of a file that holds a secret or passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Readable {
+pub(super) enum SecretFileState {
     /// It is valid and private.
     Good,
     /// This user may not read it.
@@ -154,7 +154,7 @@ pub(super) struct Seed {
 #[derive(Clone, Debug)]
 pub(super) struct NodeFacts {
     /// The admin address or socket that was queried.
-    pub(super) asked: String,
+    pub(super) endpoint: String,
     /// Whether the node runs on this machine.
     pub(super) is_here: bool,
     /// Its status.
@@ -178,11 +178,11 @@ pub(super) struct NodeFacts {
 }
 
 #[cfg(test)]
-pub(super) use made_up::{good, good_node, member};
+pub(super) use fixtures::{good, good_node, member};
 
 /// Healthy facts, which tests modify.
 #[cfg(test)]
-mod made_up {
+mod fixtures {
     use super::*;
     use crate::admin::status::{
         Addresses, MemberCounts, NodeStatus, RingNode, RingStatus, Stamp, StoreStatus,
@@ -285,7 +285,7 @@ mod made_up {
             slots_owned: 8192,
         };
         NodeFacts {
-            asked: "127.0.0.1:9400".to_owned(),
+            endpoint: "127.0.0.1:9400".to_owned(),
             is_here: true,
             status: status(1),
             reasons: Vec::new(),

@@ -10,7 +10,7 @@ use super::facts::{Facts, Folder};
 
 /// The minimum memory that a process needs beyond `memory.limit`. The estimate is a quarter of the
 /// limit if that is more.
-const MEMORY_BESIDE: u64 = 64 << 20;
+const MEMORY_OVERHEAD_MIN: u64 = 64 << 20;
 
 /// Checks the UDP receive buffer. QUIC loses packets if it is small.
 pub(super) fn receive_buffer(facts: &Facts) -> Vec<Finding> {
@@ -71,7 +71,7 @@ pub(super) fn memory(facts: &Facts) -> Vec<Finding> {
     let of_node = facts.node_here().map(|node| node.status.store.limit_bytes);
     let limit = of_node.unwrap_or_else(|| facts.config().memory.limit.0);
     let machine = facts.machine.memory;
-    let needed = limit.saturating_add((limit / 4).max(MEMORY_BESIDE));
+    let needed = limit.saturating_add((limit / 4).max(MEMORY_OVERHEAD_MIN));
     let found = format!("limit {}, machine or control group {machine}", ByteSize(limit));
     let less = ByteSize(machine.0 / 5 * 4);
     let fix = format!("set {} to {less} or less, such as 60%", keys::MEMORY_LIMIT);
@@ -107,7 +107,7 @@ pub(super) fn data_folder(facts: &Facts) -> Vec<Finding> {
     let path = facts.config().node.data_dir.display();
     let (found, free) = match &facts.folder {
         Folder::Writable(free) => (format!("{path} can be written to"), *free),
-        Folder::ToBeMade(free) => (format!("{path} will be made by the node"), *free),
+        Folder::Creatable(free) => (format!("{path} will be made by the node"), *free),
         Folder::Refused(why) if facts.node_here().is_some() && !facts.machine.is_root => {
             let found = format!("this user cannot access {path} ({why})");
             return vec![Finding::warn(CHECK, found, "run the doctor as root")];
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_must_leave_room_beside_the_entries() {
+    fn the_memory_limit_must_allow_for_overhead() {
         let mut facts = good();
         for (gib, expected) in [(4, Ok), (6, Ok), (7, Warn), (8, Fail), (9, Fail)] {
             facts.loaded.config.memory.limit = ByteSize(gib << 30);
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn huge_pages_unasked_are_warned_of() {
+    fn huge_pages_set_to_always_cause_a_warning() {
         let mut facts = good();
         assert_eq!(level(&huge_pages(&facts)), Ok);
         facts.machine.huge_pages = Some("always".to_owned());
@@ -293,15 +293,15 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_must_be_writable_and_have_room() {
+    fn the_folder_must_be_writable_and_have_free_space() {
         let mut facts = good();
         facts.loaded.config.memory.limit = ByteSize(1 << 30);
         facts.loaded.config.snapshot.enabled = true;
         let small = Some(ByteSize(1 << 20));
         for (folder, expected) in [
-            (Folder::ToBeMade(None), Ok),
+            (Folder::Creatable(None), Ok),
             (Folder::Writable(small), Warn),
-            (Folder::ToBeMade(small), Warn),
+            (Folder::Creatable(small), Warn),
             (Folder::Writable(Some(ByteSize(0))), Fail),
             (Folder::Refused("read-only".to_owned()), Fail),
         ] {

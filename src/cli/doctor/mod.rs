@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_tells_what_was_found_and_what_to_do() {
+    fn a_page_shows_findings_and_fixes() {
         let findings = [
             Finding::ok("ports", "free"),
             Finding::warn("clock", "n2 is 2 s ahead", "set it"),
@@ -153,7 +153,7 @@ mod tests {
 
     /// A healthy machine passes, with and without a node.
     #[test]
-    fn every_check_is_content_with_a_good_machine() {
+    fn every_check_passes_on_a_healthy_machine() {
         let facts = facts::good();
         let findings: Vec<Finding> = CHECKS.iter().flat_map(|check| check(&facts)).collect();
         let bad: Vec<&Finding> =

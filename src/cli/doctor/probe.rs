@@ -24,12 +24,12 @@ use crate::tls::{Secret, SecretError};
 use crate::types::{ByteSize, text_file};
 
 use super::facts::{
-    CertificateFile, Facts, Folder, MachineFacts, NodeFacts, Port, PortState, Readable, Seed,
-    SetAsideFiles, Validity,
+    CertificateFile, Facts, Folder, MachineFacts, NodeFacts, Port, PortState, SecretFileState,
+    Seed, SetAsideFiles, Validity,
 };
 
 /// How long a seed's name may take to resolve.
-const RESOLVE: Duration = Duration::from_secs(5);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The file with the mode of transparent huge pages.
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 /// The permission bits for users other than the owner and the group.
@@ -41,7 +41,7 @@ pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
     let mut seeds = Vec::new();
     for seed in &config.cluster.join {
         let name = seed_address(seed);
-        let resolved = within(RESOLVE, Net::Os.resolve(&name)).await;
+        let resolved = within(RESOLVE_TIMEOUT, Net::Os.resolve(&name)).await;
         let addresses = resolved
             .unwrap_or_else(|| Err(ErrorKind::TimedOut.into()))
             .map_err(|error| error.to_string());
@@ -104,39 +104,41 @@ fn folder(path: &Path) -> Folder {
         return Folder::Refused(format!("{} is not a folder", existing.display()));
     }
     let free = available_in(existing).ok().flatten().map(ByteSize);
-    if existing == path { Folder::Writable(free) } else { Folder::ToBeMade(free) }
+    if existing == path { Folder::Writable(free) } else { Folder::Creatable(free) }
 }
 
-fn secret(path: &Path) -> Readable {
+fn secret(path: &Path) -> SecretFileState {
     match Secret::read(path) {
-        Ok(_) => Readable::Good,
+        Ok(_) => SecretFileState::Good,
         Err(SecretError::Read { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
-            Readable::Denied
+            SecretFileState::Denied
         }
-        Err(error @ SecretError::Exposed { .. }) => Readable::Exposed(error.to_string()),
-        Err(error) => Readable::Bad(error.to_string()),
+        Err(error @ SecretError::Exposed { .. }) => SecretFileState::Exposed(error.to_string()),
+        Err(error) => SecretFileState::Bad(error.to_string()),
     }
 }
 
-fn password(path: &Path) -> Readable {
+fn password(path: &Path) -> SecretFileState {
     let mode = fs::metadata(path).map(|file| file.permissions().mode());
     let text = fs::read(path);
     match (mode, text) {
         (Err(error), _) | (_, Err(error)) if error.kind() == ErrorKind::PermissionDenied => {
-            Readable::Denied
+            SecretFileState::Denied
         }
-        (Err(error), _) | (_, Err(error)) => Readable::Bad(format!("{}: {error}", path.display())),
+        (Err(error), _) | (_, Err(error)) => {
+            SecretFileState::Bad(format!("{}: {error}", path.display()))
+        }
         (_, Ok(text)) if let Some(why) = without_password(&text) => {
-            Readable::Bad(format!("{} {why}", path.display()))
+            SecretFileState::Bad(format!("{} {why}", path.display()))
         }
         (Ok(mode), Ok(_)) if mode & OTHERS != 0 => {
             let mode = mode & 0o777;
-            Readable::Exposed(format!(
+            SecretFileState::Exposed(format!(
                 "{} is open to other users (mode {mode:03o})",
                 path.display()
             ))
         }
-        (Ok(_), Ok(_)) => Readable::Good,
+        (Ok(_), Ok(_)) => SecretFileState::Good,
     }
 }
 
@@ -150,7 +152,8 @@ fn without_password(bytes: &[u8]) -> Option<String> {
 }
 
 fn certificates(config: &Config) -> Vec<CertificateFile> {
-    let (client, security) = (&config.client, &config.security);
+    let client = &config.client;
+    let security = &config.security;
     let files = [
         (keys::TLS_CERT_FILE, &client.tls_cert_file),
         (keys::TLS_CLIENT_CA_FILE, &client.tls_client_ca_file),
@@ -175,8 +178,8 @@ fn validity(path: &Path, any_will_do: bool) -> Validity {
         }
         Err(error) => return Validity::Bad(error.to_string()),
     };
-    let (begins, ends) =
-        (found.iter().map(|one| one.not_before), found.iter().map(|one| one.not_after));
+    let begins = found.iter().map(|one| one.not_before);
+    let ends = found.iter().map(|one| one.not_after);
     let (from, until) =
         if any_will_do { (begins.min(), ends.max()) } else { (begins.max(), ends.min()) };
     let none = || Validity::Bad(format!("{} holds no certificate", path.display()));
@@ -248,16 +251,16 @@ mod tests {
         let folder_of = tempfile::tempdir().unwrap();
         let at = folder_of.path();
         assert!(matches!(folder(at), Folder::Writable(Some(free)) if free.0 > 0));
-        assert!(matches!(folder(&at.join("a/b")), Folder::ToBeMade(Some(_))));
+        assert!(matches!(folder(&at.join("a/b")), Folder::Creatable(Some(_))));
         let hex = "0123456789abcdef".repeat(4);
-        assert_eq!(secret(&file(at, "good", 0o600, &hex)), Readable::Good);
-        assert!(matches!(secret(&file(at, "open", 0o644, &hex)), Readable::Exposed(_)));
-        assert!(matches!(secret(&file(at, "short", 0o600, "abc")), Readable::Bad(_)));
-        assert!(matches!(secret(&at.join("none")), Readable::Bad(_)));
-        assert_eq!(password(&file(at, "password", 0o640, "x")), Readable::Good);
-        assert!(matches!(password(&file(at, "shown", 0o644, "x")), Readable::Exposed(_)));
-        assert!(matches!(password(&file(at, "blank", 0o600, " \n")), Readable::Bad(_)));
-        assert!(matches!(password(&at.join("none")), Readable::Bad(_)));
+        assert_eq!(secret(&file(at, "good", 0o600, &hex)), SecretFileState::Good);
+        assert!(matches!(secret(&file(at, "open", 0o644, &hex)), SecretFileState::Exposed(_)));
+        assert!(matches!(secret(&file(at, "short", 0o600, "abc")), SecretFileState::Bad(_)));
+        assert!(matches!(secret(&at.join("none")), SecretFileState::Bad(_)));
+        assert_eq!(password(&file(at, "password", 0o640, "x")), SecretFileState::Good);
+        assert!(matches!(password(&file(at, "shown", 0o644, "x")), SecretFileState::Exposed(_)));
+        assert!(matches!(password(&file(at, "blank", 0o600, " \n")), SecretFileState::Bad(_)));
+        assert!(matches!(password(&at.join("none")), SecretFileState::Bad(_)));
         assert!(matches!(folder(&at.join("good/below")), Folder::Refused(_)));
     }
 

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::admin::stats::samples;
 use crate::admin::status::{Member, Status};
-use crate::cli::admin_client::Ask;
+use crate::cli::admin_client::AdminClient;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::lenient;
@@ -20,18 +20,18 @@ use crate::types::MemberState;
 use super::facts::NodeFacts;
 
 /// The timeout for another member, whose admin address may be unreachable from here.
-const MEMBER_PATIENCE: Duration = Duration::from_secs(1);
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most other members that are queried.
-const MEMBERS_ASKED: usize = 64;
+const MEMBERS_QUERIED_MAX: usize = 64;
 
 /// Queries the node. If a flag names one, it must answer. Otherwise the admin addresses in the
 /// settings are tried, and `None` means that no node answers there.
 pub(super) async fn node(common: &Common, config: &Config) -> Result<Option<NodeFacts>, Failure> {
     if common.names_a_node() {
-        return facts(&Ask::looking(common)?).await.map(Some);
+        return facts(&AdminClient::for_query(common)?).await.map(Some);
     }
-    for ask in of_settings(config) {
-        match facts(&ask).await {
+    for admin_client in of_settings(config) {
+        match facts(&admin_client).await {
             Err(Failure::Unreachable(_)) => {}
             answered => return answered.map(Some),
         }
@@ -40,22 +40,22 @@ pub(super) async fn node(common: &Common, config: &Config) -> Result<Option<Node
 }
 
 /// Returns the local admin endpoints of a node with these settings.
-fn of_settings(config: &Config) -> Vec<Ask> {
+fn of_settings(config: &Config) -> Vec<AdminClient> {
     let here = |address: SocketAddr| match address.ip() {
         ip if ip.is_unspecified() => SocketAddr::from((Ipv4Addr::LOCALHOST, address.port())),
         _ => address,
     };
     let listens = config.admin.listen.iter().filter(|address| address.port() != 0);
-    let tcp = listens.map(|address| Ask::Tcp(here(*address).to_string()));
-    [Ask::Unix(config.admin.socket.clone())].into_iter().chain(tcp).collect()
+    let tcp = listens.map(|address| AdminClient::Tcp(here(*address).to_string()));
+    [AdminClient::Unix(config.admin.socket.clone())].into_iter().chain(tcp).collect()
 }
 
 /// Returns whether the endpoint is on this machine.
-fn is_here(ask: &Ask) -> bool {
-    match ask {
-        Ask::Unix(_) => true,
-        Ask::Tcp(_) => {
-            let host = ask.host().trim_matches(['[', ']']);
+fn is_here(admin_client: &AdminClient) -> bool {
+    match admin_client {
+        AdminClient::Unix(_) => true,
+        AdminClient::Tcp(_) => {
+            let host = admin_client.host().trim_matches(['[', ']']);
             host == "localhost" || host.parse().is_ok_and(is_own_address)
         }
     }
@@ -66,23 +66,26 @@ fn is_own_address(ip: IpAddr) -> bool {
     std::net::UdpSocket::bind((ip, 0)).is_ok()
 }
 
-async fn facts(ask: &Ask) -> Result<NodeFacts, Failure> {
+async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
     let mut gaps = BTreeSet::new();
-    let members: Vec<Member> = read(ask, "/v1/members", &mut gaps).await?;
+    let members: Vec<Member> = read(admin_client, "/v1/members", &mut gaps).await?;
     // Key names are not served over TCP.
-    let largest = match ask {
-        Ask::Unix(_) => ask.get_if_offered("/v1/largest").await?.unwrap_or_default(),
-        Ask::Tcp(_) => Value::Null,
+    let largest = match admin_client {
+        AdminClient::Unix(_) => {
+            admin_client.get_if_offered("/v1/largest").await?.unwrap_or_default()
+        }
+        AdminClient::Tcp(_) => Value::Null,
     };
     Ok(NodeFacts {
-        asked: ask.to_string(),
-        is_here: is_here(ask),
-        status: read(ask, "/v1/status", &mut gaps).await?,
-        reasons: ask.reasons().await?,
-        peers: read(ask, "/v1/peers", &mut gaps).await?,
-        ring: read(ask, "/v1/ring", &mut gaps).await?,
-        largest: lenient::read(&largest, &mut gaps).map_err(|error| ask.unreadable(&error))?,
-        figures: figures(&ask.text("/metrics").await?),
+        endpoint: admin_client.to_string(),
+        is_here: is_here(admin_client),
+        status: read(admin_client, "/v1/status", &mut gaps).await?,
+        reasons: admin_client.reasons().await?,
+        peers: read(admin_client, "/v1/peers", &mut gaps).await?,
+        ring: read(admin_client, "/v1/ring", &mut gaps).await?,
+        largest: lenient::read(&largest, &mut gaps)
+            .map_err(|error| admin_client.unreadable(&error))?,
+        figures: figures(&admin_client.text("/metrics").await?),
         others: others(&members, &mut gaps).await,
         members,
         gaps,
@@ -91,11 +94,12 @@ async fn facts(ask: &Ask) -> Result<NodeFacts, Failure> {
 
 /// Reads the response to `path` from a node of any release.
 async fn read<T: DeserializeOwned>(
-    ask: &Ask,
+    admin_client: &AdminClient,
     path: &str,
     gaps: &mut BTreeSet<String>,
 ) -> Result<T, Failure> {
-    lenient::read(&ask.get(path).await?, gaps).map_err(|error| ask.unreadable(&error))
+    lenient::read(&admin_client.get(path).await?, gaps)
+        .map_err(|error| admin_client.unreadable(&error))
 }
 
 /// Parses metrics into a map by name, without the name's first word. The series of each metric are
@@ -114,11 +118,11 @@ async fn others(members: &[Member], gaps: &mut BTreeSet<String>) -> BTreeMap<Str
     let alive =
         members.iter().filter(|member| !member.is_self && member.state == MemberState::Alive);
     let mut others = BTreeMap::new();
-    for member in alive.take(MEMBERS_ASKED) {
+    for member in alive.take(MEMBERS_QUERIED_MAX) {
         let Some(address) = member.admin else { continue };
-        let ask = Ask::Tcp(address.to_string());
+        let admin_client = AdminClient::Tcp(address.to_string());
         if let Some(Ok(status)) =
-            within(MEMBER_PATIENCE, read::<Status>(&ask, "/v1/status", gaps)).await
+            within(MEMBER_TIMEOUT, read::<Status>(&admin_client, "/v1/status", gaps)).await
             && status.node.id == member.id
         {
             others.insert(member.id.clone(), status);
@@ -139,9 +143,9 @@ mod tests {
             ("192.0.2.1:9400", false),
             ("node7:9400", false),
         ] {
-            assert_eq!(is_here(&Ask::tcp(address).unwrap()), here, "{address}");
+            assert_eq!(is_here(&AdminClient::tcp(address).unwrap()), here, "{address}");
         }
-        assert!(is_here(&Ask::Unix("/run/admin.sock".into())));
+        assert!(is_here(&AdminClient::Unix("/run/admin.sock".into())));
     }
 
     #[test]
@@ -155,11 +159,11 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_asked_where_its_settings_say() {
+    fn a_node_is_queried_at_its_configured_endpoints() {
         let mut config = Config::on_loopback("n1".parse().unwrap(), "/data");
         assert_eq!(of_settings(&config).len(), 1, "port 0 could be any");
         config.admin.listen = vec!["0.0.0.0:9400".parse().unwrap()];
-        let asked: Vec<String> = of_settings(&config).iter().map(ToString::to_string).collect();
-        assert_eq!(asked, ["/data/admin.sock", "127.0.0.1:9400"]);
+        let endpoint: Vec<String> = of_settings(&config).iter().map(ToString::to_string).collect();
+        assert_eq!(endpoint, ["/data/admin.sock", "127.0.0.1:9400"]);
     }
 }

@@ -12,7 +12,8 @@ pub(super) fn ports(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "ports";
     let node = facts.node_here();
     let mut findings = Vec::new();
-    let (mut free, mut held) = (0, 0);
+    let mut free = 0;
+    let mut held = 0;
     for port in &facts.ports {
         let Port { key, address, state } = port;
         match state {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use crate::config::keys;
 
 use super::Finding;
-use super::facts::{Facts, Readable};
+use super::facts::{Facts, SecretFileState};
 
 /// Checks the secret file, which keeps unauthorized nodes out of the cluster.
 pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
@@ -49,16 +49,16 @@ pub(super) fn password(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-fn finding_of(check: &'static str, state: &Readable, path: &str, make: &str) -> Finding {
+fn finding_of(check: &'static str, state: &SecretFileState, path: &str, make: &str) -> Finding {
     match state {
-        Readable::Good => Finding::ok(check, format!("{path} is good")),
-        Readable::Denied => Finding::warn(
+        SecretFileState::Good => Finding::ok(check, format!("{path} is good")),
+        SecretFileState::Denied => Finding::warn(
             check,
             format!("this user may not read {path}"),
             "run the doctor as root, or as the node's user",
         ),
-        Readable::Exposed(why) => Finding::fail(check, why, format!("chmod 600 {path}")),
-        Readable::Bad(why) => Finding::fail(check, why, make),
+        SecretFileState::Exposed(why) => Finding::fail(check, why, format!("chmod 600 {path}")),
+        SecretFileState::Bad(why) => Finding::fail(check, why, make),
     }
 }
 
@@ -75,10 +75,10 @@ mod tests {
         facts.loaded.config.security.secret_file = Some("/etc/chickadee/secret".into());
         facts.loaded.config.client.password_file = Some("/etc/chickadee/password".into());
         for (state, expected) in [
-            (Readable::Good, Ok),
-            (Readable::Denied, Warn),
-            (Readable::Exposed("open to other users".to_owned()), Fail),
-            (Readable::Bad("too short".to_owned()), Fail),
+            (SecretFileState::Good, Ok),
+            (SecretFileState::Denied, Warn),
+            (SecretFileState::Exposed("open to other users".to_owned()), Fail),
+            (SecretFileState::Bad("too short".to_owned()), Fail),
         ] {
             facts.secret = Some(state.clone());
             facts.password = Some(state.clone());

@@ -329,15 +329,15 @@ fn put(
     Ok(())
 }
 
-type Given = (&'static Setting, Raw, Origin);
+type Assignment = (&'static Setting, Raw, Origin);
 
-fn read_file(file: FileText<'_>) -> Result<Vec<Given>, ConfigError> {
-    let at = |offset: usize| place(file, offset);
+fn read_file(file: FileText<'_>) -> Result<Vec<Assignment>, ConfigError> {
+    let at = |offset: usize| origin_at(file, offset);
     let document = DeTable::parse(file.text).map_err(|error| ConfigError::Syntax {
         origin: at(error.span().map_or(0, |span| span.start)),
         message: error.message().trim().replace('\n', ", "),
     })?;
-    let mut given = Vec::new();
+    let mut assignments = Vec::new();
     for (section, value) in document.get_ref() {
         let origin = at(section.span().start);
         let DeValue::Table(table) = value.get_ref() else {
@@ -356,11 +356,11 @@ fn read_file(file: FileText<'_>) -> Result<Vec<Given>, ConfigError> {
                 key: row.key,
                 message: "takes a text, a number, a boolean or a list of them".to_owned(),
             })?;
-            given.push((row, raw, origin));
+            assignments.push((row, raw, origin));
         }
     }
-    given.sort_by(|(_, _, a), (_, _, b)| a.cmp(b));
-    Ok(given)
+    assignments.sort_by(|(_, _, a), (_, _, b)| a.cmp(b));
+    Ok(assignments)
 }
 
 /// Returns the strings of a TOML value, or `None` for a type that no setting takes.
@@ -380,7 +380,7 @@ fn texts(value: &DeValue<'_>) -> Option<Raw> {
     }
 }
 
-fn place(file: FileText<'_>, offset: usize) -> Origin {
+fn origin_at(file: FileText<'_>, offset: usize) -> Origin {
     let before = file.text.get(..offset).unwrap_or(file.text);
     let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
     Origin::File {
@@ -396,11 +396,11 @@ fn place(file: FileText<'_>, offset: usize) -> Origin {
 /// `chickadee` or `chickadee-admin`, these variables have the prefix of settings. They are ignored.
 pub fn service_variables(environment: &BTreeMap<String, String>) -> Vec<&str> {
     let ours = environment.iter().filter(|(name, _)| name.starts_with(VARIABLE_PREFIX));
-    ours.filter(|(name, text)| tells_of_a_service(name, text)).map(|(name, _)| &**name).collect()
+    ours.filter(|(name, text)| is_service_variable(name, text)).map(|(name, _)| &**name).collect()
 }
 
 /// Returns whether a variable has the name and value that Kubernetes uses for a service.
-fn tells_of_a_service(name: &str, text: &str) -> bool {
+fn is_service_variable(name: &str, text: &str) -> bool {
     let is_number = |word: &str| word.parse::<u16>().is_ok();
     let words: Vec<&str> = name.split('_').collect();
     match words.as_slice() {
@@ -413,22 +413,24 @@ fn tells_of_a_service(name: &str, text: &str) -> bool {
     }
 }
 
-fn read_environment(environment: &BTreeMap<String, String>) -> Result<Vec<Given>, ConfigError> {
-    let mut given = Vec::new();
+fn read_environment(
+    environment: &BTreeMap<String, String>,
+) -> Result<Vec<Assignment>, ConfigError> {
+    let mut assignments = Vec::new();
     let ours = environment.iter().filter(|(name, _)| name.starts_with(VARIABLE_PREFIX));
     for (name, text) in ours.filter(|(name, _)| !OTHER_VARIABLES.contains(&name.as_str())) {
         let origin = Origin::Variable(name.clone());
         let Some(row) = SETTINGS.iter().find(|row| row.variable() == *name) else {
-            if tells_of_a_service(name, text) {
+            if is_service_variable(name, text) {
                 continue;
             }
             let known = SETTINGS.iter().map(Setting::variable);
             let nearest = nearest(name, known);
             return Err(ConfigError::Unknown { origin, name: name.clone(), nearest });
         };
-        given.push((row, Raw(vec![text.clone()]), origin));
+        assignments.push((row, Raw(vec![text.clone()]), origin));
     }
-    Ok(given)
+    Ok(assignments)
 }
 
 fn unknown(name: &str, origin: &Origin) -> ConfigError {
@@ -448,14 +450,14 @@ fn unknown(name: &str, origin: &Origin) -> ConfigError {
 fn nearest(name: &str, candidates: impl Iterator<Item = String>) -> Option<String> {
     let worst = name.chars().count() / 3 + 1;
     candidates
-        .map(|candidate| (edits(name, &candidate), candidate))
-        .filter(|(edits, _)| *edits <= worst)
+        .map(|candidate| (edit_distance(name, &candidate), candidate))
+        .filter(|(edit_distance, _)| *edit_distance <= worst)
         .min()
         .map(|(_, candidate)| candidate)
 }
 
 /// Returns the Levenshtein distance between `a` and `b`.
-fn edits(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, from) in a.chars().enumerate() {

@@ -66,15 +66,16 @@ fn the_defaults_are_valid_and_come_back_as_they_are() {
 }
 
 #[test]
-fn every_row_is_whole_and_its_names_are_its_own() {
+fn every_row_is_complete_and_its_names_are_unique() {
     let mut names = BTreeSet::new();
     for row in SETTINGS {
         assert!(row.doc.ends_with('.') || row.doc.contains(", such as"), "{}", row.key);
         assert!(row.default.is_empty() != row.fallback.is_empty(), "{}", row.key);
         assert!(names.insert(row.variable()) && names.insert(row.long_flag()), "{}", row.key);
         assert!(row.flag.is_none_or(|flag| names.insert(flag.to_owned())), "{}", row.key);
-        let told = |name| row.more.contains(&format!("the file `{name}` in `$CREDENTIALS_DIREC"));
-        assert!(row.credential.is_none_or(told), "{}", row.key);
+        let is_documented =
+            |name| row.more.contains(&format!("the file `{name}` in `$CREDENTIALS_DIREC"));
+        assert!(row.credential.is_none_or(is_documented), "{}", row.key);
     }
 }
 
@@ -107,7 +108,7 @@ fn listeners_and_seeds_take_one_or_a_list() {
 }
 
 #[test]
-fn a_wrong_name_is_placed_and_the_nearest_is_named() {
+fn an_unknown_name_is_located_and_the_nearest_is_suggested() {
     let wrong = |text| file(text).unwrap_err();
     let message = wrong("[memory]\nlimt = 3\n");
     assert_eq!(
@@ -129,8 +130,8 @@ fn a_wrong_name_is_placed_and_the_nearest_is_named() {
 
 /// A Kubernetes service named `chickadee` must not keep the nodes in its namespace from starting.
 #[test]
-fn what_kubernetes_tells_of_services_is_passed_over_and_mistakes_are_not() {
-    let told = [
+fn kubernetes_service_variables_are_ignored_and_typos_are_not() {
+    let service = [
         ("CHICKADEE_NODE_PORT", "udp://10.96.0.8:7400"),
         ("CHICKADEE_NODE_PORT_7400_UDP", "udp://10.96.0.8:7400"),
         ("CHICKADEE_PORT", "tcp://10.96.0.7:6379"),
@@ -143,11 +144,11 @@ fn what_kubernetes_tells_of_services_is_passed_over_and_mistakes_are_not() {
         ("CHICKADEE_SERVICE_PORT_CLIENT_TLS", "6380"),
     ];
     let also = [("CHICKADEE_NODE_NAME", "n7"), ("REDIS_PORT", "tcp://10.96.0.9:6379")];
-    let loaded = load_all("", &[&told[..], &also[..]].concat(), &[]).unwrap();
+    let loaded = load_all("", &[&service[..], &also[..]].concat(), &[]).unwrap();
     assert_eq!(loaded.config.node.name.as_str(), "n7");
     let own = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
-    let environment = told.iter().chain(&also).map(own).collect();
-    assert_eq!(service_variables(&environment), told.map(|(name, _)| name));
+    let environment = service.iter().chain(&also).map(own).collect();
+    assert_eq!(service_variables(&environment), service.map(|(name, _)| name));
     for (name, text) in [
         ("CHICKADEE_PORT", "6379"),
         ("CHICKADEE_CLIENT_PORT", "6379"),
@@ -157,12 +158,12 @@ fn what_kubernetes_tells_of_services_is_passed_over_and_mistakes_are_not() {
         assert!(load_all("", &[(name, text)], &[]).is_err(), "{name}");
     }
     for row in SETTINGS {
-        assert!(!tells_of_a_service(&row.variable(), "tcp://x:1"), "{}", row.key);
+        assert!(!is_service_variable(&row.variable(), "tcp://x:1"), "{}", row.key);
     }
 }
 
 #[test]
-fn a_wrong_value_is_placed_and_explained() {
+fn a_wrong_value_is_located_and_explained() {
     for (text, part) in [
         ("[cluster]\nreplicas = 9", "a.toml:2:12: cluster.replicas: 9 is out of range: 1 to 8"),
         ("[cluster]\nacks = \"most\"", "\"most\" is none of one, quorum, all"),
@@ -181,7 +182,7 @@ fn a_wrong_value_is_placed_and_explained() {
 }
 
 #[test]
-fn what_is_shown_is_read_as_the_same_settings() {
+fn shown_settings_load_unchanged() {
     let large = "memory.limit = \"6TiB\"";
     for text in ["admin.listen = []", large, "node.data_dir = \"/a\\u000e \\\"b\\\" \\\\ 'c'\""] {
         let loaded = file(text).unwrap();
@@ -207,7 +208,7 @@ fn a_listener_beyond_loopback_needs_a_secret_or_password() {
 }
 
 #[test]
-fn a_credential_stands_in_where_nothing_is_set() {
+fn a_credential_is_used_if_nothing_is_set() {
     let mut machine = machine();
     machine.credentials.insert("secret", PathBuf::from("/run/c/secret"));
     let open = "gossip.listen = \"10.0.0.1:7400\"\n";
@@ -240,7 +241,7 @@ fn settings_that_do_not_go_together_are_refused() {
 }
 
 #[test]
-fn a_second_reading_changes_what_can_change_if_it_goes_with_the_rest() {
+fn a_reload_applies_reloadable_settings_unless_they_conflict() {
     let before = file("[client]\nlisten = \"0.0.0.0:1\"\npassword_file = \"/p\"\n").unwrap().config;
     let again = |text: &str| before.reloaded(&file(text).unwrap());
     let both = "[client]\nlisten = \"0.0.0.0:1\"\npassword_file = \"/q\"\nmax_clients = 9\n\

@@ -12,16 +12,16 @@ use crate::persist::{SnapshotError, SnapshotHead, SnapshotReader};
 use crate::runtime::tasks::Executor;
 use crate::types::Phase;
 
-use super::Inner;
-use super::snapshots::AT_A_TIME;
+use super::NodeState;
+use super::snapshots::BATCH_BYTES;
 
 /// Pieces that are loaded before the task yields.
-const BEFORE_A_TURN: usize = 4;
+const PIECES_PER_YIELD: usize = 4;
 /// How often unused files are counted again while there are any.
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(2);
 
-const WENT_ON: &str = "it is outdated, and the cluster has served since";
-const MAY_HAVE_GONE_ON: &str =
+const REASON_SUPERSEDED: &str = "it is outdated, and the cluster has served since";
+const REASON_UNPROVED: &str =
     "it is outdated, and a former member that may have served since is missing or has no snapshot";
 
 /// The next pieces of a file that is being loaded.
@@ -35,8 +35,10 @@ struct Batch {
 
 impl Batch {
     fn read(mut reader: SnapshotReader) -> Self {
-        let (mut pieces, mut bytes, mut fault) = (Vec::new(), 0, None);
-        while bytes < AT_A_TIME {
+        let mut pieces = Vec::new();
+        let mut bytes = 0;
+        let mut fault = None;
+        while bytes < BATCH_BYTES {
             match reader.next_body() {
                 Ok(Some(piece)) => {
                     bytes += piece.len();
@@ -65,7 +67,7 @@ impl LoadResult {
     }
 }
 
-impl Inner {
+impl NodeState {
     /// Starts the task that loads the snapshot file. Must be called before this node joins, so that
     /// no peer concludes that it has no data. `last_write` is the clock from the node file.
     pub(super) fn begin_warm_start(self: &Arc<Self>, last_write: u64, control: &Executor) {
@@ -76,7 +78,8 @@ impl Inner {
         if loads {
             self.shared.begin_loading();
         }
-        let (node, mut stop) = (Arc::clone(self), self.tasks.stop_signal());
+        let node = Arc::clone(self);
+        let mut stop = self.tasks.stop_signal();
         self.tasks.spawn_on(control, "snapshot", async move {
             let work = async {
                 if loads {
@@ -112,11 +115,12 @@ impl Inner {
     }
 
     async fn load_own(&self, reader: SnapshotReader) {
-        let (head, began) = (reader.head, self.clock.now());
+        let head = reader.head;
+        let began = self.clock.now();
         let outdated = self.as_outdated(head);
         if let Some(snapshot) = outdated {
             if self.shared.judge_outdated(snapshot) == Some(SnapshotFate::Superseded) {
-                self.disk.set_aside_superseded(WENT_ON).await;
+                self.disk.set_aside_superseded(REASON_SUPERSEDED).await;
                 return self.shared.loaded(0);
             }
             self.shared.begin_loading_outdated();
@@ -139,8 +143,8 @@ impl Inner {
             match fate {
                 SnapshotFate::Usable => tracing::info!("outdated snapshot is used"),
                 _ if fault.is_some() => tracing::warn!("outdated snapshot is not used"),
-                SnapshotFate::Superseded => self.disk.set_aside_superseded(WENT_ON).await,
-                SnapshotFate::Unproved => self.disk.set_aside_unused(MAY_HAVE_GONE_ON).await,
+                SnapshotFate::Superseded => self.disk.set_aside_superseded(REASON_SUPERSEDED).await,
+                SnapshotFate::Unproved => self.disk.set_aside_unused(REASON_UNPROVED).await,
             }
             self.shared.settle_outdated(fate);
         }
@@ -157,12 +161,14 @@ impl Inner {
         let taken_at = clock.map_or(head.taken_at, hlc::wall_of);
         let age = Duration::from_millis(self.clock.wall().0.abs_diff(taken_at.0));
         let is_outdated = age >= self.members.table().facts.tombstone_grace;
-        let (clock, interval) = (hlc::reading_at(taken_at), self.config.snapshot.interval);
+        let clock = hlc::reading_at(taken_at);
+        let interval = self.config.snapshot.interval;
         is_outdated.then_some(OutdatedSnapshot { clock, interval })
     }
 
     async fn load_pieces(&self, reader: SnapshotReader) -> LoadResult {
-        let (mut result, mut next) = (LoadResult::default(), Some(reader));
+        let mut result = LoadResult::default();
+        let mut next = Some(reader);
         while let Some(reader) = next.take() {
             let batch = self.disk.files.run(|_| Ok::<_, SnapshotError>(Batch::read(reader))).await;
             let batch = batch.unwrap_or_else(|error| Batch {
@@ -179,7 +185,7 @@ impl Inner {
                     Ok(loaded) => result.records.add(loaded),
                     Err(error) => result.note_fault(&format!("a piece is not understood: {error}")),
                 }
-                if number % BEFORE_A_TURN == 0 {
+                if number % PIECES_PER_YIELD == 0 {
                     tokio::task::yield_now().await;
                 }
             }
@@ -203,7 +209,7 @@ impl Inner {
                 return;
             }
         }
-        let _one_at_a_time = self.disk.turn.acquire().await;
+        let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
         if self.config.snapshot.interval.is_zero() && !self.stopping.is_open() {
             self.disk.discard().await;
         }

@@ -175,7 +175,8 @@ impl Fleet {
 
     /// Returns the keys that a client finds.
     async fn keys(&self) -> Vec<usize> {
-        let (node, mut found) = (self.nodes.iter().flatten().next().unwrap(), Vec::new());
+        let node = self.nodes.iter().flatten().next().unwrap();
+        let mut found = Vec::new();
         for key in 0..KEYS {
             if let Reply::Bulk(_) = command(node, &[b"GET", key.to_string().as_bytes()]).await {
                 found.push(key);
