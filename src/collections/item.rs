@@ -91,8 +91,8 @@ impl Layout {
     ) -> Option<usize> {
         let before = if self == Self::Ranked { SCORE } else { 0 };
         let length_len = if name.len() < usize::from(TIMED) { 1 } else { 5 };
-        let (last, last_at) =
-            (name.last_chunk::<2>(), before + length_len + name.len().saturating_sub(2));
+        let last = name.last_chunk::<2>();
+        let last_at = before + length_len + name.len().saturating_sub(2);
         let mut at = 0;
         while at < bytes.len() {
             let may_be = last.is_none() || bytes.get(at + last_at..)?.first_chunk() == last;
@@ -128,7 +128,8 @@ impl Layout {
 
     /// Returns the offsets of all items.
     pub(super) fn starts(self, bytes: &[u8]) -> Vec<usize> {
-        let (mut starts, mut at) = (Vec::with_capacity(64), 0);
+        let mut starts = Vec::with_capacity(64);
+        let mut at = 0;
         while at < bytes.len()
             && let Some(end) = self.end(bytes, at).filter(|end| *end <= bytes.len())
         {
@@ -179,7 +180,8 @@ impl Layout {
 
 /// Skips up to `count` items in `length` bytes. Returns the offset reached and the number skipped.
 fn walk(length: usize, count: usize, end: impl Fn(usize) -> Option<usize>) -> (usize, usize) {
-    let (mut at, mut nth) = (0, 0);
+    let mut at = 0;
+    let mut nth = 0;
     while nth < count
         && at < length
         && let Some(end) = end(at).filter(|end| *end <= length)
@@ -220,8 +222,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_of_any_length_come_back() {
-        let (short, edge, long) = (vec![b's'; 253], vec![b'e'; 254], vec![b'l'; 70_000]);
+    fn items_of_any_length_round_trip() {
+        let short = vec![b's'; 253];
+        let edge = vec![b'e'; 254];
+        let long = vec![b'l'; 70_000];
         for layout in [Layout::Text, Layout::Pair, Layout::Scored, Layout::Ranked] {
             let other = |name: &[u8]| match layout {
                 Layout::Text => Vec::new(),

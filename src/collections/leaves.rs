@@ -4,7 +4,7 @@
 use crate::types::{BlocksMut, Splice};
 
 use super::item::Item;
-use super::sequence::{HEAD, LARGE, MAIN, Place, Sequence, Shape, count_of};
+use super::sequence::{HEAD, LARGE, Location, MAIN, Sequence, Shape, count_of};
 use super::{LEAF_MAX, SMALL_MAX};
 
 /// The first block that can be a leaf.
@@ -77,44 +77,45 @@ impl Leaves<'_> {
     }
 
     /// Inserts an encoded item at a location.
-    pub(super) fn insert(&mut self, place: Place, item: &[u8]) {
+    pub(super) fn insert(&mut self, location: Location, item: &[u8]) {
         let view = self.view();
         if view.is_small() {
-            return self.change(0, place.at, 0, item);
+            return self.change(0, location.at, 0, item);
         }
-        let (length, count) = (view.leaf(place.leaf).len(), view.count(place.leaf));
+        let length = view.leaf(location.leaf).len();
+        let count = view.count(location.leaf);
         let overflows = length + item.len() > LEAF_MAX || count >= self.shape.leaf_items();
         let is_full = length > 0 && overflows && !self.shape.is_hashed();
         // At either end, start a new leaf instead of splitting. This keeps queues and ordered
         // inserts dense.
-        if is_full && place.at == length && place.leaf + 1 == view.leaves() {
-            self.add_leaf(place.leaf + 1, item, 1, 0);
-        } else if is_full && place.leaf == 0 && place.at == 0 {
+        if is_full && location.at == length && location.leaf + 1 == view.leaves() {
+            self.add_leaf(location.leaf + 1, item, 1, 0);
+        } else if is_full && location.leaf == 0 && location.at == 0 {
             self.add_leaf(0, item, 1, 0);
         } else {
-            self.change(place.leaf, place.at, 0, item);
-            self.set_count(place.leaf, count + 1);
+            self.change(location.leaf, location.at, 0, item);
+            self.set_count(location.leaf, count + 1);
             if overflows {
-                self.split(place.leaf);
+                self.split(location.leaf);
             }
         }
         self.count_all(1);
     }
 
     /// Replaces `length` bytes at a location with `item`.
-    pub(super) fn replace(&mut self, place: Place, length: usize, item: &[u8]) {
-        self.change(place.leaf, place.at, length, item);
+    pub(super) fn replace(&mut self, location: Location, length: usize, item: &[u8]) {
+        self.change(location.leaf, location.at, length, item);
         if item.len() > length && !self.view().is_small() {
-            self.split(place.leaf);
+            self.split(location.leaf);
         }
     }
 
     /// Removes `items` items, which take `length` bytes, from a location in one leaf.
-    pub(super) fn remove(&mut self, place: Place, length: usize, items: usize) {
-        self.change(place.leaf, place.at, length, &[]);
+    pub(super) fn remove(&mut self, location: Location, length: usize, items: usize) {
+        self.change(location.leaf, location.at, length, &[]);
         if !self.view().is_small() {
-            self.count(place.leaf, -isize::try_from(items).unwrap_or(isize::MAX));
-            self.join(place.leaf);
+            self.count(location.leaf, -isize::try_from(items).unwrap_or(isize::MAX));
+            self.join(location.leaf);
         }
     }
 
@@ -122,15 +123,15 @@ impl Leaves<'_> {
     pub(super) fn remove_range(&mut self, position: usize, mut count: usize) {
         while count > 0 {
             let view = self.view();
-            let place = view.place(position);
-            let rest = view.leaf(place.leaf).get(place.at..).unwrap_or_default();
+            let location = view.locate(position);
+            let rest = view.leaf(location.leaf).get(location.at..).unwrap_or_default();
             let items = view.shape.layout.items(rest).take(count);
             let (items, length) =
                 items.fold((0, 0), |(n, length), item| (n + 1, length + item.len));
             if items == 0 {
                 return;
             }
-            self.remove(place, length, items);
+            self.remove(location, length, items);
             count -= items;
         }
     }
@@ -142,8 +143,10 @@ impl Leaves<'_> {
         // Iterate backwards, so that removing or joining a leaf shifts none that is still to be
         // visited.
         for index in (0..self.view().leaves()).rev() {
+            let leaf = self.view().leaf(index);
+            let mut at = 0;
             // RENAME gone removed
-            let (leaf, mut at, mut gone) = (self.view().leaf(index), 0, 0);
+            let mut gone = 0;
             kept.clear();
             for item in self.shape.layout.items(leaf) {
                 if goes(&item) {
@@ -165,7 +168,8 @@ impl Leaves<'_> {
     fn add_leaf(&mut self, index: usize, items: &[u8], count: usize, key: u64) {
         let block = self.vacant();
         self.splice(block, 0, 0, items);
-        let (tables, number) = (self.shape.tables, u32::try_from(block).unwrap_or(u32::MAX));
+        let tables = self.shape.tables;
+        let number = u32::try_from(block).unwrap_or(u32::MAX);
         self.splice(tables, index * 4, 0, &number.to_le_bytes());
         let count = u16::try_from(count).unwrap_or(u16::MAX);
         self.splice(tables + 1, index * 2, 0, &count.to_le_bytes());
@@ -181,14 +185,16 @@ impl Leaves<'_> {
         let head = blocks.block(0);
         let (free, _) = head.get(HEAD..).unwrap_or_default().as_chunks::<4>();
         let Some(number) = free.last() else { return blocks.count().max(LEAVES) };
-        let (number, at) = (u32::from_le_bytes(*number) as usize, head.len() - 4);
+        let number = u32::from_le_bytes(*number) as usize;
+        let at = head.len() - 4;
         self.splice(0, at, 4, &[]);
         number
     }
 
     fn remove_leaf(&mut self, index: usize) {
         let view = self.view();
-        let (tables, length) = (self.shape.tables, view.leaf(index).len());
+        let tables = self.shape.tables;
+        let length = view.leaf(index).len();
         let Some(number) = view.numbers().get(index).copied() else { return };
         let end = view.blocks.block(0).len();
         if length > 0 {
@@ -223,7 +229,8 @@ impl Leaves<'_> {
             false => self.by_place(leaf),
         };
         let Some(Halves { low, high, moved, key }) = halves else { return };
-        let (length, start) = (leaf.len(), leaf.len() - high.len());
+        let length = leaf.len();
+        let start = leaf.len() - high.len();
         match low {
             Some(low) => self.change(index, 0, length, &low),
             None => self.change(index, start, high.len(), &[]),
@@ -237,7 +244,9 @@ impl Leaves<'_> {
     /// Splits an ordered leaf near its middle.
     // RENAME by_place halves_by_position
     fn by_place(&self, leaf: &[u8]) -> Option<Halves> {
-        let (mut at, mut nth, mut cut) = (0, 0, None);
+        let mut at = 0;
+        let mut nth = 0;
+        let mut cut = None;
         for item in self.shape.layout.items(leaf) {
             // Each half gets at least one item.
             if nth > 0 && (cut.is_none() || at <= leaf.len() / 2) {
@@ -271,7 +280,10 @@ impl Leaves<'_> {
         let below = keys.iter().rev().find(|(key, _)| *key < border)?.0;
         let shift = (below ^ border).ilog2();
         let border = border >> shift << shift;
-        let (mut low, mut high, mut at, mut moved) = (Vec::new(), Vec::new(), 0, 0);
+        let mut low = Vec::new();
+        let mut high = Vec::new();
+        let mut at = 0;
+        let mut moved = 0;
         for item in self.shape.layout.items(leaf) {
             // RENAME goes is_high
             let goes = self.shape.key_of(item.name) >= border;
@@ -286,7 +298,8 @@ impl Leaves<'_> {
     /// Joins a leaf that has become short with a short neighbour.
     fn join(&mut self, index: usize) {
         let view = self.view();
-        let (length, leaves) = (view.leaf(index).len(), view.leaves());
+        let length = view.leaf(index).len();
+        let leaves = view.leaves();
         if length == 0 && leaves > 1 {
             return self.remove_leaf(index);
         }
@@ -306,7 +319,8 @@ impl Leaves<'_> {
         let left =
             Some(index).filter(|left| fits(*left)).or_else(|| before.filter(|left| fits(*left)));
         let Some(left) = left else { return };
-        let (items, end) = (view.leaf(left + 1).to_vec(), view.leaf(left).len());
+        let items = view.leaf(left + 1).to_vec();
+        let end = view.leaf(left).len();
         let count = count(left) + count(left + 1);
         self.change(left, end, 0, &items);
         self.set_count(left, count);
@@ -337,8 +351,10 @@ impl Leaves<'_> {
 
     /// Marks a small collection as large and empty, and returns its former items.
     pub(super) fn outgrow(&mut self) -> Vec<u8> {
-        let (flags, block) = (self.view().flags(), self.blocks.view().block(0));
-        let (items, length) = (block.get(1..).unwrap_or_default().to_vec(), block.len());
+        let flags = self.view().flags();
+        let block = self.blocks.view().block(0);
+        let items = block.get(1..).unwrap_or_default().to_vec();
+        let length = block.len();
         self.splice(0, 0, length, &[flags | LARGE, 0, 0, 0, 0]);
         items
     }

@@ -4,7 +4,7 @@ use crate::types::{BlocksMut, BlocksRef};
 
 use super::item::Layout;
 use super::leaves::Leaves;
-use super::sequence::{MAIN, Order, Place, Sequence, Shape};
+use super::sequence::{Location, MAIN, Order, Sequence, Shape};
 
 pub(super) const ELEMENTS: Shape =
     Shape { layout: Layout::Text, tables: MAIN, order: Order::Placed };
@@ -49,12 +49,12 @@ impl<'a> ListRef<'a> {
 
     /// Iterates over the elements from a position.
     pub fn from(self, position: usize) -> impl Iterator<Item = &'a [u8]> {
-        self.0.from(self.0.place(position)).map(|item| item.name)
+        self.0.from(self.0.locate(position)).map(|item| item.name)
     }
 
     /// Iterates backwards over the elements before a position.
     pub fn before(self, position: usize) -> impl Iterator<Item = &'a [u8]> {
-        self.0.before(self.0.place(position)).map(|item| item.name)
+        self.0.before(self.0.locate(position)).map(|item| item.name)
     }
 }
 
@@ -71,13 +71,13 @@ impl<'b> ListMut<'b> {
 
     /// Inserts an element at a position. A position equal to the length appends it.
     pub fn insert(&mut self, position: usize, element: &[u8]) {
-        let place = self.0.view().place(position);
-        self.put(place, element);
+        let location = self.0.view().locate(position);
+        self.put(location, element);
     }
 
     /// Prepends an element.
     pub fn push_front(&mut self, element: &[u8]) {
-        self.put(Place::default(), element);
+        self.put(Location::default(), element);
     }
 
     /// Appends an element.
@@ -86,31 +86,34 @@ impl<'b> ListMut<'b> {
         self.put(end, element);
     }
 
-    fn put(&mut self, place: Place, element: &[u8]) {
-        self.0.insert(place, &Layout::Text.item(element, &[]));
+    fn put(&mut self, location: Location, element: &[u8]) {
+        self.0.insert(location, &Layout::Text.item(element, &[]));
         self.0.grow();
     }
 
     /// Replaces the element at a position.
     pub fn set(&mut self, position: usize, element: &[u8]) {
         let view = self.0.view();
-        let place = view.place(position);
-        let Some(old) = view.from(place).next().filter(|old| old.name != element) else { return };
+        let location = view.locate(position);
+        let Some(old) = view.from(location).next().filter(|old| old.name != element) else {
+            return;
+        };
         let length = old.len;
-        self.0.replace(place, length, &Layout::Text.item(element, &[]));
+        self.0.replace(location, length, &Layout::Text.item(element, &[]));
         self.0.grow();
     }
 
     /// Removes the first or the last element, unless it has more than `longest` bytes.
     pub fn pop(&mut self, is_first: bool, longest: usize) -> Popped {
         let view = self.0.view();
-        let place = if is_first { Place::default() } else { view.last() };
-        let Some(item) = view.from(place).next() else { return Popped::Nothing };
+        let location = if is_first { Location::default() } else { view.last() };
+        let Some(item) = view.from(location).next() else { return Popped::Nothing };
         if item.name.len() > longest {
             return Popped::Long;
         }
-        let (element, length) = (item.name.to_vec(), item.len);
-        self.0.remove(place, length, 1);
+        let element = item.name.to_vec();
+        let length = item.len;
+        self.0.remove(location, length, 1);
         self.0.shrink();
         Popped::Element(element)
     }
@@ -121,7 +124,8 @@ impl<'b> ListMut<'b> {
         if positions.len() <= MANY {
             return positions.iter().for_each(|position| self.remove(*position, 1));
         }
-        let (mut gone, view) = (positions.iter().rev().peekable(), self.view());
+        let mut gone = positions.iter().rev().peekable();
+        let view = self.view();
         let stays = |(at, _): &(usize, &[u8])| gone.next_if(|gone| *gone == at).is_none();
         let rest = view.from(0).enumerate().filter(stays);
         let rest: Vec<Vec<u8>> = rest.map(|(_, element)| element.to_vec()).collect();

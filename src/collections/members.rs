@@ -5,7 +5,7 @@
 
 use super::item::{Item, Layout};
 use super::leaves::Leaves;
-use super::sequence::{Place, Sequence};
+use super::sequence::{Location, Sequence};
 
 /// The result of one step of a scan over a collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,12 +24,12 @@ impl<'a> Sequence<'a> {
     }
 
     /// Returns the location and the item with this name, or the location at which to insert it.
-    pub(super) fn find(self, name: &[u8]) -> (Place, Option<Item<'a>>) {
+    pub(super) fn find(self, name: &[u8]) -> (Location, Option<Item<'a>>) {
         let leaf = if self.is_small() { 0 } else { self.leaf_of(self.shape.key_of(name)) };
         let items = self.fetch_leaf(leaf);
         match self.shape.layout.find(items, name) {
-            Some((at, item)) => (Place { leaf, at, nth: 0 }, Some(item)),
-            None => (Place { leaf, at: items.len(), nth: 0 }, None),
+            Some((at, item)) => (Location { leaf, at, nth: 0 }, Some(item)),
+            None => (Location { leaf, at: items.len(), nth: 0 }, None),
         }
     }
 
@@ -40,7 +40,8 @@ impl<'a> Sequence<'a> {
             return Scanned { cursor: 0, items: self.iter().collect() };
         }
         let (keys, _) = self.blocks.block(self.shape.tables + 2).as_chunks::<8>();
-        let (mut leaf, mut items) = (self.leaf_of(cursor), Vec::new());
+        let mut leaf = self.leaf_of(cursor);
+        let mut items = Vec::new();
         while leaf < self.leaves() && items.len() < count.max(1) {
             items.extend(self.shape.layout.items(self.leaf(leaf)));
             leaf += 1;
@@ -54,19 +55,20 @@ impl Leaves<'_> {
     /// Sets the payload of a name. Returns whether the name is new.
     // RENAME other payload
     pub(super) fn put(&mut self, name: &[u8], other: &[u8]) -> bool {
-        let (layout, (place, found)) = (self.shape.layout, self.view().find(name));
+        let layout = self.shape.layout;
+        let (location, found) = self.view().find(name);
         let Some(item) = found else {
-            self.insert(place, &layout.item(name, other));
+            self.insert(location, &layout.item(name, other));
             return true;
         };
         if item.other != other {
             if item.other.len() == other.len() && layout != Layout::Ranked {
                 // Splice only the payload.
-                let at = place.at + item.len - other.len();
-                self.replace(Place { at, ..place }, other.len(), other);
+                let at = location.at + item.len - other.len();
+                self.replace(Location { at, ..location }, other.len(), other);
             } else {
                 let length = item.len;
-                self.replace(place, length, &layout.item(name, other));
+                self.replace(location, length, &layout.item(name, other));
             }
         }
         false
@@ -74,19 +76,19 @@ impl Leaves<'_> {
 
     /// Inserts an encoded item, replacing any with the same name. Returns whether the name is new.
     pub(super) fn put_whole(&mut self, name: &[u8], item: &[u8]) -> bool {
-        let (place, found) = self.view().find(name);
+        let (location, found) = self.view().find(name);
         let length = found.map(|found| found.len);
         match length {
-            Some(length) => self.replace(place, length, item),
-            None => self.insert(place, item),
+            Some(length) => self.replace(location, length, item),
+            None => self.insert(location, item),
         }
         length.is_none()
     }
 
     /// Removes the item with this name. Returns `false` if there is none.
     pub(super) fn take(&mut self, name: &[u8]) -> bool {
-        let (place, found) = self.view().find(name);
+        let (location, found) = self.view().find(name);
         let length = found.map(|item| item.len);
-        length.inspect(|length| self.remove(place, *length, 1)).is_some()
+        length.inspect(|length| self.remove(location, *length, 1)).is_some()
     }
 }

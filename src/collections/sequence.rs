@@ -79,7 +79,7 @@ pub(super) struct Sequence<'a> {
 
 /// The location at which an item begins or would be inserted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Location {
     /// The index of the leaf among the leaves.
     pub(super) leaf: usize,
     /// The byte offset in the leaf.
@@ -164,7 +164,7 @@ impl<'a> Sequence<'a> {
 
     /// Returns the location of the item at a position. The position after the last item is valid
     /// too.
-    pub(super) fn place(self, position: usize) -> Place {
+    pub(super) fn locate(self, position: usize) -> Location {
         let (leaf, nth) = if self.is_small() {
             (0, position)
         } else {
@@ -176,7 +176,7 @@ impl<'a> Sequence<'a> {
             }
         };
         let (at, nth) = self.shape.layout.skip(self.leaf(leaf), nth);
-        Place { leaf, at, nth }
+        Location { leaf, at, nth }
     }
 
     /// Returns the items at `positions`, in that order. The start of each leaf is computed only
@@ -191,7 +191,9 @@ impl<'a> Sequence<'a> {
             begins.extend(sums);
         }
         // Resume from the previous item where possible: positions usually ascend.
-        let (mut last, mut last_leaf, mut last_at) = (0, 0, 0);
+        let mut last = 0;
+        let mut last_leaf = 0;
+        let mut last_at = 0;
         let item = |position: usize| {
             let leaf = begins.partition_point(|begin| *begin <= position).saturating_sub(1);
             // RENAME goes_on resumes
@@ -206,40 +208,41 @@ impl<'a> Sequence<'a> {
     }
 
     /// Returns the location of the last item, or the start if there is none.
-    pub(super) fn last(self) -> Place {
+    pub(super) fn last(self) -> Location {
         let leaf = self.leaves().saturating_sub(1);
-        let (bytes, mut place) = (self.leaf(leaf), Place { leaf, at: 0, nth: 0 });
+        let bytes = self.leaf(leaf);
+        let mut location = Location { leaf, at: 0, nth: 0 };
         while let Some(end) =
-            self.shape.layout.end(bytes, place.at).filter(|end| *end < bytes.len())
+            self.shape.layout.end(bytes, location.at).filter(|end| *end < bytes.len())
         {
-            (place.at, place.nth) = (end, place.nth + 1);
+            (location.at, location.nth) = (end, location.nth + 1);
         }
-        place
+        location
     }
 
     /// Returns the location after the last item.
-    pub(super) fn end(self) -> Place {
+    pub(super) fn end(self) -> Location {
         let leaf = self.leaves().saturating_sub(1);
-        Place { leaf, at: self.leaf(leaf).len(), nth: self.count(leaf) }
+        Location { leaf, at: self.leaf(leaf).len(), nth: self.count(leaf) }
     }
 
     /// Returns the number of items before a location.
-    pub(super) fn position(self, place: Place) -> usize {
+    pub(super) fn position(self, location: Location) -> usize {
         if self.is_small() {
-            return place.nth;
+            return location.nth;
         }
         let counts = self.counts();
-        let (before, behind) = counts.split_at_checked(place.leaf).unwrap_or((counts, &[]));
+        let (before, behind) = counts.split_at_checked(location.leaf).unwrap_or((counts, &[]));
         if before.len() <= behind.len() {
-            sum_of(before) + place.nth
+            sum_of(before) + location.nth
         } else {
-            (self.len() + place.nth).saturating_sub(sum_of(behind))
+            (self.len() + location.nth).saturating_sub(sum_of(behind))
         }
     }
 
     /// Returns the location of the first item that fails `is_before`. The items must be partitioned
     /// by it, as for [`slice::partition_point`].
-    pub(super) fn partition(self, is_before: impl Fn(&Item<'a>) -> bool) -> Place {
+    pub(super) fn partition(self, is_before: impl Fn(&Item<'a>) -> bool) -> Location {
         let layout = self.shape.layout;
         let begins_before = |number: &[u8; 4]| {
             layout.first(self.numbered(*number)).is_some_and(|item| is_before(&item))
@@ -248,20 +251,22 @@ impl<'a> Sequence<'a> {
         let leaf = numbers.partition_point(begins_before).saturating_sub(1);
         let items = layout.items(self.fetch_leaf(leaf)).take_while(is_before);
         let (nth, at) = items.fold((0, 0), |(nth, at), item| (nth + 1, at + item.len));
-        Place { leaf, at, nth }
+        Location { leaf, at, nth }
     }
 
     /// Normalizes a location at the end of a leaf to the start of the next leaf, if there is one.
-    pub(super) fn at_item(self, place: Place) -> Place {
-        let is_behind = place.at >= self.leaf(place.leaf).len() && place.leaf + 1 < self.leaves();
-        if is_behind { Place { leaf: place.leaf + 1, at: 0, nth: 0 } } else { place }
+    pub(super) fn at_item(self, location: Location) -> Location {
+        let is_behind =
+            location.at >= self.leaf(location.leaf).len() && location.leaf + 1 < self.leaves();
+        if is_behind { Location { leaf: location.leaf + 1, at: 0, nth: 0 } } else { location }
     }
 
     /// Iterates over the items from a location.
-    pub(super) fn from(self, place: Place) -> impl Iterator<Item = Item<'a>> {
+    pub(super) fn from(self, location: Location) -> impl Iterator<Item = Item<'a>> {
         let layout = self.shape.layout;
-        let (mut leaf, leaves) = (place.leaf, self.leaves());
-        let mut bytes = self.leaf(leaf).get(place.at..).unwrap_or_default();
+        let mut leaf = location.leaf;
+        let leaves = self.leaves();
+        let mut bytes = self.leaf(leaf).get(location.at..).unwrap_or_default();
         std::iter::from_fn(move || {
             loop {
                 if let Some(item) = layout.first(bytes) {
@@ -278,10 +283,10 @@ impl<'a> Sequence<'a> {
     }
 
     /// Iterates backwards over the items before a location.
-    pub(super) fn before(self, place: Place) -> impl Iterator<Item = Item<'a>> {
+    pub(super) fn before(self, location: Location) -> impl Iterator<Item = Item<'a>> {
         let layout = self.shape.layout;
-        let mut leaf = place.leaf;
-        let mut bytes = self.leaf(leaf).get(..place.at).unwrap_or_default();
+        let mut leaf = location.leaf;
+        let mut bytes = self.leaf(leaf).get(..location.at).unwrap_or_default();
         let mut starts = layout.starts(bytes);
         std::iter::from_fn(move || {
             loop {
@@ -297,7 +302,7 @@ impl<'a> Sequence<'a> {
 
     /// Iterates over all items.
     pub(super) fn iter(self) -> impl Iterator<Item = Item<'a>> {
-        self.from(Place::default())
+        self.from(Location::default())
     }
 }
 
@@ -311,7 +316,8 @@ fn sum_of(counts: &[[u8; 2]]) -> usize {
 
 /// Returns the leaf of the item at a position, and the item's index in that leaf.
 fn forward(counts: &[[u8; 2]], position: usize) -> (usize, usize) {
-    let (mut leaf, mut left) = (0, position);
+    let mut leaf = 0;
+    let mut left = position;
     for chunk in counts.chunks(AT_ONCE) {
         let sum = sum_of(chunk);
         if left < sum {
@@ -328,7 +334,8 @@ fn forward(counts: &[[u8; 2]], position: usize) -> (usize, usize) {
 /// Like [`forward`], counting from the end: 1 is the last item, and 0 is the end of the last leaf.
 // RENAME behind from_end
 fn backward(counts: &[[u8; 2]], behind: usize) -> (usize, usize) {
-    let (mut end, mut left) = (counts.len(), behind);
+    let mut end = counts.len();
+    let mut left = behind;
     for chunk in counts.rchunks(AT_ONCE) {
         let sum = sum_of(chunk);
         if left <= sum {

@@ -6,7 +6,7 @@ use super::item::{Item, Layout, SCORE};
 use super::leaves::Leaves;
 use super::members::Scanned;
 use super::score;
-use super::sequence::{MAIN, Order, Place, Sequence, Shape};
+use super::sequence::{Location, MAIN, Order, Sequence, Shape};
 
 const BY_SCORE: Shape = Shape { layout: Layout::Ranked, tables: MAIN, order: Order::Placed };
 
@@ -103,11 +103,11 @@ impl<'a> SortedRef<'a> {
     /// Returns the number of members before `member`; `None` if it is absent.
     pub fn rank(self, member: &[u8]) -> Option<usize> {
         let item = self.by_name().find(member).1?;
-        Some(self.by_score().position(self.place(item.other, member)))
+        Some(self.by_score().position(self.locate(item.other, member)))
     }
 
     /// Returns the location at which a member with this score is or would be.
-    fn place(self, score: &[u8], member: &[u8]) -> Place {
+    fn locate(self, score: &[u8], member: &[u8]) -> Location {
         // A big-endian integer compares like its bytes, without a call to `memcmp`.
         let number = |score: &[u8]| score.first_chunk().copied().map(u64::from_be_bytes);
         let wanted = (number(score), member);
@@ -125,7 +125,7 @@ impl<'a> SortedRef<'a> {
 
     /// Iterates over the members and their scores from a position.
     pub fn from(self, position: usize) -> impl Iterator<Item = (&'a [u8], f64)> {
-        self.by_score().from(self.by_score().place(position)).map(scored)
+        self.by_score().from(self.by_score().locate(position)).map(scored)
     }
 
     /// Returns the members at `positions` with their scores, in that order.
@@ -135,7 +135,7 @@ impl<'a> SortedRef<'a> {
 
     /// Iterates backwards over the members and their scores before a position.
     pub fn before(self, position: usize) -> impl Iterator<Item = (&'a [u8], f64)> {
-        self.by_score().before(self.by_score().place(position)).map(scored)
+        self.by_score().before(self.by_score().locate(position)).map(scored)
     }
 
     /// Takes one step of a scan over the members. A member whose score changes meanwhile is still
@@ -177,8 +177,10 @@ impl<'b> SortedMut<'b> {
         score: f64,
         allows: impl FnOnce(Option<f64>) -> bool,
     ) -> Option<f64> {
-        let (view, bytes) = (self.view(), score::to_bytes(score));
-        let ((named, found), is_small) = (view.by_name().find(member), view.by_score().is_small());
+        let view = self.view();
+        let bytes = score::to_bytes(score);
+        let (named, found) = view.by_name().find(member);
+        let is_small = view.by_score().is_small();
         let old = found.and_then(|item| Some((*item.other.first_chunk::<SCORE>()?, item.len)));
         // RENAME had old_score
         let had = old.map(|(old, _)| score::from_bytes(&old));
@@ -188,15 +190,15 @@ impl<'b> SortedMut<'b> {
         match old {
             Some((_, length)) if is_small => self.by_score().remove(named, length, 1),
             Some((old, length)) => {
-                let place = Place { at: named.at + length - SCORE, ..named };
-                self.by_name().replace(place, SCORE, &bytes);
+                let location = Location { at: named.at + length - SCORE, ..named };
+                self.by_name().replace(location, SCORE, &bytes);
                 self.take(&old, member);
             }
             None if is_small => {}
             None => self.by_name().insert(named, &Layout::Scored.item(member, &bytes)),
         }
-        let place = self.view().place(&bytes, member);
-        self.by_score().insert(place, &Layout::Ranked.item(member, &bytes));
+        let location = self.view().locate(&bytes, member);
+        self.by_score().insert(location, &Layout::Ranked.item(member, &bytes));
         if self.by_score().is_outgrown() {
             self.outgrow();
         }
@@ -206,10 +208,10 @@ impl<'b> SortedMut<'b> {
     /// Removes a member from the sequence ordered by score.
     fn take(&mut self, score: &[u8], member: &[u8]) {
         let view = self.view();
-        let place = view.by_score().at_item(view.place(score, member));
-        let found = view.by_score().from(place).next().filter(|item| item.name == member);
+        let location = view.by_score().at_item(view.locate(score, member));
+        let found = view.by_score().from(location).next().filter(|item| item.name == member);
         if let Some(length) = found.map(|item| item.len) {
-            self.by_score().remove(place, length, 1);
+            self.by_score().remove(location, length, 1);
         }
     }
 
@@ -225,7 +227,7 @@ impl<'b> SortedMut<'b> {
     /// Removes `count` members starting at a position.
     pub fn remove_range(&mut self, position: usize, count: usize) {
         let ranked = self.view().by_score();
-        let from = |position| ranked.from(ranked.place(position));
+        let from = |position| ranked.from(ranked.locate(position));
         if ranked.is_small() {
             // There is no index by name to update.
         } else if count > ranked.len() / MANY_PART {

@@ -20,7 +20,7 @@ use crate::types::{BlocksMut, BlocksRef};
 use super::item::{Item, Layout};
 use super::leaves::Leaves;
 use super::list::ELEMENTS;
-use super::sequence::{Place, Sequence};
+use super::sequence::{Location, Sequence};
 
 /// The first byte of a record, which identifies its kind.
 const HEAD: u8 = 0;
@@ -162,13 +162,16 @@ impl Numbers<'_> {
 impl StreamHead {
     fn read(value: &[u8]) -> Self {
         let mut numbers = Numbers(value);
-        let (last, added, removed) = (numbers.id(), numbers.long(), numbers.id());
+        let last = numbers.id();
+        let added = numbers.long();
+        let removed = numbers.id();
         Self { last, added, removed, groups: numbers.short() }
     }
 
     fn to_bytes(self) -> Vec<u8> {
-        let (last, added, removed) =
-            (self.last.to_bytes(), self.added.to_be_bytes(), self.removed.to_bytes());
+        let last = self.last.to_bytes();
+        let added = self.added.to_be_bytes();
+        let removed = self.removed.to_bytes();
         [&last[..], &added, &removed, &self.groups.to_be_bytes()].concat()
     }
 }
@@ -176,14 +179,17 @@ impl StreamHead {
 impl Group {
     fn read(value: &[u8]) -> Self {
         let mut numbers = Numbers(value);
-        let (number, last, read) = (numbers.short(), numbers.id(), numbers.long());
+        let number = numbers.short();
+        let last = numbers.id();
+        let read = numbers.long();
         let read = Some(read).filter(|read| *read != UNKNOWN);
         Self { number, last, read, consumers: numbers.short() }
     }
 
     fn to_bytes(self) -> Vec<u8> {
         let read = self.read.unwrap_or(UNKNOWN).to_be_bytes();
-        let (number, consumers) = (self.number.to_be_bytes(), self.consumers.to_be_bytes());
+        let number = self.number.to_be_bytes();
+        let consumers = self.consumers.to_be_bytes();
         [&number[..], &self.last.to_bytes(), &read, &consumers].concat()
     }
 }
@@ -206,7 +212,8 @@ impl Pending {
     }
 
     fn to_bytes(self) -> Vec<u8> {
-        let (consumer, since) = (self.consumer.to_be_bytes(), self.since.to_be_bytes());
+        let consumer = self.consumer.to_be_bytes();
+        let since = self.since.to_be_bytes();
         [&consumer[..], &since, &self.count.to_be_bytes()].concat()
     }
 }
@@ -294,22 +301,22 @@ impl<'a> StreamRef<'a> {
     }
 
     /// Returns the location of the first record whose key is at least `key`.
-    fn place(self, key: &[u8]) -> Place {
+    fn locate(self, key: &[u8]) -> Location {
         self.0.partition(|item| item.name < key)
     }
 
     fn position(self, key: &[u8]) -> usize {
-        self.0.position(self.place(key))
+        self.0.position(self.locate(key))
     }
 
     /// Returns the value of the record with this key.
     fn find(self, key: &[u8]) -> Option<&'a [u8]> {
-        self.0.from(self.place(key)).next()?.name.strip_prefix(key)
+        self.0.from(self.locate(key)).next()?.name.strip_prefix(key)
     }
 
     /// Iterates from `key` over the records with the prefix `start`, and strips that prefix.
     fn records(self, start: Vec<u8>, key: &[u8]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let items = self.0.from(self.place(key));
+        let items = self.0.from(self.locate(key));
         items.map_while(move |item| item.name.strip_prefix(&start[..]))
     }
 
@@ -324,7 +331,7 @@ impl<'a> StreamRef<'a> {
 
     /// Returns the number of leaves that hold entries.
     pub fn leaves(self) -> usize {
-        let first = self.0.at_item(self.place(&[ENTRY])).leaf;
+        let first = self.0.at_item(self.locate(&[ENTRY])).leaf;
         if self.is_empty() { 0 } else { self.0.leaves().saturating_sub(first) }
     }
 
@@ -351,13 +358,13 @@ impl<'a> StreamRef<'a> {
 
     /// Iterates over the entries from an id.
     pub fn from(self, id: EntryId) -> impl Iterator<Item = Entry<'a>> {
-        self.0.from(self.place(&entry_key(id))).filter_map(entry)
+        self.0.from(self.locate(&entry_key(id))).filter_map(entry)
     }
 
     /// Iterates backwards over the entries up to and including an id.
     pub fn up_to(self, id: EntryId) -> impl Iterator<Item = Entry<'a>> {
-        let place = id.next().map_or_else(|| self.0.end(), |next| self.place(&entry_key(next)));
-        self.0.before(place).map_while(entry)
+        let location = id.next().map_or_else(|| self.0.end(), |next| self.locate(&entry_key(next)));
+        self.0.before(location).map_while(entry)
     }
 
     /// Returns the encoded fields and values of an entry; `None` if there is none with this id.
@@ -429,22 +436,24 @@ impl<'b> StreamMut<'b> {
     /// Inserts or updates a record. A value of unchanged length is overwritten in place.
     fn put(&mut self, key: &[u8], value: &[u8]) {
         let view = self.view();
-        let (place, before) = (view.place(key), view.find(key));
-        let (length, is_same) = (before.map(<[u8]>::len), before == Some(value));
+        let location = view.locate(key);
+        let before = view.find(key);
+        let length = before.map(<[u8]>::len);
+        let is_same = before == Some(value);
         match length {
             _ if is_same => {}
             Some(length) if length == value.len() => {
-                let place = view.0.at_item(place);
-                let item = view.0.from(place).next().map_or(0, |item| item.len);
-                let at = place.at + item.saturating_sub(length);
-                self.0.replace(Place { at, ..place }, length, value);
+                let location = view.0.at_item(location);
+                let item = view.0.from(location).next().map_or(0, |item| item.len);
+                let at = location.at + item.saturating_sub(length);
+                self.0.replace(Location { at, ..location }, length, value);
             }
             Some(_) => {
                 self.take(key);
                 self.put(key, value);
             }
             None => {
-                self.0.insert(place, &Layout::Text.item(&[key, value].concat(), &[]));
+                self.0.insert(location, &Layout::Text.item(&[key, value].concat(), &[]));
                 self.0.grow();
             }
         }
@@ -462,8 +471,8 @@ impl<'b> StreamMut<'b> {
 
     /// Removes all records whose keys begin with `start`.
     fn take_all(&mut self, start: &[u8]) {
-        let (position, count) =
-            (self.view().position(start), self.view().records(start.to_vec(), start).count());
+        let position = self.view().position(start);
+        let count = self.view().records(start.to_vec(), start).count();
         self.0.remove_range(position, count);
         self.0.shrink();
     }
@@ -498,7 +507,8 @@ impl<'b> StreamMut<'b> {
 
     /// Removes the first `count` entries.
     pub fn remove_first(&mut self, count: usize) {
-        let (position, length) = (self.view().position(&[ENTRY]), self.view().len());
+        let position = self.view().position(&[ENTRY]);
+        let length = self.view().len();
         self.0.remove_range(position, count.min(length));
         self.0.shrink();
     }

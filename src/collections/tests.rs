@@ -41,7 +41,7 @@ impl Copied {
         // RENAME told splices
         let told = std::mem::take(&mut self.log);
         for splice in Splices(&told).iter() {
-            self.copy.splice(splice.expect("it was written as one"));
+            self.copy.splice(splice.expect("the log holds valid splices"));
         }
         assert_eq!(self.own, self.copy);
         let blocks = self.own.view();
@@ -62,7 +62,8 @@ impl Copied {
 }
 
 fn check_leaves(sequence: Sequence<'_>) -> usize {
-    let (mut all, mut last) = (0, 0);
+    let mut all = 0;
+    let mut last = 0;
     for leaf in 0..sequence.leaves() {
         let bytes = sequence.leaf(leaf);
         let items: Vec<_> = sequence.shape.layout.items(bytes).collect();
@@ -72,7 +73,8 @@ fn check_leaves(sequence: Sequence<'_>) -> usize {
         all += items.len();
         if sequence.shape.is_hashed() {
             let keys = sequence.blocks.block(sequence.shape.tables + 2).as_chunks::<8>().0;
-            let (first, next) = (u64::from_le_bytes(keys[leaf]), keys.get(leaf + 1));
+            let first = u64::from_le_bytes(keys[leaf]);
+            let next = keys.get(leaf + 1);
             assert!(leaf == 0 && first == 0 || first > last);
             let end = next.map_or(u64::MAX, |next| u64::from_le_bytes(*next));
             let keyed = |name| (first..end).contains(&sequence.shape.key_of(name));
@@ -107,14 +109,16 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn a_hash_does_what_a_map_does(
+    fn a_hash_behaves_like_a_map(
         steps in proptest::collection::vec((any::<bool>(), 0u32..600, 0u32..2_000), 1..2_500),
         shrinks in any::<bool>(),
     ) {
-        let (mut blocks, mut model) = (Copied::default(), BTreeMap::new());
+        let mut blocks = Copied::default();
+        let mut model = BTreeMap::new();
         for (number, (removes, field, value)) in steps.iter().enumerate() {
             let removes = *removes && (shrinks && number > steps.len() / 2 || number % 3 == 0);
-            let (field, value) = (text(*field), text(*value));
+            let field = text(*field);
+            let value = text(*value);
             let mut hash = HashMut::new(&mut blocks, SEED, NOW);
             if removes {
                 prop_assert_eq!(hash.remove(&field), model.remove(&field).is_some());
@@ -136,7 +140,7 @@ proptest! {
     }
 
     #[test]
-    fn fields_end_when_they_are_to(
+    fn fields_expire_on_time(
         steps in proptest::collection::vec((0u8..8, 0u32..300, 0u64..400), 1..2_000),
     ) {
         let mut blocks = Copied::default();
@@ -144,8 +148,10 @@ proptest! {
         for (step, (kind, field, time)) in (0..).zip(steps) {
             let now = WallMillis(NOW.0 + step / 2);
             model.retain(|_, (_, ends_at)| ends_at.is_none_or(|at| at > now));
-            let (field, value) = (text(field), text(field + u32::from(kind)));
-            let (mut hash, ends_at) = (HashMut::new(&mut blocks, SEED, now), WallMillis(now.0 + time));
+            let value = text(field + u32::from(kind));
+            let field = text(field);
+            let mut hash = HashMut::new(&mut blocks, SEED, now);
+            let ends_at = WallMillis(now.0 + time);
             match kind {
                 0..=2 => {
                     let is_new = model.insert(field.clone(), (value.clone(), None)).is_none();
@@ -172,10 +178,11 @@ proptest! {
     }
 
     #[test]
-    fn a_list_does_what_a_vector_does(
+    fn a_list_behaves_like_a_vector(
         steps in proptest::collection::vec((0u8..10, any::<u32>(), 0u32..2_000), 1..2_500),
     ) {
-        let (mut blocks, mut model) = (Copied::default(), Vec::new());
+        let mut blocks = Copied::default();
+        let mut model = Vec::new();
         for (kind, at, element) in steps {
             let element = text(element);
             let position = at as usize % (model.len() + 1);
@@ -229,12 +236,14 @@ proptest! {
     }
 
     #[test]
-    fn a_sorted_set_does_what_a_sorted_map_does(
+    fn a_sorted_set_behaves_like_a_sorted_map(
         steps in proptest::collection::vec((0u8..4, 0u32..900, -20i32..20), 1..2_500),
     ) {
-        let (mut blocks, mut model) = (Copied::default(), BTreeMap::new());
+        let mut blocks = Copied::default();
+        let mut model = BTreeMap::new();
         for (kind, member, score) in steps {
-            let (member, score) = (text(member), f64::from(score) / 4.0);
+            let member = text(member);
+            let score = f64::from(score) / 4.0;
             let mut sorted = SortedMut::new(&mut blocks, SEED);
             if kind == 0 {
                 prop_assert_eq!(sorted.remove(&member), model.remove(&member));
@@ -266,11 +275,13 @@ proptest! {
     }
 
     #[test]
-    fn a_stream_keeps_its_entries_and_who_has_them(
+    fn a_stream_keeps_its_entries_and_their_delivery_state(
         steps in proptest::collection::vec((0u8..12, 0u32..700, 0u32..2_000), 1..2_500),
     ) {
-        let (mut blocks, mut model) = (Copied::default(), BTreeMap::new());
-        let (mut pending, mut last) = (BTreeMap::new(), 0);
+        let mut blocks = Copied::default();
+        let mut model = BTreeMap::new();
+        let mut pending = BTreeMap::new();
+        let mut last = 0;
         let id = |number: u64| EntryId { millis: number, number: 7 };
         let names = [&b"one"[..], b"other"];
         for name in names {
@@ -278,8 +289,10 @@ proptest! {
             prop_assert!(group.is_some());
         }
         for (kind, name, element) in steps {
-            let (number, name) = (u64::from(name), text(name % 5));
-            let (mut stream, element) = (StreamMut::new(&mut blocks), text(element));
+            let number = u64::from(name);
+            let name = text(name % 5);
+            let mut stream = StreamMut::new(&mut blocks);
+            let element = text(element);
             let group = u32::from(kind % 2 == 0);
             match kind {
                 0..=4 => {
@@ -336,7 +349,7 @@ proptest! {
 }
 
 #[test]
-fn a_set_of_many_is_dense_and_changes_by_a_few_bytes() {
+fn a_large_set_is_dense_and_changes_by_a_few_bytes() {
     let mut blocks = Copied::default();
     let name = |number: u32| format!("member:{number:05}");
     // RENAME told largest_change
@@ -350,14 +363,16 @@ fn a_set_of_many_is_dense_and_changes_by_a_few_bytes() {
         }
     }
     blocks.check(&[hashed(Layout::Text, 1)]);
-    assert!(told < 4_000, "a leaf is told where it is split: {told}");
+    assert!(told < 4_000, "a split sends at most a leaf: {told}");
     let set = SetRef::new(blocks.own.view(), SEED);
     assert!(set.has(b"member:00007") && !set.has(b"member:50000"));
     let bytes = blocks.own.view().bytes();
     assert!(bytes < 50_000 * 15, "{bytes}");
 
     // A member that exists throughout the scan is returned, whatever else is added or removed.
-    let (mut cursor, mut met, mut steps) = (0, std::collections::BTreeSet::new(), 0);
+    let mut cursor = 0;
+    let mut met = std::collections::BTreeSet::new();
+    let mut steps = 0;
     loop {
         let scanned = SetRef::new(blocks.own.view(), SEED).scan(cursor, 100);
         met.extend(scanned.items.iter().map(|member| member.to_vec()));
@@ -384,9 +399,10 @@ fn a_set_of_many_is_dense_and_changes_by_a_few_bytes() {
 /// A sorted set covers both orders of leaves: by hash, like hashes and sets, and by position, like
 /// lists.
 #[test]
-fn a_million_members_come_and_go_as_in_a_map() {
+fn a_sorted_set_of_a_million_members_behaves_like_a_map() {
     const MEMBERS: u32 = 1_000_000;
-    let (mut blocks, mut model) = (Copied::default(), vec![None; MEMBERS as usize]);
+    let mut blocks = Copied::default();
+    let mut model = vec![None; MEMBERS as usize];
     for step in 0..3 * MEMBERS {
         let drawn = xxhash_rust::xxh3::xxh3_64(&step.to_le_bytes());
         let any = u32::try_from(drawn >> 32).unwrap() % MEMBERS;
@@ -396,8 +412,10 @@ fn a_million_members_come_and_go_as_in_a_map() {
             1 => (any, drawn.is_multiple_of(2)),
             _ => (step % MEMBERS, false),
         };
-        let (name, known) = (member.to_be_bytes(), &mut model[member as usize]);
-        let (mut sorted, score) = (SortedMut::new(&mut blocks, SEED), f64::from(any ^ step));
+        let name = member.to_be_bytes();
+        let known = &mut model[member as usize];
+        let mut sorted = SortedMut::new(&mut blocks, SEED);
+        let score = f64::from(any ^ step);
         if stays {
             assert_eq!(sorted.put(&name, score), known.replace(score));
         } else {
@@ -451,7 +469,7 @@ fn damaged_bytes_are_read_without_a_panic() {
 }
 
 #[test]
-fn many_elements_go_at_once() {
+fn many_elements_are_removed_at_once() {
     let mut blocks = Copied::default();
     let mut list = ListMut::new(&mut blocks);
     for number in 0..5_000_u32 {

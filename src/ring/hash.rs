@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_tag_is_what_the_first_braces_hold() {
+    fn a_hash_tag_is_the_text_in_the_first_braces() {
         assert_eq!(slot_of(b"{user1000}.following"), slot_of(b"{user1000}.followers"));
         assert_eq!(hash_tag(b"{user1000}.following"), b"user1000");
         assert_eq!(hash_tag(b"foo{}{bar}"), b"foo{}{bar}");

@@ -57,7 +57,8 @@ fn peak_over_mean(loads: &[u32]) -> f64 {
 
 /// Returns the fraction of all copies that are on another node in `new`.
 fn moved(old: &Placement, new: &Placement) -> f64 {
-    let (mut arrived, mut all) = (0u32, 0u32);
+    let mut arrived = 0u32;
+    let mut all = 0u32;
     for slot in Slot::all() {
         let before: BTreeSet<NodeId> = old.replica_set(slot).collect();
         for node in new.replica_set(slot) {
@@ -104,7 +105,7 @@ fn the_placement_is_the_one_that_was_shipped() {
 }
 
 #[test]
-fn single_slots_stand_where_they_were_shipped() {
+fn single_slots_keep_their_shipped_replica_sets() {
     let placement = Placement::compute(&equal_members(5), 3, 256);
     let sets = [0, 1, 5_061, 8_191, 12_182, 16_383]
         .map(|slot| placement.replicas(Slot::new(slot).unwrap()).to_vec());

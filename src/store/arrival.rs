@@ -33,7 +33,8 @@ impl Shard {
     /// collection is larger than the whole store. For a last part, `true` means that its version or
     /// a higher one is stored.
     pub fn merge_part(&mut self, slot: Slot, part: &PartRef<'_>, now: WallMillis) -> bool {
-        let (record, first) = (&part.record, part.first as usize);
+        let record = &part.record;
+        let first = part.first as usize;
         let stored = self.find(slot, record.key).map_or(Version::ZERO, super::EntryRef::version);
         if record.version <= stored.max(self.header(slot).floor(db_of(record.key))) {
             return true;

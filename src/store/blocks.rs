@@ -62,7 +62,8 @@ const fn charged_beside(key: usize, blocks: usize) -> usize {
 
 impl Collection {
     pub(super) fn new(pool: &SlabPool, key: &[u8], blocks: BlocksRef<'_>) -> Self {
-        let (list, bytes) = (Vec::with_capacity(blocks.count()), blocks.bytes());
+        let list = Vec::with_capacity(blocks.count());
+        let bytes = blocks.bytes();
         let charged = charged_beside(key.len(), list.capacity());
         let mut collection = Self { key: key.into(), blocks: list, charged, bytes };
         for block in blocks.iter() {
@@ -165,7 +166,8 @@ impl Editing<'_> {
 impl Block {
     fn splice(&mut self, pool: &SlabPool, splice: &Splice<'_>) {
         let Splice { at, removed, part, .. } = *splice;
-        let (old, length) = (self.length, splice.length(self.length));
+        let old = self.length;
+        let length = splice.length(self.length);
         let tail = at.saturating_add(removed).min(old)..old;
         // RENAME behind tail_start
         let behind = length - tail.len();

@@ -378,13 +378,13 @@ mod tests {
     fn ways<T>(way: impl Fn(&mut SlotCopy) -> T) -> [CopyState; 5] {
         [OutOfSync, Stale, InSync, Fenced, Primary].map(|state| {
             let mut copy = SlotCopy::at(state).under(term(5));
-            let _the_state_tells = way(&mut copy);
+            let _outcome = way(&mut copy);
             copy.state
         })
     }
 
     #[test]
-    fn each_way_begins_where_it_may_and_nowhere_else() {
+    fn each_transition_applies_only_in_its_source_states() {
         let stays = [OutOfSync, Stale, InSync, Fenced, Primary];
         let becomes = [
             (ways(|copy| copy.keep_from_before(7)), stays),
@@ -410,15 +410,15 @@ mod tests {
             ),
             (ways(SlotCopy::drop_copy), [OutOfSync, OutOfSync, OutOfSync, OutOfSync, Primary]),
         ];
-        for (number, (is, should)) in becomes.into_iter().enumerate() {
-            assert_eq!(is, should, "way {number}");
+        for (number, (actual, expected)) in becomes.into_iter().enumerate() {
+            assert_eq!(actual, expected, "transition {number}");
         }
     }
 
     #[test]
-    fn who_takes_the_role_goes_above_every_term_it_heard_of() {
+    fn a_new_primary_chooses_a_term_above_all_known_terms() {
         let mut copy = SlotCopy::IN_SYNC.under(term(5));
-        assert!(copy.take(ME, 0, NOW) && !copy.take(ME, 0, NOW), "it has it once");
+        assert!(copy.take(ME, 0, NOW) && !copy.take(ME, 0, NOW), "the role is taken only once");
         assert_eq!((copy.term().counter, copy.successor()), (6, Some(ME)));
         assert!(copy.hand_over(OTHER) && copy.hand_over(OTHER), "an answer may be lost");
         assert!(!copy.hand_over(ME));
@@ -429,23 +429,20 @@ mod tests {
         copy.leave_out_a_term();
         assert!(copy.take(ME, 0, NOW) && copy.term().counter == 11);
         copy.hand_over(OTHER);
-        assert!(
-            copy.take(ME, 20, NOW) && copy.term().counter == 21,
-            "its records are of such a term"
-        );
+        assert!(copy.take(ME, 20, NOW) && copy.term().counter == 21, "its records have term 20");
         copy.go_above(term(30), ME);
         assert_eq!(copy.term(), term(30).next(ME.tag()));
     }
 
     /// If two nodes took one slot at the same time, an acknowledged write could be lost.
     #[test]
-    fn nothing_comes_of_an_attempt_after_which_another_node_claimed_the_slot() {
+    fn an_attempt_fails_if_another_node_claimed_the_slot_since() {
         let later = Moment(NOW.0 + 1);
         let mut copy = SlotCopy::PRIMARY.under(term(5));
         copy.give_way(later, |_| false);
         assert!(copy.is_primary() && copy.hand_over(OTHER), "a primary keeps its role");
         copy.give_way(later, |_| false);
-        assert!(!copy.hand_over(OTHER), "nor is it given away twice");
+        assert!(!copy.hand_over(OTHER), "the handover was abandoned");
         assert!(copy.lowest_accepted() > copy.term(), "the last primary may not know of the next");
         copy.follow(term(6), Some(OTHER), None);
         assert_eq!(copy.lowest_accepted(), term(6));
@@ -463,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_in_doubt_from_a_fence_until_the_primary_has_looked_at_it() {
+    fn a_fenced_copy_is_doubtful_until_the_primary_confirms_it() {
         let fenced = || {
             let mut copy = SlotCopy::IN_SYNC;
             assert!(!copy.fence() && copy.is_doubtful());

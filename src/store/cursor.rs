@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_comes_back_at_or_just_before_its_hash() {
+    fn a_cursor_round_trips_to_its_hash_or_just_below() {
         let db = Db::new(3).unwrap();
         for (slot, hash) in [(0, 0), (0, 5_000), (16_383, (1 << 60) - 1), (77, 0x1234_5678_9abc)] {
             let cursor = Cursor { slot: Slot::new(slot).unwrap(), hash: hashes_of(db).0 | hash };

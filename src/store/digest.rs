@@ -47,14 +47,14 @@ impl Seeds {
             BodyRef::Collection(kind, blocks) => Some((Some(kind), blocks.bytes())),
             BodyRef::Tombstone => None,
         };
-        self.share_with(key_hash, (record.version, record.expires_at), value)
+        self.share_with(key_hash, record.version, record.expires_at, value)
     }
 
     /// Like [`Seeds::share`], for a stored entry.
     #[inline]
     pub(super) fn share_of(self, key_hash: u64, entry: EntryRef<'_>) -> Share {
         let value = (!entry.is_tombstone()).then(|| (entry.kind(), entry.value_len()));
-        self.share_with(key_hash, (entry.version(), entry.expires_at()), value)
+        self.share_with(key_hash, entry.version(), entry.expires_at(), value)
     }
 
     /// Computes the contribution from a value's type and length; `value` is `None` for a tombstone.
@@ -62,7 +62,8 @@ impl Seeds {
     fn share_with(
         self,
         key_hash: u64,
-        (version, expires_at): (Version, Option<WallMillis>),
+        version: Version,
+        expires_at: Option<WallMillis>,
         value: Option<(Option<Kind>, usize)>,
     ) -> Share {
         let db = Db::new(key_hash.to_be_bytes()[0] >> 4).unwrap_or_default();

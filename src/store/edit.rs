@@ -56,6 +56,13 @@ struct Head {
     expires_at: Option<WallMillis>,
 }
 
+/// A key and its current entry.
+#[derive(Clone, Copy)]
+struct ExistingEntry<'a> {
+    place: &'a KeyPlace,
+    handle: Handle,
+}
+
 impl Edit<'_> {
     /// Returns the length that a value of `length` bytes has after the edit.
     pub const fn length(&self, length: usize) -> usize {
@@ -85,7 +92,8 @@ impl Shard {
     ) -> Edited {
         let Some(old) = self.find_at(place) else { return Edited::Absent };
         let entry = self.log.entry(old);
-        let (base, expires_at) = (entry.version(), edit.expires_at);
+        let base = entry.version();
+        let expires_at = edit.expires_at;
         let value = match entry.body() {
             BodyRef::String(value) => value,
             BodyRef::Collection(..) if edit.part.is_empty() => {
@@ -97,7 +105,8 @@ impl Shard {
         if !self.log.is_outside(place.stored().len(), length) {
             let value = edit.copy(value);
             let body = BodyRef::String(&value);
-            return self.rewrite((place, old), (body, expires_at), reserve, stamp);
+            let existing = ExistingEntry { place, handle: old };
+            return self.rewrite(existing, body, expires_at, reserve, stamp);
         }
         let (target, need) = self.plan_edit(place, old, edit, length);
         let uses = entry.uses() + 1;
@@ -106,7 +115,7 @@ impl Shard {
         }
         let Some(value) = self.pick_up(place, old) else { return Edited::Absent };
         let version = self.stamp_at(place, base, stamp);
-        let value = large_values::edit(&self.budget.pool(), value, length, (edit.at, edit.part));
+        let value = large_values::edit(&self.budget.pool(), value, length, edit.at, edit.part);
         self.put_down(
             place,
             Kept::Whole(value),
@@ -132,37 +141,45 @@ impl Shard {
         }
         let entry = self.log.entry(old);
         let Some(kind) = entry.kind() else { return Edited::Absent };
+        let existing = ExistingEntry { place, handle: old };
         if !is_large {
-            let (base, mut draft) = (entry.version(), std::mem::take(&mut self.draft));
+            let base = entry.version();
+            let mut draft = std::mem::take(&mut self.draft);
             draft.begin(entry.body().whole().unwrap_or_default());
             let mut edited = Edited::Done(base, base);
             if change(&mut draft) {
                 let body = BodyRef::Collection(kind, draft.view());
-                edited = self.rewrite((place, old), (body, expires_at), reserve, stamp);
+                edited = self.rewrite(existing, body, expires_at, reserve, stamp);
             }
             if draft.is_small() {
                 self.draft = draft;
             }
             return edited;
         }
-        self.change_large((place, old), (kind, expires_at), change, stamp)
+        self.change_large(existing, kind, expires_at, change, stamp)
     }
 
     /// Changes a multi-block collection in place. Its entry also stays in place if possible.
     fn change_large(
         &mut self,
-        (place, old): (&KeyPlace, Handle),
-        (kind, expires_at): (Kind, Option<WallMillis>),
+        existing: ExistingEntry<'_>,
+        kind: Kind,
+        expires_at: Option<WallMillis>,
         change: &mut dyn FnMut(&mut dyn BlocksMut) -> bool,
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> Edited {
-        let ((slot, hash), entry) = (place.spot(), self.log.entry(old));
-        let (base, expiry, uses) = (entry.version(), entry.expires_at(), entry.uses() + 1);
-        let (before, length) = (self.counted(hash, old), entry.value_len());
+        let ExistingEntry { place, handle: old } = existing;
+        let (slot, hash) = place.spot();
+        let entry = self.log.entry(old);
+        let base = entry.version();
+        let expiry = entry.expires_at();
+        let uses = entry.uses() + 1;
+        let (old_share, old_bytes) = self.counted(hash, old);
+        let length = entry.value_len();
         let (version, expires_at) = if self.log.change_outside(old, change) {
             (self.stamp_at(place, base, stamp), expires_at)
         } else if (self.log.entry(old).value_len(), self.log.entry(old).charged())
-            == (length, before.1)
+            == (length, old_bytes)
         {
             self.log.touch(old);
             return Edited::Done(base, base);
@@ -170,8 +187,9 @@ impl Shard {
             // Invalid splices were applied only in part.
             (base, expiry)
         };
-        let shape = self.log.head_shape(Some(kind), (version, expires_at), 0);
-        let (queue, entry) = (self.queue_at(place, Some(old), shape), self.log.entry(old));
+        let shape = self.log.head_shape(Some(kind), version, expires_at, 0);
+        let queue = self.queue_at(place, Some(old), shape);
+        let entry = self.log.entry(old);
         let stays = self.log.queue_of(old) == queue
             && entry.has_head(shape)
             && matches!(entry.outside(), Some(Outer::Blocks(blocks)) if blocks.count() > 1);
@@ -179,9 +197,10 @@ impl Shard {
             self.sweep.note(expires_at);
             self.log.overwrite(old, &head(Some(kind), version, expires_at), shape);
         }
-        let (after, header) = (self.counted(hash, old), self.header_mut(slot));
-        header.subtract(&before.0, before.1);
-        header.add(&after.0, after.1);
+        let (new_share, new_bytes) = self.counted(hash, old);
+        let header = self.header_mut(slot);
+        header.subtract(&old_share, old_bytes);
+        header.add(&new_share, new_bytes);
         if stays {
             self.charge();
             return Edited::Done(base, version);
@@ -213,12 +232,16 @@ impl Shard {
     /// Rewrites an existing value in full, if `reserve` grants the bytes.
     fn rewrite(
         &mut self,
-        (place, old): (&KeyPlace, Handle),
-        (body, expires_at): (BodyRef<'_>, Option<WallMillis>),
+        existing: ExistingEntry<'_>,
+        body: BodyRef<'_>,
+        expires_at: Option<WallMillis>,
         mut reserve: impl FnMut(&mut Self, usize) -> bool,
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> Edited {
-        let (slot, hash, base) = (place.slot(), place.hash(), self.log.entry(old).version());
+        let ExistingEntry { place, handle: old } = existing;
+        let slot = place.slot();
+        let hash = place.hash();
+        let base = self.log.entry(old).version();
         let version = self.stamp_at(place, base, stamp);
         let record = RecordRef { key: place.stored(), version, expires_at, body };
         let plan = self.plan(slot, hash, Some(old), &record);
@@ -247,9 +270,9 @@ impl Shard {
     /// Stores an outside value under the key, version and expiry of `record`.
     pub(super) fn adopt(&mut self, slot: Slot, record: &RecordRef<'_>, kept: Kept) {
         let RecordRef { key, version, expires_at, body } = *record;
-        let (place, kind) =
-            (self.place(slot, db_of(key), key.get(1..).unwrap_or_default()), body.kind());
-        let shape = self.log.head_shape(kind, (version, expires_at), kept.charged());
+        let place = self.place(slot, db_of(key), key.get(1..).unwrap_or_default());
+        let kind = body.kind();
+        let shape = self.log.head_shape(kind, version, expires_at, kept.charged());
         let old = self.find_at(&place);
         let target = Target::End(self.queue_at(&place, old, shape));
         if let Some(old) = old {
@@ -260,9 +283,10 @@ impl Shard {
 
     /// Appends and indexes the entry of an outside value.
     // RENAME put_down insert_outside
-    fn put_down(&mut self, place: &KeyPlace, kept: Kept, head: Head) {
-        let (slot, hash) = (place.slot(), place.hash());
-        let Head { kind, target, uses, version, expires_at } = head;
+    fn put_down(&mut self, place: &KeyPlace, kept: Kept, fields: Head) {
+        let slot = place.slot();
+        let hash = place.hash();
+        let Head { kind, target, uses, version, expires_at } = fields;
         let body = match (&kept, kind) {
             (Kept::Blocks(blocks), Some(kind)) => {
                 BodyRef::Collection(kind, BlocksRef::Kept(&**blocks))
@@ -272,12 +296,13 @@ impl Shard {
         };
         let record = RecordRef { key: place.stored(), version, expires_at, body };
         let share = self.seeds.share(hash, &record);
-        let shape = self.log.head_shape(kind, (version, expires_at), kept.charged());
+        let shape = self.log.head_shape(kind, version, expires_at, kept.charged());
         self.sweep.note(expires_at);
         self.header_mut(slot).add(&share, shape.charged());
         self.note_queue(slot, target.queue());
         self.open_for(target, shape.len);
-        let new = self.log.append_value(target, (version, expires_at), shape, uses, (kind, kept));
+        let new =
+            self.log.append_value(target, &head(kind, version, expires_at), shape, uses, kept);
         self.insert(slot, hash, new);
         self.charge();
     }
@@ -322,7 +347,8 @@ impl Shard {
             Some(stored) if stored > version => Merged::Older,
             Some(stored) if stored == base => {
                 let is_collection = self.look(&place).is_some_and(|entry| entry.kind().is_some());
-                let (reserved, stamp) = (|_: &mut Self, _| true, |_: &mut Self, _| version);
+                let reserved = |_: &mut Self, _| true;
+                let stamp = |_: &mut Self, _| version;
                 let edited = if is_collection {
                     let mut apply =
                         |blocks: &mut dyn BlocksMut| apply(blocks, Splices(part), usize::MAX);

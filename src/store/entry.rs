@@ -106,7 +106,8 @@ impl Shape {
         flags |= if numbered { 0 } else { STAMPED };
         let key = record.key.len();
         let head = head_len(flags);
-        let (mut len, mut outside) = (head + key + value, 0);
+        let mut len = head + key + value;
+        let mut outside = 0;
         if whole.is_none() || len > inside_max || key > usize::from(u8::MAX) {
             flags |= OUTSIDE;
             len = head + NUMBER_LEN;
@@ -218,7 +219,8 @@ const fn head_len(flags: u8) -> usize {
 /// The head length for every combination of flags, precomputed because nearly every access needs
 /// it.
 static HEAD_LENS: [u8; 256] = {
-    let (mut lens, mut flags) = ([0; 256], u8::MAX);
+    let mut lens = [0; 256];
+    let mut flags = u8::MAX;
     loop {
         lens[flags as usize] = (expiry_at(flags) + expiry_len(flags)).to_le_bytes()[0];
         let Some(next) = flags.checked_sub(1) else { break lens };
@@ -389,7 +391,8 @@ impl<'a> EntryRef<'a> {
     /// Returns the entry as a record.
     #[inline]
     pub fn record(self) -> RecordRef<'a> {
-        let (key, body) = (self.key(), self.body());
+        let key = self.key();
+        let body = self.body();
         RecordRef { key, version: self.version(), expires_at: self.expires_at(), body }
     }
 
@@ -502,7 +505,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_record_comes_back_as_it_was_written(
+        fn a_record_round_trips(
             key in proptest::collection::vec(any::<u8>(), 1..256),
             value in proptest::option::of(proptest::collection::vec(any::<u8>(), 0..300)),
             kind in 0u8..=4,
@@ -547,8 +550,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_large_or_has_a_long_key_stands_outside() {
-        let (long, short) = ([1; 256], [1; 255]);
+    fn large_values_and_long_keys_are_stored_outside() {
+        let long = [1; 256];
+        let short = [1; 255];
         let record = |key, body| RecordRef { key, version: Version::ZERO, expires_at: None, body };
         for (record, outside) in [
             (record(&short[..], BodyRef::String(b"v")), false),

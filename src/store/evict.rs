@@ -320,8 +320,10 @@ impl Shard {
         evicted: &mut OnGone<'_>,
     ) {
         let entry = self.log.entry(handle);
-        let (key, expires_at) = (entry.key(), entry.expires_at());
-        let (slot, hash) = (self.slot_of(key), self.key_hash(key));
+        let key = entry.key();
+        let expires_at = entry.expires_at();
+        let slot = self.slot_of(key);
+        let hash = self.key_hash(key);
         let candidate = Candidate { slot, key, hash, expires: expires_at.is_some() };
         match self.fate(victim, handle, candidate, step) {
             Fate::Move { target, uses } => {
@@ -337,7 +339,8 @@ impl Shard {
                 self.sweep.note(expires_at);
             }
             Fate::Drop { remembered } => {
-                let (weight, clock) = (entry.charged(), entry.version().clock);
+                let weight = entry.charged();
+                let clock = entry.version().clock;
                 let is_forced = victim.queue == Queue::Main
                     && entry.uses() > 0
                     && !entry.is_expired(self.present());
@@ -468,7 +471,8 @@ impl Shard {
     }
 
     fn publish(&mut self) {
-        let (revision, order) = (self.revision(), self.budget.order());
+        let revision = self.revision();
+        let order = self.budget.order();
         let eviction = &mut self.eviction;
         if revision.is_started != eviction.published.is_started {
             order.set_started(self.place.index, revision.is_started);
@@ -512,7 +516,8 @@ impl Shard {
         told: &mut OnGone<'_>,
     ) {
         let record = self.log.entry(handle).record();
-        let (key, version) = (record.key, record.version);
+        let key = record.key;
+        let version = record.version;
         let header = self.header(slot);
         match told(&Gone { slot, header, key, version, expires_at: record.expires_at }) {
             Remains::Nothing => self.take_away(slot, hash, handle),

@@ -111,7 +111,8 @@ fn span(remaining: u64) -> usize {
 
 /// Returns the end of a span, in milliseconds.
 fn end_of(span: usize) -> u64 {
-    let (octave, within) = (span / 4, span % 4);
+    let octave = span / 4;
+    let within = span % 4;
     ((within as u64 + 5) << octave) >> 2
 }
 
@@ -138,7 +139,8 @@ impl Shard {
             return 0;
         }
         // RENAME looked examined
-        let (mut looked, mut removed) = (0, 0);
+        let mut looked = 0;
+        let mut removed = 0;
         while looked < limit {
             // RENAME look scan
             let Some(mut look) = self.sweep.look.take().or_else(|| self.next_look(now)) else {
@@ -200,7 +202,8 @@ impl Shard {
             return false;
         }
         let key = entry.key();
-        let (slot, hash) = (self.slot_of(key), self.key_hash(key));
+        let slot = self.slot_of(key);
+        let hash = self.key_hash(key);
         if self.header(slot).has_ledger() {
             // An intent may have read the value before it expired.
             look.count(1, entry.len());
@@ -232,19 +235,22 @@ impl Shard {
             return 0;
         }
         // RENAME looked examined
-        let (mut looked, mut removed) = (0, 0);
+        let mut looked = 0;
+        let mut removed = 0;
         for page in self.log.with_tombstones_below(bound) {
             if looked >= limit {
                 break;
             }
-            let (mut at, mut oldest) = (0, NEVER);
+            let mut at = 0;
+            let mut oldest = NEVER;
             while let Some(handle) = self.log.next_entry(page, &mut at) {
                 looked += 1;
                 let entry = self.log.entry(handle);
                 let clock = entry.version().clock;
                 if clock < bound {
                     let key = entry.key();
-                    let (slot, hash) = (self.slot_of(key), self.key_hash(key));
+                    let slot = self.slot_of(key);
+                    let hash = self.key_hash(key);
                     self.take_away(slot, hash, handle);
                     removed += 1;
                     if unseen {
@@ -277,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_ends_after_what_it_holds_and_not_much_later() {
+    fn a_span_ends_shortly_after_its_remaining_times() {
         for remaining in (0..20_000).chain((1..40).map(|bits| (1 << bits) + 12_345)) {
             let end = end_of(span(remaining));
             assert!(end >= remaining && end <= remaining + remaining / 4 + 2, "{remaining} {end}");
@@ -286,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_look_is_when_a_part_has_expired() {
+    fn the_next_scan_is_due_when_a_fraction_has_expired() {
         let mut look = Look::new(0, 0);
         assert_eq!(look.next(), None);
         for second in 1..=100 {

@@ -52,7 +52,8 @@ impl Ghost {
     /// Remembers a key, after resizing for a shard with `entries` entries.
     pub(super) fn insert(&mut self, hash: u64, entries: usize) {
         self.fit(entries);
-        let (index, ways) = (self.bucket(hash), self.ways);
+        let index = self.bucket(hash);
+        let ways = self.ways;
         let bucket = &mut self.buckets[index];
         bucket.copy_within(0..ways - 1, 1);
         bucket[0] = fingerprint(hash);
@@ -65,7 +66,8 @@ impl Ghost {
 
     /// Removes a key. Returns whether it was present.
     pub(super) fn take(&mut self, hash: u64) -> bool {
-        let (index, ways) = (self.bucket(hash), self.ways);
+        let index = self.bucket(hash);
+        let ways = self.ways;
         let Some(bucket) = self.buckets.get_mut(index) else { return false };
         let wanted = fingerprint(hash);
         let Some(at) = bucket[..ways].iter().position(|known| *known == wanted) else {

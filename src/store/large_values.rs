@@ -122,7 +122,8 @@ pub(super) fn parts(extent: &Extent) -> (&[u8], &[u8]) {
 /// Copies the key and the value of a record into a new extent.
 // RENAME of copy_to_extent
 pub(super) fn of(pool: &SlabPool, record: &RecordRef<'_>) -> Extent {
-    let (key, value) = (record.key, record.body.whole().unwrap_or_default());
+    let key = record.key;
+    let value = record.body.whole().unwrap_or_default();
     let mut extent = pool.take(HEAD_LEN + key.len() + value.len());
     let (head, rest) = extent.split_at_mut(HEAD_LEN);
     for (place, length) in head.chunks_exact_mut(LENGTH_LEN).zip([key.len(), value.len()]) {
@@ -139,10 +140,12 @@ pub(super) fn edit(
     pool: &SlabPool,
     mut extent: Extent,
     length: usize,
-    (at, part): (usize, &[u8]),
+    at: usize,
+    part: &[u8],
 ) -> Extent {
     let (key, value) = parts(&extent);
-    let (start, end) = (HEAD_LEN + key.len(), HEAD_LEN + key.len() + value.len());
+    let start = HEAD_LEN + key.len();
+    let end = HEAD_LEN + key.len() + value.len();
     let mut is_new = false;
     if start + length > extent.len() {
         let mut longer = pool.take(start + length);

@@ -83,7 +83,6 @@ pub use exempt::Pins;
 pub use header::SlotHeader;
 pub use place::KeyPlace;
 pub use prefetch::Access;
-pub(crate) use removal::OnGone;
 pub use removal::{EvictionSink, Gone, Remains};
 pub use shard::{Merged, Reads, Shard};
 

@@ -313,7 +313,8 @@ impl Order {
 
     /// Chooses between the small and the main queue.
     fn choose_queue(&self, survey: &Survey, skipped: u64) -> Option<(usize, Task)> {
-        let (small, all) = (survey.weight(Queue::Small), survey.primary_weight());
+        let small = survey.weight(Queue::Small);
+        let all = survey.primary_weight();
         let is_in_debt = self.spared.get() > DEBT_PAGES * self.page_size;
         let part = if is_in_debt { SMALL_PART_MIN } else { SMALL_PART };
         let small_first = small * part >= all || skipped > survey.weight(Queue::Main);

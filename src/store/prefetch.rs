@@ -83,7 +83,8 @@ fn fetch(wanted: &[Wanted<'_>], access: Access) {
     for (handle, it) in handles.iter_mut().zip(wanted) {
         *handle = it.data.table.probable(it.hash);
     }
-    let (mut entries, mut count) = ([&[][..]; READ_AHEAD_MAX], 0);
+    let mut entries = [&[][..]; READ_AHEAD_MAX];
+    let mut count = 0;
     for (handle, it) in handles.iter().zip(wanted) {
         if let Some(handle) = handle {
             entries[count] = it.shard.log.bytes_from(*handle);

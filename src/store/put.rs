@@ -85,18 +85,13 @@ impl Shard {
         match way {
             Way::Over(old) => return self.log.overwrite(old, record, shape),
             Way::Shrunk(old) => self.log.shrink(old, record, shape),
-            Way::Appended(queue, old) => self.append(plan, (queue, old), record),
+            Way::Appended(queue, old) => self.append(plan, queue, old, record),
         }
         self.charge();
     }
 
     #[inline(never)]
-    fn append(
-        &mut self,
-        plan: &Plan,
-        (queue, old): (Queue, Option<Handle>),
-        record: &RecordRef<'_>,
-    ) {
+    fn append(&mut self, plan: &Plan, queue: Queue, old: Option<Handle>, record: &RecordRef<'_>) {
         let Plan { slot, hash, shape, .. } = *plan;
         let uses = old.map_or(0, |handle| self.log.entry(handle).uses() + 1);
         self.ghost.take(hash);

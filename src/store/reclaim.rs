@@ -53,7 +53,8 @@ impl<'a> Pass<'a> {
     /// Locks the shard for the next step. Started work comes first, but a thread starts on another
     /// shard rather than wait for a lock: otherwise all threads would queue at one victim.
     fn next(&self) -> Option<(ShardGuard<'a>, Task)> {
-        let (store, order) = (self.store, self.store.budget.order());
+        let store = self.store;
+        let order = self.store.budget.order();
         let started = order.started();
         let mut left = started;
         while left != 0 {
@@ -182,7 +183,8 @@ impl Store {
     /// Returns the bytes of the pinned entries that count as reclaimable.
     fn pinned_bytes(&self, pins: &Pins) -> u64 {
         let Some(slot) = pins.slot() else { return 0 };
-        let (shard, mut bytes) = (self.lock(slot), 0);
+        let shard = self.lock(slot);
+        let mut bytes = 0;
         for hash in pins.hashes() {
             shard.each_of_hash(slot, *hash, |entry| {
                 let handle = shard.table(slot).find(&shard.log, *hash, entry.key());

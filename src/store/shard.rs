@@ -214,7 +214,9 @@ impl Shard {
         reserve: impl FnOnce(&mut Self, usize),
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> Version {
-        let (slot, hash, key) = (place.slot(), place.hash(), place.stored());
+        let slot = place.slot();
+        let hash = place.hash();
+        let key = place.stored();
         let old = self.find_at(place);
         let stored = old.map_or(Version::ZERO, |handle| self.log.entry(handle).version());
         let record =
@@ -337,15 +339,15 @@ impl Shard {
             return false;
         }
         let dbs = self.header(slot).dbs();
-        let concerned = |of: &Db| db.is_none_or(|db| db == *of);
-        if dbs.iter().all(|of| concerned(of) && self.header(slot).is_covered(*of, floor)) {
+        let is_affected = |of: &Db| db.is_none_or(|db| db == *of);
+        if dbs.iter().all(|of| is_affected(of) && self.header(slot).is_covered(*of, floor)) {
             let data = self.data_mut(slot);
             dbs.iter().for_each(|of| data.header.forget_db(*of));
             let table = mem::take(&mut data.table);
             self.discard(table);
             return true;
         }
-        for of in dbs.iter().filter(|of| concerned(of)) {
+        for of in dbs.iter().filter(|of| is_affected(of)) {
             let (first, last) = hashes_of(*of);
             if self.header(slot).is_covered(*of, floor) {
                 let keys = Keys { log: &self.log, seeds: self.seeds };
@@ -405,7 +407,8 @@ impl Shard {
         let tombstones = self.log.weight(Queue::Tombstones);
         self.budget.note_tombstones(self.tombstones, tombstones);
         self.tombstones = tombstones;
-        let (before, after) = (self.used, self.charged());
+        let before = self.used;
+        let after = self.charged();
         if after >= before {
             let more = after - before;
             self.used += more;

@@ -381,7 +381,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(48))]
 
         #[test]
-        fn extents_keep_what_was_written_to_them(
+        fn extents_keep_their_contents(
             steps in proptest::collection::vec(a_step(), 1..300),
         ) {
             let pool = SlabPool::new(PAGE);
@@ -421,13 +421,13 @@ mod tests {
     }
 
     #[test]
-    fn a_slab_with_few_pages_is_left() {
+    fn a_slab_with_few_pages_is_evacuated() {
         let pool = SlabPool::new(PAGE);
         let in_slab = STORE_SLAB / PAGE;
         let mut pages: Vec<_> = (0..3 * in_slab).map(|_| pool.take(PAGE)).collect();
         assert_eq!((pool.slabs(), pool.leaving()), (3, None));
         pages.drain(2 * in_slab + 9..).for_each(|page| pool.give_back(page));
-        assert_eq!(pool.leaving(), None, "less than is worth it");
+        assert_eq!(pool.leaving(), None, "too little is free");
         pages.drain(in_slab / 4..in_slab).for_each(|page| pool.give_back(page));
         assert_eq!(pool.leave(&mut pages), 1);
         assert_eq!(pool.slabs(), 2);
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_larger_than_a_part_of_a_slab_stands_alone() {
+    fn a_large_extent_is_standalone() {
         let pool = SlabPool::new(PAGE);
         for bytes in [STORE_SLAB / ALONE_PART + 1, STORE_SLAB, 2 * STORE_SLAB + 1] {
             let extent = pool.take(bytes);

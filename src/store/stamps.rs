@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_is_given_again_when_no_entry_has_it() {
+    fn an_unused_number_is_reused() {
         let mut stamps = Stamps::default();
         let numbers = [7, 8, 7].map(|origin| stamps.take(stamp(origin)).unwrap());
         assert_eq!(numbers, [0, 1, 0]);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_only_so_many_numbers() {
+    fn the_number_of_interned_stamps_is_bounded() {
         let mut stamps = Stamps::default();
         let most = u32::try_from(NUMBERED_MAX).unwrap();
         assert!((0..most).all(|origin| stamps.take(stamp(origin)).is_some()));

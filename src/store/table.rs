@@ -205,7 +205,8 @@ impl SlotTable {
             if part.start > last {
                 break;
             }
-            let (start, before) = (part.start, part.bytes());
+            let start = part.start;
+            let before = part.bytes();
             let end = self.parts.get(index + 1).map_or(u64::MAX, |next| next.start - 1);
             let parts = self.parts.len();
             if start >= first && end <= last {
@@ -320,7 +321,8 @@ impl SlotTable {
     // RENAME tidy shrink_part
     fn tidy(&mut self, keys: Keys<'_>, index: usize) {
         let part = &mut self.parts[index];
-        let (entries, buckets) = (part.handles.len(), part.handles.num_buckets());
+        let entries = part.handles.len();
+        let buckets = part.handles.num_buckets();
         if entries == 0 {
             let part = self.take_part(index);
             self.bytes -= part.bytes();

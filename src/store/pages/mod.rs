@@ -177,7 +177,8 @@ impl Log {
     pub(super) fn head_shape(
         &self,
         kind: Option<Kind>,
-        (version, expires_at): (Version, Option<WallMillis>),
+        version: Version,
+        expires_at: Option<WallMillis>,
         outside: usize,
     ) -> Shape {
         let head = head(kind, version, expires_at);
@@ -223,7 +224,8 @@ impl Log {
         let kept = old.filter(|number| self.named.stamps.get(*number) == stamp);
         let number = kept.unwrap_or_else(|| self.number(stamp, shape));
         let bytes = self.bytes_mut(handle);
-        let (uses, outside) = (entry::uses(bytes) + 1, entry::outside_number(bytes).unwrap_or(0));
+        let uses = entry::uses(bytes) + 1;
+        let outside = entry::outside_number(bytes).unwrap_or(0);
         shape.write(bytes, record, uses, Numbers { stamp: number, outside });
         if let Some(old) = old.filter(|_| kept.is_none()) {
             self.named.stamps.give_back(old);
@@ -247,7 +249,8 @@ impl Log {
         change: &mut dyn FnMut(&mut dyn BlocksMut) -> bool,
     ) -> bool {
         let Some(number) = entry::outside_number(self.bytes_from(handle)) else { return false };
-        let (queue, before) = (self.queue_of(handle).index(), self.named.outside.bytes());
+        let queue = self.queue_of(handle).index();
+        let before = self.named.outside.bytes();
         let is_changed = self.named.outside.change(number, change);
         self.weight[queue] = self.weight[queue] + self.named.outside.bytes() - before;
         is_changed
@@ -367,13 +370,13 @@ impl Log {
     pub(super) fn append_value(
         &mut self,
         target: Target,
-        (version, expires_at): (Version, Option<WallMillis>),
+        head: &RecordRef<'_>,
         shape: Shape,
         uses: u8,
-        (kind, value): (Option<Kind>, Kept),
+        value: Kept,
     ) -> Handle {
         let outside = self.named.outside.put(value);
-        self.append_with(target, &head(kind, version, expires_at), shape, uses, outside)
+        self.append_with(target, head, shape, uses, outside)
     }
 
     fn append_with(
@@ -393,7 +396,7 @@ impl Log {
 
     /// Allocates `length` bytes in the target's open page, for an entry of this weight.
     fn extend(&mut self, target: Target, length: usize, weight: usize) -> Handle {
-        let number = self.open_page(target).expect("there is room: a page is open");
+        let number = self.open_page(target).expect("the caller has opened a page");
         let page = &mut self.pages[usize::from(number)];
         let handle = Handle::new(number, page.used);
         page.used += length;
@@ -406,14 +409,15 @@ impl Log {
 
     /// Moves an entry to the target's open page, where it must fit. Its old bytes become dead.
     pub(super) fn relocate(&mut self, from: Handle, target: Target, uses: u8) -> Handle {
-        let (length, weight) = (self.entry(from).len(), self.entry(from).charged());
+        let length = self.entry(from).len();
+        let weight = self.entry(from).charged();
         self.weight[self.queue_of(from).index()] -= weight;
         self.entries[self.queue_of(from).index()] -= 1;
         let to = self.extend(target, length, weight);
-        let places = [from, to].map(|handle| usize::from(handle.page()));
-        let [source, place] =
-            self.pages.get_disjoint_mut(places).expect("an entry moves to another page");
-        let bytes = &mut place.bytes[to.offset()..];
+        let pages = [from, to].map(|handle| usize::from(handle.page()));
+        let [source, destination] =
+            self.pages.get_disjoint_mut(pages).expect("an entry moves to another page");
+        let bytes = &mut destination.bytes[to.offset()..];
         bytes[..length].copy_from_slice(&source.bytes[from.offset()..from.offset() + length]);
         entry::set_uses(bytes, uses);
         let source = &mut source.bytes[from.offset()..];
@@ -455,7 +459,8 @@ impl Log {
         self.weight[self.queue_of(handle).index()] -= self.entry(handle).charged();
         self.entries[self.queue_of(handle).index()] -= 1;
         let bytes = self.bytes_mut(handle);
-        let (outside, stamp) = (entry::outside_number(bytes), entry::stamp_number(bytes));
+        let outside = entry::outside_number(bytes);
+        let stamp = entry::stamp_number(bytes);
         let length = entry::len(bytes);
         entry::kill(bytes);
         if let Some(number) = stamp {
@@ -519,9 +524,9 @@ impl Log {
                 return;
             }
             moved += extent.len();
-            let mut place = self.pool.take(extent.len());
-            place.copy_from_slice(extent);
-            self.pool.give_back(std::mem::replace(extent, place));
+            let mut copy = self.pool.take(extent.len());
+            copy.copy_from_slice(extent);
+            self.pool.give_back(std::mem::replace(extent, copy));
         }
     }
 
@@ -547,7 +552,8 @@ impl Log {
     /// Returns the pages that are due for an expiry scan, and the time when the next one is due.
     /// The victim page `taken_out` is considered too.
     pub(super) fn due(&self, now: WallMillis, taken_out: Option<u16>) -> (Vec<u16>, u64) {
-        let (mut due, mut next) = (Vec::new(), NEVER);
+        let mut due = Vec::new();
+        let mut next = NEVER;
         for number in self.queues.iter().flatten().chain(&taken_out) {
             let scan_from = self.pages[usize::from(*number)].scan_from;
             if scan_from <= now.0 {
@@ -606,11 +612,15 @@ mod tests {
     impl Log {
         /// Verifies every sum, and returns the number of live entries.
         pub(in super::super) fn check(&self, taken_out: Option<u16>) -> usize {
-            let (mut weight, mut dead, mut entries, mut outside) = ([0; Queue::COUNT], 0, 0, 0);
+            let mut weight = [0; Queue::COUNT];
+            let mut dead = 0;
+            let mut entries = 0;
+            let mut outside = 0;
             let mut stamped = BTreeMap::<_, u32>::new();
             for number in self.queues.iter().flatten().chain(&taken_out) {
                 let page = &self.pages[usize::from(*number)];
-                let (mut at, mut bytes) = (0, 0);
+                let mut at = 0;
+                let mut bytes = 0;
                 while let Some(handle) = self.next_entry(*number, &mut at) {
                     let raw = &page.bytes[handle.offset()..];
                     bytes += entry::len(raw);

@@ -42,7 +42,8 @@ proptest! {
         name in prop_oneof![Just(4usize), Just(300)],
     ) {
         let stores = [0, 1].map(|_| store(1, 4 << 20, Policy::Evict));
-        let (of, key) = (slot(77), key(0, &"k".repeat(name)));
+        let of = slot(77);
+        let key = key(0, &"k".repeat(name));
         let mut model = OwnBlocks::default();
         HashMut::new(&mut model, 0, WallMillis(0)).put(b"first", b"");
         let body = Body::Collection(Kind::Hash, model.clone());
@@ -53,13 +54,15 @@ proptest! {
         let mut clock = 1;
         for (number, (field, length, removes)) in steps.iter().enumerate() {
             let removes = *removes && number > steps.len() / 2;
-            let (field, value) = (format!("field:{field}").into_bytes(), vec![b'v'; *length]);
+            let field = format!("field:{field}").into_bytes();
+            let value = vec![b'v'; *length];
             let change = |blocks: &mut dyn BlocksMut| {
                 let mut hash = HashMut::new(blocks, 0, WallMillis(0));
                 if removes { hash.remove(&field) } else { hash.put(&field, &value) }
             };
             change(&mut model);
-            let (base, next) = (version(clock), version(clock + 1));
+            let base = version(clock);
+            let next = version(clock + 1);
             let mut splices = Vec::new();
             let edited = {
                 let mut shard = stores[0].lock(of);
@@ -70,10 +73,10 @@ proptest! {
                     splices = noted.splices;
                     !splices.is_empty()
                 };
-                let make_room = |shard: &mut Shard, need| {
+                let reserve = |shard: &mut Shard, need| {
                     shard.reserve(need)
                 };
-                shard.change(&place, None, &mut noted, make_room, |_, _| next)
+                shard.change(&place, None, &mut noted, reserve, |_, _| next)
             };
             if splices.is_empty() {
                 prop_assert_eq!(edited, Edited::Done(base, base));
@@ -81,7 +84,8 @@ proptest! {
             }
             prop_assert_eq!(edited, Edited::Done(base, next));
             clock += 1;
-            let (key_of, part) = (key.stored(), &splices[..]);
+            let key_of = key.stored();
+            let part = &splices[..];
             let change =
                 ChangeRef { key: key_of, base, version: next, expires_at: None, at: 0, part };
             let merge = || stores[1].lock(of).merge_change(of, &change);
@@ -110,7 +114,8 @@ fn large(key: &Key, clock: u64, fields: u32) -> Record {
 
 #[test]
 fn a_large_collection_is_freed_in_steps() {
-    let (store, of) = (store(1, 64 << 20, Policy::Evict), slot(9));
+    let store = store(1, 64 << 20, Policy::Evict);
+    let of = slot(9);
     let record = large(&key(0, "k"), 1, 100_000);
     store.lock(of).put(of, record.as_ref());
     check(&store, of);
@@ -134,11 +139,12 @@ fn a_large_collection_is_freed_in_steps() {
 }
 
 #[test]
-fn collections_make_room_for_each_other() {
-    let (store, of) = (store(1, 4 << 20, Policy::Evict), slot(9));
+fn collections_evict_each_other() {
+    let store = store(1, 4 << 20, Policy::Evict);
+    let of = slot(9);
     for number in 0..200 {
         let record = large(&key_in(of, number), number + 1, 3_000);
-        assert!(room::put_with_room(&store, of, &record), "{number}");
+        assert!(memory::put_reserving(&store, of, &record), "{number}");
         assert!(store.totals(WallMillis(0)).used_bytes <= 4 << 20);
     }
     check(&store, of);
@@ -148,7 +154,9 @@ fn collections_make_room_for_each_other() {
 
 #[test]
 fn damaged_changes_take_no_memory() {
-    let (store, of, key) = (store(1, 4 << 20, Policy::Evict), slot(77), key(0, "k"));
+    let store = store(1, 4 << 20, Policy::Evict);
+    let of = slot(77);
+    let key = key(0, "k");
     for fields in [3, 3_000] {
         let mut clock = u64::from(fields);
         store.lock(of).put(of, large(&key, clock, fields).as_ref());
@@ -158,7 +166,8 @@ fn damaged_changes_take_no_memory() {
         ] {
             let mut part = Vec::new();
             Splices::put(&mut part, &splice);
-            let (base, version) = (version(clock), version(clock + 1));
+            let base = version(clock);
+            let version = version(clock + 1);
             let part = &part[..];
             let change =
                 ChangeRef { key: key.stored(), base, version, expires_at: None, at: 0, part };
@@ -171,7 +180,7 @@ fn damaged_changes_take_no_memory() {
 }
 
 /// Merges a part of a hash that consists of one block.
-fn merge_part(shard: &mut Shard, clock: u64, (first, is_last): (u32, bool), block: &[u8]) -> bool {
+fn merge_part(shard: &mut Shard, clock: u64, first: u32, is_last: bool, block: &[u8]) -> bool {
     let body = BodyRef::Collection(Kind::Hash, BlocksRef::One(block));
     let record = RecordRef { key: b"\0k", version: version(clock), expires_at: None, body };
     shard.merge_part(slot(77), &PartRef { record, first, is_last }, WallMillis(0))
@@ -181,10 +190,10 @@ fn merge_part(shard: &mut Shard, clock: u64, (first, is_last): (u32, bool), bloc
 fn parts_and_the_changes_between_them_make_one_version() {
     let store = store(1, 4 << 20, Policy::Evict);
     let shard = &mut *store.lock(slot(77));
-    assert!(merge_part(shard, 1, (0, false), b"a") && merge_part(shard, 1, (1, false), b"b"));
-    assert!(merge_part(shard, 1, (1, false), b"b"), "a message may be sent again");
-    assert!(!merge_part(shard, 1, (3, true), b"d"), "a part is missing");
-    assert!(!merge_part(shard, 2, (2, true), b"c"), "a change is missing");
+    assert!(merge_part(shard, 1, 0, false, b"a") && merge_part(shard, 1, 1, false, b"b"));
+    assert!(merge_part(shard, 1, 1, false, b"b"), "a message may be sent again");
+    assert!(!merge_part(shard, 1, 3, true, b"d"), "a part is missing");
+    assert!(!merge_part(shard, 2, 2, true, b"c"), "a change is missing");
     let mut part = Vec::new();
     for block in [1, 2] {
         Splices::put(&mut part, &Splice { block, at: 0, removed: 0, part: b"+" });
@@ -198,21 +207,22 @@ fn parts_and_the_changes_between_them_make_one_version() {
         part: &part,
     };
     assert!(shard.change_arrival(&change) && !shard.change_arrival(&change));
-    assert!(!merge_part(shard, 1, (2, true), b"c"), "it is of the version before");
+    assert!(!merge_part(shard, 1, 2, true, b"c"), "it is of the version before");
     assert!(shard.find(slot(77), b"\0k").is_none());
-    assert!(merge_part(shard, 2, (2, true), b"+c"));
+    assert!(merge_part(shard, 2, 2, true, b"+c"));
     assert_eq!(blocks(shard, slot(77), &key(0, "k")).0, [&b"a"[..], b"+b", b"+c"]);
     assert_eq!(shard.log.check(None), 1);
 }
 
 #[test]
-fn parts_are_charged_and_go_when_no_more_come() {
+fn parts_are_charged_and_discarded_after_a_timeout() {
     let store = store(1, 4 << 20, Policy::Evict);
     let shard = &mut *store.lock(slot(77));
-    let (before, block) = (shard.used(), vec![0; 3 << 20]);
-    assert!(merge_part(shard, 1, (0, false), &block) && shard.used() > before + block.len());
-    assert!(!merge_part(shard, 1, (1, false), &block), "it is larger than the store");
-    assert!(merge_part(shard, 1, (0, false), b"a"));
+    let before = shard.used();
+    let block = vec![0; 3 << 20];
+    assert!(merge_part(shard, 1, 0, false, &block) && shard.used() > before + block.len());
+    assert!(!merge_part(shard, 1, 1, false, &block), "it is larger than the store");
+    assert!(merge_part(shard, 1, 0, false, b"a"));
     shard.sweep(WallMillis(10_000), 1, &mut |_| Remains::Nothing);
     while shard.free_garbage() {}
     assert_eq!(shard.used(), before);

@@ -14,7 +14,7 @@ proptest! {
 
     /// One copy is edited, and another merges the changes. Both match the model.
     #[test]
-    fn edits_are_as_those_of_a_whole_value(
+    fn edits_match_the_model_at_both_copies(
         length in a_length(),
         name in prop_oneof![Just(4usize), Just(300)],
         edits in proptest::collection::vec(
@@ -22,7 +22,8 @@ proptest! {
     ) {
         // With pages of 2 KiB, entries longer than 256 bytes are stored outside.
         let stores = [0, 1].map(|_| store(1, 4 << 20, Policy::Evict));
-        let (of, key) = (slot(77), key(0, &"k".repeat(name)));
+        let of = slot(77);
+        let key = key(0, &"k".repeat(name));
         let mut model = vec![1; length];
         let whole = Record { body: Body::String(model.clone().into()), ..sized(&key, 1, 0) };
         for store in &stores {
@@ -33,7 +34,8 @@ proptest! {
             let part = vec![u8::try_from(clock).unwrap(); if only_expiry { 0 } else { length }];
             let expires_at = expires_at.map(WallMillis);
             let edit = Edit { at, part: &part, expires_at };
-            let (base, version) = (version(clock - 1), version(clock));
+            let base = version(clock - 1);
+            let version = version(clock);
             let edited = {
                 let mut shard = stores[0].lock(of);
                 let place = shard.place_of(of, key.stored());
@@ -42,11 +44,11 @@ proptest! {
                     Edited::Short(need) => {
                         let found = shard.look(&place).map(EntryRef::record);
                         prop_assert_eq!(found.map(|it| it.body), Some(BodyRef::String(&model)));
-                        let make_room = |shard: &mut Shard, more| {
+                        let reserve = |shard: &mut Shard, more| {
                             assert!(more <= need, "{more} after {need}");
                             shard.reserve(more)
                         };
-                        shard.edit(&place, &edit, make_room, |_, _| version)
+                        shard.edit(&place, &edit, reserve, |_, _| version)
                     }
                     done => done,
                 }
@@ -71,11 +73,13 @@ proptest! {
 }
 
 #[test]
-fn a_change_is_made_to_its_base_only() {
+fn a_change_applies_only_to_its_base() {
     let store = store(1, 4 << 20, Policy::Evict);
-    let (of, key) = (slot(77), key(0, "k"));
+    let of = slot(77);
+    let key = key(0, "k");
     let merge = |base, clock| {
-        let (base, version) = (version(base), version(clock));
+        let base = version(base);
+        let version = version(clock);
         let change =
             ChangeRef { key: key.stored(), base, version, expires_at: None, at: 9, part: b"x" };
         store.lock(of).merge_change(of, &change)
@@ -87,7 +91,9 @@ fn a_change_is_made_to_its_base_only() {
     assert_eq!(merge(5, 6), Merged::Applied);
     store.lock(of).put(of, tombstone(&key, version(7)).as_ref());
     assert_eq!(merge(7, 8), Merged::Lacks, "it was deleted");
-    let (base, next, expires_at) = (version(7), version(8), None);
+    let base = version(7);
+    let next = version(8);
+    let expires_at = None;
     let change = ChangeRef { key: key.stored(), base, version: next, expires_at, at: 0, part: b"" };
     assert!(!store.lock(of).has_base(of, &change), "a tombstone of its version is none");
     store.lock(of).set_floor(of, None, version(9));
@@ -97,9 +103,10 @@ fn a_change_is_made_to_its_base_only() {
 
 /// The value takes most of the memory, and would be the first to be evicted.
 #[test]
-fn room_for_a_longer_value_does_not_take_the_value() {
+fn growing_a_value_does_not_evict_it() {
     let store = store(1, 4 << 20, Policy::Evict);
-    let (of, key) = (slot(77), key(0, "k"));
+    let of = slot(77);
+    let key = key(0, "k");
     store.lock(of).put(of, sized(&key, 1, 1_200_000).as_ref());
     let tail = vec![7; 100_000];
     for clock in 2..12 {
@@ -109,11 +116,11 @@ fn room_for_a_longer_value_does_not_take_the_value() {
         }
         let place = shard.place_of(of, key.stored());
         let edit = Edit { at: 1_200_000, part: &tail, expires_at: None };
-        let make_room = |shard: &mut Shard, need| {
+        let reserve = |shard: &mut Shard, need| {
             let _it_may_pass_the_limit = shard.reserve(need);
             true
         };
-        let edited = shard.edit(&place, &edit, make_room, |_, _| version(clock));
+        let edited = shard.edit(&place, &edit, reserve, |_, _| version(clock));
         assert!(matches!(edited, Edited::Done(..)), "{edited:?}");
         assert_eq!(shard.look(&place).and_then(EntryRef::value).map(<[u8]>::len), Some(1_300_000));
     }

@@ -1,7 +1,7 @@
 //! Entries that the policy or a protected prefix exempts from eviction.
 
+use super::memory::put_reserving;
 use super::order::ColdWriter;
-use super::room::put_with_room;
 use super::*;
 
 const LIMIT: u64 = 4 << 20;
@@ -33,12 +33,13 @@ fn only_keys_with_an_expiry_are_evicted_and_then_writes_are_refused() {
 
 #[test]
 fn a_key_becomes_a_victim_with_its_expiry_and_ceases_to_be_one_without() {
-    let (store, of) = (store(4, LIMIT, Policy::EvictVolatile), slot(2_000));
+    let store = store(4, LIMIT, Policy::EvictVolatile);
+    let of = slot(2_000);
     for (number, length) in [(0, 10), (2, 50_000)] {
         for (number, expiries) in [(number, [None, LATER]), (number + 1, [LATER, None])] {
             let record = sized(&key_in(of, number), 1, length);
             let record = Record { expires_at: expiries[0], ..record };
-            assert!(put_with_room(&store, of, &record));
+            assert!(put_reserving(&store, of, &record));
             let mut shard = store.lock(of);
             let place = shard.place_of(of, record.key.stored());
             let edit = Edit { at: 0, part: &[], expires_at: expiries[1] };
@@ -78,9 +79,11 @@ fn protected_keys_stay_under_every_policy_at_primaries_and_replicas() {
 }
 
 #[test]
-fn holes_in_other_shards_make_room_when_nothing_may_be_evicted() {
-    let (store, full, other) = (store(4, LIMIT, Policy::EvictVolatile), slot(1), slot(2));
-    let put = |of, number| put_with_room(&store, of, &sized(&key_in(of, number), 1, 300));
+fn holes_in_other_shards_are_reclaimed_when_nothing_may_be_evicted() {
+    let store = store(4, LIMIT, Policy::EvictVolatile);
+    let full = slot(1);
+    let other = slot(2);
+    let put = |of, number| put_reserving(&store, of, &sized(&key_in(of, number), 1, 300));
     let count = (0..100_000).find(|number| !put(full, *number)).unwrap();
     assert!(!put(other, 0));
     for number in (0..count).step_by(5) {

@@ -4,9 +4,9 @@
 mod collections;
 mod edits;
 mod exemptions;
+mod memory;
 mod order;
 mod policy;
-mod room;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +22,7 @@ impl Shard {
     /// Stores a record with its own version. The caller has reserved the memory.
     fn put(&mut self, slot: Slot, record: RecordRef<'_>) {
         let place = self.place_of(slot, record.key);
-        let what = (record.body, record.expires_at);
-        self.write(&place, what, |_, _| {}, |_, _| record.version);
+        self.write(&place, (record.body, record.expires_at), |_, _| {}, |_, _| record.version);
     }
 
     fn read(&mut self, slot: Slot, key: &Key, now: WallMillis) -> Option<EntryRef<'_>> {
@@ -236,7 +235,8 @@ fn run(store: &Store, of: Slot, model: &mut Model, step: &Step) {
             model.records.insert(key, record);
         }
         Step::Merge { key, clock, deletes, expires_at } => {
-            let (key, version) = (small_key(*key), stamped(*clock));
+            let key = small_key(*key);
+            let version = stamped(*clock);
             let record =
                 if *deletes { tombstone(&key, version) } else { value(&key, version, *expires_at) };
             let expected = model.merge(record.clone());
@@ -291,7 +291,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn the_store_does_what_its_model_does(steps in proptest::collection::vec(a_step(), 1..150)) {
+    fn the_store_matches_its_model(steps in proptest::collection::vec(a_step(), 1..150)) {
         let store = store(64, 1 << 30, Policy::Evict);
         let of = slot(77);
         let mut model = Model::default();
@@ -310,7 +310,7 @@ proptest! {
     }
 
     #[test]
-    fn merges_and_floors_give_the_same_in_any_order_and_number(
+    fn merges_and_floors_are_commutative_and_idempotent(
         (steps, shuffled) in proptest::collection::vec(
             (0u8..6, 1u64..8, any::<bool>(), proptest::option::weighted(0.15, 0u8..5)),
             1..40,
@@ -324,7 +324,8 @@ proptest! {
             let store = store(1, 1 << 30, Policy::Evict);
             let of = slot(5);
             for (number, clock, deletes, floor) in steps {
-                let (key, version) = (small_key(*number), version(*clock));
+                let key = small_key(*number);
+                let version = version(*clock);
                 let mut shard = store.lock(of);
                 if let Some(db) = floor {
                     // Database 4 means all databases.
@@ -388,7 +389,7 @@ fn a_slot_of_many_keys_is_split_and_keeps_its_sums() {
 }
 
 #[test]
-fn a_scan_visits_what_stays_exactly_once_while_others_write() {
+fn a_scan_visits_stable_keys_exactly_once_under_writes() {
     let store = store(8, 1 << 30, Policy::Evict);
     let of = slot(77);
     let put = |name: &str, clock| {
@@ -399,7 +400,9 @@ fn a_scan_visits_what_stays_exactly_once_while_others_write() {
         put(&format!("goes-{number}"), 1);
     }
     let mut seen = BTreeMap::new();
-    let (mut from, mut last, mut page) = (Some(0), 0, 0);
+    let mut from = Some(0);
+    let mut last = 0;
+    let mut page = 0;
     while let Some(start) = from {
         from = store.lock(of).scan(of, start, 100, &mut |hash, entry| {
             assert!(hash >= start.max(last));
@@ -423,9 +426,10 @@ fn a_scan_visits_what_stays_exactly_once_while_others_write() {
 
 /// A step that ended between two such keys would return the same cursor forever.
 #[test]
-fn a_walk_by_cursors_passes_keys_that_no_cursor_tells_apart() {
+fn a_scan_advances_past_keys_with_the_same_cursor() {
     let store = store(8, 1 << 30, Policy::Evict);
-    let (of, db) = (slot(77), Db::default());
+    let of = slot(77);
+    let db = Db::default();
     let alike = [["22181", "374287"], ["1065729", "1096431"]];
     for pair in alike {
         let [one, other] = pair.map(|name| store.key_hash(key(0, name).stored()));
@@ -437,7 +441,9 @@ fn a_walk_by_cursors_passes_keys_that_no_cursor_tells_apart() {
     for name in &names {
         store.lock(of).put(of, value(&key(0, name), version(1), None).as_ref());
     }
-    let (mut cursor, mut seen, mut steps) = (Cursor { slot: of, ..Cursor::start(db) }, 0, 0);
+    let mut cursor = Cursor { slot: of, ..Cursor::start(db) };
+    let mut seen = 0;
+    let mut steps = 0;
     let shard = store.lock(of);
     while let Some(hash) = shard.scan(of, cursor.hash, 1, &mut |_, _| seen += 1) {
         let number = Cursor { slot: of, hash }.to_number();
@@ -449,10 +455,11 @@ fn a_walk_by_cursors_passes_keys_that_no_cursor_tells_apart() {
 }
 
 #[test]
-fn only_live_values_are_got() {
+fn get_returns_only_live_values() {
     let store = store(64, 1 << 30, Policy::Evict);
     let of = slot(3);
-    let (live, dead) = (key(0, "live"), key(0, "dead"));
+    let live = key(0, "live");
+    let dead = key(0, "dead");
     let mut shard = store.lock(of);
     shard.put(of, value(&live, version(1), Some(100)).as_ref());
     shard.put(of, tombstone(&dead, version(1)).as_ref());
@@ -465,7 +472,7 @@ fn only_live_values_are_got() {
 }
 
 #[test]
-fn the_facts_in_a_header_outlive_its_data() {
+fn the_cluster_state_in_a_header_outlives_its_data() {
     let store = store(64, 1 << 30, Policy::Evict);
     let of = slot(64);
     let mut shard = store.lock(of);
@@ -484,9 +491,10 @@ fn the_facts_in_a_header_outlive_its_data() {
 /// Removals leave deletion marks in a hash table. If it doubled when they fill it, a slot's table
 /// would take twice the bytes under churn: about 5% of a full store.
 #[test]
-fn a_table_does_not_grow_because_entries_come_and_go() {
+fn a_table_does_not_grow_under_churn() {
     for entries in [80, 700] {
-        let (store, of) = (store(1, 64 << 20, Policy::Refuse), slot(9));
+        let store = store(1, 64 << 20, Policy::Refuse);
+        let of = slot(9);
         let mut shard = store.lock(of);
         let bytes = |shard: &Shard| shard.table(of).bytes();
         let put = |shard: &mut Shard, number: u64| {
@@ -508,8 +516,9 @@ fn a_table_does_not_grow_because_entries_come_and_go() {
 
 /// The old tombstone has an inline stamp, because there were more origins than can be interned.
 #[test]
-fn a_tombstone_that_becomes_shorter_is_counted_so() {
-    let (store, of) = (store(1, 4 << 20, Policy::Evict), slot(9));
+fn a_shorter_tombstone_is_charged_fewer_bytes() {
+    let store = store(1, 4 << 20, Policy::Evict);
+    let of = slot(9);
     for number in 0..100 {
         let origin = u32::try_from(number).unwrap();
         let stamped = Version { origin, ..version(number + 1) };
@@ -524,10 +533,11 @@ fn a_tombstone_that_becomes_shorter_is_counted_so() {
 
 /// A removal without a tombstone is recorded in its slot, so that an old copy cannot bring it back.
 #[test]
-fn a_slot_says_up_to_which_clock_something_was_evicted_or_forgotten() {
-    let (store, of) = (store(1, 256 << 10, Policy::Evict), slot(9));
+fn evictions_and_unseen_tombstones_raise_the_eviction_watermark() {
+    let store = store(1, 256 << 10, Policy::Evict);
+    let of = slot(9);
     for number in 0..2_000 {
-        assert!(room::put_with_room(&store, of, &sized(&key_in(of, number), number + 1, 300)));
+        assert!(memory::put_reserving(&store, of, &sized(&key_in(of, number), number + 1, 300)));
     }
     let evicted = |number: &u64| store.lock(of).find(of, key_in(of, *number).stored()).is_none();
     let last = (0..2_000).filter(evicted).max().unwrap() + 1;

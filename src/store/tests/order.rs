@@ -1,6 +1,6 @@
 //! The shards evict as one queue, and never evict the keys of the write that needs the memory.
 
-use super::room::{mixed, put_with_room};
+use super::memory::{mixed, put_reserving};
 use super::*;
 
 const LIMIT: u64 = 16 << 20;
@@ -26,7 +26,7 @@ impl ColdWriter {
         let (of, key) = Self::key(self.next);
         self.next += 1;
         let record = Record { expires_at: self.expires_at, ..sized(&key, self.next, self.length) };
-        put_with_room(store, of, &record)
+        put_reserving(store, of, &record)
     }
 
     pub(super) fn write(&mut self, store: &Store, bytes: u64) {
@@ -42,9 +42,10 @@ fn is_hit(store: &Store, of: Slot, key: &Key) -> bool {
 
 /// A page holds the heads of hundreds of large values, so its age says little about theirs.
 #[test]
-fn unread_values_go_in_the_order_of_their_writes_whatever_their_size() {
+fn unread_values_of_any_size_are_evicted_in_write_order() {
     for length in [200, 5_000, 100_000] {
-        let (store, mut cold) = (store(16, LIMIT, Policy::Evict), ColdWriter::of(length));
+        let store = store(16, LIMIT, Policy::Evict);
+        let mut cold = ColdWriter::of(length);
         cold.write(&store, 2 * LIMIT);
         let held = store.totals(WallMillis(0)).keys;
         assert!(held * length as u64 > LIMIT * 3 / 4, "{length}: {held}");
@@ -60,11 +61,13 @@ fn unread_values_go_in_the_order_of_their_writes_whatever_their_size() {
 
 #[test]
 fn a_value_in_use_grows_far_beyond_the_share_of_its_shard() {
-    let (store, mut cold) = (store(16, LIMIT, Policy::Evict), ColdWriter::of(5_000));
+    let store = store(16, LIMIT, Policy::Evict);
+    let mut cold = ColdWriter::of(5_000);
     cold.write(&store, LIMIT);
-    let (of, key) = (slot(3), key_in(slot(3), 1));
+    let of = slot(3);
+    let key = key_in(slot(3), 1);
     for round in 1..=60 {
-        assert!(put_with_room(&store, of, &sized(&key, round as u64, round * 100_000)));
+        assert!(put_reserving(&store, of, &sized(&key, round as u64, round * 100_000)));
         for _ in 0..3 {
             assert!(is_hit(&store, of, &key), "{round}");
             cold.write(&store, 200_000);
@@ -75,10 +78,11 @@ fn a_value_in_use_grows_far_beyond_the_share_of_its_shard() {
 
 #[test]
 fn keys_in_use_under_one_hash_tag_stay() {
-    let (store, mut cold) = (store(16, LIMIT, Policy::Evict), ColdWriter::of(1_000));
+    let store = store(16, LIMIT, Policy::Evict);
+    let mut cold = ColdWriter::of(1_000);
     cold.write(&store, LIMIT);
     let hot = || (0..15_000).map(|number| key_in(slot(3), number));
-    hot().for_each(|key| assert!(put_with_room(&store, slot(3), &sized(&key, 1, 200))));
+    hot().for_each(|key| assert!(put_reserving(&store, slot(3), &sized(&key, 1, 200))));
     for round in 0..16 {
         assert!(hot().all(|key| is_hit(&store, slot(3), &key)), "{round}");
         cold.write(&store, LIMIT / 8);
@@ -87,10 +91,11 @@ fn keys_in_use_under_one_hash_tag_stay() {
 
 #[test]
 fn pinned_keys_stay_though_they_are_the_oldest_and_unread() {
-    let (store, of) = (store(4, 4 << 20, Policy::Evict), slot(3));
+    let store = store(4, 4 << 20, Policy::Evict);
+    let of = slot(3);
     let pinned = [key_in(of, 1), key_in(of, 2)];
-    assert!(put_with_room(&store, of, &sized(&pinned[0], 1, 1 << 20)));
-    assert!(put_with_room(&store, of, &sized(&pinned[1], 1, 10)));
+    assert!(put_reserving(&store, of, &sized(&pinned[0], 1, 1 << 20)));
+    assert!(put_reserving(&store, of, &sized(&pinned[1], 1, 10)));
     ColdWriter::of(500).write(&store, 2 << 20);
     let pins = Pins::new(of, pinned.iter().map(|key| store.key_hash(key.stored())));
     let keys = store.totals(WallMillis(0)).keys;
@@ -103,7 +108,8 @@ fn pinned_keys_stay_though_they_are_the_oldest_and_unread() {
 
 #[test]
 fn the_search_for_a_victim_ends_when_only_pinned_keys_are_left() {
-    let (store, of) = (store(1, 1 << 20, Policy::Evict), slot(3));
+    let store = store(1, 1 << 20, Policy::Evict);
+    let of = slot(3);
     let key = key_in(of, 1);
     store.lock(of).put(of, sized(&key, 1, 1 << 20).as_ref());
     store.lock(of).put(of, sized(&key_in(of, 2), 1, 100).as_ref());
@@ -114,10 +120,12 @@ fn the_search_for_a_victim_ends_when_only_pinned_keys_are_left() {
 
 #[test]
 fn replicas_do_not_displace_all_entries_of_primary_slots() {
-    let (store, own, theirs) = (store(4, 4 << 20, Policy::Evict), slot(1), slot(2));
+    let store = store(4, 4 << 20, Policy::Evict);
+    let own = slot(1);
+    let theirs = slot(2);
     store.lock(theirs).header_mut(theirs).copy = SlotCopy::IN_SYNC;
     for number in 0..2_000 {
-        assert!(put_with_room(&store, own, &sized(&key_in(own, number), 1, 1_000)));
+        assert!(put_reserving(&store, own, &sized(&key_in(own, number), 1, 1_000)));
     }
     for number in 0..10_000 {
         store.shed_replicas(&Pins::default(), &mut ());
@@ -134,9 +142,11 @@ fn replicas_do_not_displace_all_entries_of_primary_slots() {
 /// The main queue has one entry, so each step there takes a use from it.
 #[test]
 fn a_value_in_use_may_take_more_than_the_main_queues_part() {
-    let (store, mut cold) = (store(16, LIMIT, Policy::Evict), ColdWriter::of(1_000));
-    let (of, key) = (slot(3), key_in(slot(3), 1));
-    assert!(put_with_room(&store, of, &sized(&key, 1, 14_500_000)));
+    let store = store(16, LIMIT, Policy::Evict);
+    let mut cold = ColdWriter::of(1_000);
+    let of = slot(3);
+    let key = key_in(slot(3), 1);
+    assert!(put_reserving(&store, of, &sized(&key, 1, 14_500_000)));
     for round in 0..50 {
         assert!(is_hit(&store, of, &key), "{round}");
         cold.write(&store, 200_000);

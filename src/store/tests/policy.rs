@@ -8,7 +8,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::io::Write as _;
 
-use super::room::{mixed, put_with_room};
+use super::memory::{mixed, put_reserving};
 use super::*;
 
 /// Bytes of every value.
@@ -105,13 +105,14 @@ fn ratios(trace: &[u64], capacity: usize, of_reference: usize) -> (i64, i64) {
     let limit = (capacity * (VALUE + beside)) as u64;
     let store = store(1, limit, Policy::Evict);
     let mut reference = Reference::new(of_reference);
-    let (mut ours, mut theirs) = (0, 0);
+    let mut ours = 0;
+    let mut theirs = 0;
     for (number, key) in (1..).zip(trace) {
         let of = slot(u16::try_from(key % 10 + 10).unwrap());
         let name = key_in(of, *key);
         let found = store.lock(of).read(of, &name, WallMillis(0)).is_some();
         if !found {
-            assert!(put_with_room(&store, of, &sized(&name, number, VALUE)));
+            assert!(put_reserving(&store, of, &sized(&name, number, VALUE)));
         }
         ours += i64::from(found);
         theirs += i64::from(reference.hits(*key));
@@ -136,7 +137,7 @@ fn mixed_trace(length: u64) -> Vec<u64> {
 
 /// The reference gets a tenth less capacity, to allow for the store's partly filled pages.
 #[test]
-fn the_store_finds_nearly_as_much_as_the_published_policy_with_a_tenth_less() {
+fn the_hit_ratio_is_close_to_s3_fifo_with_a_tenth_less_capacity() {
     for capacity in [1_500, 6_000] {
         let trace = mixed_trace(300_000);
         let (ours, reference) = ratios(&trace, capacity, capacity * 9 / 10);
@@ -146,7 +147,7 @@ fn the_store_finds_nearly_as_much_as_the_published_policy_with_a_tenth_less() {
 }
 
 #[test]
-fn traces_are_replayed_where_there_are_some() {
+fn traces_are_replayed_if_configured() {
     let Some(folder) = std::env::var_os("CHICKADEE_TRACES") else { return };
     let mut files: Vec<_> =
         std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();

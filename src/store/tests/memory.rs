@@ -23,10 +23,11 @@ fn write(store: &Store, of: Slot, record: &Record) -> bool {
     }
 }
 
-/// Like [`write`], and checks the limit.
-pub(super) fn put_with_room(store: &Store, of: Slot, record: &Record) -> bool {
+/// Like `write`, and checks the limit.
+pub(super) fn put_reserving(store: &Store, of: Slot, record: &Record) -> bool {
     let fits = write(store, of, record);
-    let (used, limit) = (store.budget.used(), store.budget.limit());
+    let used = store.budget.used();
+    let limit = store.budget.limit();
     assert!(used <= limit + survivors(store), "{used} of {limit}");
     fits
 }
@@ -51,7 +52,7 @@ fn the_budget_holds_while_sizes_change() {
             let of = Slot::from_hash((random % 997) as u16);
             let length = usize::try_from(random >> 40).unwrap() % (2 * mean);
             let record = sized(&key_in(of, random % 60_000), (phase << 32) + number + 1, length);
-            assert!(put_with_room(&store, of, &record), "{phase} {number} {length}");
+            assert!(put_reserving(&store, of, &record), "{phase} {number} {length}");
         }
         let totals = store.totals(WallMillis(0));
         assert_eq!(totals.used_bytes, store.budget.used());
@@ -74,7 +75,7 @@ fn most_of_the_budget_is_keys_and_values() {
             let of = Slot::from_hash((random % 100) as u16);
             let length = usize::try_from(random >> 40).unwrap() % (2 * mean);
             let record = sized(&key_in(of, random % 90_000), (phase << 32) + number + 1, length);
-            assert!(put_with_room(&store, of, &record));
+            assert!(put_reserving(&store, of, &record));
         }
         let shard = store.lock(slot(0));
         kept = 0;
@@ -95,11 +96,11 @@ fn most_of_the_budget_is_keys_and_values() {
 }
 
 #[test]
-fn the_bytes_of_what_was_evicted_are_counted() {
+fn evicted_bytes_are_counted() {
     let store = store(1, 2 << 20, Policy::Evict);
     let mut written = 0;
     for number in 0..10_000u64 {
-        put_with_room(&store, slot(1), &sized(&key_in(slot(1), number), number + 1, 1_000));
+        put_reserving(&store, slot(1), &sized(&key_in(slot(1), number), number + 1, 1_000));
         written += 1;
         let totals = store.totals(WallMillis(0));
         let gone = written - totals.keys;
@@ -110,20 +111,20 @@ fn the_bytes_of_what_was_evicted_are_counted() {
 }
 
 #[test]
-fn a_huge_value_gets_room_when_every_shard_gives() {
+fn a_huge_value_evicts_from_every_shard() {
     let store = store(4, 4 << 20, Policy::Evict);
     for number in 0..40_000u64 {
         let of = Slot::from_hash((number % 4_000) as u16);
-        put_with_room(&store, of, &sized(&key_in(of, number), number + 1, 100));
+        put_reserving(&store, of, &sized(&key_in(of, number), number + 1, 100));
     }
     let of = slot(1);
     let huge = sized(&key_in(of, 0), 1 << 40, 2 << 20);
-    assert!(put_with_room(&store, of, &huge));
+    assert!(put_reserving(&store, of, &huge));
     assert_eq!(store.pressure(), 0);
     let keys = store.totals(WallMillis(0)).keys;
     // A value that can never fit is refused without evicting anything.
     let more = sized(&key_in(of, 0), 2 << 40, 5 << 20);
-    assert!(!put_with_room(&store, of, &more));
+    assert!(!put_reserving(&store, of, &more));
     assert_eq!((store.pressure(), store.totals(WallMillis(0)).keys), (0, keys));
     check(&store, of);
 }
@@ -131,11 +132,11 @@ fn a_huge_value_gets_room_when_every_shard_gives() {
 /// Eight of these leave a little more than a tenth of a page unused. Such a page has no dead entry,
 /// so cleaning it would never end.
 #[test]
-fn pages_with_a_wide_end_are_not_hollow() {
+fn pages_with_a_long_unused_tail_are_not_cleaned() {
     let store = store(1, 16 << 20, Policy::Evict);
     for number in 0..6_000u64 {
         let record = sized(&key_in(slot(1), number), number + 1, 7_300);
-        assert!(put_with_room(&store, slot(1), &record), "{number}");
+        assert!(put_reserving(&store, slot(1), &record), "{number}");
     }
     assert_eq!(store.lock(slot(1)).eviction_counts().cleaned, 0);
 }
@@ -143,15 +144,16 @@ fn pages_with_a_wide_end_are_not_hollow() {
 #[test]
 fn a_quiet_shard_can_write_beside_one_that_holds_everything() {
     let store = store(2, 8 << 20, Policy::Evict);
-    let (busy, quiet) = (slot(0), slot(1));
+    let busy = slot(0);
+    let quiet = slot(1);
     for number in 0..20_000u64 {
-        put_with_room(&store, busy, &sized(&key_in(busy, number), number + 1, 450));
+        put_reserving(&store, busy, &sized(&key_in(busy, number), number + 1, 450));
     }
     assert!(store.lock(busy).used() > 7_900_000);
     let written = (0..2_000u64)
         .filter(|number| {
             let record = sized(&key_in(quiet, *number), number + 1, 450);
-            put_with_room(&store, quiet, &record)
+            put_reserving(&store, quiet, &record)
         })
         .count();
     assert_eq!(written, 2_000);
@@ -165,7 +167,7 @@ fn memory_moves_to_the_shard_that_needs_it() {
     for number in 0..100_000u64 {
         let of =
             if number % 20 == 0 { Slot::from_hash((number / 20 % 64) as u16) } else { slot(1) };
-        put_with_room(&store, of, &sized(&key_in(of, number), number + 1, 100));
+        put_reserving(&store, of, &sized(&key_in(of, number), number + 1, 100));
     }
     assert!(store.lock(slot(1)).used() > 7 << 20, "{}", store.lock(slot(1)).used());
 }
@@ -174,7 +176,8 @@ fn memory_moves_to_the_shard_that_needs_it() {
 fn threads_that_write_at_once_do_not_pass_the_limit_together() {
     let limit = 4 << 20;
     let store = store(4, limit, Policy::Evict);
-    let (done, most) = (AtomicBool::new(false), limit + survivors(&store));
+    let done = AtomicBool::new(false);
+    let most = limit + survivors(&store);
     std::thread::scope(|scope| {
         let watcher = scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
@@ -189,7 +192,7 @@ fn threads_that_write_at_once_do_not_pass_the_limit_together() {
                         let random = mixed(writer << 32 | number);
                         let of = Slot::from_hash((random % 256) as u16);
                         let length = (random >> 32) as usize % 3_000;
-                        put_with_room(store, of, &sized(&key_in(of, random), 1, length));
+                        put_reserving(store, of, &sized(&key_in(of, random), 1, length));
                     }
                 })
             })
@@ -207,12 +210,12 @@ fn threads_that_write_at_once_do_not_pass_the_limit_together() {
 }
 
 #[test]
-fn what_is_used_outlives_what_is_not() {
+fn used_entries_outlive_unused_ones() {
     let store = store(1, 1 << 20, Policy::Evict);
     let of = |number: u64| Slot::from_hash((number % 100) as u16);
     for number in 0..20_000u64 {
         let at = of(number);
-        put_with_room(&store, at, &sized(&key_in(at, number), number + 1, 50));
+        put_reserving(&store, at, &sized(&key_in(at, number), number + 1, 50));
         for hot in 0..20u64 {
             let at = of(hot);
             let name = key_in(at, number / 4_000 * 4_000 + hot);
@@ -246,9 +249,10 @@ impl EvictionSink for Burying {
 }
 
 #[test]
-fn an_eviction_names_its_victim_and_leaves_what_is_asked_for() {
+fn an_eviction_reports_its_victim_and_leaves_a_requested_tombstone() {
     let store = store(1, 256 << 10, Policy::Evict);
-    let (spared, taken) = (slot(1), slot(2));
+    let spared = slot(1);
+    let taken = slot(2);
     store.lock(spared).header_mut(spared).copy = SlotCopy::IN_SYNC;
     for number in 0..600u64 {
         for of in [spared, taken] {
@@ -270,14 +274,15 @@ fn an_eviction_names_its_victim_and_leaves_what_is_asked_for() {
 /// The slots change their primary after the entries were written. Entries of the slot that this
 /// node gained are found in the replica queue, and those of the slot that it lost are left alone.
 #[test]
-fn entries_are_evicted_by_their_present_primary() {
+fn entries_are_evicted_by_their_current_primary() {
     let store = store(1, 1 << 20, Policy::Evict);
     // RENAME came gained
+    let came = slot(1);
     // RENAME went lost
-    let (came, went) = (slot(1), slot(2));
+    let went = slot(2);
     store.lock(came).header_mut(came).copy = SlotCopy::IN_SYNC;
     let put = |of, number| {
-        assert!(put_with_room(&store, of, &sized(&key_in(of, number), number + 1, 100)));
+        assert!(put_reserving(&store, of, &sized(&key_in(of, number), number + 1, 100)));
     };
     for number in 0..3_000 {
         put(came, number);
@@ -305,16 +310,18 @@ fn entries_are_evicted_by_their_present_primary() {
 
 /// The first write after a flush must not free all of it under one lock.
 #[test]
-fn a_write_frees_a_part_of_what_was_flushed() {
+fn a_write_frees_a_bounded_amount_of_flushed_data() {
     let limit = 32 << 20;
     let store = store(1, limit, Policy::Evict);
     let of = slot(77);
     let record = |db: u8, number: u64| sized(&key(db, &number.to_string()), number + 1, 100);
     for number in 0..300_000 {
-        assert!(put_with_room(&store, of, &record(u8::from(number % 8 > 0), number)));
+        assert!(put_reserving(&store, of, &record(u8::from(number % 8 > 0), number)));
     }
     store.lock(of).set_floor(of, Db::new(1), version(300_000));
-    let (mut writes, mut most, mut last) = (0, 0, usize::MAX);
+    let mut writes = 0;
+    let mut most = 0;
+    let mut last = usize::MAX;
     while store.lock(of).garbage.waits() {
         writes += 1;
         assert!(write(&store, of, &record(0, 400_000 + writes)));
@@ -388,13 +395,13 @@ fn memory_goes_back_to_the_system_when_most_is_gone() {
 
 /// Eviction may never resume that page, so the sweep must cover it.
 #[test]
-fn what_expires_in_a_page_that_is_being_emptied_goes() {
+fn entries_expire_in_a_page_that_is_being_emptied() {
     let store = store(1, 2 << 20, Policy::Evict);
     let of = slot(77);
     for number in 0..u64::MAX {
         let record = sized(&key_in(of, number), number + 1, 300);
         let expires_at = Some(WallMillis(1_000 + number % 500));
-        assert!(put_with_room(&store, of, &Record { expires_at, ..record }));
+        assert!(put_reserving(&store, of, &Record { expires_at, ..record }));
         let shard = store.lock(of);
         let is_half_done = |page| shard.log.live(page) > 0;
         if number > 20_000 && shard.eviction.victim().is_some_and(is_half_done) {
@@ -410,7 +417,7 @@ fn what_expires_in_a_page_that_is_being_emptied_goes() {
 }
 
 #[test]
-fn a_flush_frees_in_steps_and_what_comes_meanwhile_stays() {
+fn a_flush_frees_in_steps_and_keeps_later_writes() {
     let store = store(1, 64 << 20, Policy::Evict);
     let of = slot(77);
     let put = |db: u8, number: u64| {
@@ -447,7 +454,7 @@ fn a_flush_frees_in_steps_and_what_comes_meanwhile_stays() {
 /// Records from other nodes are merged without a reservation. Eviction must then make progress
 /// although the budget has no capacity even for the ghost.
 #[test]
-fn what_is_past_the_limit_is_brought_back() {
+fn a_store_over_its_limit_shrinks_back() {
     let store = store(1, 256 << 10, Policy::Evict);
     let of = slot(1);
     for number in 0..6_000u64 {
@@ -460,11 +467,11 @@ fn what_is_past_the_limit_is_brought_back() {
 }
 
 #[test]
-fn a_store_that_refuses_keeps_what_it_has_and_reclaims_what_was_overwritten() {
+fn a_store_without_eviction_keeps_its_entries_and_reuses_holes() {
     let store = store(1, 256 << 10, Policy::Refuse);
     let of = slot(8);
     let accepted = (0..4_000u64)
-        .filter(|number| put_with_room(&store, of, &sized(&key_in(of, *number), number + 1, 100)))
+        .filter(|number| put_reserving(&store, of, &sized(&key_in(of, *number), number + 1, 100)))
         .count() as u64;
     assert!((1_300..2_000).contains(&accepted), "{accepted}");
     assert_eq!(store.totals(WallMillis(0)).keys, accepted);
@@ -473,20 +480,20 @@ fn a_store_that_refuses_keeps_what_it_has_and_reclaims_what_was_overwritten() {
         assert!(store.lock(of).remove(of, key_in(of, number).stored(), version(1 << 40)));
     }
     let more = (accepted..4_000)
-        .filter(|number| put_with_room(&store, of, &sized(&key_in(of, *number), number + 1, 100)))
+        .filter(|number| put_reserving(&store, of, &sized(&key_in(of, *number), number + 1, 100)))
         .count() as u64;
     assert!(more > accepted / 3, "{more}");
     check(&store, of);
 }
 
 #[test]
-fn tombstones_have_a_part_of_the_budget_and_give_it_back() {
+fn tombstones_use_a_bounded_share_of_the_budget_and_release_it() {
     let store = store(4, 4 << 20, Policy::Evict);
     let of = |number: u64| slot(u16::try_from(number % 64).unwrap());
     let mut number = 0;
     while store.has_room_for_tombstones() {
         let record = tombstone(&key_in(of(number), number), version(number + 1));
-        assert!(put_with_room(&store, of(number), &record));
+        assert!(put_reserving(&store, of(number), &record));
         number += 1;
         assert!(number < 1 << 20, "they would take all of it");
     }
@@ -512,7 +519,8 @@ fn empty_slots_cost_next_to_nothing() {
 #[test]
 fn an_overwrite_of_the_same_length_is_charged_nothing() {
     let store = store(64, 1 << 30, Policy::Evict);
-    let (of, name) = (slot(4), key_in(slot(4), 2));
+    let of = slot(4);
+    let name = key_in(slot(4), 2);
     let mut shard = store.lock(of);
     shard.put(of, sized(&name, 1, 10).as_ref());
     let before = shard.used();
@@ -529,15 +537,16 @@ fn an_overwrite_of_the_same_length_is_charged_nothing() {
 
 /// Otherwise `PERSIST` on every key would take a full store that evicts nothing past its limit.
 #[test]
-fn a_shorter_record_takes_the_place_of_the_one_before() {
+fn a_shorter_record_overwrites_its_entry_in_place() {
     let store = store(1, 256 << 10, Policy::Refuse);
     let of = slot(8);
     let expiring = |number: u64| Record {
         expires_at: Some(WallMillis(1_000_000)),
         ..sized(&key_in(of, number), number + 1, 20)
     };
-    let full = (0..20_000).find(|number| !put_with_room(&store, of, &expiring(*number)));
-    let (full, before) = (full.expect("it is full"), store.lock(of).used());
+    let full = (0..20_000).find(|number| !put_reserving(&store, of, &expiring(*number)));
+    let full = full.expect("it is full");
+    let before = store.lock(of).used();
     for length in [20, 16, 12, 4, 0] {
         for number in 0..full {
             let record = sized(&key_in(of, number), number + 100_000, length);
@@ -564,24 +573,25 @@ fn a_shorter_record_takes_the_place_of_the_one_before() {
 }
 
 #[test]
-fn an_expiry_of_what_stands_outside_copies_nothing() {
+fn setting_the_expiry_of_an_outside_value_copies_nothing() {
     let store = store(2, 8 << 20, Policy::Evict);
     let of = slot(4);
     for number in 0..50 {
-        assert!(put_with_room(&store, of, &sized(&key_in(of, number), number + 1, 70_000)));
+        assert!(put_reserving(&store, of, &sized(&key_in(of, number), number + 1, 70_000)));
     }
-    let (before, expires_at) = (store.lock(of).used(), Some(WallMillis(10_000)));
+    let before = store.lock(of).used();
+    let expires_at = Some(WallMillis(10_000));
     for (clock, number) in (100..).zip(0..50) {
         let same = sized(&key_in(of, number), clock, 70_000);
         let expiring = Record { expires_at, ..same };
         let mut shard = store.lock(of);
-        let (place, edit) =
-            (shard.place_of(of, expiring.key.stored()), Edit { at: 0, part: &[], expires_at });
-        let make_room = |_: &mut Shard, room| {
+        let place = shard.place_of(of, expiring.key.stored());
+        let edit = Edit { at: 0, part: &[], expires_at };
+        let reserve = |_: &mut Shard, room| {
             assert!(room < 70_000, "{room}");
             true
         };
-        shard.edit(&place, &edit, make_room, |_, _| version(clock));
+        shard.edit(&place, &edit, reserve, |_, _| version(clock));
         let found = shard.find(of, expiring.key.stored()).map(EntryRef::record);
         assert_eq!(found, Some(expiring.as_ref()));
         drop(shard);
