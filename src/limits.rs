@@ -513,7 +513,6 @@ pub(crate) const READ_SIZE_MIN: usize = 1024;
 
 /// The read size in bytes of a connection that fills its buffer on every read.
 pub(crate) const READ_SIZE_MAX: usize = 64 * 1024;
-pub(crate) const READ_ROOM: (usize, usize) = (READ_SIZE_MIN, READ_SIZE_MAX);
 
 /// Connection buffers that have grown beyond this size are freed after use.
 pub(crate) const BUFFER_KEPT_MAX: usize = 64 * 1024;
@@ -527,7 +526,6 @@ pub(crate) const LINGER_MAX: Duration = Duration::from_secs(30);
 
 /// How long a client may pause while its connection lingers.
 pub(crate) const LINGER_IDLE: Duration = Duration::from_secs(1);
-pub(crate) const PARTING_TIMEOUT: (Duration, Duration) = (LINGER_MAX, LINGER_IDLE);
 
 /// Maximum bytes that are read and discarded from a client while its connection lingers.
 // RENAME PARTING_BYTES_MAX LINGER_BYTES_MAX

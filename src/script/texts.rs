@@ -96,6 +96,7 @@ impl Texts {
     }
 
     /// Returns whether the source with this hash is cached.
+    #[cfg(test)]
     // RENAME has contains
     pub(crate) fn has(&self, sha: Sha) -> bool {
         self.known.contains_key(&sha)

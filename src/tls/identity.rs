@@ -125,11 +125,6 @@ impl ClusterTrust {
         &self.certificate
     }
 
-    /// Returns the name of the cluster that the authority is bound to.
-    pub(crate) const fn cluster(&self) -> &ClusterName {
-        &self.cluster
-    }
-
     /// Generates the key and the certificate for this start of `node`.
     pub(crate) fn issue(
         &self,

@@ -131,7 +131,8 @@ impl Secret {
         Ok(Self(bytes))
     }
 
-    /// Creates a secret from random bytes, for `keygen`.
+    /// Creates a secret from the given bytes.
+    #[cfg(test)]
     pub(crate) fn from_random(bytes: [u8; SECRET_MIN]) -> Self {
         Self(Zeroizing::new(bytes.to_vec()))
     }

@@ -72,7 +72,7 @@ fn collect_garbage(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     match &*option {
         b"count" => vm.push_result(kilobytes()),
         b"collect" | b"stop" | b"restart" | b"step" | b"setpause" | b"setstepmul" => {
-            vm.push_result(0.0)
+            vm.push_result(0.0);
         }
         other => {
             let option = String::from_utf8_lossy(other);

@@ -76,10 +76,7 @@ impl Vm<'_> {
                 Op::Move(to, from) => {
                     self.put(base + usize::from(to), self.at(base + usize::from(from)).clone());
                 }
-                Op::Index(to, from, key) => {
-                    let value = self.field(site, from, key)?;
-                    self.put(base + usize::from(to), value);
-                }
+                Op::Index(to, from, key) => self.load_field(site, to, from, key)?,
                 Op::Add(operands) => self.compute(site, operands, Add, f64::add)?,
                 Op::Subtract(operands) => self.compute(site, operands, Subtract, f64::sub)?,
                 Op::Multiply(operands) => self.compute(site, operands, Multiply, f64::mul)?,
@@ -126,6 +123,20 @@ impl Vm<'_> {
             }
         }
         Ok(self.leave(base, 0))
+    }
+
+    /// Loads a field of the value in register `from` into register `to`.
+    #[inline]
+    fn load_field(
+        &mut self,
+        site: Site<'_>,
+        to: Register,
+        from: Register,
+        key: Operand,
+    ) -> Outcome {
+        let value = self.field(site, from, key)?;
+        self.put(site.base + usize::from(to), value);
+        Ok(())
     }
 
     /// Returns a field of the value in a register.

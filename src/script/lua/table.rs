@@ -157,12 +157,6 @@ impl Table {
         self.parts.borrow().array.len()
     }
 
-    /// Returns whether the table is empty.
-    pub(crate) fn is_empty(&self) -> bool {
-        let parts = self.parts.borrow();
-        parts.array.is_empty() && parts.entries.len() == parts.removed
-    }
-
     /// Returns the key and value after `key`. A `nil` key starts a traversal, and is returned at
     /// its end. Returns `None` if `key` is not in the table.
     pub(crate) fn next(&self, key: &Value) -> Option<(Value, Value)> {
