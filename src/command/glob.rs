@@ -179,7 +179,8 @@ mod tests {
 
     #[test]
     fn a_resumed_match_has_the_same_result() {
-        let (pattern, text) = ([b"*", &[b'a'; 100][..], b"[bc]"].concat(), [b'a'; 10_000]);
+        let pattern = [b"*", &[b'a'; 100][..], b"[bc]"].concat();
+        let text = [b'a'; 10_000];
         for (text, expected) in [(&text[..], false), (&[&text[..], b"c"].concat(), true)] {
             let mut search = Search::new(&pattern, text);
             let mut steps = 1;

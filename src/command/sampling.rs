@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn all_positions_are_equally_likely() {
-        let (mut sampler, mut hits) = (Sampler::of(&[b"key", b"7"]), [0_u32; 10]);
+        let mut sampler = Sampler::of(&[b"key", b"7"]);
+        let mut hits = [0_u32; 10];
         for _ in 0..10_000 {
             let chosen = sampler.distinct(10, 3);
             assert!(chosen.len() == 3 && chosen.is_sorted());

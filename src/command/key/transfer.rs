@@ -4,7 +4,7 @@
 //! cluster. Its format, with sizes in bytes:
 //!
 //! ```text
-//! version (1) │ type (1) │ items, each after its length (4) │ hash of the preceding bytes (8)
+//! version (1) │ type (1) │ items, each after its length (4) │ hash of the rest (8)
 //! ```
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]

@@ -78,7 +78,8 @@ impl<'a> CombineQuery<'a> {
         }
         let (keys, mut rest) = counted_keys(args)?;
         refuse_repeats(keys)?;
-        let (weights, aggregate) = (vec![1.0; keys.len()], Aggregate::Sum);
+        let weights = vec![1.0; keys.len()];
+        let aggregate = Aggregate::Sum;
         let mut query = Self { keys, weights, aggregate, with_scores: false };
         let stores = matches!(id, Id::ZUnionStore | Id::ZInterStore | Id::ZDiffStore);
         let joins = SetOperation::of(id) != SetOperation::Diff;
@@ -133,7 +134,8 @@ fn combined(
     query: &CombineQuery<'_>,
     operation: SetOperation,
 ) -> Result<Vec<(Vec<u8>, f64)>, CommandError> {
-    let (mut all, aggregate) = (BTreeMap::<Vec<u8>, f64>::new(), query.aggregate);
+    let mut all = BTreeMap::<Vec<u8>, f64>::new();
+    let aggregate = query.aggregate;
     for (at, (key, weight)) in query.keys.iter().zip(&query.weights).enumerate() {
         let mut members = scored(call, key)?;
         let weighted =

@@ -271,10 +271,10 @@ impl Area {
         vec![all]
     }
 
+    #[expect(clippy::cast_precision_loss, reason = "geohashes have 52 bits")]
     fn find(self, sorted: SortedRef<'_>, center: Point, limit: usize) -> Vec<GeoMatch> {
         let mut found = Vec::new();
         for (start, end) in self.ranges(center) {
-            #[expect(clippy::cast_precision_loss, reason = "geohashes have 52 bits")]
             let start = start as f64;
             let end = end as f64;
             for (member, score) in sorted.from(sorted.position(Bound::Score(start))) {

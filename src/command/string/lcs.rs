@@ -79,7 +79,8 @@ impl Table {
     fn walk(&self, a: &[u8], b: &[u8]) -> (Vec<u8>, Vec<Match>) {
         let mut i = a.len();
         let mut j = b.len();
-        let (mut text, mut pieces): (_, Vec<Match>) = (Vec::new(), Vec::new());
+        let mut text = Vec::new();
+        let mut pieces: Vec<Match> = Vec::new();
         while let (Some(before_i), Some(before_j)) = (i.checked_sub(1), j.checked_sub(1)) {
             if a.get(before_i) == b.get(before_j) {
                 text.extend(a.get(before_i));

@@ -18,7 +18,7 @@
 //! |---|---|
 //! | `10 StrLen "strlen"` | number, variant of [`Id`], and name |
 //! | `2` | arity, including the name; a negative number is a minimum |
-//! | `Slot(string::strlen)` | route and function: a variant of [`Runs`], or of [`Merge`] for a fan-out |
+//! | `Slot(string::strlen)` | route ([`Runs`], or [`Merge`] for a fan-out) and function |
 //! | `one RO` | key positions, as a constructor of [`Keys`], and the access to the keys |
 //! | `READONLY`, … | [`Flags`] |
 //! | `String "2.2.0" "Get …"` | [`Group`], first Redis version, and summary |
