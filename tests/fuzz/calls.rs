@@ -1,7 +1,7 @@
-//! A node that answers the calls of an insider: any message, in any order.
+//! Fuzzes a node with calls from an authenticated peer: any message, in any order.
 //!
-//! One node takes the inputs of a thousand runs, so that later ones meet what earlier ones left. An
-//! input that fails may therefore pass when it is tried alone.
+//! One node handles a thousand inputs, so later ones see the state that earlier ones left. A
+//! failing input may therefore pass when it is run alone.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -39,7 +39,7 @@ const INSIDER: Caller = Caller { node: NodeId(1), generation: Generation(1) };
 const STORE_LIMIT: u64 = 1 << 20;
 const RUNS_OF_A_NODE: u32 = 1000;
 
-/// The node under test, and its time: nobody waits for it.
+/// The node under test. Its clock is simulated, so timeouts take no real time.
 pub(crate) struct Node {
     runtime: Runtime,
     pub(crate) shared: Arc<Shared>,
@@ -51,7 +51,7 @@ thread_local! {
     static NODE: RefCell<Option<Node>> = const { RefCell::new(None) };
 }
 
-/// Hands `work` the node of this moment.
+/// Runs `work` on the current node, which is replaced after [`RUNS_OF_A_NODE`] runs.
 pub(crate) fn with_node(work: impl FnOnce(&Node)) {
     NODE.with_borrow_mut(|place| {
         if let Some(worn) = place.take_if(|node| node.runs == RUNS_OF_A_NODE) {
@@ -64,10 +64,10 @@ pub(crate) fn with_node(work: impl FnOnce(&Node)) {
     });
 }
 
-/// Each call has an answer that its caller understands, and a command has exactly one reply.
+/// Checks that each call has a decodable response, and each command exactly one reply.
 pub(crate) fn calls(input: &[u8]) {
     with_node(|node| {
-        // A flush waits for the copies of each slot, and nobody takes what is queued for them.
+        // A flush waits for the replicas of each slot, and nothing drains their queues.
         let allowed = 5 * LISTS + 4 * REPLICATION_QUEUE_MAX + 512 * input.len();
         let Some(answer) = within(allowed, || node.call(input)) else { return };
         let Some(response) = Response::decode(&answer) else { panic!("not an answer: {answer:?}") };
@@ -91,7 +91,8 @@ impl Node {
             copy.declare_in_sync();
             copy.take(NodeId(1), 0, Moment::default());
         }
-        // Its first record makes the store ask for a slab, of which it uses little.
+        // The first record makes the store allocate a mostly unused slab. Keep that out of the
+        // measurements.
         shared.store().lock(slot_of(b"k")).merge(slot_of(b"k"), record());
         let peers = MemoryNetwork::new().join(ME, Arc::new(Nobody));
         let cache = Cache::new(Arc::clone(&shared), peers);
@@ -100,7 +101,7 @@ impl Node {
         Self { runtime, shared, service, runs: 0 }
     }
 
-    /// The answer, if there is one within a minute.
+    /// Returns the response, if there is one within a minute.
     fn call(&self, request: &[u8]) -> Option<Bytes> {
         self.runtime.block_on(async {
             match self.service.serve(INSIDER, request, Duration::from_secs(2)) {
@@ -149,14 +150,14 @@ fn shared(clock: SharedClock) -> Arc<Shared> {
     shared
 }
 
-/// A record of key `k`.
+/// Returns a record of the key `k`.
 pub(crate) fn record() -> RecordRef<'static> {
     let version = Version { term: 1, clock: 1000, origin: 9 };
     let body = BodyRef::String(b"value");
     RecordRef { key: b"\0k", version, expires_at: Some(WallMillis(u64::MAX)), body }
 }
 
-/// The node and the insider.
+/// Returns a member table with the node and its peer.
 fn table() -> MemberTable {
     let member = |node| MemberInfo {
         identity: Identity {
@@ -194,7 +195,7 @@ fn table() -> MemberTable {
     }
 }
 
-/// Stands where the node's other parts would be.
+/// A stub for the other parts of the node.
 struct Nobody;
 
 impl MemberPort for Nobody {
@@ -219,7 +220,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     requests()
 }
 
-/// A request of every kind, and commands of every family.
+/// Returns sample requests and commands, encoded.
 pub(crate) fn requests() -> Vec<Vec<u8>> {
     let commands = [
         "set k value ex 10 nx get",

@@ -1,4 +1,4 @@
-//! What clients send and read: requests, replies, patterns.
+//! Fuzzes the client protocol: requests, replies and glob patterns.
 
 use chickadee::command::glob;
 use chickadee::resp::{Encoder, Parsed, Proto, ProtocolError, Reply, RequestLimits, RequestParser};
@@ -8,8 +8,8 @@ use crate::{KIB, within};
 /// The arguments of requests, in their order.
 type Requests = Vec<Vec<Vec<u8>>>;
 
-/// The requests are the same in whatever pieces their bytes arrive. The first two bytes of the
-/// input say how long the pieces are, and whether the client has logged in.
+/// Checks that parsing does not depend on how the bytes are split. The first two bytes of the input
+/// select the size of the pieces, and whether the client is authenticated.
 pub(crate) fn requests(input: &[u8]) {
     let [pieces, limits, bytes @ ..] = input else { return };
     let limits = match limits % 2 {
@@ -62,15 +62,15 @@ pub(crate) fn request_seeds() -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// A reply that was understood is written so that it is understood the same, and no part of it is
-/// taken for the whole.
+/// Checks that a decoded reply survives a round trip, and that a prefix of it decodes as
+/// incomplete.
 pub(crate) fn replies(input: &[u8]) {
     let decoded = within(256 * KIB + 256 * input.len(), || Reply::decode(input));
     let Ok(Some((reply, taken))) = decoded else { return };
     assert!(taken <= input.len());
     let written = encoded(&reply, Proto::Resp3);
     let (again, length) = whole(&written);
-    // Compared as bytes: a number that is none does not equal itself.
+    // Compared as bytes, because NaN does not equal itself.
     assert_eq!(encoded(&again, Proto::Resp3), written);
     assert_eq!(length, written.len());
     let cut = usize::from(input[0]) % written.len();
@@ -105,12 +105,12 @@ pub(crate) fn reply_seeds() -> Vec<Vec<u8>> {
     vec![encoded(&every, Proto::Resp3), encoded(&every, Proto::Resp2), attribute]
 }
 
-/// What `*` and `?` mean, by the rest of the pattern alone. The first byte of the input says how
-/// long the pattern is.
+/// Checks `*` and `?` against their definitions in terms of the rest of the pattern. The first byte
+/// of the input is the length of the pattern.
 pub(crate) fn patterns(input: &[u8]) {
     let Some((length, rest)) = input.split_first() else { return };
     let (pattern, text) = rest.split_at(usize::from(*length).min(rest.len()));
-    // The law of `*` asks once for every end of the text.
+    // The check of `*` matches once for every suffix of the text, so keep it short.
     let text = &text[..text.len().min(16)];
     let [_, behind @ ..] = text else { return };
     let matched = glob::matches(pattern, text);

@@ -1,7 +1,7 @@
-//! What a node reads back from its disk: the node file and the snapshot.
+//! Fuzzes the files that a node reads from its disk: the node file and the snapshot.
 //!
-//! Both have checksums, which the fuzzer would hardly guess: they are put right here, as on a disk
-//! of somebody who means it.
+//! Both have checksums, which the fuzzer would hardly guess. The targets compute valid ones, as an
+//! attacker would.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(crate) fn files(input: &[u8]) {
     }
 }
 
-/// The fields of a node file: what was understood is written so that it is understood the same.
+/// Checks that a node file that decodes survives a round trip.
 fn node(fields: &[u8]) {
     let storage = MemoryStorage::default();
     let mut contents = [NODE_MARKER, fields].concat();
@@ -41,7 +41,7 @@ fn node(fields: &[u8]) {
     assert_eq!(NodeFile::read(&storage).expect("it was written"), Some(file));
 }
 
-/// A snapshot file of any bytes: it ends, or is refused.
+/// Checks that reading arbitrary bytes as a snapshot file terminates or fails.
 fn damaged(contents: &[u8]) {
     let storage = MemoryStorage::default();
     storage.write(SNAPSHOT, contents).expect("memory takes it");
@@ -51,8 +51,8 @@ fn damaged(contents: &[u8]) {
     }
 }
 
-/// One body of a snapshot comes back as it was written, and a node takes in of it what it
-/// understands.
+/// Checks that a snapshot body survives a round trip, and that a node loads it within a memory
+/// bound.
 fn snapshot(body: &[u8]) {
     if body.is_empty() {
         return;

@@ -1,4 +1,4 @@
-//! Gossip of an insider: packets that open, in any order, and the time between them.
+//! Fuzzes gossip from a sender that has the key: packets in any order, and the time between them.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,11 +12,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{KIB, within};
 
-/// One packet costs the node at most this many: else an insider could make it shout.
+/// The largest number of packets sent in response to one. More would allow amplification attacks.
 const ANSWERS_MAX: usize = 16;
 
-/// What happens to the node, by the first byte of a step; its second byte says how many more there
-/// are.
+/// The kinds of steps. The first byte of a step is its kind, the second the length of its body.
 const PACKET: u8 = 0;
 const TIME: u8 = 1;
 const STATE: u8 = 2;
@@ -85,7 +84,7 @@ fn identity(node: u8) -> Identity {
     }
 }
 
-/// The bytes of an identity in a packet, as `membership/codec.rs` draws them.
+/// Encodes an identity as in a packet. See `membership/swim/codec.rs`.
 fn packed(node: u8) -> Vec<u8> {
     let identity = identity(node);
     let mut bytes = vec![2];
@@ -96,7 +95,8 @@ fn packed(node: u8) -> Vec<u8> {
     bytes
 }
 
-/// A packet from node 2 to the node, of a kind that `codec.rs` numbers, with what belongs to it.
+/// Builds a packet from node 2 to the node under test. `kind` is a number from `codec.rs`, and
+/// `more` its payload.
 fn packet(kind: u8, more: &[u8]) -> Vec<u8> {
     let mut bytes = packed(2);
     bytes.push(0);
@@ -112,7 +112,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         let length = u8::try_from(body.len()).expect("a seed is short");
         [&[kind, length], body].concat()
     };
-    // The updates of one member behind their number: its identity, incarnation and state.
+    // A count of one, then one member's update: its identity, incarnation and state.
     let updates = |state: u8| [&1_u16.to_be_bytes()[..], &packed(3), &[0, state]].concat();
     let of_itself = |state: u8| [&1_u16.to_be_bytes()[..], &packed(1), &[0, state]].concat();
     let ping = packet(0, &[1]);

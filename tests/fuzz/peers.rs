@@ -1,7 +1,7 @@
-//! What peers send: frames and hellos, items of replication, messages.
+//! Fuzzes the peer protocol: frames, hellos, replication items and messages.
 //!
-//! By then TLS has proved that they know the secret: these are bytes of an insider, or of a node
-//! with a fault.
+//! TLS has already proved that the sender knows the secret, so these bytes come from a malicious or
+//! faulty member.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::{LISTS, within};
 
 const PAYLOAD_MAX: usize = 1 << 20;
 
-/// What was understood is written as it came. The first byte of the input picks the format.
+/// Checks that decoded input survives a round trip. The first byte of the input picks the format.
 pub(crate) fn frames(input: &[u8]) {
     let Some((format, bytes)) = input.split_first() else { return };
     match format % 4 {
@@ -58,7 +58,7 @@ where
     assert_eq!(hello::decode::<M>(&written[hello::LENGTH_LEN..]), Ok(message));
 }
 
-/// A group that was understood is written as it came, and is understood the same again.
+/// Checks that a decoded group encodes to the original bytes, and decodes to the same group.
 fn batch(mut bytes: &[u8]) {
     for group in groups(bytes) {
         let Ok(group) = group else { return };
@@ -67,8 +67,8 @@ fn batch(mut bytes: &[u8]) {
         let again: Vec<_> = groups(&written).collect();
         let [Ok(again)] = again.as_slice() else { panic!("{group:?} is read as {again:?}") };
         assert_eq!((&*again.items, again.number), (&*group.items, group.number));
-        // The end of a sync has several forms: its numbers are of variable length, and one of them
-        // may stand for the number of its group.
+        // The end of a sync has several encodings: its numbers have variable length, and one of
+        // them may stand for the number of its group.
         if group.items.iter().any(|item| matches!(item.happened, Happened::Synced { .. })) {
             let is_whole = |end: &usize| matches!(groups(&bytes[..*end]).next(), Some(Ok(_)));
             bytes = &bytes[(1..=bytes.len()).find(is_whole).expect("it was read")..];
@@ -114,7 +114,7 @@ pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A batch with an item of every kind but a part.
+/// Returns a batch with an item of every kind, except a part.
 pub(crate) fn replicated() -> Vec<u8> {
     let (slot, term) = (Slot::from_hash(77), Term { counter: 3, node: 9 });
     let version = Version { term: 3, clock: 1000, origin: 9 };
@@ -148,8 +148,8 @@ pub(crate) fn replicated() -> Vec<u8> {
     batch
 }
 
-/// A message that was understood is written so that it is understood the same. The first byte of
-/// the input says whether it is a request.
+/// Checks that a decoded message survives a round trip. The first byte of the input selects a
+/// request or a response.
 pub(crate) fn messages(input: &[u8]) {
     let Some((kind, bytes)) = input.split_first() else { return };
     let written;

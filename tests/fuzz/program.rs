@@ -1,7 +1,7 @@
-//! One program for all fuzz targets: `TARGET` names the one to run, `SEEDS` a folder for its first
-//! inputs.
+//! One program for all fuzz targets. `TARGET` names the target to run, and `SEEDS` a folder to
+//! write its initial inputs to.
 //!
-//! A target takes any bytes, and panics where a rule does not hold.
+//! A target accepts any bytes, and panics if an invariant is violated.
 
 #![no_main]
 
@@ -23,11 +23,11 @@ use peak_alloc::PeakAlloc;
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// What takes bytes from outside.
+/// A fuzz target: code that handles untrusted bytes.
 struct Target {
     name: &'static str,
     run: fn(&[u8]),
-    /// Inputs to begin with, made by the program's own encoders.
+    /// The initial inputs, built with the program's own encoders.
     seeds: fn() -> Vec<Vec<u8>>,
 }
 
@@ -62,8 +62,8 @@ fn write_seeds() {
     }
 }
 
-/// Runs `work`, which may take so many bytes of memory at any moment: whoever sends little must not
-/// cost much.
+/// Runs `work`, and panics if its peak allocation exceeds `bytes`. A small input must not cost much
+/// memory.
 fn within<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();
@@ -75,7 +75,7 @@ fn within<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
 
 const KIB: usize = 1024;
 
-/// What a list may take whose length was only announced (serde), and the answer to it.
+/// The memory that serde may preallocate for the announced length of a list, plus the response.
 const LISTS: usize = 2048 * KIB;
 
 fuzz_target!(init: write_seeds(), |input: &[u8]| (chosen().run)(input));

@@ -1,4 +1,4 @@
-//! Scripts from anyone who may send commands.
+//! Fuzzes the Lua interpreter with scripts that any client could send.
 
 use chickadee::command::Row;
 use chickadee::resp::{Encoder, Proto, Reply};
@@ -6,7 +6,7 @@ use chickadee::internals::script::{Call, Commands, Stop, run};
 
 const LINES: &str = include_str!("../nodes/oracle/scripts.txt");
 
-/// Lets a script do so much work. Its commands answer themselves.
+/// A work budget for a script. Each command replies with its own arguments.
 struct Work(usize);
 
 impl Commands for Work {
@@ -22,7 +22,7 @@ impl Commands for Work {
     }
 }
 
-/// A script ends with exactly one reply, or is stopped with none.
+/// Checks that a script that is not stopped ends with exactly one reply.
 pub(crate) fn scripts(text: &[u8]) {
     let (keys, arguments): ([&[u8]; 1], [&[u8]; 2]) = ([b"k"], [b"1", b"x"]);
     let call = Call {
@@ -42,7 +42,7 @@ pub(crate) fn scripts(text: &[u8]) {
     }
 }
 
-/// Every script that is compared with Redis.
+/// Returns the scripts of the comparison with Redis.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let scripts = LINES.lines().filter_map(|line| line.split_once(' '));
     scripts.map(|(_, script)| script.as_bytes().to_vec()).collect()

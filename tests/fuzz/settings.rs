@@ -1,4 +1,4 @@
-//! The settings: a file, a variable and a flag.
+//! Fuzzes the settings: a file and an environment variable.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,8 +8,8 @@ use chickadee::config::load::{ConfigError, FileText, Flag, Loaded, Machine, Sour
 use chickadee::config::settings::SETTINGS;
 use chickadee::types::ByteSize;
 
-/// Settings that were taken are shown so that they are read as the same ones. The first byte of the
-/// input names a setting that is given by a variable as well; the value is the first line.
+/// Checks that accepted settings survive being printed and read again. The first byte of the input
+/// selects a setting that is also set by a variable, whose value is the first line.
 pub(crate) fn settings(input: &[u8]) {
     let Some((row, text)) = input.split_first() else { return };
     let Ok(text) = str::from_utf8(text) else { return };
