@@ -45,7 +45,7 @@ enum Outcome {
 
 /// The outcomes that were reported to the clients.
 #[derive(Default)]
-struct Books {
+struct Ledger {
     /// The outcome of each entry, and the number of journals that it belongs in, by its text.
     entries: BTreeMap<String, (Outcome, usize)>,
     has_elements: bool,
@@ -55,9 +55,9 @@ struct Teller<'b> {
     number: usize,
     client: Client,
     rng: StdRng,
-    books: &'b RefCell<Books>,
+    ledger: &'b RefCell<Ledger>,
     /// Whether all running nodes stay connected, so that no reader can reach a deposed primary.
-    is_whole: bool,
+    stays_connected: bool,
     entries: usize,
 }
 
@@ -111,21 +111,22 @@ fn check_queues(queues: &[Reply]) {
 pub(crate) async fn trade(
     seed: u64,
     nodes: Vec<SocketAddr>,
-    is_whole: bool,
+    stays_connected: bool,
     over: impl Fn() -> bool,
     settled: impl Future<Output = SocketAddr>,
 ) {
-    let books = RefCell::new(Books::default());
+    let ledger = RefCell::new(Ledger::default());
     let tellers = (0..CLIENTS).map(|number| {
         let mut nodes = nodes.clone();
         let count = nodes.len();
         nodes.rotate_left(number % count);
         let rng = StdRng::seed_from_u64(seed.wrapping_mul(43) + number as u64);
-        let (client, books) = (Client::new(nodes), &books);
-        Teller { number, client, rng, books, is_whole, entries: 0 }.work(&over)
+        let client = Client::new(nodes);
+        let ledger = &ledger;
+        Teller { number, client, rng, ledger, stays_connected, entries: 0 }.work(&over)
     });
     futures_util::future::join_all(tellers).await;
-    books.into_inner().check(&mut Client::new(vec![settled.await])).await;
+    ledger.into_inner().check(&mut Client::new(vec![settled.await])).await;
 }
 
 impl Teller<'_> {
@@ -134,11 +135,11 @@ impl Teller<'_> {
             let from = self.rng.random_range(0..ACCOUNTS);
             let to = (from + self.rng.random_range(1..ACCOUNTS)) % ACCOUNTS;
             match self.rng.random_range(0..24) {
-                _ if !self.books.borrow().has_elements => self.fill_queue().await,
+                _ if !self.ledger.borrow().has_elements => self.fill_queue().await,
                 0..4 => self.transfer_by_script(from, to).await,
                 4..7 => self.transfer_by_multi(from, to).await,
                 7..9 => self.transfer_by_watch(from, to).await,
-                9..12 => self.note(from).await,
+                9..12 => self.append_note(from).await,
                 12..15 => self.move_element().await,
                 15..22 => self.read().await,
                 22 => self.pipeline().await,
@@ -161,7 +162,7 @@ impl Teller<'_> {
     }
 
     fn record(&self, entry: String, reply: &io::Result<Reply>, journals: usize) {
-        self.books.borrow_mut().entries.insert(entry, (outcome(reply), journals));
+        self.ledger.borrow_mut().entries.insert(entry, (outcome(reply), journals));
     }
 
     /// Puts the elements into a queue, once.
@@ -173,14 +174,16 @@ impl Teller<'_> {
         );
         let reply =
             self.client.run_within(TIMEOUT, &["EVAL", &script, "2", "filled", QUEUES[0]]).await;
-        self.books.borrow_mut().has_elements |= outcome(&reply) == Outcome::Applied;
+        self.ledger.borrow_mut().has_elements |= outcome(&reply) == Outcome::Applied;
     }
 
     async fn transfer_by_script(&mut self, from: usize, to: usize) {
         let keys = [balance(from), journal(from), balance(to), journal(to)];
         let declared = if self.rng.random_bool(0.5) { 4 } else { 2 };
-        let (entry, count) = (self.next_entry(), declared.to_string());
-        let (from, to) = (from.to_string(), to.to_string());
+        let entry = self.next_entry();
+        let count = declared.to_string();
+        let from = from.to_string();
+        let to = to.to_string();
         let mut args = vec!["EVAL", TRANSFER, &count];
         args.extend(keys[..declared].iter().chain([&from, &to, &entry]).map(String::as_str));
         let reply = self.client.run_within(TIMEOUT, &args).await;
@@ -188,35 +191,40 @@ impl Teller<'_> {
     }
 
     async fn transfer_by_multi(&mut self, from: usize, to: usize) {
-        let (less, more) = (balance(from), balance(to));
-        self.transfer(from, to, [vec!["DECR", &less], vec!["INCR", &more]]).await;
+        let source = balance(from);
+        let target = balance(to);
+        self.transfer(from, to, [vec!["DECR", &source], vec!["INCR", &target]]).await;
     }
 
     async fn transfer_by_watch(&mut self, from: usize, to: usize) {
-        let (less, more) = (balance(from), balance(to));
-        if self.client.run(&["WATCH", &less, &more]).await.ok() != Some(Reply::ok()) {
+        let source = balance(from);
+        let target = balance(to);
+        if self.client.run(&["WATCH", &source, &target]).await.ok() != Some(Reply::ok()) {
             return drop(self.client.run(&["UNWATCH"]).await);
         }
-        let Ok(Reply::Array(found)) = self.client.run(&["MGET", &less, &more]).await else {
+        let Ok(Reply::Array(found)) = self.client.run(&["MGET", &source, &target]).await else {
             return drop(self.client.run(&["UNWATCH"]).await);
         };
-        let (lower, higher) =
-            ((number(&found[0]) - 1).to_string(), (number(&found[1]) + 1).to_string());
-        self.transfer(from, to, [vec!["SET", &less, &lower], vec!["SET", &more, &higher]]).await;
+        let lower = (number(&found[0]) - 1).to_string();
+        let higher = (number(&found[1]) + 1).to_string();
+        self.transfer(from, to, [vec!["SET", &source, &lower], vec!["SET", &target, &higher]])
+            .await;
     }
 
-    async fn transfer(&mut self, from: usize, to: usize, [less, more]: [Vec<&str>; 2]) {
+    async fn transfer(&mut self, from: usize, to: usize, updates: [Vec<&str>; 2]) {
         let entry = self.next_entry();
-        let (debit, credit) = (format!("-{entry}"), format!("+{entry}"));
-        let (from, to) = (journal(from), journal(to));
+        let debit = format!("-{entry}");
+        let credit = format!("+{entry}");
+        let from = journal(from);
+        let to = journal(to);
         let entries = [vec!["RPUSH", &from, &debit], vec!["RPUSH", &to, &credit]];
-        let commands = [&[vec!["MULTI"], less, more], &entries[..], &[vec!["EXEC"]]].concat();
+        let commands = [&[vec!["MULTI"]], &updates[..], &entries[..], &[vec!["EXEC"]]].concat();
         let reply = self.send(&commands).await;
         self.record(entry, &reply, 2);
     }
 
     /// Writes to a journal outside any transaction.
-    async fn note(&mut self, account: usize) {
+    async fn append_note(&mut self, account: usize) {
         let entry = self.next_entry();
         let args = ["RPUSH", &journal(account), &format!("={entry}")];
         let reply = self.client.run_within(TIMEOUT, &args).await;
@@ -245,7 +253,7 @@ impl Teller<'_> {
             0 | 1 => self.send(&[&[vec!["MULTI"]], &reads[..], &[vec!["EXEC"]]].concat()).await,
             _ => self.send(&[["MGET"].into_iter().chain(names).collect()]).await,
         };
-        if outcome(&reply) != Outcome::Applied || !self.is_whole {
+        if outcome(&reply) != Outcome::Applied || !self.stays_connected {
             return;
         }
         let reply = reply.expect("it was applied");
@@ -259,7 +267,8 @@ impl Teller<'_> {
     /// Checks that a command over two slots keeps its position in a pipeline.
     async fn pipeline(&mut self) {
         let entry = self.next_entry();
-        let (old, new) = (format!("old:{entry}"), format!("new:{entry}"));
+        let old = format!("old:{entry}");
+        let new = format!("new:{entry}");
         let commands =
             [&["SET", &old, "1"][..], &["RENAME", &old, &new], &["INCR", &new], &["INCR", &old]];
         let requests: String = commands.iter().map(|command| request(command)).collect();
@@ -278,7 +287,7 @@ impl Teller<'_> {
     }
 }
 
-impl Books {
+impl Ledger {
     async fn check(self, client: &mut Client) {
         let mut read = async |args: &[&str]| client.run(args).await.expect("the world has settled");
         let mut found = BTreeMap::<String, usize>::new();

@@ -10,10 +10,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 /// The timeout for one reply. It is longer than the deadline of a command.
-const PATIENCE: Duration = Duration::from_secs(4);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The timeout for connecting. An absent node does not refuse connections.
-const CONNECTING: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A connection to one of several nodes. After an error, the next node is tried.
 pub(crate) struct Client {
@@ -29,16 +29,12 @@ impl Client {
 
     /// Runs a command. After an error its outcome is unknown, unless the connection was refused.
     pub(crate) async fn run(&mut self, args: &[&str]) -> io::Result<Reply> {
-        self.run_within(PATIENCE, args).await
+        self.run_within(REPLY_TIMEOUT, args).await
     }
 
     /// Runs a command like [`Self::run`], with a custom timeout.
-    pub(crate) async fn run_within(
-        &mut self,
-        patience: Duration,
-        args: &[&str],
-    ) -> io::Result<Reply> {
-        let done = timeout(patience, self.exchange(args)).await;
+    pub(crate) async fn run_within(&mut self, limit: Duration, args: &[&str]) -> io::Result<Reply> {
+        let done = timeout(limit, self.exchange(args)).await;
         let reply = done.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         if reply.is_err() {
             self.stream = None;
@@ -69,7 +65,7 @@ impl Client {
             }
             Ok::<(), io::Error>(())
         };
-        if !matches!(timeout(PATIENCE * 4, exchange).await, Ok(Ok(()))) {
+        if !matches!(timeout(REPLY_TIMEOUT * 4, exchange).await, Ok(Ok(()))) {
             self.stream = None;
             self.addresses.rotate_left(1);
         }
@@ -81,7 +77,7 @@ impl Client {
             Some(stream) => stream,
             none => {
                 let connecting = Net::Simulated.connect_tcp(self.addresses[0]);
-                let connected = timeout(CONNECTING, connecting).await;
+                let connected = timeout(CONNECT_TIMEOUT, connecting).await;
                 none.insert(connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?)
             }
         })

@@ -4,7 +4,7 @@
 //! Hash tables, TLS and QUIC draw their keys from that source, and the keys affect the order and
 //! sizes of messages. This program's `getrandom` and `syscall` override those of the C library.
 
-#![expect(unsafe_code, reason = "functions of the C library are put in place of its own")]
+#![expect(unsafe_code, reason = "overrides functions of the C library")]
 
 use std::cell::Cell;
 
@@ -111,7 +111,8 @@ mod interposed {
         sixth: c_long,
     ) -> c_long {
         if number == GETRANDOM {
-            let (buffer, length) = (first as *mut c_void, usize::try_from(second).unwrap_or(0));
+            let buffer = first as *mut c_void;
+            let length = usize::try_from(second).unwrap_or(0);
             // SAFETY: by this function's contract.
             let filled = unsafe { getrandom(buffer, length, c_uint::try_from(third).unwrap_or(0)) };
             return c_long::try_from(filled).unwrap_or(-1);
@@ -132,7 +133,8 @@ fn entropy_follows_from_the_seed() {
     let draw = |with: u64| {
         let drawing = std::thread::spawn(move || {
             seed(with);
-            let (mut of_ring, mut of_rand) = ([0; 16], [0; 16]);
+            let mut of_ring = [0; 16];
+            let mut of_rand = [0; 16];
             ring::rand::SystemRandom::new().fill(&mut of_ring).expect("there is entropy");
             rand::TryRng::try_fill_bytes(&mut rand::rngs::SysRng, &mut of_rand)
                 .expect("there is entropy");
@@ -141,7 +143,8 @@ fn entropy_follows_from_the_seed() {
         });
         drawing.join().expect("no panic")
     };
-    let (one, other) = (draw(1), draw(2));
+    let one = draw(1);
+    let other = draw(2);
     assert_eq!(one, draw(1));
     assert!(one.0 != other.0 && one.1 != other.1 && one.2 != other.2);
 }

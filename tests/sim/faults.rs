@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 
 /// The number of nodes at the start.
-pub(crate) const FIRST_NODES: usize = 3;
+pub(crate) const INITIAL_NODES: usize = 3;
 /// The number of nodes, including the one that may join.
-pub(crate) const NODES: usize = FIRST_NODES + 1;
+pub(crate) const NODES: usize = INITIAL_NODES + 1;
 /// The capacity of a throttled link per 50 ms: 400 KB/s.
-const NARROW_BYTES: usize = 20_000;
+const THROTTLED_BYTES: usize = 20_000;
 
 /// A fault that affects one node for a period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +70,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// Returns whether all running nodes stay connected to each other during this fault.
-    const fn is_whole(self) -> bool {
+    const fn stays_connected(self) -> bool {
         matches!(
             self,
             Self::Crash
@@ -86,7 +86,7 @@ impl Kind {
 
 /// A group of overlapping faults, which starts after the world has settled.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Trouble {
+pub(crate) struct Episode {
     /// The fault-free milliseconds before the episode.
     pub(crate) quiet: u64,
     /// The faults.
@@ -124,7 +124,7 @@ pub(crate) struct Script {
     #[serde(default)]
     pub(crate) only_pairs: bool,
     /// The episodes, in order. Each starts after the world has settled.
-    pub(crate) troubles: Vec<Trouble>,
+    pub(crate) troubles: Vec<Episode>,
 }
 
 impl Script {
@@ -140,7 +140,7 @@ impl Script {
         if rng.random_bool(0.5) {
             harshness.reverse();
         }
-        let mut there: BTreeSet<usize> = (0..FIRST_NODES).collect();
+        let mut present: BTreeSet<usize> = (0..INITIAL_NODES).collect();
         let kind = |rng: &mut StdRng, harsh| match (copies, harsh) {
             (1, _) => Kind::Restart,
             (_, true) => harsh_kind(rng),
@@ -148,11 +148,11 @@ impl Script {
         };
         let troubles = harshness.map(|harsh| {
             let kind = kind(rng, harsh);
-            Trouble::draw(rng, kind, &mut there)
+            Episode::draw(rng, kind, &mut present)
         });
         let troubles = troubles.to_vec();
         Self {
-            nodes: FIRST_NODES,
+            nodes: INITIAL_NODES,
             first_level: false,
             copies,
             strict,
@@ -175,28 +175,28 @@ impl Script {
 
     /// Returns whether all running nodes stay connected, so that only one side can acknowledge
     /// writes.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.faults().all(|fault| fault.kind.is_whole())
+    pub(crate) fn stays_connected(&self) -> bool {
+        self.faults().all(|fault| fault.kind.stays_connected())
     }
 }
 
-impl Trouble {
-    fn draw(rng: &mut StdRng, kind: Kind, there: &mut BTreeSet<usize>) -> Self {
-        let node = any_of(rng, there);
+impl Episode {
+    fn draw(rng: &mut StdRng, kind: Kind, present: &mut BTreeSet<usize>) -> Self {
+        let node = any_of(rng, present);
         let lasts = rng.random_range(300..9_000);
         let mut main = Fault { kind, node, after: 0, lasts };
         let mut faults = Vec::new();
         if rng.random_bool(0.4) {
-            let absent = (0..NODES).find(|node| !there.contains(node));
+            let absent = (0..NODES).find(|node| !present.contains(node));
             let (kind, node) = match absent {
                 Some(absent) => (Kind::Join, absent),
-                None => (Kind::Leave, any_of(rng, &without(there, main.node))),
+                None => (Kind::Leave, any_of(rng, &without(present, main.node))),
             };
             main.after = rng.random_range(0..1_500);
             let after = rng.random_range(0..main.after + main.lasts);
             faults.push(Fault { kind, node, after, lasts: 0 });
-            if !there.remove(&node) {
-                there.insert(node);
+            if !present.remove(&node) {
+                present.insert(node);
             }
         }
         if faults.is_empty() || rng.random_bool(0.7) {
@@ -232,7 +232,7 @@ fn without(nodes: &BTreeSet<usize>, one: usize) -> BTreeSet<usize> {
 }
 
 /// The host names in the simulation.
-pub(crate) struct Names {
+pub(crate) struct HostNames {
     /// The hosts of the nodes.
     pub(crate) nodes: Vec<String>,
     /// The hosts of the clients.
@@ -240,14 +240,14 @@ pub(crate) struct Names {
 }
 
 impl Fault {
-    fn others<'n>(&self, names: &'n Names) -> impl Iterator<Item = &'n str> {
+    fn others<'n>(&self, names: &'n HostNames) -> impl Iterator<Item = &'n str> {
         let own = self.node;
         let others = names.nodes.iter().enumerate().filter(move |(node, _)| *node != own);
         others.map(|(_, name)| name.as_str())
     }
 
     /// Starts the fault's effect on the network and the simulated hosts.
-    pub(crate) fn begin(&self, sim: &mut Sim<'_>, names: &Names) {
+    pub(crate) fn begin(&self, sim: &mut Sim<'_>, names: &HostNames) {
         let own = names.nodes[self.node].as_str();
         match self.kind {
             Kind::Crash | Kind::Burn => sim.crash(own),
@@ -264,15 +264,15 @@ impl Fault {
                 let clients = names.clients.iter().map(String::as_str);
                 self.others(names).chain(clients).for_each(|other| sim.hold(own, other));
             }
-            Kind::Noise => disturb(self.lasts),
-            Kind::Narrow => narrow(sim.lookup(own)),
+            Kind::Noise => add_noise(self.lasts),
+            Kind::Narrow => throttle(sim.lookup(own)),
             Kind::Join => sim.bounce(own),
             Kind::Lag | Kind::Restart | Kind::Stop | Kind::Leave | Kind::Skew => {}
         }
     }
 
     /// Advances a periodic fault. Called every 100 ms, with the milliseconds since the fault began.
-    pub(crate) fn go_on(&self, sim: &mut Sim<'_>, names: &Names, since: u64) {
+    pub(crate) fn advance(&self, sim: &mut Sim<'_>, names: &HostNames, since: u64) {
         let own = names.nodes[self.node].as_str();
         match self.kind {
             Kind::Lag => {
@@ -292,7 +292,7 @@ impl Fault {
     }
 
     /// Ends the fault's effect on the network and the simulated hosts.
-    pub(crate) fn end(&self, sim: &mut Sim<'_>, names: &Names) {
+    pub(crate) fn end(&self, sim: &mut Sim<'_>, names: &HostNames) {
         let own = names.nodes[self.node].as_str();
         match self.kind {
             Kind::Crash | Kind::Burn | Kind::Restart | Kind::Stop => sim.bounce(own),
@@ -314,8 +314,9 @@ impl Fault {
 }
 
 /// Drops the large datagrams to `host` that exceed [`THROTTLED_BYTES`] in a period.
-fn narrow(host: IpAddr) {
-    let (mut period, mut sent) = (0, 0);
+fn throttle(host: IpAddr) {
+    let mut period = 0;
+    let mut sent = 0;
     set_hook(Some(Box::new(move |to, bytes| {
         if to.ip() != host || bytes.len() < 1_000 {
             return Fate::Deliver;
@@ -323,12 +324,12 @@ fn narrow(host: IpAddr) {
         let now = turmoil::sim_elapsed().unwrap_or_default().as_millis() / 50;
         sent = bytes.len() + if now == period { sent } else { 0 };
         period = now;
-        if sent <= NARROW_BYTES { Fate::Deliver } else { Fate::Drop }
+        if sent <= THROTTLED_BYTES { Fate::Deliver } else { Fate::Drop }
     })));
 }
 
 /// Drops one datagram in ten and duplicates one in twenty.
-fn disturb(seed: u64) {
+fn add_noise(seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
     set_hook(Some(Box::new(move |_, _| match rng.random_range(0..20) {
         0 | 1 => Fate::Drop,

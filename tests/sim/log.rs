@@ -10,9 +10,9 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt as log};
 
 /// Milliseconds since the simulation began.
-struct Simulated;
+struct SimulatedTime;
 
-impl FormatTime for Simulated {
+impl FormatTime for SimulatedTime {
     fn format_time(&self, writer: &mut Writer<'_>) -> fmt::Result {
         let elapsed = turmoil::in_simulation().then(turmoil::sim_elapsed).flatten();
         write!(writer, "{:>7}", elapsed.unwrap_or_default().as_millis())
@@ -23,7 +23,8 @@ impl FormatTime for Simulated {
 pub(crate) fn start() {
     let Ok(filter) = std::env::var("CHICKADEE_LOG") else { return };
     let filter: Targets = filter.parse().expect("CHICKADEE_LOG is a filter of log levels");
-    let layer = log::layer().with_timer(Simulated).with_writer(std::io::stderr).with_filter(filter);
+    let layer =
+        log::layer().with_timer(SimulatedTime).with_writer(std::io::stderr).with_filter(filter);
     // An existing logger is just as good.
     let _already_set = tracing_subscriber::registry().with(layer).try_init();
 }

@@ -39,14 +39,13 @@
 //! `CHICKADEE_SEEDS=5000` or `=200..400` runs other seeds. `CHICKADEE_LOG=debug` shows the nodes'
 //! logs, with simulated timestamps.
 
-#![expect(clippy::panic, reason = "a world whose promise was broken has failed")]
+#![expect(clippy::panic, reason = "a violated invariant fails the test")]
 
-mod apart;
 mod bank;
 mod client;
 mod entropy;
 mod faults;
-mod keeper;
+mod history;
 mod log;
 mod members;
 #[path = "../support/pipeline.rs"]
@@ -54,41 +53,42 @@ mod pipeline;
 mod sleepers;
 mod stops;
 mod stories;
-mod story;
+mod subprocess;
+mod tracking;
 mod workers;
 mod world;
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use apart::Order;
 use chickadee::cluster::fault_injection::Rule;
 use faults::Kind;
+use subprocess::WorldSpec;
 use world::{Outcome, SETTLING_MAX};
 
 /// The number of seeds within which each disabled rule must cause a failure.
-const BREAKAGE_SEEDS: u64 = 50;
+const BROKEN_RULE_SEEDS: u64 = 50;
 
 /// The default number of seeds. The gate runs 200.
 const SEEDS: u64 = 40;
 
 /// Returns the seeds that the environment selects: one seed, a count, or a range.
 fn seeds() -> Vec<u64> {
-    let said = |name: &str| std::env::var(name).ok();
+    let variable = |name: &str| std::env::var(name).ok();
     let number = |text: &str| text.parse::<u64>().expect("seeds are numbers");
-    if let Some(seed) = said("CHICKADEE_SEED") {
+    if let Some(seed) = variable("CHICKADEE_SEED") {
         return vec![number(&seed)];
     }
-    let many = said("CHICKADEE_SEEDS").unwrap_or_else(|| SEEDS.to_string());
+    let many = variable("CHICKADEE_SEEDS").unwrap_or_else(|| SEEDS.to_string());
     let (first, end) = many.split_once("..").unwrap_or(("0", &many));
     (number(first)..number(end)).collect()
 }
 
 /// Runs all seeds in parallel, and reports the failures only at the end.
-#[expect(clippy::print_stdout, reason = "what a run found is shown with --nocapture")]
+#[expect(clippy::print_stdout, reason = "outcomes are shown with --nocapture")]
 fn run_all(seeds: &[u64]) -> Vec<Outcome> {
-    let mut outcomes = side_by_side(seeds, |seed| {
-        let outcome = Order::of_seed(*seed).run(true);
+    let mut outcomes = in_parallel(seeds, |seed| {
+        let outcome = WorldSpec::from_seed(*seed).run(true);
         if let Some(outcome) = &outcome {
             println!("{outcome}");
         }
@@ -103,8 +103,9 @@ fn run_all(seeds: &[u64]) -> Vec<Outcome> {
 
 /// Applies `work` to each item, on one thread per processor. The results are in no particular
 /// order.
-fn side_by_side<T: Sync, R: Send>(all: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
-    let (next, results) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+fn in_parallel<T: Sync, R: Send>(all: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let next = AtomicUsize::new(0);
+    let results = Mutex::new(Vec::new());
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..workers {
@@ -123,7 +124,7 @@ fn side_by_side<T: Sync, R: Send>(all: &[T], work: impl Fn(&T) -> R + Sync) -> V
 fn no_acknowledged_write_is_lost_and_copies_become_equal() {
     let seeds = seeds();
     let outcomes = run_all(&seeds);
-    assert_eq!(outcomes.len(), seeds.len(), "every seed came to its end");
+    assert_eq!(outcomes.len(), seeds.len(), "every seed ran to its end");
     for outcome in &outcomes {
         assert!(outcome.counts.acknowledged > 200, "{outcome}: hardly anything was written");
     }
@@ -137,7 +138,7 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
     assert!(had(|kind| kind == Kind::Restart), "nodes were started again");
     assert!(had(|kind| matches!(kind, Kind::Cut | Kind::OneWay { .. })), "nodes were cut off");
     assert!(had(|kind| kind == Kind::Join), "nodes joined");
-    assert!(had(|kind| matches!(kind, Kind::Stall | Kind::Lag)), "nodes stood still");
+    assert!(had(|kind| matches!(kind, Kind::Stall | Kind::Lag)), "nodes stalled");
     assert!(outcomes.iter().any(|outcome| outcome.fences > 0), "nodes were fenced");
     assert!(outcomes.iter().any(|outcome| outcome.taken_over > 0), "there were failovers");
     assert!(outcomes.iter().any(|outcome| outcome.synced > 0), "slots were synced");
@@ -151,27 +152,31 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
 fn a_broken_rule_is_found() {
     // The other rules of transactions matter only between two particular messages.
     let of_transactions = [Rule::ReadsWait, Rule::WritesWait, Rule::MgetAge, Rule::Recovery];
-    let results = side_by_side(&[&Rule::ALL[..], &of_transactions].concat(), |rule| {
-        let order = |seed| {
-            let order = Order::of_seed(seed).without(*rule);
+    let results = in_parallel(&[&Rule::ALL[..], &of_transactions].concat(), |rule| {
+        let spec = |seed| {
+            let spec = WorldSpec::from_seed(seed).without(*rule);
             match rule {
-                Rule::Fence | Rule::Forgetting => order.with_script(stories::cuts()),
-                Rule::OldCommands => order.with_script(stories::stops()),
-                Rule::Acks => order.with_script(stories::last_words()),
-                Rule::FormerReplicaKeeps => order.with_script(stories::goings()),
-                Rule::HighestTerm => order.with_script(stories::lonely()),
-                Rule::Groups => order.with_script(stories::halves()),
-                Rule::OwnTime => order.with_script(stories::wrong_clocks()),
-                Rule::PartsFollowChanges | Rule::CallsAway => order.with_script(stories::comings()),
-                Rule::PausedIsAwaited | Rule::Custody => order.with_script(stops::needing(*rule)),
-                _ if of_transactions.contains(rule) => {
-                    let order = Order::of_seed(seed * world::BANK_EVERY).without(*rule);
-                    order.with_script(stories::comings())
+                Rule::Fence | Rule::Forgetting => spec.with_script(stories::cuts()),
+                Rule::OldCommands => spec.with_script(stories::stalls()),
+                Rule::Acks => spec.with_script(stories::isolated_crashes()),
+                Rule::FormerReplicaKeeps => spec.with_script(stories::leave_and_crash()),
+                Rule::HighestTerm => spec.with_script(stories::mute_and_leave()),
+                Rule::Groups => spec.with_script(stories::crashes_with_pairs()),
+                Rule::OwnTime => spec.with_script(stories::wrong_clocks()),
+                Rule::PartsFollowChanges | Rule::CallsAway => {
+                    spec.with_script(stories::crashes_and_join())
                 }
-                _ => order,
+                Rule::PausedIsAwaited | Rule::Custody => {
+                    spec.with_script(stops::script_for_rule(*rule))
+                }
+                _ if of_transactions.contains(rule) => {
+                    let spec = WorldSpec::from_seed(seed * world::BANK_EVERY).without(*rule);
+                    spec.with_script(stories::crashes_and_join())
+                }
+                _ => spec,
             }
         };
-        (*rule, (0..BREAKAGE_SEEDS).find(|seed| order(*seed).run(false).is_none()))
+        (*rule, (0..BROKEN_RULE_SEEDS).find(|seed| spec(*seed).run(false).is_none()))
     });
     println!("the first seed that noticed each broken rule: {results:?}");
     let missed: Vec<Rule> =
@@ -183,6 +188,6 @@ fn a_broken_rule_is_found() {
 fn a_seed_repeats_itself() {
     let outcomes = run_all(&[1, 1, 2]);
     let [once, again, other] = &outcomes[..] else { panic!("three runs") };
-    assert_eq!(once.history, again.history, "the same seed tells the same story");
-    assert_ne!(once.history, other.history, "another seed tells another one");
+    assert_eq!(once.history, again.history, "the same seed gives the same history");
+    assert_ne!(once.history, other.history, "another seed gives another history");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use chickadee::resp::Reply;
 
 use super::client::Client;
-use super::story::Told;
+use super::history::CommandOutcome;
 
 /// The key of the set.
 pub(crate) const SET: &str = "members";
@@ -25,25 +25,31 @@ pub(crate) async fn change(
     over: impl Fn() -> bool,
     settled: impl Future<Output = SocketAddr>,
 ) {
-    let (mut client, mut next) = (Client::new(nodes), 0);
+    let mut client = Client::new(nodes);
+    let mut next = 0;
     // Members that are certainly present or absent. Any other member may be either.
-    let (mut there, mut gone) = (BTreeSet::new(), BTreeSet::new());
+    let mut present = BTreeSet::new();
+    let mut absent = BTreeSet::new();
     while !over() {
-        let is_full = there.len() >= MEMBERS;
+        let is_full = present.len() >= MEMBERS;
         let numbers: Vec<usize> = if is_full {
-            there.pop_first().into_iter().collect()
+            present.pop_first().into_iter().collect()
         } else {
             let first = next;
-            next += (MEMBERS - there.len()).min(20);
+            next += (MEMBERS - present.len()).min(20);
             (first..next).collect()
         };
         let names: Vec<String> = numbers.iter().copied().map(member).collect();
         let words = [if is_full { "SREM" } else { "SADD" }, SET];
         let words: Vec<&str> = words.into_iter().chain(names.iter().map(String::as_str)).collect();
-        match (Told::by(&client.run(&words).await), is_full) {
-            (Told::Done(_), false) | (Told::NotExecuted, true) => there.extend(numbers),
-            (Told::Done(_), true) | (Told::NotExecuted, false) => gone.extend(numbers),
-            (Told::Unknown | Told::Refused, _) => {}
+        match (CommandOutcome::from_reply(&client.run(&words).await), is_full) {
+            (CommandOutcome::Done(_), false) | (CommandOutcome::NotExecuted, true) => {
+                present.extend(numbers)
+            }
+            (CommandOutcome::Done(_), true) | (CommandOutcome::NotExecuted, false) => {
+                absent.extend(numbers)
+            }
+            (CommandOutcome::Unknown | CommandOutcome::Refused, _) => {}
         }
         tokio::time::sleep(Duration::from_millis(30)).await;
     }
@@ -56,6 +62,6 @@ pub(crate) async fn change(
         other => panic!("a member is {other:?}"),
     };
     let found: BTreeSet<usize> = found.iter().map(number).collect();
-    assert_eq!(there.difference(&found).next(), None, "a member is lost");
-    assert_eq!(gone.intersection(&found).next(), None, "a member has come back");
+    assert_eq!(present.difference(&found).next(), None, "a member is lost");
+    assert_eq!(absent.intersection(&found).next(), None, "a member has come back");
 }

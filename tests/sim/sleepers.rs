@@ -13,7 +13,7 @@ use super::client::Client;
 const SLEEPERS: usize = 6;
 /// The time within which all must wake. It is less than the two seconds after which a coordinator
 /// asks the primary again.
-const WAKING: Duration = Duration::from_secs(1);
+const WAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn key(sleeper: usize) -> String {
     format!("bell:{sleeper}")
@@ -25,7 +25,8 @@ pub(crate) async fn wait(nodes: Vec<SocketAddr>, settled: impl Future<Output = S
         let mut own = nodes.clone();
         own.rotate_left(sleeper % nodes.len());
         async move {
-            let (mut client, key) = (Client::new(own), key(sleeper));
+            let mut client = Client::new(own);
+            let key = key(sleeper);
             while !matches!(
                 client.run_within(Duration::MAX, &["BLPOP", &key, "0"]).await,
                 Ok(Reply::Array(_))
@@ -40,7 +41,7 @@ pub(crate) async fn wait(nodes: Vec<SocketAddr>, settled: impl Future<Output = S
             let reply = client.run(&["RPUSH", &key(sleeper), "element"]).await;
             assert_eq!(reply.ok(), Some(Reply::Integer(1)));
         }
-        sleep(WAKING).await;
+        sleep(WAKE_TIMEOUT).await;
     };
     tokio::select! {
         biased;

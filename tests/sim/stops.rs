@@ -9,9 +9,9 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::apart::Order;
-use super::faults::{FIRST_NODES, Fault, Kind, Script, Trouble};
-use super::{seeds, side_by_side};
+use super::faults::{Episode, Fault, INITIAL_NODES, Kind, Script};
+use super::subprocess::WorldSpec;
+use super::{in_parallel, seeds};
 
 /// The largest number of nodes in a world.
 const NODES_MAX: usize = 7;
@@ -35,13 +35,13 @@ fn world(nodes: usize, faults: Vec<Fault>) -> Script {
         saving: false,
         slow_disks: false,
         only_pairs: false,
-        troubles: vec![Trouble { quiet: 2_000, faults }],
+        troubles: vec![Episode { quiet: 2_000, faults }],
     }
 }
 
 fn draw(seed: u64) -> Script {
     let mut rng = StdRng::seed_from_u64(!seed);
-    let nodes = rng.random_range(FIRST_NODES..=NODES_MAX);
+    let nodes = rng.random_range(INITIAL_NODES..=NODES_MAX);
     let mut stopping: Vec<usize> = (0..nodes).collect();
     stopping.shuffle(&mut rng);
     stopping.truncate(rng.random_range(2..=nodes));
@@ -57,7 +57,7 @@ fn draw(seed: u64) -> Script {
 }
 
 /// Returns the world in which breaking a rule about stops loses data.
-pub(crate) fn needing(rule: Rule) -> Script {
+pub(crate) fn script_for_rule(rule: Rule) -> Script {
     if rule == Rule::Custody {
         // Two nodes are scaled away and removed from the ring.
         let faults = vec![stop(1, 0, 14_000), stop(2, 1_000, 13_000)];
@@ -68,9 +68,9 @@ pub(crate) fn needing(rule: Rule) -> Script {
     Script { first_level: true, ..world(3, faults) }
 }
 
-fn run(orders: &[(u64, Script)]) {
-    let passed = side_by_side(orders, |(seed, script)| {
-        (*seed, Order::of_seed(*seed).with_script(script.clone()).run(true).is_some())
+fn run(worlds: &[(u64, Script)]) {
+    let passed = in_parallel(worlds, |(seed, script)| {
+        (*seed, WorldSpec::from_seed(*seed).with_script(script.clone()).run(true).is_some())
     });
     let failed: Vec<u64> = passed.iter().filter(|(_, passed)| !passed).map(|it| it.0).collect();
     assert!(failed.is_empty(), "seeds {failed:?} failed: CHICKADEE_SEED repeats one");
@@ -85,5 +85,5 @@ fn overlapping_stops_lose_nothing() {
 
 #[test]
 fn the_last_copy_outlives_its_node_and_an_older_one_waits_for_it() {
-    run(&[(0, needing(Rule::Custody)), (1, needing(Rule::PausedIsAwaited))]);
+    run(&[(0, script_for_rule(Rule::Custody)), (1, script_for_rule(Rule::PausedIsAwaited))]);
 }

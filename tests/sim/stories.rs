@@ -1,9 +1,9 @@
 //! Regression tests: worlds with a fixed script. A seed alone would not do, since it gives a
 //! different world whenever the generator changes.
 
-use super::apart::Order;
-use super::faults::{FIRST_NODES, Fault, Kind, Script, Trouble};
-use super::side_by_side;
+use super::faults::{Episode, Fault, INITIAL_NODES, Kind, Script};
+use super::in_parallel;
+use super::subprocess::WorldSpec;
 
 /// The default seeds of a story. They determine the clients' commands and the message latencies.
 const SEEDS: std::ops::Range<u64> = 0..4;
@@ -15,9 +15,9 @@ const fn fault(kind: Kind, node: usize, lasts: u64) -> Fault {
 /// Returns a script with two copies, which refuses writes that reach too few of them.
 fn strict(troubles: &[&[Fault]]) -> Script {
     let troubles =
-        troubles.iter().map(|faults| Trouble { quiet: 2_000, faults: faults.to_vec() }).collect();
+        troubles.iter().map(|faults| Episode { quiet: 2_000, faults: faults.to_vec() }).collect();
     Script {
-        nodes: FIRST_NODES,
+        nodes: INITIAL_NODES,
         first_level: false,
         copies: 2,
         strict: true,
@@ -38,7 +38,7 @@ pub(crate) fn cuts() -> Script {
 }
 
 /// Kills partitioned nodes while clients still write to them.
-pub(crate) fn last_words() -> Script {
+pub(crate) fn isolated_crashes() -> Script {
     let killed =
         |node| [fault(Kind::Cut, node, 900), Fault { after: 300, ..fault(Kind::Crash, node, 900) }];
     strict(&[&killed(0), &killed(1)])
@@ -46,8 +46,8 @@ pub(crate) fn last_words() -> Script {
 
 #[test]
 #[ignore = "slow: the gate runs it"]
-fn a_node_takes_no_acknowledged_write_with_it() {
-    tell(&last_words());
+fn a_crash_of_an_isolated_node_loses_no_acknowledged_write() {
+    run_story(&isolated_crashes());
 }
 
 /// Kills nodes under write load, while the traffic between nodes lags.
@@ -59,24 +59,24 @@ fn crashes() -> Script {
 }
 
 /// Kills nodes while all clients write pairs of keys.
-pub(crate) fn halves() -> Script {
+pub(crate) fn crashes_with_pairs() -> Script {
     Script { only_pairs: true, ..crashes() }
 }
 
 #[test]
 #[ignore = "slow: the gate runs it"]
-fn nobody_finds_half_of_what_one_command_wrote() {
-    tell(&halves());
+fn a_write_of_two_keys_is_atomic() {
+    run_story(&crashes_with_pairs());
 }
 
 /// Lets one node leave, and kills another before the remaining one has all slots.
-pub(crate) fn goings() -> Script {
+pub(crate) fn leave_and_crash() -> Script {
     let crash = Fault { after: 200, ..fault(Kind::Crash, 1, 2_848) };
     strict(&[&[fault(Kind::Leave, 2, 0), crash]])
 }
 
 /// Restarts nodes without their data, then adds a node.
-pub(crate) fn comings() -> Script {
+pub(crate) fn crashes_and_join() -> Script {
     let crash = |node| [fault(Kind::Crash, node, 600)];
     Script { strict: false, ..strict(&[&crash(1), &crash(2), &[fault(Kind::Join, 3, 0)]]) }
 }
@@ -84,17 +84,17 @@ pub(crate) fn comings() -> Script {
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_large_set_and_waiting_clients_follow_their_slots() {
-    tell_with(&comings(), 1..2);
+    run_story_with(&crashes_and_join(), 1..2);
 }
 
-fn tell(script: &Script) {
-    tell_with(script, SEEDS);
+fn run_story(script: &Script) {
+    run_story_with(script, SEEDS);
 }
 
-fn tell_with(script: &Script, seeds: std::ops::Range<u64>) {
+fn run_story_with(script: &Script, seeds: std::ops::Range<u64>) {
     let seeds: Vec<u64> = seeds.collect();
-    let run = |seed: &u64| Order::of_seed(*seed).with_script(script.clone()).run(true);
-    let passed = side_by_side(&seeds, |seed| run(seed).is_some().then_some(*seed));
+    let run = |seed: &u64| WorldSpec::from_seed(*seed).with_script(script.clone()).run(true);
+    let passed = in_parallel(&seeds, |seed| run(seed).is_some().then_some(*seed));
     let failed: Vec<&u64> = seeds.iter().filter(|seed| !passed.contains(&Some(**seed))).collect();
     assert!(failed.is_empty(), "seeds {failed:?} failed");
 }
@@ -104,10 +104,10 @@ fn tell_with(script: &Script, seeds: std::ops::Range<u64>) {
 /// because of its claims, or lose acknowledged writes to its higher term.
 #[test]
 #[ignore = "slow: the gate runs it"]
-fn a_node_that_was_taken_for_dead_takes_no_write_back() {
+fn a_node_that_was_declared_dead_reverts_no_write() {
     let mute = |lasts| fault(Kind::OneWay { mute: true }, 1, lasts);
-    tell(&strict(&[&[fault(Kind::Crash, 2, 7_535)], &[mute(8_985)]]));
-    tell(&strict(&[&[mute(10_443)]]));
+    run_story(&strict(&[&[fault(Kind::Crash, 2, 7_535)], &[mute(8_985)]]));
+    run_story(&strict(&[&[mute(10_443)]]));
 }
 
 /// A new node at the address of a member ends that member at once, long before gossip would. The
@@ -115,10 +115,10 @@ fn a_node_that_was_taken_for_dead_takes_no_write_back() {
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_that_lost_its_folder_is_replaced_by_itself() {
-    let burn = |node, lasts| Trouble { quiet: 2_000, faults: vec![fault(Kind::Burn, node, lasts)] };
+    let burn = |node, lasts| Episode { quiet: 2_000, faults: vec![fault(Kind::Burn, node, lasts)] };
     let troubles =
         [(0, 60), (1, 900), (0, 2_700), (2, 7_000)].map(|(node, lasts)| burn(node, lasts));
-    tell(&Script { troubles: troubles.to_vec(), ..strict(&[]) });
+    run_story(&Script { troubles: troubles.to_vec(), ..strict(&[]) });
 }
 
 /// A node joins while another is mute, so the mute node does not learn its address. A call that
@@ -129,12 +129,12 @@ fn a_node_that_lost_its_folder_is_replaced_by_itself() {
 fn a_member_that_cannot_be_called_still_counts_as_reachable() {
     let mute = Fault { after: 1_496, ..fault(Kind::OneWay { mute: true }, 2, 11_620) };
     let join = Fault { after: 6_860, ..fault(Kind::Join, 3, 0) };
-    tell_with(&strict(&[&[mute, join]]), 10..11);
-    tell_with(&strict(&[&[mute, join]]), 127..128);
+    run_story_with(&strict(&[&[mute, join]]), 10..11);
+    run_story_with(&strict(&[&[mute, join]]), 127..128);
 }
 
 /// Lets a node leave while another is mute, so that one node remains on each side.
-pub(crate) fn lonely() -> Script {
+pub(crate) fn mute_and_leave() -> Script {
     let mute = Fault { after: 381, ..fault(Kind::OneWay { mute: true }, 2, 13_578) };
     strict(&[&[mute, Fault { after: 11_431, ..fault(Kind::Leave, 0, 0) }]])
 }
@@ -149,8 +149,8 @@ fn after_a_split_into_single_nodes_both_copies_count() {
     let cut = Fault { after: 1_025, ..fault(Kind::Cut, 0, 6_274) };
     let leave = Fault { after: 2_998, ..fault(Kind::Leave, 1, 0) };
     let split = strict(&[&[fault(Kind::Crash, 0, 8_231)], &[cut, leave]]);
-    tell_with(&Script { lopsided: true, ..split }, 1_459..1_460);
-    tell_with(&lonely(), 1_266..1_267);
+    run_story_with(&Script { lopsided: true, ..split }, 1_459..1_460);
+    run_story_with(&mute_and_leave(), 1_266..1_267);
 }
 
 /// Two of three copies are enough for an acknowledgement. The replica that takes over from a dead
@@ -163,13 +163,13 @@ fn a_new_primary_asks_all_replicas_where_fewer_acknowledge() {
     let cut = fault(Kind::Cut, 2, 3_111);
     let troubles =
         strict(&[&[cut, crash(0, 2_922, 2_467)], &[crash(0, 0, 5_174)], &[crash(1, 0, 3_674)]]);
-    tell_with(&Script { copies: 3, quorum: true, ..troubles }, 19..20);
+    run_story_with(&Script { copies: 3, quorum: true, ..troubles }, 19..20);
 }
 
 /// Returns a script with three copies, quorum acknowledgements, and one episode after `quiet`
 /// milliseconds.
-fn of_three(quiet: u64, faults: &[Fault]) -> Script {
-    let troubles = vec![Trouble { quiet, faults: faults.to_vec() }];
+fn quorum_of_three(quiet: u64, faults: &[Fault]) -> Script {
+    let troubles = vec![Episode { quiet, faults: faults.to_vec() }];
     Script { copies: 3, quorum: true, troubles, ..strict(&[]) }
 }
 
@@ -182,8 +182,9 @@ fn of_three(quiet: u64, faults: &[Fault]) -> Script {
 fn a_node_without_any_answer_stays_fenced() {
     let mute = Fault { after: 371, ..fault(Kind::OneWay { mute: true }, 1, 10_807) };
     let join = Fault { after: 6_488, ..fault(Kind::Join, 3, 0) };
-    let script = Script { short_grace: false, saving: true, ..of_three(2_697, &[mute, join]) };
-    tell_with(&Script { lopsided: true, ..script }, 0..5);
+    let script =
+        Script { short_grace: false, saving: true, ..quorum_of_three(2_697, &[mute, join]) };
+    run_story_with(&Script { lopsided: true, ..script }, 0..5);
 }
 
 /// A node stalls while another, which has just restarted, becomes active. The stalled node declares
@@ -191,9 +192,9 @@ fn a_node_without_any_answer_stays_fenced() {
 /// position back.
 #[test]
 #[ignore = "slow: the gate runs it"]
-fn a_node_that_turns_active_while_taken_for_dead_gets_its_place_back() {
+fn a_node_that_turns_active_while_declared_dead_returns_to_the_ring() {
     let stall = Fault { after: 492, ..fault(Kind::Stall, 2, 13_861) };
-    tell(&of_three(2_000, &[stall, fault(Kind::Crash, 1, 378)]));
+    run_story(&quorum_of_three(2_000, &[stall, fault(Kind::Crash, 1, 378)]));
 }
 
 /// With three copies, a primary is partitioned briefly. The next replica takes over its slots,
@@ -203,8 +204,8 @@ fn a_node_that_turns_active_while_taken_for_dead_gets_its_place_back() {
 #[ignore = "slow: the gate runs it"]
 fn a_new_primary_that_dies_at_once_leaves_one_term() {
     let crash = Fault { after: 979, ..fault(Kind::Crash, 0, 9_810) };
-    let script = of_three(3_543, &[fault(Kind::Cut, 1, 836), crash]);
-    tell_with(&Script { lopsided: true, ..script }, 0..7);
+    let script = quorum_of_three(3_543, &[fault(Kind::Cut, 1, 836), crash]);
+    run_story_with(&Script { lopsided: true, ..script }, 0..7);
 }
 
 /// Two nodes take slots under terms with the same counter. The one with the lower term must follow
@@ -214,7 +215,7 @@ fn a_new_primary_that_dies_at_once_leaves_one_term() {
 fn a_tie_of_two_terms_is_settled_without_a_write() {
     let mute = Fault { after: 757, ..fault(Kind::OneWay { mute: true }, 1, 6_104) };
     let leave = Fault { after: 578, ..fault(Kind::Leave, 2, 0) };
-    tell_with(&strict(&[&[mute, leave]]), 1_433..1_434);
+    run_story_with(&strict(&[&[mute, leave]]), 1_433..1_434);
 }
 
 /// A node must not take primary roles while it is fenced, even in a round that began before the
@@ -222,7 +223,7 @@ fn a_tie_of_two_terms_is_settled_without_a_write() {
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_fenced_node_takes_no_primary_role() {
-    tell(&strict(&[&[fault(Kind::Crash, 2, 362)], &[fault(Kind::Cut, 1, 8_469)]]));
+    run_story(&strict(&[&[fault(Kind::Crash, 2, 362)], &[fault(Kind::Cut, 1, 8_469)]]));
 }
 
 /// A partitioned node suspects the others, which cannot refute it. It must not declare them dead
@@ -230,10 +231,10 @@ fn a_fenced_node_takes_no_primary_role() {
 /// cluster has settled.
 #[test]
 #[ignore = "slow: the gate runs it"]
-fn a_node_back_from_a_cut_takes_the_others_for_alive() {
-    tell(&strict(&[&[fault(Kind::Crash, 0, 6_689)], &[fault(Kind::Cut, 0, 3_081)]]));
+fn a_node_back_from_a_partition_considers_the_others_alive() {
+    run_story(&strict(&[&[fault(Kind::Crash, 0, 6_689)], &[fault(Kind::Cut, 0, 3_081)]]));
     let mute = Kind::OneWay { mute: true };
-    tell(&strict(&[&[fault(Kind::Crash, 0, 7_391)], &[fault(mute, 0, 5_782)]]));
+    run_story(&strict(&[&[fault(Kind::Crash, 0, 7_391)], &[fault(mute, 0, 5_782)]]));
 }
 
 /// A delete must leave a tombstone even with one copy of each slot. Otherwise a key that is deleted
@@ -244,13 +245,13 @@ fn a_deleted_key_stays_deleted_where_there_is_one_copy() {
     let restart = |node| fault(Kind::Restart, node, 400);
     let join = Fault { after: 300, ..fault(Kind::Join, 3, 0) };
     let script = strict(&[&[restart(0)], &[restart(1), join], &[restart(2)], &[restart(0)]]);
-    tell(&Script { copies: 1, strict: false, ..script });
+    run_story(&Script { copies: 1, strict: false, ..script });
 }
 
 /// A leaving primary hands a slot over to the replica that acknowledged its writes. Then all nodes
 /// fence at once. The other replica was partitioned and missed all this. It must catch up before it
 /// serves as the primary, or writes are lost.
-fn unaware() -> Script {
+fn missed_handover() -> Script {
     let join = Fault { after: 217, ..fault(Kind::Join, 3, 0) };
     let leave = Fault { after: 3_300, ..fault(Kind::Leave, 2, 0) };
     strict(&[&[fault(Kind::Crash, 2, 1_975), join], &[fault(Kind::Cut, 3, 6_726), leave]])
@@ -259,21 +260,21 @@ fn unaware() -> Script {
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_new_primary_catches_up_with_the_highest_term_of_its_slot() {
-    tell_with(&unaware(), 35..38);
+    run_story_with(&missed_handover(), 35..38);
 }
 
 /// Stalls a node for six seconds, with a `DEL` unread in its socket. The client times out and sets
 /// the key through another node, which acknowledges it. The first node must not delete the key when
 /// it resumes.
-pub(crate) fn stops() -> Script {
+pub(crate) fn stalls() -> Script {
     let stall = |node| fault(Kind::Stall, node, 5_750);
     strict(&[&[stall(0)], &[stall(1)], &[stall(2)], &[stall(0)]])
 }
 
 #[test]
 #[ignore = "slow: the gate runs it"]
-fn a_command_from_before_a_stop_is_not_executed() {
-    tell(&stops());
+fn a_command_from_before_a_stall_is_not_executed() {
+    run_story(&stalls());
 }
 
 /// A node is partitioned for longer than tombstones are kept. It has keys that were written after
@@ -283,13 +284,13 @@ fn a_command_from_before_a_stop_is_not_executed() {
 #[ignore = "slow: the gate runs it"]
 fn a_deleted_key_stays_deleted_after_its_tombstone_is_gone() {
     let script = strict(&[&[fault(Kind::Cut, 1, 20_000)], &[fault(Kind::Cut, 0, 20_000)]]);
-    tell_with(&Script { forgetful: true, ..script }, 5..12);
+    run_story_with(&Script { forgetful: true, ..script }, 5..12);
 }
 
 /// Partitions a node while another joins and becomes the primary of some of its slots. On its
 /// return it does not know the new node, so it finds no primary for these slots. It must not take
 /// the role with its old copies.
-fn strangers() -> Script {
+fn join_during_cut() -> Script {
     let join = Fault { after: 1_000, ..fault(Kind::Join, 3, 0) };
     let script = strict(&[&[fault(Kind::Cut, 1, 6_000), join]]);
     Script { short_grace: false, lopsided: true, ..script }
@@ -298,8 +299,8 @@ fn strangers() -> Script {
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_that_does_not_know_every_member_takes_no_role() {
-    tell_with(&strangers(), 8..11);
-    tell_with(&strangers(), 23..26);
+    run_story_with(&join_during_cut(), 8..11);
+    run_story_with(&join_during_cut(), 23..26);
 }
 
 /// A replica that is being replaced acknowledges a write. The primary crashes before the write
@@ -309,7 +310,7 @@ fn a_node_that_does_not_know_every_member_takes_no_role() {
 fn a_former_replica_keeps_its_copy_until_every_write_has_arrived() {
     let crash = |after| Fault { after, ..fault(Kind::Crash, 1, 4_400) };
     for after in [90, 100, 110] {
-        tell_with(&strict(&[&[fault(Kind::Join, 3, 0), crash(after)]]), 0..6);
+        run_story_with(&strict(&[&[fault(Kind::Join, 3, 0), crash(after)]]), 0..6);
     }
 }
 
@@ -322,15 +323,23 @@ fn a_former_replica_is_needed_while_a_member_of_the_set_is_dead() {
     let again = Fault { after: 9_300, ..fault(Kind::Cut, 0, 14_000) };
     let crash = Fault { after: 15_800, ..fault(Kind::Crash, 1, 1_500) };
     let script = strict(&[&[fault(Kind::Cut, 0, 9_000), again, crash]]);
-    tell_with(&script, 7..8);
-    tell_with(&script, 13..14);
+    run_story_with(&script, 7..8);
+    run_story_with(&script, 13..14);
 }
 
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn nodes_come_and_go_while_everybody_writes() {
-    let (join, leave) = (|node| fault(Kind::Join, node, 0), |node| fault(Kind::Leave, node, 0));
-    tell(&strict(&[&[join(3)], &[leave(1)], &[join(1)], &[leave(0)], &[join(0)], &[leave(2)]]));
+    let join = |node| fault(Kind::Join, node, 0);
+    let leave = |node| fault(Kind::Leave, node, 0);
+    run_story(&strict(&[
+        &[join(3)],
+        &[leave(1)],
+        &[join(1)],
+        &[leave(0)],
+        &[join(0)],
+        &[leave(2)],
+    ]));
 }
 
 /// Sets the clocks of nodes an hour ahead or behind for a while.
@@ -341,26 +350,26 @@ pub(crate) fn wrong_clocks() -> Script {
 /// Keys with 15 minutes to live must not expire because one node's clock is an hour ahead.
 #[test]
 #[ignore = "slow: the gate runs it"]
-fn a_wrong_clock_takes_no_key_away() {
-    tell(&wrong_clocks());
+fn a_wrong_clock_expires_no_key_early() {
+    run_story(&wrong_clocks());
     // The node restarts while its clock is wrong.
     let started = |lasts, node| {
         let crash = Fault { after: 1_000, ..fault(Kind::Crash, node, 700) };
         [fault(Kind::Skew, node, lasts), crash]
     };
     let script = strict(&[&started(9_000, 2), &started(9_001, 0)]);
-    tell(&Script { saving: true, ..script });
+    run_story(&Script { saving: true, ..script });
 }
 
 /// Writing the node file must not block the thread that the fence's tick depends on.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_slow_disk_fences_nobody() {
-    let troubles = vec![Trouble { quiet: 15_000, faults: Vec::new() }];
+    let troubles = vec![Episode { quiet: 15_000, faults: Vec::new() }];
     let script = Script { slow_disks: true, saving: true, troubles, ..strict(&[]) };
     for seed in SEEDS {
-        let outcome = Order::of_seed(seed).with_script(script.clone()).run(true);
-        assert_eq!(outcome.expect("it came to its end").fences, 0);
+        let outcome = WorldSpec::from_seed(seed).with_script(script.clone()).run(true);
+        assert_eq!(outcome.expect("the world passes").fences, 0);
     }
 }
 
@@ -368,6 +377,6 @@ fn a_slow_disk_fences_nobody() {
 /// slow link they arrive late, and their retries queue behind them until nothing arrives in time.
 #[test]
 #[ignore = "slow: the gate runs it"]
-fn a_node_joins_over_a_narrow_way() {
-    tell(&strict(&[&[fault(Kind::Narrow, 3, 0), fault(Kind::Join, 3, 0)]]));
+fn a_node_joins_over_a_slow_link() {
+    run_story(&strict(&[&[fault(Kind::Narrow, 3, 0), fault(Kind::Join, 3, 0)]]));
 }

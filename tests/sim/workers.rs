@@ -19,36 +19,42 @@ const WORKERS: usize = 3;
 
 /// The outcomes that were reported to the producer and the workers.
 #[derive(Debug, Default)]
-struct Known {
+struct QueueHistory {
     /// The pushed elements, each with whether the push was acknowledged.
-    given: BTreeMap<u64, bool>,
+    pushed: BTreeMap<u64, bool>,
     taken: BTreeSet<u64>,
     /// The number of pops of unknown outcome, each of which may have removed an element.
     perhaps_taken: usize,
     /// The number of acknowledged increments of the `done` hash.
-    counted: (i64, i64),
+    counted: i64,
+    /// The number of such increments of unknown outcome.
+    perhaps_counted: i64,
 }
 
 /// The outcome of a command.
-enum Came {
+enum CommandResult {
     Reply(Reply),
     /// It was not executed.
-    Nothing,
+    NotExecuted,
     Unknown,
 }
 
-fn came(reply: io::Result<Reply>) -> Came {
+fn classify(reply: io::Result<Reply>) -> CommandResult {
     match reply {
-        Ok(Reply::Error(text)) if text.starts_with(b"ERR outcome unknown") => Came::Unknown,
+        Ok(Reply::Error(text)) if text.starts_with(b"ERR outcome unknown") => {
+            CommandResult::Unknown
+        }
         Ok(Reply::Error(text)) => {
             let text = String::from_utf8_lossy(&text);
             let known = ["TRYAGAIN", "NOREPLICAS", "LOADING"];
             assert!(known.iter().any(|start| text.starts_with(start)), "unexpected reply {text}");
-            Came::Nothing
+            CommandResult::NotExecuted
         }
-        Ok(reply) => Came::Reply(reply),
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Came::Nothing,
-        Err(_) => Came::Unknown,
+        Ok(reply) => CommandResult::Reply(reply),
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            CommandResult::NotExecuted
+        }
+        Err(_) => CommandResult::Unknown,
     }
 }
 
@@ -64,7 +70,7 @@ pub(crate) async fn work(
     over: impl Fn() -> bool,
     settled: impl Future<Output = SocketAddr>,
 ) {
-    let known = RefCell::new(Known::default());
+    let known = RefCell::new(QueueHistory::default());
     let client = |number: usize| {
         let mut nodes = nodes.clone();
         let count = nodes.len();
@@ -73,83 +79,85 @@ pub(crate) async fn work(
     };
     let rng = |number: usize| StdRng::seed_from_u64(seed.wrapping_mul(41) + number as u64);
     let workers =
-        (1..=WORKERS).map(|number| take(number, client(number), rng(number), &known, &over));
+        (1..=WORKERS).map(|number| consume(number, client(number), rng(number), &known, &over));
     let ((), _) = tokio::join!(
-        give(client(0), rng(0), &known, &over),
+        produce(client(0), rng(0), &known, &over),
         futures_util::future::join_all(workers)
     );
     let mut last = Client::new(vec![settled.await]);
     known.into_inner().check(&mut last).await;
 }
 
-async fn give(
+async fn produce(
     mut client: Client,
     mut rng: StdRng,
-    known: &RefCell<Known>,
+    known: &RefCell<QueueHistory>,
     over: &impl Fn() -> bool,
 ) {
     let mut number = 0;
     while !over() {
-        let (queue, elements) = (queue(rng.random_range(0..QUEUES)), rng.random_range(1..4));
+        let queue = queue(rng.random_range(0..QUEUES));
+        let elements = rng.random_range(1..4);
         let elements: Vec<u64> = (number..number + elements).collect();
         number += elements.len() as u64;
         let texts: Vec<String> = elements.iter().map(u64::to_string).collect();
         let words = ["RPUSH", &queue].into_iter().chain(texts.iter().map(String::as_str));
-        let certain = match came(client.run(&words.collect::<Vec<_>>()).await) {
-            Came::Reply(_) => Some(true),
-            Came::Unknown => Some(false),
-            Came::Nothing => None,
+        let certain = match classify(client.run(&words.collect::<Vec<_>>()).await) {
+            CommandResult::Reply(_) => Some(true),
+            CommandResult::Unknown => Some(false),
+            CommandResult::NotExecuted => None,
         };
         if let Some(certain) = certain {
-            known.borrow_mut().given.extend(elements.into_iter().map(|it| (it, certain)));
+            known.borrow_mut().pushed.extend(elements.into_iter().map(|it| (it, certain)));
         }
         tokio::time::sleep(Duration::from_millis(rng.random_range(1..60))).await;
     }
 }
 
-async fn take(
+async fn consume(
     worker: usize,
     mut client: Client,
     mut rng: StdRng,
-    known: &RefCell<Known>,
+    known: &RefCell<QueueHistory>,
     over: &impl Fn() -> bool,
 ) {
-    let (mut last, field) = (BTreeMap::new(), format!("worker {worker}"));
+    let mut last = BTreeMap::new();
+    let field = format!("worker {worker}");
     while !over() {
         let first = rng.random_range(0..QUEUES);
         let queues = [queue(first), queue((first + 1) % QUEUES)];
         let reply = client.run(&["BLPOP", &queues[0], &queues[1], "1"]).await;
-        let (queue, element) = match came(reply) {
-            Came::Reply(Reply::Array(parts)) => {
+        let (queue, element) = match classify(reply) {
+            CommandResult::Reply(Reply::Array(parts)) => {
                 let text = |part: &Reply| match part {
                     Reply::Bulk(text) => String::from_utf8_lossy(text).into_owned(),
                     other => panic!("BLPOP answers {other:?}"),
                 };
                 (text(&parts[0]), text(&parts[1]).parse::<u64>().expect("elements are numbers"))
             }
-            Came::Unknown => {
+            CommandResult::Unknown => {
                 known.borrow_mut().perhaps_taken += 1;
                 continue;
             }
-            Came::Reply(_) | Came::Nothing => continue,
+            CommandResult::Reply(_) | CommandResult::NotExecuted => continue,
         };
         assert!(known.borrow_mut().taken.insert(element), "{element} of {queue} was taken twice");
         // A push of unknown outcome may have been executed late, and so out of order.
-        if known.borrow().given.get(&element) == Some(&true) {
+        if known.borrow().pushed.get(&element) == Some(&true) {
             let before = last.insert(queue, element);
-            assert!(before < Some(element), "{element} came behind {before:?}");
+            assert!(before < Some(element), "{element} was popped after {before:?}");
         }
         let reply = client.run(&["HINCRBY", "done", &field, "1"]).await;
         let mut known = known.borrow_mut();
-        match came(reply) {
-            Came::Reply(_) => known.counted.0 += 1,
-            Came::Unknown => known.counted.1 += 1,
-            Came::Nothing => {}
+        match classify(reply) {
+            CommandResult::Reply(_) => known.counted += 1,
+            CommandResult::Unknown => known.perhaps_counted += 1,
+            CommandResult::NotExecuted => {}
         }
     }
 }
 
-impl Known {
+impl QueueHistory {
     async fn check(mut self, client: &mut Client) {
         for number in 0..QUEUES {
             let queue = queue(number);
@@ -162,9 +170,9 @@ impl Known {
                 assert!(self.taken.insert(element), "{element} was taken, and is in {queue}");
             }
         }
-        let nobodys = self.taken.iter().find(|element| !self.given.contains_key(element));
-        assert!(nobodys.is_none(), "{nobodys:?} was never put anywhere");
-        let lost = self.given.iter().filter(|(element, _)| !self.taken.contains(element));
+        let never_pushed = self.taken.iter().find(|element| !self.pushed.contains_key(element));
+        assert!(never_pushed.is_none(), "{never_pushed:?} was never pushed");
+        let lost = self.pushed.iter().filter(|(element, _)| !self.taken.contains(element));
         let lost: Vec<_> = lost.filter(|(_, certain)| **certain).collect();
         assert!(lost.len() <= self.perhaps_taken, "{lost:?} are lost: {}", self.perhaps_taken);
         let Ok(Reply::Array(counts)) = client.run(&["HVALS", "done"]).await else {
@@ -174,7 +182,9 @@ impl Known {
             Reply::Bulk(text) => String::from_utf8_lossy(text).parse::<i64>().expect("a number"),
             other => panic!("a count is {other:?}"),
         };
-        let (sum, (certain, perhaps)) = (counts.iter().map(count).sum::<i64>(), self.counted);
+        let sum: i64 = counts.iter().map(count).sum();
+        let certain = self.counted;
+        let perhaps = self.perhaps_counted;
         assert!((certain..=certain + perhaps).contains(&sum), "{sum} of {certain} and {perhaps}");
     }
 }

@@ -25,17 +25,17 @@ use tokio::sync::Notify;
 use turmoil::Sim;
 
 use super::client::Client;
-use super::faults::{FIRST_NODES, Fault, Kind, NODES, Names, Script, Trouble};
-use super::keeper::Keeper;
+use super::faults::{Episode, Fault, HostNames, INITIAL_NODES, Kind, NODES, Script};
+use super::history::{Claims, CommandOutcome, Counts, History};
 use super::pipeline::{Model, Step};
-use super::story::{Claims, Counts, Story, Told};
+use super::tracking::CachingClient;
 use super::workers::work;
-use super::{bank, members, sleepers, story, workers};
+use super::{bank, history, members, sleepers, workers};
 
 /// The number of clients: two for each initial node.
-const CLIENTS: usize = 2 * FIRST_NODES;
+const CLIENTS: usize = 2 * INITIAL_NODES;
 /// One in this many worlds has a client with a local cache.
-const KEEPER_EVERY: u64 = 4;
+const TRACKING_EVERY: u64 = 4;
 /// One in this many worlds has workers that pop from queues.
 const WORKERS_EVERY: u64 = 3;
 /// One in this many worlds has transactions over several slots.
@@ -49,27 +49,27 @@ const EPOCH: WallMillis = WallMillis(1_795_219_200_000);
 /// The simulator's step, and the resolution of all times on its network.
 const TICK: Duration = Duration::from_millis(2);
 /// The interval between inspections of the world, in milliseconds.
-const LOOK_EVERY: u64 = 100;
+const INSPECTION_MILLIS: u64 = 100;
 /// The number of consecutive inspections that must find the world settled.
-const CALM_LOOKS: u32 = 5;
+const CALM_INSPECTIONS: u32 = 5;
 /// The longest time that the world may take to settle after an episode of faults.
 pub(crate) const SETTLING_MAX: Duration = Duration::from_secs(30);
 /// The longest time that a command of unknown outcome may remain in flight.
-const STRAGGLING: Duration = Duration::from_secs(3);
+const IN_FLIGHT_MAX: Duration = Duration::from_secs(3);
 /// The offset of a skewed clock.
 const SKEW_MILLIS: i64 = 3_600_000;
 /// The duration of each operation on a slow disk.
-const SLOW: Duration = Duration::from_millis(1_500);
+const SLOW_DISK_DELAY: Duration = Duration::from_millis(1_500);
 /// The interval of periodic snapshots, in worlds that have them.
-const SAVING: Duration = Duration::from_secs(2);
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(2);
 /// The tombstone grace in worlds with `Script::forgetful`.
-const FORGETTING: Duration = Duration::from_secs(1);
+const SHORT_TOMBSTONE_GRACE: Duration = Duration::from_secs(1);
 /// The weight of a node that holds more than others.
 const HEAVY: Weight = Weight::new(2).expect("a weight");
 /// The number of keys in a client's pipelines.
 const PIPELINE_KEYS: usize = 4;
 /// The number of keys in one `MGET`.
-const KEYS_AT_ONCE: usize = 50;
+const KEYS_PER_MGET: usize = 50;
 
 /// The result of a world that passed its checks.
 #[derive(Debug, Serialize, Deserialize)]
@@ -106,7 +106,7 @@ impl fmt::Display for Outcome {
 
 /// The state that the world shares with its nodes and clients.
 #[derive(Default)]
-struct Stage {
+struct WorldState {
     /// The state of each running node.
     running: BTreeMap<usize, Arc<Shared>>,
     /// The nodes that belong to the cluster.
@@ -116,7 +116,7 @@ struct Stage {
     /// The disk of each node, which survives restarts.
     storages: BTreeMap<usize, MemoryStorage>,
     /// The controls of each node's latest process.
-    lives: BTreeMap<usize, Life>,
+    controls: BTreeMap<usize, NodeControls>,
     /// The clock offset of each host, in milliseconds.
     skews: BTreeMap<usize, i64>,
     /// Whether the clients should stop writing and check their keys.
@@ -126,7 +126,7 @@ struct Stage {
     claims: Claims,
     counts: Counts,
     /// The number of clients whose final checks passed.
-    satisfied: usize,
+    finished_clients: usize,
     taken_over: usize,
     synced: usize,
     fences: u64,
@@ -134,36 +134,36 @@ struct Stage {
 }
 
 /// The handles with which the world controls a running node.
-struct Life {
+struct NodeControls {
     clock: Arc<SimulatedClock>,
     stop: Arc<Notify>,
     leave: Arc<Notify>,
 }
 
-impl Stage {
+impl WorldState {
     /// Sets the clock offset of a node's host. 0 corrects the clock.
     fn set_skew(&mut self, node: usize, millis: i64) {
         self.skews.insert(node, millis);
-        if let Some(life) = self.lives.get(&node) {
-            life.clock.set_skew(millis);
+        if let Some(node_controls) = self.controls.get(&node) {
+            node_controls.clock.set_skew(millis);
         }
     }
 }
 
-type SharedStage = Arc<Mutex<Stage>>;
+type SharedWorldState = Arc<Mutex<WorldState>>;
 
-fn on(stage: &SharedStage) -> MutexGuard<'_, Stage> {
-    stage.lock().expect("whoever panics ends the world")
+fn locked(state: &SharedWorldState) -> MutexGuard<'_, WorldState> {
+    state.lock().expect("a panic ends the world")
 }
 
 /// The phase of a world.
-enum Moment {
+enum Phase {
     /// Waiting for the cluster to settle.
     Settling { since: u64, calm: u32 },
     /// Waiting for the next episode of faults.
-    Quiet { until: u64, trouble: Trouble },
+    Quiet { until: u64, episode: Episode },
     /// Waiting for the episode to end.
-    Troubled { began: u64, faults: Vec<(Fault, Course)> },
+    Faulty { began: u64, faults: Vec<(Fault, FaultProgress)> },
     /// Waiting for the clients' final checks.
     Checking,
     /// Waiting for the cluster to settle for the last time.
@@ -171,15 +171,22 @@ enum Moment {
 }
 
 /// One node's copy of a slot.
-type Copy = (u64, u64, Term, bool);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct SlotCopy {
+    digest: u64,
+    keys: u64,
+    term: Term,
+    is_primary: bool,
+}
+
 /// The copies of each slot that is not yet consistent.
-type Differing = BTreeMap<u16, Vec<Copy>>;
+type DifferingSlots = BTreeMap<u16, Vec<SlotCopy>>;
 
 /// The progress of a fault.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Course {
-    Coming,
-    Here,
+enum FaultProgress {
+    Pending,
+    Active,
     Over,
 }
 
@@ -187,11 +194,11 @@ enum Course {
 pub(crate) struct World {
     seed: u64,
     script: Script,
-    stage: SharedStage,
-    names: Names,
+    state: SharedWorldState,
+    names: HostNames,
     slowest: Duration,
     /// The slots whose copies differed at the last inspection.
-    differing: Differing,
+    differing: DifferingSlots,
 }
 
 impl World {
@@ -202,18 +209,18 @@ impl World {
 
     /// Creates a world with a fixed script. Everything else is drawn from the seed.
     pub(crate) fn scripted(seed: u64, script: Script) -> Self {
-        let stage = Stage { wanted: (0..script.nodes).collect(), ..Stage::default() };
+        let state = WorldState { wanted: (0..script.nodes).collect(), ..WorldState::default() };
         let hosts = NODES.max(script.nodes);
         Self {
             seed,
             script,
-            stage: Arc::new(Mutex::new(stage)),
-            names: Names {
+            state: Arc::new(Mutex::new(state)),
+            names: HostNames {
                 nodes: (0..hosts).map(name).collect(),
                 clients: (0..CLIENTS).map(|client| format!("c{client}")).collect(),
             },
             slowest: Duration::ZERO,
-            differing: Differing::new(),
+            differing: DifferingSlots::new(),
         }
     }
 
@@ -230,12 +237,13 @@ impl World {
             .build();
         self.populate(&mut sim);
         let mut coming = self.script.troubles.clone().into_iter();
-        let (mut moment, mut looked) = (Moment::Settling { since: 0, calm: 0 }, 0);
+        let mut phase = Phase::Settling { since: 0, calm: 0 };
+        let mut inspected_at = 0;
         loop {
             let now = millis(sim.elapsed());
-            if now >= looked + LOOK_EVERY {
-                looked = now;
-                moment = self.turn(&mut sim, now, moment, &mut coming);
+            if now >= inspected_at + INSPECTION_MILLIS {
+                inspected_at = now;
+                phase = self.inspect(&mut sim, now, phase, &mut coming);
             }
             match sim.step() {
                 Ok(true) => return self.finish(),
@@ -247,146 +255,150 @@ impl World {
 
     fn populate(&self, sim: &mut Sim<'_>) {
         for node in 0..self.names.nodes.len() {
-            let stage = Arc::clone(&self.stage);
+            let state = Arc::clone(&self.state);
             let seed = self.seed.wrapping_mul(31).wrapping_add(node as u64);
             let script = self.script.clone();
-            sim.host(name(node), move || live(node, seed, script.clone(), Arc::clone(&stage)));
+            sim.host(name(node), move || run_node(node, seed, script.clone(), Arc::clone(&state)));
         }
         for client in 0..CLIENTS {
             let seed = self.seed.wrapping_mul(37).wrapping_add(client as u64);
             // Only every other world has scripts: bugs in commands are easier to diagnose without
             // them.
             let has_scripts = self.seed % 2 == 1;
-            let story = Story::new(client, self.script.only_pairs, has_scripts);
-            sim.client(format!("c{client}"), write_and_check(story, seed, self.stage.clone()));
+            let client_history = History::new(client, self.script.only_pairs, has_scripts);
+            sim.client(
+                format!("c{client}"),
+                write_and_check(client_history, seed, self.state.clone()),
+            );
         }
-        if self.seed % KEEPER_EVERY == 1 {
-            sim.client("keeper", keep_and_check(self.seed, self.stage.clone()));
+        if self.seed % TRACKING_EVERY == 1 {
+            sim.client("keeper", cache_and_check(self.seed, self.state.clone()));
         }
         if self.seed % WORKERS_EVERY == 1 {
-            sim.client("workers", work_and_check(self.seed, self.stage.clone()));
+            sim.client("workers", work_and_check(self.seed, self.state.clone()));
         }
         if self.seed.is_multiple_of(BANK_EVERY) && !self.script.first_level {
-            let is_whole = self.script.is_whole();
-            sim.client("bank", trade_and_check(self.seed, is_whole, self.stage.clone()));
+            let stays_connected = self.script.stays_connected();
+            sim.client("bank", trade_and_check(self.seed, stays_connected, self.state.clone()));
         }
-        let stage = Arc::clone(&self.stage);
+        let state = Arc::clone(&self.state);
         sim.client("end", async move {
-            while !on(&stage).over {
-                tokio::time::sleep(Duration::from_millis(LOOK_EVERY)).await;
+            while !locked(&state).over {
+                tokio::time::sleep(Duration::from_millis(INSPECTION_MILLIS)).await;
             }
             Ok(())
         });
     }
 
     /// Checks the invariants, and returns the next phase.
-    fn turn(
+    fn inspect(
         &mut self,
         sim: &mut Sim<'_>,
         now: u64,
-        moment: Moment,
-        coming: &mut impl Iterator<Item = Trouble>,
-    ) -> Moment {
-        if self.script.is_whole() {
+        phase: Phase,
+        coming: &mut impl Iterator<Item = Episode>,
+    ) -> Phase {
+        if self.script.stays_connected() {
             let primary: usize =
-                on(&self.stage).running.values().map(|it| it.primary_slots().len()).sum();
+                locked(&self.state).running.values().map(|it| it.primary_slots().len()).sum();
             assert!(primary <= usize::from(SLOTS), "after {now} ms there are {primary} primaries");
         }
-        check_contents(&on(&self.stage).running, changing_slots());
-        let gaps: usize = on(&self.stage).running.values().map(|it| it.gaps()).sum();
-        assert_eq!(gaps, 0, "after {now} ms a replica lacks a write of which nobody knows");
-        match moment {
-            Moment::Settling { since, calm } => match self.unsettled(now, since) {
-                Some(_) => Moment::Settling { since, calm: 0 },
-                None if calm + 1 < CALM_LOOKS => Moment::Settling { since, calm: calm + 1 },
+        check_contents(&locked(&self.state).running, changing_slots());
+        let gaps: usize = locked(&self.state).running.values().map(|it| it.gaps()).sum();
+        assert_eq!(gaps, 0, "after {now} ms a replica lacks a write, and the gap is not tracked");
+        match phase {
+            Phase::Settling { since, calm } => match self.unsettled(now, since) {
+                Some(_) => Phase::Settling { since, calm: 0 },
+                None if calm + 1 < CALM_INSPECTIONS => Phase::Settling { since, calm: calm + 1 },
                 None => self.settled(now, since, coming.next()),
             },
-            Moment::Quiet { until, trouble } if now >= until => {
-                let faults = trouble.faults.into_iter().map(|it| (it, Course::Coming)).collect();
-                Moment::Troubled { began: now, faults }
+            Phase::Quiet { until, episode } if now >= until => {
+                let faults =
+                    episode.faults.into_iter().map(|it| (it, FaultProgress::Pending)).collect();
+                Phase::Faulty { began: now, faults }
             }
-            Moment::Troubled { began, faults } => self.go_on(sim, now, began, faults),
-            Moment::Checking if on(&self.stage).satisfied == CLIENTS => {
-                Moment::Ending { since: now }
+            Phase::Faulty { began, faults } => self.advance_faults(sim, now, began, faults),
+            Phase::Checking if locked(&self.state).finished_clients == CLIENTS => {
+                Phase::Ending { since: now }
             }
-            Moment::Ending { since } => {
+            Phase::Ending { since } => {
                 if self.unsettled(now, since).is_none() && self.differing.is_empty() {
-                    on(&self.stage).over = true;
+                    locked(&self.state).over = true;
                 }
-                moment
+                phase
             }
-            Moment::Quiet { .. } | Moment::Checking => moment,
+            Phase::Quiet { .. } | Phase::Checking => phase,
         }
     }
 
     /// Starts, advances and ends the faults of an episode.
-    fn go_on(
+    fn advance_faults(
         &self,
         sim: &mut Sim<'_>,
         now: u64,
         began: u64,
-        mut faults: Vec<(Fault, Course)>,
-    ) -> Moment {
-        for (fault, course) in &mut faults {
+        mut faults: Vec<(Fault, FaultProgress)>,
+    ) -> Phase {
+        for (fault, progress) in &mut faults {
             let begins = began + fault.after;
-            match course {
-                Course::Coming if now >= begins => {
-                    self.tell(now, format!("{fault:?} begins"));
+            match progress {
+                FaultProgress::Pending if now >= begins => {
+                    self.record_event(now, format!("{fault:?} begins"));
                     self.begin(fault);
                     fault.begin(sim, &self.names);
-                    *course = Course::Here;
+                    *progress = FaultProgress::Active;
                 }
-                Course::Here if now >= begins + fault.lasts && self.may_end(fault) => {
-                    self.tell(now, format!("{fault:?} ends"));
+                FaultProgress::Active if now >= begins + fault.lasts && self.may_end(fault) => {
+                    self.record_event(now, format!("{fault:?} ends"));
                     self.end(fault);
                     fault.end(sim, &self.names);
-                    *course = Course::Over;
+                    *progress = FaultProgress::Over;
                 }
-                Course::Here => fault.go_on(sim, &self.names, now - begins),
-                Course::Coming | Course::Over => {}
+                FaultProgress::Active => fault.advance(sim, &self.names, now - begins),
+                FaultProgress::Pending | FaultProgress::Over => {}
             }
         }
-        if faults.iter().all(|(_, course)| *course == Course::Over) {
-            return Moment::Settling { since: now, calm: 0 };
+        if faults.iter().all(|(_, progress)| *progress == FaultProgress::Over) {
+            return Phase::Settling { since: now, calm: 0 };
         }
-        Moment::Troubled { began, faults }
+        Phase::Faulty { began, faults }
     }
 
     /// Returns whether a fault may end now. A stopping node is not killed during a `Kind::Stop`, or
     /// if it has the only copy.
     fn may_end(&self, fault: &Fault) -> bool {
-        let is_patient =
+        let awaits_stop =
             fault.kind == Kind::Stop || self.script.copies == 1 && fault.kind == Kind::Restart;
-        !is_patient || on(&self.stage).stopped.contains(&fault.node)
+        !awaits_stop || locked(&self.state).stopped.contains(&fault.node)
     }
 
     /// Applies the fault's effect on the node itself.
     fn begin(&self, fault: &Fault) {
-        let mut stage = on(&self.stage);
+        let mut state = locked(&self.state);
         match fault.kind {
             Kind::Crash => {
-                drop(stage);
+                drop(state);
                 self.retire(fault.node);
             }
             Kind::Burn => {
-                stage.storages.remove(&fault.node);
-                drop(stage);
+                state.storages.remove(&fault.node);
+                drop(state);
                 self.retire(fault.node);
             }
             Kind::Restart | Kind::Stop => {
-                stage.stopped.remove(&fault.node);
-                stage.lives[&fault.node].stop.notify_one();
+                state.stopped.remove(&fault.node);
+                state.controls[&fault.node].stop.notify_one();
             }
             Kind::Join => {
-                stage.wanted.insert(fault.node);
+                state.wanted.insert(fault.node);
             }
             Kind::Leave => {
-                stage.wanted.remove(&fault.node);
-                stage.lives[&fault.node].leave.notify_one();
+                state.wanted.remove(&fault.node);
+                state.controls[&fault.node].leave.notify_one();
             }
             Kind::Skew => {
                 let ahead = fault.lasts.is_multiple_of(2);
-                stage.set_skew(fault.node, if ahead { SKEW_MILLIS } else { -SKEW_MILLIS });
+                state.set_skew(fault.node, if ahead { SKEW_MILLIS } else { -SKEW_MILLIS });
             }
             Kind::Cut
             | Kind::Flap
@@ -402,11 +414,11 @@ impl World {
         match fault.kind {
             Kind::Restart | Kind::Stop => self.retire(fault.node),
             Kind::Stall => {
-                let stage = on(&self.stage);
-                stage.lives[&fault.node].clock.skip(Duration::from_millis(fault.lasts));
+                let state = locked(&self.state);
+                state.controls[&fault.node].clock.skip(Duration::from_millis(fault.lasts));
             }
             Kind::Skew => {
-                on(&self.stage).set_skew(fault.node, 0);
+                locked(&self.state).set_skew(fault.node, 0);
             }
             Kind::Crash
             | Kind::Burn
@@ -426,13 +438,13 @@ impl World {
     /// Copies count as unequal only if they differ exactly as at the last inspection. Other
     /// differences may be writes in flight.
     fn unsettled(&mut self, now: u64, since: u64) -> Option<String> {
-        let stage = on(&self.stage);
+        let state = locked(&self.state);
         let copies = usize::from(self.script.copies);
-        let disorder = disorder(&stage.wanted, &stage.running);
+        let unsettled_roles = unsettled_roles(&state.wanted, &state.running);
         // Comparing all slots is expensive, so wait until the roles have settled.
-        let differing = match disorder {
-            Some(_) => Differing::new(),
-            None => differing_slots(&stage.running, copies),
+        let differing = match unsettled_roles {
+            Some(_) => DifferingSlots::new(),
+            None => differing_slots(&state.running, copies),
         };
         let stuck: Vec<u16> = differing
             .iter()
@@ -440,66 +452,66 @@ impl World {
             .map(|(slot, _)| *slot)
             .collect();
         self.differing = differing;
-        let why = disorder.or_else(|| {
+        let why = unsettled_roles.or_else(|| {
             (!stuck.is_empty())
                 .then(|| format!("copies differ in slots {:?}", &stuck[..stuck.len().min(9)]))
         })?;
         if now >= since + millis(SETTLING_MAX) {
             let copies_of = |slot: &u16| format!("\n  slot {slot}: {:?}", self.differing.get(slot));
             let copied: String = stuck.iter().take(3).map(copies_of).collect();
-            let entries = odd_entries(&stage.running, &stuck, copies);
-            let slots = odd_slots(&stage.running) + &copied + &entries;
+            let entries = describe_missing_entries(&state.running, &stuck, copies);
+            let slots = describe_unsettled_slots(&state.running) + &copied + &entries;
             panic!("not settled {SETTLING_MAX:?} after {since} ms: {why}{slots}");
         }
         Some(why)
     }
 
-    fn settled(&mut self, now: u64, since: u64, next: Option<Trouble>) -> Moment {
-        self.tell(now, "settled".to_owned());
+    fn settled(&mut self, now: u64, since: u64, next: Option<Episode>) -> Phase {
+        self.record_event(now, "settled".to_owned());
         self.slowest = self.slowest.max(Duration::from_millis(now - since));
-        if let Some(trouble) = next {
-            return Moment::Quiet { until: now + trouble.quiet, trouble };
+        if let Some(episode) = next {
+            return Phase::Quiet { until: now + episode.quiet, episode };
         }
-        on(&self.stage).checking = true;
-        Moment::Checking
+        locked(&self.state).checking = true;
+        Phase::Checking
     }
 
-    fn tell(&self, now: u64, what: String) {
-        tracing::info!("{now} ms: {what}");
-        on(&self.stage).history.push((now, what));
+    fn record_event(&self, now: u64, event: String) {
+        tracing::info!("{now} ms: {event}");
+        locked(&self.state).history.push((now, event));
     }
 
     fn retire(&self, node: usize) {
-        retire(&mut on(&self.stage), node);
+        retire(&mut locked(&self.state), node);
     }
 
     fn finish(self) -> Outcome {
-        check_contents(&on(&self.stage).running, Slot::all());
-        let nodes: Vec<usize> = on(&self.stage).running.keys().copied().collect();
+        check_contents(&locked(&self.state).running, Slot::all());
+        let nodes: Vec<usize> = locked(&self.state).running.keys().copied().collect();
         for node in nodes {
             self.retire(node);
         }
-        let mut stage = on(&self.stage);
-        assert_eq!(stage.satisfied, CLIENTS, "every client came to its end");
+        let mut state = locked(&self.state);
+        assert_eq!(state.finished_clients, CLIENTS, "every client finished its checks");
         Outcome {
             seed: self.seed,
-            counts: stage.counts,
+            counts: state.counts,
             slowest: self.slowest,
-            taken_over: stage.taken_over,
-            synced: stage.synced,
-            fences: stage.fences,
-            history: std::mem::take(&mut stage.history),
+            taken_over: state.taken_over,
+            synced: state.synced,
+            fences: state.fences,
+            history: std::mem::take(&mut state.history),
             faults: self.script.faults().copied().collect(),
         }
     }
 }
 
 /// Removes a node from the running ones, and adds its counters to the totals.
-fn retire(stage: &mut Stage, node: usize) {
-    if let Some(shared) = stage.running.remove(&node) {
-        stage.taken_over += shared.tallies().taken_over;
-        stage.synced += shared.tallies().synced;
-        stage.fences += shared.tallies().fences;
+fn retire(state: &mut WorldState, node: usize) {
+    if let Some(shared) = state.running.remove(&node) {
+        state.taken_over += shared.tallies().taken_over;
+        state.synced += shared.tallies().synced;
+        state.fences += shared.tallies().fences;
     }
 }
 
@@ -514,7 +526,10 @@ fn millis(span: Duration) -> u64 {
 /// Returns the reason why the roles have not settled, if any. All nodes must be running and agree
 /// on one placement. Each slot must have one primary, and every copy of its replica set must be in
 /// sync.
-fn disorder(wanted: &BTreeSet<usize>, running: &BTreeMap<usize, Arc<Shared>>) -> Option<String> {
+fn unsettled_roles(
+    wanted: &BTreeSet<usize>,
+    running: &BTreeMap<usize, Arc<Shared>>,
+) -> Option<String> {
     if !running.keys().eq(wanted) {
         return Some(format!("nodes {:?} run, not {wanted:?}", running.keys()));
     }
@@ -524,7 +539,7 @@ fn disorder(wanted: &BTreeSet<usize>, running: &BTreeMap<usize, Arc<Shared>>) ->
         return Some("there are several placements".to_owned());
     }
     if views.iter().any(|view| view.placement.members().len() != wanted.len()) {
-        return Some("not every node has a place".to_owned());
+        return Some("not every node is on the ring".to_owned());
     }
     let counts: Vec<_> = running.values().map(|node| node.slot_counts()).collect();
     let primary: usize = counts.iter().map(|counts| counts.primary).sum();
@@ -536,7 +551,7 @@ fn disorder(wanted: &BTreeSet<usize>, running: &BTreeMap<usize, Arc<Shared>>) ->
 }
 
 /// Describes a few slots that lack exactly one primary or have a copy out of sync.
-fn odd_slots(running: &BTreeMap<usize, Arc<Shared>>) -> String {
+fn describe_unsettled_slots(running: &BTreeMap<usize, Arc<Shared>>) -> String {
     let mut states: BTreeMap<u16, Vec<(usize, SlotFacts)>> = BTreeMap::new();
     for (node, shared) in running {
         for report in shared.slot_facts(Slot::all()) {
@@ -580,14 +595,18 @@ fn check_contents(running: &BTreeMap<usize, Arc<Shared>>, slots: impl Iterator<I
 
 /// Returns the slots of the values that are replicated as changes.
 fn changing_slots() -> impl Iterator<Item = Slot> {
-    let logs = (0..story::LOG_TAGS).map(|tag| tag.to_string());
+    let logs = (0..history::LOG_TAGS).map(|tag| tag.to_string());
     let keys =
         logs.chain((0..workers::QUEUES).map(workers::queue)).chain([members::SET.to_owned()]);
     keys.map(|key| slot_of(key.as_bytes()))
 }
 
 /// Describes the entries of differing slots that some copies lack.
-fn odd_entries(running: &BTreeMap<usize, Arc<Shared>>, slots: &[u16], wanted: usize) -> String {
+fn describe_missing_entries(
+    running: &BTreeMap<usize, Arc<Shared>>,
+    slots: &[u16],
+    wanted: usize,
+) -> String {
     let mut lines = Vec::new();
     for slot in slots.iter().take(2).copied().filter_map(Slot::new) {
         let mut copies: BTreeMap<String, Vec<usize>> = BTreeMap::new();
@@ -603,42 +622,51 @@ fn odd_entries(running: &BTreeMap<usize, Arc<Shared>>, slots: &[u16], wanted: us
 }
 
 /// Returns the slots that lack exactly one primary or `wanted` equal copies.
-fn differing_slots(running: &BTreeMap<usize, Arc<Shared>>, wanted: usize) -> Differing {
+fn differing_slots(running: &BTreeMap<usize, Arc<Shared>>, wanted: usize) -> DifferingSlots {
     let mut by_slot = vec![Vec::with_capacity(wanted); usize::from(SLOTS)];
     for node in running.values() {
         for report in node.slot_facts(Slot::all()).iter().filter(|it| it.place.is_some()) {
-            let copy = (report.digest, report.keys, report.term, report.primary);
+            let copy = SlotCopy {
+                digest: report.digest,
+                keys: report.keys,
+                term: report.term,
+                is_primary: report.primary,
+            };
             by_slot[report.slot.index()].push(copy);
         }
     }
     let copies = (0..).zip(by_slot);
     let differing = copies.filter(|(_, copies)| {
-        let primary = copies.iter().filter(|(.., primary)| *primary).count();
-        let what = |copy: &Copy| (copy.0, copy.1, copy.2);
-        let equal = copies.iter().all(|copy| what(copy) == what(&copies[0]));
+        let primary = copies.iter().filter(|copy| copy.is_primary).count();
+        let content = |copy: &SlotCopy| (copy.digest, copy.keys, copy.term);
+        let equal = copies.iter().all(|copy| content(copy) == content(&copies[0]));
         copies.len() != wanted || primary != 1 || !equal
     });
     differing.collect()
 }
 
 /// Runs a node from its start until it stops, leaves or crashes.
-async fn live(
+async fn run_node(
     node: usize,
     seed: u64,
     script: Script,
-    stage: SharedStage,
+    state: SharedWorldState,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    if !on(&stage).wanted.contains(&node) {
+    if !locked(&state).wanted.contains(&node) {
         return Ok(());
     }
-    let storage = on(&stage).storages.entry(node).or_default().clone();
+    let storage = locked(&state).storages.entry(node).or_default().clone();
     let elapsed = millis(turmoil::sim_elapsed().unwrap_or_default());
     let clock = Arc::new(SimulatedClock::new(EPOCH.saturating_add(elapsed)));
-    clock.set_skew(on(&stage).skews.get(&node).copied().unwrap_or(0));
-    storage.set_stall(if script.slow_disks { SLOW } else { Duration::ZERO });
-    let (stop, leave) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let life =
-        Life { clock: Arc::clone(&clock), stop: Arc::clone(&stop), leave: Arc::clone(&leave) };
+    clock.set_skew(locked(&state).skews.get(&node).copied().unwrap_or(0));
+    storage.set_stall(if script.slow_disks { SLOW_DISK_DELAY } else { Duration::ZERO });
+    let stop = Arc::new(Notify::new());
+    let leave = Arc::new(Notify::new());
+    let node_controls = NodeControls {
+        clock: Arc::clone(&clock),
+        stop: Arc::clone(&stop),
+        leave: Arc::clone(&leave),
+    };
     let seams = Seams {
         net: Net::Simulated,
         clock,
@@ -652,18 +680,18 @@ async fn live(
     };
     let handle = Node::start_in(config(node, &script), seams).await?;
     let shared = Arc::clone(handle.cluster());
-    on(&stage).running.insert(node, shared);
-    on(&stage).lives.insert(node, life);
+    locked(&state).running.insert(node, shared);
+    locked(&state).controls.insert(node, node_controls);
     tokio::select! {
         biased;
         () = stop.notified() => {
             handle.shutdown().await;
-            on(&stage).stopped.insert(node);
-            retire(&mut on(&stage), node);
+            locked(&state).stopped.insert(node);
+            retire(&mut locked(&state), node);
         }
         () = leave.notified() => {
             let _alone_held = handle.leave().await;
-            retire(&mut on(&stage), node);
+            retire(&mut locked(&state), node);
         }
     }
     Ok(())
@@ -683,17 +711,17 @@ fn config(node: usize, script: &Script) -> Config {
         config.cluster.ring_grace = Duration::from_secs(2);
     }
     if script.forgetful {
-        config.cluster.tombstone_grace = FORGETTING;
+        config.cluster.tombstone_grace = SHORT_TOMBSTONE_GRACE;
     }
     if script.saving {
-        config.snapshot.interval = SAVING;
+        config.snapshot.interval = SNAPSHOT_INTERVAL;
     }
     if script.lopsided {
         config.node.zone = if node.is_multiple_of(2) { "east" } else { "west" }.parse().ok();
         config.node.weight = if node == 1 { HEAVY } else { Weight::default() };
     }
     config.cluster.join =
-        (0..FIRST_NODES).map(|seed| format!("{}:{PEER_PORT}", name(seed))).collect();
+        (0..INITIAL_NODES).map(|seed| format!("{}:{PEER_PORT}", name(seed))).collect();
     config.gossip.listen = any(GOSSIP_PORT);
     config.gossip.advertise = at(GOSSIP_PORT);
     config.peer.listen = any(PEER_PORT);
@@ -707,70 +735,77 @@ fn config(node: usize, script: &Script) -> Config {
 
 /// Writes until the checks begin, then reads all of the client's keys through each node.
 async fn write_and_check(
-    mut story: Story,
+    mut client_history: History,
     seed: u64,
-    stage: SharedStage,
+    state: SharedWorldState,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    let client = story.client;
+    let client = client_history.client;
     let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
     let mut rng = StdRng::seed_from_u64(seed);
     let mut addresses: Vec<_> = (0..NODES).map(address).collect();
-    addresses.rotate_left(client % FIRST_NODES);
+    addresses.rotate_left(client % INITIAL_NODES);
     let mut own = Client::new(addresses);
     let mut pipelines = Pipelines::new(client, seed);
-    while !on(&stage).checking {
-        if !story.only_pairs {
+    while !locked(&state).checking {
+        if !client_history.only_pairs {
             pipelines.send_one(&mut own).await;
         }
-        let act = story.next_act(&mut rng, &mut on(&stage).claims);
-        let reply = story.send(&act, &mut own).await;
-        act.check(&reply);
-        let told = Told::by(&reply);
+        let operation = client_history.next_operation(&mut rng, &mut locked(&state).claims);
+        let reply = client_history.send(&operation, &mut own).await;
+        operation.check(&reply);
+        let outcome = CommandOutcome::from_reply(&reply);
         let now = millis(turmoil::sim_elapsed().unwrap_or_default());
-        on(&stage).history.push((now, format!("{act:?}: {told:?}")));
-        tracing::debug!(?act, ?told, "client");
-        story.note(&act, told);
-        on(&stage).claims.note(&act, told);
+        locked(&state).history.push((now, format!("{operation:?}: {outcome:?}")));
+        tracing::debug!(?operation, ?outcome, "client");
+        client_history.record(&operation, outcome);
+        locked(&state).claims.record(&operation, outcome);
         tokio::time::sleep(Duration::from_millis(rng.random_range(1..25))).await;
     }
-    tokio::time::sleep(STRAGGLING).await;
-    let nodes = on(&stage).wanted.clone();
+    tokio::time::sleep(IN_FLIGHT_MAX).await;
+    let nodes = locked(&state).wanted.clone();
     for node in nodes {
         let mut client = Client::new(vec![address(node)]);
-        let found = look_up(&mut client, &story.keys()).await?;
+        let found = look_up(&mut client, &client_history.keys()).await?;
         for (key, value) in &found {
-            story.check(key, value.as_deref());
+            client_history.check(key, value.as_deref());
         }
-        Story::check_pairs(&found);
-        let claims = on(&stage).claims.keys();
+        History::check_pairs(&found);
+        let claims = locked(&state).claims.keys();
         let found = look_up(&mut client, &claims).await?;
         for (key, value) in &found {
-            on(&stage).claims.check(key, value.as_deref());
+            locked(&state).claims.check(key, value.as_deref());
         }
     }
-    let mut stage = on(&stage);
-    stage.satisfied += 1;
-    stage.counts.add(story.counts);
+    let mut state = locked(&state);
+    state.finished_clients += 1;
+    state.counts.add(client_history.counts);
     Ok(())
 }
 
 /// Runs the caching client until the checks begin, then checks its cache.
-async fn keep_and_check(seed: u64, stage: SharedStage) -> Result<(), Box<dyn std::error::Error>> {
+async fn cache_and_check(
+    seed: u64,
+    state: SharedWorldState,
+) -> Result<(), Box<dyn std::error::Error>> {
     let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
-    let mut keeper = Keeper::new(seed, (0..FIRST_NODES).map(address).collect());
-    while !on(&stage).checking {
-        keeper.go_on().await;
+    let mut caching_client = CachingClient::new(seed, (0..INITIAL_NODES).map(address).collect());
+    while !locked(&state).checking {
+        caching_client.step().await;
     }
-    let node = on(&stage).wanted.iter().next().copied().expect("a node is left");
-    keeper.check(address(node)).await;
+    let node = locked(&state).wanted.iter().next().copied().expect("a node is left");
+    caching_client.check(address(node)).await;
     Ok(())
 }
 
 /// Runs the workloads on queues, the large set and blocked clients, each with its final check.
-async fn work_and_check(seed: u64, stage: SharedStage) -> Result<(), Box<dyn std::error::Error>> {
+async fn work_and_check(
+    seed: u64,
+    state: SharedWorldState,
+) -> Result<(), Box<dyn std::error::Error>> {
     let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
-    let (nodes, over) = (|| (0..FIRST_NODES).map(address).collect(), || on(&stage).checking);
-    let settled = || settled_node(&stage);
+    let nodes = || (0..INITIAL_NODES).map(address).collect();
+    let over = || locked(&state).checking;
+    let settled = || settled_node(&state);
     tokio::join!(
         work(seed, nodes(), over, settled()),
         members::change(nodes(), over, settled()),
@@ -782,31 +817,32 @@ async fn work_and_check(seed: u64, stage: SharedStage) -> Result<(), Box<dyn std
 /// Runs transactions until the checks begin, then checks their results and that no lock remains.
 async fn trade_and_check(
     seed: u64,
-    is_whole: bool,
-    stage: SharedStage,
+    stays_connected: bool,
+    state: SharedWorldState,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
-    let (nodes, over) = ((0..FIRST_NODES).map(address).collect(), || on(&stage).checking);
-    bank::trade(seed, nodes, is_whole, over, settled_node(&stage)).await;
+    let nodes = (0..INITIAL_NODES).map(address).collect();
+    let over = || locked(&state).checking;
+    bank::trade(seed, nodes, stays_connected, over, settled_node(&state)).await;
     let is_guarded = |node: &Arc<Shared>| {
         !node.store().slots_where(chickadee::store::SlotHeader::is_guarded).is_empty()
     };
-    for _ in 0..STRAGGLING.as_millis() / u128::from(LOOK_EVERY) {
-        if !on(&stage).running.values().any(is_guarded) {
+    for _ in 0..IN_FLIGHT_MAX.as_millis() / u128::from(INSPECTION_MILLIS) {
+        if !locked(&state).running.values().any(is_guarded) {
             return Ok(());
         }
-        tokio::time::sleep(Duration::from_millis(LOOK_EVERY)).await;
+        tokio::time::sleep(Duration::from_millis(INSPECTION_MILLIS)).await;
     }
-    panic!("a lock or an intent stays");
+    panic!("a lock or an intent remains");
 }
 
 /// Waits until the world has settled and no command is in flight. Returns the address of a node.
-async fn settled_node(stage: &SharedStage) -> SocketAddr {
-    while !on(stage).checking {
-        tokio::time::sleep(Duration::from_millis(LOOK_EVERY)).await;
+async fn settled_node(state: &SharedWorldState) -> SocketAddr {
+    while !locked(state).checking {
+        tokio::time::sleep(Duration::from_millis(INSPECTION_MILLIS)).await;
     }
-    tokio::time::sleep(STRAGGLING).await;
-    let node = on(stage).wanted.iter().next().copied().expect("a node is left");
+    tokio::time::sleep(IN_FLIGHT_MAX).await;
+    let node = locked(state).wanted.iter().next().copied().expect("a node is left");
     SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT)
 }
 
@@ -860,10 +896,10 @@ async fn look_up(
     keys: &[String],
 ) -> Result<Vec<(String, Option<String>)>, std::io::Error> {
     let mut all = Vec::new();
-    for keys in keys.chunks(KEYS_AT_ONCE) {
+    for keys in keys.chunks(KEYS_PER_MGET) {
         let mut args = vec!["MGET"];
         args.extend(keys.iter().map(String::as_str));
-        let Reply::Array(found) = client.run(&args).await? else { panic!("MGET gives an array") };
+        let Reply::Array(found) = client.run(&args).await? else { panic!("MGET returns an array") };
         for (key, value) in keys.iter().zip(found) {
             let value = match value {
                 Reply::Bulk(value) => Some(String::from_utf8_lossy(&value).into_owned()),

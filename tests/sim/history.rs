@@ -17,7 +17,7 @@ use super::client::Client;
 /// The number of hash tags. With so few slots, each is written to during every fault.
 const TAGS: u64 = 24;
 /// A TTL in seconds that outlasts any world.
-const LONG: &str = "900";
+const LONG_TTL: &str = "900";
 /// The number of hash tags for logs. With so few, logs grow long enough to be replicated as
 /// changes.
 pub(crate) const LOG_TAGS: u64 = 4;
@@ -28,11 +28,11 @@ const TRIES: u64 = 8;
 
 /// An operation of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Act {
+pub(crate) enum Operation {
     /// `SET key value`.
     Set(String, String),
     /// `SET key value EX seconds`, with a TTL that outlasts the world.
-    Lend(String, String),
+    SetWithTtl(String, String),
     /// `DEL key`.
     Delete(String),
     /// `INCR key`.
@@ -44,14 +44,14 @@ pub(crate) enum Act {
     /// `EXPIRE key seconds`, with a TTL that outlasts the world.
     Renew(String),
     /// `MSET` of two keys of one slot to the same value.
-    Pair([String; 2], String),
+    WritePair([String; 2], String),
     /// `MGET` of such a pair, which must never show half of a write.
-    Look([String; 2]),
+    ReadPair([String; 2]),
 }
 
 /// The outcome of a command, as its coordinator reported it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Told {
+pub(crate) enum CommandOutcome {
     /// Executed. Holds the integer reply, or 0 if there is none.
     Done(i64),
     /// Executed without effect: another client has the claim.
@@ -84,7 +84,7 @@ impl Counts {
 
 /// The values that a key may hold. `None` stands for a missing key.
 #[derive(Debug)]
-struct Value {
+struct AllowedValues {
     acknowledged: Option<String>,
     since: Vec<Option<String>>,
 }
@@ -116,8 +116,10 @@ impl Claims {
     }
 
     /// Records the outcome of a claim. Panics if two clients were granted the same key.
-    pub(crate) fn note(&mut self, act: &Act, told: Told) {
-        let (Act::Claim(key, by), Told::Done(_)) = (act, told) else { return };
+    pub(crate) fn record(&mut self, operation: &Operation, outcome: CommandOutcome) {
+        let (Operation::Claim(key, by), CommandOutcome::Done(_)) = (operation, outcome) else {
+            return;
+        };
         let granted = self.granted.entry(key.clone()).or_default();
         granted.insert(by.clone());
         assert!(granted.len() == 1, "{key} was granted to {granted:?}");
@@ -140,7 +142,7 @@ impl Claims {
 
 /// The history of one client.
 #[derive(Debug, Default)]
-pub(crate) struct Story {
+pub(crate) struct History {
     /// The client's index.
     pub(crate) client: usize,
     /// Whether the client only writes pairs of keys.
@@ -148,7 +150,7 @@ pub(crate) struct Story {
     /// Whether every other operation runs as a script, if it has a script form.
     has_scripts: bool,
     number: u64,
-    values: BTreeMap<String, Value>,
+    values: BTreeMap<String, AllowedValues>,
     counters: BTreeMap<String, Counter>,
     logs: BTreeMap<String, Log>,
     /// A pair whose write had an unknown outcome. It is read next.
@@ -157,7 +159,7 @@ pub(crate) struct Story {
     pub(crate) counts: Counts,
 }
 
-impl Story {
+impl History {
     /// Creates an empty history.
     pub(crate) fn new(client: usize, only_pairs: bool, has_scripts: bool) -> Self {
         Self { client, only_pairs, has_scripts, ..Self::default() }
@@ -165,51 +167,59 @@ impl Story {
 
     /// Draws the next operation: on a key that is written once, a key that is repeatedly written
     /// and deleted, a counter, a claim, a log or a pair.
-    pub(crate) fn next_act(&mut self, rng: &mut StdRng, claims: &mut Claims) -> Act {
+    pub(crate) fn next_operation(&mut self, rng: &mut StdRng, claims: &mut Claims) -> Operation {
         if let Some(pair) = self.doubtful.take() {
-            return Act::Look(pair);
+            return Operation::ReadPair(pair);
         }
-        let (client, number) = (self.client, self.number);
+        let client = self.client;
+        let number = self.number;
         self.number += 1;
         match rng.random_range(0..100) {
-            _ if self.only_pairs => Act::Pair(self.pair(rng), format!("value:{number}")),
+            _ if self.only_pairs => Operation::WritePair(self.pair(rng), format!("value:{number}")),
             0..25 => {
                 let tag = number % TAGS;
                 let key = format!("once:{{{tag}}}:{client}:{number}");
-                let act = if number.is_multiple_of(2) { Act::Lend } else { Act::Set };
-                act(key, format!("value:{number}"))
+                let operation =
+                    if number.is_multiple_of(2) { Operation::SetWithTtl } else { Operation::Set };
+                operation(key, format!("value:{number}"))
             }
-            25..45 => Act::Set(self.often(rng), format!("value:{number}")),
-            45..53 => Act::Delete(self.often(rng)),
-            53..61 => Act::Claim(claims.next_key(), format!("c{client}")),
-            61..73 => Act::Append(self.log(rng), format!("{number:-<LOG_PART$}")),
-            73..75 => Act::Renew(self.log(rng)),
-            75..80 => Act::Pair(self.pair(rng), format!("value:{number}")),
-            80..85 => Act::Look(self.pair(rng)),
+            25..45 => Operation::Set(self.hot_key(rng), format!("value:{number}")),
+            45..53 => Operation::Delete(self.hot_key(rng)),
+            53..61 => Operation::Claim(claims.next_key(), format!("c{client}")),
+            61..73 => Operation::Append(self.log(rng), format!("{number:-<LOG_PART$}")),
+            73..75 => Operation::Renew(self.log(rng)),
+            75..80 => Operation::WritePair(self.pair(rng), format!("value:{number}")),
+            80..85 => Operation::ReadPair(self.pair(rng)),
             _ => {
                 let tag = rng.random_range(0..TAGS);
-                Act::Increment(format!("counter:{{{tag}}}:{client}"))
+                Operation::Increment(format!("counter:{{{tag}}}:{client}"))
             }
         }
     }
 
     /// Sends an operation. Every third one runs as a transaction.
-    pub(crate) async fn send(&self, act: &Act, client: &mut Client) -> io::Result<Reply> {
+    pub(crate) async fn send(
+        &self,
+        operation: &Operation,
+        client: &mut Client,
+    ) -> io::Result<Reply> {
         if !self.number.is_multiple_of(3) {
-            return client.run(&self.words(act)).await;
+            return client.run(&self.words(operation)).await;
         }
-        let commands = match act {
-            Act::Look(keys) => {
+        let commands = match operation {
+            Operation::ReadPair(keys) => {
                 return client.transact(&keys.each_ref().map(|key| vec!["GET", key])).await;
             }
-            Act::Pair(keys, value) => keys.iter().map(|key| vec!["SET", key, value]).collect(),
-            Act::Claim(key, by) => {
+            Operation::WritePair(keys, value) => {
+                keys.iter().map(|key| vec!["SET", key, value]).collect()
+            }
+            Operation::Claim(key, by) => {
                 if !watch_missing(client, key).await? {
                     return Ok(Reply::Null);
                 }
                 vec![vec!["SET", key, by]]
             }
-            _ => vec![self.words(act)],
+            _ => vec![self.words(operation)],
         };
         Ok(match client.transact(&commands).await? {
             Reply::Array(mut replies) => replies.pop().expect("each command has a reply"),
@@ -218,13 +228,13 @@ impl Story {
     }
 
     /// Returns the arguments of the command, or of an equivalent script.
-    fn words<'a>(&self, act: &'a Act) -> Vec<&'a str> {
+    fn words<'a>(&self, operation: &'a Operation) -> Vec<&'a str> {
         let is_script = self.has_scripts && self.number.is_multiple_of(2);
-        let script = if is_script { act.script() } else { None };
-        script.unwrap_or_else(|| act.args())
+        let script = if is_script { operation.script() } else { None };
+        script.unwrap_or_else(|| operation.args())
     }
 
-    fn often(&self, rng: &mut StdRng) -> String {
+    fn hot_key(&self, rng: &mut StdRng) -> String {
         let tag = rng.random_range(0..TAGS);
         format!("often:{{{tag}}}:{}:{}", self.client, rng.random_range(0..2))
     }
@@ -240,58 +250,60 @@ impl Story {
 
     /// Records the outcome of an operation. Panics if a counter's value or a log's length is
     /// impossible.
-    pub(crate) fn note(&mut self, act: &Act, told: Told) {
-        match told {
-            Told::Done(_) | Told::Refused => self.counts.acknowledged += 1,
-            Told::NotExecuted => self.counts.not_executed += 1,
-            Told::Unknown => self.counts.unknown += 1,
+    pub(crate) fn record(&mut self, operation: &Operation, outcome: CommandOutcome) {
+        match outcome {
+            CommandOutcome::Done(_) | CommandOutcome::Refused => self.counts.acknowledged += 1,
+            CommandOutcome::NotExecuted => self.counts.not_executed += 1,
+            CommandOutcome::Unknown => self.counts.unknown += 1,
         }
-        match act {
-            Act::Set(key, value) | Act::Lend(key, value) => {
-                self.note_value(key, Some(value.clone()), told);
+        match operation {
+            Operation::Set(key, value) | Operation::SetWithTtl(key, value) => {
+                self.record_value(key, Some(value.clone()), outcome);
             }
-            Act::Delete(key) => self.note_value(key, None, told),
-            Act::Increment(key) => {
+            Operation::Delete(key) => self.record_value(key, None, outcome),
+            Operation::Increment(key) => {
                 let counter = self.counters.entry(key.clone()).or_default();
-                match told {
-                    Told::Done(number) => {
+                match outcome {
+                    CommandOutcome::Done(number) => {
                         counter.acknowledged += 1;
                         counter.check(key, number);
                     }
-                    Told::NotExecuted | Told::Refused => {}
-                    Told::Unknown => counter.unknown += 1,
+                    CommandOutcome::NotExecuted | CommandOutcome::Refused => {}
+                    CommandOutcome::Unknown => counter.unknown += 1,
                 }
             }
-            Act::Append(key, part) => {
+            Operation::Append(key, part) => {
                 let log = self.logs.entry(key.clone()).or_default();
-                match told {
-                    Told::Done(length) => {
+                match outcome {
+                    CommandOutcome::Done(length) => {
                         log.0.push((part.clone(), true));
                         log.check_length(key, length);
                     }
-                    Told::NotExecuted | Told::Refused => {}
-                    Told::Unknown => log.0.push((part.clone(), false)),
+                    CommandOutcome::NotExecuted | CommandOutcome::Refused => {}
+                    CommandOutcome::Unknown => log.0.push((part.clone(), false)),
                 }
             }
-            Act::Pair(keys, value) => {
-                self.doubtful = (told == Told::Unknown).then(|| keys.clone());
+            Operation::WritePair(keys, value) => {
+                self.doubtful = (outcome == CommandOutcome::Unknown).then(|| keys.clone());
                 for key in keys {
-                    self.note_value(key, Some(value.clone()), told);
+                    self.record_value(key, Some(value.clone()), outcome);
                 }
             }
-            Act::Claim(..) | Act::Renew(_) | Act::Look(_) => {}
+            Operation::Claim(..) | Operation::Renew(_) | Operation::ReadPair(_) => {}
         }
     }
 
-    fn note_value(&mut self, key: &str, value: Option<String>, told: Told) {
+    fn record_value(&mut self, key: &str, value: Option<String>, outcome: CommandOutcome) {
         let known = self
             .values
             .entry(key.to_owned())
-            .or_insert(Value { acknowledged: None, since: Vec::new() });
-        match told {
-            Told::Done(_) => *known = Value { acknowledged: value, since: Vec::new() },
-            Told::NotExecuted | Told::Refused => {}
-            Told::Unknown => known.since.push(value),
+            .or_insert(AllowedValues { acknowledged: None, since: Vec::new() });
+        match outcome {
+            CommandOutcome::Done(_) => {
+                *known = AllowedValues { acknowledged: value, since: Vec::new() }
+            }
+            CommandOutcome::NotExecuted | CommandOutcome::Refused => {}
+            CommandOutcome::Unknown => known.since.push(value),
         }
     }
 
@@ -358,10 +370,10 @@ impl Counter {
     }
 }
 
-impl Act {
+impl Operation {
     /// Panics if `reply` shows half of a write to a pair.
     pub(crate) fn check(&self, reply: &io::Result<Reply>) {
-        if let (Self::Look(keys), Ok(Reply::Array(values))) = (self, reply) {
+        if let (Self::ReadPair(keys), Ok(Reply::Array(values))) = (self, reply) {
             assert!(values.windows(2).all(|pair| pair[0] == pair[1]), "{keys:?} are {values:?}");
         }
     }
@@ -378,7 +390,7 @@ impl Act {
                 key,
                 by,
             ],
-            Self::Pair([one, other], value) => vec![
+            Self::WritePair([one, other], value) => vec![
                 "EVAL",
                 "redis.call('set', KEYS[1], ARGV[1]) return redis.call('set', KEYS[2], ARGV[1])",
                 "2",
@@ -386,7 +398,7 @@ impl Act {
                 other,
                 value,
             ],
-            Self::Look([one, other]) => vec![
+            Self::ReadPair([one, other]) => vec![
                 "EVAL",
                 "return {redis.call('get', KEYS[1]), redis.call('get', KEYS[2])}",
                 "2",
@@ -401,14 +413,14 @@ impl Act {
     fn args(&self) -> Vec<&str> {
         match self {
             Self::Set(key, value) => vec!["SET", key, value],
-            Self::Lend(key, value) => vec!["SET", key, value, "EX", LONG],
+            Self::SetWithTtl(key, value) => vec!["SET", key, value, "EX", LONG_TTL],
             Self::Delete(key) => vec!["DEL", key],
             Self::Increment(key) => vec!["INCR", key],
             Self::Claim(key, by) => vec!["SET", key, by, "NX"],
             Self::Append(key, part) => vec!["APPEND", key, part],
-            Self::Renew(key) => vec!["EXPIRE", key, LONG],
-            Self::Pair([one, other], value) => vec!["MSET", one, value, other, value],
-            Self::Look([one, other]) => vec!["MGET", one, other],
+            Self::Renew(key) => vec!["EXPIRE", key, LONG_TTL],
+            Self::WritePair([one, other], value) => vec!["MSET", one, value, other, value],
+            Self::ReadPair([one, other]) => vec!["MGET", one, other],
         }
     }
 }
@@ -423,9 +435,9 @@ async fn watch_missing(client: &mut Client, key: &str) -> io::Result<bool> {
     Ok(is_missing)
 }
 
-impl Told {
+impl CommandOutcome {
     /// Classifies a reply. Panics on one that a healthy node does not send.
-    pub(crate) fn by(reply: &io::Result<Reply>) -> Self {
+    pub(crate) fn from_reply(reply: &io::Result<Reply>) -> Self {
         match reply {
             Ok(Reply::Integer(number)) => Self::Done(*number),
             Ok(Reply::Simple(_) | Reply::Array(_)) => Self::Done(0),

@@ -18,59 +18,59 @@ use super::client::{Client, next_reply};
 /// missed invalidation leaves a stale value for ever.
 const KEYS: usize = 8;
 /// The number of writes to each generation of keys.
-const WHILE: usize = 40;
+const WRITES_PER_GENERATION: usize = 40;
 /// The timeout for a reply.
-const PATIENCE: Duration = Duration::from_secs(4);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
 /// The longest time that an invalidation may take to arrive.
-const TELLING: Duration = Duration::from_secs(3);
+const INVALIDATION_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// The values that were read over one connection and have not been invalidated.
-struct Kept {
+struct LocalCache {
     stream: TcpStream,
     received: Vec<u8>,
     values: BTreeMap<String, Option<String>>,
 }
 
 /// A client that reads through one node and writes through any.
-pub(crate) struct Keeper {
+pub(crate) struct CachingClient {
     rng: StdRng,
     nodes: Vec<SocketAddr>,
-    kept: Option<Kept>,
+    cache: Option<LocalCache>,
     writer: Client,
     written: usize,
 }
 
 /// Returns a random key of the generation that is current after `written` writes.
 fn key(rng: &mut StdRng, written: usize) -> String {
-    format!("kept:{}:{}", written / WHILE, rng.random_range(0..KEYS))
+    format!("kept:{}:{}", written / WRITES_PER_GENERATION, rng.random_range(0..KEYS))
 }
 
-impl Kept {
-    async fn begin(node: SocketAddr) -> io::Result<Self> {
+impl LocalCache {
+    async fn connect(node: SocketAddr) -> io::Result<Self> {
         let stream = Net::Simulated.connect_tcp(node).await?;
-        let mut kept = Self { stream, received: Vec::new(), values: BTreeMap::new() };
+        let mut cache = Self { stream, received: Vec::new(), values: BTreeMap::new() };
         for line in ["HELLO 3\r\n", "CLIENT TRACKING ON\r\n"] {
-            if let Reply::Error(_) = kept.ask(line).await? {
+            if let Reply::Error(_) = cache.request(line).await? {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
         }
-        Ok(kept)
+        Ok(cache)
     }
 
-    async fn ask(&mut self, line: &str) -> io::Result<Reply> {
-        tracing::debug!(line, "keeper asks");
+    async fn request(&mut self, line: &str) -> io::Result<Reply> {
+        tracing::debug!(line, "caching client sent");
         self.stream.write_all(line.as_bytes()).await?;
         loop {
             let reply = next_reply(&mut self.stream, &mut self.received).await?;
-            if !self.forgets(&reply) {
+            if !self.invalidate(&reply) {
                 return Ok(reply);
             }
         }
     }
 
     /// Applies an invalidation message. Returns `false` if `reply` is not one.
-    fn forgets(&mut self, reply: &Reply) -> bool {
-        tracing::debug!(?reply, "keeper heard");
+    fn invalidate(&mut self, reply: &Reply) -> bool {
+        tracing::debug!(?reply, "caching client received");
         let Reply::Push(parts) = reply else { return false };
         match parts.get(1) {
             Some(Reply::Array(names)) => {
@@ -89,7 +89,7 @@ impl Kept {
         if self.values.contains_key(key) {
             return Ok(());
         }
-        match self.ask(&format!("GET {key}\r\n")).await? {
+        match self.request(&format!("GET {key}\r\n")).await? {
             Reply::Bulk(value) => {
                 let value = String::from_utf8_lossy(&value).into_owned();
                 self.values.insert(key.to_owned(), Some(value));
@@ -103,60 +103,61 @@ impl Kept {
     }
 }
 
-impl Keeper {
+impl CachingClient {
     /// Creates a client of `nodes`.
     pub(crate) fn new(seed: u64, nodes: Vec<SocketAddr>) -> Self {
         let writer = Client::new(nodes.clone());
-        Self { rng: StdRng::seed_from_u64(seed), nodes, kept: None, writer, written: 0 }
+        Self { rng: StdRng::seed_from_u64(seed), nodes, cache: None, writer, written: 0 }
     }
 
     /// Writes a key, and reads one unless it is cached.
-    pub(crate) async fn go_on(&mut self) {
+    pub(crate) async fn step(&mut self) {
         self.written += 1;
-        let (written, read) = (key(&mut self.rng, self.written), key(&mut self.rng, self.written));
+        let written = key(&mut self.rng, self.written);
+        let read = key(&mut self.rng, self.written);
         let value = self.written.to_string();
         let words = match self.rng.random_range(0..8) {
             0 => vec!["DEL", &written],
             1 => vec!["SET", &written, &value, "PX", "700"],
             _ => vec!["SET", &written, &value],
         };
-        let told = self.writer.run(&words).await;
-        tracing::debug!(?words, ?told, "keeper wrote");
-        if self.kept.is_none() {
+        let outcome = self.writer.run(&words).await;
+        tracing::debug!(?words, ?outcome, "caching client wrote");
+        if self.cache.is_none() {
             self.nodes.rotate_left(1);
-            self.kept = match timeout(PATIENCE, Kept::begin(self.nodes[0])).await {
-                Ok(Ok(kept)) => Some(kept),
+            self.cache = match timeout(REPLY_TIMEOUT, LocalCache::connect(self.nodes[0])).await {
+                Ok(Ok(cache)) => Some(cache),
                 _ => None,
             };
         }
-        if let Some(kept) = &mut self.kept
-            && !matches!(timeout(PATIENCE, kept.read(&read)).await, Ok(Ok(())))
+        if let Some(cache) = &mut self.cache
+            && !matches!(timeout(REPLY_TIMEOUT, cache.read(&read)).await, Ok(Ok(())))
         {
             // A client that loses its connection must drop its cache.
-            self.kept = None;
+            self.cache = None;
         }
         tokio::time::sleep(Duration::from_millis(self.rng.random_range(1..25))).await;
     }
 
     /// Waits for all invalidations, then compares the cache with the values at `node`.
     pub(crate) async fn check(mut self, node: SocketAddr) {
-        let Some(mut kept) = self.kept.take() else { return };
-        let heard = async {
-            while let Ok(reply) = next_reply(&mut kept.stream, &mut kept.received).await {
-                kept.forgets(&reply);
+        let Some(mut cache) = self.cache.take() else { return };
+        let drain = async {
+            while let Ok(reply) = next_reply(&mut cache.stream, &mut cache.received).await {
+                cache.invalidate(&reply);
             }
         };
-        if timeout(TELLING, heard).await.is_ok() {
+        if timeout(INVALIDATION_DELAY_MAX, drain).await.is_ok() {
             return;
         }
         let mut client = Client::new(vec![node]);
-        for (key, value) in kept.values {
+        for (key, value) in cache.values {
             let now = match client.run(&["GET", &key]).await {
                 Ok(Reply::Bulk(now)) => Some(String::from_utf8_lossy(&now).into_owned()),
                 Ok(Reply::Null) => None,
                 other => panic!("{other:?} to GET {key}"),
             };
-            assert_eq!(value, now, "a client keeps a value of {key} that is not so any more");
+            assert_eq!(value, now, "a client caches a stale value of {key}");
         }
     }
 }

@@ -15,14 +15,14 @@ use super::world::{Outcome, World};
 use super::{entropy, log};
 
 /// The environment variable that passes a [`WorldSpec`] to the child process.
-const ORDER: &str = "CHICKADEE_WORLD";
+const SPEC_VARIABLE: &str = "CHICKADEE_WORLD";
 /// The prefix of the outcome on standard output, which the test runner also writes to.
-const MARK: &str = "outcome: ";
+const OUTCOME_PREFIX: &str = "outcome: ";
 
 /// The inputs of a world. To reproduce the world, pass them as JSON:
 /// `CHICKADEE_WORLD='…' cargo test --all-features --test sim the_world -- --ignored --nocapture`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct WorldSpec {
     seed: u64,
     /// The faults and settings. If `None`, they are drawn from the seed.
     script: Option<Script>,
@@ -30,9 +30,9 @@ pub(crate) struct Order {
     broken: Option<String>,
 }
 
-impl Order {
+impl WorldSpec {
     /// Returns the specification of a world that is drawn entirely from `seed`.
-    pub(crate) const fn of_seed(seed: u64) -> Self {
+    pub(crate) const fn from_seed(seed: u64) -> Self {
         Self { seed, script: None, broken: None }
     }
 
@@ -50,20 +50,20 @@ impl Order {
 
     /// Runs the world in a child process. Returns `None` if a check failed. The child's standard
     /// error, which has the reason, is shown if `show_stderr` is set.
-    pub(crate) fn run(&self, heard: bool) -> Option<Outcome> {
-        let program = std::env::current_exe().expect("a program knows its file");
-        let text = serde_json::to_string(self).expect("an order can be written");
-        let done = Command::new(program)
-            .args(["--exact", "apart::the_world_of_an_order", "--ignored", "--nocapture"])
-            .env(ORDER, &text)
+    pub(crate) fn run(&self, show_stderr: bool) -> Option<Outcome> {
+        let program = std::env::current_exe().expect("the path of this program");
+        let text = serde_json::to_string(self).expect("the specification serializes");
+        let output = Command::new(program)
+            .args(["--exact", "subprocess::the_world_of_an_order", "--ignored", "--nocapture"])
+            .env(SPEC_VARIABLE, &text)
             .stdin(Stdio::null())
-            .stderr(if heard { Stdio::inherit() } else { Stdio::null() })
+            .stderr(if show_stderr { Stdio::inherit() } else { Stdio::null() })
             .output()
             .expect("this program can be started once more");
-        let said = String::from_utf8_lossy(&done.stdout);
-        let outcome = said.split_once(MARK).and_then(|(_, rest)| rest.lines().next());
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let outcome = stdout.split_once(OUTCOME_PREFIX).and_then(|(_, rest)| rest.lines().next());
         let outcome = outcome.and_then(|json| serde_json::from_str(json).ok());
-        outcome.filter(|_| done.status.success())
+        outcome.filter(|_| output.status.success())
     }
 
     fn run_here(self) -> Outcome {
@@ -80,14 +80,17 @@ impl Order {
 }
 
 #[test]
-#[ignore = "the other tests run it, with an order for one world"]
+#[ignore = "the other tests run it, each time with the specification of one world"]
 fn the_world_of_an_order() {
     log::start();
-    let order = std::env::var(ORDER).expect("an order");
-    let order: Order = serde_json::from_str(&order).expect("an order");
+    let spec = std::env::var(SPEC_VARIABLE).expect("CHICKADEE_WORLD is set");
+    let spec: WorldSpec = serde_json::from_str(&spec).expect("a valid specification");
     // The test's thread has already drawn entropy, so use a new thread.
-    let world = thread::Builder::new().name(format!("seed {}", order.seed));
-    let world = world.spawn(move || order.run_here()).expect("a thread can be started");
-    let outcome = world.join().expect("every promise is kept");
-    println!("{MARK}{}", serde_json::to_string(&outcome).expect("an outcome can be written"));
+    let world = thread::Builder::new().name(format!("seed {}", spec.seed));
+    let world = world.spawn(move || spec.run_here()).expect("a thread can be started");
+    let outcome = world.join().expect("every invariant holds");
+    println!(
+        "{OUTCOME_PREFIX}{}",
+        serde_json::to_string(&outcome).expect("the outcome serializes")
+    );
 }
