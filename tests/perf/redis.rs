@@ -27,7 +27,7 @@ const KEYS: &str = "200000";
 const CLIENTS: &str = "50";
 const VALUE: &str = "100";
 /// The time that servers get to finish the replication in flight.
-const AFTERWARDS: Duration = Duration::from_millis(50);
+const DRAIN_TIME: Duration = Duration::from_millis(50);
 
 /// Commands on many collections of about ten items.
 const SMALL: [&str; 7] = [
@@ -54,6 +54,13 @@ const LARGE: [&str; 7] = [
 struct Servers {
     port: u16,
     pids: Vec<u32>,
+}
+
+/// The two sides of a comparison.
+#[derive(Clone, Copy)]
+struct Sides<'a> {
+    measured: &'a Servers,
+    baseline: &'a Servers,
 }
 
 /// A Redis server in a temporary folder. It is killed on drop.
@@ -94,13 +101,14 @@ impl Servers {
     /// Runs `count` commands, and returns the CPU time per command in microseconds.
     fn cost(&self, pipeline: u32, count: u32, command: &[&str]) -> f64 {
         let before = self.cpu();
-        let (port, pipeline, number) =
-            (self.port.to_string(), pipeline.to_string(), count.to_string());
+        let port = self.port.to_string();
+        let pipeline = pipeline.to_string();
+        let number = count.to_string();
         let mut load = Command::new("redis-benchmark");
         load.args(["-p", &port, "-c", CLIENTS, "-P", &pipeline, "-n", &number, "-r", KEYS, "-q"]);
-        let done = load.args(["-d", VALUE]).args(command).output().expect("redis-benchmark runs");
-        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-        let end = now() + AFTERWARDS;
+        let output = load.args(["-d", VALUE]).args(command).output().expect("redis-benchmark runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let end = now() + DRAIN_TIME;
         while now() < end {
             support::pause();
         }
@@ -115,47 +123,45 @@ fn cpu_nanos(pid: u32) -> u64 {
     stats.filter_map(|stat| stat.split(' ').next()?.parse::<u64>().ok()).sum()
 }
 
-/// Prints the ratio of the costs of two commands, for each pipeline depth.
-fn compare(what: &str, servers: (&Servers, &Servers), commands: [&[&str]; 2]) {
-    compare_at(&PIPELINES, what, servers, commands);
+/// Prints the ratio of the costs of two commands, for each pipeline depth. The first
+/// command runs on the measured side, the second on the baseline.
+fn compare(label: &str, sides: Sides<'_>, commands: [&[&str]; 2]) {
+    compare_at(&PIPELINES, label, sides, commands);
 }
 
-fn compare_at(
-    pipelines: &[(u32, u32)],
-    what: &str,
-    (ours, others): (&Servers, &Servers),
-    commands: [&[&str]; 2],
-) {
+fn compare_at(pipelines: &[(u32, u32)], label: &str, sides: Sides<'_>, commands: [&[&str]; 2]) {
     for (pipeline, count) in pipelines.iter().copied() {
         let ratio = |_| {
-            let of = others.cost(pipeline, count, commands[1]);
-            ours.cost(pipeline, count, commands[0]) / of
+            let baseline = sides.baseline.cost(pipeline, count, commands[1]);
+            sides.measured.cost(pipeline, count, commands[0]) / baseline
         };
         let mut ratios: Vec<f64> = (0..ROUNDS).map(ratio).collect();
         ratios.sort_by(f64::total_cmp);
-        let (least, median, most) = (ratios[0], ratios[ROUNDS / 2], ratios[ROUNDS - 1]);
-        println!("{what:<44} P{pipeline:<3} {median:.2} ({least:.2} to {most:.2})");
+        let min = ratios[0];
+        let median = ratios[ROUNDS / 2];
+        let max = ratios[ROUNDS - 1];
+        println!("{label:<44} P{pipeline:<3} {median:.2} ({min:.2} to {max:.2})");
     }
 }
 
 /// Compares commands on collections, 16 in a pipeline. `#` stands for a random number.
-fn compare_collections(what: &str, servers: (&Servers, &Servers), commands: &[&str]) {
+fn compare_collections(label: &str, sides: Sides<'_>, commands: &[&str]) {
     for command in commands {
         let text = command.replace('#', "__rand_int__");
         let words: Vec<&str> = text.split(' ').collect();
         compare_at(
             &PIPELINES[1..2],
-            &format!("{}, {what}, of Redis", words[0]),
-            servers,
+            &format!("{}, {label}, of Redis", words[0]),
+            sides,
             [&words; 2],
         );
     }
 }
 
 /// Runs a command so often on both sides that nearly all of its keys exist.
-fn fill((ours, others): (&Servers, &Servers), command: &str) {
+fn fill(sides: Sides<'_>, command: &str) {
     let text = command.replace('#', "__rand_int__");
-    for servers in [ours, others] {
+    for servers in [sides.measured, sides.baseline] {
         servers.cost(64, 800_000, &text.split(' ').collect::<Vec<_>>());
     }
 }
@@ -174,21 +180,22 @@ fn tag_at(cluster: &Cluster, node: usize) -> String {
 }
 
 fn main() {
-    let (port, replica_port) = (free_port(), free_port());
+    let port = free_port();
+    let replica_port = free_port();
     let server = redis(port, &[]);
     let alone = Servers { port, pids: vec![server.process.id()] };
     let one = Cluster::started(1, &[]);
-    let servers = (&Servers::of(&one, 0), &alone);
-    fill(servers, "-t set");
+    let sides = Sides { measured: &Servers::of(&one, 0), baseline: &alone };
+    fill(sides, "-t set");
     for test in [["-t", "set"], ["-t", "get"]] {
         let name = format!("{}, one node, of Redis", test[1].to_uppercase());
-        compare(&name, servers, [&test; 2]);
+        compare(&name, sides, [&test; 2]);
     }
-    compare("PING, of a GET at Redis", servers, [&["PING"], &["-t", "get"]]);
-    fill(servers, "HSET h# a # b # c # d # e # f # g # h # i # j #");
-    fill(servers, "ZADD z# # a # b # c # d # e # f # g # h # i # j");
-    compare_collections("many small values", servers, &SMALL);
-    compare_collections("one large value", servers, &LARGE);
+    compare("PING, of a GET at Redis", sides, [&["PING"], &["-t", "get"]]);
+    fill(sides, "HSET h# a # b # c # d # e # f # g # h # i # j #");
+    fill(sides, "ZADD z# # a # b # c # d # e # f # g # h # i # j");
+    compare_collections("many small values", sides, &SMALL);
+    compare_collections("one large value", sides, &LARGE);
     drop((server, one));
 
     let primary = redis(port, &[]);
@@ -206,15 +213,21 @@ fn main() {
     });
     let two = Cluster::started(2, &["cluster.replicas=2"]);
     let both = Servers::of(&two, 0);
-    let (set, get) = (["-t", "set"], ["-t", "get"]);
-    fill((&both, &pair), "-t set");
-    compare("SET, two copies, of Redis with a replica", (&both, &pair), [&set; 2]);
-    compare("GET at any of two nodes, of Redis", (&both, &pair), [&get; 2]);
+    let set = ["-t", "set"];
+    let get = ["-t", "get"];
+    let sides = Sides { measured: &both, baseline: &pair };
+    fill(sides, "-t set");
+    compare("SET, two copies, of Redis with a replica", sides, [&set; 2]);
+    compare("GET at any of two nodes, of Redis", sides, [&get; 2]);
 
     let [here, there] = [0, 1].map(|node| format!("{{{}}}__rand_int__", tag_at(&two, node)));
     for key in [&here, &there] {
         both.cost(16, 400_000, &["SET", key, &"v".repeat(100)]);
     }
     let gets = [["GET", there.as_str()], ["GET", here.as_str()]];
-    compare("GET proxied, of a local one", (&both, &both), [&gets[0], &gets[1]]);
+    compare(
+        "GET proxied, of a local one",
+        Sides { measured: &both, baseline: &both },
+        [&gets[0], &gets[1]],
+    );
 }

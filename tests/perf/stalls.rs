@@ -26,15 +26,15 @@ use rustix::time::{ClockId, clock_gettime};
 
 const CALLS: u64 = 10_000_000;
 const EXPIRING: u64 = 1_000_000;
-const OF_ONE_TAG: u64 = 2_000_000;
+const KEYS_OF_ONE_TAG: u64 = 2_000_000;
 /// The number of entries that one sweep examines, as in a node.
 const SWEEP_STEP: usize = 512;
 const DUE: WallMillis = WallMillis(2_000_000);
 
 /// The duration of each call, in nanoseconds.
-struct Spans(Vec<u32>);
+struct Timings(Vec<u32>);
 
-impl Spans {
+impl Timings {
     const fn new() -> Self {
         Self(Vec::new())
     }
@@ -48,7 +48,7 @@ impl Spans {
     }
 
     /// Prints the median, high quantiles and the longest, in microseconds.
-    fn tell(mut self, what: &str) {
+    fn print(mut self, label: &str) {
         self.0.sort_unstable();
         let last = self.0.len() - 1;
         let at = |parts_in_ten_million: usize| {
@@ -57,7 +57,7 @@ impl Spans {
         };
         let over = self.0.iter().filter(|span| **span > 1_000_000).count();
         println!(
-            "{what}: {} calls; median {:.2} us, 99.9 % {:.1}, 99.9999 % {:.1}, longest {:.1}; {over} over 1 ms",
+            "{label}: {} calls; median {:.2} us, 99.9 % {:.1}, 99.9999 % {:.1}, longest {:.1}; {over} over 1 ms",
             self.0.len(),
             at(5_000_000),
             at(10_000),
@@ -89,20 +89,20 @@ fn store(limit: u64) -> Store {
 
 /// Writes as a node does: first a share of the eviction, then the record.
 fn write(store: &Store, name: &str, clock: u64, value: &[u8], expires_at: Option<WallMillis>) {
-    put(store, name, clock, (BodyRef::String(value), expires_at));
+    put(store, name, clock, BodyRef::String(value), expires_at);
 }
 
-fn put(store: &Store, name: &str, clock: u64, value: (BodyRef<'_>, Option<WallMillis>)) {
+fn put(store: &Store, name: &str, clock: u64, body: BodyRef<'_>, expires_at: Option<WallMillis>) {
     let place = store.place(Db::default(), name.as_bytes());
     let version = Version { term: 1, clock, origin: 1 };
     if store.pressure() > 0 {
-        store.evict_ahead(value.0.len(), &Pins::new(place.slot(), [place.hash()]), &mut ());
+        store.evict_ahead(body.len(), &Pins::new(place.slot(), [place.hash()]), &mut ());
     }
     let mut shard = store.lock(place.slot());
     let make_room = |shard: &mut Shard, need| {
         let _made = shard.reserve(need);
     };
-    shard.write(&place, value, make_room, |_, _| version);
+    shard.write(&place, (body, expires_at), make_room, |_, _| version);
 }
 
 /// Returns a pseudo-random number (`SplitMix64`).
@@ -122,17 +122,18 @@ fn churn() {
     let store = store(512 << 20);
     let value = vec![7; 2_048];
     let means = [61, 190, 675, 56, 790];
-    let (mut spans, mut control) = (Spans::new(), Spans::new());
+    let mut timings = Timings::new();
+    let mut control = Timings::new();
     for call in 0..CALLS {
         control.time(|| black_box(arithmetic(black_box(call))));
         let drawn = mixed(call);
         let mean = means[usize::try_from(call * 5 / CALLS).unwrap_or_default()];
         let length = usize::try_from(drawn >> 40).unwrap_or_default() % (2 * mean);
         let name = format!("key:{:016}", drawn % 5_500_000);
-        spans.time(|| write(&store, &name, call + 1, &value[..length], None));
+        timings.time(|| write(&store, &name, call + 1, &value[..length], None));
     }
-    spans.tell("churn at 512 MiB, sets");
-    control.tell("beside them, arithmetic alone");
+    timings.print("churn at 512 MiB, sets");
+    control.print("beside them, arithmetic alone");
 }
 
 fn mass_expiry() {
@@ -140,44 +141,48 @@ fn mass_expiry() {
     for number in 0..EXPIRING {
         write(&store, &format!("key:{number:016}"), number + 1, &[7; 100], Some(DUE));
     }
-    let mut spans = Spans::new();
-    let (mut left, now) = (EXPIRING, WallMillis(DUE.0 + 1_000));
+    let mut timings = Timings::new();
+    let mut left = EXPIRING;
+    let now = WallMillis(DUE.0 + 1_000);
     while left > 0 {
         for index in 0..store.shards() {
-            let gone = spans
+            let gone = timings
                 .time(|| store.lock_shard(index).sweep(now, SWEEP_STEP, &mut |_| Remains::Nothing));
             left -= gone as u64;
-            while spans.time(|| store.lock_shard(index).tidy()) {}
+            while timings.time(|| store.lock_shard(index).tidy()) {}
         }
     }
-    spans.tell("a million values due at once, sweeps and cleaning");
+    timings.print("a million values due at once, sweeps and cleaning");
 }
 
 fn one_tag() {
     let store = store(2 << 30);
-    let mut spans = Spans::new();
-    for number in 0..OF_ONE_TAG {
+    let mut timings = Timings::new();
+    for number in 0..KEYS_OF_ONE_TAG {
         let name = format!("{{tag}}:{number:016}");
-        spans.time(|| write(&store, &name, number + 1, &[7; 32], None));
+        timings.time(|| write(&store, &name, number + 1, &[7; 32], None));
     }
-    spans.tell("two million keys of one hash tag, sets");
-    let (slot, mut spans, mut from, mut entries) = (slot_of(b"{tag}"), Spans::new(), Some(0), 0);
+    timings.print("two million keys of one hash tag, sets");
+    let slot = slot_of(b"{tag}");
+    let mut timings = Timings::new();
+    let mut from = Some(0);
+    let mut entries = 0;
     while let Some(hash) = from {
-        from = spans.time(|| store.lock(slot).scan(slot, hash, 256, &mut |_, _| entries += 1));
+        from = timings.time(|| store.lock(slot).scan(slot, hash, 256, &mut |_, _| entries += 1));
     }
-    assert_eq!(entries, OF_ONE_TAG, "the walk sees every key");
-    spans.tell("the walk over them");
-    let mut spans = Spans::new();
-    let floor = Version { term: 2, clock: OF_ONE_TAG + 1, origin: 1 };
-    spans.time(|| store.lock(slot).set_floor(slot, None, floor));
-    while spans.time(|| store.lock(slot).free_garbage()) {}
-    spans.tell("their flush");
+    assert_eq!(entries, KEYS_OF_ONE_TAG, "the walk sees every key");
+    timings.print("the walk over them");
+    let mut timings = Timings::new();
+    let floor = Version { term: 2, clock: KEYS_OF_ONE_TAG + 1, origin: 1 };
+    timings.time(|| store.lock(slot).set_floor(slot, None, floor));
+    while timings.time(|| store.lock(slot).free_garbage()) {}
+    timings.print("their flush");
 }
 
 /// Frees the blocks of removed values in steps, as a node does.
-fn free(store: &Store, spans: &mut Spans) {
+fn free(store: &Store, timings: &mut Timings) {
     for index in 0..store.shards() {
-        while spans.time(|| store.lock_shard(index).free_garbage()) {}
+        while timings.time(|| store.lock_shard(index).free_garbage()) {}
     }
 }
 
@@ -187,12 +192,14 @@ fn large_values() {
     let blocks = block.repeat(12_000);
     let value = BodyRef::Collection(Kind::Hash, BlocksRef::Encoded(&blocks));
     let store = store(256 << 20);
-    let (mut deleted, mut expired, mut evicted) = (Spans::new(), Spans::new(), Spans::new());
+    let mut deleted = Timings::new();
+    let mut expired = Timings::new();
+    let mut evicted = Timings::new();
     for round in 0..10 {
-        put(&store, "large", 3 * round + 1, (value, None));
-        deleted.time(|| put(&store, "large", 3 * round + 2, (BodyRef::Tombstone, None)));
+        put(&store, "large", 3 * round + 1, value, None);
+        deleted.time(|| put(&store, "large", 3 * round + 2, BodyRef::Tombstone, None));
         free(&store, &mut deleted);
-        put(&store, "large", 3 * round + 3, (value, Some(DUE)));
+        put(&store, "large", 3 * round + 3, value, Some(DUE));
         let now = WallMillis(DUE.0 + 1_000);
         for index in 0..store.shards() {
             let sweep =
@@ -203,16 +210,16 @@ fn large_values() {
     }
     for clock in 100..300 {
         let name = format!("large:{}", clock % 50);
-        put(&store, &name, clock, (value, None));
+        put(&store, &name, clock, value, None);
         for small in 0..1_000 {
             let name = format!("small:{clock}:{small}");
             evicted.time(|| write(&store, &name, clock, &[7; 1_000], None));
         }
         free(&store, &mut evicted);
     }
-    deleted.tell("values of a million elements, deleted");
-    expired.tell("the same, expired");
-    evicted.tell("the same, evicted by small ones");
+    deleted.print("values of a million elements, deleted");
+    expired.print("the same, expired");
+    evicted.print("the same, evicted by small ones");
 }
 
 fn main() {

@@ -32,8 +32,8 @@ fn the_level_waits_for_the_last_old_node_and_then_refuses_the_old_release() {
     assert_eq!(cluster.client(0).run(&["SET", "key", "value"]), ok());
     upgrade(&mut cluster, 0);
     let early = cluster.nodes[0].cli(&["cluster", "upgrade"]);
-    let said = String::from_utf8_lossy(&early.stderr);
-    assert!(early.status.code() == Some(1) && said.contains("n1"), "{said}");
+    let stderr = String::from_utf8_lossy(&early.stderr);
+    assert!(early.status.code() == Some(1) && stderr.contains("n1"), "{stderr}");
     assert_eq!(level(&cluster.nodes[0]).unwrap()["waiting_for"], json!(["n1"]));
 
     upgrade(&mut cluster, 1);

@@ -140,7 +140,8 @@ impl Surface {
 
     /// Adds the verbs, the flags and the values of flags that the completions for bash offer.
     fn add_verbs(&mut self, script: &str) {
-        let (mut verb, mut flag) = (String::new(), "");
+        let mut verb = String::new();
+        let mut flag = "";
         for line in script.lines().map(str::trim) {
             let quoted = |prefix| line.strip_prefix(prefix)?.split('"').next();
             if let Some(label) = line.strip_suffix(')').filter(|label| !label.contains(' ')) {

@@ -88,7 +88,8 @@ pub(crate) fn doctor(program: &Path, socket: &Path) -> Value {
 pub(crate) fn add_key(program: &Path, node: &Node) -> Value {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("secret");
-    let (file, socket) = (file.to_str().unwrap(), node.socket());
+    let file = file.to_str().unwrap();
+    let socket = node.socket();
     run(program, &["keygen", "--out", file]);
     let added =
         run(program, &["keys", "add", file, "--json", "--socket", socket.to_str().unwrap()]);

@@ -102,19 +102,21 @@ fn assert_reads(client: &mut Client, release: &str, contents: &Contents) {
 }
 
 #[test]
-fn the_data_folder_of_every_release_opens_whole() {
+fn the_data_folder_of_every_release_opens_without_loss() {
     for release in recorded_releases() {
-        let (cluster, contents) = (opened(&release), contents(&release));
+        let cluster = opened(&release);
+        let contents = contents(&release);
         assert_eq!(identity(&cluster.nodes[0]), contents.identity, "{release}");
         assert_reads(&mut cluster.client(0), &release, &contents);
     }
 }
 
 #[test]
-fn the_dump_payloads_of_every_release_are_restored_whole() {
+fn the_dump_payloads_of_every_release_are_restored() {
     let mut restored = 0;
     for release in recorded_releases() {
-        let (cluster, contents) = (opened(&release), contents(&release));
+        let cluster = opened(&release);
+        let contents = contents(&release);
         let mut client = cluster.client(0);
         for (key, payload) in &contents.dumps {
             let expiry = client.run(&["PEXPIRETIME", key]).int().unwrap().max(0).to_string();

@@ -52,7 +52,7 @@ fn the_recorded_surface_of_every_release_is_still_offered() {
 
 #[test]
 #[ignore = "needs the previous release: tests/releases/run"]
-fn what_the_previous_program_offers_is_still_offered() {
+fn the_surface_of_the_previous_program_is_still_offered() {
     let previous = Surface::of(&released_program());
     assert_eq!(lost(&previous, &Surface::of(Path::new(PROGRAM))), [""; 0]);
 }

@@ -25,7 +25,7 @@ mod source;
 
 /// The modules whose files may call each other in a cycle: they process nested input, or form one
 /// state machine.
-const ONE_OBJECT: &[&str] =
+const CYCLES_ALLOWED: &[&str] =
     &["script/lua", "membership/service", "membership/swim", "store", "peer/quic"];
 
 /// The modules that each module may import, lowest layer first. A row names only earlier rows, so
@@ -206,30 +206,30 @@ const IMPURE: &[&str] = &[
 ];
 
 /// Names that only some files may use. `files` holds prefixes of paths below `src/`.
-struct Only {
-    what: &'static str,
+struct Restriction {
+    message: &'static str,
     names: &'static [&'static str],
     files: &'static [&'static str],
 }
 
-const ONLY: &[Only] = &[
-    Only {
-        what: "a clock is read only in clock.rs",
+const RESTRICTIONS: &[Restriction] = &[
+    Restriction {
+        message: "a clock is read only in clock.rs",
         names: &["Instant::now", "SystemTime::now"],
         files: &["runtime/clock.rs"],
     },
-    Only {
-        what: "tasks are spawned only by tasks.rs",
+    Restriction {
+        message: "tasks are spawned only by tasks.rs",
         names: &["tokio::spawn", "task::spawn", "spawn_local", "spawn_blocking", "JoinSet"],
         files: &["runtime/tasks.rs"],
     },
-    Only {
-        what: "threads are started only by tasks.rs and the node",
+    Restriction {
+        message: "threads are started only by tasks.rs and the node",
         names: &["thread::spawn", "thread::Builder", "thread::scope"],
         files: &["runtime/tasks.rs", "node/"],
     },
-    Only {
-        what: "randomness comes only from rng.rs",
+    Restriction {
+        message: "randomness comes only from rng.rs",
         names: &[
             "SysRng",
             "OsRng",
@@ -243,13 +243,13 @@ const ONLY: &[Only] = &[
         ],
         files: &["runtime/rng.rs"],
     },
-    Only {
-        what: "metrics are declared only in metrics/",
+    Restriction {
+        message: "metrics are declared only in metrics/",
         names: &["counter!", "gauge!", "histogram!", "describe_counter!", "describe_gauge!"],
         files: &["metrics/"],
     },
-    Only {
-        what: "a queue has a bound",
+    Restriction {
+        message: "a queue has a bound",
         names: &["unbounded_channel", "UnboundedSender"],
         files: &[],
     },
@@ -391,15 +391,15 @@ fn purity_faults(file: &Source) -> Vec<String> {
     IMPURE.iter().copied().flat_map(lines).collect()
 }
 
-fn only_faults(file: &Source) -> Vec<String> {
+fn restriction_faults(file: &Source) -> Vec<String> {
     let mut faults = Vec::new();
-    for rule in ONLY {
+    for rule in RESTRICTIONS {
         if rule.files.iter().any(|prefix| file.below_src().starts_with(prefix)) {
             continue;
         }
         for name in rule.names {
             for line in file.lines_with(name) {
-                faults.push(format!("{}:{line}: {name}: {}", file.path, rule.what));
+                faults.push(format!("{}:{line}: {name}: {}", file.path, rule.message));
             }
         }
     }
@@ -441,12 +441,12 @@ fn select_faults(file: &Source) -> Vec<String> {
 fn shape_faults(file: &Source) -> Vec<String> {
     let mut faults = Vec::new();
     if !file.text.starts_with("//! ") {
-        faults.push(format!("{}:1: a file opens with //! and what it is for", file.path));
+        faults.push(format!("{}:1: a file must open with a //! comment on its purpose", file.path));
     }
     let path = Path::new(&file.path);
     let mut parts = path.iter().map(|part| part.to_string_lossy());
     if parts.any(|part| FORBIDDEN_STEMS.contains(&part.trim_end_matches(".rs"))) {
-        faults.push(format!("{}: the name says nothing", file.path));
+        faults.push(format!("{}: the name is too generic", file.path));
     }
     for (number, line) in file.text.lines().enumerate() {
         let open = ["TODO", "FIXME", "XXX"].iter().any(|word| {
@@ -505,7 +505,7 @@ fn the_layer_table_has_no_upward_arrow() {
         for name in *allowed {
             assert!(seen.contains(name), "{module} → {name} points upward");
         }
-        assert!(seen.insert(module), "{module} stands twice");
+        assert!(seen.insert(module), "{module} is listed twice");
     }
     let modules: BTreeSet<String> =
         product().iter().filter(|f| !f.is_root()).map(|f| f.module().to_owned()).collect();
@@ -519,10 +519,10 @@ fn modules_import_only_from_below() {
 }
 
 #[test]
-fn files_of_a_module_call_each_other_in_no_circle() {
+fn calls_between_the_files_of_a_module_form_no_cycle() {
     let files = product();
     let modules: BTreeSet<&str> =
-        files.iter().map(Source::module).filter(|it| !ONE_OBJECT.contains(it)).collect();
+        files.iter().map(Source::module).filter(|it| !CYCLES_ALLOWED.contains(it)).collect();
     let faults = |module: &&str| {
         let of_module: Vec<&Source> = files.iter().filter(|it| it.module() == *module).collect();
         call_faults(&of_module)
@@ -536,8 +536,8 @@ fn pure_modules_do_no_io_and_read_no_clock() {
 }
 
 #[test]
-fn what_has_one_place_stays_there() {
-    assert_tidy(&product().iter().flat_map(only_faults).collect::<Vec<_>>());
+fn restricted_names_appear_only_in_their_files() {
+    assert_tidy(&product().iter().flat_map(restriction_faults).collect::<Vec<_>>());
 }
 
 #[test]

@@ -9,7 +9,7 @@ fn file(path: &str, text: &str) -> Source {
 }
 
 #[test]
-fn code_is_told_from_comments_literals_and_tests() {
+fn code_is_separated_from_comments_literals_and_tests() {
     let text = "//! a\nlet x = \"tokio\"; // tokio\nlet c = '\"'; /* tokio */\nlet r = r#\"to\"kio\"#;\n\
                 fn f<'a>() {}\n#[cfg(test)]\nmod tests {\n    use tokio;\n}\nfn g() {}\n";
     let read = file("src/store/x.rs", text);
@@ -37,7 +37,7 @@ fn an_upward_import_is_found() {
 }
 
 #[test]
-fn a_circle_of_calls_is_found() {
+fn a_cycle_of_calls_is_found() {
     let door = "struct Door;\nimpl Door {\n    fn open(&self) {\n        self.turn();\n    }\n}\n";
     let key = "use super::door::Door;\nimpl Door {\n    fn turn(&self) {}\n}\n";
     let back = "use super::door::Door;\nimpl Door {\n    fn turn(&self) {\n        self.open();\n    }\n}\n";
@@ -58,7 +58,7 @@ fn io_in_a_core_is_found() {
 }
 
 #[test]
-fn what_is_out_of_its_place_is_found() {
+fn a_restricted_name_in_another_file_is_found() {
     for line in [
         "let t = Instant::now();",
         "tokio::spawn(f);",
@@ -68,9 +68,9 @@ fn what_is_out_of_its_place_is_found() {
         "mpsc::unbounded_channel();",
         "unsafe { f() }",
     ] {
-        assert_eq!(only_faults(&file("src/server/x.rs", line)).len(), 1, "{line}");
+        assert_eq!(restriction_faults(&file("src/server/x.rs", line)).len(), 1, "{line}");
     }
-    assert_eq!(only_faults(&file("src/runtime/clock.rs", "Instant::now()")).len(), 0);
+    assert_eq!(restriction_faults(&file("src/runtime/clock.rs", "Instant::now()")).len(), 0);
 }
 
 #[test]

@@ -70,7 +70,8 @@ fn lex(text: &str) -> (String, Vec<(usize, String)>) {
     let chars: Vec<char> = text.chars().collect();
     let mut code = String::with_capacity(text.len());
     let mut strings = Vec::new();
-    let (mut at, mut line) = (0, 1);
+    let mut at = 0;
+    let mut line = 1;
     while at < chars.len() {
         let end = token_end(&chars, at);
         let token = &chars[at..end.max(at + 1)];
@@ -147,7 +148,8 @@ fn literal_text(token: &[char]) -> Option<String> {
 /// are in other files.
 fn without_tests(code: &str) -> (String, BTreeSet<usize>, Vec<String>) {
     let mut kept = String::new();
-    let (mut lines, mut children) = (BTreeSet::new(), Vec::new());
+    let mut lines = BTreeSet::new();
+    let mut children = Vec::new();
     let mut depth_inside: Option<usize> = None;
     let mut marked = false;
     for (number, line) in code.lines().enumerate() {

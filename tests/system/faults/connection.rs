@@ -7,13 +7,13 @@ use std::time::Duration;
 use crate::support::resp::{Client, Reply};
 
 /// The timeout for connecting.
-const CONNECTING_MAX: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for one reply. It is longer than the deadline of a command.
-const REPLY_MAX: Duration = Duration::from_secs(3);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The reason why a command has no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Broken {
+pub(crate) enum ConnectionFailure {
     /// The command was not sent: connecting failed, or the node had closed the connection.
     Unsent,
     /// The command was sent, and the connection broke or timed out.
@@ -34,36 +34,36 @@ impl Connection {
     }
 
     /// Switches to the given node.
-    pub(crate) fn go_to(&mut self, node: usize) {
+    pub(crate) fn switch_to(&mut self, node: usize) {
         self.node = node;
         self.client = None;
     }
 
     /// Switches to the next node.
-    pub(crate) fn go_on(&mut self) {
-        self.go_to((self.node + 1) % self.addresses.len());
+    pub(crate) fn switch_to_next(&mut self) {
+        self.switch_to((self.node + 1) % self.addresses.len());
     }
 
     /// Runs one command at the current node.
-    pub(crate) fn run(&mut self, args: &[&str]) -> Result<Reply, Broken> {
+    pub(crate) fn run(&mut self, args: &[&str]) -> Result<Reply, ConnectionFailure> {
         if let Some(client) = &self.client
             && client.is_closed().unwrap_or(true)
         {
             self.client = None;
-            return Err(Broken::Unsent);
+            return Err(ConnectionFailure::Unsent);
         }
         let client = match &mut self.client {
             Some(client) => client,
             none => {
                 let address = self.addresses[self.node];
-                let made = Client::try_connect_within(address, CONNECTING_MAX, REPLY_MAX);
-                none.insert(made.map_err(|_| Broken::Unsent)?)
+                let connected = Client::try_connect_within(address, CONNECT_TIMEOUT, REPLY_TIMEOUT);
+                none.insert(connected.map_err(|_| ConnectionFailure::Unsent)?)
             }
         };
         let reply = client.try_run(args);
         if reply.is_err() {
             self.client = None;
         }
-        reply.map_err(|_| Broken::Sent)
+        reply.map_err(|_| ConnectionFailure::Sent)
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct Counts {
     /// Connections that were refused, or found closed before a command was sent.
     pub(crate) unsent: usize,
     /// Reads of a counter that returned less than an earlier read by the same client.
-    pub(crate) went_back: usize,
+    pub(crate) decreased: usize,
     failed: BTreeMap<String, usize>,
     unknown: BTreeMap<String, usize>,
     repeated: BTreeMap<String, usize>,
@@ -67,7 +67,7 @@ impl Counts {
         self.unknown_by_connection += other.unknown_by_connection;
         self.lost += other.lost;
         self.unsent += other.unsent;
-        self.went_back += other.went_back;
+        self.decreased += other.decreased;
         let added = [
             (&mut self.failed, other.failed),
             (&mut self.unknown, other.unknown),
@@ -131,7 +131,9 @@ pub(crate) fn ms(time: Duration) -> String {
 impl fmt::Display for Latencies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let of = |times: &[Duration], percent| ms(percentile(times, percent));
-        let (all, after, worst) = (&self.all, &self.after, &self.worst);
+        let all = &self.all;
+        let after = &self.after;
+        let worst = &self.worst;
         write!(f, "p50 {} p99 {} worst {} ms", of(all, 50), of(all, 99), of(all, 100))?;
         if !worst.is_empty() {
             write!(

@@ -5,15 +5,15 @@ use std::fmt;
 use std::sync::Mutex;
 
 /// The largest number of cases of one kind that are printed.
-const TOLD_MAX: usize = 12;
+const PRINTED_MAX: usize = 12;
 
 /// The kind of a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub(crate) enum Violation {
     /// An acknowledged value is missing, or the key has another value.
     Missing,
     /// A deleted key has reappeared.
-    Back,
+    Resurrected,
     /// A counter has an impossible value, or has decreased.
     Counter,
     /// A claim was granted twice, or is held by a client that was not granted it.
@@ -24,14 +24,14 @@ pub(crate) enum Kind {
     Reply,
 }
 
-impl Kind {
+impl Violation {
     const ALL: [Self; 6] =
-        [Self::Missing, Self::Back, Self::Counter, Self::Claim, Self::Stale, Self::Reply];
+        [Self::Missing, Self::Resurrected, Self::Counter, Self::Claim, Self::Stale, Self::Reply];
 
     const fn name(self) -> &'static str {
         match self {
             Self::Missing => "missing or wrong",
-            Self::Back => "deleted and back",
+            Self::Resurrected => "deleted and back",
             Self::Counter => "wrong counters",
             Self::Claim => "granted twice",
             Self::Stale => "stale reads",
@@ -43,38 +43,38 @@ impl Kind {
 /// The violations that all clients have found.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    cases: Mutex<BTreeMap<Kind, Vec<String>>>,
+    cases: Mutex<BTreeMap<Violation, Vec<String>>>,
 }
 
 impl Findings {
     /// Records one violation.
-    pub(crate) fn note(&self, kind: Kind, case: String) {
-        self.cases.lock().expect("nobody panics with it").entry(kind).or_default().push(case);
+    pub(crate) fn record(&self, kind: Violation, case: String) {
+        self.cases.lock().expect("the lock is not poisoned").entry(kind).or_default().push(case);
     }
 
     /// Returns the kind of each violation.
-    pub(crate) fn kinds(&self) -> Vec<Kind> {
-        let cases = self.cases.lock().expect("nobody panics with it");
+    pub(crate) fn kinds(&self) -> Vec<Violation> {
+        let cases = self.cases.lock().expect("the lock is not poisoned");
         cases.iter().flat_map(|(kind, cases)| vec![*kind; cases.len()]).collect()
     }
 
     /// Panics with the first cases of each kind, if there is any violation.
     pub(crate) fn assert_none(&self) {
-        let cases = self.cases.lock().expect("nobody panics with it");
-        let told: Vec<String> = cases
+        let cases = self.cases.lock().expect("the lock is not poisoned");
+        let printed: Vec<String> = cases
             .iter()
             .flat_map(|(kind, cases)| {
-                cases.iter().take(TOLD_MAX).map(|case| format!("{}: {case}", kind.name()))
+                cases.iter().take(PRINTED_MAX).map(|case| format!("{}: {case}", kind.name()))
             })
             .collect();
-        assert!(told.is_empty(), "promises were broken:\n{}", told.join("\n"));
+        assert!(printed.is_empty(), "guarantees were violated:\n{}", printed.join("\n"));
     }
 }
 
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let cases = self.cases.lock().expect("nobody panics with it");
-        let counted = Kind::ALL
+        let cases = self.cases.lock().expect("the lock is not poisoned");
+        let counted = Violation::ALL
             .map(|kind| format!("{} {}", kind.name(), cases.get(&kind).map_or(0, Vec::len)));
         f.write_str(&counted.join(", "))
     }

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::connection::{Broken, Connection};
+use super::connection::{Connection, ConnectionFailure};
 use super::figures::{Counts, Sample};
-use super::findings::{Findings, Kind};
-use super::story::{Act, COUNTERS, Claims, Story, Told, counter_key};
+use super::findings::{Findings, Violation};
+use super::history::{COUNTERS, Claims, CommandOutcome, History, Operation, counter_key};
 use crate::support::now;
 use crate::support::resp::Reply;
 
@@ -30,7 +30,7 @@ const WRITE_EVERY: Duration = Duration::from_millis(4);
 /// The interval between a client's reads.
 const READ_EVERY: Duration = Duration::from_millis(5);
 /// How long a client keeps retrying a command.
-const REPEATING_MAX: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between two attempts of a command.
 const BACK_OFF: Duration = Duration::from_millis(3);
 
@@ -39,18 +39,18 @@ const LATE_MAX: Duration = Duration::from_millis(20);
 
 /// Sleeps, to pace a client or to let a fault last.
 #[expect(clippy::disallowed_methods, reason = "clients are paced, and faults have a length")]
-pub(crate) fn pass(time: Duration) {
+pub(crate) fn sleep(time: Duration) {
     std::thread::sleep(time);
 }
 
 /// The state that all clients share.
 #[derive(Debug)]
-struct Shared {
+struct LoadState {
     addresses: Arc<[SocketAddr]>,
     stopped: AtomicBool,
     /// Incremented when the clients should spread over the nodes again.
-    calls: AtomicUsize,
-    homes: Mutex<Vec<usize>>,
+    spread_generation: AtomicUsize,
+    target_nodes: Mutex<Vec<usize>>,
     claims: Claims,
     /// The number of acknowledged increments of each counter.
     counters: Vec<AtomicI64>,
@@ -62,15 +62,15 @@ struct Shared {
 
 /// The running clients.
 pub(crate) struct Load {
-    shared: Arc<Shared>,
-    writers: Vec<JoinHandle<(Story, Counts)>>,
+    shared: Arc<LoadState>,
+    writers: Vec<JoinHandle<(History, Counts)>>,
     readers: Vec<JoinHandle<Counts>>,
 }
 
 /// The histories and statistics of a finished load.
-pub(crate) struct Done {
+pub(crate) struct LoadResult {
     /// One history for each writer.
-    pub(crate) stories: Vec<Story>,
+    pub(crate) histories: Vec<History>,
     /// The claims of all writers.
     pub(crate) claims: Claims,
     /// The statistics of writes.
@@ -88,11 +88,11 @@ impl Load {
         nodes: usize,
         findings: Arc<Findings>,
     ) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(LoadState {
             addresses,
             stopped: AtomicBool::new(false),
-            calls: AtomicUsize::new(0),
-            homes: Mutex::new((0..nodes).collect()),
+            spread_generation: AtomicUsize::new(0),
+            target_nodes: Mutex::new((0..nodes).collect()),
             claims: Claims::default(),
             counters: (0..WRITERS * COUNTERS).map(|_| AtomicI64::new(0)).collect(),
             published: Mutex::default(),
@@ -118,18 +118,19 @@ impl Load {
 
     /// Spreads the clients over these nodes again.
     pub(crate) fn spread(&self, nodes: &[usize]) {
-        *self.shared.homes.lock().expect("nobody panics with it") = nodes.to_vec();
-        self.shared.calls.fetch_add(1, Ordering::Release);
+        *self.shared.target_nodes.lock().expect("the lock is not poisoned") = nodes.to_vec();
+        self.shared.spread_generation.fetch_add(1, Ordering::Release);
     }
 
     /// Stops each client after its current command.
-    pub(crate) fn stop(mut self) -> Done {
+    pub(crate) fn stop(mut self) -> LoadResult {
         self.shared.stopped.store(true, Ordering::Relaxed);
-        let (mut stories, mut writes, mut reads) =
-            (Vec::new(), Counts::default(), Counts::default());
+        let mut histories = Vec::new();
+        let mut writes = Counts::default();
+        let mut reads = Counts::default();
         for writer in self.writers.drain(..) {
-            let (story, counts) = writer.join().expect("a writer does not panic");
-            stories.push(story);
+            let (history, counts) = writer.join().expect("a writer does not panic");
+            histories.push(history);
             writes.add(counts);
         }
         for reader in self.readers.drain(..) {
@@ -139,7 +140,7 @@ impl Load {
         drop(self);
         let shared = Arc::into_inner(shared).expect("all clients have ended");
         let time = now().saturating_duration_since(shared.began);
-        Done { stories, claims: shared.claims, writes, reads, time }
+        LoadResult { histories, claims: shared.claims, writes, reads, time }
     }
 }
 
@@ -147,10 +148,10 @@ impl Drop for Load {
     fn drop(&mut self) {
         self.shared.stopped.store(true, Ordering::Relaxed);
         for writer in self.writers.drain(..) {
-            let _of_a_test_that_failed = writer.join();
+            let _test_already_failed = writer.join();
         }
         for reader in self.readers.drain(..) {
-            let _of_a_test_that_failed = reader.join();
+            let _test_already_failed = reader.join();
         }
     }
 }
@@ -158,29 +159,30 @@ impl Drop for Load {
 /// One client.
 struct Worker {
     number: usize,
-    shared: Arc<Shared>,
+    shared: Arc<LoadState>,
     rng: StdRng,
     connection: Connection,
-    calls: usize,
+    spread_generation: usize,
     counts: Counts,
 }
 
 impl Worker {
-    fn new(number: usize, shared: Arc<Shared>) -> Self {
+    fn new(number: usize, shared: Arc<LoadState>) -> Self {
         let connection = Connection::new(Arc::clone(&shared.addresses), number % 3);
         let rng = StdRng::seed_from_u64(number as u64);
-        Self { number, shared, rng, connection, calls: 0, counts: Counts::default() }
+        Self { number, shared, rng, connection, spread_generation: 0, counts: Counts::default() }
     }
 
     /// Calls `once` at regular intervals until the clients are stopped.
     fn paced(&mut self, every: Duration, mut once: impl FnMut(&mut Self)) {
         let mut due = now();
         while !self.shared.stopped.load(Ordering::Relaxed) {
-            let calls = self.shared.calls.load(Ordering::Acquire);
-            if calls != self.calls {
-                self.calls = calls;
-                let homes = self.shared.homes.lock().expect("nobody panics with it");
-                self.connection.go_to(homes[self.number % homes.len()]);
+            let spread_generation = self.shared.spread_generation.load(Ordering::Acquire);
+            if spread_generation != self.spread_generation {
+                self.spread_generation = spread_generation;
+                let target_nodes =
+                    self.shared.target_nodes.lock().expect("the lock is not poisoned");
+                self.connection.switch_to(target_nodes[self.number % target_nodes.len()]);
             }
             once(self);
             due += every;
@@ -188,29 +190,29 @@ impl Worker {
             if ahead.is_zero() && due.elapsed() > LATE_MAX {
                 due = now();
             }
-            pass(ahead);
+            sleep(ahead);
         }
     }
 
-    fn write_all(mut self, client: usize) -> (Story, Counts) {
+    fn write_all(mut self, client: usize) -> (History, Counts) {
         let shared = Arc::clone(&self.shared);
-        let mut story = Story::new(client);
+        let mut history = History::new(client);
         self.paced(WRITE_EVERY, |worker| {
-            let act = story.next_act(&mut worker.rng, &shared.claims);
-            let told = worker.write(&act);
-            story.note(&act, told, &shared.claims, &shared.findings);
-            match (&act, told) {
-                (Act::Once(key, value), Told::Done(_)) => {
-                    let mut published = shared.published.lock().expect("nobody panics with it");
+            let operation = history.next_operation(&mut worker.rng, &shared.claims);
+            let outcome = worker.write(&operation);
+            history.record(&operation, outcome, &shared.claims, &shared.findings);
+            match (&operation, outcome) {
+                (Operation::Once(key, value), CommandOutcome::Done(_)) => {
+                    let mut published = shared.published.lock().expect("the lock is not poisoned");
                     published.push((key.clone(), value.clone()));
                 }
-                (Act::Increment(number, _), Told::Done(_)) => {
+                (Operation::Increment(number, _), CommandOutcome::Done(_)) => {
                     shared.counters[client * COUNTERS + number].fetch_add(1, Ordering::Release);
                 }
                 _ => {}
             }
         });
-        (story, self.counts)
+        (history, self.counts)
     }
 
     fn read_all(mut self) -> Counts {
@@ -228,7 +230,7 @@ impl Worker {
 
     /// Reads a counter, which must not be below its acknowledged increments. A value below this
     /// client's previous read is only counted.
-    fn read_counter(&mut self, shared: &Shared, seen: &mut BTreeMap<usize, i64>) {
+    fn read_counter(&mut self, shared: &LoadState, seen: &mut BTreeMap<usize, i64>) {
         let counter = self.rng.random_range(0..shared.counters.len());
         let acknowledged = shared.counters[counter].load(Ordering::Acquire);
         let key = counter_key(counter / COUNTERS, counter % COUNTERS);
@@ -237,24 +239,28 @@ impl Worker {
             Reply::Bulk(None) => 0,
             other => match other.text().and_then(|text| text.parse().ok()) {
                 Some(number) => number,
-                None => return shared.findings.note(Kind::Reply, format!("GET {key}: {other:?}")),
+                None => {
+                    return shared
+                        .findings
+                        .record(Violation::Reply, format!("GET {key}: {other:?}"));
+                }
             },
         };
         let at = shared.began.elapsed();
         if found < acknowledged {
             let case = format!("{key} was read as {found} after {acknowledged}, at {at:?}");
-            shared.findings.note(Kind::Stale, case);
+            shared.findings.record(Violation::Stale, case);
         }
         let before = seen.insert(counter, found).unwrap_or(0);
         if found < before {
-            self.counts.went_back += 1;
+            self.counts.decreased += 1;
         }
     }
 
     /// Reads one of the keys that are written once.
-    fn read_published(&mut self, shared: &Shared) {
+    fn read_published(&mut self, shared: &LoadState) {
         let some = {
-            let published = shared.published.lock().expect("nobody panics with it");
+            let published = shared.published.lock().expect("the lock is not poisoned");
             let length = published.len();
             (length > 0).then(|| published[self.rng.random_range(0..length)].clone())
         };
@@ -262,69 +268,74 @@ impl Worker {
         let Some(reply) = self.read(&key) else { return };
         if reply.text().as_ref() != Some(&value) {
             let at = shared.began.elapsed();
-            shared.findings.note(Kind::Stale, format!("{key} was read as {reply:?}, at {at:?}"));
+            shared
+                .findings
+                .record(Violation::Stale, format!("{key} was read as {reply:?}, at {at:?}"));
         }
     }
 
     fn read(&mut self, key: &str) -> Option<Reply> {
-        let (told, reply) = self.perform(&["GET", key], true);
-        reply.filter(|_| told != Told::NotExecuted && told != Told::Unknown)
+        let (outcome, reply) = self.perform(&["GET", key], true);
+        reply.filter(|_| {
+            outcome != CommandOutcome::NotExecuted && outcome != CommandOutcome::Unknown
+        })
     }
 
-    fn write(&mut self, act: &Act) -> Told {
-        self.perform(&act.args(), act.is_repeatable()).0
+    fn write(&mut self, operation: &Operation) -> CommandOutcome {
+        self.perform(&operation.args(), operation.is_idempotent()).0
     }
 
     /// Runs a command, with retries, and returns its outcome and its last reply.
-    fn perform(&mut self, args: &[&str], repeatable: bool) -> (Told, Option<Reply>) {
+    fn perform(&mut self, args: &[&str], idempotent: bool) -> (CommandOutcome, Option<Reply>) {
         let began = now();
-        let mut perhaps = false;
-        let (mut told, reply) = loop {
+        let mut may_have_run = false;
+        let (mut outcome, reply) = loop {
             let tried = self.connection.run(args);
-            let late = began.elapsed() > REPEATING_MAX;
+            let late = began.elapsed() > RETRY_TIMEOUT;
             match tried {
                 Ok(reply) => {
-                    let told = self.judge(args, &reply, late);
-                    if let Some(told) = told {
-                        break (told, Some(reply));
+                    let outcome = self.classify(args, &reply, late);
+                    if let Some(outcome) = outcome {
+                        break (outcome, Some(reply));
                     }
                 }
-                Err(Broken::Unsent) => {
+                Err(ConnectionFailure::Unsent) => {
                     self.counts.unsent += 1;
-                    self.connection.go_on();
+                    self.connection.switch_to_next();
                     if late {
                         self.counts.failed("no node");
-                        break (Told::NotExecuted, None);
+                        break (CommandOutcome::NotExecuted, None);
                     }
                 }
-                Err(Broken::Sent) => {
+                Err(ConnectionFailure::Sent) => {
                     self.counts.lost += 1;
-                    self.connection.go_on();
-                    perhaps = true;
-                    if !repeatable || late {
+                    self.connection.switch_to_next();
+                    may_have_run = true;
+                    if !idempotent || late {
                         self.counts.unknown_by_connection += 1;
-                        break (Told::Unknown, None);
+                        break (CommandOutcome::Unknown, None);
                     }
                     continue;
                 }
             }
-            pass(BACK_OFF);
+            sleep(BACK_OFF);
         };
-        if perhaps && told == Told::NotExecuted {
-            told = Told::Unknown;
+        if may_have_run && outcome == CommandOutcome::NotExecuted {
+            outcome = CommandOutcome::Unknown;
         }
-        let (began, ended) = (began - self.shared.began, self.shared.began.elapsed());
-        let done = !matches!(told, Told::NotExecuted | Told::Unknown);
+        let began = began - self.shared.began;
+        let ended = self.shared.began.elapsed();
+        let done = !matches!(outcome, CommandOutcome::NotExecuted | CommandOutcome::Unknown);
         self.counts.samples.push(Sample { began, ended, done });
-        (told, reply)
+        (outcome, reply)
     }
 
     /// Classifies a reply. Returns `None` if the command should be retried.
-    fn judge(&mut self, args: &[&str], reply: &Reply, late: bool) -> Option<Told> {
+    fn classify(&mut self, args: &[&str], reply: &Reply, late: bool) -> Option<CommandOutcome> {
         let text = match reply {
-            Reply::Int(number) => return Some(Told::Done(*number)),
-            Reply::Bulk(None) if args[0] == "SET" => return Some(Told::Refused),
-            Reply::Simple(_) | Reply::Bulk(_) => return Some(Told::Done(0)),
+            Reply::Int(number) => return Some(CommandOutcome::Done(*number)),
+            Reply::Bulk(None) if args[0] == "SET" => return Some(CommandOutcome::Refused),
+            Reply::Simple(_) | Reply::Bulk(_) => return Some(CommandOutcome::Done(0)),
             Reply::Error(text) => text.as_str(),
             Reply::Array(_) => "an array",
         };
@@ -333,21 +344,21 @@ impl Worker {
             "TRYAGAIN" | "CLUSTERDOWN" | "LOADING" if !late => {
                 self.counts.repeated(prefix);
                 if prefix != "TRYAGAIN" {
-                    self.connection.go_on();
+                    self.connection.switch_to_next();
                 }
                 None
             }
             "TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "NOREPLICAS" => {
                 self.counts.failed(prefix);
-                Some(Told::NotExecuted)
+                Some(CommandOutcome::NotExecuted)
             }
             _ if text.starts_with("ERR outcome unknown") => {
                 self.counts.unknown(text.trim_start_matches("ERR outcome unknown: "));
-                Some(Told::Unknown)
+                Some(CommandOutcome::Unknown)
             }
             _ => {
-                self.shared.findings.note(Kind::Reply, format!("{args:?}: {text}"));
-                Some(Told::Unknown)
+                self.shared.findings.record(Violation::Reply, format!("{args:?}: {text}"));
+                Some(CommandOutcome::Unknown)
             }
         }
     }

@@ -19,15 +19,15 @@
 mod connection;
 mod figures;
 mod findings;
+mod history;
 mod load;
 mod proof;
 mod scenario;
-mod story;
 
 use std::time::Duration;
 
-use load::pass;
-use scenario::{NODES, Scenario, asked};
+use load::sleep;
+use scenario::{NODES, Scenario, env_number};
 
 use crate::support::{namespace, now};
 
@@ -40,19 +40,19 @@ const ALL: [usize; NODES] = [0, 1, 2];
 
 /// Returns the node that each round hits. `CHICKADEE_ROUNDS` overrides the number of `rounds`.
 fn victims(rounds: usize) -> impl Iterator<Item = usize> {
-    let rounds = asked("CHICKADEE_ROUNDS", rounds as u64);
+    let rounds = env_number("CHICKADEE_ROUNDS", rounds as u64);
     ALL.into_iter().cycle().take(usize::try_from(rounds).expect("a small number"))
 }
 
 #[test]
 #[ignore = "takes a minute or more"]
-fn killed_nodes_cost_nothing_acknowledged_where_shortfall_is_accepted() {
+fn kills_lose_no_acknowledged_write_where_shortfall_is_accepted() {
     kill_in_turn("accept");
 }
 
 #[test]
 #[ignore = "takes a minute or more"]
-fn killed_nodes_cost_nothing_acknowledged_where_shortfall_is_an_error() {
+fn kills_lose_no_acknowledged_write_where_shortfall_is_an_error() {
     kill_in_turn("error");
 }
 
@@ -61,14 +61,14 @@ fn kill_in_turn(shortfall: &str) {
     let mut scenario = Scenario::new("kill -9 of each node in turn", shortfall);
     scenario.start_load();
     for victim in victims(2 * NODES) {
-        scenario.work_in_order(&ALL);
+        scenario.run_healthy(&ALL);
         scenario.fault();
         scenario.cluster.nodes[victim].kill();
-        pass(DOWN);
+        sleep(DOWN);
         scenario.cluster.nodes[victim].start();
         scenario.settle(&ALL);
     }
-    scenario.work_in_order(&ALL);
+    scenario.run_healthy(&ALL);
     scenario.finish(&ALL);
 }
 
@@ -87,15 +87,15 @@ fn restarts_in_turn_cost_nothing_where_shortfall_is_an_error() {
 /// Stops each node gracefully in turn and restarts it, with a large data set.
 fn restart_in_turn(shortfall: &str) {
     let mut scenario = Scenario::new("restart of each node in turn", shortfall);
-    let bytes = scenario.write_before(LOADED);
+    let bytes = scenario.preload(LOADED);
     let of_a_node = bytes * 2 / NODES;
     scenario.start_load();
     for number in victims(NODES) {
-        scenario.work_in_order(&ALL);
+        scenario.run_healthy(&ALL);
         let before: Vec<f64> = ALL.iter().map(|node| scenario.received(*node)).collect();
         scenario.fault();
         let code = scenario.cluster.nodes[number].terminate();
-        assert_eq!(code, Some(0), "node {number} stops in good order");
+        assert_eq!(code, Some(0), "node {number} stops gracefully");
         let stopped = scenario.since_fault();
         scenario.cluster.nodes[number].start();
         scenario.settle(&ALL);
@@ -106,15 +106,15 @@ fn restart_in_turn(shortfall: &str) {
             .enumerate()
             .map(|(node, (after, before))| if node == number { after } else { after - before })
             .sum();
-        #[expect(clippy::cast_precision_loss, reason = "a share is told, not counted")]
+        #[expect(clippy::cast_precision_loss, reason = "the share is only printed")]
         let share = moved / of_a_node as f64 * 100.0;
-        scenario.tell(&format!(
+        scenario.add_note(&format!(
             "restart of node {number}: stopped after {} ms, {moved} bytes moved, {share:.3} % of the \
              {of_a_node} bytes of its data",
             figures::ms(stopped)
         ));
     }
-    scenario.work_in_order(&ALL);
+    scenario.run_healthy(&ALL);
     scenario.finish(&ALL);
 }
 
@@ -134,81 +134,81 @@ fn joining_and_leaving_cost_nothing_where_shortfall_is_an_error() {
 fn join_and_leave(shortfall: &str) {
     let mut scenario = Scenario::new("a fourth node joins, two leave", shortfall);
     scenario.start_load();
-    scenario.work_in_order(&ALL);
+    scenario.run_healthy(&ALL);
     scenario.fault();
     let joiner = scenario.add();
     scenario.settle(&[0, 1, 2, joiner]);
-    scenario.work_in_order(&[0, 1, 2, joiner]);
+    scenario.run_healthy(&[0, 1, 2, joiner]);
     for (leaver, rest) in [(1, &[0, 2, joiner][..]), (joiner, &[0, 2])] {
         scenario.fault();
         let node = &mut scenario.cluster.nodes[leaver];
         let left = node.cli(&["leave"]);
         assert!(left.status.success(), "{}", String::from_utf8_lossy(&left.stderr));
-        assert_eq!(node.wait_exit(), Some(0), "who leaves ends in good order");
+        assert_eq!(node.wait_exit(), Some(0), "a leaving node exits successfully");
         scenario.settle(rest);
-        scenario.work_in_order(rest);
+        scenario.run_healthy(rest);
     }
     scenario.finish(&[0, 2]);
 }
 
 #[test]
 #[ignore = "takes a minute or more"]
-fn a_stopped_node_does_nothing_old_when_it_goes_on_where_shortfall_is_accepted() {
+fn a_resumed_node_runs_no_old_command_where_shortfall_is_accepted() {
     stop_and_continue("accept");
 }
 
 #[test]
 #[ignore = "takes a minute or more"]
-fn a_stopped_node_does_nothing_old_when_it_goes_on_where_shortfall_is_an_error() {
+fn a_resumed_node_runs_no_old_command_where_shortfall_is_an_error() {
     stop_and_continue("error");
 }
 
 /// Suspends and resumes each node in turn. Clients reconnect to it while it is suspended.
 fn stop_and_continue(shortfall: &str) {
-    let mut scenario = Scenario::new("each node in turn stands still", shortfall);
+    let mut scenario = Scenario::new("each node in turn is stalled", shortfall);
     scenario.start_load();
-    let part = Duration::from_secs(asked("CHICKADEE_SECONDS", 12)) / 3;
+    let part = Duration::from_secs(env_number("CHICKADEE_SECONDS", 12)) / 3;
     for stopped in victims(NODES) {
-        scenario.work_in_order(&ALL);
+        scenario.run_healthy(&ALL);
         scenario.fault();
         scenario.cluster.nodes[stopped].signal("STOP");
-        pass(part);
+        sleep(part);
         // Their commands now wait in its sockets until it resumes.
         for _ in 0..2 {
             scenario.spread(&ALL);
-            pass(part);
+            sleep(part);
         }
         scenario.fault();
         scenario.spread(&ALL);
         scenario.cluster.nodes[stopped].signal("CONT");
         scenario.settle(&ALL);
     }
-    scenario.work_in_order(&ALL);
+    scenario.run_healthy(&ALL);
     scenario.finish(&ALL);
 }
 
 #[test]
 #[ignore = "takes a minute or more, and root"]
-fn a_node_not_heard_for_moments_counts_right_where_shortfall_is_accepted() {
+fn brief_packet_loss_keeps_counters_exact_where_shortfall_is_accepted() {
     drop_datagrams("accept");
 }
 
 #[test]
 #[ignore = "takes a minute or more, and root"]
-fn a_node_not_heard_for_moments_counts_right_where_shortfall_is_an_error() {
+fn brief_packet_loss_keeps_counters_exact_where_shortfall_is_an_error() {
     drop_datagrams("error");
 }
 
 /// Drops all datagrams from and to one node for a quarter of each second.
 fn drop_datagrams(shortfall: &str) {
     if !namespace::is_inside() {
-        let _turn = scenario::turn();
+        let _exclusive = scenario::exclusive();
         return namespace::run_inside();
     }
     namespace::make_ready();
     let mut scenario = Scenario::new("datagrams of a node lost for 250 ms a second", shortfall);
     scenario.start_load();
-    scenario.work_in_order(&ALL);
+    scenario.run_healthy(&ALL);
     let node = &scenario.cluster.nodes[1];
     let ports = namespace::ports_of(node.pid());
     for which in ["gossip", "peer"] {
@@ -216,18 +216,18 @@ fn drop_datagrams(shortfall: &str) {
     }
     assert!(ports.len() > 2, "{ports:?}: it calls others from ports of their own");
     let mut next = now();
-    for _ in 0..asked("CHICKADEE_SECONDS", 30) {
+    for _ in 0..env_number("CHICKADEE_SECONDS", 30) {
         scenario.fault();
         namespace::drop_datagrams(&ports);
-        pass(Duration::from_millis(250));
+        sleep(Duration::from_millis(250));
         namespace::drop_nothing();
         next += Duration::from_secs(1);
-        pass(next.saturating_duration_since(now()));
+        sleep(next.saturating_duration_since(now()));
     }
     let dropped = namespace::dropped();
     assert!(dropped > 0, "the rules dropped something");
-    scenario.tell(&format!("{dropped} datagrams dropped"));
+    scenario.add_note(&format!("{dropped} datagrams dropped"));
     scenario.settle(&ALL);
-    scenario.work_in_order(&ALL);
+    scenario.run_healthy(&ALL);
     scenario.finish(&ALL);
 }

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::figures::{ms, percentile, sorted};
-use super::findings::{Findings, Kind};
-use super::load::{Done, Load, pass};
-use super::story::Stories;
+use super::findings::{Findings, Violation};
+use super::history::Histories;
+use super::load::{Load, LoadResult, sleep};
 use crate::support::resp::{Client, Reply};
 use crate::support::{Cluster, free_port, now, wait_for};
 
@@ -20,22 +20,22 @@ pub(crate) const NODES: usize = 3;
 /// The largest number of nodes, including a joining one.
 const NODES_MAX: usize = 4;
 /// How long the load runs on a healthy cluster between two faults.
-const IN_ORDER: Duration = Duration::from_secs(2);
+const HEALTHY_PERIOD: Duration = Duration::from_secs(2);
 /// The number of keys in one `MGET` or `MSET`.
-const KEYS_A_READ: usize = 200;
+const KEYS_PER_COMMAND: usize = 200;
 
 /// Serializes the scenarios, because they measure latencies.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// Waits until no other scenario runs, and excludes others until the guard is dropped.
-pub(crate) fn turn() -> MutexGuard<'static, ()> {
+pub(crate) fn exclusive() -> MutexGuard<'static, ()> {
     ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the number in an environment variable, or `default` if it is not set.
-pub(crate) fn asked(name: &str, otherwise: u64) -> u64 {
-    let said = std::env::var(name).ok();
-    said.map_or(otherwise, |text| text.parse().expect("the variable is a number"))
+pub(crate) fn env_number(name: &str, default: u64) -> u64 {
+    let value = std::env::var(name).ok();
+    value.map_or(default, |text| text.parse().expect("the variable is a number"))
 }
 
 /// A cluster under load. The load is dropped first, the nodes next.
@@ -46,7 +46,7 @@ pub(crate) struct Scenario {
     pub(crate) cluster: Cluster,
     addresses: Arc<[SocketAddr]>,
     /// Sockets that reserve the client ports while their nodes are down.
-    _kept: Vec<socket2::Socket>,
+    _reserved: Vec<socket2::Socket>,
     seeds: Vec<u16>,
     /// The keys that were written before the load, with their values.
     loaded: Vec<(String, String)>,
@@ -54,20 +54,20 @@ pub(crate) struct Scenario {
     settled: Vec<Duration>,
     notes: Vec<String>,
     findings: Arc<Findings>,
-    _turn: MutexGuard<'static, ()>,
+    _exclusive: MutexGuard<'static, ()>,
 }
 
 impl Scenario {
     /// Starts three nodes with two copies of each slot. Both copies acknowledge writes.
     pub(crate) fn new(name: &str, shortfall: &str) -> Self {
-        let turn = turn();
+        let exclusive = exclusive();
         let shortfall_setting = format!("cluster.acks_shortfall={shortfall}");
         let settings =
             ["cluster.replicas=2", "cluster.acks=all", &shortfall_setting, "memory.limit=1GiB"];
-        let kept: Vec<socket2::Socket> = (0..NODES_MAX).map(|_| kept_port()).collect();
-        let addresses = kept.iter().map(|socket| {
+        let reserved: Vec<socket2::Socket> = (0..NODES_MAX).map(|_| reserve_port()).collect();
+        let addresses = reserved.iter().map(|socket| {
             let address = socket.local_addr().expect("a bound socket has an address");
-            address.as_socket().expect("it is of the internet's")
+            address.as_socket().expect("it is an IP address")
         });
         let addresses: Arc<[SocketAddr]> = addresses.collect();
         let mut scenario = Self {
@@ -75,14 +75,14 @@ impl Scenario {
             load: None,
             cluster: Cluster::new(&settings),
             addresses,
-            _kept: kept,
+            _reserved: reserved,
             seeds: (0..NODES).map(|_| free_port()).collect(),
             loaded: Vec::new(),
             faults: Vec::new(),
             settled: Vec::new(),
             notes: Vec::new(),
             findings: Arc::default(),
-            _turn: turn,
+            _exclusive: exclusive,
         };
         for number in 0..NODES {
             scenario.add_node(scenario.seeds[number]);
@@ -108,11 +108,11 @@ impl Scenario {
     }
 
     /// Writes `count` keys before the load begins. Returns the total bytes of keys and values.
-    pub(crate) fn write_before(&mut self, count: usize) -> usize {
+    pub(crate) fn preload(&mut self, count: usize) -> usize {
         let pair = |number: usize| (format!("loaded:{number}"), format!("{number:0100}"));
         self.loaded = (0..count).map(pair).collect();
         let mut clients: Vec<Client> = (0..NODES).map(|node| self.cluster.client(node)).collect();
-        for (chunk, pairs) in self.loaded.chunks(KEYS_A_READ).enumerate() {
+        for (chunk, pairs) in self.loaded.chunks(KEYS_PER_COMMAND).enumerate() {
             let words = pairs.iter().flat_map(|(key, value)| [key.as_str(), value.as_str()]);
             let words: Vec<&str> = std::iter::once("MSET").chain(words).collect();
             // A busy machine may refuse the write for a moment. It is safe to retry.
@@ -132,13 +132,13 @@ impl Scenario {
 
     /// Spreads the clients over these nodes again.
     pub(crate) fn spread(&self, nodes: &[usize]) {
-        self.load.as_ref().expect("the load goes on").spread(nodes);
+        self.load.as_ref().expect("the load is running").spread(nodes);
     }
 
     /// Runs the load for a while on these nodes, which must be healthy.
-    pub(crate) fn work_in_order(&self, nodes: &[usize]) {
+    pub(crate) fn run_healthy(&self, nodes: &[usize]) {
         self.spread(nodes);
-        pass(IN_ORDER);
+        sleep(HEALTHY_PERIOD);
     }
 
     /// Records that a fault begins now.
@@ -159,21 +159,21 @@ impl Scenario {
     }
 
     /// Adds a note to the final summary.
-    pub(crate) fn tell(&mut self, note: &str) {
-        self.notes.push(format!("{note}; "));
+    pub(crate) fn add_note(&mut self, text: &str) {
+        self.notes.push(format!("{text}; "));
     }
 
     /// Stops the load, checks every key at each of these nodes, and prints a summary.
-    #[expect(clippy::print_stdout, reason = "what a scenario measured is shown with --nocapture")]
+    #[expect(clippy::print_stdout, reason = "the summary is shown with --nocapture")]
     pub(crate) fn finish(mut self, nodes: &[usize]) {
-        let load = self.load.take().expect("the load goes on");
+        let load = self.load.take().expect("the load is running");
         let began = load.began();
-        let done = load.stop();
+        let result = load.stop();
         self.cluster.wait_agreed(nodes, nodes.len() as u64);
         let equal = now();
         self.wait_equal(nodes);
         let equal = equal.elapsed();
-        let checked = self.check(nodes, &done);
+        let checked = self.check(nodes, &result);
         let faults: Vec<Duration> =
             self.faults.iter().map(|fault| fault.saturating_duration_since(began)).collect();
         let settled = sorted(self.settled.iter().copied());
@@ -183,12 +183,12 @@ impl Scenario {
              after the load; {}{checked} keys read at {} nodes: {}",
             self.name,
             faults.len(),
-            done.time.as_secs_f64(),
-            done.writes,
-            done.writes.latencies(&faults),
-            done.reads,
-            done.reads.latencies(&faults),
-            done.reads.went_back,
+            result.time.as_secs_f64(),
+            result.writes,
+            result.writes.latencies(&faults),
+            result.reads,
+            result.reads.latencies(&faults),
+            result.reads.decreased,
             ms(percentile(&settled, 50)),
             ms(percentile(&settled, 100)),
             ms(equal),
@@ -200,22 +200,22 @@ impl Scenario {
     }
 
     /// Checks every key at every node. Returns the number of keys.
-    fn check(&self, nodes: &[usize], done: &Done) -> usize {
-        let stories = Stories { stories: &done.stories, claims: &done.claims };
-        let keys = stories.keys();
+    fn check(&self, nodes: &[usize], result: &LoadResult) -> usize {
+        let histories = Histories { histories: &result.histories, claims: &result.claims };
+        let keys = histories.keys();
         for node in nodes {
             let mut client = self.cluster.client(*node);
-            for keys in keys.chunks(KEYS_A_READ) {
+            for keys in keys.chunks(KEYS_PER_COMMAND) {
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
                 for (key, found) in keys.iter().zip(read_all(&mut client, &keys)) {
-                    stories.check(key, found.as_deref(), &self.findings);
+                    histories.check(key, found.as_deref(), &self.findings);
                 }
             }
-            for pairs in self.loaded.chunks(KEYS_A_READ) {
+            for pairs in self.loaded.chunks(KEYS_PER_COMMAND) {
                 let keys: Vec<&str> = pairs.iter().map(|(key, _)| key.as_str()).collect();
                 for ((key, value), found) in pairs.iter().zip(read_all(&mut client, &keys)) {
                     if found.as_ref() != Some(value) {
-                        self.findings.note(Kind::Missing, format!("{key} is {found:?}"));
+                        self.findings.record(Violation::Missing, format!("{key} is {found:?}"));
                     }
                 }
             }
@@ -251,12 +251,12 @@ impl Scenario {
     }
 
     /// Copies the nodes' logs to the folder that `CHICKADEE_LOGS` names, if it names one.
-    fn keep_logs(&self) {
+    fn save_logs(&self) {
         let Ok(folder) = std::env::var("CHICKADEE_LOGS") else { return };
         let folder = Path::new(&folder).join(self.name.replace([' ', '(', ')'], "-"));
-        let _as_far_as_possible = fs::create_dir_all(&folder);
+        let _best_effort = fs::create_dir_all(&folder);
         for node in &self.cluster.nodes {
-            let _as_far_as_possible = fs::write(folder.join(&node.name), node.log());
+            let _best_effort = fs::write(folder.join(&node.name), node.log());
         }
     }
 }
@@ -264,7 +264,7 @@ impl Scenario {
 impl Drop for Scenario {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.keep_logs();
+            self.save_logs();
         }
     }
 }
@@ -280,12 +280,12 @@ fn read_all(client: &mut Client, keys: &[&str]) -> Vec<Option<String>> {
 
 /// Reserves a free port with a socket that is bound but does not listen. The system assigns the
 /// port to nobody else, but a node can still bind it explicitly.
-fn kept_port() -> socket2::Socket {
-    let made = || {
+fn reserve_port() -> socket2::Socket {
+    let bind = || {
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
         socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())?;
         std::io::Result::Ok(socket)
     };
-    made().expect("loopback has ports")
+    bind().expect("loopback has ports")
 }

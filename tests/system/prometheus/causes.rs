@@ -8,21 +8,21 @@ use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use super::server::Prometheus;
-use super::{Certificates, REPAIR_OFTEN};
+use super::{Certificates, SHORT_REPAIR_INTERVAL};
 use crate::support::resp::Client;
 use crate::support::{Cluster, PATIENCE, free_port, now, pause, wait_for};
 
 /// The connection limit of a node.
 const CLIENTS: usize = 40;
 /// How long a node stays stalled once it is suspected. It is too short to be declared dead.
-const STILL: Duration = Duration::from_millis(2_500);
+const STALL: Duration = Duration::from_millis(2_500);
 /// The length of each stall of a node that is merely slow.
-const SLOW: Duration = Duration::from_millis(60);
+const BRIEF_STALL: Duration = Duration::from_millis(60);
 /// The timeout for all alerts that a stalled node causes.
-const STANDING_STILL: Duration = Duration::from_mins(4);
+const STALL_ALERTS_TIMEOUT: Duration = Duration::from_mins(4);
 
 /// A cluster of three nodes and the Prometheus that monitors it.
-pub(crate) struct Watched {
+pub(crate) struct MonitoredCluster {
     pub(super) cluster: Cluster,
     prometheus: Prometheus,
     certificates: Certificates,
@@ -30,26 +30,29 @@ pub(crate) struct Watched {
     admin: u16,
 }
 
-impl Watched {
+impl MonitoredCluster {
     /// Starts the nodes with the `extra` settings. The second node refuses writes when it is full.
     /// Returns `None` if Prometheus is not installed.
-    pub(crate) fn start(own: &[&str]) -> Option<Self> {
+    pub(crate) fn start(extra: &[&str]) -> Option<Self> {
         let certificates = Certificates::new();
         let mut settings = certificates.settings();
-        settings.extend(["memory.limit=16MiB", "node.threads=2", REPAIR_OFTEN].map(str::to_owned));
+        settings.extend(
+            ["memory.limit=16MiB", "node.threads=2", SHORT_REPAIR_INTERVAL].map(str::to_owned),
+        );
         settings.push(format!("client.max_clients={CLIENTS}"));
         let settings: Vec<&str> =
-            settings.iter().map(String::as_str).chain(own.iter().copied()).collect();
-        let (mut cluster, admin) = (Cluster::new(&settings), free_port());
+            settings.iter().map(String::as_str).chain(extra.iter().copied()).collect();
+        let mut cluster = Cluster::new(&settings);
+        let admin = free_port();
         cluster.add(&[]);
         cluster.add(&["memory.policy=refuse"]);
         cluster.add(&[&format!("admin.listen=127.0.0.1:{admin}")]);
         cluster.wait_settled(3);
         let prometheus = Prometheus::start(cluster.nodes[0].address("admin"))?;
         prometheus.wait_series("up{job=\"chickadee\"} == 1", 3);
-        let watched = Self { cluster, prometheus, certificates, admin };
-        watched.clear(&[""]);
-        Some(watched)
+        let monitored = Self { cluster, prometheus, certificates, admin };
+        monitored.clear(&[""]);
+        Some(monitored)
     }
 
     /// Returns the firing alerts whose names start with `alert`, or `None` if Prometheus does not
@@ -70,7 +73,8 @@ impl Watched {
 
     /// Repeats `cause` until each of the alerts has been seen firing.
     pub(super) fn fire(&self, alerts: &[&str], mut cause: impl FnMut(&Cluster)) {
-        let (mut left, deadline) = (alerts.to_vec(), now() + PATIENCE);
+        let mut left = alerts.to_vec();
+        let deadline = now() + PATIENCE;
         while !left.is_empty() {
             assert!(now() < deadline, "{left:?} did not fire within {PATIENCE:?}");
             cause(&self.cluster);
@@ -94,12 +98,12 @@ impl Watched {
         }
     }
 
-    pub(crate) fn a_certificate_ends_and_one_is_none(&self) {
+    pub(crate) fn a_certificate_expires_or_is_invalid(&self) {
         let node = &self.cluster.nodes[0];
         self.certificates.issue("1d");
         node.signal("HUP");
         self.fire(&["ChickadeeCertificateEnds"], |_| {});
-        self.certificates.spoil();
+        self.certificates.corrupt();
         node.signal("HUP");
         self.fire(&["ChickadeeConfigReloadFailed"], |_| {});
         self.certificates.issue("30d");
@@ -107,7 +111,7 @@ impl Watched {
         self.clear(&["ChickadeeCertificateEnds", "ChickadeeConfigReloadFailed"]);
     }
 
-    pub(crate) fn too_many_clients_come(&self) {
+    pub(crate) fn too_many_clients_connect(&self) {
         let address = self.cluster.nodes[0].address("client");
         let crowd: Vec<Client> = (0..CLIENTS * 9 / 10).map(|_| Client::connect(address)).collect();
         self.fire(&["ChickadeeConnectionsNearLimit"], |_| {});
@@ -156,7 +160,7 @@ impl Watched {
     }
 
     /// Repeatedly stalls a node under load, until it is suspected and for some seconds more.
-    pub(crate) fn a_node_stands_still(&self) {
+    pub(crate) fn a_node_stalls(&self) {
         let mut load = Load::at(self.cluster.nodes[0].address("client"));
         let mut left = vec![
             "ChickadeePeerSuspect",
@@ -165,21 +169,21 @@ impl Watched {
             "ChickadeeReplicationMissing",
             "ChickadeeOutcomesUnknown",
         ];
-        let deadline = now() + STANDING_STILL;
+        let deadline = now() + STALL_ALERTS_TIMEOUT;
         while !left.is_empty() {
             assert!(now() < deadline, "{left:?} did not fire");
-            let mut look = || {
-                load.go_on();
+            let mut poll = || {
+                load.step();
                 left.retain(|alert| !self.is_firing(alert));
                 let is_alive = "peer=\"n2\",state=\"alive\"";
                 self.cluster.nodes[0].metric("chickadee_peer_state", is_alive) > 0.5
             };
             self.cluster.nodes[2].signal("STOP");
-            wait_for("the node is suspect, or dead", || (!look()).then_some(()));
-            let until = now() + STILL;
-            wait_for("it stands still", || (look() || now() > until).then_some(()));
+            wait_for("the node is suspect, or dead", || (!poll()).then_some(()));
+            let until = now() + STALL;
+            wait_for("the stall is over", || (poll() || now() > until).then_some(()));
             self.cluster.nodes[2].signal("CONT");
-            wait_for("the node is well", || look().then_some(()));
+            wait_for("the node is alive", || poll().then_some(()));
         }
         self.cluster.wait_settled(3);
         self.clear(&[""]);
@@ -192,8 +196,8 @@ impl Watched {
         self.fire(&["ChickadeeSlow"], |_| {
             node.signal("STOP");
             load.send();
-            let until = now() + SLOW;
-            wait_for("it stands still", || (now() > until).then_some(()));
+            let until = now() + BRIEF_STALL;
+            wait_for("the stall is over", || (now() > until).then_some(()));
             node.signal("CONT");
             load.receive();
         });
@@ -209,7 +213,7 @@ impl Watched {
 }
 
 /// The number of commands of each kind that are sent before the first reply is read.
-const AT_ONCE: usize = 32;
+const BATCH: usize = 32;
 
 /// A workload on one connection: reads, increments, and values so large that a few hundred fill a
 /// node.
@@ -224,13 +228,13 @@ impl Load {
     }
 
     /// Sends one batch and reads its replies. Many commands fail while a node is stalled.
-    fn go_on(&mut self) {
+    fn step(&mut self) {
         self.send();
         self.receive();
     }
 
     fn send(&mut self) {
-        for number in 0..AT_ONCE {
+        for number in 0..BATCH {
             let count = format!("count:{number}");
             self.send_large();
             self.client.send(&["INCR", &count]).unwrap();
@@ -239,20 +243,21 @@ impl Load {
     }
 
     fn receive(&mut self) {
-        self.receive_replies(3 * AT_ONCE);
+        self.receive_replies(3 * BATCH);
     }
 
     /// Writes only new large values. Once a node is full, each one evicts another.
     fn fill(&mut self) {
-        for _ in 0..AT_ONCE {
+        for _ in 0..BATCH {
             self.send_large();
         }
-        self.receive_replies(AT_ONCE);
+        self.receive_replies(BATCH);
     }
 
     fn send_large(&mut self) {
         self.number += 1;
-        let (key, value) = (format!("large:{}", self.number), vec![b'v'; 64 * 1024]);
+        let key = format!("large:{}", self.number);
+        let value = vec![b'v'; 64 * 1024];
         self.client.send(&[b"SET".as_slice(), key.as_bytes(), &value]).unwrap();
     }
 

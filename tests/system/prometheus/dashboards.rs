@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::unknown;
+use super::unknown_metrics;
 
 /// The panel types that have no queries.
 const WITHOUT_QUERIES: [&str; 2] = ["row", "alertlist"];
@@ -36,7 +36,7 @@ pub(crate) fn queries(dashboard: &Value) -> Vec<String> {
 }
 
 /// Substitutes the variables of a query.
-pub(crate) fn filled_in(query: &str, cluster: &str, instance: &str) -> String {
+pub(crate) fn substitute(query: &str, cluster: &str, instance: &str) -> String {
     query
         .replace("$cluster", cluster)
         .replace("$instance", instance)
@@ -48,7 +48,8 @@ pub(crate) fn faults(dashboard: &Value) -> Vec<String> {
     let mut faults = Vec::new();
     let mut ids = BTreeSet::new();
     for panel in list(dashboard, "panels") {
-        let (kind, title) = (text(panel, "type"), text(panel, "title"));
+        let kind = text(panel, "type");
+        let title = text(panel, "title");
         if !ids.insert(panel["id"].as_u64().unwrap_or(0)) || title.is_empty() {
             faults.push(format!("{title:?}: another panel has its id, or it has no title"));
         }
@@ -56,24 +57,24 @@ pub(crate) fn faults(dashboard: &Value) -> Vec<String> {
             continue;
         }
         if text(panel, "description").len() < 10 {
-            faults.push(format!("{title}: it does not say what it means"));
+            faults.push(format!("{title}: it has no description"));
         }
         if !WITHOUT_QUERIES.contains(&kind) {
             faults.extend(query_faults(panel).map(|fault| format!("{title}: {fault}")));
         }
     }
-    faults.extend(place_faults(dashboard));
+    faults.extend(layout_faults(dashboard));
     let variables: Vec<&str> =
         list(&dashboard["templating"], "list").iter().map(|it| text(it, "name")).collect();
     for query in queries(dashboard) {
-        faults.extend(unknown(&query).into_iter().map(|name| format!("no metric: {name}")));
+        faults.extend(unknown_metrics(&query).into_iter().map(|name| format!("no metric: {name}")));
         let used = query.split('$').skip(1).map(|rest| {
             let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
             &rest[..end.unwrap_or(rest.len())]
         });
         let is_known = |name: &&str| *name == "__rate_interval" || variables.contains(name);
-        let unknown = used.filter(|name| !is_known(name));
-        faults.extend(unknown.map(|name| format!("no variable: {name} in {query}")));
+        let undefined = used.filter(|name| !is_known(name));
+        faults.extend(undefined.map(|name| format!("no variable: {name} in {query}")));
     }
     faults
 }
@@ -89,10 +90,10 @@ fn query_faults(panel: &Value) -> impl Iterator<Item = String> {
     };
     let found = [
         (ids.len() != targets.len() || ids.contains(""), "two queries have one refId, or one none"),
-        (targets.is_empty(), "it asks nothing"),
+        (targets.is_empty(), "it has no query"),
         (
             !has_source(panel) || !targets.iter().all(has_source),
-            "its data source is not that chosen",
+            "its data source is not the selected one",
         ),
         (targets.iter().any(fixed), "a rate over a fixed time misses points when zoomed out"),
         (
@@ -101,11 +102,11 @@ fn query_faults(panel: &Value) -> impl Iterator<Item = String> {
             "its numbers have no unit",
         ),
     ];
-    found.into_iter().filter(|(is_so, _)| *is_so).map(|(_, fault)| fault.to_owned())
+    found.into_iter().filter(|(applies, _)| *applies).map(|(_, fault)| fault.to_owned())
 }
 
 /// Reports panels that overlap or lie outside the grid.
-fn place_faults(dashboard: &Value) -> Vec<String> {
+fn layout_faults(dashboard: &Value) -> Vec<String> {
     let mut taken = BTreeSet::new();
     let mut faults = Vec::new();
     for panel in list(dashboard, "panels") {
@@ -139,7 +140,7 @@ type Change<'a> = &'a dyn Fn(&mut Value);
 
 #[test]
 fn every_fault_of_a_dashboard_is_found() {
-    let spoil = |change: Change<'_>| {
+    let corrupt = |change: Change<'_>| {
         let mut dashboard = read("overview");
         change(&mut dashboard);
         faults(&dashboard)
@@ -148,9 +149,9 @@ fn every_fault_of_a_dashboard_is_found() {
         ("id", &|it| {
             it["panels"][2]["id"] = it["panels"][1]["id"].clone();
         }),
-        ("does not say", &|it| it["panels"][1]["description"] = json!("")),
+        ("no description", &|it| it["panels"][1]["description"] = json!("")),
         ("refId", &|it| it["panels"][1]["targets"][1]["refId"] = json!("A")),
-        ("asks nothing", &|it| it["panels"][1]["targets"] = json!([])),
+        ("no query", &|it| it["panels"][1]["targets"] = json!([])),
         ("data source", &|it| it["panels"][1]["datasource"] = json!({ "uid": "prom" })),
         ("fixed time", &|it| it["panels"][1]["targets"][0]["expr"] = json!("rate(up[5m])")),
         ("on another panel", &|it| it["panels"][2]["gridPos"] = it["panels"][1]["gridPos"].clone()),
@@ -162,7 +163,7 @@ fn every_fault_of_a_dashboard_is_found() {
         }),
     ];
     for (expected, change) in changes {
-        let found = spoil(change);
+        let found = corrupt(change);
         assert!(found.iter().any(|fault| fault.contains(expected)), "{expected}: {found:?}");
     }
 }
@@ -176,7 +177,7 @@ fn dashboards_and_data_source_are_provisioned() {
     ] {
         let yaml = fs::read_to_string(folder.join(file)).unwrap();
         assert!(parts.iter().all(|part| yaml.contains(part)), "{file}:\n{yaml}");
-        assert!(!yaml.contains('\t'), "{file}: YAML knows no tabs");
+        assert!(!yaml.contains('\t'), "{file}: YAML allows no tabs");
     }
     let scrapes = fs::read_to_string(super::deployed("prometheus.yml")).unwrap();
     assert!(scrapes.contains("scrape_interval: 10s"), "as the data source says");

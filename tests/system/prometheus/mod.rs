@@ -8,8 +8,8 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
 mod causes;
-mod causes_of_the_host;
 mod dashboards;
+mod host_causes;
 mod server;
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use causes::Watched;
+use causes::MonitoredCluster;
 use chickadee::metrics::{Metrics, rendered};
 use server::Prometheus;
 
@@ -28,14 +28,14 @@ use crate::support::skip::skip;
 use crate::support::{Cluster, namespace, now, pause, program};
 
 /// The repair interval of the nodes that Prometheus watches.
-const REPAIR_OFTEN: &str = "cluster.repair_interval=4s";
+const SHORT_REPAIR_INTERVAL: &str = "cluster.repair_interval=4s";
 
 fn deployed(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/prometheus").join(name)
 }
 
 /// Returns the metrics that a query names, except recorded series, whose names have colons.
-fn named(text: &str) -> BTreeSet<String> {
+fn metric_names(text: &str) -> BTreeSet<String> {
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
     let words = text.split(|c: char| !is_part(c));
     let metrics = words.filter(|word| word.starts_with("chickadee_") && !word.contains(':'));
@@ -48,20 +48,20 @@ fn base(name: &str) -> &str {
     suffixes.iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name)
 }
 
-fn unknown(text: &str) -> Vec<String> {
+fn unknown_metrics(text: &str) -> Vec<String> {
     let catalog: BTreeSet<&str> =
         Metrics::rows().chain(rendered::ROWS).map(|row| row.name).collect();
     let known = |name: &String| catalog.contains(name.as_str()) || catalog.contains(base(name));
-    named(text).into_iter().filter(|name| !known(name)).collect()
+    metric_names(text).into_iter().filter(|name| !known(name)).collect()
 }
 
 #[test]
 fn the_rules_name_metrics_of_the_catalog_only() {
     let rules = fs::read_to_string(deployed("rules.yml")).unwrap();
-    assert!(named(&rules).len() > 15, "{:?}", named(&rules));
-    assert_eq!(unknown(&rules), Vec::<String>::new());
+    assert!(metric_names(&rules).len() > 15, "{:?}", metric_names(&rules));
+    assert_eq!(unknown_metrics(&rules), Vec::<String>::new());
     assert_eq!(
-        unknown("rate(chickadee_reads_totals[5m]) / chickadee_keys"),
+        unknown_metrics("rate(chickadee_reads_totals[5m]) / chickadee_keys"),
         ["chickadee_reads_totals"]
     );
 }
@@ -90,8 +90,8 @@ fn every_alert_fires_for_its_cause_and_is_silent_in_health() {
     for arguments in
         [["check", "rules", &path("rules.yml")], ["test", "rules", &path("rules_test.yml")]]
     {
-        if let Some((content, words)) = promtool(&arguments, "") {
-            assert!(content, "{words}");
+        if let Some((succeeded, words)) = promtool(&arguments, "") {
+            assert!(succeeded, "{words}");
         }
     }
 }
@@ -110,14 +110,14 @@ fn every_alert_has_a_runbook_and_is_expected_to_fire() {
 }
 
 #[test]
-fn the_metrics_of_a_live_node_are_as_prometheus_wants_them() {
+fn the_metrics_of_a_live_node_pass_promtool() {
     let cluster = Cluster::started(2, &[]);
     assert_eq!(cluster.client(0).run(&["SET", "key", "value"]), ok());
     let (_, metrics) = cluster.nodes[0].http("/metrics").unwrap();
-    if let Some((content, words)) = promtool(&["check", "metrics"], &metrics) {
-        assert!(content && words.trim().is_empty(), "{words}");
-        let spoilt = metrics.replace("# HELP chickadee_keys ", "# ");
-        assert!(!promtool(&["check", "metrics"], &spoilt).unwrap().0, "it would find a fault");
+    if let Some((succeeded, words)) = promtool(&["check", "metrics"], &metrics) {
+        assert!(succeeded && words.trim().is_empty(), "{words}");
+        let invalid = metrics.replace("# HELP chickadee_keys ", "# ");
+        assert!(!promtool(&["check", "metrics"], &invalid).unwrap().0, "it would find a fault");
     }
 }
 
@@ -135,7 +135,7 @@ impl Traffic {
     }
 
     /// Causes hits, misses, expiries and two errors at every node.
-    fn go_on(&mut self) {
+    fn step(&mut self) {
         self.number += 1;
         for (node, client) in self.clients.iter_mut().enumerate() {
             for number in 0..20 {
@@ -194,7 +194,7 @@ impl Certificates {
     }
 
     /// Overwrites the certificate with invalid text.
-    fn spoil(&self) {
+    fn corrupt(&self) {
         fs::write(self.0.path().join("node.pem"), "no certificate\n").unwrap();
     }
 
@@ -209,14 +209,14 @@ impl Certificates {
 }
 
 /// The timeout for all queries to have series.
-const ALL_SERIES: Duration = Duration::from_mins(4);
+const ALL_SERIES_TIMEOUT: Duration = Duration::from_mins(4);
 
 /// Generates traffic until each of `queries` has a series.
 fn wait_all_series(prometheus: &Prometheus, mut queries: Vec<String>, traffic: &mut Traffic) {
-    let deadline = now() + ALL_SERIES;
+    let deadline = now() + ALL_SERIES_TIMEOUT;
     while !queries.is_empty() {
         assert!(now() < deadline, "no series of:\n{}", queries.join("\n"));
-        traffic.go_on();
+        traffic.step();
         pause();
         queries = prometheus.without_series(queries);
     }
@@ -230,7 +230,7 @@ fn dashboard_queries(cluster: &Cluster) -> Vec<String> {
     for query in dashboards::NAMES.map(dashboards::read).iter().flat_map(dashboards::queries) {
         for node in &cluster.nodes {
             let instance = node.address("admin").to_string();
-            queries.insert(dashboards::filled_in(&query, name, &instance));
+            queries.insert(dashboards::substitute(&query, name, &instance));
         }
     }
     queries.into_iter().collect()
@@ -241,7 +241,7 @@ fn a_real_prometheus_has_series_for_every_panel_and_rule_and_no_alert_fires_in_h
     let certificates = Certificates::new();
     let settings = certificates.settings();
     let mut settings: Vec<&str> = settings.iter().map(String::as_str).collect();
-    settings.extend(["memory.limit=16MiB", "node.zone=z", REPAIR_OFTEN]);
+    settings.extend(["memory.limit=16MiB", "node.zone=z", SHORT_REPAIR_INTERVAL]);
     let cluster = Cluster::started(3, &settings);
     let Some(prometheus) = Prometheus::start(cluster.nodes[0].address("admin")) else { return };
     prometheus.wait_series("up{job=\"chickadee\"} == 1", 3);
@@ -273,15 +273,15 @@ fn a_real_prometheus_has_series_for_every_panel_and_rule_and_no_alert_fires_in_h
 #[test]
 #[ignore = "takes some minutes"]
 fn alerts_fire_for_real_causes_and_clear_when_these_end() {
-    let Some(mut watched) = Watched::start(&[]) else { return };
-    watched.a_certificate_ends_and_one_is_none();
-    watched.too_many_clients_come();
-    watched.strangers_gossip();
-    watched.a_node_has_another_secret();
-    watched.a_node_is_killed();
-    watched.a_node_stands_still();
-    watched.a_node_is_slow();
-    watched.memory_is_full();
+    let Some(mut monitored) = MonitoredCluster::start(&[]) else { return };
+    monitored.a_certificate_expires_or_is_invalid();
+    monitored.too_many_clients_connect();
+    monitored.strangers_gossip();
+    monitored.a_node_has_another_secret();
+    monitored.a_node_is_killed();
+    monitored.a_node_stalls();
+    monitored.a_node_is_slow();
+    monitored.memory_is_full();
 }
 
 #[test]
@@ -291,8 +291,8 @@ fn alerts_fire_for_real_causes_of_the_host() {
         return namespace::run_inside();
     }
     namespace::make_ready();
-    let Some(mut watched) = Watched::start(&["cluster.ring_grace=2s"]) else { return };
-    watched.a_clock_is_wrong();
-    watched.a_node_is_cut_off();
-    watched.a_peer_answers_gossip_only();
+    let Some(mut monitored) = MonitoredCluster::start(&["cluster.ring_grace=2s"]) else { return };
+    monitored.a_clock_is_wrong();
+    monitored.a_node_is_cut_off();
+    monitored.a_peer_answers_gossip_only();
 }

@@ -25,15 +25,15 @@ impl Prometheus {
     pub(crate) fn start(seed: SocketAddr) -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
         let rules = fs::read_to_string(deployed("rules.yml")).unwrap();
-        let hasty = rules.lines().map(|line| match line.trim_start().strip_prefix("for: ") {
+        let shortened = rules.lines().map(|line| match line.trim_start().strip_prefix("for: ") {
             Some(_) => "        for: 1s",
             None => line,
         });
-        let hasty = hasty.collect::<Vec<_>>().join("\n");
-        let hasty = hasty.replace("[5m]", "[10s]").replace("[15m]", "[40s]");
+        let shortened = shortened.collect::<Vec<_>>().join("\n");
+        let shortened = shortened.replace("[5m]", "[10s]").replace("[15m]", "[40s]");
         // Several times `SHORT_REPAIR_INTERVAL`.
-        let hasty = hasty.replace("_timestamp_seconds > 900", "_timestamp_seconds > 20");
-        fs::write(folder.path().join("rules.yml"), hasty).unwrap();
+        let shortened = shortened.replace("_timestamp_seconds > 900", "_timestamp_seconds > 20");
+        fs::write(folder.path().join("rules.yml"), shortened).unwrap();
         let config = format!(
             "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [rules.yml]\n\
              scrape_configs:\n- job_name: chickadee\n  http_sd_configs:\n  \
@@ -107,7 +107,7 @@ impl Prometheus {
     /// Returns a query for each rule: the name of a recording rule, or the expression of an alert.
     /// Comparisons get the `bool` modifier, so that they filter no series out.
     pub(crate) fn rules(&self) -> Vec<String> {
-        let data = wait_for("prometheus tells its rules", || {
+        let data = wait_for("prometheus lists its rules", || {
             let data = self.data("/api/v1/rules")?;
             (data["groups"].as_array()?.len() == 2).then_some(data)
         });

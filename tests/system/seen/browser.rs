@@ -15,7 +15,7 @@ const SCRIPT: &str = "exec chromium --headless=new --no-sandbox --disable-gpu --
 
 /// The width and color scheme of a screenshot.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Look {
+pub(crate) struct Viewport {
     pub(crate) width: u32,
     pub(crate) dark: bool,
 }
@@ -28,7 +28,7 @@ pub(crate) struct Browser {
     session: Option<String>,
     number: u64,
     /// The page's exceptions, console messages and log entries.
-    said: Vec<String>,
+    messages: Vec<String>,
     _profile: tempfile::TempDir,
 }
 
@@ -38,10 +38,18 @@ impl Browser {
         let mut command = Command::new("sh");
         command.args(["-c", SCRIPT]).arg(profile.path());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (input, output) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+        let input = child.stdin.take().unwrap();
+        let output = child.stdout.take().unwrap();
         let output = BufReader::new(output);
-        let (session, number, said) = (None, 0, Vec::new());
-        let mut browser = Self { child, input, output, session, number, said, _profile: profile };
+        let mut browser = Self {
+            child,
+            input,
+            output,
+            session: None,
+            number: 0,
+            messages: Vec::new(),
+            _profile: profile,
+        };
         let target = browser.call("Target.createTarget", &json!({ "url": "about:blank" }));
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
         let attached = browser.call("Target.attachToTarget", &attach);
@@ -72,7 +80,7 @@ impl Browser {
             let complaints =
                 ["Runtime.exceptionThrown", "Runtime.consoleAPICalled", "Log.entryAdded"];
             if complaints.contains(&event) {
-                self.said.push(answer["params"].to_string());
+                self.messages.push(answer["params"].to_string());
             }
         }
     }
@@ -84,8 +92,8 @@ impl Browser {
 
     /// Evaluates an expression on the page.
     pub(crate) fn run(&mut self, expression: &str) -> Value {
-        let asked = json!({ "expression": expression, "returnByValue": true });
-        let answer = self.call("Runtime.evaluate", &asked);
+        let params = json!({ "expression": expression, "returnByValue": true });
+        let answer = self.call("Runtime.evaluate", &params);
         assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer}");
         answer["result"]["value"].clone()
     }
@@ -97,8 +105,8 @@ impl Browser {
     }
 
     /// Saves a screenshot in Cargo's temporary folder, for people to inspect.
-    pub(crate) fn keep(&mut self, name: &str, look: Look) {
-        let Look { width, dark } = look;
+    pub(crate) fn screenshot(&mut self, name: &str, viewport: Viewport) {
+        let Viewport { width, dark } = viewport;
         let size =
             json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 500 });
         self.call("Emulation.setDeviceMetricsOverride", &size);
@@ -116,8 +124,8 @@ impl Browser {
     /// Takes the page's messages, except those that contain one of the `expected` texts.
     pub(crate) fn faults(&mut self, expected: &[&str]) -> Vec<String> {
         self.run("0");
-        let is_fault = |said: &String| !expected.iter().any(|word| said.contains(word));
-        self.said.drain(..).filter(is_fault).collect()
+        let is_fault = |text: &String| !expected.iter().any(|word| text.contains(word));
+        self.messages.drain(..).filter(is_fault).collect()
     }
 }
 

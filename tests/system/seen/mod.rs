@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use browser::{Browser, Look};
+use browser::{Browser, Viewport};
 
 use crate::support::skip::skip;
 use crate::support::{Cluster, pause, wait_for};
@@ -24,16 +24,17 @@ use crate::support::{Cluster, pause, wait_for};
 const HOSTILE: &str = "<img src=x onerror=alert(1)>";
 
 /// Clients that read and write as long as the test runs.
-struct Shoppers {
+struct BackgroundLoad {
     is_over: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl Shoppers {
+impl BackgroundLoad {
     fn start(cluster: &Cluster) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
         let shop = |number: usize| {
-            let (mut client, is_over) = (cluster.client(number), Arc::clone(&is_over));
+            let mut client = cluster.client(number);
+            let is_over = Arc::clone(&is_over);
             std::thread::spawn(move || {
                 let value = "x".repeat(2_000);
                 for number in (0..10_000).cycle() {
@@ -53,7 +54,7 @@ impl Shoppers {
     }
 }
 
-impl Drop for Shoppers {
+impl Drop for BackgroundLoad {
     fn drop(&mut self) {
         self.is_over.store(true, Ordering::Relaxed);
         self.threads.drain(..).for_each(|thread| thread.join().unwrap());
@@ -62,7 +63,7 @@ impl Drop for Shoppers {
 
 #[test]
 #[ignore = "needs Chromium"]
-fn the_page_tells_the_story_of_a_death_until_all_is_whole() {
+fn the_page_follows_a_node_failure_until_recovery() {
     if let Err(error) = Command::new("chromium").arg("--version").output() {
         skip(&format!("chromium does not run ({error})"));
         return;
@@ -73,7 +74,7 @@ fn the_page_tells_the_story_of_a_death_until_all_is_whole() {
         cluster.add(&[]);
     }
     cluster.wait_settled(3);
-    let _shoppers = Shoppers::start(&cluster);
+    let _load = BackgroundLoad::start(&cluster);
     let mut browser = Browser::start();
     browser.open(&format!("http://{}/", cluster.nodes[0].address("admin")));
     let said = |browser: &mut Browser| browser.text("#v-said");
@@ -96,16 +97,16 @@ fn the_page_tells_the_story_of_a_death_until_all_is_whole() {
         let drawn = "document.querySelector('#plots path.line').getAttribute('d').length > 40";
         (browser.run(drawn) == true).then_some(())
     });
-    browser.keep("well", Look { width: 1280, dark: false });
+    browser.screenshot("well", Viewport { width: 1280, dark: false });
 
     cluster.nodes[2].kill();
     until(&mut browser, "n2 does not answer. All data is served.");
     until(&mut browser, "n2 died at");
     assert!(browser.text("#v-advice").contains("Do not restart another node now."));
     for (width, dark) in [(1280, false), (1280, true), (700, false), (390, false)] {
-        browser.keep("killed", Look { width, dark });
+        browser.screenshot("killed", Viewport { width, dark });
         let is_wider = "document.documentElement.scrollWidth > innerWidth";
-        assert_eq!(browser.run(is_wider), false, "nothing stands beside the page at {width}");
+        assert_eq!(browser.run(is_wider), false, "nothing overflows the page at {width}");
     }
     until(&mut browser, "All well: 2 nodes, every key has 2 copies.");
     let events = browser.text("#events");

@@ -11,10 +11,10 @@ use std::sync::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::findings::{Findings, Kind};
+use super::findings::{Findings, Violation};
 
 /// The number of keys that one client repeatedly writes and deletes.
-const OFTEN: u64 = 40;
+const HOT_KEYS: u64 = 40;
 /// The number of counters of one client.
 pub(crate) const COUNTERS: usize = 16;
 /// The number of attempts to take each claim.
@@ -22,7 +22,7 @@ const TRIES: usize = 8;
 
 /// A command that changes a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Act {
+pub(crate) enum Operation {
     /// `SET key value` of a key that is written only once.
     Once(String, String),
     /// `SET key value` of a key that is written repeatedly.
@@ -37,7 +37,7 @@ pub(crate) enum Act {
 
 /// The outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Told {
+pub(crate) enum CommandOutcome {
     /// Executed. Holds the integer reply, or 0 if there is none.
     Done(i64),
     /// Executed without effect: another client has the claim.
@@ -48,7 +48,7 @@ pub(crate) enum Told {
     Unknown,
 }
 
-impl Act {
+impl Operation {
     /// Returns the arguments of the command.
     pub(crate) fn args(&self) -> Vec<&str> {
         match self {
@@ -60,7 +60,7 @@ impl Act {
     }
 
     /// Returns whether the command is safe to retry after an unknown outcome.
-    pub(crate) const fn is_repeatable(&self) -> bool {
+    pub(crate) const fn is_idempotent(&self) -> bool {
         matches!(self, Self::Once(..) | Self::Set(..) | Self::Delete(_))
     }
 }
@@ -76,20 +76,20 @@ fn claim_key(number: usize) -> String {
 
 /// The values that a key may hold. `None` stands for a missing key.
 #[derive(Debug, Default)]
-struct Value {
+struct AllowedValues {
     acknowledged: Option<String>,
     since: Vec<Option<String>>,
 }
 
-impl Value {
+impl AllowedValues {
     fn check(&self, key: &str, found: Option<&str>, findings: &Findings) {
         let mut allowed = std::iter::once(&self.acknowledged).chain(&self.since);
         if allowed.any(|value| value.as_deref() == found) {
             return;
         }
         let deleted = self.acknowledged.is_none() && self.since.iter().all(Option::is_none);
-        let kind = if deleted { Kind::Back } else { Kind::Missing };
-        findings.note(kind, format!("{key} is {found:?}, but {self:?}"));
+        let kind = if deleted { Violation::Resurrected } else { Violation::Missing };
+        findings.record(kind, format!("{key} is {found:?}, but {self:?}"));
     }
 }
 
@@ -105,7 +105,7 @@ impl Counter {
     fn check(&self, key: &str, number: i64, findings: &Findings) {
         let possible = self.acknowledged..=self.acknowledged + self.unknown;
         if !possible.contains(&number) {
-            findings.note(Kind::Counter, format!("{key} is {number}, but {self:?}"));
+            findings.record(Violation::Counter, format!("{key} is {number}, but {self:?}"));
         }
     }
 
@@ -113,7 +113,8 @@ impl Counter {
         self.acknowledged += 1;
         self.check(key, number, findings);
         if number <= self.last {
-            findings.note(Kind::Counter, format!("{key} was raised to {number} after {self:?}"));
+            findings
+                .record(Violation::Counter, format!("{key} was raised to {number} after {self:?}"));
         }
         self.last = number;
     }
@@ -138,21 +139,21 @@ impl Claims {
         self.tried.fetch_add(1, std::sync::atomic::Ordering::Relaxed) / TRIES
     }
 
-    fn note(&self, number: usize, value: &str, told: Told, findings: &Findings) {
-        let mut claims = self.claims.lock().expect("nobody panics with it");
+    fn record(&self, number: usize, value: &str, outcome: CommandOutcome, findings: &Findings) {
+        let mut claims = self.claims.lock().expect("the lock is not poisoned");
         let claim = claims.entry(number).or_default();
-        match told {
-            Told::Done(_) => claim.granted.push(value.to_owned()),
-            Told::Unknown => claim.unknown.push(value.to_owned()),
-            Told::Refused | Told::NotExecuted => return,
+        match outcome {
+            CommandOutcome::Done(_) => claim.granted.push(value.to_owned()),
+            CommandOutcome::Unknown => claim.unknown.push(value.to_owned()),
+            CommandOutcome::Refused | CommandOutcome::NotExecuted => return,
         }
-        if claim.granted.len() > 1 && told != Told::Unknown {
-            findings.note(Kind::Claim, format!("{}: {claim:?}", claim_key(number)));
+        if claim.granted.len() > 1 && outcome != CommandOutcome::Unknown {
+            findings.record(Violation::Claim, format!("{}: {claim:?}", claim_key(number)));
         }
     }
 
     fn check(&self, number: usize, found: Option<&str>, findings: &Findings) {
-        let claims = self.claims.lock().expect("nobody panics with it");
+        let claims = self.claims.lock().expect("the lock is not poisoned");
         let Some(claim) = claims.get(&number) else { return };
         let allowed = if claim.granted.is_empty() { &claim.unknown } else { &claim.granted };
         let fine = match found {
@@ -160,22 +161,22 @@ impl Claims {
             None => claim.granted.is_empty(),
         };
         if !fine {
-            let kind = if found.is_none() { Kind::Missing } else { Kind::Claim };
-            findings.note(kind, format!("{} is {found:?}, but {claim:?}", claim_key(number)));
+            let kind = if found.is_none() { Violation::Missing } else { Violation::Claim };
+            findings.record(kind, format!("{} is {found:?}, but {claim:?}", claim_key(number)));
         }
     }
 }
 
 /// The history of one client.
 #[derive(Debug)]
-pub(crate) struct Story {
+pub(crate) struct History {
     client: usize,
     number: u64,
-    values: BTreeMap<String, Value>,
+    values: BTreeMap<String, AllowedValues>,
     counters: Vec<Counter>,
 }
 
-impl Story {
+impl History {
     /// Creates an empty history.
     pub(crate) fn new(client: usize) -> Self {
         let counters = (0..COUNTERS).map(|_| Counter::default()).collect();
@@ -183,51 +184,62 @@ impl Story {
     }
 
     /// Draws the next operation.
-    pub(crate) fn next_act(&mut self, rng: &mut StdRng, claims: &Claims) -> Act {
-        let (client, number) = (self.client, self.number);
+    pub(crate) fn next_operation(&mut self, rng: &mut StdRng, claims: &Claims) -> Operation {
+        let client = self.client;
+        let number = self.number;
         self.number += 1;
         let value = format!("value:{client}:{number}");
         match rng.random_range(0..100) {
-            0..30 => Act::Once(format!("once:{client}:{number}"), value),
-            30..55 => Act::Set(self.often(rng), value),
-            55..70 => Act::Delete(self.often(rng)),
+            0..30 => Operation::Once(format!("once:{client}:{number}"), value),
+            30..55 => Operation::Set(self.hot_key(rng), value),
+            55..70 => Operation::Delete(self.hot_key(rng)),
             70..80 => {
                 let claim = claims.next();
-                Act::Claim(claim, claim_key(claim), value)
+                Operation::Claim(claim, claim_key(claim), value)
             }
             _ => {
                 let counter = rng.random_range(0..COUNTERS);
-                Act::Increment(counter, counter_key(client, counter))
+                Operation::Increment(counter, counter_key(client, counter))
             }
         }
     }
 
-    fn often(&self, rng: &mut StdRng) -> String {
-        format!("often:{}:{}", self.client, rng.random_range(0..OFTEN))
+    fn hot_key(&self, rng: &mut StdRng) -> String {
+        format!("often:{}:{}", self.client, rng.random_range(0..HOT_KEYS))
     }
 
     /// Records the outcome of an operation.
-    pub(crate) fn note(&mut self, act: &Act, told: Told, claims: &Claims, findings: &Findings) {
-        match act {
-            Act::Once(key, value) | Act::Set(key, value) => {
-                self.note_value(key, Some(value.clone()), told);
+    pub(crate) fn record(
+        &mut self,
+        operation: &Operation,
+        outcome: CommandOutcome,
+        claims: &Claims,
+        findings: &Findings,
+    ) {
+        match operation {
+            Operation::Once(key, value) | Operation::Set(key, value) => {
+                self.record_value(key, Some(value.clone()), outcome);
             }
-            Act::Delete(key) => self.note_value(key, None, told),
-            Act::Increment(number, key) => match told {
-                Told::Done(raised) => self.counters[*number].raised(key, raised, findings),
-                Told::Unknown => self.counters[*number].unknown += 1,
-                Told::NotExecuted | Told::Refused => {}
+            Operation::Delete(key) => self.record_value(key, None, outcome),
+            Operation::Increment(number, key) => match outcome {
+                CommandOutcome::Done(raised) => {
+                    self.counters[*number].raised(key, raised, findings)
+                }
+                CommandOutcome::Unknown => self.counters[*number].unknown += 1,
+                CommandOutcome::NotExecuted | CommandOutcome::Refused => {}
             },
-            Act::Claim(number, _, value) => claims.note(*number, value, told, findings),
+            Operation::Claim(number, _, value) => claims.record(*number, value, outcome, findings),
         }
     }
 
-    fn note_value(&mut self, key: &str, value: Option<String>, told: Told) {
+    fn record_value(&mut self, key: &str, value: Option<String>, outcome: CommandOutcome) {
         let known = self.values.entry(key.to_owned()).or_default();
-        match told {
-            Told::Done(_) => *known = Value { acknowledged: value, since: Vec::new() },
-            Told::NotExecuted | Told::Refused => {}
-            Told::Unknown => known.since.push(value),
+        match outcome {
+            CommandOutcome::Done(_) => {
+                *known = AllowedValues { acknowledged: value, since: Vec::new() }
+            }
+            CommandOutcome::NotExecuted | CommandOutcome::Refused => {}
+            CommandOutcome::Unknown => known.since.push(value),
         }
     }
 
@@ -241,31 +253,31 @@ impl Story {
         let key = counter_key(self.client, number);
         match found.map_or(Ok(0), str::parse) {
             Ok(value) => self.counters[number].check(&key, value, findings),
-            Err(_) => findings.note(Kind::Counter, format!("{key} is {found:?}")),
+            Err(_) => findings.record(Violation::Counter, format!("{key} is {found:?}")),
         }
     }
 }
 
 /// The final histories of all clients.
 #[derive(Debug)]
-pub(crate) struct Stories<'a> {
+pub(crate) struct Histories<'a> {
     /// One for each writer, in order.
-    pub(crate) stories: &'a [Story],
+    pub(crate) histories: &'a [History],
     /// The claims of all writers.
     pub(crate) claims: &'a Claims,
 }
 
-impl Stories<'_> {
+impl Histories<'_> {
     /// Returns every key that was ever written.
     pub(crate) fn keys(&self) -> Vec<String> {
-        let counters = |story: &Story| {
-            let client = story.client;
+        let counters = |history: &History| {
+            let client = history.client;
             (0..COUNTERS).map(move |number| counter_key(client, number))
         };
         let mut keys: Vec<String> =
-            self.stories.iter().flat_map(|story| story.values.keys().cloned()).collect();
-        keys.extend(self.stories.iter().flat_map(counters));
-        let claims = self.claims.claims.lock().expect("nobody panics with it");
+            self.histories.iter().flat_map(|history| history.values.keys().cloned()).collect();
+        keys.extend(self.histories.iter().flat_map(counters));
+        let claims = self.claims.claims.lock().expect("the lock is not poisoned");
         keys.extend(claims.keys().map(|number| claim_key(*number)));
         keys
     }
@@ -273,16 +285,17 @@ impl Stories<'_> {
     /// Records a violation if the histories do not allow `key` to hold `found`.
     pub(crate) fn check(&self, key: &str, found: Option<&str>, findings: &Findings) {
         let mut words = key.split(':');
-        let (family, first) = (words.next().unwrap_or_default(), words.next());
+        let family = words.next().unwrap_or_default();
+        let first = words.next();
         let number = |word: Option<&str>| word.and_then(|word| word.parse::<usize>().ok());
         let first = number(first).expect("keys are named by numbers");
         match family {
             "claim" => self.claims.check(first, found, findings),
             "counter" => {
                 let counter = number(words.next()).expect("a counter has a number");
-                self.stories[first].check_counter(counter, found, findings);
+                self.histories[first].check_counter(counter, found, findings);
             }
-            _ => self.stories[first].check(key, found, findings),
+            _ => self.histories[first].check(key, found, findings),
         }
     }
 }

@@ -4,11 +4,11 @@
 use std::env::consts::ARCH;
 use std::path::Path;
 
-use super::causes::Watched;
+use super::causes::MonitoredCluster;
 use crate::support::skip::skip;
 use crate::support::{namespace, wait_for};
 
-impl Watched {
+impl MonitoredCluster {
     /// Restarts a node with a clock that is three seconds ahead.
     pub(crate) fn a_clock_is_wrong(&mut self) {
         let library = format!("/usr/lib/{ARCH}-linux-gnu/faketime/libfaketime.so.1");
@@ -28,7 +28,7 @@ impl Watched {
         node.terminate();
         node.variables.clear();
         node.start();
-        self.is_well_again();
+        self.wait_healthy();
     }
 
     /// Drops all datagrams of a node, until after it has been removed from the ring.
@@ -36,23 +36,23 @@ impl Watched {
         namespace::drop_datagrams(&namespace::ports_of(self.cluster.nodes[2].pid()));
         self.fire(&["ChickadeeMembershipSplit"], |_| {});
         namespace::drop_nothing();
-        self.is_well_again();
+        self.wait_healthy();
     }
 
     /// Blocks a node's peer port, while its gossip keeps it alive.
     pub(crate) fn a_peer_answers_gossip_only(&self) {
         namespace::drop_datagrams(&[self.cluster.nodes[2].address("peer").port()]);
-        wait_for("repair rounds that are cut off are told", || {
+        wait_for("blocked repair rounds raise an alert", || {
             self.is_firing("ChickadeeAntiEntropyStalled").then_some(())
         });
         namespace::drop_nothing();
-        self.is_well_again();
+        self.wait_healthy();
     }
 
     /// Waits until no alert fires. A restarted node counts as overdue until its first repair round.
-    fn is_well_again(&self) {
+    fn wait_healthy(&self) {
         self.cluster.wait_settled(3);
-        wait_for("a repair round that came to its end clears the alert", || {
+        wait_for("a completed repair round clears the alert", || {
             self.is_clear("ChickadeeAntiEntropyStalled").then_some(())
         });
         self.clear(&[""]);
