@@ -14,6 +14,10 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+/// The variants whose name in the code differs from their name in the golden files.
+const GOLDEN_NAMES: [(&str, &str); 2] =
+    [("Response.MemoryBusy", "Response.Crowded"), ("Applied.MissingBase", "Applied.Lacks")];
+
 /// The unchecked lines of one golden file, and the failures found so far.
 pub(crate) struct Golden {
     unchecked: BTreeMap<String, Vec<u8>>,
@@ -39,7 +43,8 @@ impl Golden {
             self.faults.push(format!("not pinned yet: {name} {}", to_hex(encoded)));
             return encoded.to_vec();
         };
-        let (was, is) = (to_hex(&pinned), to_hex(encoded));
+        let was = to_hex(&pinned);
+        let is = to_hex(encoded);
         assert!(was == is, "the released bytes of {name} changed\nwas {was}\nis  {is}");
         pinned
     }
@@ -87,6 +92,8 @@ impl SampleNames {
         let variant: String =
             format!("{sample:?}").chars().take_while(char::is_ascii_alphanumeric).collect();
         let name = format!("{}.{variant}", self.prefix);
+        let golden = GOLDEN_NAMES.iter().find(|(in_code, _)| *in_code == name);
+        let name = golden.map_or(name, |(_, in_file)| (*in_file).to_owned());
         let count = self.counts.entry(variant).or_default();
         *count += 1;
         if *count == 1 { name } else { format!("{name}.{count}") }

@@ -58,7 +58,8 @@ mod tests {
             let any = SocketAddr::from(([127, 0, 0, 1], 0));
             GossipSocket::new(Net::Os.bind_udp(any, 1 << 16).unwrap())
         };
-        let (a, b) = (bind(), bind());
+        let a = bind();
+        let b = bind();
         let to = b.local_addr().unwrap();
         let mut buffer = vec![0; GOSSIP_DATAGRAM_MAX + 1];
         assert_eq!(b.try_receive(&mut buffer).unwrap_err().kind(), io::ErrorKind::WouldBlock);

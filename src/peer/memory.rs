@@ -80,9 +80,9 @@ impl MemoryNetwork {
         let mut state = self.shared.lock();
         let next_port = u16::try_from(state.known.len()).unwrap_or(u16::MAX);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, FIRST_PORT.saturating_add(next_port)));
-        let known = state.known.entry(node).or_insert((address, Generation(0)));
-        known.1 = Generation(known.1.0 + 1);
-        let generation = known.1;
+        let (_, last) = state.known.entry(node).or_insert((address, Generation(0)));
+        *last = Generation(last.0 + 1);
+        let generation = *last;
         state.members.insert(node, Member { generation, serve });
         drop(state);
         self.shared.tell();
@@ -287,7 +287,8 @@ impl Peers for MemoryPeers {
         to: NodeId,
         budget: Duration,
     ) -> BoxFuture<'static, Result<BulkStream, CallError>> {
-        let (shared, from) = (Arc::clone(&self.shared), self.own);
+        let shared = Arc::clone(&self.shared);
+        let from = self.own;
         Box::pin(async move {
             let unreachable = || CallError::Unreachable("no such node".to_owned());
             let (to, serve) = shared.member(to).ok_or_else(unreachable)?;
@@ -295,10 +296,10 @@ impl Peers for MemoryPeers {
             if timeout(budget, opened).await != Ok(Link::Open) {
                 return Err(CallError::Unreachable("no way to the node".to_owned()));
             }
-            let ours = half(&shared, from, to);
-            let theirs = half(&shared, from, to);
-            serve.serve_bulk(from, BulkStream { outgoing: theirs.0, incoming: ours.1 });
-            Ok(BulkStream { outgoing: ours.0, incoming: theirs.1 })
+            let (our_sender, their_receiver) = half(&shared, from, to);
+            let (their_sender, our_receiver) = half(&shared, from, to);
+            serve.serve_bulk(from, BulkStream { outgoing: their_sender, incoming: their_receiver });
+            Ok(BulkStream { outgoing: our_sender, incoming: our_receiver })
         })
     }
 }

@@ -175,7 +175,7 @@ pub trait Peers: Send + Sync + 'static {
 }
 
 /// The answer to a request, immediate or deferred.
-// RENAME Served PendingAnswer
+// RENAME Served ServerAnswer
 pub enum Served {
     /// An answer that is ready.
     Now(Bytes),

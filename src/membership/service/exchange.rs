@@ -10,7 +10,7 @@ use crate::membership::service::upgrade::levels_of_state;
 use crate::membership::service::{FactsChange, FactsError};
 use crate::membership::swim::{Member, Pong};
 use crate::peer::wire::member::{ClusterState, MemberAnswer, MemberRequest};
-use crate::types::{ClusterFacts, Instant, MemberState, NodeId, NodeMeta};
+use crate::types::{ClusterFacts, Instant, MemberState, NodeId};
 
 /// The first delay before missing metadata is fetched. It doubles on each try, up to
 /// [`FETCH_LAST`].
@@ -66,15 +66,6 @@ impl Task {
         Ok(facts)
     }
 
-    pub(super) fn set_meta(&mut self, meta: NodeMeta) {
-        let revision = self.own.revision.saturating_add(1);
-        let (node, generation) = (self.own.node, self.own.generation);
-        self.own = NodeMeta { node, generation, revision, ..meta };
-        self.line.own_peer = self.own.peer;
-        self.changed |= self.metas.merge(self.own.clone());
-        self.push_pull_with_some();
-    }
-
     pub(super) fn spawn(&mut self, call: impl Future<Output = Outcome> + Send + 'static) {
         self.in_flight = self.in_flight.saturating_add(1);
         let outcomes = self.outcomes.clone();
@@ -93,10 +84,10 @@ impl Task {
     // RENAME tell notify
     pub(super) fn tell(&mut self, node: NodeId, request: MemberRequest) {
         if let Some(target) = self.target(node).filter(|_| self.in_flight < MEMBER_CALLS_MAX) {
-            let call = self.line.clone().call(target, request, CALL_BUDGET);
+            let call = self.client.clone().call(target, request, CALL_BUDGET);
             self.spawn(async move {
                 if let Err(error) = call.await {
-                    tracing::debug!(%node, %error, "peer was not told");
+                    tracing::debug!(%node, %error, "peer was not notified");
                 }
                 Outcome::Told
             });
@@ -105,7 +96,7 @@ impl Task {
 
     pub(super) fn ping(&mut self, node: NodeId, token: u64, request: MemberRequest) {
         if let Some(target) = self.target(node).filter(|_| self.in_flight < MEMBER_CALLS_MAX) {
-            let call = self.line.clone().call(target, request, PING_BUDGET);
+            let call = self.client.clone().call(target, request, PING_BUDGET);
             self.spawn(async move {
                 let pong = match call.await {
                     Ok(MemberAnswer::Pong { generation, incarnation }) => {
@@ -122,7 +113,7 @@ impl Task {
         if let Some(target) = self.target(with).filter(|_| self.in_flight < MEMBER_CALLS_MAX) {
             let fingerprint = fingerprint(&self.state());
             let request = MemberRequest::PushPull { fingerprint };
-            let call = self.line.clone().call(target, request, CALL_BUDGET);
+            let call = self.client.clone().call(target, request, CALL_BUDGET);
             self.spawn(async move { Outcome::PushPull { with, answer: call.await } });
             self.exchange_keys(with);
         }

@@ -84,7 +84,7 @@ struct Starter {
 struct Closed {
     /// The responder, if it was authenticated.
     node: Option<NodeId>,
-    sign: Sign,
+    kind: Sign,
     why: String,
     // RENAME heard last_seen
     heard: Instant,
@@ -101,16 +101,16 @@ pub(super) struct Forming {
     seeds: Vec<(String, SeedState)>,
     starters: BTreeMap<NodeId, Starter>,
     /// The rejections, by the responder's address.
-    // RENAME closed rejections
-    closed: BTreeMap<SocketAddr, Closed>,
+    rejections: BTreeMap<SocketAddr, Closed>,
 }
 
 impl Forming {
     /// Starts the search.
     pub(super) fn new(me: NodeId, seeds: Vec<String>, form_when_asked: bool, now: Instant) -> Self {
         let seeds = seeds.into_iter().map(|seed| (seed, SeedState::Unasked)).collect();
-        let (starters, closed) = (BTreeMap::new(), BTreeMap::new());
-        Self { me, since: now, form_when_asked, seeds, starters, closed }
+        let starters = BTreeMap::new();
+        let rejections = BTreeMap::new();
+        Self { me, since: now, form_when_asked, seeds, starters, rejections }
     }
 
     /// Records the result of a request to a seed.
@@ -126,7 +126,7 @@ impl Forming {
         if node == self.me {
             return;
         }
-        self.closed.retain(|known, closed| *known != at && closed.node != Some(node));
+        self.rejections.retain(|known, rejection| *known != at && rejection.node != Some(node));
         if self.starters.len() >= STARTERS_MAX && !self.starters.contains_key(&node) {
             return;
         }
@@ -140,19 +140,23 @@ impl Forming {
         now: Instant,
         at: SocketAddr,
         node: Option<NodeId>,
-        (sign, why): (Sign, String),
+        kind: Sign,
+        why: String,
     ) {
-        if self.closed.len() < STARTERS_MAX || self.closed.contains_key(&at) {
-            self.closed.insert(at, Closed { node, sign, why, heard: now });
+        if self.rejections.len() < STARTERS_MAX || self.rejections.contains_key(&at) {
+            self.rejections.insert(at, Closed { node, kind, why, heard: now });
         }
     }
 
     /// Describes a member that recently refused this node. While there is one, not even the
     /// operator can make this node form a cluster.
     pub(super) fn refused_by(&self, now: Instant) -> Option<String> {
-        let mut members = self.closed.iter().filter(|(_, closed)| closed.sign == Sign::Member);
-        let just_now = |closed: &Closed| now.saturating_since(closed.heard) < PATIENCE;
-        members.find(|(_, closed)| just_now(closed)).map(told)
+        let mut members =
+            self.rejections.iter().filter(|(_, rejection)| rejection.kind == Sign::Member);
+        let is_recent = |rejection: &Closed| now.saturating_since(rejection.heard) < PATIENCE;
+        members
+            .find(|(_, rejection)| is_recent(rejection))
+            .map(|(at, rejection)| rejection.describe(*at))
     }
 
     /// Returns the duration of the search so far.
@@ -171,14 +175,16 @@ impl Forming {
             return Decision::Form;
         }
         self.starters.retain(|_, starter| now.saturating_since(starter.heard) < FRESH);
-        self.closed.retain(|_, closed| {
-            closed.sign == Sign::Member || now.saturating_since(closed.heard) < PATIENCE
+        self.rejections.retain(|_, rejection| {
+            rejection.kind == Sign::Member || now.saturating_since(rejection.heard) < PATIENCE
         });
         let trusted = !self.starters.is_empty();
-        let closed = self.closed.iter().filter(|(_, it)| it.sign != Sign::Stranger || !trusted);
-        let closed: Vec<String> = closed.map(told).collect();
-        if !closed.is_empty() {
-            return Decision::Wait(format!("not let in by {}", closed.join(", ")));
+        let blocking =
+            self.rejections.iter().filter(|(_, it)| it.kind != Sign::Stranger || !trusted);
+        let blocking: Vec<String> =
+            blocking.map(|(at, rejection)| rejection.describe(*at)).collect();
+        if !blocking.is_empty() {
+            return Decision::Wait(format!("not admitted by {}", blocking.join(", ")));
         }
         let asked = self.seeds.iter().all(|(_, state)| *state != SeedState::Unasked);
         if self.form_when_asked && asked {
@@ -228,8 +234,10 @@ impl Forming {
     }
 }
 
-fn told((at, closed): (&SocketAddr, &Closed)) -> String {
-    format!("{at} ({})", closed.why)
+impl Closed {
+    fn describe(&self, at: SocketAddr) -> String {
+        format!("{at} ({})", self.why)
+    }
 }
 
 #[cfg(test)]
@@ -257,9 +265,9 @@ mod tests {
         SocketAddr::from(([10, 0, 0, 1], port))
     }
 
-    fn refused(forming: &mut Forming, seconds: u64, sign: Sign) {
+    fn refused(forming: &mut Forming, seconds: u64, kind: Sign) {
         let why = "the name is taken".to_owned();
-        forming.note_closed(at(seconds), peer(1), Some(NodeId(7)), (sign, why));
+        forming.note_closed(at(seconds), peer(1), Some(NodeId(7)), kind, why);
     }
 
     #[test]
@@ -314,25 +322,25 @@ mod tests {
     #[test]
     fn a_node_told_to_form_asks_every_seed_before() {
         let seeds = vec!["a:1".to_owned(), "b:1".to_owned()];
-        let mut told = Forming::new(NodeId(1), seeds, true, at(0));
-        told.note_seed(0, failed());
-        assert!(matches!(told.decide(at(9)), Decision::Wait(_)));
-        told.note_seed(1, failed());
-        assert_eq!(told.decide(at(9)), Decision::Form);
+        let mut forced = Forming::new(NodeId(1), seeds, true, at(0));
+        forced.note_seed(0, failed());
+        assert!(matches!(forced.decide(at(9)), Decision::Wait(_)));
+        forced.note_seed(1, failed());
+        assert_eq!(forced.decide(at(9)), Decision::Form);
     }
 
     /// Otherwise a first seed that returns with an empty data folder would form a second cluster,
     /// which acknowledges writes.
     #[test]
     fn a_node_refused_by_a_member_forms_no_cluster() {
-        for told in [false, true] {
+        for forced in [false, true] {
             let seeds = vec!["me:1".to_owned(), "b:1".to_owned()];
-            let mut first = Forming::new(NodeId(1), seeds, told, at(0));
+            let mut first = Forming::new(NodeId(1), seeds, forced, at(0));
             first.note_seed(0, SeedState::Myself);
             first.note_seed(1, failed());
             refused(&mut first, 1, Sign::Member);
             let Decision::Wait(why) = first.decide(at(9999)) else { panic!("formed") };
-            assert_eq!(why, "not let in by 10.0.0.1:1 (the name is taken)");
+            assert_eq!(why, "not admitted by 10.0.0.1:1 (the name is taken)");
             assert!(first.refused_by(at(2)).is_some(), "it answers");
             assert!(first.refused_by(at(9999)).is_none(), "an operator knows that it is gone");
             // The member returns as a starter.

@@ -76,11 +76,11 @@ impl Task {
             first: self.forming.as_ref().is_some_and(Forming::is_first),
             levels: Trailer(Some(self.levels())),
         };
-        let request = (self.line.codec.encode)(MemberRequest::Join(Box::new(join)));
+        let request = (self.client.codec.encode)(MemberRequest::Join(Box::new(join)));
         // A member skips the addresses of known live members. A starter asks all addresses.
         let alive = if self.is_formed() { self.alive_addresses() } else { Arc::default() };
-        let asking = self.line.clone().ask_seed(address, request, alive);
-        self.spawn(async move { Outcome::Asked { seed, asked: asking.await } });
+        let asking = self.client.clone().ask_seed(address, request, alive);
+        self.spawn(async move { Outcome::Asked { seed, report: asking.await } });
     }
 
     pub(super) fn alive_addresses(&self) -> Arc<[SocketAddr]> {
@@ -89,19 +89,19 @@ impl Task {
     }
 
     // RENAME handle_asked handle_seed_report
-    pub(super) fn handle_asked(&mut self, now: Instant, index: Option<usize>, asked: Asked) {
-        let Asked { myself, answers, strangers, incompatible, failure } = asked;
+    pub(super) fn handle_asked(&mut self, now: Instant, index: Option<usize>, report: Asked) {
+        let Asked { myself, answers, strangers, incompatible, failure } = report;
         let mut state = SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
         for (at, why) in strangers {
-            self.note_closed(now, at, None, (Sign::Stranger, why));
+            self.note_closed(now, at, None, Sign::Stranger, why);
         }
         for (at, why) in incompatible {
             // It may be a member that cannot say so.
             self.note_mismatch(now, at, &why);
-            self.note_closed(now, at, None, (Sign::Member, why));
+            self.note_closed(now, at, None, Sign::Member, why);
         }
         for (at, node, answer) in answers {
-            state = self.handle_answer(now, (at, node), answer);
+            state = self.handle_answer(now, at, node, answer);
         }
         if myself {
             state = SeedState::Myself;
@@ -119,10 +119,11 @@ impl Task {
     fn handle_answer(
         &mut self,
         now: Instant,
-        (at, node): (SocketAddr, NodeId),
+        at: SocketAddr,
+        node: NodeId,
         answer: MemberAnswer,
     ) -> SeedState {
-        let (sign, why) = match answer {
+        let (kind, why) = match answer {
             MemberAnswer::Joined(cluster) => match self.handle_joined(now, node, *cluster) {
                 Ok(()) => return SeedState::Starter,
                 Err(why) => (Sign::Member, why.to_owned()),
@@ -151,7 +152,7 @@ impl Task {
             | MemberAnswer::Keys(_)
             | MemberAnswer::Busy => (Sign::Unclear, "busy".to_owned()),
         };
-        self.note_closed(now, at, Some(node), (sign, why.clone()));
+        self.note_closed(now, at, Some(node), kind, why.clone());
         SeedState::Failed(why)
     }
 
@@ -160,10 +161,11 @@ impl Task {
         now: Instant,
         at: SocketAddr,
         node: Option<NodeId>,
-        sign: (Sign, String),
+        kind: Sign,
+        why: String,
     ) {
         if let Some(forming) = &mut self.forming {
-            forming.note_closed(now, at, node, sign);
+            forming.note_closed(now, at, node, kind, why);
         }
     }
 
@@ -257,7 +259,8 @@ impl Task {
         let node = join.identity.node;
         if from.node != node || join.meta.node != node {
             if let Some(others) = self.lines.refusing.may(now) {
-                let (caller, text) = (from.node, "join under another node id refused");
+                let caller = from.node;
+                let text = "join under another node id refused";
                 tracing::warn!(target: audit::TARGET, %caller, %node, others, text);
             }
             return MemberAnswer::Busy;
@@ -273,11 +276,12 @@ impl Task {
             return MemberAnswer::Refused(Refusal::Leaving);
         }
         if let Some(forming) = &mut self.forming {
-            let (me, first) = (self.own.node, forming.is_first());
+            let me = self.own.node;
+            let first = forming.is_first();
             if join.formed {
                 // A member is looking for its absent seed, which is this node. Ask it back at once.
-                let sign = (Sign::Member, "a member that looks for this node".to_owned());
-                forming.note_closed(now, join.meta.peer, Some(node), sign);
+                let why = "a member that is looking for this node".to_owned();
+                forming.note_closed(now, join.meta.peer, Some(node), Sign::Member, why);
                 self.ask(None, join.meta.peer.to_string());
             } else {
                 forming.note_starter(now, join.meta.peer, node, join.first);
@@ -316,7 +320,8 @@ impl Task {
     /// a copy of its data folder.
     // RENAME serve_namesake serve_own_id
     fn serve_namesake(&mut self, now: Instant, from: Caller, join: &Join) -> MemberAnswer {
-        let (holder, yours) = (self.core.identity().gossip, join.identity.gossip);
+        let holder = self.core.identity().gossip;
+        let yours = join.identity.gossip;
         if from.generation == self.first_generation && holder == yours {
             return MemberAnswer::Done;
         }
@@ -331,9 +336,10 @@ impl Task {
     /// dead without the others knowing. It pings that address, so the result is known by the
     /// joiner's next request.
     fn look_for_predecessor(&mut self, join: &Join) {
-        let (node, at) = (join.identity.node, join.meta.peer);
+        let node = join.identity.node;
+        let at = join.meta.peer;
         if self.in_flight < MEMBER_CALLS_MAX && self.others_at(at, node).next().is_some() {
-            let asking = self.line.clone().who_answers(at);
+            let asking = self.client.clone().who_answers(at);
             self.spawn(async move {
                 let is_there = asking.await == Some(node);
                 if is_there { Outcome::Successor { at, node } } else { Outcome::Told }
@@ -352,14 +358,15 @@ impl Task {
     /// address.
     pub(super) fn handle_successor(&mut self, now: Instant, at: SocketAddr, node: NodeId) {
         for dead in self.others_at(at, node).collect::<Vec<_>>() {
-            tracing::info!(node = %dead, successor = %node, %at, "another node answers at its address");
+            tracing::info!(node = %dead, successor = %node, %at, "member declared dead: another node answers at its address");
             self.core.declare_dead(now, dead);
         }
     }
 
     fn refuse(&mut self, now: Instant, join: &Join, refusal: Refusal) -> MemberAnswer {
         if let Some(others) = self.lines.refusing.may(now) {
-            let (node, peer) = (join.identity.node, join.meta.peer);
+            let node = join.identity.node;
+            let peer = join.meta.peer;
             tracing::warn!(target: audit::TARGET, %node, %peer, %refusal, others, "join refused");
         }
         if refusal.is_version_mismatch() {

@@ -27,7 +27,7 @@ pub(crate) enum KeysError {
     #[error("not every member has this node's key ring yet")]
     Unconfirmed(Vec<NodeId>),
     /// The ring was changed concurrently.
-    #[error("the key ring was changed meanwhile: look at it again")]
+    #[error("the key ring was changed meanwhile: check it and retry")]
     Changed,
     /// This node is not in a cluster yet.
     #[error("this node is in no cluster yet")]
@@ -111,7 +111,7 @@ pub(crate) struct KeysChanged {
 pub(super) struct Telling {
     ring: KeyRingRecord,
     calls: Vec<(NodeId, Call)>,
-    line: Line,
+    client: Line,
 }
 
 impl Telling {
@@ -119,7 +119,7 @@ impl Telling {
     pub(super) async fn unconfirmed(self) -> Vec<NodeId> {
         let mut late = Vec::new();
         for (node, call) in self.calls {
-            let answer = call.await.ok().and_then(|bytes| (self.line.codec.decode)(&bytes));
+            let answer = call.await.ok().and_then(|bytes| (self.client.codec.decode)(&bytes));
             let holds = matches!(answer, Some(MemberAnswer::Keys(theirs)) if *theirs == self.ring);
             if !holds {
                 late.push(node);
@@ -134,20 +134,20 @@ impl Task {
     // RENAME tell_keys broadcast_keys
     pub(super) fn tell_keys(&self) -> Telling {
         let ring = self.keys.to_record();
-        let request = (self.line.codec.encode)(MemberRequest::Keys(Box::new(ring.clone())));
+        let request = (self.client.codec.encode)(MemberRequest::Keys(Box::new(ring.clone())));
         let living = self.core.members().filter(|member| !member.is_gone());
         let calls = living.map(|member| {
             let node = member.identity.node;
-            (node, self.line.peers.call(node, request.clone(), CALL_BUDGET))
+            (node, self.client.peers.call(node, request.clone(), CALL_BUDGET))
         });
-        Telling { ring, calls: calls.collect(), line: self.line.clone() }
+        Telling { ring, calls: calls.collect(), client: self.client.clone() }
     }
 
     /// Exchanges rings with a member.
     pub(super) fn exchange_keys(&mut self, with: NodeId) {
         if let Some(target) = self.target(with) {
             let request = MemberRequest::Keys(Box::new(self.keys.to_record()));
-            let call = self.line.clone().call(target, request, CALL_BUDGET);
+            let call = self.client.clone().call(target, request, CALL_BUDGET);
             self.spawn(async move { Outcome::Keys(call.await) });
         }
     }
@@ -173,11 +173,12 @@ impl Task {
             "key ring changed"
         );
         self.core.set_key_ring(keys.ring.clone());
-        let (keeping, kept) = ((self.on_keys)(keys.to_record()), Latch::new());
-        self.keys_kept = kept.clone();
+        let persisting = (self.on_keys)(keys.to_record());
+        let persisted = Latch::new();
+        self.keys_persisted = persisted.clone();
         self.parts.tasks.spawn("key ring", async move {
-            keeping.await;
-            kept.open();
+            persisting.await;
+            persisted.open();
         });
         self.keys = keys;
     }
@@ -185,13 +186,13 @@ impl Task {
     /// Sends an answer that confirms the key ring, once the ring is on disk.
     // RENAME answer_when_kept answer_when_persisted
     pub(super) fn answer_when_kept<T: Send + 'static>(&self, to: oneshot::Sender<T>, answer: T) {
-        if self.keys_kept.is_open() {
+        if self.keys_persisted.is_open() {
             let _caller_may_have_gone = to.send(answer);
             return;
         }
-        let kept = self.keys_kept.clone();
+        let persisted = self.keys_persisted.clone();
         self.parts.tasks.spawn("key ring", async move {
-            kept.opened().await;
+            persisted.opened().await;
             let _caller_may_have_gone = to.send(answer);
         });
     }

@@ -47,10 +47,10 @@ pub(super) fn levels_of_first_release(sender: &Identity, level: u16) -> Levels {
 
 impl LevelState {
     /// Creates the state of a node that supports `own`. `stored` is its last level, or 0.
-    pub(super) const fn new(kept: u16, own: Protocols, grace: Duration) -> Self {
+    pub(super) const fn new(stored: u16, own: Protocols, grace: Duration) -> Self {
         let supports = BTreeMap::new();
         Self {
-            current: kept,
+            current: stored,
             own,
             grace,
             supports,
@@ -288,8 +288,8 @@ mod tests {
 
     #[test]
     fn a_new_cluster_has_the_newest_level_that_its_first_nodes_allow() {
-        let formed = |kept, starters: &[Levels]| {
-            let mut state = LevelState::new(kept, BOTH, Duration::ZERO);
+        let formed = |stored, starters: &[Levels]| {
+            let mut state = LevelState::new(stored, BOTH, Duration::ZERO);
             for starter in starters {
                 state.note_starter(starter);
             }

@@ -60,7 +60,7 @@ use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{BoxFuture, TaskGroup};
 use crate::types::{
     ClusterFacts, Generation, Identity, LevelReport, MemberState, NodeId, NodeMeta, Phase,
-    WallMillis, Weight,
+    WallMillis,
 };
 
 pub(crate) use facts::{FactsChange, FactsError};
@@ -251,8 +251,6 @@ pub(crate) enum FormError {
 enum Command {
     Serve(Caller, MemberRequest, oneshot::Sender<MemberAnswer>),
     SetPhase(Phase),
-    SetWeightZone(Weight, u32),
-    SetMeta(Box<NodeMeta>),
     SetFacts(FactsChange, oneshot::Sender<Result<ClusterFacts, FactsError>>),
     Upgrade(oneshot::Sender<Result<u16, UpgradeError>>),
     Keys(oneshot::Sender<VersionedKeys>),
@@ -285,7 +283,8 @@ impl Members {
             meta: Some(Arc::new(options.meta.clone())),
             newest_level: Some(options.levels.newest),
         };
-        let (current, supported) = (options.level, options.levels.newest);
+        let current = options.level;
+        let supported = options.levels.newest;
         let (publisher, table) = watch::channel(Arc::new(MemberTable {
             me: me.identity.node,
             members: vec![me],
@@ -339,16 +338,6 @@ impl Members {
     /// Announces a new phase of this node.
     pub(crate) async fn set_phase(&self, phase: Phase) {
         self.tell(Command::SetPhase(phase)).await;
-    }
-
-    /// Announces a new weight or zone tag of this node.
-    pub(crate) async fn set_weight_zone(&self, weight: Weight, zone: u32) {
-        self.tell(Command::SetWeightZone(weight, zone)).await;
-    }
-
-    /// Replaces this node's metadata. The service sets the generation and the revision.
-    pub(crate) async fn set_meta(&self, meta: NodeMeta) {
-        self.tell(Command::SetMeta(Box::new(meta))).await;
     }
 
     /// Changes the cluster facts, and returns the new ones.

@@ -25,8 +25,7 @@ pub(super) const PING_BUDGET: Duration = Duration::from_millis(450);
 pub(super) enum Outcome {
     /// A join request. `seed` is `None` for an address that is not in the seed list.
     // RENAME Asked Join
-    // RENAME asked report
-    Asked { seed: Option<usize>, asked: Asked },
+    Asked { seed: Option<usize>, report: Asked },
     /// A push-pull with a member.
     PushPull { with: NodeId, answer: Result<MemberAnswer, CallError> },
     /// A fallback ping.
@@ -108,16 +107,15 @@ impl Line {
         request: Bytes,
         alive: Arc<[SocketAddr]>,
     ) -> Asked {
-        // RENAME asked report
-        let mut asked = Asked::default();
+        let mut report = Asked::default();
         let addresses = match self.resolver.resolve(seed).await {
             Ok(addresses) => addresses,
             Err(error) => {
-                asked.failure = Some(format!("not resolved: {error}"));
-                return asked;
+                report.failure = Some(format!("not resolved: {error}"));
+                return report;
             }
         };
-        asked.myself = addresses.contains(&self.own_peer);
+        report.myself = addresses.contains(&self.own_peer);
         let mut unknown = addresses;
         unknown.retain(|address| *address != self.own_peer && !alive.contains(address));
         // Start at a random position in a long list, so that every address is tried eventually.
@@ -130,17 +128,16 @@ impl Line {
             |address: &SocketAddr| self.peers.call_address(*address, request.clone(), CALL_BUDGET);
         let answers = join_all(unknown.iter().map(call)).await;
         for (address, answer) in unknown.into_iter().zip(answers) {
-            self.note_answer(address, answer, &mut asked);
+            self.note_answer(address, answer, &mut report);
         }
-        asked
+        report
     }
 
     fn note_answer(
         &self,
         address: SocketAddr,
         answer: Result<(Caller, Bytes), CallError>,
-        // RENAME asked report
-        asked: &mut Asked,
+        report: &mut Asked,
     ) {
         match answer {
             Ok((who, bytes)) => match (self.codec.decode)(&bytes) {
@@ -149,29 +146,29 @@ impl Line {
                 Some(answer)
                     if who.node != self.own || matches!(answer, MemberAnswer::Refused(_)) =>
                 {
-                    asked.answers.push((address, who.node, answer));
+                    report.answers.push((address, who.node, answer));
                 }
-                Some(_) => asked.myself = true,
+                Some(_) => report.myself = true,
                 None => {
                     let why = "its answer is of an unknown protocol version".to_owned();
-                    asked.incompatible.push((address, why.clone()));
-                    asked.failure = Some(why);
+                    report.incompatible.push((address, why.clone()));
+                    report.failure = Some(why);
                 }
             },
             // The host's own name resolved to loopback, but this node listens on another address.
             Err(CallError::Unreachable(_))
                 if address.ip().is_loopback() && address.port() == self.own_peer.port() =>
             {
-                asked.myself = true;
+                report.myself = true;
             }
             Err(error) => {
                 if let CallError::Refused(why) = &error {
-                    asked.strangers.push((address, why.clone()));
+                    report.strangers.push((address, why.clone()));
                 } else if let CallError::Incompatible(why) = &error {
-                    asked.incompatible.push((address, why.clone()));
+                    report.incompatible.push((address, why.clone()));
                 }
                 let own = self.own_peer.port();
-                asked.failure = Some(match error {
+                report.failure = Some(match error {
                     // A common mistake is to give the client port or the gossip port.
                     CallError::Unreachable(why) if address.port() != own => {
                         format!("{why}; a seed is named by its peer port, which is {own} here")

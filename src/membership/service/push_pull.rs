@@ -75,9 +75,10 @@ pub(super) fn fingerprint(state: &ClusterState) -> u64 {
             MemberState::Left => 2,
         };
         hash.update(&[life, u8::from(record.removed)]);
-        let meta = record.meta.as_ref().map_or((0, 0), |meta| (meta.generation.0, meta.revision));
-        hash.update(&meta.0.to_le_bytes());
-        hash.update(&meta.1.to_le_bytes());
+        let (generation, revision) =
+            record.meta.as_ref().map_or((0, 0), |meta| (meta.generation.0, meta.revision));
+        hash.update(&generation.to_le_bytes());
+        hash.update(&revision.to_le_bytes());
     }
     hash.update(&state.facts.revision.to_le_bytes());
     hash.update(&state.facts.origin.to_le_bytes());

@@ -135,8 +135,7 @@ pub(super) struct Task {
     pub(super) lines: Lines,
     pub(super) seeds: Vec<Seed>,
     pub(super) rounds: Rounds,
-    // RENAME line client
-    pub(super) line: Line,
+    pub(super) client: Line,
     pub(super) in_flight: usize,
     pub(super) outcomes: mpsc::Sender<Outcome>,
     pub(super) leaving: Vec<oneshot::Sender<()>>,
@@ -144,8 +143,7 @@ pub(super) struct Task {
     on_generation: Keep<Generation>,
     pub(super) on_keys: Keep<KeyRingRecord>,
     /// Open once the key ring is on disk.
-    // RENAME keys_kept keys_persisted
-    pub(super) keys_kept: Latch,
+    pub(super) keys_persisted: Latch,
     pub(super) publisher: watch::Sender<Arc<MemberTable>>,
     pub(super) changed: bool,
     /// The start time of this task.
@@ -197,7 +195,8 @@ impl Task {
         outcomes: mpsc::Sender<Outcome>,
     ) -> Self {
         let now = parts.clock.now();
-        let (me, first_generation) = (options.identity.node, options.identity.generation);
+        let me = options.identity.node;
+        let first_generation = options.identity.generation;
         let core = membership(&options, &parts, now);
         let addresses = all_seeds(&options);
         let mut level = LevelState::new(options.level, options.levels, options.upgrade_grace);
@@ -205,8 +204,7 @@ impl Task {
         let nodes = options.last_known.iter().map(|(node, _)| *node).collect();
         let forming = Forming::new(me, addresses.clone(), options.form, now);
         let seeds = addresses.into_iter().map(|address| Seed { address, asking: false }).collect();
-        // RENAME line client
-        let line = Line {
+        let client = Line {
             peers: Arc::clone(&parts.peers),
             resolver: Arc::clone(&parts.resolver),
             randomness: parts.randomness.clone(),
@@ -218,8 +216,8 @@ impl Task {
         let mut metas = Metas::default();
         metas.merge(own.clone());
         let wall = parts.clock.wall().0;
-        let keys_kept = Latch::new();
-        keys_kept.open();
+        let keys_persisted = Latch::new();
+        keys_persisted.open();
         Self {
             core,
             metas,
@@ -234,14 +232,14 @@ impl Task {
             lines: Lines::default(),
             seeds,
             rounds: Rounds::first(&parts, now),
-            line,
+            client,
             in_flight: 0,
             outcomes,
             leaving: Vec::new(),
             has_left: false,
             on_generation: options.on_generation,
             on_keys: options.on_keys,
-            keys_kept,
+            keys_persisted,
             publisher,
             changed: true,
             started: now,
@@ -326,7 +324,7 @@ impl Task {
         self.in_flight = self.in_flight.saturating_sub(1);
         let now = self.now();
         match outcome {
-            Outcome::Asked { seed, asked } => self.handle_asked(now, seed, asked),
+            Outcome::Asked { seed, report } => self.handle_asked(now, seed, report),
             Outcome::PushPull { with, answer } => match answer {
                 Ok(MemberAnswer::Same) => self.parts.metrics.push_pulls.increment(1),
                 Ok(MemberAnswer::State(state)) => {
@@ -370,8 +368,6 @@ impl Task {
                 }
             }
             Command::SetPhase(phase) => self.core.set_phase(now, phase),
-            Command::SetWeightZone(weight, zone) => self.core.set_weight_zone(now, weight, zone),
-            Command::SetMeta(meta) => self.set_meta(*meta),
             Command::SetFacts(change, answer) => {
                 let _caller_may_have_gone = answer.send(self.set_facts(now, change));
             }
@@ -515,8 +511,10 @@ impl Task {
     pub(super) fn handle_member(&mut self, node: NodeId, before: Option<MemberState>) {
         self.changed = true;
         let Some(member) = self.core.member(node) else { return };
-        let (state, phase) = (member.state, member.identity.phase);
-        let (generation, incarnation) = (member.identity.generation.0, member.incarnation);
+        let state = member.state;
+        let phase = member.identity.phase;
+        let generation = member.identity.generation.0;
+        let incarnation = member.incarnation;
         if before != Some(state) {
             let node = self.name(node);
             // A member that paused for a restart is expected back.

@@ -9,7 +9,7 @@ use crate::peer::memory::MemoryNetwork;
 use crate::peer::wire::member::{Join, Levels, Refusal};
 use crate::peer::{BulkStream, Serve, Served};
 use crate::runtime::clock::SimulatedClock;
-use crate::types::{ClusterName, Generation, NodeName, Trailer};
+use crate::types::{ClusterName, Generation, NodeName, Trailer, Weight};
 
 use super::*;
 
@@ -45,7 +45,8 @@ impl Ether {
     }
 }
 
-fn put(buffer: &mut [u8], (from, bytes): &Datagram) -> (usize, SocketAddr) {
+fn put(buffer: &mut [u8], datagram: &Datagram) -> (usize, SocketAddr) {
+    let (from, bytes) = datagram;
     let length = bytes.len().min(buffer.len());
     buffer[..length].copy_from_slice(&bytes[..length]);
     (length, *from)
@@ -257,14 +258,14 @@ impl World {
     }
 
     /// Waits in virtual time until `holds` is true. Returns the elapsed time.
-    async fn until(&self, seconds: u64, what: &str, holds: impl Fn() -> bool) -> Duration {
+    async fn until(&self, seconds: u64, label: &str, holds: impl Fn() -> bool) -> Duration {
         let start = self.clock.now();
         loop {
             let passed = self.clock.now().saturating_since(start);
             if holds() {
                 return passed;
             }
-            assert!(passed < Duration::from_secs(seconds), "not in {seconds} s: {what}");
+            assert!(passed < Duration::from_secs(seconds), "not in {seconds} s: {label}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -421,9 +422,9 @@ async fn a_first_seed_with_an_empty_folder_takes_its_old_name_over_and_forms_not
         let waits = || nodes[0].members.table().waiting_for.clone();
         if !in_place {
             let holder = "the name `n1` belongs to the member at 127.0.0.1:7401";
-            world.until(3, "it says for what it waits", || waits().contains(holder)).await;
-            let told = nodes[0].members.form().await;
-            assert!(matches!(told, Err(FormError::Refused(_))), "{told:?}");
+            world.until(3, "it reports the reason", || waits().contains(holder)).await;
+            let result = nodes[0].members.form().await;
+            assert!(matches!(result, Err(FormError::Refused(_))), "{result:?}");
         }
         // RENAME patience timeout
         let patience = if in_place { 2 } else { 120 };
@@ -533,7 +534,7 @@ async fn a_death_is_published_and_a_restart_keeps_the_place() {
     // RENAME anew rejoined
     let anew = world.start(Setup { phase: Phase::Returning, ..Setup::new(3, &SEEDS) });
     world
-        .until(5, "whose place is gone joins anew", || {
+        .until(5, "a removed node joins as a new one", || {
             anew.members.table().formed && phase(&anew) == Phase::Joining
         })
         .await;

@@ -29,7 +29,7 @@ use crate::types::{Generation, Identity, NodeId, Phase, Weight};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(super) enum CodecError {
     /// The packet is full; foca sends the rest with the next one.
-    #[error("no room left in the packet")]
+    #[error("the packet is full")]
     Full,
     /// The bytes end within an item.
     #[error("the packet ends within an item")]
@@ -365,7 +365,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(
+        fn headers_and_members_round_trip(
             own in identity(), src in identity(), third in identity(), incarnation: u16, number: u8,
         ) {
             let mut codec = PacketCodec::new(SharedBackchannel::new(own.clone()));

@@ -14,9 +14,7 @@ use crate::membership::swim::merge::{Verdict, compare};
 use crate::membership::swim::seal::KeyRing;
 use crate::membership::swim::timers::Due;
 use crate::metrics::level;
-use crate::types::{
-    Generation, Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Weight,
-};
+use crate::types::{Generation, Identity, Instant, MemberRecord, MemberState, NodeId, Phase};
 
 /// The minimum interval between renewals. Without it, two processes with the same node id would
 /// outbid each other in a tight loop.
@@ -57,7 +55,8 @@ impl Membership {
         // RENAME room capacity
         let mut room = MEMBERS_MAX.saturating_sub(self.table.iter().count());
         for record in records {
-            let (node, generation) = (record.identity.node, record.identity.generation);
+            let node = record.identity.node;
+            let generation = record.identity.generation;
             let gone = matches!(record.state, MemberState::Dead | MemberState::Left);
             if node == own.node {
                 if generation > own.generation || (generation == own.generation && gone) {
@@ -141,15 +140,6 @@ impl Membership {
         let own = self.swim.identity();
         if self.life == Life::Member && own.phase != phase {
             let next = with_phase(own, phase);
-            self.become_identity(now, next);
-        }
-    }
-
-    /// Announces a new weight or zone tag of this node.
-    pub fn set_weight_zone(&mut self, now: Instant, weight: Weight, zone: u32) {
-        let own = self.swim.identity();
-        if self.life == Life::Member && (own.weight, own.zone) != (weight, zone) {
-            let next = Identity { weight, zone, ..with_phase(own, own.phase) };
             self.become_identity(now, next);
         }
     }

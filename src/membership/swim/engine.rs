@@ -299,7 +299,9 @@ impl Membership {
     /// Handles a packet as if a member had sealed it, for fuzzing.
     #[cfg(fuzzing)]
     pub fn handle_insider(&mut self, now: Instant, from: SocketAddr, packet: &[u8]) {
-        if self.life == Life::Member && packet.len() + super::SEAL_OVERHEAD <= GOSSIP_DATAGRAM_MAX {
+        if self.life == Life::Member
+            && packet.len() + super::seal::SEAL_OVERHEAD <= GOSSIP_DATAGRAM_MAX
+        {
             self.handle_opened(now, from, packet);
         }
     }
@@ -349,7 +351,7 @@ impl Membership {
     ) {
         let mut outbox = Outbox::default();
         if let Err(error) = run(&mut self.swim, &mut outbox) {
-            tracing::debug!(%error, "foca refused");
+            tracing::debug!(%error, "foca returned an error");
         }
         self.collect(now, outbox);
     }

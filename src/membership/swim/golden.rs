@@ -45,7 +45,8 @@ fn codec() -> PacketCodec {
 
 #[test]
 fn headers_and_members_keep_their_bytes() {
-    let (mut golden, mut names) = (Golden::open("gossip"), SampleNames::new("Header"));
+    let mut golden = Golden::open("gossip");
+    let mut names = SampleNames::new("Header");
     let third = || identity(4, Phase::Joining);
     let messages = [
         Message::Ping(11),
@@ -69,7 +70,9 @@ fn headers_and_members_keep_their_bytes() {
     };
     assert_eq!((0..=u8::MAX).filter(is_known).count(), messages.len(), "a kind has no sample");
     for message in messages {
-        let (name, header, mut bytes) = (names.next(&message), header(message), Vec::new());
+        let name = names.next(&message);
+        let header = header(message);
+        let mut bytes = Vec::new();
         codec().encode_header(&header, &mut bytes).unwrap();
         assert_eq!(codec().decode_header(&*golden.check(&name, &bytes)), Ok(header));
     }
@@ -82,7 +85,8 @@ fn headers_and_members_keep_their_bytes() {
         (Phase::Leaving, State::Suspect),
     ];
     for (number, (phase, state)) in (1..).zip(members) {
-        let (member, mut bytes) = (Member::new(identity(number, phase), 401, state), Vec::new());
+        let member = Member::new(identity(number, phase), 401, state);
+        let mut bytes = Vec::new();
         codec().encode_member(&member, &mut bytes).unwrap();
         let pinned = golden.check(&format!("Member.{phase}"), &bytes);
         assert_eq!(codec().decode_member(&*pinned), Ok(member));
@@ -108,7 +112,8 @@ fn swim(own: Identity) -> (Swim, SharedBackchannel) {
 #[test]
 fn a_whole_packet_keeps_its_bytes_plain_and_sealed() {
     let mut golden = Golden::open("packets");
-    let ((mut from, _), mut runtime) = (swim(sender()), AccumulatingRuntime::new());
+    let (mut from, _) = swim(sender());
+    let mut runtime = AccumulatingRuntime::new();
     let other = identity(3, Phase::Paused);
     from.apply_many([Member::alive(receiver())].into_iter(), false, &mut runtime).unwrap();
     let news = Member::new(other.clone(), 402, State::Alive);

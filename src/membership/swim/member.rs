@@ -64,7 +64,8 @@ impl Table {
         now: Instant,
         theirs: &foca::Member<Identity>,
     ) -> Option<Change> {
-        let (node, state) = (theirs.id().node, state_of(theirs));
+        let node = theirs.id().node;
+        let state = state_of(theirs);
         let Some(ours) = self.members.get_mut(&node) else {
             let member = Member {
                 identity: theirs.id().clone(),
@@ -80,7 +81,8 @@ impl Table {
         if ours.state == state && &ours.identity == theirs.id() {
             return None;
         }
-        let (before, was_gone) = (ours.state, ours.is_gone());
+        let before = ours.state;
+        let was_gone = ours.is_gone();
         let same_generation = ours.identity.generation == theirs.id().generation;
         if !same_generation {
             ours.removed = false;

@@ -84,7 +84,8 @@ mod tests {
     #[test]
     // RENAME what_is_known_already_is_no_news only_a_newer_state_of_the_same_identity_is_applied
     fn what_is_known_already_is_no_news() {
-        let (ours, theirs) = (member(identity(1, 5), Alive), record(identity(1, 5), Alive));
+        let ours = member(identity(1, 5), Alive);
+        let theirs = record(identity(1, 5), Alive);
         assert_eq!(compare(Some(&ours), &theirs), Verdict::Ignore);
         let suspected = record(identity(1, 5), Suspect);
         assert_eq!(compare(Some(&ours), &suspected), Verdict::Apply);

@@ -49,5 +49,4 @@ mod timers;
 
 pub use engine::{Event, Membership, MembershipOptions, Pong, Transmit};
 pub use member::Member;
-pub(crate) use seal::SEAL_OVERHEAD;
 pub use seal::{GossipKey, KeyRing, KeyRingError};

@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn a_notice_is_read_as_it_was_written() {
-        let (node, generation) = (NodeId(7 << 90), Generation(1 << 40));
+        let node = NodeId(7 << 90);
+        let generation = Generation(1 << 40);
         let bytes = removed_bytes(node, generation);
         assert_eq!(parse(&bytes), Some((node, generation)));
         assert_eq!(parse(&bytes[..24]), None);

@@ -42,7 +42,7 @@ impl Refused {
                         target: audit::TARGET,
                         %from,
                         others,
-                        reason = "sealed with another cluster secret or cluster name, or no gossip",
+                        reason = "sealed with another cluster secret or cluster name, or not a gossip packet",
                         "gossip packet was refused"
                     );
                 }

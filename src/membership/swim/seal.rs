@@ -95,7 +95,7 @@ pub enum KeyRingError {
     #[error("the key ring has another key {0}")]
     Taken(u8),
     /// The key that seals cannot be removed: use another one first.
-    #[error("key {0} seals; use another one before it is removed")]
+    #[error("key {0} is in use; switch to another key before removing it")]
     InUse(u8),
     /// The ring is full: remove a key first.
     #[error("the key ring holds at most {GOSSIP_KEYS_MAX} keys")]

@@ -116,7 +116,8 @@ fn a_forgotten_member_has_left() {
 #[test]
 // RENAME a_suspect_that_is_heard_of_is_told_so a_suspect_that_sends_a_packet_is_notified
 fn a_suspect_that_is_heard_of_is_told_so() {
-    let (mut node, now) = (core(identity(1, 5), 1, Instant::ORIGIN), Instant::ORIGIN);
+    let mut node = core(identity(1, 5), 1, Instant::ORIGIN);
+    let now = Instant::ORIGIN;
     let mut suspect = core(identity(2, 5), 2, now);
     node.apply_records(now, &[record(identity(2, 5), MemberState::Suspect)]);
     while node.poll_event().is_some() {}
@@ -138,7 +139,8 @@ fn a_suspect_that_is_heard_of_is_told_so() {
 /// renewal, the placements would differ permanently.
 #[test]
 fn a_dead_member_is_told_to_renew_when_it_comes_back_under_a_later_revision() {
-    let (mut node, now) = (core(identity(1, 5), 1, Instant::ORIGIN), Instant::ORIGIN);
+    let mut node = core(identity(1, 5), 1, Instant::ORIGIN);
+    let now = Instant::ORIGIN;
     let id = identity(2, 5).node;
     node.apply_records(now, &[record(identity(2, 5), MemberState::Dead)]);
     node.note_removed(id, Generation(5));
@@ -174,7 +176,8 @@ fn a_dead_member_is_told_to_renew_when_it_comes_back_under_a_later_revision() {
 #[test]
 // RENAME a_node_that_stood_still_hears_the_others_before_it_gives_them_up a_stalled_node_waits_again_before_it_declares_deaths_and_removals
 fn a_node_that_stood_still_hears_the_others_before_it_gives_them_up() {
-    let (dead, suspect) = (identity(2, 5), identity(3, 5));
+    let dead = identity(2, 5);
+    let suspect = identity(3, 5);
     let moment = Duration::from_millis(10);
     let started = || {
         let mut node = core(identity(1, 5), 1, Instant::ORIGIN);
@@ -187,8 +190,7 @@ fn a_node_that_stood_still_hears_the_others_before_it_gives_them_up() {
     };
     let span = started().suspicion_span();
     let grace = started().grace_of(dead.node);
-    // RENAME patience timeout
-    for (due, patience) in [(span * 2, span), (grace, grace)] {
+    for (due, timeout) in [(span * 2, span), (grace, grace)] {
         let mut node = started();
         let woken = Instant::ORIGIN + due + moment;
         node.handle_timeout(woken);
@@ -198,11 +200,11 @@ fn a_node_that_stood_still_hears_the_others_before_it_gives_them_up() {
         };
         assert_eq!(state(&node), (MemberState::Suspect, false), "woken after {due:?}");
         let mut now = woken;
-        while now <= woken + patience + moment {
+        while now <= woken + timeout + moment {
             now += moment;
             node.handle_timeout(now);
         }
-        assert_eq!(state(&node).0, MemberState::Dead, "nothing was heard for {patience:?}");
-        assert_eq!(state(&node).1, patience == grace);
+        assert_eq!(state(&node).0, MemberState::Dead, "nothing was heard for {timeout:?}");
+        assert_eq!(state(&node).1, timeout == grace);
     }
 }

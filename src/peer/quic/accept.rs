@@ -131,16 +131,17 @@ impl Acceptor {
     pub(crate) async fn run(mut self, serve: Arc<dyn Serve>) {
         while let Some(incoming) = self.queue.recv().await {
             let handshake = Counted::new(&self.intake);
-            let (context, serve) = (Arc::clone(&self.context), Arc::clone(&serve));
+            let context = Arc::clone(&self.context);
+            let serve = Arc::clone(&serve);
             let intake = Arc::clone(&self.intake);
             self.context.tasks.spawn("peer connection", async move {
                 let address = incoming.remote_address();
-                let arrived = timeout(HANDSHAKE_TIMEOUT, arrive(&context, incoming)).await;
+                let accepted = timeout(HANDSHAKE_TIMEOUT, arrive(&context, incoming)).await;
                 drop(handshake);
-                match arrived {
-                    Ok(Ok(arrived)) => {
+                match accepted {
+                    Ok(Ok(accepted)) => {
                         context.metrics.handshakes_ok.increment(1);
-                        serve_arrived(context, arrived, serve).await;
+                        serve_arrived(context, accepted, serve).await;
                     }
                     Ok(Err(reason)) => {
                         context.metrics.handshakes_refused.increment(1);
@@ -190,12 +191,12 @@ async fn arrive(context: &Arc<Context>, incoming: Incoming) -> Result<Arrived, S
     let reason = |error: quinn::ConnectionError| refusal(&error).unwrap_or_else(|| heard(&error));
     let connection = connecting.await.map_err(reason)?;
     let (mut send, mut recv) = connection.accept_bi().await.map_err(reason)?;
-    let judged = match stream::read_hello(&mut recv).await {
+    let checked = match stream::read_hello(&mut recv).await {
         Ok(bytes) => check_hello(context, &connection, &bytes),
         Err(ReadError::Connection(error)) => return Err(reason(error)),
         Err(_) => Err(Refusal::Malformed),
     };
-    let (hello, protocol) = match judged {
+    let (hello, protocol) = match checked {
         Ok(agreed) => agreed,
         Err(refusal) => {
             let text = refusal.to_string();
@@ -230,24 +231,25 @@ fn check_hello(
 }
 
 // RENAME serve_arrived serve_connection
-async fn serve_arrived(context: Arc<Context>, arrived: Arrived, serve: Arc<dyn Serve>) {
-    let Arrived { registered, send, recv, from, purpose } = arrived;
+async fn serve_arrived(context: Arc<Context>, accepted: Arrived, serve: Arc<dyn Serve>) {
+    let Arrived { registered, send, recv, from, purpose } = accepted;
     match purpose {
         Purpose::Lane => {
             let connection = registered.connection();
-            answer::serve_lane(&context, connection, (send, recv), from, serve).await;
+            answer::serve_lane(&context, connection, send, recv, from, serve).await;
         }
         Purpose::Address => {
             let connection = registered.connection();
             // A single request has no baseline, so it always counts as fresh.
-            let judged_by = (&*context.clock, &Freshness::new(REQUEST_STALE));
-            let answered = answer::serve_stream(send, recv, from, &*serve, judged_by);
+            let freshness = Freshness::new(REQUEST_STALE);
+            let answered =
+                answer::serve_stream(send, recv, from, &*serve, &*context.clock, &freshness);
             if timeout(CALL_TIMEOUT, answered).await.is_ok() {
                 let _closed_or_late = timeout(LINGER, connection.closed()).await;
             }
         }
         Purpose::Bulk => {
-            let (stream, pump) = bulk::pump(&context, registered, (send, recv), Direction::In);
+            let (stream, pump) = bulk::pump(&context, registered, send, recv, Direction::In);
             serve.serve_bulk(from, stream);
             pump.await;
         }

@@ -49,7 +49,8 @@ const LATER_LOOK: Duration = Duration::from_secs(1);
 pub(super) async fn serve_lane(
     context: &Arc<Context>,
     connection: &Connection,
-    (send, recv): (SendStream, RecvStream),
+    send: SendStream,
+    recv: RecvStream,
     from: Caller,
     serve: Arc<dyn Serve>,
 ) {
@@ -67,7 +68,7 @@ pub(super) async fn serve_lane(
     } else if matches!(error, ReadError::Stale) {
         // The age of later requests cannot be measured either. A new connection gets a new
         // baseline.
-        tracing::info!(node = %from.node, "peer's lane is closed: its requests came too late");
+        tracing::info!(node = %from.node, "peer's lane closed: its requests are stale");
         connection.close(close::DONE, b"stale");
     } else {
         tracing::debug!(node = %from.node, %error, "peer's lane ended");
@@ -80,7 +81,8 @@ pub(super) async fn serve_stream(
     mut recv: RecvStream,
     from: Caller,
     serve: &dyn Serve,
-    (clock, freshness): (&dyn Clock, &Freshness),
+    clock: &dyn Clock,
+    freshness: &Freshness,
 ) -> Result<(), ReadError> {
     let header = stream::read_header(&mut recv).await?;
     let is_fresh = freshness.is_fresh(clock.now(), header.sent);
@@ -237,7 +239,7 @@ impl Answering {
                 send_large(self.connection.clone(), id, answer, UnderWay::new(&self.outbox));
             }
             Served::Later(answer) => {
-                later.push(Later { id, answer, under_way: UnderWay::new(&self.outbox) });
+                later.push(Later { id, answer, guard: UnderWay::new(&self.outbox) });
             }
         }
     }
@@ -255,7 +257,7 @@ impl Answering {
                         if together.is_empty() { Poll::Ready(()) } else { Poll::Pending }
                     });
                     // Answers with a deadline have no timer of their own, and rely on this polling.
-                    let _they_are_looked_at_again = within(LATER_LOOK, all).await;
+                    let _polled_again_on_timeout = within(LATER_LOOK, all).await;
                 }
             });
         }
@@ -286,11 +288,13 @@ impl Answering {
                 Ok(streams) => streams,
                 Err(error) => return error.into(),
             };
-            let (from, serve) = (self.from, Arc::clone(&self.serve));
-            let (clock, freshness) = (Arc::clone(&self.context.clock), Arc::clone(&self.freshness));
+            let from = self.from;
+            let serve = Arc::clone(&self.serve);
+            let clock = Arc::clone(&self.context.clock);
+            let freshness = Arc::clone(&self.freshness);
             tasks::spawn("large request", async move {
-                let judged_by = (&*clock, &*freshness);
-                if let Err(error) = serve_stream(send, recv, from, &*serve, judged_by).await {
+                let served = serve_stream(send, recv, from, &*serve, &*clock, &freshness).await;
+                if let Err(error) = served {
                     tracing::debug!(node = %from.node, %error, "large request was not answered");
                 }
             });
@@ -314,14 +318,14 @@ fn payloads(buffer: &[u8]) -> impl Iterator<Item = &[u8]> {
 struct Later {
     id: u64,
     answer: BoxFuture<'static, Bytes>,
-    under_way: UnderWay,
+    guard: UnderWay,
 }
 
 impl Later {
     /// Sends the answer if it is ready.
     fn poll(&mut self, connection: &Connection, context: &mut Polling<'_>) -> Poll<()> {
         let answer = ready!(self.answer.as_mut().poll(context));
-        let outbox = &self.under_way.0;
+        let outbox = &self.guard.0;
         if answer.len() <= LANE_PAYLOAD_MAX {
             outbox.put_one(FrameHeader::answer(self.id, answer.len()), &answer);
         } else {
@@ -333,7 +337,7 @@ impl Later {
 
 /// Sends an answer on a dedicated stream. If that fails, the connection is lost or the caller times
 /// out.
-fn send_large(connection: Connection, id: u64, answer: Bytes, under_way: UnderWay) {
+fn send_large(connection: Connection, id: u64, answer: Bytes, guard: UnderWay) {
     tasks::spawn("large answer", async move {
         if let Ok(mut send) = connection.open_uni().await {
             let header = FrameHeader::answer(id, answer.len());
@@ -341,7 +345,7 @@ fn send_large(connection: Connection, id: u64, answer: Bytes, under_way: UnderWa
                 tracing::debug!(%error, "large answer was not sent");
             }
         }
-        drop(under_way);
+        drop(guard);
     });
 }
 

@@ -43,8 +43,8 @@ pub(super) async fn open(
     let unknown = || CallError::Unreachable("address is not known".to_owned());
     let address = context.directory.locate(to).ok_or_else(unknown)?;
     let dialled = dialer.dial(address, Target::Node(to), Purpose::Bulk, budget).await?;
-    let halves = (dialled.send, dialled.recv);
-    let (stream, pump) = pump(&context, dialled.registered, halves, Direction::Out);
+    let (stream, pump) =
+        pump(&context, dialled.registered, dialled.send, dialled.recv, Direction::Out);
     context.tasks.spawn("bulk stream", pump);
     Ok(stream)
 }
@@ -53,7 +53,8 @@ pub(super) async fn open(
 pub(super) fn pump(
     context: &Arc<Context>,
     registered: Registered,
-    (send, recv): (SendStream, RecvStream),
+    send: SendStream,
+    recv: RecvStream,
     direction: Direction,
 ) -> (BulkStream, BoxFuture<'static, ()>) {
     let (outgoing, source) = mpsc::channel(BULK_QUEUE_MAX);

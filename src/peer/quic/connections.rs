@@ -23,8 +23,7 @@ pub(super) enum Direction {
 /// All connections that have completed the hello.
 #[derive(Default)]
 pub(super) struct Connections {
-    // RENAME listed registry
-    listed: Arc<Mutex<Listed>>,
+    registry: Arc<Mutex<Listed>>,
     /// Notified when an incoming connection is registered.
     arrived: Notify,
 }
@@ -89,12 +88,11 @@ pub(super) struct Summary {
 pub(super) struct Registered {
     number: u64,
     connection: Connection,
-    // RENAME listed registry
-    listed: Arc<Mutex<Listed>>,
+    registry: Arc<Mutex<Listed>>,
 }
 
-fn lock(listed: &Mutex<Listed>) -> MutexGuard<'_, Listed> {
-    listed.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(registry: &Mutex<Listed>) -> MutexGuard<'_, Listed> {
+    registry.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Connections {
@@ -104,9 +102,9 @@ impl Connections {
         direction: Direction,
         connection: Connection,
     ) -> Registered {
-        let mut listed = lock(&self.listed);
-        let number = listed.next;
-        listed.next += 1;
+        let mut registry = lock(&self.registry);
+        let number = registry.next;
+        registry.next += 1;
         let entry = Entry {
             node,
             generation,
@@ -114,16 +112,16 @@ impl Connections {
             connection: connection.clone(),
             collected: Traffic::default(),
         };
-        listed.open.insert(number, entry);
+        registry.open.insert(number, entry);
         if direction == Direction::In {
             self.arrived.notify_waiters();
         }
-        Registered { number, connection, listed: Arc::clone(&self.listed) }
+        Registered { number, connection, registry: Arc::clone(&self.registry) }
     }
 
     /// Returns the number that the next connection will get.
     pub(super) fn next(&self) -> u64 {
-        lock(&self.listed).next
+        lock(&self.registry).next
     }
 
     /// Waits for an incoming connection from `node` that is numbered `first` or higher.
@@ -133,7 +131,7 @@ impl Connections {
             let mut arrived = pin!(self.arrived.notified());
             // Enable before the check, so that no notification is missed.
             arrived.as_mut().enable();
-            if lock(&self.listed).open.range(first..).any(|(_, entry)| is_its(entry)) {
+            if lock(&self.registry).open.range(first..).any(|(_, entry)| is_its(entry)) {
                 return;
             }
             arrived.await;
@@ -142,21 +140,22 @@ impl Connections {
 
     /// Returns the number of open connections.
     pub(super) fn len(&self) -> usize {
-        lock(&self.listed).open.len()
+        lock(&self.registry).open.len()
     }
 
     /// Closes the connections with `node`.
     pub(super) fn close(&self, node: NodeId, code: VarInt, reason: &[u8]) {
-        for entry in lock(&self.listed).open.values().filter(|entry| entry.node == node) {
+        for entry in lock(&self.registry).open.values().filter(|entry| entry.node == node) {
             entry.connection.close(code, reason);
         }
     }
 
     /// Closes the connections with the generations of `node` before `generation`.
     pub(super) fn close_older(&self, node: NodeId, generation: Generation, code: VarInt) {
-        let listed = lock(&self.listed);
-        for entry in listed.open.values().filter(|e| e.node == node && e.generation < generation) {
-            tracing::debug!(%node, "connection to an earlier start closed");
+        let registry = lock(&self.registry);
+        for entry in registry.open.values().filter(|e| e.node == node && e.generation < generation)
+        {
+            tracing::debug!(%node, "connection to an earlier generation closed");
             entry.connection.close(code, b"started again");
         }
     }
@@ -164,7 +163,7 @@ impl Connections {
     /// Returns the totals by peer. Round-trip times come from outgoing connections only.
     pub(super) fn summaries(&self) -> BTreeMap<NodeId, Summary> {
         let mut summaries: BTreeMap<NodeId, Summary> = BTreeMap::new();
-        for entry in lock(&self.listed).open.values() {
+        for entry in lock(&self.registry).open.values() {
             let summary = summaries.entry(entry.node).or_default();
             summary.connections += 1;
             summary.lost_packets += entry.connection.stats().path.lost_packets;
@@ -178,9 +177,9 @@ impl Connections {
 
     /// Returns the traffic since the previous call.
     pub(super) fn collect(&self) -> Traffic {
-        let mut listed = lock(&self.listed);
-        let mut traffic = std::mem::take(&mut listed.by_closed);
-        for entry in listed.open.values_mut() {
+        let mut registry = lock(&self.registry);
+        let mut traffic = std::mem::take(&mut registry.by_closed);
+        for entry in registry.open.values_mut() {
             let total = Traffic::of(&entry.connection);
             traffic.add(total, entry.collected);
             entry.collected = total;
@@ -197,9 +196,9 @@ impl Registered {
 
 impl Drop for Registered {
     fn drop(&mut self) {
-        let mut listed = lock(&self.listed);
-        if let Some(entry) = listed.open.remove(&self.number) {
-            listed.by_closed.add(Traffic::of(&entry.connection), entry.collected);
+        let mut registry = lock(&self.registry);
+        if let Some(entry) = registry.open.remove(&self.number) {
+            registry.by_closed.add(Traffic::of(&entry.connection), entry.collected);
         }
     }
 }

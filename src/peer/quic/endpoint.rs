@@ -245,11 +245,11 @@ impl Dialer {
         address: SocketAddr,
         target: Target,
         purpose: Purpose,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Dialled, CallError> {
         let metrics = &self.context.metrics;
-        let patience = patience.min(DIAL_TIMEOUT);
-        match tokio::time::timeout(patience, self.handshake(address, target, purpose)).await {
+        let timeout = timeout.min(DIAL_TIMEOUT);
+        match tokio::time::timeout(timeout, self.handshake(address, target, purpose)).await {
             Ok(Ok(dialled)) => {
                 metrics.handshakes_ok.increment(1);
                 Ok(dialled)
@@ -387,9 +387,8 @@ mod tests {
         for error_code in [close::REFUSED, close::PROTOCOL] {
             let reason = "no\n<3>ready\x1b[2J".into();
             let error = ConnectionError::ApplicationClosed(ApplicationClose { error_code, reason });
-            // RENAME told message
-            let told = unconnected(&error).to_string();
-            assert!(told.contains("no\\n<3>ready\\u{1b}[2J"), "{told}");
+            let message = unconnected(&error).to_string();
+            assert!(message.contains("no\\n<3>ready\\u{1b}[2J"), "{message}");
         }
     }
 }

@@ -30,8 +30,7 @@ pub(super) fn stamp(now: Instant) -> u32 {
 #[derive(Debug)]
 pub(super) struct Freshness {
     stale: Duration,
-    // RENAME measure baseline
-    measure: Mutex<Option<Measure>>,
+    baseline: Mutex<Option<Measure>>,
 }
 
 /// The smallest recent delays, as wrapping differences between two clocks.
@@ -47,9 +46,8 @@ struct Measure {
 
 /// Returns the signed difference between two wrapping delays.
 // RENAME longer delay_difference
-// RENAME way delay
-const fn longer(way: u32, than: u32) -> i32 {
-    way.wrapping_sub(than).cast_signed()
+const fn longer(delay: u32, than: u32) -> i32 {
+    delay.wrapping_sub(than).cast_signed()
 }
 
 fn shorter_of(one: u32, other: u32) -> u32 {
@@ -59,7 +57,7 @@ fn shorter_of(one: u32, other: u32) -> u32 {
 impl Freshness {
     /// Creates a check that rejects messages from the age `stale` on.
     pub(super) const fn new(stale: Duration) -> Self {
-        Self { stale, measure: Mutex::new(None) }
+        Self { stale, baseline: Mutex::new(None) }
     }
 
     /// Returns whether a message that was written at `sent` and is read `now` may be executed.
@@ -72,29 +70,27 @@ impl Freshness {
     /// Returns `None` if the message is stale, or if all recent messages were delayed. In the
     /// second case the baseline is wrong, because the sender's clock has stopped for a while.
     pub(super) fn age(&self, now: Instant, sent: u32) -> Option<Duration> {
-        // RENAME way delay
-        let way = stamp(now).wrapping_sub(sent);
-        let mut known = self.measure.lock().unwrap_or_else(PoisonError::into_inner);
-        // RENAME measure baseline
-        let measure = known.get_or_insert(Measure {
-            last_minute: way,
-            this_minute: way,
+        let delay = stamp(now).wrapping_sub(sent);
+        let mut known = self.baseline.lock().unwrap_or_else(PoisonError::into_inner);
+        let baseline = known.get_or_insert(Measure {
+            last_minute: delay,
+            this_minute: delay,
             renewed: now,
             fresh: now,
         });
-        let shortest = shorter_of(measure.last_minute, measure.this_minute);
-        let age = Duration::from_millis(u64::try_from(longer(way, shortest)).unwrap_or(0));
+        let shortest = shorter_of(baseline.last_minute, baseline.this_minute);
+        let age = Duration::from_millis(u64::try_from(longer(delay, shortest)).unwrap_or(0));
         if age < LAIN {
-            measure.fresh = now;
+            baseline.fresh = now;
         }
-        if age >= self.stale || now.saturating_since(measure.fresh) >= UNMEASURED {
+        if age >= self.stale || now.saturating_since(baseline.fresh) >= UNMEASURED {
             return None;
         }
-        if now.saturating_since(measure.renewed) >= RENEWED_EVERY {
-            measure.last_minute = std::mem::replace(&mut measure.this_minute, way);
-            measure.renewed = now;
+        if now.saturating_since(baseline.renewed) >= RENEWED_EVERY {
+            baseline.last_minute = std::mem::replace(&mut baseline.this_minute, delay);
+            baseline.renewed = now;
         } else {
-            measure.this_minute = shorter_of(measure.this_minute, way);
+            baseline.this_minute = shorter_of(baseline.this_minute, delay);
         }
         Some(age)
     }

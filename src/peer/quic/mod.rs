@@ -175,8 +175,7 @@ pub(crate) struct Transport {
     context: Arc<Context>,
     server: quinn::Endpoint,
     /// The configuration for incoming connections.
-    // RENAME arriving server_config
-    arriving: quinn::ServerConfig,
+    server_config: quinn::ServerConfig,
     certificate_end: Mutex<Option<WallMillis>>,
     local_address: SocketAddr,
     intake: Arc<Intake>,
@@ -193,13 +192,14 @@ impl Transport {
         let credentials = if let Some(given) = options.credentials.take() {
             given
         } else {
-            let (own, now) = (options.own.node, options.clock.wall());
+            let own = options.own.node;
+            let now = options.clock.wall();
             Credentials::derived(&options.secret, &options.cluster, own, now)?
         };
         let settings = Arc::new(endpoint::transport_config(options.max_mtu, !options.disable_gso)?);
         let client = endpoint::client_config(&credentials, &options.clock, &settings)?;
-        let arriving = endpoint::server_config(&options, &credentials, &settings)?;
-        let bound = endpoint::bind_server(&options, arriving.clone())?;
+        let server_config = endpoint::server_config(&options, &credentials, &settings)?;
+        let bound = endpoint::bind_server(&options, server_config.clone())?;
         let local_address = bound
             .endpoint
             .local_addr()
@@ -227,7 +227,7 @@ impl Transport {
         Ok(Self {
             context,
             server: bound.endpoint,
-            arriving,
+            server_config,
             certificate_end: Mutex::new(credentials.end()),
             local_address,
             intake: Arc::default(),
@@ -240,12 +240,12 @@ impl Transport {
     /// Uses these credentials for new connections. They must prove the same identity as the
     /// previous ones. Open connections are not affected.
     pub(crate) fn renew(&self, credentials: &Credentials) -> Result<(), TransportError> {
-        let mut arriving = self.arriving.clone();
+        let mut server_config = self.server_config.clone();
         let clock = &self.context.clock;
-        let client = endpoint::client_config(credentials, clock, &arriving.transport)?;
-        arriving.crypto = Arc::new(tls::quic_server(credentials, clock)?);
+        let client = endpoint::client_config(credentials, clock, &server_config.transport)?;
+        server_config.crypto = Arc::new(tls::quic_server(credentials, clock)?);
         self.context.client.store(Arc::new(client));
-        self.server.set_server_config(Some(arriving));
+        self.server.set_server_config(Some(server_config));
         *self.certificate_end.lock().unwrap_or_else(PoisonError::into_inner) = credentials.end();
         Ok(())
     }
@@ -354,14 +354,15 @@ impl Transport {
             pool.close();
         }
         self.server.close(close::STOPPING, b"node stops");
-        let _told_or_late = tokio::time::timeout(CLOSE_GRACE, self.server.wait_idle()).await;
+        let _notified_or_late = tokio::time::timeout(CLOSE_GRACE, self.server.wait_idle()).await;
     }
 
     /// Updates the metrics.
     fn observe(&self) {
         self.intake.tell_refused(self.context.clock.now());
         let metrics = &self.context.metrics;
-        let (mut in_flight, mut queued) = (0, 0);
+        let mut in_flight = 0;
+        let mut queued = 0;
         for (_, pool) in self.lock().iter() {
             for load in pool.loads().into_values() {
                 in_flight += load.in_flight;

@@ -80,7 +80,8 @@ impl Peers for Pool {
         request: Bytes,
         budget: Duration,
     ) -> BoxFuture<'static, Result<(Caller, Bytes), CallError>> {
-        let (context, dialer) = (Arc::clone(&self.context), Arc::clone(&self.dialer));
+        let context = Arc::clone(&self.context);
+        let dialer = Arc::clone(&self.dialer);
         Box::pin(async move {
             if request.len() > CALL_PAYLOAD_MAX {
                 return Err(CallError::TooLarge);
@@ -88,10 +89,13 @@ impl Peers for Pool {
             let deadline = context.clock.now() + budget;
             let dialled = dialer.dial(to, Target::Anyone, Purpose::Address, budget).await?;
             let connection = dialled.connection().clone();
-            let (mut send, mut recv, peer) = (dialled.send, dialled.recv, dialled.peer);
+            let mut send = dialled.send;
+            let mut recv = dialled.recv;
+            let peer = dialled.peer;
             let now = context.clock.now();
-            let (left, sent) = (deadline.saturating_since(now), stamp(now));
-            let exchange = stream::exchange((&mut send, &mut recv), (left, sent), request).await;
+            let left = deadline.saturating_since(now);
+            let sent = stamp(now);
+            let exchange = stream::exchange(&mut send, &mut recv, left, sent, request).await;
             connection.close(close::DONE, b"");
             Ok((peer, exchange?))
         })

@@ -132,8 +132,10 @@ pub(super) async fn write_frame(
 /// Makes one call on a dedicated stream. `budget` limits the time from the arrival of the request
 /// to the start of the answer. `sent` is the timestamp for the frame.
 pub(super) async fn exchange(
-    (send, recv): (&mut SendStream, &mut RecvStream),
-    (budget, sent): (Duration, u32),
+    send: &mut SendStream,
+    recv: &mut RecvStream,
+    budget: Duration,
+    sent: u32,
     request: Bytes,
 ) -> Result<Bytes, CallError> {
     let header = FrameHeader::request(0, budget, sent, request.len());

@@ -185,13 +185,13 @@ impl QuicFlock {
 /// Runs a transport on a new thread until it is stopped. Returns its handle and address.
 fn run_on_thread(options: TransportOptions, serve: Arc<dyn Serve>) -> (Running, SocketAddr) {
     let (stop, stopped) = oneshot::channel();
-    let (tell, told) = std::sync::mpsc::channel();
+    let (sender, receiver) = std::sync::mpsc::channel();
     let thread = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async move {
             let transport = Transport::bind(options).unwrap();
             let acceptor = transport.acceptor();
-            tell.send(transport.local_addr()).unwrap();
+            sender.send(transport.local_addr()).unwrap();
             tasks::spawn("acceptor", acceptor.run(serve));
             tokio::select! {
                 biased;
@@ -206,7 +206,7 @@ fn run_on_thread(options: TransportOptions, serve: Arc<dyn Serve>) -> (Running, 
         });
         runtime.shutdown_background();
     });
-    (Running { stop, thread }, told.recv().unwrap())
+    (Running { stop, thread }, receiver.recv().unwrap())
 }
 
 impl Flock for QuicFlock {
@@ -259,14 +259,14 @@ macro_rules! contract {
 
 contract! {
     calls_arrive_in_the_order_in_which_they_were_started
-    a_later_answer_holds_nobody_up
+    a_deferred_answer_does_not_block_the_lane
     a_call_ends_at_its_budget
     a_full_lane_is_busy_at_once_and_recovers
     large_payloads_pass_both_ways
     an_unknown_node_is_unreachable_at_once
     a_crashed_peer_fails_calls_and_is_found_again_at_its_port
     bulk_messages_keep_their_order_and_end
-    a_cut_bulk_stream_does_not_end_in_order
+    an_aborted_bulk_stream_ends_with_an_error
     a_seed_is_called_by_its_address
 }
 
@@ -283,7 +283,7 @@ async fn calls_arrive_in_the_order_in_which_they_were_started(flock: &mut dyn Fl
     assert_eq!(*serve.seen.lock().unwrap(), requests);
 }
 
-async fn a_later_answer_holds_nobody_up(flock: &mut dyn Flock) {
+async fn a_deferred_answer_does_not_block_the_lane(flock: &mut dyn Flock) {
     flock.start(Arc::new(Scripted::default()));
     let caller = flock.caller();
     let later = caller.call(PEER, Bytes::from_static(b"later"), PATIENCE);
@@ -386,7 +386,7 @@ async fn bulk_messages_keep_their_order_and_end(flock: &mut dyn Flock) {
     tokio::time::timeout(PATIENCE, async { tokio::join!(sending, receiving) }).await.unwrap();
 }
 
-async fn a_cut_bulk_stream_does_not_end_in_order(flock: &mut dyn Flock) {
+async fn an_aborted_bulk_stream_ends_with_an_error(flock: &mut dyn Flock) {
     flock.start(Arc::new(Scripted::default()));
     let mut stream = flock.caller().open_bulk(PEER, PATIENCE).await.unwrap();
     stream.outgoing.send(read_at(0, Bytes::from_static(b"one"))).await.unwrap();
@@ -452,8 +452,8 @@ async fn another_secret_is_refused_with_words_that_name_it() {
 #[tokio::test]
 async fn another_secret_is_refused_although_the_certificate_is_right() {
     let (lane, seed) = refusal_of(|o| {
-        let own = (o.own.node, o.clock.wall());
-        let trusted = Credentials::derived(&o.secret, &o.cluster, own.0, own.1).unwrap();
+        let trusted =
+            Credentials::derived(&o.secret, &o.cluster, o.own.node, o.clock.wall()).unwrap();
         o.credentials = Some(trusted);
         o.secret = Secret::from_random([4; 32]);
     })
@@ -620,7 +620,8 @@ async fn a_peer_that_dials_is_noticed() {
     tasks::spawn("accept loop", async move { running.run().await });
     tasks::spawn("acceptor", peer.acceptor().run(Arc::new(Scripted::default())));
     let caller = Transport::bind(options(CALLER, 1, &directory)).unwrap();
-    let (moment, arrivals) = (Duration::from_millis(50), &peer.context.connections);
+    let moment = Duration::from_millis(50);
+    let arrivals = &peer.context.connections;
     let mut arrival = std::pin::pin!(arrivals.arrival(CALLER, 0));
     let mut another = std::pin::pin!(arrivals.arrival(STRANGER, 0));
     assert!(tokio::time::timeout(moment, arrival.as_mut()).await.is_err(), "nobody has dialled");
@@ -670,7 +671,8 @@ mod simulated {
     /// Makes sequential calls until `count` were answered. Returns the number of failed calls.
     async fn answered(peers: &dyn Peers, count: usize) -> usize {
         let budget = Duration::from_millis(250);
-        let (mut done, mut failed) = (0, 0);
+        let mut done = 0;
+        let mut failed = 0;
         while done < count {
             let request = Bytes::from(format!("e{done}"));
             match peers.call(PEER, request.clone(), budget).await {
@@ -711,12 +713,12 @@ mod simulated {
             let generation = *starts.borrow();
             async move { serve(generation).await }
         });
-        let (tell, told) = std::sync::mpsc::channel();
+        let (sender, receiver) = std::sync::mpsc::channel();
         sim.client("caller", async move {
             let transport = bind(CALLER, 1)?;
             let peers = transport.peers(0)?;
             answered(&*peers, 50).await;
-            tell.send(())?;
+            sender.send(())?;
             let failed = answered(&*peers, 100).await;
             assert!(failed > 0, "nobody noticed the crash");
             transport.close().await;
@@ -724,7 +726,7 @@ mod simulated {
         });
         let mut steps_to_bounce = None;
         while !sim.step().unwrap() {
-            if told.try_recv().is_ok() {
+            if receiver.try_recv().is_ok() {
                 sim.crash("peer");
                 steps_to_bounce = Some(1000);
             }
@@ -825,7 +827,8 @@ mod simulated {
     // RENAME lanes_survive_crashes_and_bad_networks_and_repeat_themselves lanes_survive_crashes_and_bad_networks_deterministically
     fn lanes_survive_crashes_and_bad_networks_and_repeat_themselves() {
         for seed in 1..=3 {
-            let (first, second) = (run(seed), run(seed));
+            let first = run(seed);
+            let second = run(seed);
             assert!(first.len() > 200, "seed {seed}");
             let differs = first.iter().zip(&second).position(|(a, b)| a != b);
             assert_eq!(differs, None, "seed {seed}");

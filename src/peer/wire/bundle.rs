@@ -52,16 +52,31 @@ impl<'a> Run<'a> {
     #[inline]
     pub fn read(part: &'a [u8]) -> Option<Self> {
         let (mut head, rest) = part.split_at_checked(RUN_HEAD)?;
-        let (command, db, flags) = (head.get_u16_le(), Db::new(head.get_u8())?, head.get_u8());
-        let (term, slot) = (head.get_u16_le(), Slot::new(head.get_u16_le())?);
-        let (resp3, failover, room) = (flags & 1 != 0, flags & 2 != 0, head.get_u64_le());
-        let (mut args, mut left) = (SmallVec::new(), rest.len());
+        let command = head.get_u16_le();
+        let db = Db::new(head.get_u8())?;
+        let flags = head.get_u8();
+        let term = head.get_u16_le();
+        let slot = Slot::new(head.get_u16_le())?;
+        let resp3 = flags & 1 != 0;
+        let failover = flags & 2 != 0;
+        let reply_limit = head.get_u64_le();
+        let mut args = SmallVec::new();
+        let mut left = rest.len();
         for arg in parts(rest) {
             left = left.saturating_sub(arg.len()).saturating_sub(HEAD);
             args.push(arg);
         }
         let args = Args::Own(args);
-        (left == 0).then_some(Self { command, db, resp3, failover, term, slot, room, args })
+        (left == 0).then_some(Self {
+            command,
+            db,
+            resp3,
+            failover,
+            term,
+            slot,
+            room: reply_limit,
+            args,
+        })
     }
 }
 
@@ -77,10 +92,10 @@ pub(crate) fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
 pub(crate) fn parts(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
-        let (length, behind) = rest.split_first_chunk::<HEAD>()?;
+        let (length, after) = rest.split_first_chunk::<HEAD>()?;
         let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
-        let (part, behind) = behind.split_at_checked(length)?;
-        rest = behind;
+        let (part, after) = after.split_at_checked(length)?;
+        rest = after;
         Some(part)
     })
 }
@@ -92,7 +107,8 @@ mod tests {
     #[test]
     // RENAME an_operation_comes_back_and_a_cut_argument_is_seen an_operation_round_trips_and_a_truncated_argument_is_rejected
     fn an_operation_comes_back_and_a_cut_argument_is_seen() {
-        let (db, slot) = (Db::new(3).unwrap(), Slot::new(16_000).unwrap());
+        let db = Db::new(3).unwrap();
+        let slot = Slot::new(16_000).unwrap();
         let mut part = Vec::new();
         let args = Args::Borrowed(&[b"set", b"", b"value"]);
         let run =

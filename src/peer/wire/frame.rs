@@ -122,7 +122,8 @@ impl FrameHeader {
             other => return Err(FrameError::Kind(*other)),
         };
         let budget = Duration::from_millis(u64::from(u32::from_le_bytes(*budget)));
-        let (id, sent) = (u64::from_le_bytes(*id), u32::from_le_bytes(*sent));
+        let id = u64::from_le_bytes(*id);
+        let sent = u32::from_le_bytes(*sent);
         Ok(Some(Self { id, kind, budget, sent, payload_len }))
     }
 

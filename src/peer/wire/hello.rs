@@ -185,7 +185,8 @@ impl Hello {
         let theirs = self.protocols;
         let protocol = ours.common(theirs).ok_or(Refusal::Protocol { theirs, ours })?;
         if self.cluster != *cluster {
-            let (theirs, ours) = (self.cluster.to_string(), cluster.to_string());
+            let theirs = self.cluster.to_string();
+            let ours = cluster.to_string();
             return Err(Refusal::Cluster { theirs, ours });
         }
         if self.node != proved {
@@ -201,8 +202,8 @@ pub fn encode(message: &impl Serialize) -> Vec<u8> {
     bytes =
         postcard::to_extend(message, bytes).expect("a hello has no field that cannot be written");
     let length = u16::try_from(bytes.len().saturating_sub(LENGTH_LEN)).unwrap_or(u16::MAX);
-    if let Some(place) = bytes.first_chunk_mut() {
-        *place = length.to_le_bytes();
+    if let Some(prefix) = bytes.first_chunk_mut() {
+        *prefix = length.to_le_bytes();
     }
     bytes
 }
@@ -232,7 +233,9 @@ mod tests {
 
     fn hello() -> Hello {
         let cluster = "flock".parse().unwrap();
-        let (protocols, purpose, code) = (FIRST, Purpose::Bulk, [b'c'; 32]);
+        let protocols = FIRST;
+        let purpose = Purpose::Bulk;
+        let code = [b'c'; 32];
         Hello { protocols, cluster, node: NodeId(5), generation: Generation(300), purpose, code }
     }
 
@@ -265,7 +268,8 @@ mod tests {
     #[test]
     // RENAME a_stranger_is_told_why a_refusal_states_its_reason
     fn a_stranger_is_told_why() {
-        let (own, ours) = (FIRST, "flock".parse().unwrap());
+        let own = FIRST;
+        let ours = "flock".parse().unwrap();
         assert_eq!(hello().negotiate(own, &ours, NodeId(5)), Ok(1));
         let text = hello().negotiate(own, &ours, NodeId(6)).unwrap_err().to_string();
         assert!(text.contains("certificate says"), "{text}");

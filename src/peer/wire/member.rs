@@ -105,8 +105,8 @@ pub enum Refusal {
     },
     /// A live member has this name.
     #[error(
-        "the name `{name}` belongs to the member at {holder}: this node at {yours} gets it once that \
-         one is dead, or needs another node.name"
+        "the name `{name}` belongs to the member at {holder}: this node at {yours} can take it once \
+         that member is dead, or needs a different node.name"
     )]
     NameTaken {
         /// The name.
@@ -119,7 +119,7 @@ pub enum Refusal {
     /// A live member has this node id at another address.
     #[error(
         "node id {node} is alive at {holder}: the node at {yours} runs on a copy of its data folder and \
-         needs an empty one, or that one is not yet known to be dead"
+         needs an empty one, or the old node is not yet known to be dead"
     )]
     IdInUse {
         /// The node id.

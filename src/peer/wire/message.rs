@@ -97,7 +97,7 @@ pub enum Request<'a> {
     SlotReport {
         /// The generation and revision of the report that the sender has.
         known: Option<(Generation, u64)>,
-        /// A fingerprint of the members that the sender can reach.
+        /// A fingerprint of the members that the sender sees as alive or suspect.
         heard: u64,
     },
     /// Asks the primary to hand over these slots. The sender is in sync in all of them.
@@ -306,7 +306,7 @@ pub struct Aside {
     pub wall: WallMillis,
     /// The milliseconds by which the responder's system clock is ahead of `wall`.
     pub lead: i64,
-    /// The members that the responder can reach, if they differ from the requester's.
+    /// The responder's alive and suspect members, if they differ from the requester's.
     pub heard: Vec<NodeId>,
     /// The responder's primary slots in which a replica still lacks writes. Sent only to a
     /// requester that has no report from the responder yet.
@@ -651,7 +651,8 @@ mod tests {
 
     #[test]
     fn the_first_key_of_a_run_is_read_without_the_rest() {
-        let (slot, db) = (Slot::new(12_182).unwrap(), Db::default());
+        let slot = Slot::new(12_182).unwrap();
+        let db = Db::default();
         let read = |request: Request<'_>| Run::first_key(&request.encode()).is_some();
         let set = run(&[b"SET", b"foo", b"bar"]).encode();
         assert_eq!(Run::first_key(&set), Some((slot, db, &b"foo"[..])));

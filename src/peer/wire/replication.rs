@@ -219,7 +219,8 @@ fn read<'a, T>(
 }
 
 fn read_change<'a>(reader: &mut Reader<'a>) -> Result<ChangeRef<'a>, DecodeError> {
-    let (base, at) = (reader.version()?, reader.u32()?);
+    let base = reader.version()?;
+    let at = reader.u32()?;
     let RecordRef { key, version, expires_at, body } = reader.record()?;
     let BodyRef::String(part) = body else { return Err(DecodeError::Range) };
     // A small message must not be able to allocate more memory than the largest message.
@@ -243,10 +244,11 @@ enum After {
 #[inline]
 fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, After), DecodeError> {
     let kind = reader.u8()?;
-    let (kind, marks) = (kind & !(GOES_ON | NUMBERED), kind & (GOES_ON | NUMBERED));
+    let marks = kind & (GOES_ON | NUMBERED);
+    let kind = kind & !(GOES_ON | NUMBERED);
     let slot = Slot::new(reader.u16()?).ok_or(DecodeError::Range)?;
     let term = Term { counter: reader.u16()?, node: reader.u32()? };
-    let happened = match kind {
+    let op = match kind {
         RECORD => Happened::Record(reader.record()?),
         CHANGED => Happened::Changed(read_change(reader)?),
         PART => Happened::Part(PartRef {
@@ -279,7 +281,7 @@ fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, After), DecodeErr
         NUMBERED => After::Number(reader.u32()?),
         _ => return Err(DecodeError::Kind(marks)),
     };
-    Ok((Item { slot, term, happened }, after))
+    Ok((Item { slot, term, happened: op }, after))
 }
 
 #[cfg(test)]
@@ -324,7 +326,7 @@ mod tests {
             Happened::Equal,
             Happened::Dismissed,
         ]
-        .map(|happened| Item { slot, term, happened })
+        .map(|op| Item { slot, term, happened: op })
         .to_vec()
     }
 
@@ -341,7 +343,8 @@ mod tests {
 
     #[test]
     fn a_group_is_read_as_one() {
-        let (samples, mut batch) = (samples(), Vec::new());
+        let samples = samples();
+        let mut batch = Vec::new();
         put_item(&mut batch, &samples[0]);
         join(&mut batch, 0);
         let mut half = batch.clone();

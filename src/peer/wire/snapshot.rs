@@ -64,7 +64,7 @@ pub(crate) fn put_record(out: &mut Vec<u8>, record: RecordRef<'_>) {
         blocks.iter().for_each(|block| put_block(out, block));
         let length = u32::try_from(out.len().saturating_sub(start).saturating_sub(4));
         let length = length.expect("keys and values are bounded below 4 GiB").to_le_bytes();
-        out.iter_mut().skip(start).zip(length).for_each(|(place, byte)| *place = byte);
+        out.iter_mut().skip(start).zip(length).for_each(|(target, byte)| *target = byte);
     }
 }
 
@@ -157,7 +157,8 @@ impl<'a> Reader<'a> {
         if expires == 1 {
             self.u64()?;
         }
-        let (_key, _value) = (self.bytes()?, self.bytes()?);
+        let _key = self.bytes()?;
+        let _value = self.bytes()?;
         Ok(None)
     }
 
@@ -199,7 +200,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_record_comes_back_as_it_went(
+        fn a_record_round_trips(
             key in proptest::collection::vec(any::<u8>(), 0..50),
             value in proptest::option::of(proptest::collection::vec(any::<u8>(), 0..200)),
             expires in proptest::option::of(any::<u64>()),

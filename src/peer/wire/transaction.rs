@@ -207,7 +207,6 @@ pub(crate) struct Effect<'a> {
 }
 
 /// A call of one of the writing methods of `command::Keyspace`.
-#[expect(missing_docs, reason = "the fields are the arguments of those methods")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change<'a> {
     /// Stores a string.
@@ -273,8 +272,8 @@ impl<'a> Writes<'a> {
     pub(crate) fn effects(&self) -> impl Iterator<Item = Effect<'a>> + use<'a> {
         let mut rest = self.effects.0;
         std::iter::from_fn(move || {
-            let (effect, behind) = postcard::take_from_bytes(rest).ok()?;
-            rest = behind;
+            let (effect, after) = postcard::take_from_bytes(rest).ok()?;
+            rest = after;
             Some(effect)
         })
     }

@@ -42,7 +42,8 @@ fn detection(nodes: usize, seeds: u64, goal: f64) {
     let (mut suspected, mut known): (Vec<f64>, Vec<f64>) =
         (0..seeds).map(|seed| detect(nodes, 0.0, seed)).unzip();
     let worst = known.iter().copied().fold(0.0, f64::max);
-    let (suspected, known) = (median(&mut suspected), median(&mut known));
+    let suspected = median(&mut suspected);
+    let known = median(&mut known);
     println!(
         "N={nodes}: first suspicion median {suspected:.2} s, death known to all median \
          {known:.2} s, worst {worst:.2} s ({seeds} seeds)"

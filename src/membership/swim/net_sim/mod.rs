@@ -196,9 +196,9 @@ impl Network {
         result
     }
 
-    fn queue_in(&mut self, after: Duration, happening: Happening) {
+    fn queue_in(&mut self, after: Duration, event: Happening) {
         self.queued += 1;
-        self.queue.insert((self.now + after, self.queued), happening);
+        self.queue.insert((self.now + after, self.queued), event);
     }
 
     fn latency(&mut self) -> Duration {
@@ -257,7 +257,8 @@ impl Network {
         match event {
             Event::Member { node, .. } => {
                 let Some(member) = core.member(node) else { return };
-                let (node, state) = (index(node), member.state);
+                let node = index(node);
+                let state = member.state;
                 let host = &self.hosts[node];
                 let lives = host.core.as_ref().is_some_and(|core| {
                     core.identity().generation == member.identity.generation
@@ -285,7 +286,8 @@ impl Network {
             }
             Event::Accuse { node, generation, incarnation } => {
                 if self.quic {
-                    let (to, suspected) = (index(node), Some((generation, incarnation)));
+                    let to = index(node);
+                    let suspected = Some((generation, incarnation));
                     let ping = Happening::Ping { from: observer, to, token: 0, suspected };
                     let after = self.reliable_latency();
                     self.queue_in(after, ping);
@@ -309,15 +311,15 @@ impl Network {
         if at > end {
             return false;
         }
-        let happening = entry.remove();
+        let event = entry.remove();
         self.now = at;
-        self.happen(happening);
+        self.happen(event);
         true
     }
 
     // RENAME happen dispatch
-    fn happen(&mut self, happening: Happening) {
-        match happening {
+    fn happen(&mut self, event: Happening) {
+        match event {
             Happening::Datagram { to, from, mut bytes } => {
                 if self.hosts[to].core.is_some() {
                     self.with(to, |core, now| core.handle_packet(now, from, &mut bytes));
@@ -398,7 +400,8 @@ impl Network {
 
     /// Runs until `done` is true, for at most `span`. Returns the elapsed time.
     fn run_until(&mut self, span: Duration, done: impl Fn(&Self) -> bool) -> Option<Duration> {
-        let (start, end) = (self.now, self.now + span);
+        let start = self.now;
+        let end = self.now + span;
         loop {
             if done(self) {
                 return Some(self.now.saturating_since(start));

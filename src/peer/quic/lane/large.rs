@@ -22,7 +22,7 @@ impl Lane {
                 Ok(opened) => opened.map_err(|_| CallError::Lost)?,
                 Err(_) => return Err(unsent()),
             };
-            stream::exchange((&mut send, &mut recv), (budget, sent), call.payload).await
+            stream::exchange(&mut send, &mut recv, budget, sent, call.payload).await
         };
         let outcome = exchange.await;
         self.lock().large -= 1;

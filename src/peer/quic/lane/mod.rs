@@ -81,8 +81,7 @@ pub(super) struct Lane {
     /// Notified when a call is queued.
     work: Notify,
     /// Notified when a call's deadline is before the next sweep.
-    // RENAME sooner earlier_deadline
-    sooner: Notify,
+    earlier_deadline: Notify,
 }
 
 struct State {
@@ -143,7 +142,7 @@ impl Lane {
             failures: 0,
         };
         let state = Mutex::new(state);
-        Self { node, context, dialer, state, work: Notify::new(), sooner: Notify::new() }
+        Self { node, context, dialer, state, work: Notify::new(), earlier_deadline: Notify::new() }
     }
 
     /// Starts a call. On return, the call is either queued or has already failed.
@@ -183,8 +182,8 @@ impl Lane {
                 true
             }
         };
-        let sooner = state.armed.is_none_or(|armed| call.deadline < armed);
-        if sooner {
+        let earlier_deadline = state.armed.is_none_or(|armed| call.deadline < armed);
+        if earlier_deadline {
             state.armed = Some(call.deadline);
         }
         state.last_call = now;
@@ -197,8 +196,8 @@ impl Lane {
             if first {
                 self.work.notify_one();
             }
-            if sooner {
-                self.sooner.notify_one();
+            if earlier_deadline {
+                self.earlier_deadline.notify_one();
             }
         }
         Ok(())
@@ -435,7 +434,8 @@ impl Lane {
         }
         let any = !(out.is_empty() && large.is_empty() && late.is_empty());
         for call in large {
-            let (lane, connection) = (Arc::clone(self), connection.clone());
+            let lane = Arc::clone(self);
+            let connection = connection.clone();
             self.context.tasks.spawn("large call", lane.large_call(connection, call));
         }
         self.expired(late.into_iter().map(|call| call.waiter), &unsent());
@@ -460,7 +460,7 @@ impl Lane {
             let wake = next.map_or(now + SWEEP_NEVER, |next| next.max(now + SWEEP_MIN));
             tokio::select! {
                 biased;
-                () = self.sooner.notified() => {}
+                () = self.earlier_deadline.notified() => {}
                 () = sleep_until(&*self.context.clock, wake) => {}
             }
         }

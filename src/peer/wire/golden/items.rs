@@ -25,8 +25,8 @@ fn record(body: BodyRef<'static>, expires_at: Option<WallMillis>) -> RecordRef<'
     RecordRef { key: b"\x03key", version: VERSION, expires_at, body }
 }
 
-fn item(happened: Happened<'static>) -> Item<'static> {
-    Item { slot: slot(0x1112), term: TERM, happened }
+fn item(op: Happened<'static>) -> Item<'static> {
+    Item { slot: slot(0x1112), term: TERM, happened: op }
 }
 
 /// Returns a buffer of `length` zeros with `kind` at the offset `at`.
@@ -36,7 +36,8 @@ fn probe(length: usize, at: usize, kind: u8) -> Vec<u8> {
 
 #[test]
 fn frames_and_bundles_keep_their_bytes() {
-    let (mut golden, mut names) = (Golden::open("frames"), SampleNames::new("Frame"));
+    let mut golden = Golden::open("frames");
+    let mut names = SampleNames::new("Frame");
     let budget = Duration::from_millis(0x1112_1314);
     let headers = [
         FrameHeader::request(0x0102_0304_0506_0708, budget, 0x2122_2324, 3),
@@ -54,7 +55,8 @@ fn frames_and_bundles_keep_their_bytes() {
     };
     assert_eq!((0..=u8::MAX).filter(is_known).count(), headers.len(), "a kind has no sample");
 
-    let (runs, mut bytes) = ([run(true), run(false)], Vec::new());
+    let runs = [run(true), run(false)];
+    let mut bytes = Vec::new();
     for run in &runs {
         bundle::put(&mut bytes, |out| run.put(out));
     }
@@ -119,13 +121,14 @@ fn happenings() -> Vec<Happened<'static>> {
 
 #[test]
 fn replication_items_keep_their_bytes() {
-    let (mut golden, mut names) = (Golden::open("replication"), SampleNames::new("Item"));
+    let mut golden = Golden::open("replication");
+    let mut names = SampleNames::new("Item");
     let mut sampled = BTreeSet::new();
-    for happened in happenings() {
+    for op in happenings() {
         let mut bytes = Vec::new();
-        put_item(&mut bytes, &item(happened));
-        let pinned = golden.check(&names.next(&happened), &bytes);
-        assert_eq!(replication::items(&pinned).collect::<Vec<_>>(), [Ok(item(happened))]);
+        put_item(&mut bytes, &item(op));
+        let pinned = golden.check(&names.next(&op), &bytes);
+        assert_eq!(replication::items(&pinned).collect::<Vec<_>>(), [Ok(item(op))]);
         sampled.extend(pinned.first().copied());
     }
     let is_known = |kind: &u8| {
@@ -136,7 +139,8 @@ fn replication_items_keep_their_bytes() {
 
     let items = [BodyRef::String(b"value"), BodyRef::Tombstone]
         .map(|body| item(Happened::Record(record(body, None))));
-    let ([first, last], mut bytes) = (items, Vec::new());
+    let [first, last] = items;
+    let mut bytes = Vec::new();
     put_item(&mut bytes, &first);
     replication::join(&mut bytes, 0);
     let at = bytes.len();

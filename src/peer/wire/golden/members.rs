@@ -67,7 +67,8 @@ fn state() -> ClusterState {
         revision: 320,
         origin: 321,
     };
-    let (state, meta) = (MemberState::Dead, Some(meta));
+    let state = MemberState::Dead;
+    let meta = Some(meta);
     let record = MemberRecord { identity, incarnation: 322, state, removed: true, meta };
     let bare = MemberRecord { meta: None, ..record.clone() };
     ClusterState { records: vec![record, bare], facts, levels: Trailer(None) }
@@ -77,7 +78,8 @@ fn state() -> ClusterState {
 // RENAME what_members_say_of_each_other_keeps_its_bytes membership_messages_keep_their_bytes
 fn what_members_say_of_each_other_keeps_its_bytes() {
     let mut golden = Golden::open("members");
-    let (holder, yours) = ("10.0.0.1:7401".parse().unwrap(), "10.0.0.2:7402".parse().unwrap());
+    let holder = "10.0.0.1:7401".parse().unwrap();
+    let yours = "10.0.0.2:7402".parse().unwrap();
     let refusals = [
         Refusal::OtherCluster { theirs: "one".parse().unwrap(), yours: "other".parse().unwrap() },
         Refusal::OtherProtocol { theirs: 300, yours: 301 },

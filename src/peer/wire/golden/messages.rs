@@ -89,7 +89,8 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
 
 #[test]
 fn requests_keep_their_bytes() {
-    let (mut golden, mut names) = (Golden::open("requests"), SampleNames::new("Request"));
+    let mut golden = Golden::open("requests");
+    let mut names = SampleNames::new("Request");
     let mut all = Vec::new();
     for request in [requests_of_clients(), requests_of_the_cluster()].concat() {
         let pinned = golden.check(&names.next(&request), &request.encode());
@@ -226,7 +227,8 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
 
 #[test]
 fn responses_keep_their_bytes() {
-    let (mut golden, mut names) = (Golden::open("responses"), SampleNames::new("Response"));
+    let mut golden = Golden::open("responses");
+    let mut names = SampleNames::new("Response");
     let mut all = Vec::new();
     for response in [responses_to_clients(), responses_to_the_cluster()].concat() {
         let pinned = golden.check(&names.next(&response), &response.encode());

@@ -20,7 +20,8 @@ pub(super) fn lock_request() -> LockRequest {
 
 #[test]
 fn the_messages_of_transactions_keep_their_bytes() {
-    let (mut golden, writes) = (Golden::open("rounds"), Bytes::from("writes"));
+    let mut golden = Golden::open("rounds");
+    let writes = Bytes::from("writes");
     let fetch = FetchRequest {
         key: Key::new(db(4), b"large"),
         version: VERSION,
@@ -62,7 +63,8 @@ fn the_messages_of_transactions_keep_their_bytes() {
 
 #[test]
 fn the_ledger_keeps_its_bytes() {
-    let (mut golden, mut names) = (Golden::open("ledger"), SampleNames::new("Change"));
+    let mut golden = Golden::open("ledger");
+    let mut names = SampleNames::new("Change");
     let changes = [
         Change::Set { value: Raw(b"value"), expires_at: Some(TIME) },
         Change::Put { kind: 1, blocks: Raw(b"blocks"), expires_at: None },
@@ -76,8 +78,8 @@ fn the_ledger_keeps_its_bytes() {
         changes.map(|it| golden.check(&names.next(&it), &postcard::to_stdvec(&it).unwrap()));
     assert_all_variants::<Change<'_>>(&pinned);
 
-    let (effects, mut encoded) =
-        (changes.map(|change| Effect { key: 0, command: 414, change }), vec![]);
+    let effects = changes.map(|change| Effect { key: 0, command: 414, change });
+    let mut encoded = vec![];
     for effect in &effects {
         effect.put(&mut encoded);
     }
