@@ -79,7 +79,7 @@ pub(crate) use replication::quorum::acknowledgements;
 pub use serve::PeerService;
 pub use state::{Cache, ClusterOptions, MemberPort, Shared};
 pub use transaction::StalledIntent;
-pub use transaction::exec::{Queued, Transaction};
+pub use transaction::multi::{Queued, Transaction};
 pub use transaction::watch::Watched;
 pub use view::{Placed, Standing, View};
 

@@ -11,39 +11,32 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
-use crate::cluster::primary::execute::{Executed, Operation};
-use crate::cluster::replication::quorum::{Awaited, acknowledgements};
-use crate::cluster::transient_memory::Room;
 use crate::cluster::{Cache, CommandCall};
-use crate::command::table::{self, parse};
 use crate::command::{Row, Runs};
 use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
+use crate::peer::Answer;
 use crate::peer::wire::bundle::{parts, put};
 use crate::peer::wire::message::{HEAD_MAX, Request, Response, Run};
 use crate::peer::wire::raw::Raw;
-use crate::peer::{Answer, Served};
 use crate::resp::Proto;
 use crate::runtime::tasks::{BoxFuture, lock};
-use crate::store::{Access, KeyPlace};
-use crate::types::{NodeId, Slot, WallMillis};
+use crate::types::NodeId;
 
-use super::call::proto_of;
 use super::ordering::{End, Route, Turn};
 use super::outcome::not_sent;
 use super::retry::Tried;
 use super::route::Target;
 
 /// The first byte of an answer's part: a reply follows, or a response.
-const REPLY: u8 = 0;
-const RESPONSE: u8 = 1;
+pub(in crate::cluster) const REPLY: u8 = 0;
+pub(in crate::cluster) const RESPONSE: u8 = 1;
 
 // A longer bundle would travel beside the lane, and later commands would overtake it.
 const _: () = assert!(BUNDLE_MAX + BUNDLE_PART_MAX <= LANE_PAYLOAD_MAX);
 
 /// Bytes for which a request or an answer has room at first: enough for a usual pipeline.
-const FIRST_ROOM: usize = 2048;
+pub(in crate::cluster) const FIRST_ROOM: usize = 2048;
 
 /// What a connection has gathered.
 #[derive(Default)]
@@ -200,149 +193,5 @@ impl Cache {
         }
         self.shared.metrics.cluster.proxied_ok.increment(served);
         replies
-    }
-}
-
-/// The answer to a bundle, in the making.
-#[derive(Default)]
-struct Answering {
-    /// Behind bytes that are free for its head.
-    out: Vec<u8>,
-    /// The memory that long replies take, each by itself: one may be of any length while others
-    /// have little.
-    rooms: Vec<Room>,
-    /// Writes that count once copies have acknowledged them, with the numbers of their parts.
-    written: Vec<Awaited>,
-    numbers: Vec<(usize, Proto)>,
-    /// Slots in which a command could not wait for a lock. Later ones must not overtake it.
-    refused: Vec<Slot>,
-}
-
-impl Cache {
-    /// Executes the operations of a bundle.
-    pub(in crate::cluster) fn run_all(&self, bundle: &[u8]) -> Served {
-        let store = &self.shared.store;
-        let mut out = Vec::with_capacity(FIRST_ROOM.max(2 * bundle.len()));
-        out.resize(HEAD_MAX, 0);
-        let mut answering = Answering { out, ..Answering::default() };
-        let (mut runs, mut number) = (parts(bundle).peekable(), 0);
-        let mut next: SmallVec<[Option<(&Row, Run<'_>)>; READ_AHEAD_MAX]> = SmallVec::new();
-        let mut places: SmallVec<[Option<KeyPlace>; READ_AHEAD_MAX]> = SmallVec::new();
-        let read = |part| Run::read(part).and_then(|run| Some((table::by_wire(run.command)?, run)));
-        let place = |one: &Option<(&Row, Run<'_>)>| {
-            let (row, run) = one.as_ref()?;
-            Some(store.place_in(run.slot, run.db, parse::first_key(row, &run.args)?))
-        };
-        while runs.peek().is_some() {
-            next.clear();
-            next.extend(runs.by_ref().take(READ_AHEAD_MAX).map(read));
-            places.clear();
-            places.extend(next.iter().map(place));
-            let writes = next.iter().flatten().filter(|(row, _)| row.is_write()).count();
-            answering.written.reserve(writes);
-            answering.numbers.reserve(writes);
-            store.warm(places.iter().flatten().map(KeyPlace::spot), Access::of(writes > 0));
-            let now = self.shared.clock.wall();
-            for (one, place) in next.iter().zip(&places) {
-                self.run_one((number, now), one.as_ref(), place.as_ref(), &mut answering);
-                number += 1;
-            }
-        }
-        answering.served(self)
-    }
-
-    fn run_one(
-        &self,
-        (number, now): (usize, WallMillis),
-        one: Option<&(&Row, Run<'_>)>,
-        place: Option<&KeyPlace>,
-        answering: &mut Answering,
-    ) {
-        let Answering { out, rooms, written, numbers, refused } = answering;
-        let mut room = None;
-        put(out, |out| {
-            let Some((row, run)) =
-                one.filter(|(row, _)| row.runs == Runs::Slot && !row.lengthens())
-            else {
-                out.push(RESPONSE);
-                return out.extend_from_slice(&Response::Unsupported.encode());
-            };
-            let start = out.len();
-            out.push(REPLY);
-            let operation = Operation { row, run, now, place };
-            let executed = if refused.contains(&run.slot) {
-                Executed::Crowded
-            } else {
-                self.run_behind(operation, out, &mut room)
-            };
-            let response = match executed {
-                Executed::Done => return,
-                Executed::Waiting(awaited) => {
-                    written.push(awaited);
-                    return numbers.push((number, proto_of(run)));
-                }
-                Executed::NotPrimary(hint) => Response::NotPrimary(hint),
-                Executed::Crowded => Response::Crowded,
-                Executed::Long => Response::Long,
-                Executed::Locked => {
-                    let ticket = self.issue_ticket(|| self.park_command(run));
-                    refused.extend(ticket.is_none().then_some(run.slot));
-                    ticket.map_or(Response::Crowded, Response::Parked)
-                }
-            };
-            out.truncate(start);
-            out.push(RESPONSE);
-            out.extend_from_slice(&response.encode());
-        });
-        rooms.extend(room);
-    }
-}
-
-impl Answering {
-    fn served(mut self, cache: &Cache) -> Served {
-        if self.written.is_empty() {
-            return Served::Now(self.finish(cache));
-        }
-        let cache = cache.clone();
-        Served::Later(Box::pin(async move {
-            acknowledgements(&self.written).await;
-            let unknown = |(awaited, (number, proto)): (&Awaited, &(usize, _))| {
-                Some((*number, cache.unknown_outcome(awaited, *proto)?))
-            };
-            let unknown: Vec<_> =
-                self.written.iter().zip(&self.numbers).filter_map(unknown).collect();
-            if !unknown.is_empty() {
-                self.replace(&unknown);
-            }
-            self.finish(&cache)
-        }))
-    }
-
-    /// Puts other replies in the place of some, by their numbers.
-    fn replace(&mut self, by: &[(usize, Bytes)]) {
-        let mut out = vec![0; HEAD_MAX];
-        for (number, part) in parts(self.out.get(HEAD_MAX..).unwrap_or_default()).enumerate() {
-            let other = by.iter().find(|(other, _)| *other == number);
-            put(&mut out, |out| match other {
-                Some((_, text)) => {
-                    out.push(REPLY);
-                    out.extend_from_slice(text);
-                }
-                None => out.extend_from_slice(part),
-            });
-        }
-        self.out = out;
-    }
-
-    fn finish(self, cache: &Cache) -> Bytes {
-        let Self { mut out, rooms, .. } = self;
-        let start = Response::all_in_place(&mut out);
-        let rooms = rooms.into_iter().reduce(Room::join);
-        let room = rooms.or_else(|| cache.shared.workspace.charge(out.len()));
-        let bytes = match room {
-            Some(room) => room.hold(out),
-            None => out.into(),
-        };
-        bytes.slice(start..)
     }
 }

@@ -23,10 +23,13 @@ pub(super) mod owned_call;
 
 // One operation on one slot, from its coordinator.
 pub(super) mod bundle;
+mod key_slots;
 pub(super) mod ordering;
+pub(super) mod peer_call;
 pub(super) mod retry;
 pub(super) mod route;
 pub(super) mod send;
+mod standalone;
 
 // The same at its primary.
 

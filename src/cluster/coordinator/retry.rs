@@ -130,24 +130,6 @@ impl Cache {
             pause: PAUSES.0,
         }
     }
-
-    /// Whether a node answers a ping. A write that asks for a failover may take a second, and
-    /// cannot be called back. So it is sent only to a node that is there: the primary may be well,
-    /// and silent because it waits for this very node.
-    pub(in crate::cluster) async fn answers_ping(&self, node: NodeId) -> bool {
-        let answers = self.answers_of(node);
-        let answer = self.call(node, &Request::Present.encode(), false, Duration::ZERO).await;
-        self.note_call(node, answers, &answer);
-        answer.is_ok()
-    }
-
-    /// Notes whether a node answered. `answers` is how many it had given when it was asked.
-    pub(in crate::cluster) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
-        // A node that answers others waits for copies of this write: another node is gone.
-        if answer.is_ok() || self.answers_of(node) == answers {
-            self.shared.note_answer(node, answer);
-        }
-    }
 }
 
 impl Pursuit {

@@ -1,15 +1,9 @@
 //! Where a command goes: to the node that is believed to be the primary of its slot. While that
 //! node does not answer it goes to the next member of the replica set.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-
 use crate::cluster::view::View;
 use crate::cluster::{Cache, CommandCall};
 use crate::command::table::parse::keys;
-use crate::limits::FAILOVER_PATIENCE;
-use crate::peer::Call;
 use crate::ring::slot_of;
 use crate::types::{NodeId, Phase, Slot};
 
@@ -27,21 +21,6 @@ pub(in crate::cluster) struct Target {
 }
 
 impl Cache {
-    pub(in crate::cluster) fn answers_of(&self, node: NodeId) -> u64 {
-        self.shared.links.load().get(&node).map_or(0, |link| link.regard.answers())
-    }
-
-    pub(in crate::cluster) fn call(
-        &self,
-        node: NodeId,
-        request: &Bytes,
-        failover: bool,
-        transfer: Duration,
-    ) -> Call {
-        let patience = if failover { FAILOVER_PATIENCE } else { self.shared.options.call_timeout };
-        self.peers.call(node, request.clone(), patience + transfer)
-    }
-
     /// The slot of a command, and the node that is believed to run it, if that is another one.
     pub fn elsewhere(&self, call: &CommandCall<'_>) -> Option<(Slot, NodeId)> {
         let mut slots = keys(call.row, call.args).map(slot_of);

@@ -1,8 +1,6 @@
 //! Starts an operation on one slot: here, at once at the slot's primary, or once earlier commands
 //! of the connection have made way.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use crate::cluster::fault_injection::Rule;
@@ -10,14 +8,11 @@ use crate::cluster::primary::eviction::args_len;
 use crate::cluster::primary::execute::{Executed, Operation};
 use crate::cluster::transient_memory::CROWDED;
 use crate::cluster::{Cache, CommandCall, Port, Started};
-use crate::command::table::parse::{keys, only_key, reads_other_keys};
-use crate::command::{Id, Row};
+use crate::command::Id;
 use crate::limits::LANE_PAYLOAD_MAX;
 use crate::peer::wire::message::Run;
 use crate::resp::{Proto, errors};
-use crate::ring::slot_of;
 use crate::runtime::tasks::BoxFuture;
-use crate::store::KeyPlace;
 use crate::types::{Db, Slot};
 
 use super::call::run_of;
@@ -25,34 +20,6 @@ use super::ordering::{Before, Route, Turn};
 use super::route::Target;
 
 impl Cache {
-    /// Starts a command that runs as one piece. It is one operation if its keys share a slot, and
-    /// otherwise a transaction.
-    pub(in crate::cluster) fn start_on_slot(
-        &self,
-        call: &CommandCall<'_>,
-        out: &mut Vec<u8>,
-    ) -> Started {
-        if let Some(name) = only_key(call.row, call.args).filter(|_| call.row.id != Id::SortRo) {
-            let place = call.place.filter(|place| place.is_of(call.db, name));
-            let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
-            return self.start_run(call, run_of(call, slot), out);
-        }
-        let mut slots = keys(call.row, call.args).map(slot_of);
-        // Without any key, the command's function knows what is wrong with the arguments.
-        let slot = slots.next().unwrap_or_else(|| slot_of(b""));
-        let is_spread = slots.any(|other| other != slot);
-        let needs_locks = is_spread || reads_other_keys(call.row, call.args);
-        if needs_locks && call.port == Port::Client && self.shared.has_transactions() {
-            return self.start_transaction(call);
-        }
-        if is_spread {
-            return self
-                .start_gathered(call)
-                .unwrap_or_else(|| call.refuse(errors::CROSSSLOT, out));
-        }
-        self.start_run(call, run_of(call, slot), out)
-    }
-
     /// Starts an operation in one of three ways. It runs here, if nothing of the connection is
     /// under way on the slot that it could overtake. Or it is sent behind that. Or it waits.
     #[inline]
@@ -153,20 +120,5 @@ impl Cache {
             cache.start_run(call, run_of(call, slot), out)
         };
         self.run_alone((id.row(), db), args, shape, start).await
-    }
-
-    /// Runs a command that follows no other of its connection, from its `start` to its reply.
-    pub(in crate::cluster) async fn run_alone(
-        &self,
-        (row, db): (&'static Row, Db),
-        args: &[Bytes],
-        (proto, port, room): (Proto, Port, usize),
-        start: impl FnOnce(&Self, &CommandCall<'_>, &mut Vec<u8>) -> Started,
-    ) -> Bytes {
-        let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-        let (turns, mut out) = (Arc::default(), Vec::new());
-        let alone = CommandCall::alone(row, &args, &turns, self.shared.clock.wall());
-        let started = start(self, &CommandCall { db, proto, port, room, ..alone }, &mut out);
-        self.finish(started, out, proto).await
     }
 }

@@ -17,7 +17,7 @@ use crate::cluster::coordinator::call::{error_reply, null_reply};
 use crate::cluster::coordinator::merge::Merged;
 use crate::cluster::coordinator::split::Parts;
 use crate::cluster::script::is_wide;
-use crate::cluster::transaction::exec::{Queued, Transaction, is_message, splits};
+use crate::cluster::transaction::multi::{Queued, Transaction, is_message, splits};
 use crate::cluster::transaction::watch::{Watched, are_equal, watches};
 use crate::cluster::{Cache, Port};
 use crate::command::table::parse::keys;

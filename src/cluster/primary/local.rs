@@ -1,20 +1,9 @@
 //! Runs an operation at this node, and starts sending what it queued.
 
-use bytes::Bytes;
-
 use crate::cluster::Cache;
-use crate::cluster::coordinator::call::proto_of;
-use crate::cluster::transient_memory::Room;
-use crate::command::{Id, Row, transaction};
-use crate::limits::LANE_PAYLOAD_MAX;
-use crate::peer::Served;
-use crate::peer::wire::message::{HEAD_MAX, Response, Run};
-use crate::peer::wire::raw::Raw;
+use crate::command::transaction;
 
 use super::execute::{Executed, Operation, ReplyTo};
-
-/// Bytes for which a reply is made ready: most are shorter.
-const REPLY_LEN: usize = 256;
 
 impl Cache {
     /// Executes an operation here and starts sending what it queued.
@@ -27,78 +16,5 @@ impl Cache {
             return self.run_script(operation, reply);
         }
         self.execute_here(operation, reply)
-    }
-
-    /// Executes a peer's operation and appends the reply, for which room is taken if it is long.
-    pub(in crate::cluster) fn run_behind(
-        &self,
-        operation: Operation<'_, '_>,
-        out: &mut Vec<u8>,
-        room: &mut Option<Room>,
-    ) -> Executed {
-        let (is_exec, mut is_crowded) = (operation.row.id == Id::Exec, false);
-        let mut grows = |more| {
-            if is_exec {
-                // Some of its commands have run: what it answers is bounded by the client's room
-                // alone.
-                *room =
-                    room.take().or_else(|| self.shared.workspace.charge(more + LANE_PAYLOAD_MAX));
-            } else if let Some(room) = room {
-                is_crowded = !room.grow(more);
-            } else {
-                // With what the reply has so far.
-                *room = self.shared.workspace.take(more + LANE_PAYLOAD_MAX);
-                is_crowded = room.is_none();
-            }
-            !is_crowded
-        };
-        let executed = self.run_here(operation, ReplyTo { out, grows: Some(&mut grows) });
-        if is_crowded { Executed::Crowded } else { executed }
-    }
-
-    /// Returns the response to a peer's operation, which waits for acknowledgements or locks.
-    pub(in crate::cluster) fn respond(
-        &self,
-        executed: Executed,
-        reply: Bytes,
-        run: &Run<'_>,
-    ) -> Served {
-        let response = match executed {
-            Executed::Done => return Served::Now(reply),
-            Executed::NotPrimary(hint) => Response::NotPrimary(hint),
-            Executed::Crowded => Response::Crowded,
-            Executed::Long => Response::Long,
-            Executed::Locked => return self.serve_parked(|| self.park_command(run)),
-            Executed::Waiting(awaited) => {
-                let (cache, proto) = (self.clone(), proto_of(run));
-                let deadline = cache.shared.clock.now() + awaited.patience();
-                return Served::Later(Box::pin(async move {
-                    awaited.decided(|| cache.shared.clock.now() >= deadline).await;
-                    match cache.unknown_outcome(&awaited, proto) {
-                        Some(text) => Response::Reply(Raw(&text)).encode(),
-                        None => reply,
-                    }
-                }));
-            }
-        };
-        Served::Now(response.encode())
-    }
-
-    /// Executes a peer's operation. The reply takes room here until it is sent.
-    pub(in crate::cluster) fn run_for_peer(&self, row: &Row, run: &Run<'_>) -> (Executed, Bytes) {
-        let (mut out, mut room) = (Vec::with_capacity(REPLY_LEN), None);
-        out.resize(HEAD_MAX, 0);
-        let operation = Operation { row, run, now: self.shared.clock.wall(), place: None };
-        let executed = self.run_behind(operation, &mut out, &mut room);
-        if matches!(executed, Executed::Crowded) {
-            return (executed, Bytes::new());
-        }
-        let term = if run.term == 0 { self.shared.own_term(run.slot) } else { 0 };
-        let start = Response::reply_in_place(term, &mut out);
-        let reply = match room {
-            Some(room) => room.hold(out),
-            None => out.into(),
-        };
-        (executed, reply.slice(start..))
     }
 }

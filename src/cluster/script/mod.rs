@@ -11,6 +11,7 @@
 //! transaction (`cluster::transaction`). A script that is stopped leaves nothing.
 
 mod coordinator;
+mod long;
 mod primary;
 mod sources;
 

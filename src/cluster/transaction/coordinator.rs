@@ -6,15 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::{error_reply, run_of};
-use crate::cluster::coordinator::ordering::{Effect, End};
+use crate::cluster::coordinator::call::error_reply;
 use crate::cluster::script::{Counted, ENDS, IS_WIDE, Limits, why};
-use crate::cluster::{Cache, CommandCall, Port, Started, Turns};
-use crate::command::table::parse::keys;
+use crate::cluster::{Cache, Port, Turns};
 use crate::command::transaction::has_script;
 use crate::peer::wire::transaction::LockMode;
 use crate::resp::{Encoder, Proto, errors};
-use crate::ring::slot_of;
 use crate::runtime::clock::within;
 use crate::script::Stop;
 use crate::types::{Blocks as _, Instant, Key, Slot, WallMillis};
@@ -119,31 +116,6 @@ impl Failure {
 }
 
 impl Cache {
-    /// Starts a command as a transaction. It runs behind the earlier commands of its connection on
-    /// the same slots, and before the later ones.
-    pub(in crate::cluster) fn start_transaction(&self, call: &CommandCall<'_>) -> Started {
-        if let Some(bundles) = call.bundles {
-            self.send_open(bundles);
-        }
-        let mut slots: Vec<Slot> = keys(call.row, call.args).map(slot_of).collect();
-        slots.sort_unstable();
-        slots.dedup();
-        let mut places: Vec<_> = slots.iter().map(|slot| call.turns.join(*slot, None)).collect();
-        let program = Program::of(call.row, &run_of(call, Slot::from_hash(0)));
-        let (cache, turns) = (self.clone(), Arc::clone(call.turns));
-        Started::Waiting(Box::pin(async move {
-            for place in &places {
-                // Nothing is sent behind these places, so nothing can overtake them.
-                place.come(Effect::Changes, false).await;
-            }
-            let reply = cache.run_transaction(program, &turns).await;
-            for place in &mut places {
-                place.ends(End::Served);
-            }
-            reply
-        }))
-    }
-
     /// Runs a program over any keys as a transaction, and returns its reply.
     pub(in crate::cluster) async fn run_transaction(
         &self,

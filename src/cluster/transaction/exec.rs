@@ -26,43 +26,11 @@ use crate::runtime::tasks::BoxFuture;
 use crate::script::Sha;
 use crate::types::{Db, Slot};
 
+use super::multi::{Queued, Transaction, is_message, splits};
 use super::watch::{Watched, are_equal, watches};
 
 /// The arguments of one piece may take this part of the workspace.
 const WORKSPACE_PART: usize = 4;
-
-/// A command of a transaction, as `EXEC` finds it.
-#[derive(Clone, Debug)]
-pub enum Queued {
-    /// One that runs at the connection or the node: its reply.
-    Done(Bytes),
-    /// One on keys.
-    Command {
-        /// Its row of the command table.
-        row: &'static Row,
-        /// The database that was chosen before it.
-        db: Db,
-        /// Its name and arguments.
-        args: Vec<Bytes>,
-    },
-}
-
-/// Everything that `EXEC` runs.
-#[derive(Debug)]
-pub struct Transaction {
-    /// The commands, in their order.
-    pub commands: Vec<Queued>,
-    /// The keys that must not have changed.
-    pub watched: Vec<Watched>,
-    /// The protocol of the connection.
-    pub proto: Proto,
-    /// The port of the connection.
-    pub port: Port,
-    /// Bytes that the reply may have.
-    pub room: usize,
-    /// The commands of the connection that are in flight.
-    pub turns: Arc<Turns>,
-}
 
 /// Commands that run as one.
 struct Piece {
@@ -277,23 +245,4 @@ fn slots(commands: &[Queued], watched: &[Watched]) -> impl Iterator<Item = Slot>
         }
     });
     watched.iter().map(|watched| slot_of(&watched.key)).chain(of_commands)
-}
-
-/// Returns whether a command publishes. It waits until the commands around it have run.
-pub(in crate::cluster) const fn is_message(row: &Row) -> bool {
-    matches!(row.id, Id::Publish | Id::SPublish)
-}
-
-/// Returns whether everything before a command must have run before it does.
-pub(in crate::cluster) const fn splits(row: &Row) -> bool {
-    matches!(row.runs, Runs::Keyspace | Runs::Nodes | Runs::Script) && !is_message(row)
-}
-
-impl Queued {
-    pub(in crate::cluster) const fn row(&self) -> Option<&'static Row> {
-        match self {
-            Self::Done(_) => None,
-            Self::Command { row, .. } => Some(row),
-        }
-    }
 }

@@ -26,6 +26,7 @@ mod contention;
 mod coordinator;
 mod rounds;
 mod snapshot_read;
+mod start;
 
 // Running a program on a draft.
 mod base;
@@ -36,13 +37,17 @@ mod runner;
 
 // At the primary of a slot.
 mod apply;
+mod grant;
 mod ledger;
 mod locks;
 mod participant;
 mod queue;
 mod recovery;
+mod tickets;
+mod unacknowledged;
 
 pub(super) mod exec;
+pub(super) mod multi;
 #[cfg(test)]
 mod tests;
 pub(super) mod watch;
@@ -83,7 +88,8 @@ pub(super) struct Transactions {
     running: AtomicUsize,
     contention: contention::Contention,
     locks: locks::LockTable<queue::Waiter>,
-    tickets: queue::Tickets,
+    tickets: tickets::Tickets,
+    unacknowledged: unacknowledged::UnacknowledgedSlots,
     recovery: recovery::Recovery,
 }
 
@@ -97,7 +103,8 @@ impl Transactions {
             running: AtomicUsize::new(0),
             contention: contention::Contention::new(),
             locks: locks::LockTable::new(shards),
-            tickets: queue::Tickets::starting_at(origin),
+            tickets: tickets::Tickets::starting_at(origin),
+            unacknowledged: unacknowledged::UnacknowledgedSlots::default(),
             recovery: recovery::Recovery::default(),
         }
     }

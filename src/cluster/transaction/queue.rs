@@ -7,9 +7,6 @@
 //! A wait may last longer than a call between two nodes. The primary then answers with a *ticket*,
 //! and the coordinator collects the result with further calls. The request keeps its place.
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,23 +17,20 @@ use crate::cluster::coordinator::call::{error_reply, proto_of};
 use crate::cluster::primary::execute::Executed;
 use crate::cluster::transient_memory::Room;
 use crate::command::{Row, table};
-use crate::limits::TICKETS_MAX;
 use crate::metrics::UnderWay;
+use crate::peer::Served;
 use crate::peer::wire::message::{Request, Response, Run};
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
-use crate::peer::{Answer, CallError, Served};
 use crate::resp::errors;
 use crate::runtime::clock::within;
-use crate::runtime::tasks::{self, BoxFuture, lock};
-use crate::types::{Instant, NodeId, Slot};
+use crate::runtime::tasks::{self, BoxFuture};
+use crate::types::{Instant, Slot};
 
 use super::locks::SlotLocks;
 
 /// Bytes that a waiter takes apart from its request.
 const WAITER_OVERHEAD: usize = 512;
-/// How long a ticket outlives the last call for it, apart from the timeout of that call.
-const TICKET_GRACE: Duration = Duration::from_millis(750);
 /// How often a response that waits for acknowledgements is polled, at least.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long one call drains a queue.
@@ -59,30 +53,6 @@ enum Work {
     Lock(TransactionId, LockRequest),
 }
 
-/// The results that other nodes have yet to collect.
-pub(super) struct Tickets {
-    next: AtomicU64,
-    results: Mutex<BTreeMap<u64, Ticket>>,
-}
-
-struct Ticket {
-    response: BoxFuture<'static, Bytes>,
-    collected_at: Instant,
-}
-
-impl Tickets {
-    /// Creates an empty set. Its numbers must differ from those of the node's previous run.
-    pub(super) const fn starting_at(first: u64) -> Self {
-        Self { next: AtomicU64::new(first), results: Mutex::new(BTreeMap::new()) }
-    }
-}
-
-impl std::fmt::Debug for Tickets {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tickets").finish_non_exhaustive()
-    }
-}
-
 impl std::fmt::Debug for Waiter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Waiter").field("since", &self.since).finish_non_exhaustive()
@@ -94,17 +64,23 @@ fn decode_run(request: &[u8]) -> Option<(&'static Row, Run<'_>)> {
     Some((table::by_wire(run.command)?, run))
 }
 
-/// Returns the ticket if an encoded response says that its request waits.
-pub(super) fn ticket_of(response: &[u8]) -> Option<u64> {
-    let Some(Response::Parked(ticket)) = Response::decode(response) else { return None };
-    Some(ticket)
-}
-
 fn lock_response(response: SlotResponse) -> Served {
     Served::Now(Response::Round(vec![response]).encode())
 }
 
 impl Cache {
+    /// Returns the response to a peer's operation. An operation that found its keys locked is
+    /// queued, and answered when it has run.
+    pub(in crate::cluster) fn respond(
+        &self,
+        executed: Executed,
+        reply: Bytes,
+        run: &Run<'_>,
+    ) -> Served {
+        self.try_respond(executed, reply, run)
+            .unwrap_or_else(|| self.serve_parked(|| self.park_command(run)))
+    }
+
     /// Queues a command that found its keys locked. The future returns the encoded response.
     pub(in crate::cluster) fn park_command(&self, run: &Run<'_>) -> BoxFuture<'static, Bytes> {
         let request = Request::Run(run.clone()).encode();
@@ -183,10 +159,8 @@ impl Cache {
             },
             Work::Command(request) => {
                 let (row, run) = decode_run(request)?;
-                match self.run_for_peer(row, &run) {
-                    (Executed::Locked, _) => None,
-                    (executed, reply) => Some(self.respond(executed, reply, &run)),
-                }
+                let (executed, reply) = self.run_for_peer(row, &run);
+                self.try_respond(executed, reply, &run)
             }
         };
         let Some(served) = served else { return Some(waiter) };
@@ -229,12 +203,11 @@ impl Cache {
         park: impl FnOnce() -> BoxFuture<'static, Bytes>,
     ) -> Option<u64> {
         let tickets = &self.shared.transactions.tickets;
-        if !self.shared.has_transactions() || lock(&tickets.results).len() >= TICKETS_MAX {
+        if !self.shared.has_transactions() {
             return None;
         }
-        let number = tickets.next.fetch_add(1, Ordering::Relaxed);
-        let ticket = Ticket { response: park(), collected_at: self.shared.clock.now() };
-        lock(&tickets.results).insert(number, ticket);
+        let number = tickets.next_number()?;
+        tickets.insert(number, park(), self.shared.clock.now());
         Some(number)
     }
 
@@ -253,42 +226,14 @@ impl Cache {
     /// timeout.
     pub(in crate::cluster) fn serve_ticket(&self, number: u64) -> Served {
         let shared = std::sync::Arc::clone(&self.shared);
-        let ticket = lock(&shared.transactions.tickets.results).remove(&number);
-        let Some(Ticket { mut response, .. }) = ticket else {
+        let Some(mut response) = shared.transactions.tickets.remove(number) else {
             return Served::Now(Response::Unsupported.encode());
         };
         Served::Later(Box::pin(async move {
             within(shared.options.call_timeout / 4, &mut response).await.unwrap_or_else(|| {
-                let ticket = Ticket { response, collected_at: shared.clock.now() };
-                lock(&shared.transactions.tickets.results).insert(number, ticket);
+                shared.transactions.tickets.insert(number, response, shared.clock.now());
                 Response::Parked(number).encode()
             })
         }))
-    }
-
-    /// Drops the tickets that nobody collects. Their requests leave the queue unexecuted.
-    pub(super) fn expire_tickets(&self) {
-        let (now, grace) =
-            (self.shared.clock.now(), self.shared.options.call_timeout + TICKET_GRACE);
-        let is_wanted = |ticket: &Ticket| now.saturating_since(ticket.collected_at) < grace;
-        lock(&self.shared.transactions.tickets.results).retain(|_, ticket| is_wanted(ticket));
-    }
-
-    /// Collects the response of a request that waits at another node. After any error the request
-    /// may have been executed.
-    pub(in crate::cluster) async fn collect(&self, node: NodeId, ticket: u64) -> Answer {
-        let request = Request::Collect(ticket).encode();
-        loop {
-            let answers = self.answers_of(node);
-            let answer = self.call(node, &request, false, Duration::ZERO).await;
-            self.note_call(node, answers, &answer);
-            let bytes = answer.map_err(|it| if it.is_certain() { CallError::Lost } else { it })?;
-            if matches!(Response::decode(&bytes), Some(Response::Unsupported) | None) {
-                return Err(CallError::Lost);
-            }
-            if ticket_of(&bytes).is_none() {
-                return Ok(bytes);
-            }
-        }
     }
 }

@@ -15,7 +15,6 @@ use crate::hlc;
 use crate::metrics::level;
 use crate::peer::wire::transaction::{SlotRequest, SlotResponse, TransactionId};
 use crate::runtime::tasks::{self, lock};
-use crate::store::Shard;
 use crate::types::{Slot, SlotSet};
 
 use super::ledger;
@@ -36,8 +35,6 @@ struct State {
     revision: u64,
     /// Transactions that a task is resolving.
     resolving: BTreeSet<TransactionId>,
-    /// Slots in which a replica did not acknowledge a write of a transaction.
-    unacknowledged: BTreeSet<Slot>,
     oldest: Option<StalledIntent>,
 }
 
@@ -71,31 +68,7 @@ struct Survey {
     intents: usize,
 }
 
-impl Recovery {
-    pub(super) fn note_unacknowledged(&self, slot: Slot) {
-        lock(&self.0).unacknowledged.insert(slot);
-    }
-}
-
 impl Shared {
-    /// Returns whether a replica that could take over has missed a write of a transaction, and
-    /// has not been repaired since.
-    pub(super) fn awaits_repair(&self, shard: &Shard, slot: Slot) -> bool {
-        let recovery = &self.transactions.recovery;
-        let view = self.view.load();
-        let mut lagging = view.links(slot).filter(|link| link.missed().contains(slot)).peekable();
-        if lagging.peek().is_none() {
-            return false;
-        }
-        // A write is noted as unacknowledged only when the wait for it has ended.
-        let age = self.ledger_age(shard, slot, self.clock.wall()).map(Duration::from_millis);
-        let may_have_missed = age.is_some_and(|age| age <= self.options.op_timeout)
-            || lock(&recovery.0).unacknowledged.contains(&slot);
-        may_have_missed
-            && lagging
-                .any(|link| link.regard.is_waited_for() && self.reports.is_in_sync(link.node, slot))
-    }
-
     /// Returns the oldest record of this node's ledgers that should have been resolved by now.
     pub fn stalled_intent(&self) -> Option<StalledIntent> {
         lock(&self.transactions.recovery.0).oldest.filter(|oldest| oldest.age >= STALLED_AFTER)
@@ -155,7 +128,7 @@ impl Cache {
         for slot in shared.transactions.locks.slots() {
             slots.insert(slot);
         }
-        self.expire_tickets();
+        shared.transactions.tickets.expire(shared.clock.now(), shared.options.call_timeout);
         let mut survey = Survey::default();
         for slot in slots.iter() {
             shared.survey(slot, &mut survey);
@@ -166,8 +139,8 @@ impl Cache {
         metrics.locked_keys.set(level(survey.locked_keys));
         metrics.intents.set(level(survey.intents));
         metrics.orphan_age.set(survey.oldest.map_or(0.0, |oldest| oldest.age.as_secs_f64()));
-        let (mut state, view) = (lock(recovery), shared.view.load());
-        state.unacknowledged.retain(|slot| view.links(*slot).any(|it| it.missed().contains(*slot)));
+        shared.transactions.unacknowledged.remove_repaired(&shared.view.load());
+        let mut state = lock(recovery);
         (state.watched, state.oldest) = (survey.watched, survey.oldest);
         for (id, orphans) in survey.orphans {
             if !Rule::Recovery.is_broken() && state.resolving.insert(id) {

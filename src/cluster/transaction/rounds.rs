@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cluster::Cache;
+use crate::cluster::coordinator::peer_call::ticket_of;
 use crate::cluster::state::transfer_time;
 use crate::limits::{BUNDLE_MAX, FAILOVER_PATIENCE};
 use crate::peer::wire::message::{Request, Response};
@@ -19,7 +20,6 @@ use crate::peer::{Answer, Call};
 use crate::types::{NodeId, Slot};
 
 use super::participant::PendingRound;
-use super::queue::ticket_of;
 
 /// A request with its destination.
 pub(super) struct Envelope {

@@ -2,7 +2,7 @@
 //!
 //! Imports do not show it where one object has its methods in many files. So calls are read from
 //! the text: `self.name(…)` within an object's own methods, `Self::name`, `object.name(…)` where
-//! the variable has the name of the type, and functions that are imported from another file.
+//! the variable is named after the type, and functions that are imported from another file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +13,9 @@ type Calls = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
 
 /// Stands for a field that is looked at: no source has this word.
 const FIELD: &str = "FIELD_OF_THAT_TYPE";
+
+/// Types whose variables and fields usually have another name than the type.
+const USUAL_NAMES: [(&str, &str); 2] = [("ClusterState", "shared"), ("ClusterHandle", "cache")];
 
 /// A method, and the file that has it.
 type Methods<'s> = BTreeMap<(String, String), &'s str>;
@@ -85,17 +88,33 @@ fn calls(files: &[&Source]) -> Calls {
             called(&file.code, object).for_each(|name| note(object, name));
             // Where the type is not named, a variable of that name may be something else. A field
             // is not.
-            let variable = object.to_lowercase();
             let is_named = word_positions(&file.code, object).next().is_some();
-            let fields = file.code.replace(&format!(".{variable}"), &format!(" {FIELD}"));
-            called(&fields, FIELD).for_each(|name| note(object, name));
-            called(&file.code, &variable).filter(|_| is_named).for_each(|name| note(object, name));
+            for variable in variable_names(object) {
+                let fields = file.code.replace(&format!(".{variable}"), &format!(" {FIELD}"));
+                called(&fields, FIELD).for_each(|name| note(object, name));
+                called(&file.code, &variable)
+                    .filter(|_| is_named)
+                    .for_each(|name| note(object, name));
+            }
         }
         for (there, name) in imported(file, &defined) {
             own.entry(there).or_default().insert(name);
         }
     }
     calls
+}
+
+/// Returns the names by which a variable or field is taken to be of this type.
+fn variable_names(object: &str) -> BTreeSet<String> {
+    let mut snake_case = String::new();
+    for letter in object.chars() {
+        if letter.is_uppercase() && !snake_case.is_empty() {
+            snake_case.push('_');
+        }
+        snake_case.push(letter.to_ascii_lowercase());
+    }
+    let usual = USUAL_NAMES.iter().filter(|(of, _)| *of == object).map(|(_, name)| (*name).into());
+    usual.chain([object.to_lowercase(), snake_case]).collect()
 }
 
 /// The types of inherent `impl` blocks at the top of a file, with what stands in the blocks.

@@ -1,0 +1,40 @@
+//! Finds the slot of a command's keys. Keys of several slots make the command a transaction.
+
+use crate::cluster::{Cache, CommandCall, Port, Started};
+use crate::command::Id;
+use crate::command::table::parse::{keys, only_key, reads_other_keys};
+use crate::resp::errors;
+use crate::ring::slot_of;
+use crate::store::KeyPlace;
+
+use super::call::run_of;
+
+impl Cache {
+    /// Starts a command that runs as one piece. It is one operation if its keys share a slot, and
+    /// otherwise a transaction.
+    pub(in crate::cluster) fn start_on_slot(
+        &self,
+        call: &CommandCall<'_>,
+        out: &mut Vec<u8>,
+    ) -> Started {
+        if let Some(name) = only_key(call.row, call.args).filter(|_| call.row.id != Id::SortRo) {
+            let place = call.place.filter(|place| place.is_of(call.db, name));
+            let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
+            return self.start_run(call, run_of(call, slot), out);
+        }
+        let mut slots = keys(call.row, call.args).map(slot_of);
+        // Without any key, the command's function knows what is wrong with the arguments.
+        let slot = slots.next().unwrap_or_else(|| slot_of(b""));
+        let is_spread = slots.any(|other| other != slot);
+        let needs_locks = is_spread || reads_other_keys(call.row, call.args);
+        if needs_locks && call.port == Port::Client && self.shared.has_transactions() {
+            return self.start_transaction(call);
+        }
+        if is_spread {
+            return self
+                .start_gathered(call)
+                .unwrap_or_else(|| call.refuse(errors::CROSSSLOT, out));
+        }
+        self.start_run(call, run_of(call, slot), out)
+    }
+}

@@ -1,0 +1,70 @@
+//! Calls to one peer, and the bookkeeping of whether it answers.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::Cache;
+use crate::limits::FAILOVER_PATIENCE;
+use crate::peer::wire::message::{Request, Response};
+use crate::peer::{Answer, Call, CallError};
+use crate::types::NodeId;
+
+impl Cache {
+    pub(in crate::cluster) fn answers_of(&self, node: NodeId) -> u64 {
+        self.shared.links.load().get(&node).map_or(0, |link| link.regard.answers())
+    }
+
+    pub(in crate::cluster) fn call(
+        &self,
+        node: NodeId,
+        request: &Bytes,
+        failover: bool,
+        transfer: Duration,
+    ) -> Call {
+        let patience = if failover { FAILOVER_PATIENCE } else { self.shared.options.call_timeout };
+        self.peers.call(node, request.clone(), patience + transfer)
+    }
+
+    /// Notes whether a node answered. `answers` is how many it had given when it was asked.
+    pub(in crate::cluster) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
+        // A node that answers others waits for copies of this write: another node is gone.
+        if answer.is_ok() || self.answers_of(node) == answers {
+            self.shared.note_answer(node, answer);
+        }
+    }
+
+    /// Whether a node answers a ping. A write that asks for a failover may take a second, and
+    /// cannot be called back. So it is sent only to a node that is there: the primary may be well,
+    /// and silent because it waits for this very node.
+    pub(in crate::cluster) async fn answers_ping(&self, node: NodeId) -> bool {
+        let answers = self.answers_of(node);
+        let answer = self.call(node, &Request::Present.encode(), false, Duration::ZERO).await;
+        self.note_call(node, answers, &answer);
+        answer.is_ok()
+    }
+
+    /// Collects the response of a request that waits at another node. After any error the request
+    /// may have been executed.
+    pub(in crate::cluster) async fn collect(&self, node: NodeId, ticket: u64) -> Answer {
+        let request = Request::Collect(ticket).encode();
+        loop {
+            let answers = self.answers_of(node);
+            let answer = self.call(node, &request, false, Duration::ZERO).await;
+            self.note_call(node, answers, &answer);
+            let bytes = answer.map_err(|it| if it.is_certain() { CallError::Lost } else { it })?;
+            if matches!(Response::decode(&bytes), Some(Response::Unsupported) | None) {
+                return Err(CallError::Lost);
+            }
+            if ticket_of(&bytes).is_none() {
+                return Ok(bytes);
+            }
+        }
+    }
+}
+
+/// Returns the ticket if an encoded response says that its request waits.
+pub(in crate::cluster) fn ticket_of(response: &[u8]) -> Option<u64> {
+    let Some(Response::Parked(ticket)) = Response::decode(response) else { return None };
+    Some(ticket)
+}

@@ -1,0 +1,27 @@
+//! Runs a command that belongs to no connection's pipeline, and waits for its reply.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::{Cache, CommandCall, Port, Started};
+use crate::command::Row;
+use crate::resp::Proto;
+use crate::types::Db;
+
+impl Cache {
+    /// Runs a command that follows no other of its connection, from its `start` to its reply.
+    pub(in crate::cluster) async fn run_alone(
+        &self,
+        (row, db): (&'static Row, Db),
+        args: &[Bytes],
+        (proto, port, room): (Proto, Port, usize),
+        start: impl FnOnce(&Self, &CommandCall<'_>, &mut Vec<u8>) -> Started,
+    ) -> Bytes {
+        let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+        let (turns, mut out) = (Arc::default(), Vec::new());
+        let alone = CommandCall::alone(row, &args, &turns, self.shared.clock.wall());
+        let started = start(self, &CommandCall { db, proto, port, room, ..alone }, &mut out);
+        self.finish(started, out, proto).await
+    }
+}

@@ -1,0 +1,57 @@
+//! Grants key locks to a transaction, and returns the locked values.
+
+use bytes::Bytes;
+
+use crate::cluster::Shared;
+use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
+use crate::types::{Slot};
+
+use super::base::{self, Prefetch};
+use super::locks::KeyHashes;
+
+/// Bytes of values in one answer to `Lock` after which no more are included.
+const PREFETCH_MAX: usize = 4 * 1024 * 1024;
+
+impl Shared {
+    /// Grants locks if they are free.
+    pub(super) fn try_lock(
+        &self,
+        id: TransactionId,
+        slot: Slot,
+        request: &LockRequest,
+    ) -> SlotResponse {
+        let mut shard = self.store.lock(slot);
+        if !shard.header(slot).copy.is_primary() {
+            return SlotResponse::NotPrimary(self.hint(slot));
+        }
+        let LockRequest { mode, extends, has_copy, keys } = request;
+        let hashes: KeyHashes = keys.iter().map(|it| self.lock_hash(it.key.name())).collect();
+        let has_intent = self.has_intent(&shard, slot, hashes.iter().copied());
+        let now = self.clock.now();
+        let refusal = self.with_locks(&mut shard, slot, |locks| {
+            if *extends && !locks.renew(id, now) {
+                return Some(SlotResponse::Lost);
+            }
+            // A holder passes the queue: those in it may be waiting for this very transaction.
+            let is_busy = has_intent
+                || !extends && locks.must_queue()
+                || hashes.iter().any(|key| locks.conflicts(Some(id), *mode, *key));
+            if !is_busy {
+                locks.grant(id, *mode, hashes, now);
+            }
+            is_busy.then_some(SlotResponse::Busy)
+        });
+        let (wall, mut bytes) = (self.clock.wall(), 0);
+        let values = keys.iter().map(|wanted| {
+            let prefetch = match (wanted.wants_value && bytes < PREFETCH_MAX, has_copy) {
+                (false, _) => Prefetch::Nothing,
+                (true, true) => Prefetch::Small,
+                (true, false) => Prefetch::Prefix,
+            };
+            let stored = base::read(&mut shard, slot, &wanted.key, prefetch, wall);
+            bytes += stored.value.iter().flat_map(|it| &it.first).map(Bytes::len).sum::<usize>();
+            stored
+        });
+        refusal.unwrap_or_else(|| SlotResponse::Values(values.collect()))
+    }
+}

@@ -1,0 +1,64 @@
+//! The commands that a client has queued since `MULTI`, as `EXEC` receives them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::{Port, Turns};
+use crate::command::{Id, Row, Runs};
+use crate::resp::Proto;
+use crate::types::Db;
+
+use super::watch::Watched;
+
+/// A command of a transaction, as `EXEC` finds it.
+#[derive(Clone, Debug)]
+pub enum Queued {
+    /// One that runs at the connection or the node: its reply.
+    Done(Bytes),
+    /// One on keys.
+    Command {
+        /// Its row of the command table.
+        row: &'static Row,
+        /// The database that was chosen before it.
+        db: Db,
+        /// Its name and arguments.
+        args: Vec<Bytes>,
+    },
+}
+
+impl Queued {
+    pub(in crate::cluster) const fn row(&self) -> Option<&'static Row> {
+        match self {
+            Self::Done(_) => None,
+            Self::Command { row, .. } => Some(row),
+        }
+    }
+}
+
+/// Everything that `EXEC` runs.
+#[derive(Debug)]
+pub struct Transaction {
+    /// The commands, in their order.
+    pub commands: Vec<Queued>,
+    /// The keys that must not have changed.
+    pub watched: Vec<Watched>,
+    /// The protocol of the connection.
+    pub proto: Proto,
+    /// The port of the connection.
+    pub port: Port,
+    /// Bytes that the reply may have.
+    pub room: usize,
+    /// The commands of the connection that are in flight.
+    pub turns: Arc<Turns>,
+}
+
+/// Returns whether a command publishes. It waits until the commands around it have run.
+pub(in crate::cluster) const fn is_message(row: &Row) -> bool {
+    matches!(row.id, Id::Publish | Id::SPublish)
+}
+
+/// Returns whether everything before a command must have run before it does.
+pub(in crate::cluster) const fn splits(row: &Row) -> bool {
+    matches!(row.runs, Runs::Keyspace | Runs::Nodes | Runs::Script) && !is_message(row)
+}

@@ -1,0 +1,39 @@
+//! Starts a single command as a transaction, in the order of its connection.
+
+use std::sync::Arc;
+
+use crate::cluster::coordinator::call::run_of;
+use crate::cluster::coordinator::ordering::{Effect, End};
+use crate::cluster::{Cache, CommandCall, Started};
+use crate::command::table::parse::keys;
+use crate::ring::slot_of;
+use crate::types::{Slot};
+
+use super::program::Program;
+
+impl Cache {
+    /// Starts a command as a transaction. It runs behind the earlier commands of its connection on
+    /// the same slots, and before the later ones.
+    pub(in crate::cluster) fn start_transaction(&self, call: &CommandCall<'_>) -> Started {
+        if let Some(bundles) = call.bundles {
+            self.send_open(bundles);
+        }
+        let mut slots: Vec<Slot> = keys(call.row, call.args).map(slot_of).collect();
+        slots.sort_unstable();
+        slots.dedup();
+        let mut places: Vec<_> = slots.iter().map(|slot| call.turns.join(*slot, None)).collect();
+        let program = Program::of(call.row, &run_of(call, Slot::from_hash(0)));
+        let (cache, turns) = (self.clone(), Arc::clone(call.turns));
+        Started::Waiting(Box::pin(async move {
+            for place in &places {
+                // Nothing is sent behind these places, so nothing can overtake them.
+                place.come(Effect::Changes, false).await;
+            }
+            let reply = cache.run_transaction(program, &turns).await;
+            for place in &mut places {
+                place.ends(End::Served);
+            }
+            reply
+        }))
+    }
+}

@@ -1,0 +1,45 @@
+//! Tracks the slots in which a replica may have missed a write of a transaction.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use crate::cluster::Shared;
+use crate::cluster::view::View;
+use crate::runtime::tasks::lock;
+use crate::store::Shard;
+use crate::types::Slot;
+
+/// Slots in which a replica did not acknowledge a write of a transaction.
+#[derive(Debug, Default)]
+pub(super) struct UnacknowledgedSlots(Mutex<BTreeSet<Slot>>);
+
+impl UnacknowledgedSlots {
+    pub(super) fn insert(&self, slot: Slot) {
+        lock(&self.0).insert(slot);
+    }
+
+    /// Removes the slots whose replicas have all been repaired.
+    pub(super) fn remove_repaired(&self, view: &View) {
+        lock(&self.0).retain(|slot| view.links(*slot).any(|it| it.missed().contains(*slot)));
+    }
+}
+
+impl Shared {
+    /// Returns whether a replica that could take over has missed a write of a transaction, and
+    /// has not been repaired since.
+    pub(super) fn awaits_repair(&self, shard: &Shard, slot: Slot) -> bool {
+        let view = self.view.load();
+        let mut lagging = view.links(slot).filter(|link| link.missed().contains(slot)).peekable();
+        if lagging.peek().is_none() {
+            return false;
+        }
+        // A write is noted as unacknowledged only when the wait for it has ended.
+        let age = self.ledger_age(shard, slot, self.clock.wall()).map(Duration::from_millis);
+        let may_have_missed = age.is_some_and(|age| age <= self.options.op_timeout)
+            || lock(&self.transactions.unacknowledged.0).contains(&slot);
+        may_have_missed
+            && lagging
+                .any(|link| link.regard.is_waited_for() && self.reports.is_in_sync(link.node, slot))
+    }
+}
