@@ -202,8 +202,8 @@ impl Shared {
         let told = lock(&self.clocks.told);
         let mut awaited = view.others().filter(|it| it.identity.phase != Phase::Paused);
         let has_answered = |node| told.get(node).is_some_and(|told| told.fresh);
-        self.kept.has_waited(view, now)
-            || !self.kept.awaits_others(view, now)
+        self.recovery.kept().has_waited(view, now)
+            || !self.recovery.kept().awaits_others(view, now)
                 && awaited.all(|member| has_answered(&member.identity.node))
     }
 
@@ -217,9 +217,10 @@ impl Shared {
             .map(|member| member.identity.node)
             .collect();
         let is_active = |node: NodeId| view.phase_of(node) == Some(Phase::Active);
-        let serving = |node: &&NodeId| is_active(**node) && self.reports.is_sure(**node);
+        let serving =
+            |node: &&NodeId| is_active(**node) && self.ownership.reports().is_sure(**node);
         let serving: Vec<NodeId> = placed.iter().filter(serving).copied().collect();
-        let is_sure = self.fenced().is_none() && self.kept.until() == 0;
+        let is_sure = self.fenced().is_none() && self.recovery.kept().until() == 0;
         let serves = is_active(view.me) && is_sure;
         let wanted = clocks.wanted(serves, &placed, &serving);
         let is_step = wanted.unsigned_abs() >= STEP;
@@ -232,8 +233,8 @@ impl Shared {
             }
             if is_step && wanted < 0 {
                 // By the clock as it was too much had expired.
-                self.kept.prove_again();
-                self.reports.changed();
+                self.recovery.kept().prove_again();
+                self.ownership.reports().changed();
             }
         }
         if !is_step {

@@ -1,12 +1,9 @@
 //! Facts about slots and copies, for status, `explain` and `ring locate`.
 
-use std::sync::atomic::Ordering;
-
 use crate::peer::CallError;
 use crate::peer::wire::message::{CopyOfKey, Request, Response};
 use crate::peer::wire::raw::Raw;
 use crate::ring::slot_of;
-use crate::runtime::tasks::lock;
 use crate::types::{Db, Key, NodeId, Phase, Slot, SlotSet, Term};
 
 use super::field_expiry::index::is_there;
@@ -117,7 +114,7 @@ impl Shared {
     /// for, if so many nodes are there.
     pub fn other_copies(&self) -> usize {
         let view = self.view.load();
-        let others = view.peers().filter(|node| self.is_answering(&view, *node));
+        let others = view.peers().filter(|node| self.replication.is_answering(&view, *node));
         let needed = self.options.acks.needed(view.table.facts.replicas).saturating_sub(1);
         usize::from(needed).min(others.count())
     }
@@ -153,12 +150,12 @@ impl Shared {
 
     /// How often a replica had not got a write though nothing was known to be missing.
     pub fn gaps(&self) -> usize {
-        self.gaps.load(Ordering::Relaxed)
+        self.replication.gaps()
     }
 
     /// Whether a handover was asked for and not answered yet.
     pub fn is_asking(&self) -> bool {
-        !self.asked.is_empty()
+        self.ownership.has_pending_handovers()
     }
 
     /// Counts those of `slots` of which no other node says that it is the primary: how many another
@@ -166,14 +163,14 @@ impl Shared {
     /// hear the others anew.
     pub fn unclaimed(&self, slots: &SlotSet) -> (usize, usize) {
         let mut unclaimed = slots.clone();
-        for word in self.reports.peers().values() {
+        for word in self.ownership.reports().peers().values() {
             unclaimed.subtract(&word.report.primary);
         }
         if !unclaimed.is_empty() {
-            self.kick();
+            self.ownership.request_round();
         }
         let view = self.view.load();
-        let peers = self.reports.peers();
+        let peers = self.ownership.reports().peers();
         let is_declined = |slot: Slot, node: NodeId| {
             view.placement.custodian(slot) == Some(node)
                 && self.declines_custody(&view, node)
@@ -199,38 +196,35 @@ impl Shared {
     /// How often slots moved to this node since its start.
     #[expect(deprecated, reason = "fills the aliases")]
     pub fn tallies(&self) -> MoveCounts {
-        let synced = self.synced.load(Ordering::Relaxed);
+        let synced = self.recovery.slots_synced();
         MoveCounts {
-            taken_over: self.taken_over.load(Ordering::Relaxed),
+            taken_over: self.ownership.slots_taken_over(),
             synced,
-            fences: self.fence.count(),
+            fences: self.ownership.fence_count(),
             filled: synced,
         }
     }
 
     /// Entries that went without a client's command since the start.
     pub fn counts(&self) -> GoneCounts {
-        GoneCounts {
-            expired: self.expired.load(Ordering::Relaxed),
-            evicted: self.evicted.load(Ordering::Relaxed),
-        }
+        GoneCounts { expired: self.removals.expired(), evicted: self.removals.evicted() }
     }
 
     /// What the last round of the reconciler found.
     #[expect(deprecated, reason = "fills the alias")]
     pub fn progress(&self) -> Progress {
-        let progress = *lock(&self.progress);
+        let progress = self.ownership.progress();
         Progress { complete: progress.in_sync, ..progress }
     }
 
     /// Bytes queued for a peer.
     pub fn queued_bytes(&self, node: NodeId) -> usize {
-        self.link(node).map_or(0, |link| link.queued_bytes())
+        self.replication.link(node).map_or(0, |link| link.queued_bytes())
     }
 
     /// Slots of which a peer missed something that is not repaired yet.
     pub fn dirty_slots(&self, node: NodeId) -> usize {
-        self.link(node).map_or(0, |link| link.missed().all().len())
+        self.replication.link(node).map_or(0, |link| link.missed().all().len())
     }
 
     /// The slots of a range that this node holds or should hold.
@@ -259,7 +253,7 @@ impl Shared {
         let slot = slot_of(name);
         let view = self.view.load();
         let own = self.own_report();
-        let peers = self.reports.peers();
+        let peers = self.ownership.reports().peers();
         let replicas = view.replica_set(slot).enumerate().map(|(place, placed)| {
             let word = if placed.node == view.me {
                 Some(&own)

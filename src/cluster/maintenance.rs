@@ -2,7 +2,6 @@
 //! follow from slot headers.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::hlc;
@@ -73,7 +72,7 @@ impl Shared {
     /// arrived, so the sweep waits for the writes that are on their way.
     async fn sweep(&self) {
         let now = self.clock.wall();
-        let is_seen = !self.incomplete.load(Ordering::Relaxed)
+        let is_seen = !self.replication.is_incomplete()
             && within(SWEEP_PATIENCE, self.has_all_arrived()).await == Some(true);
         let remains = if is_seen { Remains::Nothing } else { Remains::Tombstone };
         // A sweep that waits for readers of events must not always stop at the same shards.
@@ -87,7 +86,7 @@ impl Shared {
             }
             let expired = self.sweep_shard(index, now, remains);
             if expired > 0 {
-                self.expired.fetch_add(expired, Ordering::Relaxed);
+                self.removals.add_expired(expired);
                 self.metrics.store.expired.increment(expired);
                 tokio::task::yield_now().await;
             }
@@ -134,7 +133,7 @@ impl Shared {
     async fn reap_tombstones(&self) {
         let wall = self.clock.wall();
         let unseen = !self.is_whole();
-        self.incomplete.store(unseen, Ordering::Relaxed);
+        self.replication.set_incomplete(unseen);
         let grace = if unseen {
             let grace = self.view.load().table.facts.tombstone_grace.as_millis();
             let grace = u64::try_from(grace).unwrap_or(u64::MAX);
@@ -155,7 +154,7 @@ impl Shared {
     /// Brings the metrics about this node's slots up to date. Does nothing if neither the slot
     /// report nor the view changed since `shown`, because every slot is looked at.
     fn show_slots(&self, shown: &mut Option<(u64, Arc<View>)>) {
-        let (revision, view) = (self.reports.revision(), self.view());
+        let (revision, view) = (self.ownership.reports().revision(), self.view());
         if let Some((last, of)) = shown
             && *last == revision
             && Arc::ptr_eq(of, &view)
@@ -239,14 +238,15 @@ mod tests {
         let members = || table(&[(0, Phase::Active), (1, Phase::Active)]);
         let (shared, slot) = (node(members()), crate::ring::slot_of(b"k"));
         shared.publish(members());
-        shared.incomplete.store(false, Ordering::Relaxed);
+        shared.replication.set_incomplete(false);
         let (version, body) = (Version { clock: 1, ..Version::ZERO }, BodyRef::String(b"v"));
         let record = RecordRef { key: b"\0k", version, expires_at: Some(shared.wall()), body };
         shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
         shared.store.lock(slot).merge(slot, record);
-        shared.reports.changed();
+        shared.ownership.reports().changed();
         let item = Item { slot, term: Term::default(), happened: Happened::Record(record) };
-        let (link, queue) = (shared.link(NodeId(1)).unwrap(), shared.store.shard_index(slot));
+        let (link, queue) =
+            (shared.replication.link(NodeId(1)).unwrap(), shared.store.shard_index(slot));
         link.push(queue, Outgoing::untallied(slot, &Group::of(&item)));
         fate(&link, queue);
         shared.sweep().await;

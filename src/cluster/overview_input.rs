@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::membership::service::MemberInfo;
 use crate::overview::{Member, Scene, Share, SlotsShort, SnapshotState};
@@ -74,10 +73,12 @@ impl Shared {
     /// What this node tells the others of itself.
     pub(super) fn own_figures(&self) -> Figures {
         let own = lock(&self.told.0).get(&self.options.me).cloned().unwrap_or_default();
-        let count = |slots: &AtomicUsize| slots.load(Ordering::Relaxed) as u64;
-        let mut figures =
-            Figures { taken_over: count(&self.taken_over), lost: count(&self.lost), ..own };
-        if let placement @ 1.. = self.custody_declined.placement() {
+        let mut figures = Figures {
+            taken_over: self.ownership.slots_taken_over() as u64,
+            lost: self.ownership.slots_lost() as u64,
+            ..own
+        };
+        if let placement @ 1.. = self.ownership.custody_declined_under() {
             figures.set(FigureId::CUSTODY_DECLINED, placement);
         }
         figures
@@ -86,9 +87,10 @@ impl Shared {
     /// What this node sees of the cluster now.
     pub fn scene(&self) -> Scene {
         let (view, own) = (self.view(), self.own_report());
-        let peers = self.reports.peers();
+        let peers = self.ownership.reports().peers();
         let mut reports: BTreeMap<NodeId, &SlotReport> = BTreeMap::from([(view.me, &own)]);
-        let answering = peers.iter().filter(|(node, _)| self.is_answering(&view, **node));
+        let answering =
+            peers.iter().filter(|(node, _)| self.replication.is_answering(&view, **node));
         reports.extend(answering.map(|(node, word)| (*node, &word.report)));
         let copies = Copies::count(reports.values().copied());
         let served: SlotSet = reports.values().flat_map(|report| report.primary.iter()).collect();

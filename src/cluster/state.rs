@@ -1,14 +1,12 @@
 //! What all threads of a node share, and the cache as one thread uses it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use tokio::sync::Notify;
 
 use crate::config::{Acks, AcksShortfall};
 use crate::limits::{LANE_PAYLOAD_MAX, TRANSFER_RATE_MIN};
@@ -18,7 +16,6 @@ use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::PrimaryHint;
 use crate::peer::{Call, Caller, Directory, Peers};
 use crate::pubsub::Channels;
-use crate::ring::Placement;
 use crate::runtime::clock::SharedClock;
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::BoxFuture;
@@ -30,17 +27,11 @@ use super::clocks::Clocks;
 use super::field_expiry::index::Ends;
 use super::key_events::log::Events;
 use super::overview_input::Told;
-use super::ownership::attempt::HeardClaims;
-use super::ownership::custody::CustodyDeclined;
-use super::ownership::fence::Fence;
-use super::ownership::hints::Hints;
-use super::ownership::pending_handovers::Asked;
-use super::ownership::progress::Progress;
-use super::ownership::reports::SlotReports;
-use super::recovery::active_syncs::Syncs;
-use super::recovery::chunk_waiters::Unfinished;
-use super::recovery::warm_restart::Kept;
-use super::replication::link::{Link, ToDrive};
+use super::ownership::Ownership;
+use super::primary::removals::RemovalCounts;
+use super::recovery::Recovery;
+use super::replication::Replication;
+use super::replication::link::ToDrive;
 use super::script::Scripts;
 use super::transaction::Transactions;
 use super::transient_memory::Workspace;
@@ -101,71 +92,43 @@ impl MemberPort for Members {
     }
 }
 
-/// What all threads of a node share.
+/// The state that all threads of a node share.
+///
+/// It holds the services that every part uses, and one owner for the state of each subject. The
+/// fields of an owner are private to its module.
+// RENAME Shared ClusterState
 pub struct Shared {
     pub(super) options: ClusterOptions,
-    /// Bytes per second that syncs may send; 0 = unlimited.
-    pub(super) sync_rate: AtomicU64,
     pub(super) store: Arc<Store>,
-    /// Who listens to which channels at this node.
-    pub(super) channels: Arc<Channels>,
-    /// What happens to keys of which this node is the primary.
-    pub(super) events: Events,
-    /// Who waits for something under a key of which this node is the primary.
-    pub(super) waits: Arc<Waits>,
-    /// Hashes of which fields end.
-    pub(super) ends: Ends,
-    /// Commands of this node's clients that ever had to wait.
-    pub(super) waits_begun: AtomicU64,
     pub(super) clock: SharedClock,
     pub(super) rng: Randomness,
     pub(super) metrics: Metrics,
+    /// The members and the placement.
     pub(super) view: ArcSwap<View>,
-    pub(super) links: ArcSwap<BTreeMap<NodeId, Arc<Link>>>,
-    pub(super) hints: Hints,
-    pub(super) reports: SlotReports,
-    pub(super) unfinished: Unfinished,
-    pub(super) syncs: Syncs,
-    pub(super) expired: AtomicU64,
-    /// Whether a replica may have missed something, as of a second ago at most.
-    pub(super) incomplete: AtomicBool,
-    pub(super) taken_over: AtomicUsize,
-    /// Whether this node has memory for the slots of stopping nodes.
-    pub(super) custody_declined: CustodyDeclined,
-    /// Slots that began empty here because no copy was left.
-    pub(super) lost: AtomicUsize,
-    /// What the members told of their work.
-    pub(super) told: Told,
-    /// Primary roles lost to higher terms, until the next round tells of them.
-    pub(super) roles_lost: AtomicUsize,
-    /// Writes that a replica had not got though nothing was known to be missing.
-    pub(super) gaps: AtomicUsize,
-    pub(super) synced: AtomicUsize,
-    pub(super) evicted: AtomicU64,
-    /// What the last round of the reconciler found.
-    pub(super) progress: Mutex<Progress>,
-    /// Asks the reconciler for a round.
-    pub(super) kicked: Notify,
-    /// Counts the rounds that ended.
-    pub(super) rounds: tokio::sync::watch::Sender<u64>,
-    /// Slots whose handover was asked for and not answered yet.
-    pub(super) asked: Asked,
-    pub(super) claims: HeardClaims,
-    /// The placement under which the terms of this node's roles began, or an older one.
-    pub(super) placed: Mutex<Arc<Placement>>,
-    pub(super) fence: Fence,
-    pub(super) kept: Kept,
-    pub(super) clocks: Clocks,
     pub(super) workspace: Arc<Workspace>,
-    pub(super) scripts: Scripts,
+    /// The pub/sub subscriptions of this node's clients.
+    pub(super) channels: Arc<Channels>,
+
+    pub(super) ownership: Ownership,
+    pub(super) replication: Replication,
+    pub(super) recovery: Recovery,
     pub(super) transactions: Transactions,
-    /// Told whenever a new view is published.
-    pub(super) viewed: tokio::sync::watch::Sender<u64>,
-    pub(super) publishing: Mutex<()>,
+    pub(super) scripts: Scripts,
+    /// The events of keys of which this node is the primary.
+    pub(super) events: Events,
+    /// The clients that are blocked on keys of which this node is the primary.
+    pub(super) waits: Arc<Waits>,
+    /// The hashes that have fields with an expiry time.
+    pub(super) ends: Ends,
+    pub(super) removals: RemovalCounts,
+    pub(super) clocks: Clocks,
+    /// The figures that each member last reported.
+    pub(super) told: Told,
 }
 
 /// The cache as one thread uses it: the shared state, and that thread's way to the peers.
 #[derive(Clone)]
+// RENAME Cache ClusterHandle
 pub struct Cache {
     pub(super) shared: Arc<Shared>,
     pub(super) peers: Arc<dyn Peers>,
@@ -176,7 +139,7 @@ pub struct Cache {
 impl Shared {
     /// Syncs send so many bytes per second from now on; 0 = as they can.
     pub fn set_sync_rate(&self, rate: ByteSize) {
-        self.sync_rate.store(rate.0, Ordering::Relaxed);
+        self.recovery.set_sync_rate(rate);
     }
 
     /// The present view.
@@ -186,7 +149,7 @@ impl Shared {
 
     /// Told whenever a new view is published.
     pub fn view_changes(&self) -> tokio::sync::watch::Receiver<u64> {
-        self.viewed.subscribe()
+        self.ownership.view_changes()
     }
 
     /// A member's name, for logs.
@@ -210,15 +173,6 @@ impl Shared {
         &self.store
     }
 
-    pub(super) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
-        self.links.load().get(&node).cloned()
-    }
-
-    /// Asks the reconciler for a round soon.
-    pub(super) fn kick(&self) {
-        self.kicked.notify_one();
-    }
-
     /// This node as the primary of a slot, under `term`.
     pub(super) fn own_hint(&self, term: Term) -> PrimaryHint {
         let node = self.options.me;
@@ -233,7 +187,7 @@ impl Shared {
     }
 
     pub(super) fn hint(&self, slot: Slot) -> Option<PrimaryHint> {
-        let (node, term) = self.hints.get(slot)?;
+        let (node, term) = self.ownership.hints().get(slot)?;
         Some(PrimaryHint { node, term, peer: self.view.load().peer_address(node) })
     }
 

@@ -163,13 +163,13 @@ async fn a_follower_that_was_not_heard_at_a_handover_is_repaired_once_it_is() {
     }
     let followers = vec![(other, true), (joiner, false)];
     let given = HandedOver { slot, term, clock: 5, watermarks: Vec::new(), followers };
-    assert_eq!(shared.accept(other, &[given], &mut shared.attempt()), 1);
+    assert_eq!(shared.accept(other, &[given], &mut shared.ownership.attempt()), 1);
 
     shared.publish(table(&[(0, Active), (1, Active), (2, Joining)]));
     shared.publish(grown);
-    let link = shared.link(joiner).expect("it is known now");
+    let link = shared.replication.link(joiner).expect("it is known now");
     assert!(link.missed().all().contains(slot), "it is repaired");
-    let link = shared.link(other).expect("it was known before");
+    let link = shared.replication.link(other).expect("it was known before");
     assert!(!link.missed().all().contains(slot), "a node that was heard all the time is not");
 }
 
@@ -230,9 +230,16 @@ fn a_former_replica_gets_the_writes_of_a_slot_until_it_says_that_it_has_none() {
     let queued = shared.queued_bytes(former);
     assert_eq!(write()[0], queued, "it is not known to have a copy");
     let report = SlotReport { in_sync: [slot].into_iter().collect(), ..SlotReport::default() };
-    shared.reports.heard(former, Some(report), false);
-    shared.mind_former_replicas(&shared.view(), &shared.reports.peers(), &mut ToDrive::new());
-    assert!(shared.link(former).expect("it is known").missed().contains(slot), "it is repaired");
+    shared.ownership.reports().heard(former, Some(report), false);
+    shared.mind_former_replicas(
+        &shared.view(),
+        &shared.ownership.reports().peers(),
+        &mut ToDrive::new(),
+    );
+    assert!(
+        shared.replication.link(former).expect("it is known").missed().contains(slot),
+        "it is repaired"
+    );
     let [to_former, to_newcomer] = write();
     assert!(to_former > queued && to_newcomer > 0);
     shared.forget_follower(former, slot);
@@ -255,13 +262,13 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     let placement = view.placement.id().get();
     let hear = |node, in_sync: &SlotSet, placement| {
         let report = SlotReport { in_sync: in_sync.clone(), placement, ..SlotReport::default() };
-        shared.reports.heard(node, Some(report), false);
+        shared.ownership.reports().heard(node, Some(report), false);
     };
-    let link = shared.link(former).expect("it is known");
+    let link = shared.replication.link(former).expect("it is known");
     // Whether it waits for something, and whether it dismisses the former replica.
     let round = || {
         let queued = link.queued_bytes();
-        let peers = shared.reports.peers();
+        let peers = shared.ownership.reports().peers();
         let waits = shared.mind_former_replicas(&view, &peers, &mut ToDrive::new());
         (waits, link.queued_bytes() > queued)
     };
@@ -277,9 +284,9 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     hear(former, &slots, placement + 1);
     assert_eq!(round(), (false, false), "it has another placement");
     hear(former, &slots, placement);
-    shared.link(member).expect("it is known").set_dirty(slot);
+    shared.replication.link(member).expect("it is known").set_dirty(slot);
     assert_eq!(round(), (true, false), "the set misses something");
-    shared.link(member).expect("it is known").missed().clear(slot);
+    shared.replication.link(member).expect("it is known").missed().clear(slot);
     assert_eq!([round(), round()][1], (false, true));
 
     let dismissed = node(table_of(former, &members).into());
@@ -306,9 +313,9 @@ fn a_replica_that_was_fenced_is_repaired() {
     let primary = slots.iter().next().expect("it has two");
     shared.store.lock(primary).header_mut(primary).copy = SlotCopy::PRIMARY;
     let report = SlotReport { in_sync: slots.clone(), doubtful: slots, ..SlotReport::default() };
-    shared.reports.heard(NodeId(1), Some(report), false);
-    shared.mind_doubts(&shared.reports.peers());
-    let missed = shared.link(NodeId(1)).expect("it is known").missed().all();
+    shared.ownership.reports().heard(NodeId(1), Some(report), false);
+    shared.mind_doubts(&shared.ownership.reports().peers());
+    let missed = shared.replication.link(NodeId(1)).expect("it is known").missed().all();
     assert_eq!(missed.iter().collect::<Vec<_>>(), [primary]);
 }
 
@@ -353,7 +360,7 @@ async fn a_follower_that_is_mended_during_a_handover_does_not_have_everything() 
     let queues = [shared.store.shard_index(slot)];
     let happened = crate::peer::wire::replication::Happened::Primary;
     let group = group::Group::of(&crate::peer::wire::replication::Item { slot, term, happened });
-    let link = |node| shared.link(node).expect("it is known");
+    let link = |node| shared.replication.link(node).expect("it is known");
     assert!(link(late).push(queues[0], link::Outgoing::untallied(slot, &group)));
 
     for is_mended in [false, true] {
@@ -392,9 +399,9 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     let [first, second] = [0, 1].map(|_| shared.hand_over(&view, asker, &slots));
     assert!(first.len() == 1 && first == second, "asking again gives the same answer");
     assert!(shared.is_given(&second[0], asker));
-    shared.take_back(&first, asker, &mut shared.attempt());
+    shared.take_back(&first, asker, &mut shared.ownership.attempt());
     assert!(!shared.is_given(&second[0], asker), "this node is the primary again");
-    let link = shared.link(asker).expect("it is known");
+    let link = shared.replication.link(asker).expect("it is known");
     assert!(link.missed().contains(slot), "and the asker is repaired");
 }
 
@@ -422,8 +429,9 @@ async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired(
         let mut followers = vec![(other, true)];
         followers.extend(follows.then_some((newcomer, true)));
         let given = HandedOver { slot, term, clock: 5, watermarks: Vec::new(), followers };
-        assert_eq!(shared.accept(other, &[given], &mut shared.attempt()), 1);
-        let is_dirty = |node| shared.link(node).expect("it is known").missed().contains(slot);
+        assert_eq!(shared.accept(other, &[given], &mut shared.ownership.attempt()), 1);
+        let is_dirty =
+            |node| shared.replication.link(node).expect("it is known").missed().contains(slot);
         assert_eq!((is_dirty(newcomer), is_dirty(other)), (!follows, false));
     }
 }
@@ -443,8 +451,8 @@ fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
         shared.store.lock(slot).header_mut(slot).copy = SlotCopy::STALE;
     }
     assert_eq!(stale(), 2);
-    shared.promote(&shared.view(), mine, &mut shared.attempt());
-    shared.drop_copy(&mut shared.store.lock(other), other);
+    shared.promote(&shared.view(), mine, &mut shared.ownership.attempt());
+    shared.ownership.drop_copy(&mut shared.store.lock(other), other);
     assert!(stale() == 0 && told().held[0].is_some() && told().held[1].is_none());
     let is_stale = |slot| shared.store.lock(slot).header(slot).copy.is_stale();
     assert!(!is_stale(mine) && !is_stale(other));
@@ -487,7 +495,7 @@ fn a_fenced_node_vouches_for_no_write_that_it_has_under_way() {
     let tally = quorum::Tally::new(1, 1);
     let awaited = Awaited::new(Arc::clone(&tally), Duration::ZERO);
     let outgoing = link::Outgoing { slot, group: &group, tally: Some(&tally) };
-    let link = shared.link(NodeId(1)).expect("it is known");
+    let link = shared.replication.link(NodeId(1)).expect("it is known");
     assert!(link.push(shared.store.shard_index(slot), outgoing));
     assert_eq!(awaited.verdict(), None, "it is waited for");
     shared.fence_off(FenceReason::Late);
@@ -556,7 +564,7 @@ async fn a_slot_that_cannot_be_taken_in_holds_up_no_other() {
     // The records are of a higher term than this node followed: it goes above that.
     let slot = slots[0];
     shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
-    shared.take_free(slot, &mut shared.attempt());
+    shared.take_free(slot, &mut shared.ownership.attempt());
     assert_eq!(shared.store.lock(slot).header(slot).copy.term().counter, 8);
 }
 
@@ -585,7 +593,7 @@ fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
     );
     drop(shard);
     for node in [other, joiner] {
-        assert!(shared.link(node).expect("it is known").missed().contains(slot));
+        assert!(shared.replication.link(node).expect("it is known").missed().contains(slot));
     }
 }
 
@@ -646,9 +654,9 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     let term = Term { counter: 1, node: 1 };
     shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY.under(term);
     replica.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC.under(term);
-    shared.hints.set(slot, ME, 1);
+    shared.ownership.hints().set(slot, ME, 1);
     let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
-    shared.reports.heard(other, Some(report), false);
+    shared.ownership.reports().heard(other, Some(report), false);
     let mut list = OwnBlocks::default();
     (0..300).for_each(|_| ListMut::new(&mut list).push_back(&[7; 1_000]));
     let body = BodyRef::Collection(Kind::List, BlocksRef::Kept(&list));

@@ -251,7 +251,7 @@ mod tests {
             (100_000..101_000).contains(&taken),
             "one record for all, the value is gone: {taken}"
         );
-        shared.link(NodeId(1)).expect("it is known").set_standing(Standing::Gone);
+        shared.replication.link(NodeId(1)).expect("it is known").set_standing(Standing::Gone);
         assert!(shared.workspace.is_empty());
     }
 
@@ -260,7 +260,7 @@ mod tests {
     fn replies_for_another_node_take_room_until_they_are_sent() {
         let shared = primary();
         let cache = cache_beside(Arc::clone(&shared), &MemoryNetwork::new());
-        shared.link(NodeId(1)).expect("it is known").set_standing(Standing::Gone);
+        shared.replication.link(NodeId(1)).expect("it is known").set_standing(Standing::Gone);
         let value = vec![b'v'; 200_000];
         let (row, set) = run(&[b"SET", b"k", &value]);
         assert!(matches!(cache.run_for_peer(row, &set).0, Executed::Waiting(_)));

@@ -10,7 +10,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -98,7 +97,7 @@ impl Cache {
             }
         }
         call.turns.may_wait();
-        let number = shared.waits_begun.fetch_add(1, Ordering::Relaxed);
+        let number = shared.waits.next_ticket_number();
         let ticket = Ticket { since: shared.clock.wall(), node: shared.options.me, number };
         let command = Owned::of(&call);
         let blocked = Blocked { cache: self.clone(), command, kind, ticket, until };
@@ -326,12 +325,12 @@ impl Blocked {
                 Some(Response::Present(true)) => return,
                 Some(Response::Present(false)) => continue,
                 Some(Response::NotPrimary(Some(hint))) if hint.node != node => {
-                    shared.hints.set(slot, hint.node, hint.term);
+                    shared.ownership.hints().set(slot, hint.node, hint.term);
                     PAUSES[0]
                 }
                 Some(Response::Crowded) => PAUSES[2],
                 _ => {
-                    shared.hints.clear_if(slot, node);
+                    shared.ownership.hints().clear_if(slot, node);
                     PAUSES[1]
                 }
             };
@@ -348,7 +347,7 @@ impl Blocked {
         let (ticket, kind, keys, marks) =
             (self.ticket, self.kind.number(), Args::Own(keys), Args::Own(marks));
         let request = Request::Await(AwaitedKeys { ticket, slot, kind, keys, marks }).encode();
-        let answers = cache.answers_of(node);
+        let answers = cache.shared.replication.answers_of(node);
         let mut afar = Afar { blocked: self, node, slot, has_answered: false };
         let mut call = cache.peers.call(node, request, AWAITED + options.call_timeout);
         loop {

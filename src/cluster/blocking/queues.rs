@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -79,6 +79,8 @@ pub(in crate::cluster) struct Waits {
     /// Queues in which somebody waits, or from which one comes. Most writes look no further.
     count: AtomicUsize,
     queues: Mutex<Queues>,
+    /// The number of commands of this node's clients that ever had to wait.
+    tickets_issued: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -112,7 +114,17 @@ pub(in crate::cluster) struct Waiting {
 
 impl Waits {
     pub(in crate::cluster) fn new(clock: SharedClock) -> Arc<Self> {
-        Arc::new(Self { clock, count: AtomicUsize::new(0), queues: Mutex::default() })
+        Arc::new(Self {
+            clock,
+            count: AtomicUsize::new(0),
+            queues: Mutex::default(),
+            tickets_issued: AtomicU64::new(0),
+        })
+    }
+
+    /// Returns the number for the ticket of the next command of this node that has to wait.
+    pub(in crate::cluster) fn next_ticket_number(&self) -> u64 {
+        self.tickets_issued.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Whether anybody waits, or is on the way.

@@ -140,7 +140,7 @@ impl Cache {
         let Bundle { number, to, mut request, members } = bundle;
         let start = Request::run_all_in_place(&mut request);
         let request = Bytes::from(request).slice(start..);
-        let answers = self.answers_of(to);
+        let answers = self.shared.replication.answers_of(to);
         let call = self.call(to, &request, false, Duration::ZERO);
         let cache = self.clone();
         let replies = Box::pin(async move {

@@ -59,7 +59,7 @@ impl Cache {
         for place in places.iter().flatten().take(READ_AHEAD_MAX) {
             // Without a branch: the processor cannot guess whose a slot is.
             own[count] = place.spot();
-            count += usize::from(self.shared.hints.is_own(place.slot()));
+            count += usize::from(self.shared.ownership.hints().is_own(place.slot()));
         }
         if count > 0 {
             store.warm(own[..count].iter().copied(), access);

@@ -61,7 +61,7 @@ impl Cache {
         // A node that does not answer must not use up the time of those that take its slots over.
         let patience = patience.min(shared.options.op_timeout / FLUSH_TRIES);
         let request = Request::Flush { db, slots: slots.clone() }.encode();
-        let answering = view.peers().filter(|node| shared.is_answering(&view, *node));
+        let answering = view.peers().filter(|node| shared.replication.is_answering(&view, *node));
         let calls = self.call_each(answering, &request, patience);
         let mut flushed = self.flush_here(db, slots, patience).await;
         for (node, call) in calls {
@@ -157,6 +157,6 @@ impl Shared {
     /// Whether every member of a slot's replica set is in sync, by its last report.
     fn is_copied(&self, view: &View, slot: Slot) -> bool {
         let mut others = view.replica_set(slot).filter(|placed| placed.node != view.me);
-        others.all(|placed| self.reports.is_in_sync(placed.node, slot))
+        others.all(|placed| self.ownership.reports().is_in_sync(placed.node, slot))
     }
 }

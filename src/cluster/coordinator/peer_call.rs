@@ -11,10 +11,6 @@ use crate::peer::{Answer, Call, CallError};
 use crate::types::NodeId;
 
 impl Cache {
-    pub(in crate::cluster) fn answers_of(&self, node: NodeId) -> u64 {
-        self.shared.links.load().get(&node).map_or(0, |link| link.regard.answers())
-    }
-
     pub(in crate::cluster) fn call(
         &self,
         node: NodeId,
@@ -29,7 +25,7 @@ impl Cache {
     /// Notes whether a node answered. `answers` is how many it had given when it was asked.
     pub(in crate::cluster) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
         // A node that answers others waits for copies of this write: another node is gone.
-        if answer.is_ok() || self.answers_of(node) == answers {
+        if answer.is_ok() || self.shared.replication.answers_of(node) == answers {
             self.shared.note_answer(node, answer);
         }
     }
@@ -38,7 +34,7 @@ impl Cache {
     /// cannot be called back. So it is sent only to a node that is there: the primary may be well,
     /// and silent because it waits for this very node.
     pub(in crate::cluster) async fn answers_ping(&self, node: NodeId) -> bool {
-        let answers = self.answers_of(node);
+        let answers = self.shared.replication.answers_of(node);
         let answer = self.call(node, &Request::Present.encode(), false, Duration::ZERO).await;
         self.note_call(node, answers, &answer);
         answer.is_ok()
@@ -49,7 +45,7 @@ impl Cache {
     pub(in crate::cluster) async fn collect(&self, node: NodeId, ticket: u64) -> Answer {
         let request = Request::Collect(ticket).encode();
         loop {
-            let answers = self.answers_of(node);
+            let answers = self.shared.replication.answers_of(node);
             let answer = self.call(node, &request, false, Duration::ZERO).await;
             self.note_call(node, answers, &answer);
             let bytes = answer.map_err(|it| if it.is_certain() { CallError::Lost } else { it })?;

@@ -79,7 +79,10 @@ impl Cache {
         let request = request(command).encode();
         let patience = shared.options.call_timeout + transfer_time(request.len());
         let calls = self.call_each(view.peers(), &request, patience);
-        calls.into_iter().filter(|(node, _)| shared.is_answering(&view, *node)).collect()
+        calls
+            .into_iter()
+            .filter(|(node, _)| shared.replication.is_answering(&view, *node))
+            .collect()
     }
 
     async fn gather(&self, mut all: Answers, calls: Vec<(NodeId, Call)>) -> Answers {

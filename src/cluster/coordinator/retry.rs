@@ -204,7 +204,8 @@ impl Pursuit {
     /// Waits for the response of a command that waits for a lock at another node.
     async fn collect(&mut self, asked: Target, ticket: u64) -> Tried {
         let Some(node) = asked.node else { return Tried::Elsewhere(None) };
-        let (since, answers) = (self.cache.shared.clock.now(), self.cache.answers_of(node));
+        let (since, answers) =
+            (self.cache.shared.clock.now(), self.cache.shared.replication.answers_of(node));
         let answer = self.cache.collect(node, ticket).await;
         self.note_lock_wait(since);
         self.read_answer(asked, answers, answer)
@@ -256,7 +257,7 @@ impl Pursuit {
     /// Where to go at once from a node that did not execute the command: to the primary of which
     /// that node told, unless it is the same one under the same term.
     fn follow(&self, asked: Target, hint: Option<PrimaryHint>) -> Option<Target> {
-        let hints = &self.cache.shared.hints;
+        let hints = self.cache.shared.ownership.hints();
         if let Some(PrimaryHint { node, term, .. }) = hint
             && (Some(node), term) != (asked.node, asked.term)
         {
@@ -324,7 +325,7 @@ impl Pursuit {
             return Tried::Elsewhere(None);
         }
         let request = self.addressed(target);
-        let answers = self.cache.answers_of(node);
+        let answers = self.cache.shared.replication.answers_of(node);
         let longer =
             if self.is_long { self.cache.shared.transaction_timeout() } else { Duration::ZERO };
         let answer = self.cache.call(node, &request, fails_over, self.transfer + longer).await;
@@ -355,7 +356,7 @@ impl Pursuit {
         match Response::decode(&bytes) {
             Some(Response::Reply(Raw(reply))) => Tried::Reply(bytes.slice_ref(reply)),
             Some(Response::ReplyUnder(term, Raw(reply))) => {
-                self.cache.shared.hints.set(self.slot, node, term);
+                self.cache.shared.ownership.hints().set(self.slot, node, term);
                 Tried::Reply(bytes.slice_ref(reply))
             }
             response => Tried::without_reply(Ok(response)),
@@ -463,7 +464,7 @@ mod tests {
         network.join(primary, Arc::new(Says(None)));
         // From the second time on the primary is known to be unresponsive.
         for (watches, expected) in [(true, "-TRYAGAIN"), (true, "-TRYAGAIN"), (false, "$-1")] {
-            cache.shared.hints.set(slot, primary, 1);
+            cache.shared.ownership.hints().set(slot, primary, 1);
             let (args, turns, mut out) = ([&b"get"[..], b"k"], Arc::default(), Vec::new());
             let call =
                 CommandCall::alone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
@@ -484,7 +485,7 @@ mod tests {
         cache.shared.publish(members);
         network.join(primary, Arc::new(Says(Some(b":1\r\n"))));
         network.join(dead, Arc::new(Says(None)));
-        cache.shared.link(primary).unwrap().regard.set_unresponsive();
+        cache.shared.replication.link(primary).unwrap().regard.set_unresponsive();
         let view = cache.view();
         let is_theirs =
             |key: &[u8; 1]| view.placement.replica_set(slot_of(key)).eq([primary, dead]);

@@ -45,10 +45,10 @@ impl Cache {
     /// The same, also if the primary is stopping.
     pub(in crate::cluster) fn route_to_primary(&self, view: &View, slot: Slot) -> Target {
         let me = self.shared.options.me;
-        let (hint, term) = self.shared.hints.get(slot).unzip();
+        let (hint, term) = self.shared.ownership.hints().get(slot).unzip();
         let node = hint.or_else(|| self.shared.believed_primary(view, slot));
         let primary = Target { node, term: term.unwrap_or(0), failover: false };
-        let answers = |node: NodeId| node == me || self.shared.is_answering(view, node);
+        let answers = |node: NodeId| node == me || self.shared.replication.is_answering(view, node);
         if primary.node.is_none_or(answers) {
             return primary;
         }
@@ -64,7 +64,7 @@ impl Cache {
             return None;
         }
         let next = view.placement.replica_set(slot).find(|it| self.shared.is_serving(view, *it));
-        next.filter(|next| self.shared.reports.is_in_sync(*next, slot))
+        next.filter(|next| self.shared.ownership.reports().is_in_sync(*next, slot))
     }
 }
 
@@ -96,9 +96,9 @@ mod tests {
             let shared = node(table(&[(0, Phase::Active), (1, phase), (2, Phase::Active)]));
             let is_theirs = |slot: &Slot| !shared.view().placement.holds(NodeId(0), *slot);
             let slot = Slot::all().find(is_theirs).unwrap();
-            shared.hints.set(slot, primary, 1);
+            shared.ownership.hints().set(slot, primary, 1);
             let report = SlotReport { in_sync, ..SlotReport::default() };
-            shared.reports.heard(replica, Some(report), false);
+            shared.ownership.reports().heard(replica, Some(report), false);
             let target = cache_beside(shared, &MemoryNetwork::default()).route(slot);
             assert_eq!((target.node, target.failover), (Some(asked), false));
         }

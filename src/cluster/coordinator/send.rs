@@ -33,7 +33,7 @@ impl Cache {
         let before =
             if Rule::Turns.is_broken() { Before::Nothing } else { call.turns.before(slot) };
         let mut target = match before {
-            Before::Nothing if self.shared.hints.is_own(slot) => {
+            Before::Nothing if self.shared.ownership.hints().is_own(slot) => {
                 Target { node: Some(me), ..Target::default() }
             }
             Before::Nothing => self.route(slot),
@@ -89,7 +89,7 @@ impl Cache {
         let Some(node) = target.node.filter(|_| goes_now && !fails_over) else {
             return Started::Waiting(Box::pin(pursuit.go_on(None)));
         };
-        let answers = self.answers_of(node);
+        let answers = self.shared.replication.answers_of(node);
         let sent = self.call(node, &pursuit.request, false, pursuit.transfer);
         Started::Waiting(Box::pin(pursuit.run(target, answers, sent)))
     }

@@ -10,7 +10,7 @@ use crate::command::DROP_ENDED;
 use crate::peer::wire::message::Run;
 use crate::peer::wire::raw::Args;
 use crate::ring::slot_of;
-use crate::store::EntryRef;
+use crate::store::{EntryRef, Store};
 use crate::types::{BodyRef, Db, Kind, SLOTS, Slot, WallMillis};
 
 /// Hashes that are looked at without a pause.
@@ -43,7 +43,7 @@ impl Cache {
         for _ in 0..AT_ONCE {
             let Some(key) = shared.ends.take(now) else { return };
             let (mut cursor, mut next, mut count) = (0, None, 0_usize);
-            while let Some(looked) = shared.look_at_fields(&key, cursor, now) {
+            while let Some(looked) = look_at_fields(&shared.store, &key, cursor, now) {
                 cursor = looked.cursor;
                 count += looked.count;
                 next = [next, looked.next].into_iter().flatten().min();
@@ -110,23 +110,23 @@ impl Shared {
         }
         (slot, from)
     }
+}
 
-    /// Looks at some fields; `None` if there is no such hash, or this node is not its primary.
-    fn look_at_fields(&self, key: &[u8], cursor: u64, now: WallMillis) -> Option<Looked> {
-        let slot = slot_of(key.get(1..)?);
-        let shard = self.store.lock(slot);
-        let is_primary = shard.header(slot).copy.is_primary();
-        let entry = shard.find(slot, key).filter(|entry| is_primary && entry.is_live(now))?;
-        let BodyRef::Collection(Kind::Hash, blocks) = entry.body() else { return None };
-        let hash = HashRef::new(blocks, self.store.hash_seed(), now);
-        let scanned = hash.scan_times(cursor, STEP);
-        let times = || scanned.items.iter().filter_map(|(name, ends_at)| Some((name, (*ends_at)?)));
-        let ended = times().filter(|(_, at)| *at <= now).map(|(name, _)| name.to_vec());
-        Some(Looked {
-            cursor: scanned.cursor,
-            count: scanned.items.len(),
-            ended: ended.collect(),
-            next: times().map(|(_, at)| at).filter(|at| *at > now).min(),
-        })
-    }
+/// Looks at some fields; `None` if there is no such hash, or this node is not its primary.
+fn look_at_fields(store: &Store, key: &[u8], cursor: u64, now: WallMillis) -> Option<Looked> {
+    let slot = slot_of(key.get(1..)?);
+    let shard = store.lock(slot);
+    let is_primary = shard.header(slot).copy.is_primary();
+    let entry = shard.find(slot, key).filter(|entry| is_primary && entry.is_live(now))?;
+    let BodyRef::Collection(Kind::Hash, blocks) = entry.body() else { return None };
+    let hash = HashRef::new(blocks, store.hash_seed(), now);
+    let scanned = hash.scan_times(cursor, STEP);
+    let times = || scanned.items.iter().filter_map(|(name, ends_at)| Some((name, (*ends_at)?)));
+    let ended = times().filter(|(_, at)| *at <= now).map(|(name, _)| name.to_vec());
+    Some(Looked {
+        cursor: scanned.cursor,
+        count: scanned.items.len(),
+        ended: ended.collect(),
+        next: times().map(|(_, at)| at).filter(|at| *at > now).min(),
+    })
 }

@@ -443,7 +443,7 @@ mod tests {
         let _its_peers = network.join(other, Arc::new(primary));
         let (row, db) = (crate::command::table::lookup(b"incr").unwrap(), Db::default());
         let increment = |key: &'static str| {
-            cache.shared.hints.set(slot_of(key.as_bytes()), other, 1);
+            cache.shared.ownership.hints().set(slot_of(key.as_bytes()), other, 1);
             Queued::Command { row, db, args: vec!["incr".into(), key.into()] }
         };
         let seen = Seen { version: Version::ZERO, is_live: false };

@@ -9,25 +9,12 @@ use std::collections::BTreeMap;
 use crate::cluster::Shared;
 use crate::cluster::view::View;
 use crate::peer::wire::message::{HeldCopy, Terms};
+use crate::store::Store;
 use crate::types::{NodeId, Slot, SlotSet, Term};
 
 use super::terms::overruling;
 
 impl Shared {
-    /// Judges this node's copy of a slot by the terms that the others follow. Tells whether it is
-    /// stale.
-    fn end_fence_of(&self, slot: Slot, others: impl Iterator<Item = HeldCopy> + Clone) -> bool {
-        let mut shard = self.store.lock(slot);
-        let copy = &mut shard.header_mut(slot).copy;
-        // The same primary may have begun a new term: who has all of its writes lacks nothing.
-        let same = |other: &HeldCopy| copy.goes_on_as(other.term, other.writes);
-        let term_of = |other: HeldCopy| if same(&other) { copy.term() } else { other.term };
-        let in_sync = others.filter(|other| !other.is_stale);
-        let highest = in_sync.clone().map(|other| other.term).max().unwrap_or_default();
-        let known: Vec<Term> = in_sync.map(term_of).collect();
-        copy.end_fence(highest, overruling(copy.term(), &known))
-    }
-
     /// The others have said which copies they have of the slots that were in sync here at the fence
     /// of that number. If they could be asked, the fence ends. The next round takes the slots that
     /// are free.
@@ -40,20 +27,34 @@ impl Shared {
     ) {
         // A node that hears others and has an answer from none of them is the one that is cut off.
         let is_unheard = terms.is_empty() && view.expects_answers();
-        if is_unheard || self.fence.count() != count {
+        if is_unheard || self.ownership.fence.count() != count {
             return;
         }
         let mut lost = 0;
         for (index, slot) in slots.iter().enumerate() {
             let others = terms.values().filter_map(|said| said.held.get(index).copied().flatten());
-            lost += usize::from(self.end_fence_of(slot, others));
+            lost += usize::from(end_fence_of(&self.store, slot, others));
         }
-        if self.fence.lift(count) {
-            self.reports.changed();
-            self.kick();
+        if self.ownership.fence.lift(count) {
+            self.ownership.reports.changed();
+            self.ownership.request_round();
             tracing::info!(slots = slots.len(), lost, "fence lifted");
         }
     }
+}
+
+/// Judges this node's copy of a slot by the terms that the others follow. Tells whether it is
+/// stale.
+fn end_fence_of(store: &Store, slot: Slot, others: impl Iterator<Item = HeldCopy> + Clone) -> bool {
+    let mut shard = store.lock(slot);
+    let copy = &mut shard.header_mut(slot).copy;
+    // The same primary may have begun a new term: who has all of its writes lacks nothing.
+    let same = |other: &HeldCopy| copy.goes_on_as(other.term, other.writes);
+    let term_of = |other: HeldCopy| if same(&other) { copy.term() } else { other.term };
+    let in_sync = others.filter(|other| !other.is_stale);
+    let highest = in_sync.clone().map(|other| other.term).max().unwrap_or_default();
+    let known: Vec<Term> = in_sync.map(term_of).collect();
+    copy.end_fence(highest, overruling(copy.term(), &known))
 }
 
 #[cfg(test)]
@@ -71,7 +72,7 @@ mod tests {
         copy.fence();
         shared.store.lock(slot).header_mut(slot).copy = copy;
         let other = HeldCopy { term, digest: 0, writes: 0, is_stale: false };
-        assert!(!shared.end_fence_of(slot, [other].into_iter()), "it is not stale");
+        assert!(!end_fence_of(&shared.store, slot, [other].into_iter()), "it is not stale");
         assert_eq!(shared.store.lock(slot).header(slot).copy.highest_term(), term);
     }
 }

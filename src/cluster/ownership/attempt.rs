@@ -4,9 +4,9 @@
 //! others, and whoever is asked gives up its own attempt (`terms`). The node that claimed last
 //! takes the slot, or none does and both try again.
 
+use super::Ownership;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::cluster::Shared;
 use crate::cluster::replication::link::ToDrive;
 use crate::store::Moment;
 
@@ -31,7 +31,7 @@ impl HeardClaims {
     }
 }
 
-impl Shared {
+impl Ownership {
     /// Begins an attempt: before the first node is asked for anything.
     pub(in crate::cluster) fn attempt(&self) -> Attempt {
         let since = Moment(self.claims.0.load(Ordering::SeqCst));
@@ -40,6 +40,6 @@ impl Shared {
 
     /// Whether this node is fenced, or was since an attempt began.
     pub(super) fn is_fenced_since(&self, attempt: &Attempt) -> bool {
-        self.fenced().is_some() || self.fence.count() != attempt.fences
+        self.fence.reason().is_some() || self.fence.count() != attempt.fences
     }
 }

@@ -7,6 +7,7 @@
 //! A custodian evicts nothing for this. When its memory runs short it declines the remaining slots
 //! and says so in its figures, so that the stopping node does not wait for it.
 
+use super::Ownership;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cluster::Shared;
@@ -21,12 +22,7 @@ const MEMORY_PER_BYTE: u64 = 3;
 pub(in crate::cluster) struct CustodyDeclined(AtomicU64);
 
 impl CustodyDeclined {
-    /// Returns the id of that placement.
-    pub(in crate::cluster) fn placement(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    /// Forgets it. The same placement may come again when there is memory.
+    /// Forgets the placement. The same placement may come again when there is memory.
     pub(super) fn reset(&self) {
         self.0.store(0, Ordering::Relaxed);
     }
@@ -36,7 +32,7 @@ impl Shared {
     /// Returns whether a node has declined custody under the view's placement.
     pub(in crate::cluster) fn declines_custody(&self, view: &View, node: NodeId) -> bool {
         let declined = if node == view.me {
-            Some(self.custody_declined.placement())
+            Some(self.ownership.custody_declined_under())
         } else {
             self.told.figure(node, FigureId::CUSTODY_DECLINED)
         };
@@ -55,15 +51,22 @@ impl Shared {
         if declined.is_empty() {
             return;
         }
-        self.custody_declined.0.store(view.placement.id().get(), Ordering::Relaxed);
+        self.ownership.custody_declined.0.store(view.placement.id().get(), Ordering::Relaxed);
         tracing::warn!(
             slots = declined.len(),
             "slots of a stopping node were declined: they do not fit into memory.limit"
         );
         for slot in declined.iter() {
             syncing.remove(slot);
-            self.syncs.end(slot, false);
-            self.drop_copy(&mut self.store.lock(slot), slot);
+            self.recovery.syncs().end(slot, false);
+            self.ownership.drop_copy(&mut self.store.lock(slot), slot);
         }
+    }
+}
+
+impl Ownership {
+    /// Returns the id of the placement under which this node declined custody; 0 for none.
+    pub(in crate::cluster) fn custody_declined_under(&self) -> u64 {
+        self.custody_declined.0.load(Ordering::Relaxed)
     }
 }

@@ -28,7 +28,7 @@ impl Shared {
         };
         self.clocks.note(node, (aside.wall, aside.lead), (asked_at, self.clock.wall()));
         self.told.hear(node, aside.figures);
-        self.reports.heard(node, word, view.lacks(&aside.heard));
+        self.ownership.reports.heard(node, word, view.lacks(&aside.heard));
     }
 
     /// The slot report for a peer, with what is told beside it.
@@ -43,7 +43,7 @@ impl Shared {
         let (wall, lead) = (self.clock.wall(), self.clocks.lead());
         let lagging = if known.is_none() { self.lagging(&view) } else { SlotSet::new() };
         let aside = Aside { wall, lead, heard, lagging, figures: self.own_figures() };
-        if self.reports.is_current(known) {
+        if self.ownership.reports.is_current(known) {
             return Response::Unchanged(aside);
         }
         Response::SlotReport(self.own_report(), aside)

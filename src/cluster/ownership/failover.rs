@@ -22,12 +22,12 @@ impl Cache {
     /// most `patience`.
     pub(in crate::cluster) async fn failover(&self, slot: Slot, patience: Duration) {
         let shared = &self.shared;
-        let mut rounds = shared.rounds.subscribe();
+        let mut rounds = shared.ownership.completed_rounds();
         let Some(primary) = shared.primary_of(slot).filter(|node| *node != shared.options.me)
         else {
             return;
         };
-        if let Some(link) = shared.link(primary) {
+        if let Some(link) = shared.replication.link(primary) {
             shared.note_unresponsive(&link);
         }
         let decided =
@@ -45,6 +45,6 @@ impl Shared {
         let copy = &shard.header(slot).copy;
         copy.is_primary()
             || !copy.is_in_sync()
-            || self.link(primary).is_none_or(|link| !link.regard.is_unresponsive())
+            || self.replication.link(primary).is_none_or(|link| !link.regard.is_unresponsive())
     }
 }

@@ -26,6 +26,8 @@ use crate::limits::TICK_LATE;
 use crate::runtime::tasks::lock;
 use crate::types::{Instant, Slot};
 
+use super::Ownership;
+
 /// How often a node ticks.
 const TICK: Duration = Duration::from_millis(100);
 
@@ -93,6 +95,11 @@ impl Fence {
         lock(&self.state).count
     }
 
+    /// Returns why the node is fenced, if it is.
+    pub(super) fn reason(&self) -> Option<FenceReason> {
+        lock(&self.state).reason
+    }
+
     fn set(&self, why: FenceReason) {
         let mut state = lock(&self.state);
         state.reason = Some(why);
@@ -125,7 +132,7 @@ impl Fence {
 impl Shared {
     /// Why this node is fenced; `None` if it is not.
     pub fn fenced(&self) -> Option<FenceReason> {
-        lock(&self.fence.state).reason
+        self.ownership.fence.reason()
     }
 
     /// Fences the node if its last tick is too old. Called by a timer, and before a batch of
@@ -135,37 +142,39 @@ impl Shared {
     /// What was sent to it before its last such stop may have been given up by its client.
     pub fn wake(&self, now: Instant) -> u64 {
         let now = millis(now);
-        if now.saturating_sub(self.fence.last_tick.load(Ordering::SeqCst)) > span(TICK_LATE) {
+        if now.saturating_sub(self.ownership.fence.last_tick.load(Ordering::SeqCst))
+            > span(TICK_LATE)
+        {
             self.wake_late(now);
         }
-        self.fence.stops.load(Ordering::SeqCst)
+        self.ownership.fence.stops.load(Ordering::SeqCst)
     }
 
     #[cold]
     fn wake_late(&self, now: u64) {
-        let _one_at_a_time = lock(&self.fence.waking);
-        let late = now.saturating_sub(self.fence.last_tick.load(Ordering::SeqCst));
+        let _one_at_a_time = lock(&self.ownership.fence.waking);
+        let late = now.saturating_sub(self.ownership.fence.last_tick.load(Ordering::SeqCst));
         if late <= span(TICK_LATE) {
             return;
         }
         self.fence_off(FenceReason::Late);
         if late >= span(self.options.op_timeout) && !Rule::OldCommands.is_broken() {
-            self.fence.stops.fetch_add(1, Ordering::SeqCst);
-            self.fence.stopped.notify_one();
+            self.ownership.fence.stops.fetch_add(1, Ordering::SeqCst);
+            self.ownership.fence.stopped.notify_one();
         }
         // After the roles are dropped: a thread that sees the tick must see that as well.
-        self.fence.last_tick.fetch_max(now, Ordering::SeqCst);
+        self.ownership.fence.last_tick.fetch_max(now, Ordering::SeqCst);
     }
 
     /// Waits until the node has stood still for as long as a client's command may take.
     pub async fn has_stood_still(&self) {
-        self.fence.stopped.notified().await;
+        self.ownership.fence.stopped.notified().await;
     }
 
     /// The node's timer runs as it should.
     pub(in crate::cluster) fn tick(&self, now: Instant) {
         let _stops_are_for_clients = self.wake(now);
-        self.fence.last_tick.fetch_max(millis(now), Ordering::SeqCst);
+        self.ownership.fence.last_tick.fetch_max(millis(now), Ordering::SeqCst);
         self.waits.pass_on();
     }
 
@@ -175,24 +184,22 @@ impl Shared {
             return;
         }
         // Before the roles are dropped: a thread that takes one later sees it under the shard lock.
-        self.fence.set(why);
+        self.ownership.fence.set(why);
         let mut dropped = 0;
         self.store.each_header(|slot, header| {
             if header.copy.fence() {
-                self.hints.clear_if(slot, self.options.me);
+                self.ownership.hints.clear_if(slot, self.options.me);
                 dropped += 1;
             }
         });
-        self.fence.has_dropped();
+        self.ownership.fence.has_dropped();
         // A write that was queued under a role is in its queue by the time the role is dropped.
-        for link in self.links.load().values() {
-            link.disown();
-        }
+        self.replication.disown_queued_writes();
         self.waits.call_away(Slot::FIRST..=Slot::LAST);
         self.metrics.cluster.fences.increment(1);
-        self.reports.changed();
+        self.ownership.reports.changed();
         tracing::warn!(reason = %why, slots = dropped, "fenced: primary roles dropped");
-        self.kick();
+        self.ownership.request_round();
     }
 }
 
@@ -207,5 +214,12 @@ pub(in crate::cluster) async fn run(cache: Cache, mut stop: crate::runtime::task
         if !stop.sleep(TICK).await {
             return;
         }
+    }
+}
+
+impl Ownership {
+    /// Returns how often this node was fenced.
+    pub(in crate::cluster) fn fence_count(&self) -> u64 {
+        self.fence.count()
     }
 }

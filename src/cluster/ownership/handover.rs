@@ -24,7 +24,7 @@ impl Cache {
     /// Asks `primary` for the role of `slots`. Repairs first those of which `both` are primary.
     pub(super) async fn ask_handover(&self, primary: NodeId, slots: &Arc<SlotSet>, both: &SlotSet) {
         let shared = &self.shared;
-        if let Some(link) = shared.link(primary) {
+        if let Some(link) = shared.replication.link(primary) {
             both.iter().for_each(|slot| link.set_dirty(slot));
         }
         if !both.is_empty()
@@ -33,18 +33,18 @@ impl Cache {
             tracing::info!(node = %shared.name(primary), %error, "repair before a handover was cut off");
             return;
         }
-        let mut attempt = shared.attempt();
+        let mut attempt = shared.ownership.attempt();
         let request = Request::Handover { slots: SlotSet::clone(slots) }.encode();
         let answer = self.peers.call(primary, request, shared.options.op_timeout).await;
         let Ok(answer) = answer else { return };
         if let Some(Response::HandedOver(handed_over)) = Response::decode(&answer)
-            && shared.asked.contains(slots)
+            && shared.ownership.asked.contains(slots)
         {
             let taken = shared.accept(primary, &handed_over, &mut attempt);
             self.drive(attempt.to_drive);
             if taken > 0 {
                 tracing::info!(node = %shared.name(primary), slots = taken, "slots taken over by handover");
-                shared.kick();
+                shared.ownership.request_round();
             }
         }
     }
@@ -52,11 +52,11 @@ impl Cache {
     /// Answers a node that asks for the role of `slots`.
     pub(in crate::cluster) fn serve_handover(&self, asker: NodeId, slots: &SlotSet) -> Served {
         let shared = Arc::clone(&self.shared);
-        let Some(link) = shared.link(asker) else {
+        let Some(link) = shared.replication.link(asker) else {
             return Served::Now(Response::HandedOver(Vec::new()).encode());
         };
         let cache = self.clone();
-        let (drops, mut attempt) = (link.drops(), shared.attempt());
+        let (drops, mut attempt) = (link.drops(), shared.ownership.attempt());
         let mut handed_over = shared.hand_over(&shared.view(), asker, slots);
         let mut queues: Vec<usize> =
             handed_over.iter().map(|given| shared.store.shard_index(given.slot)).collect();
@@ -93,7 +93,7 @@ impl Shared {
         asker: NodeId,
         slots: &SlotSet,
     ) -> Vec<HandedOver> {
-        let (wall, link) = (self.clock.wall(), self.link(asker));
+        let (wall, link) = (self.clock.wall(), self.replication.link(asker));
         let missed = link.map_or_else(SlotSet::new, |link| link.missed().all());
         let may_have = |slot: &Slot| comes_before(view, asker, *slot) && !missed.contains(*slot);
         let mut handed_over = Vec::new();
@@ -107,14 +107,14 @@ impl Shared {
             let (term, watermarks) = (header.copy.term(), header.watermarks.to_vec());
             let followers = followers(view, slot, &header.followers, asker);
             drop(shard);
-            self.hints.set(slot, asker, 0);
+            self.ownership.hints.set(slot, asker, 0);
             handed_over.push(HandedOver { slot, term, clock, watermarks, followers });
         }
         if !handed_over.is_empty() {
             for given in &handed_over {
                 self.waits.call_away(given.slot..=given.slot);
             }
-            self.reports.changed();
+            self.ownership.reports.changed();
             self.metrics.cluster.handovers_given.increment(handed_over.len() as u64);
         }
         handed_over
@@ -153,7 +153,7 @@ impl Shared {
         handed_over: &[HandedOver],
         attempt: &mut Attempt,
     ) -> usize {
-        let (wall, link) = (self.clock.wall(), self.link(from));
+        let (wall, link) = (self.clock.wall(), self.replication.link(from));
         let mut taken = 0;
         for given in handed_over {
             let in_sync = {
@@ -172,14 +172,14 @@ impl Shared {
                     header.followers.clear();
                 }
                 // A node that is not known here cannot be sent anything: it is repaired later.
-                let can_follow = |node: &NodeId| self.link(*node).is_some();
+                let can_follow = |node: &NodeId| self.replication.link(*node).is_some();
                 for node in given.followers.iter().map(|(node, _)| *node).filter(can_follow) {
                     header.add_follower(node);
                 }
                 header.copy.is_in_sync()
             };
             for (node, _) in given.followers.iter().filter(|(_, arrived)| !arrived) {
-                if let Some(link) = self.link(*node) {
+                if let Some(link) = self.replication.link(*node) {
                     link.set_dirty(given.slot);
                 }
             }
@@ -208,7 +208,7 @@ impl Shared {
         let deadline = self.clock.now() + FOLLOWERS_DRAIN;
         let mut arrived = vec![me];
         for node in nodes.into_iter().filter(|node| *node != me) {
-            let Some(link) = self.link(node) else { continue };
+            let Some(link) = self.replication.link(node) else { continue };
             let left = deadline.saturating_since(self.clock.now());
             let drops = link.drops();
             if within(left, link.drain(&link.ends(queues), drops)).await == Some(true) {
@@ -217,7 +217,10 @@ impl Shared {
         }
         for given in handed_over {
             for (node, all) in &mut given.followers {
-                let dirty = self.link(*node).is_some_and(|link| link.missed().contains(given.slot));
+                let dirty = self
+                    .replication
+                    .link(*node)
+                    .is_some_and(|link| link.missed().contains(given.slot));
                 *all = arrived.contains(node) && !dirty;
             }
         }

@@ -33,7 +33,7 @@ impl Shared {
     /// Shows what a round found.
     pub(super) fn show_progress(&self, progress: Progress) {
         self.metrics.view.under_replicated.set(level(progress.under_replicated));
-        *lock(&self.progress) = progress;
+        *lock(&self.ownership.progress) = progress;
     }
 
     /// Shows which part of this node's slots is in sync. Rounds are too seldom for that.
@@ -55,7 +55,7 @@ impl Shared {
         };
         // A node that formed the cluster anew was active from the beginning.
         let is_sure = view.phase == Phase::Active && progress.is_in_sync();
-        if done || is_sure && !self.kept.is_loading() {
+        if done || is_sure && !self.recovery.kept().is_loading() {
             self.confirm_kept();
         }
         done

@@ -11,10 +11,8 @@
 //! - It is one of the last two, while others are dead and keep their places. It waits until
 //!   membership declares the other dead.
 
-use std::sync::Arc;
-
 use crate::cluster::replication::link::Link;
-use crate::cluster::view::{Standing, View};
+use crate::cluster::view::View;
 use crate::cluster::{Cache, Shared};
 use crate::limits::{PING_TIMEOUT, PING_WITNESSES};
 use crate::peer::wire::message::{Request, Response};
@@ -25,7 +23,7 @@ impl Shared {
     /// Notes whether a peer answered. A refusal, or a request that never left, says nothing.
     /// But a peer of an incompatible release will never answer.
     pub(in crate::cluster) fn note_answer(&self, node: NodeId, answer: &Answer) {
-        let links = self.links.load();
+        let links = self.replication.links();
         let Some(link) = links.get(&node) else { return };
         match answer {
             Ok(_) => link.regard.answered(),
@@ -45,26 +43,14 @@ impl Shared {
     pub(in crate::cluster) fn note_unresponsive(&self, link: &Link) {
         if link.regard.set_unresponsive() {
             tracing::debug!(node = %self.name(link.node), "member does not answer");
-            self.kick();
+            self.ownership.request_round();
         }
-    }
-
-    /// Whether a node may be expected to answer.
-    pub(in crate::cluster) fn is_answering(&self, view: &View, node: NodeId) -> bool {
-        view.standing(node) == Standing::Alive
-            && self.links.load().get(&node).is_none_or(|link| !link.regard.is_unresponsive())
     }
 
     /// Whether clients are sent to a node: it is active by its own last word, and answers.
     pub fn is_serving(&self, view: &View, node: NodeId) -> bool {
         view.phase_of(node) == Some(Phase::Active)
-            && (node == self.options.me || self.is_answering(view, node))
-    }
-
-    /// The members that are unresponsive now.
-    pub(super) fn unresponsive(&self, view: &View) -> Vec<Arc<Link>> {
-        let links = view.peers().filter_map(|node| self.link(node));
-        links.filter(|link| link.regard.is_unresponsive()).collect()
+            && (node == self.options.me || self.replication.is_answering(view, node))
     }
 
     /// The members through which one that does not answer is pinged: some of those that answer.
@@ -73,7 +59,7 @@ impl Shared {
         if !witnesses.is_empty() {
             let first = self.rng.below(witnesses.len() as u64);
             witnesses.rotate_left(usize::try_from(first).unwrap_or_default());
-            witnesses.sort_by_key(|other| !self.is_answering(view, *other));
+            witnesses.sort_by_key(|other| !self.replication.is_answering(view, *other));
             witnesses.truncate(PING_WITNESSES);
         }
         witnesses

@@ -35,7 +35,7 @@ pub(in crate::cluster) async fn run(
         tokio::select! {
             biased;
             () = stop.stopped() => return,
-            () = cache.shared.kicked.notified() => {
+            () = cache.shared.ownership.round_requested() => {
                 tokio::time::sleep(SETTLE).await;
             }
             () = tokio::time::sleep(pause) => {}
@@ -44,12 +44,12 @@ pub(in crate::cluster) async fn run(
             pause = RECONCILE_INTERVAL;
             continue;
         }
-        let roles = cache.shared.roles_lost.swap(0, Ordering::Relaxed);
+        let roles = cache.shared.ownership.roles_lost.swap(0, Ordering::Relaxed);
         if roles > 0 {
             tracing::info!(slots = roles, "primary roles lost to higher terms");
         }
         let is_idle = cache.round(&*members, &tasks).await;
-        cache.shared.rounds.send_modify(|count| *count += 1);
+        cache.shared.ownership.rounds.send_modify(|count| *count += 1);
         pause = if is_idle { RECONCILE_INTERVAL } else { BUSY_INTERVAL };
     }
 }
@@ -90,7 +90,7 @@ impl Cache {
                         let cache = self.clone();
                         tasks.spawn("handover", async move {
                             cache.ask_handover(of, &slots, &both).await;
-                            cache.shared.asked.end(&slots);
+                            cache.shared.ownership.asked.end(&slots);
                         });
                     }
                 }

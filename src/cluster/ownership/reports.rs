@@ -174,10 +174,10 @@ impl SlotReports {
 impl Shared {
     /// This node's slot report as of now.
     pub(in crate::cluster) fn own_report(&self) -> SlotReport {
-        let mut own = self.reports.own(&self.store, self.kept.until() != 0);
+        let mut own = self.ownership.reports.own(&self.store, self.recovery.kept().until() != 0);
         own.placement = self.view.load().placement.id().get();
         own.fenced = self.fenced().is_some();
-        own.kept = self.kept.reported_clock();
+        own.kept = self.recovery.kept().reported_clock();
         own
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Where a node hears of a higher term than its own, another node is the primary.
 
+use super::Ownership;
 use std::sync::atomic::Ordering;
 
 use crate::cluster::Shared;
@@ -17,7 +18,7 @@ impl Shared {
         if self.store.lock(slot).header(slot).copy.is_primary() {
             return Some(me);
         }
-        let hint = self.hints.node(slot).filter(|node| *node != me);
+        let hint = self.ownership.hints.node(slot).filter(|node| *node != me);
         hint.or_else(|| self.believed_primary(&self.view.load(), slot))
     }
 
@@ -28,7 +29,7 @@ impl Shared {
         if self.store.lock(slot).header(slot).copy.is_primary() {
             return Some(self.options.me);
         }
-        let claims = self.reports.primary_peer(slot);
+        let claims = self.ownership.reports.primary_peer(slot);
         claims.filter(|node| view.standing(*node) != Standing::Gone).or_else(|| {
             let mut set = view.replica_set(slot);
             set.find(|placed| placed.standing != Standing::Gone).map(|placed| placed.node)
@@ -55,17 +56,17 @@ impl Shared {
                 let view = self.view.load();
                 let set = view.replica_set(slot).map(|placed| placed.node);
                 set.chain(header.followers.iter().copied())
-                    .filter_map(|node| self.link(node))
+                    .filter_map(|node| self.replication.link(node))
                     .for_each(|link| link.set_dirty(slot));
-                self.reports.changed();
+                self.ownership.reports.changed();
                 return;
             }
             header.copy.follow(term, primary.map(|hint| hint.node), None);
         }
         if let Some(hint) = primary {
-            self.hints.set(slot, hint.node, hint.term);
+            self.ownership.hints.set(slot, hint.node, hint.term);
         } else {
-            self.hints.clear_if(slot, self.options.me);
+            self.ownership.hints.clear_if(slot, self.options.me);
         }
         self.lost_role(slot);
     }
@@ -73,11 +74,13 @@ impl Shared {
     /// A slot's primary role went to a higher term. The next round tells how many did.
     pub(in crate::cluster) fn lost_role(&self, slot: Slot) {
         self.waits.call_away(slot..=slot);
-        self.roles_lost.fetch_add(1, Ordering::Relaxed);
-        self.reports.changed();
-        self.kick();
+        self.ownership.roles_lost.fetch_add(1, Ordering::Relaxed);
+        self.ownership.reports.changed();
+        self.ownership.request_round();
     }
+}
 
+impl Ownership {
     /// This node gives up its copy of the slot, under the slot's lock.
     pub(in crate::cluster) fn drop_copy(&self, shard: &mut Shard, slot: Slot) {
         let header = shard.header_mut(slot);

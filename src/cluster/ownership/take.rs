@@ -28,11 +28,11 @@ impl Shared {
         let mut shard = self.store.lock(slot);
         let header = shard.header_mut(slot);
         let (me, newest) = (self.options.me, header.newest_term());
-        if !self.is_fenced_since(attempt) && header.copy.take(me, newest, attempt.since) {
+        if !self.ownership.is_fenced_since(attempt) && header.copy.take(me, newest, attempt.since) {
             // Nobody has told what happened to its keys before.
             self.events.note_taken(slot, self.wall());
             self.announce_term(&shard, slot, &mut attempt.to_drive);
-            self.reports.changed();
+            self.ownership.reports.changed();
         }
     }
 
@@ -40,13 +40,14 @@ impl Shared {
     fn announce_term(&self, shard: &Shard, slot: Slot, to_drive: &mut ToDrive) {
         let group = Group::of_primary(slot, shard.header(slot), Happened::Primary);
         self.queue(&self.view.load(), shard, slot, &group, to_drive);
-        self.hints.set(slot, self.options.me, shard.header(slot).copy.term().counter);
+        self.ownership.hints.set(slot, self.options.me, shard.header(slot).copy.term().counter);
     }
 
     /// Begins a new term of this primary where a node left the replica set. Should that node come
     /// back, its copy is behind by its term alone.
     pub(super) fn renew_terms(&self, view: &View, to_drive: &mut ToDrive) {
-        let last = std::mem::replace(&mut *lock(&self.placed), Arc::clone(&view.placement));
+        let last =
+            std::mem::replace(&mut *lock(&self.ownership.placed), Arc::clone(&view.placement));
         if last.id() == view.placement.id() {
             return;
         }
@@ -117,7 +118,7 @@ impl Shared {
             view.table.members.iter().any(|member| member.state == MemberState::Dead);
         let mut shard = self.store.lock(slot);
         let header = shard.header_mut(slot);
-        if self.is_fenced_since(attempt) || header.copy.is_in_sync() {
+        if self.ownership.is_fenced_since(attempt) || header.copy.is_in_sync() {
             return false;
         }
         if header.has_entries() || !some_are_dead {
@@ -129,8 +130,8 @@ impl Shared {
         let has_begun = header.copy.begin_hollow(view.me, attempt.since);
         if has_begun {
             self.events.note_taken(slot, self.wall());
-            self.hints.set(slot, view.me, Term::HOLLOW);
-            self.reports.changed();
+            self.ownership.hints.set(slot, view.me, Term::HOLLOW);
+            self.ownership.reports.changed();
         }
         has_begun
     }
@@ -145,7 +146,7 @@ impl Shared {
         let slots = slots.len();
         self.metrics.cluster.promoted.increment(slots as u64);
         if lost > 0 {
-            self.lost.fetch_add(lost, Ordering::Relaxed);
+            self.ownership.lost.fetch_add(lost, Ordering::Relaxed);
             tracing::warn!(slots = lost, "slots had no copy left and begin empty");
         } else {
             tracing::info!(slots, "no copy was in sync: this node's was declared in sync");
@@ -164,11 +165,11 @@ impl Shared {
         }
         let (slots, mut orphans) = (takes.len(), SlotSet::new());
         for node in unreachable {
-            orphans.union_with(&self.reports.last_primary(*node));
+            orphans.union_with(&self.ownership.reports.last_primary(*node));
         }
         let from_unreachable = takes.iter().filter(|slot| orphans.contains(*slot)).count();
         takes.iter().for_each(|slot| self.take_free(slot, attempt));
-        self.taken_over.fetch_add(slots, Ordering::Relaxed);
+        self.ownership.taken_over.fetch_add(slots, Ordering::Relaxed);
         self.metrics.cluster.failovers.increment(from_unreachable as u64);
         self.metrics.cluster.handovers_death.increment((slots - from_unreachable) as u64);
         tracing::info!(slots, from_unreachable, "slots without a primary taken over");

@@ -14,7 +14,7 @@ impl Shared {
     /// it. So of two nodes that claim a slot at the same time one at most takes it. A claim names
     /// the tags of all nodes that are asked.
     pub(in crate::cluster) fn terms(&self, slots: &SlotSet, claims: Option<&[u32]>) -> Terms {
-        let (awaited, now) = (self.asked.slots(), self.claims.next());
+        let (awaited, now) = (self.ownership.asked.slots(), self.ownership.claims.next());
         let (mut held, mut taken) = (Vec::with_capacity(slots.len()), SlotSet::new());
         for slot in slots.iter() {
             let mut shard = self.store.lock(slot);

@@ -5,8 +5,6 @@
 //! sent more than it has room for evicts in the same way. It drops entries of which it is only a
 //! replica in two cases: it is well over its budget, or it would have to refuse a write otherwise.
 
-use std::sync::atomic::Ordering;
-
 use crate::cluster::replication::group::Group;
 use crate::cluster::replication::link::ToDrive;
 use crate::cluster::{Cache, Shared};
@@ -15,7 +13,7 @@ use crate::command::transaction::{self, Step};
 use crate::command::{Id, Row};
 use crate::peer::wire::message::Run;
 use crate::peer::wire::replication::{Happened, Item};
-use crate::store::{EntryRef, EvictionSink, Gone, Pins, Remains, Shard};
+use crate::store::{EntryRef, EvictionSink, Gone, Pins, Remains, Shard, Store};
 use crate::types::{Event, Slot};
 
 /// What an entry takes beside its key and value, at most, tables included.
@@ -63,7 +61,7 @@ impl EvictionSink for Notifier<'_> {
         if count == 0 {
             return;
         }
-        self.shared.evicted.fetch_add(count, Ordering::Relaxed);
+        self.shared.removals.add_evicted(count);
         self.shared.metrics.store.evicted_memory.increment(count);
         let view = self.shared.view.load();
         for (slot, group) in self.notices.drain(..) {
@@ -114,7 +112,7 @@ impl Shared {
         let bytes = room_for(run);
         let replaced = if bytes < REPLACES_MIN { 0 } else { replaced_len(shard, row, run) };
         let need = shard.room_for_bytes(bytes.saturating_sub(replaced) + more)
-            + self.table_growth(shard, row, run);
+            + table_growth(&self.store, shard, row, run);
         if shard.reserve(need) { Ok(()) } else { Err(need) }
     }
 
@@ -184,19 +182,6 @@ impl Shared {
         steps(row, run).filter(|step| step.row.edits()).filter_map(length).sum()
     }
 
-    /// By how much the table may grow for the operation's first key, where nothing makes room for
-    /// it later.
-    fn table_growth(&self, shard: &Shard, row: &Row, run: &Run<'_>) -> usize {
-        if self.store.evicts() {
-            return 0;
-        }
-        let grown = |step: Step<'_, '_>| {
-            let place = step.args.get(1).map(|name| shard.place(run.slot, step.db, name));
-            place.map_or(0, |place| shard.table_growth(&place))
-        };
-        steps(row, run).map(grown).max().unwrap_or(0)
-    }
-
     /// Drops replicas while the node is far over its budget, except those that `items` change.
     /// No lock may be held.
     pub(in crate::cluster) fn shed_replicas(&self, items: &[Item<'_>]) {
@@ -217,7 +202,7 @@ struct ShedCounter<'a>(&'a Shared);
 
 impl EvictionSink for ShedCounter<'_> {
     fn evicted(&mut self, _: &Gone<'_>) -> Remains {
-        self.0.evicted.fetch_add(1, Ordering::Relaxed);
+        self.0.removals.add_evicted(1);
         self.0.metrics.store.evicted_memory.increment(1);
         Remains::Nothing
     }
@@ -250,6 +235,19 @@ impl Cache {
         }
         shared.shed_replicas(&[]);
     }
+}
+
+/// By how much the table may grow for the operation's first key, where nothing makes room for
+/// it later.
+fn table_growth(store: &Store, shard: &Shard, row: &Row, run: &Run<'_>) -> usize {
+    if store.evicts() {
+        return 0;
+    }
+    let grown = |step: Step<'_, '_>| {
+        let place = step.args.get(1).map(|name| shard.place(run.slot, step.db, name));
+        place.map_or(0, |place| shard.table_growth(&place))
+    };
+    steps(row, run).map(grown).max().unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -400,7 +398,7 @@ mod tests {
             assert_eq!(run(&shared, &[b"SET", b"{k}other", &value]), "+OK");
         }
         assert!(longest > 50_000, "{longest}");
-        assert!(shared.evicted.load(Ordering::Relaxed) > 0);
+        assert!(shared.removals.evicted() > 0);
     }
 
     /// Where one node has the only copy nothing tells of a removal, and the command ran once more.

@@ -6,3 +6,4 @@ pub(super) mod execute;
 pub(super) mod keyspace;
 pub(super) mod local;
 mod proxied;
+pub(super) mod removals;

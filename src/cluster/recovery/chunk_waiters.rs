@@ -53,8 +53,9 @@ impl Shared {
         items: &[Item<'_>],
         tally: Arc<Tally>,
     ) {
-        let counts =
-            |it: &&Item<'_>| !tally.is_of_any() && self.reports.is_in_sync(link.node, it.slot);
+        let counts = |it: &&Item<'_>| {
+            !tally.is_of_any() && self.ownership.reports().is_in_sync(link.node, it.slot)
+        };
         let Some(&Item { slot, term, .. }) = items.first().filter(counts) else {
             return tally.given_up();
         };
@@ -64,11 +65,11 @@ impl Shared {
             _ => None,
         });
         self.metrics.cluster.replicated_lacking.increment(1);
-        let mut writes = lock(&self.unfinished.writes);
+        let mut writes = lock(&self.recovery.unfinished.writes);
         if writes.len() < UNFINISHED_MAX {
             let (link, keys) = (Arc::clone(link), keys.collect());
             writes.push_back(Write { link, slot, term, keys, tally });
-            self.unfinished.came.notify_one();
+            self.recovery.unfinished.came.notify_one();
         }
     }
 }

@@ -65,7 +65,8 @@ impl Cache {
     /// Sends the values for which writes wait, for ever.
     pub(in crate::cluster) async fn finish_writes(&self) {
         loop {
-            let Write { link, slot, term, keys, tally } = self.shared.unfinished.next_write().await;
+            let Write { link, slot, term, keys, tally } =
+                self.shared.recovery.unfinished.next_write().await;
             let have_arrived = self.send_large(&link, slot, keys, SentFor::Repair).await;
             let shard = self.shared.store.lock(slot);
             let copy = &shard.header(slot).copy;
@@ -138,7 +139,7 @@ impl Cache {
 
     /// Counts bytes that were sent, and waits as long as they take at `peer.sync_rate`.
     pub(in crate::cluster) async fn pace(&self, bytes: usize) {
-        let (bytes, rate) = (bytes as u64, self.shared.sync_rate.load(Ordering::Relaxed));
+        let (bytes, rate) = (bytes as u64, self.shared.recovery.sync_rate.load(Ordering::Relaxed));
         self.shared.metrics.cluster.sync_bytes_sent.increment(bytes);
         match bytes.saturating_mul(1_000_000).checked_div(rate) {
             Some(micros) => tokio::time::sleep(Duration::from_micros(micros)).await,

@@ -36,7 +36,7 @@ use crate::peer::wire::raw::Raw;
 use crate::peer::wire::replication::{Happened, Item};
 use crate::peer::wire::snapshot::{Reader, put_record};
 use crate::runtime::tasks::Stop;
-use crate::store::{LEDGER_HASH, Merged, Shard};
+use crate::store::{LEDGER_HASH, Merged, Shard, Store};
 use crate::types::{Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version, ledger_slot};
 
 use super::chunked::SentFor;
@@ -102,7 +102,7 @@ impl Cache {
         let view = self.view();
         let mut divergent = Some(0);
         for node in view.peers() {
-            let Some(link) = self.shared.link(node) else { continue };
+            let Some(link) = self.shared.replication.link(node) else { continue };
             if view.standing(node) != Standing::Alive || (!full && link.missed().is_empty()) {
                 continue;
             }
@@ -126,11 +126,13 @@ impl Cache {
         slots: &SlotSet,
     ) -> Result<usize, CallError> {
         let shared = &self.shared;
-        let Some(link) = shared.link(node) else { return Ok(0) };
+        let Some(link) = shared.replication.link(node) else { return Ok(0) };
         let own = shared.own_report();
         let due: Vec<Slot> = slots
             .iter()
-            .filter(|slot| own.primary.contains(*slot) && shared.reports.is_in_sync(node, *slot))
+            .filter(|slot| {
+                own.primary.contains(*slot) && shared.ownership.reports().is_in_sync(node, *slot)
+            })
             .collect();
         let mut divergent = 0;
         for chunk in due.chunks(DIGESTS_AT_ONCE) {
@@ -204,7 +206,7 @@ impl Cache {
     /// Where both terms have the same counter this node takes the next term, and tells all
     /// replicas. Of two such terms no replica follows the other before something is written.
     fn assert_term(&self, link: &Arc<Link>, slot: Slot, theirs: Term) -> Option<u64> {
-        let acts_too = self.shared.reports.last_primary(link.node).contains(slot);
+        let acts_too = self.shared.ownership.reports().last_primary(link.node).contains(slot);
         let mut shard = self.shared.store.lock(slot);
         let header = shard.header_mut(slot);
         let own = header.copy.is_primary().then(|| header.copy.term())?;
@@ -461,19 +463,9 @@ impl Shared {
 
     /// The answer to `List`.
     pub(in crate::cluster) fn answer_list(&self, slot: Slot, from: u64) -> Response<'static> {
-        let (listed, next) = self.list(slot, from);
+        let (listed, next) = list(&self.store, slot, from);
         let forgotten = self.store.lock(slot).header(slot).forgotten;
         Response::Listed(listed, next, self.floors(slot), forgotten)
-    }
-
-    /// Hashes and versions of a slot from a hash on.
-    fn list(&self, slot: Slot, from: u64) -> (Vec<Listed>, Option<u64>) {
-        let mut listed = Vec::new();
-        let next = self.store.lock(slot).scan(slot, from, LIST_MAX, &mut |hash, entry| {
-            let record = entry.record();
-            listed.push((hash, record.version, record.body.is_tombstone()));
-        });
-        (listed, next)
     }
 
     /// The versions at or below which nothing exists in a slot.
@@ -486,7 +478,7 @@ impl Shared {
         let mut ours = Vec::new();
         let mut from = Some(0);
         while let Some(hash) = from {
-            let (listed, next) = self.list(slot, hash);
+            let (listed, next) = list(&self.store, slot, hash);
             ours.extend(listed);
             from = next;
         }
@@ -505,6 +497,16 @@ impl Shared {
         }
         out
     }
+}
+
+/// Hashes and versions of a slot from a hash on.
+fn list(store: &Store, slot: Slot, from: u64) -> (Vec<Listed>, Option<u64>) {
+    let mut listed = Vec::new();
+    let next = store.lock(slot).scan(slot, from, LIST_MAX, &mut |hash, entry| {
+        let record = entry.record();
+        listed.push((hash, record.version, record.body.is_tombstone()));
+    });
+    (listed, next)
 }
 
 #[cfg(test)]

@@ -168,8 +168,8 @@ impl Shared {
     /// The hybrid clock up to which a snapshot taken now goes; `None` while one is being loaded or
     /// judged.
     pub fn snapshot_clock(&self) -> Option<u64> {
-        match self.kept.until() {
-            _ if self.kept.is_pending() => None,
+        match self.recovery.kept.until() {
+            _ if self.recovery.kept.is_pending() => None,
             LOADING => None,
             // Copies that are not proved yet are no newer than when they were written.
             kept @ 1.. => Some(kept),
@@ -188,7 +188,7 @@ impl Shared {
         let header = shard.header(slot);
         let floors: Vec<_> = header.floors().collect();
         let is_empty = !header.has_entries() && floors.is_empty();
-        let is_kept = self.kept.until() != 0 && header.copy.as_of() != 0;
+        let is_kept = self.recovery.kept.until() != 0 && header.copy.as_of() != 0;
         if is_empty || !(header.copy.is_in_sync() || is_kept) {
             return (0, None);
         }
@@ -216,78 +216,84 @@ impl Shared {
 
     /// Notes that this node is sure of its copies again.
     pub(in crate::cluster) fn confirm_kept(&self) {
-        if self.kept.is_pending() {
+        if self.recovery.kept.is_pending() {
             return;
         }
-        *lock(&self.kept.outdated) = Outdated::No;
-        if self.kept.until.swap(0, Ordering::SeqCst) != 0 {
-            self.reports.changed();
+        *lock(&self.recovery.kept.outdated) = Outdated::No;
+        if self.recovery.kept.until.swap(0, Ordering::SeqCst) != 0 {
+            self.ownership.reports().changed();
         }
     }
 
     /// Notes that this node ran before. No write of that run had a clock above `last_write`.
     pub fn note_restart(&self, last_write: u64) {
-        self.kept.last_run.store(last_write.max(UNKNOWN_CLOCK + 1), Ordering::SeqCst);
+        self.recovery.kept.last_run.store(last_write.max(UNKNOWN_CLOCK + 1), Ordering::SeqCst);
     }
 
     /// Stops reporting the clock of the last run once every slot has a primary.
     pub(in crate::cluster) fn forget_last_run(&self, own: &SlotSet) {
-        if self.kept.last_run.load(Ordering::SeqCst) == 0 || self.kept.is_loading() {
+        if self.recovery.kept.last_run.load(Ordering::SeqCst) == 0
+            || self.recovery.kept.is_loading()
+        {
             return;
         }
         let mut served = own.clone();
-        for peer in self.reports.peers().values().filter(|peer| peer.fresh) {
+        for peer in self.ownership.reports().peers().values().filter(|peer| peer.fresh) {
             served.union_with(&peer.report.primary);
         }
         if served.len() == usize::from(SLOTS) {
-            self.kept.last_run.store(0, Ordering::SeqCst);
-            self.reports.changed();
+            self.recovery.kept.last_run.store(0, Ordering::SeqCst);
+            self.ownership.reports().changed();
         }
     }
 
     /// Returns the former members while this node has copies that are not proved. The node file
     /// must keep them: after another restart the node has to wait for them again.
     pub fn members_to_remember(&self) -> BTreeSet<NodeId> {
-        if self.has_unproved_copies() { self.kept.former.clone() } else { BTreeSet::new() }
+        if self.has_unproved_copies() { self.recovery.kept.former.clone() } else { BTreeSet::new() }
     }
 
     /// Returns whether this node has copies from a snapshot that are not in sync yet.
     pub fn has_unproved_copies(&self) -> bool {
-        self.kept.until() != 0 || self.kept.is_pending()
+        self.recovery.kept.until() != 0 || self.recovery.kept.is_pending()
     }
 
     /// Counts the former members for which the decision on an outdated snapshot waits.
     pub fn awaited_members(&self) -> usize {
         let view = self.view();
         let is_absent = |node: &&NodeId| !view.peers().any(|peer| peer == **node);
-        if self.kept.is_pending() { self.kept.former.iter().filter(is_absent).count() } else { 0 }
+        if self.recovery.kept.is_pending() {
+            self.recovery.kept.former.iter().filter(is_absent).count()
+        } else {
+            0
+        }
     }
 
     /// Notes that the snapshot which is about to be loaded is outdated: nothing is synced or
     /// promoted before [`settle_outdated`](Self::settle_outdated).
     pub fn begin_loading_outdated(&self) {
-        *lock(&self.kept.outdated) = Outdated::Pending;
+        *lock(&self.recovery.kept.outdated) = Outdated::Pending;
         // The clock was corrected before anything expired by it, and the others need the true time
         // of the snapshot.
-        self.kept.clock_was_ahead.store(false, Ordering::SeqCst);
+        self.recovery.kept.clock_was_ahead.store(false, Ordering::SeqCst);
     }
 
     /// A snapshot is about to be loaded: nothing is synced or promoted before
     /// [`loaded`](Self::loaded).
     pub fn begin_loading(&self) {
-        self.kept.until.store(LOADING, Ordering::SeqCst);
+        self.recovery.kept.until.store(LOADING, Ordering::SeqCst);
     }
 
     /// The snapshot of that clock was loaded, as far as it was good; 0 if there was none.
     pub fn loaded(&self, clock: u64) {
-        let was_ahead = self.kept.clock_was_ahead.load(Ordering::SeqCst);
+        let was_ahead = self.recovery.kept.clock_was_ahead.load(Ordering::SeqCst);
         let furthest = if was_ahead { UNKNOWN_CLOCK } else { LOADING - 1 };
         if clock > UNKNOWN_CLOCK {
-            self.kept.last_run.store(clock.min(LOADING - 1), Ordering::SeqCst);
+            self.recovery.kept.last_run.store(clock.min(LOADING - 1), Ordering::SeqCst);
         }
-        self.kept.until.store(clock.min(furthest), Ordering::SeqCst);
-        self.reports.changed();
-        self.kick();
+        self.recovery.kept.until.store(clock.min(furthest), Ordering::SeqCst);
+        self.ownership.reports().changed();
+        self.ownership.request_round();
     }
 
     /// Takes in a piece of a snapshot. Records of an unknown type are skipped and counted.

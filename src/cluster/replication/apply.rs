@@ -1,7 +1,6 @@
 //! Applies what the primary of a slot replicated, at a replica.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use smallvec::SmallVec;
 
@@ -124,7 +123,7 @@ impl Shared {
             }
         }
         drop(shard);
-        self.hints.set(slot, from, item.term.counter);
+        self.ownership.hints().set(slot, from, item.term.counter);
         if lost {
             self.lost_role(slot);
         }
@@ -152,7 +151,7 @@ impl Shared {
     fn is_wanted(&self, slot: Slot) -> bool {
         let view = self.view.load();
         let is_declined = view.has_custody(slot) && self.declines_custody(&view, view.me);
-        view.target.holds(view.me, slot) && !is_declined || self.syncs.is_under_way(slot)
+        view.target.holds(view.me, slot) && !is_declined || self.recovery.syncs().is_under_way(slot)
     }
 
     fn superseded(&self, shard: &Shard, slot: Slot, key: &[u8], origin: u32) -> Applied {
@@ -216,22 +215,24 @@ impl Shared {
                 shard.clock_mut().observe(wall, version.clock);
                 shard.set_floor(slot, db, version);
             }
-            Happened::Synced { as_of, forgotten, .. } if self.syncs.is_under_way(slot) => {
+            Happened::Synced { as_of, forgotten, .. }
+                if self.recovery.syncs().is_under_way(slot) =>
+            {
                 let header = shard.header_mut(slot);
                 header.forget(forgotten);
                 header.copy.synced(as_of);
-                self.synced.fetch_add(1, Ordering::Relaxed);
-                self.reports.changed();
+                self.recovery.count_synced_slot();
+                self.ownership.reports().changed();
             }
             // The term was taken from the item already.
             Happened::Synced { .. } | Happened::Declined | Happened::Primary => {}
             Happened::Equal => {
                 if shard.header_mut(slot).copy.confirm() {
-                    self.reports.changed();
+                    self.ownership.reports().changed();
                 }
             }
             Happened::Dismissed if self.is_wanted(slot) => {}
-            Happened::Dismissed => self.drop_copy(shard, slot),
+            Happened::Dismissed => self.ownership.drop_copy(shard, slot),
         }
         None
     }

@@ -132,7 +132,7 @@ impl Cache {
         }
         let (items, _) = link.end(message, None);
         shared.metrics.cluster.replicated_missed.increment(items as u64);
-        shared.kick();
+        shared.ownership.request_round();
     }
 
     /// Sends a replica whole what it lacked for changes. Whoever waits for a change waits for this.
@@ -231,7 +231,7 @@ impl Shared {
                     if link.missed().changes() == missed && !is_mended(item.slot, at) {
                         tracing::warn!(%node, slot = %item.slot, "a replica has not got a write");
                         metrics.replicated_gaps.increment(1);
-                        self.gaps.fetch_add(1, Ordering::Relaxed);
+                        self.replication.gaps.fetch_add(1, Ordering::Relaxed);
                     }
                     link.set_dirty(item.slot);
                 }
@@ -356,7 +356,7 @@ mod tests {
         assert_eq!(hear(write(9), 0), []);
 
         primary.publish(members);
-        let link = primary.link(NodeId(1)).expect("a member has a link");
+        let link = primary.replication.link(NodeId(1)).expect("a member has a link");
         let items = group(slot, &[write(8)]);
         let note = |missed| primary.note_outcomes(&link, missed, (&items, &[Applied::Gap]));
         let changes = || link.missed().changes();

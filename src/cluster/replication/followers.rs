@@ -12,7 +12,6 @@ use crate::cluster::fault_injection::Rule;
 use crate::cluster::ownership::reports::PeerReport;
 use crate::cluster::view::{Standing, View};
 use crate::peer::wire::replication::Happened;
-use crate::runtime::tasks::lock;
 use crate::types::{NodeId, Slot, SlotSet};
 
 use super::group::Group;
@@ -64,7 +63,7 @@ impl Shared {
 
     /// The next node that takes the slot over may ask the former replica what it has.
     fn follow_former_replica(&self, node: NodeId, slot: Slot) {
-        let Some(link) = self.link(node) else { return };
+        let Some(link) = self.replication.link(node) else { return };
         let mut shard = self.store.lock(slot);
         let header = shard.header_mut(slot);
         if header.copy.is_primary() && header.add_follower(node) {
@@ -74,7 +73,7 @@ impl Shared {
 
     /// Has a former replica drop its copy.
     fn dismiss(&self, node: NodeId, slot: Slot, to_drive: &mut ToDrive) {
-        let Some(link) = self.link(node) else { return };
+        let Some(link) = self.replication.link(node) else { return };
         let shard = self.store.lock(slot);
         if shard.header(slot).copy.is_primary() {
             let group = Group::of_primary(slot, shard.header(slot), Happened::Dismissed);
@@ -96,7 +95,7 @@ impl Shared {
         let indexes = 0..self.store.shards();
         // A write that began under the last placement is queued by the time its lock is free.
         indexes.clone().for_each(|index| drop(self.store.lock_shard(index)));
-        let links = self.links.load();
+        let links = self.replication.links.load();
         let mut known: BTreeMap<NodeId, (Vec<bool>, SlotSet)> = BTreeMap::new();
         let mut has_all = |node: NodeId, slot: Slot| {
             let Some(link) = links.get(&node) else { return false };
@@ -125,7 +124,7 @@ impl Shared {
     /// writes as such; those that are gone get none.
     pub(in crate::cluster) fn forget_done_followers(&self) {
         // By an older view a former replica would still be a member of the set.
-        let _view_stays = lock(&self.publishing);
+        let _view_stays = self.ownership.lock_view();
         let view = self.view();
         self.forget_followers(|node, slot| {
             view.placement.holds(node, slot) || view.standing(node) == Standing::Gone

@@ -14,7 +14,7 @@ impl Shared {
     /// something.
     pub(in crate::cluster) fn lagging(&self, view: &View) -> SlotSet {
         let (mut lagging, primary) = (SlotSet::new(), self.own_report().primary);
-        for link in self.links.load().values().filter(|link| !link.regard.is_gone()) {
+        for link in self.replication.links.load().values().filter(|link| !link.regard.is_gone()) {
             let lacking = link.missed().lacking().intersection(&primary);
             let is_replica = |slot: &Slot| {
                 let mut replicas = view.replica_set(*slot);
@@ -31,7 +31,7 @@ impl Shared {
         let primary = self.own_report().primary;
         for (node, word) in peers.iter().filter(|(_, word)| word.fresh && word.is_sure()) {
             let mut doubtful = word.report.doubtful.intersection(&primary);
-            if let Some(link) = self.link(*node).filter(|_| !doubtful.is_empty()) {
+            if let Some(link) = self.replication.link(*node).filter(|_| !doubtful.is_empty()) {
                 let mut missed = link.missed();
                 doubtful.subtract(&missed.all());
                 doubtful.iter().for_each(|slot| missed.set(slot));
@@ -44,14 +44,14 @@ impl Shared {
     /// had.
     pub(in crate::cluster) fn is_whole(&self) -> bool {
         let view = self.view.load();
-        let links = self.links.load();
+        let links = self.replication.links.load();
         view.table.members.iter().all(|member| match member.state {
             // A member that is joining or returning may bring copies from before a delete.
             MemberState::Alive => member.identity.phase == Phase::Active,
             MemberState::Left => true,
             MemberState::Suspect | MemberState::Dead => false,
         }) && links.values().all(|link| !self.is_owed(&view, link))
-            && self.syncs.under_way().is_empty()
+            && self.recovery.syncs().under_way().is_empty()
             && self.are_all_in_sync(&view)
     }
 
@@ -59,7 +59,7 @@ impl Shared {
     /// if one has missed something, or does not answer.
     pub(in crate::cluster) async fn has_all_arrived(&self) -> bool {
         let queues: Vec<usize> = (0..self.store.shards()).collect();
-        for link in self.links.load_full().values() {
+        for link in self.replication.links.load_full().values() {
             let (losses, drops) = (link.losses(), link.drops());
             if link.regard.is_unresponsive() && !link.regard.is_gone()
                 || self.is_owed(&self.view(), link)
@@ -75,7 +75,7 @@ impl Shared {
     /// Whether every other member said last that it has all slots in sync that it is to hold. This
     /// node may be the next primary of any of them.
     fn are_all_in_sync(&self, view: &View) -> bool {
-        let peers = self.reports.peers();
+        let peers = self.ownership.reports().peers();
         view.peers().all(|node| {
             let word = peers.get(&node).filter(|word| word.is_sure()).map(|word| &word.report);
             word.is_some_and(|word| {
@@ -91,7 +91,8 @@ impl Shared {
         let mut missed = link.missed().all();
         missed.intersect_with(&self.own_report().primary);
         missed.iter().any(|slot| {
-            view.placement.holds(link.node, slot) || self.reports.is_in_sync(link.node, slot)
+            view.placement.holds(link.node, slot)
+                || self.ownership.reports().is_in_sync(link.node, slot)
         })
     }
 }
@@ -111,7 +112,7 @@ mod tests {
         shared.publish(members);
         let slots: Vec<Slot> = Slot::all().take(2).collect();
         shared.store.lock(slots[0]).header_mut(slots[0]).copy = SlotCopy::PRIMARY;
-        let link = shared.link(NodeId(1)).unwrap();
+        let link = shared.replication.link(NodeId(1)).unwrap();
         for slot in &slots {
             link.set_dirty(*slot);
         }

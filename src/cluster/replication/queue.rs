@@ -11,6 +11,7 @@ use crate::resp::errors;
 use crate::store::Shard;
 use crate::types::Slot;
 
+use super::Replication;
 use super::group::Group;
 use super::link::{Link, Outgoing, ToDrive};
 use super::quorum::{Awaited, Tally};
@@ -25,7 +26,9 @@ impl Shared {
         let needed = usize::from(self.options.acks.needed(view.table.facts.replicas));
         let replicas = view
             .links(slot)
-            .filter(|link| link.regard.is_waited_for() && self.reports.is_in_sync(link.node, slot))
+            .filter(|link| {
+                link.regard.is_waited_for() && self.ownership.reports().is_in_sync(link.node, slot)
+            })
             .count();
         (replicas + 1 < needed).then_some(errors::NOREPLICAS)
     }
@@ -59,7 +62,7 @@ impl Shared {
             return None;
         }
         let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
-        let followers: Vec<Arc<Link>> = self.followers(view, shard, slot).collect();
+        let followers: Vec<Arc<Link>> = self.replication.followers(view, shard, slot).collect();
         let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
         let tally = Tally::new(needed, count(waiting));
         let outgoing = Outgoing { slot, group: items, tally: Some(&tally) };
@@ -87,15 +90,9 @@ impl Shared {
         for link in view.links(slot) {
             self.queue_for(link, outgoing, to_drive);
         }
-        for link in self.followers(view, shard, slot) {
+        for link in self.replication.followers(view, shard, slot) {
             self.queue_for(&link, outgoing, to_drive);
         }
-    }
-
-    /// The links to the followers of a slot that are outside its replica set.
-    fn followers(&self, view: &View, shard: &Shard, slot: Slot) -> impl Iterator<Item = Arc<Link>> {
-        let all = shard.header(slot).followers.iter().copied();
-        all.filter(move |node| !view.placement.holds(*node, slot)).filter_map(|it| self.link(it))
     }
 
     /// The same for one of them.
@@ -109,6 +106,14 @@ impl Shared {
         if link.push(index, what) {
             to_drive.push((Arc::clone(link), index));
         }
+    }
+}
+
+impl Replication {
+    /// The links to the followers of a slot that are outside its replica set.
+    fn followers(&self, view: &View, shard: &Shard, slot: Slot) -> impl Iterator<Item = Arc<Link>> {
+        let all = shard.header(slot).followers.iter().copied();
+        all.filter(move |node| !view.placement.holds(*node, slot)).filter_map(|it| self.link(it))
     }
 }
 
@@ -139,7 +144,7 @@ mod tests {
     }
 
     fn answer(shared: &Shared, node: u128, applied: Applied) {
-        let link = shared.link(NodeId(node)).unwrap();
+        let link = shared.replication.link(NodeId(node)).unwrap();
         let message = link.take(&mut vec![0], &mut Vec::new()).expect("it was sent the write");
         link.end(&message, Some(&[applied]));
     }
@@ -162,7 +167,7 @@ mod tests {
     async fn a_paused_replica_is_waited_for_until_it_has_ended() {
         let (shared, awaited) = write_beside(Paused);
         assert_eq!(awaited.verdict(), None, "its snapshot may become the newest copy");
-        let queue = (shared.link(NodeId(1)).unwrap(), 0);
+        let queue = (shared.replication.link(NodeId(1)).unwrap(), 0);
         let awaited = [awaited.within(shared.options.call_timeout / 2)];
         cache_beside(shared, &MemoryNetwork::new()).drive([queue].into_iter().collect());
         acknowledgements(&awaited).await;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::cluster::Shared;
 use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
-use crate::types::{Slot};
+use crate::types::Slot;
 
 use super::base::{self, Prefetch};
 use super::locks::KeyHashes;

@@ -90,7 +90,7 @@ pub(super) struct Transactions {
     locks: locks::LockTable<queue::Waiter>,
     tickets: tickets::Tickets,
     unacknowledged: unacknowledged::UnacknowledgedSlots,
-    recovery: recovery::Recovery,
+    intent_recovery: recovery::IntentRecovery,
 }
 
 impl Transactions {
@@ -105,7 +105,7 @@ impl Transactions {
             locks: locks::LockTable::new(shards),
             tickets: tickets::Tickets::starting_at(origin),
             unacknowledged: unacknowledged::UnacknowledgedSlots::default(),
-            recovery: recovery::Recovery::default(),
+            intent_recovery: recovery::IntentRecovery::default(),
         }
     }
 

@@ -25,7 +25,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 /// The state of recovery at one node.
 #[derive(Debug, Default)]
-pub(super) struct Recovery(Mutex<State>);
+pub(super) struct IntentRecovery(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -71,7 +71,9 @@ struct Survey {
 impl Shared {
     /// Returns the oldest record of this node's ledgers that should have been resolved by now.
     pub fn stalled_intent(&self) -> Option<StalledIntent> {
-        lock(&self.transactions.recovery.0).oldest.filter(|oldest| oldest.age >= STALLED_AFTER)
+        lock(&self.transactions.intent_recovery.0)
+            .oldest
+            .filter(|oldest| oldest.age >= STALLED_AFTER)
     }
 
     /// Ends the expired leases of a slot, and adds its orphans to the survey.
@@ -114,8 +116,8 @@ impl Cache {
     /// with a new role are found at once; with `searches_all` also those that a repair brought.
     pub(in crate::cluster) fn maintain_transactions(&self, searches_all: bool) {
         let shared = &self.shared;
-        let recovery = &shared.transactions.recovery.0;
-        let revision = shared.reports.revision();
+        let recovery = &shared.transactions.intent_recovery.0;
+        let revision = shared.ownership.reports().revision();
         let (mut slots, has_new_roles) = {
             let state = &mut *lock(recovery);
             (state.watched.clone(), std::mem::replace(&mut state.revision, revision) != revision)
@@ -147,7 +149,7 @@ impl Cache {
                 let cache = self.clone();
                 tasks::spawn("recovery", async move {
                     cache.resolve_orphans(id, orphans).await;
-                    lock(&cache.shared.transactions.recovery.0).resolving.remove(&id);
+                    lock(&cache.shared.transactions.intent_recovery.0).resolving.remove(&id);
                 });
             }
         }

@@ -123,7 +123,7 @@ impl Cache {
             let call = if node == me {
                 BatchCall::Local(self.execute_round(&round))
             } else {
-                let answers = self.answers_of(node);
+                let answers = self.shared.replication.answers_of(node);
                 let call = self.call(node, &Request::Round(round).encode(), false, extra_time);
                 BatchCall::Remote { call, answers }
             };
@@ -146,7 +146,7 @@ impl Cache {
                 response => return response,
             }
         } else {
-            let answers = self.answers_of(node);
+            let answers = self.shared.replication.answers_of(node);
             let request = Request::WaitForLock { id, slot, request }.encode();
             let answer = self.call(node, &request, false, transfer_time(request.len())).await;
             self.note_call(node, answers, &answer);
@@ -231,16 +231,16 @@ impl<'c> Messenger<'c> {
         let shared = &self.cache.shared;
         match response {
             SlotResponse::NotPrimary(Some(hint)) if hint.node != node => {
-                shared.hints.set(slot, hint.node, hint.term);
+                shared.ownership.hints().set(slot, hint.node, hint.term);
                 // A node that is known to be silent is not tried again before the failover.
                 if shared.view().standing(hint.node) != crate::cluster::Standing::Gone {
                     self.redirects.insert(slot, hint.node);
                 }
             }
-            SlotResponse::NotPrimary(_) => shared.hints.clear_if(slot, node),
+            SlotResponse::NotPrimary(_) => shared.ownership.hints().clear_if(slot, node),
             SlotResponse::Unconfirmed => {}
-            _ if node != shared.options.me && shared.hints.node(slot) != Some(node) => {
-                shared.hints.set(slot, node, 0);
+            _ if node != shared.options.me && shared.ownership.hints().node(slot) != Some(node) => {
+                shared.ownership.hints().set(slot, node, 0);
             }
             _ => {}
         }

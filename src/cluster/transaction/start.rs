@@ -7,7 +7,7 @@ use crate::cluster::coordinator::ordering::{Effect, End};
 use crate::cluster::{Cache, CommandCall, Started};
 use crate::command::table::parse::keys;
 use crate::ring::slot_of;
-use crate::types::{Slot};
+use crate::types::Slot;
 
 use super::program::Program;
 

@@ -122,7 +122,7 @@ impl Cluster {
             shared.publish(table);
             for (other, _) in &members {
                 let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
-                shared.reports.heard(NodeId(*other), Some(report), false);
+                shared.ownership.reports().heard(NodeId(*other), Some(report), false);
             }
             let wire =
                 Arc::new(Wire { to, service: Mutex::default(), filter: Arc::clone(&filter) });
@@ -172,7 +172,7 @@ impl Cluster {
     fn set_primary(&self, node: usize, of: usize, counter: u16) {
         self.set_copy(node, of, SlotCopy::PRIMARY, counter);
         for cache in &self.nodes {
-            cache.shared.hints.set(self.slot(of), NodeId(node as u128), counter);
+            cache.shared.ownership.hints().set(self.slot(of), NodeId(node as u128), counter);
         }
     }
 
@@ -191,7 +191,7 @@ impl Cluster {
     fn heal(&self) {
         self.filter(|_, _, _| Fate::Delivered);
         for cache in &self.nodes {
-            cache.shared.links.load().values().for_each(|link| link.regard.answered());
+            cache.shared.replication.links().values().for_each(|link| link.regard.answered());
         }
     }
 

@@ -39,7 +39,8 @@ impl Shared {
         let may_have_missed = age.is_some_and(|age| age <= self.options.op_timeout)
             || lock(&self.transactions.unacknowledged.0).contains(&slot);
         may_have_missed
-            && lagging
-                .any(|link| link.regard.is_waited_for() && self.reports.is_in_sync(link.node, slot))
+            && lagging.any(|link| {
+                link.regard.is_waited_for() && self.ownership.reports().is_in_sync(link.node, slot)
+            })
     }
 }

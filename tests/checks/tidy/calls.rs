@@ -87,10 +87,11 @@ fn calls(files: &[&Source]) -> Calls {
         for object in &types {
             called(&file.code, object).for_each(|name| note(object, name));
             // Where the type is not named, a variable of that name may be something else. A field
-            // is not.
+            // is not, and neither is its accessor.
             let is_named = word_positions(&file.code, object).next().is_some();
             for variable in variable_names(object) {
-                let fields = file.code.replace(&format!(".{variable}"), &format!(" {FIELD}"));
+                let fields = file.code.replace(&format!(".{variable}()"), &format!(".{variable}"));
+                let fields = fields.replace(&format!(".{variable}"), &format!(" {FIELD}"));
                 called(&fields, FIELD).for_each(|name| note(object, name));
                 called(&file.code, &variable)
                     .filter(|_| is_named)

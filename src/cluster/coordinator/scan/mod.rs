@@ -376,7 +376,7 @@ impl<'a> Walk<'a> {
             return false;
         };
         for slot in page.refused.iter() {
-            self.cache.shared.hints.clear_if(slot, node);
+            self.cache.shared.ownership.hints().clear_if(slot, node);
         }
         let mut done = slots.clone();
         let mut has_gained = false;
@@ -425,16 +425,17 @@ impl<'a> Walk<'a> {
 impl Shared {
     /// The members of a slot's replica set that may be expected to answer.
     fn answering<'v>(&'v self, view: &'v View, slot: Slot) -> impl Iterator<Item = NodeId> + 'v {
-        let answers = |node: &NodeId| *node == self.options.me || self.is_answering(view, *node);
+        let answers =
+            |node: &NodeId| *node == self.options.me || self.replication.is_answering(view, *node);
         view.replica_set(slot).map(|placed| placed.node).filter(answers)
     }
 
     /// Adds these slots to the routes to their believed primaries. While a primary does not answer,
     /// the next member of the replica set is asked.
     fn add_primaries(&self, view: &View, slots: &SlotSet, routes: &mut Routes) {
-        let (mut known, mut unknown) = self.hints.by_node(slots);
+        let (mut known, mut unknown) = self.ownership.hints().by_node(slots);
         if !unknown.is_empty() {
-            self.reports.split_by_primary(&mut unknown, &mut known);
+            self.ownership.reports().split_by_primary(&mut unknown, &mut known);
         }
         for slot in unknown.iter() {
             if let Some(node) = self.believed_primary(view, slot) {
@@ -442,7 +443,7 @@ impl Shared {
             }
         }
         for (node, slots) in known {
-            if node == self.options.me || self.is_answering(view, node) {
+            if node == self.options.me || self.replication.is_answering(view, node) {
                 routes.entry((node, false)).or_default().union_with(&slots);
                 continue;
             }

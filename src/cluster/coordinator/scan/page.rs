@@ -96,7 +96,7 @@ impl Shared {
                     page.next = Some((slot, from));
                     return page;
                 }
-                next = self.look(asked, (slot, from), now, &mut page, &mut cost);
+                next = look(&self.store, asked, (slot, from), now, &mut page, &mut cost);
             }
         }
         page
@@ -122,53 +122,53 @@ impl Shared {
         }
         (page, with_keys)
     }
-
-    /// Looks at keys of one slot under its lock. Gives where to go on in it.
-    fn look(
-        &self,
-        asked: &KeysAsked<'_>,
-        (slot, from): (Slot, u64),
-        now: WallMillis,
-        page: &mut Page,
-        cost: &mut usize,
-    ) -> Option<u64> {
-        *cost += 1;
-        let NamesAsked { look_at, pattern: Raw(pattern), kind } = asked.names?;
-        let shard = self.store.lock(slot);
-        if !serves(shard.header(slot), asked) {
-            page.refused.insert(slot);
-            return None;
-        }
-        let left = u64::from(look_at).saturating_sub(page.count);
-        let limit = usize::try_from(left).unwrap_or(usize::MAX).min(ENTRIES_AT_ONCE);
-        let (mut last, mut full_at) = (from, None);
-        let next = shard.scan(slot, from, limit, &mut |hash, entry| {
-            if full_at.is_none() && page.is_full() && Cursor::tells_apart(last, hash) {
-                full_at = Some(hash);
-            }
-            if full_at.is_some() {
-                return;
-            }
-            (last, *cost) = (hash, *cost + 1);
-            if let [db, name @ ..] = entry.key()
-                && *db == asked.db.get()
-                && is_there(entry, now)
-            {
-                page.count += 1;
-                if kind.is_some_and(|kind| kind != entry.kind().map_or(0, Kind::number)) {
-                    return;
-                }
-                let mut steps = MATCH_STEPS;
-                if Search::new(pattern, name).go_on(&mut steps) != Some(false) {
-                    page.put(name);
-                }
-            }
-        });
-        full_at.or(next).filter(|hash| *hash <= Store::hashes_of(asked.db).1)
-    }
 }
 
 /// Whether this node answers for a slot.
 const fn serves(header: &SlotHeader, asked: &KeysAsked<'_>) -> bool {
     header.copy.is_primary() || asked.failover && header.copy.is_in_sync()
+}
+
+/// Looks at keys of one slot under its lock. Gives where to go on in it.
+fn look(
+    store: &Store,
+    asked: &KeysAsked<'_>,
+    (slot, from): (Slot, u64),
+    now: WallMillis,
+    page: &mut Page,
+    cost: &mut usize,
+) -> Option<u64> {
+    *cost += 1;
+    let NamesAsked { look_at, pattern: Raw(pattern), kind } = asked.names?;
+    let shard = store.lock(slot);
+    if !serves(shard.header(slot), asked) {
+        page.refused.insert(slot);
+        return None;
+    }
+    let left = u64::from(look_at).saturating_sub(page.count);
+    let limit = usize::try_from(left).unwrap_or(usize::MAX).min(ENTRIES_AT_ONCE);
+    let (mut last, mut full_at) = (from, None);
+    let next = shard.scan(slot, from, limit, &mut |hash, entry| {
+        if full_at.is_none() && page.is_full() && Cursor::tells_apart(last, hash) {
+            full_at = Some(hash);
+        }
+        if full_at.is_some() {
+            return;
+        }
+        (last, *cost) = (hash, *cost + 1);
+        if let [db, name @ ..] = entry.key()
+            && *db == asked.db.get()
+            && is_there(entry, now)
+        {
+            page.count += 1;
+            if kind.is_some_and(|kind| kind != entry.kind().map_or(0, Kind::number)) {
+                return;
+            }
+            let mut steps = MATCH_STEPS;
+            if Search::new(pattern, name).go_on(&mut steps) != Some(false) {
+                page.put(name);
+            }
+        }
+    });
+    full_at.or(next).filter(|hash| *hash <= Store::hashes_of(asked.db).1)
 }

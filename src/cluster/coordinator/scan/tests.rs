@@ -150,7 +150,7 @@ async fn a_slot_that_another_node_serves_now_is_found_there() {
     world.assert_found_at(cache).await;
     world.make_primary(|slot| usize::from(slot.get() % 3 == 0));
     world.assert_found_at(cache).await;
-    Slot::all().for_each(|slot| cache.shared.hints.set(slot, NodeId(2), 0));
+    Slot::all().for_each(|slot| cache.shared.ownership.hints().set(slot, NodeId(2), 0));
     world.assert_found_at(cache).await;
 }
 

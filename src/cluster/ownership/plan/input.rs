@@ -29,12 +29,12 @@ impl Shared {
             own,
             peers,
             unreachable,
-            asking: &self.asked.slots(),
-            syncing: &self.syncs.under_way(),
+            asking: &self.ownership.asked.slots(),
+            syncing: &self.recovery.syncs().under_way(),
             synced: &synced,
             lagging: &self.lagging(view),
         });
-        let is_undecided = self.kept.is_loading() || self.kept.is_pending();
+        let is_undecided = self.recovery.kept().is_loading() || self.recovery.kept().is_pending();
         if is_undecided {
             plan.syncs.clear();
         }
@@ -44,7 +44,7 @@ impl Shared {
             }
             plan.syncs.retain(|_, slots| !slots.is_empty());
         }
-        if is_undecided || self.kept.awaits_others(view, self.clock.now()) {
+        if is_undecided || self.recovery.kept().awaits_others(view, self.clock.now()) {
             plan.promotes = SlotSet::new();
         }
         plan

@@ -94,7 +94,7 @@ impl Claim {
             let later = differing.split_off(differing.len().min(PULLS_AT_ONCE));
             if !later.is_empty() {
                 self.give_up(&later.into_iter().collect());
-                shared.kick();
+                shared.ownership.request_round();
             }
             if !differing.is_empty() {
                 self.pulling = differing.iter().copied().collect();

@@ -125,7 +125,7 @@ impl Round {
     pub(in crate::cluster) fn new(shared: &Shared) -> Self {
         let mut round = Self {
             view: shared.view(),
-            fences: shared.fence.count(),
+            fences: shared.ownership.fence.count(),
             step: Step::Over,
             acts: VecDeque::new(),
             awaited: 0,
@@ -166,7 +166,7 @@ impl Round {
                 if let Some(pinged) = pinged.get_mut(&node) {
                     pinged.handle_own(answer.is_ok());
                 }
-                if let Some(link) = shared.link(node).filter(|_| answer.is_ok()) {
+                if let Some(link) = shared.replication.link(node).filter(|_| answer.is_ok()) {
                     link.regard.answered();
                 }
                 self.end_pings(shared);
@@ -241,7 +241,8 @@ impl Round {
 
     /// Whether what was heard in this round may not be true any more.
     fn is_old(&self, shared: &Shared) -> bool {
-        shared.fence.count() != self.fences || !Arc::ptr_eq(&shared.view().table, &self.view.table)
+        shared.ownership.fence.count() != self.fences
+            || !Arc::ptr_eq(&shared.view().table, &self.view.table)
     }
 
     /// The members that are to answer.
@@ -254,7 +255,7 @@ impl Round {
 impl Round {
     fn ping(&mut self, shared: &Shared) {
         let (view, mut pinged) = (Arc::clone(&self.view), BTreeMap::new());
-        for link in shared.unresponsive(&view) {
+        for link in shared.replication.unresponsive(&view) {
             let node = link.node;
             self.answers.insert(node, link.regard.answers());
             if Rule::FailoverPings.is_broken() {
@@ -285,13 +286,14 @@ impl Round {
         let unreachable = pinged.iter().filter(|(_, pinged)| pinged.is_unreachable());
         // A ping may wait behind much else on its lane. An answer to that is a sign of life too.
         let is_silent = |node: &NodeId| {
-            shared.link(*node).map(|link| link.regard.answers()) == self.answers.get(node).copied()
+            shared.replication.link(*node).map(|link| link.regard.answers())
+                == self.answers.get(node).copied()
         };
         self.unreachable = unreachable.map(|(node, _)| *node).filter(is_silent).collect();
-        for link in self.unreachable.iter().filter_map(|node| shared.link(*node)) {
+        for link in self.unreachable.iter().filter_map(|node| shared.replication.link(*node)) {
             link.set_unreachable();
         }
-        shared.asked.give_up(&self.unreachable);
+        shared.ownership.asked.give_up(&self.unreachable);
         self.ask_reports(shared);
     }
 }
@@ -300,12 +302,12 @@ impl Round {
 impl Round {
     fn ask_reports(&mut self, shared: &Shared) {
         let present: Vec<NodeId> = self.view.peers().collect();
-        shared.reports.begin_round(&present);
+        shared.ownership.reports.begin_round(&present);
         self.step = Step::Reports(shared.clock.wall());
         let reachable = self.reachable();
         self.awaited = reachable.len();
         for node in reachable {
-            let known = shared.reports.known(node);
+            let known = shared.ownership.reports.known(node);
             let request = Request::SlotReport { known, heard: self.view.heard_fingerprint() };
             self.ask(node, About::Report, &request, REPORT_TIMEOUT);
         }
@@ -318,7 +320,7 @@ impl Round {
         if self.is_old(shared) {
             return self.end();
         }
-        let peers = shared.reports.peers();
+        let peers = shared.ownership.reports.peers();
         shared.mind_doubts(&peers);
         if shared.fenced().is_some() {
             // A member that only others hear may be the primary of what this node had. So every
@@ -351,7 +353,9 @@ impl Round {
     fn start_moving(&mut self, shared: &Shared, plan: &Plan, primary: &SlotSet) {
         if !plan.drops.is_empty() {
             tracing::info!(slots = plan.drops.len(), "slots dropped that others hold now");
-            plan.drops.iter().for_each(|slot| shared.drop_copy(&mut shared.store.lock(slot), slot));
+            plan.drops
+                .iter()
+                .for_each(|slot| shared.ownership.drop_copy(&mut shared.store.lock(slot), slot));
         }
         for (source, slots) in &plan.syncs {
             tracing::info!(node = %shared.name(*source), slots = slots.len(), "sync started");
@@ -359,7 +363,7 @@ impl Round {
         }
         for (of, slots) in &plan.handovers {
             let both = slots.intersection(primary);
-            let slots = shared.asked.begin(*of, slots.clone());
+            let slots = shared.ownership.asked.begin(*of, slots.clone());
             self.acts.push_back(Act::AskHandover { of: *of, slots, both });
         }
     }
@@ -391,7 +395,7 @@ impl Round {
 
     fn ask_after_fence(&mut self, shared: &Shared) {
         // Another thread may still be dropping roles.
-        let Some(count) = shared.fence.dropped() else { return self.end() };
+        let Some(count) = shared.ownership.fence.dropped() else { return self.end() };
         let slots = shared.store.slots_where(|header| header.copy.is_fenced());
         self.step = Step::Fence(count, slots.clone());
         self.ask_terms(slots, false);
@@ -399,7 +403,7 @@ impl Round {
     }
 
     fn claim(&mut self, shared: &Shared, plan: Plan) {
-        let claim = Claim::new(shared.attempt(), plan.takes, plan.promotes);
+        let claim = Claim::new(shared.ownership.attempt(), plan.takes, plan.promotes);
         let slots = claim.slots();
         self.step = Step::Claim(claim);
         if !slots.is_empty() && !Rule::HighestTerm.is_broken() {
@@ -421,7 +425,8 @@ impl Round {
         }
         self.acts.push_back(Act::Send(claim.take(shared, &self.view, &self.unreachable)));
         let is_known = |node| self.unreachable.contains(&node);
-        self.is_idle &= shared.unresponsive(&self.view).iter().all(|link| is_known(link.node));
+        self.is_idle &=
+            shared.replication.unresponsive(&self.view).iter().all(|link| is_known(link.node));
     }
 }
 

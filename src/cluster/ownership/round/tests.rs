@@ -66,7 +66,7 @@ impl Play {
             let view = shared.view();
             let held = Slot::all().filter(|slot| view.placement.holds(*node, *slot));
             held.for_each(|slot| shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC);
-            shared.reports.changed();
+            shared.ownership.reports.changed();
         }
         play
     }
@@ -105,10 +105,10 @@ impl Play {
                 for slot in slots.iter() {
                     shared.store.lock(slot).header_mut(slot).copy.synced(1);
                 }
-                shared.reports.changed();
+                shared.ownership.reports.changed();
             }
             Some(Act::AskHandover { of, slots, .. }) => {
-                let attempt = shared.attempt();
+                let attempt = shared.ownership.attempt();
                 self.mail.push(Letter::AskHandover { of, from, slots, attempt });
             }
         }
@@ -130,17 +130,17 @@ impl Play {
             Letter::AskHandover { of, from, slots, attempt } => {
                 let Some((shared, _)) = self.nodes.get(&of) else { return };
                 // Nobody repairs anything here.
-                let link = shared.link(from).expect("it is known");
+                let link = shared.replication.link(from).expect("it is known");
                 slots.iter().for_each(|slot| link.missed().clear(slot));
                 let given = shared.hand_over(&shared.view(), from, &slots);
                 self.mail.push(Letter::HandedOver { to: from, from: of, slots, attempt, given });
             }
             Letter::HandedOver { to, from, slots, mut attempt, given } => {
                 let Some((shared, _)) = self.nodes.get(&to) else { return };
-                if shared.asked.contains(&slots) {
+                if shared.ownership.asked.contains(&slots) {
                     shared.accept(from, &given, &mut attempt);
                 }
-                shared.asked.end(&slots);
+                shared.ownership.asked.end(&slots);
             }
         }
     }
@@ -201,7 +201,7 @@ fn one_node_at_most_takes_a_slot_that_has_no_primary() {
             for slot in &slots {
                 shared.store.lock(*slot).header_mut(*slot).copy = copy.clone();
             }
-            shared.reports.changed();
+            shared.ownership.reports.changed();
         };
         set(&play, SlotCopy::default());
         for step in 0..600 {
@@ -227,7 +227,7 @@ fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
         for slot in &slots {
             play.of(NodeId(1)).store.lock(*slot).header_mut(*slot).copy = SlotCopy::PRIMARY;
         }
-        play.of(NodeId(1)).reports.changed();
+        play.of(NodeId(1)).ownership.reports.changed();
         let is_given = |play: &Play| {
             play.mail.iter().any(
                 |letter| matches!(letter, Letter::HandedOver { given, .. } if !given.is_empty()),
@@ -251,7 +251,8 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
     for has_answered in [false, true] {
         let (play, other) = (Play::new(0), NodeId(1));
         let shared = play.of(NodeId(0));
-        let (link, mut round) = (shared.link(other).expect("it is known"), Round::new(shared));
+        let (link, mut round) =
+            (shared.replication.link(other).expect("it is known"), Round::new(shared));
         round.answers.insert(other, link.regard.answers());
         round.step = Step::Pings([(other, Pinged::new(0, true))].into());
         if has_answered {
@@ -273,7 +274,7 @@ fn a_copy_is_lone_only_if_no_other_equals_it() {
         let held = digests.map(|digest| Some(HeldCopy { term, digest, writes: 0, is_stale: true }));
         Terms { held: held.to_vec(), taken: SlotSet::new() }
     };
-    let mut claim = Claim::new(shared.attempt(), claimed, SlotSet::new());
+    let mut claim = Claim::new(shared.ownership.attempt(), claimed, SlotSet::new());
     claim.handle_terms(shared, &[(NodeId(1), said([7, 7])), (NodeId(2), said([0, 7]))].into());
     let Some(Act::Pull { lone, .. }) = claim.next_pull(shared) else { panic!("copies differ") };
     assert!(!lone.contains(slots[0]) && lone.contains(slots[1]));

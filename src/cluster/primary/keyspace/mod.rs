@@ -398,7 +398,7 @@ impl<'a> SlotKeyspace<'a> {
         replicas
             .map(|link| link.node)
             .chain(followers.iter().copied())
-            .all(|node| self.shared.reports.is_in_sync(node, self.slot))
+            .all(|node| self.shared.ownership.reports().is_in_sync(node, self.slot))
     }
 }
 

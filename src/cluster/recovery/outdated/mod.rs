@@ -105,17 +105,17 @@ impl Shared {
             taken_at: hlc::wall_of(snapshot.clock),
             now: self.clock.wall(),
             tolerance: facts.ring_grace.max(TOMBSTONE_AGE_MIN) + snapshot.interval,
-            former: self.kept.former_members(),
+            former: self.recovery.kept.former_members(),
             present: &view.peers().collect(),
-            peers: &self.reports.peers(),
-            is_overdue: self.kept.has_run_for(wait, self.clock.now()),
+            peers: &self.ownership.reports().peers(),
+            is_overdue: self.recovery.kept.has_run_for(wait, self.clock.now()),
         };
         evidence.fate()
     }
 
     /// Waits until an outdated snapshot can be judged.
     pub async fn await_fate(&self, snapshot: OutdatedSnapshot) -> SnapshotFate {
-        let mut rounds = self.rounds.subscribe();
+        let mut rounds = self.ownership.completed_rounds();
         loop {
             rounds.changed().await.expect("the sender is a field of self");
             if let Some(fate) = self.judge_outdated(snapshot) {
@@ -127,18 +127,18 @@ impl Shared {
     /// Carries out the decision on the outdated snapshot that was loaded.
     pub fn settle_outdated(&self, fate: SnapshotFate) {
         if fate == SnapshotFate::Usable {
-            self.kept.accept_outdated();
+            self.recovery.kept.accept_outdated();
         } else {
             for slot in Slot::all() {
                 let mut shard = self.store.lock(slot);
                 if !shard.header(slot).copy.is_in_sync() {
-                    self.drop_copy(&mut shard, slot);
+                    self.ownership.drop_copy(&mut shard, slot);
                 }
             }
-            self.kept.reject_outdated();
+            self.recovery.kept.reject_outdated();
         }
-        self.reports.changed();
-        self.kick();
+        self.ownership.reports().changed();
+        self.ownership.request_round();
     }
 }
 

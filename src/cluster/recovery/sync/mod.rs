@@ -101,7 +101,7 @@ enum Part {
 impl Cache {
     /// Syncs `slots` from `source`. Returns when each slot is in sync, declined or given up.
     pub(in crate::cluster) async fn sync_from(&self, source: NodeId, slots: SlotSet) {
-        let mut left = self.shared.syncs.begin(&slots);
+        let mut left = self.shared.recovery.syncs.begin(&slots);
         let metrics = &self.shared.metrics.cluster;
         let under_way = UnderWay::on(&metrics.sync_receiving);
         match self.receive(source, &mut left).await {
@@ -112,8 +112,8 @@ impl Cache {
             }
         }
         drop(under_way);
-        left.iter().for_each(|slot| self.shared.syncs.end(slot, false));
-        self.shared.kick();
+        left.iter().for_each(|slot| self.shared.recovery.syncs.end(slot, false));
+        self.shared.ownership.request_round();
     }
 
     /// Takes each slot out of `left` when its sync has ended.
@@ -191,7 +191,7 @@ impl Cache {
             let mut shard = shared.store.lock(slot);
             let header = shard.header_mut(slot);
             let term = header.copy.term();
-            let link = shared.link(target).filter(|_| header.copy.is_primary());
+            let link = shared.replication.link(target).filter(|_| header.copy.is_primary());
             let Some(link) = link else {
                 sender.put(&declined(slot, term));
                 return Ok(());
@@ -394,7 +394,7 @@ impl Shared {
     fn had(&self, slots: &SlotSet) -> BTreeMap<Slot, Had> {
         let synced = self.store.slots_where(SlotHeader::has_entries).intersection(slots);
         let had = synced.iter().filter_map(|slot| {
-            let may_try = self.syncs.may_try(slot);
+            let may_try = self.recovery.syncs.may_try(slot);
             let mut shard = self.store.lock(slot);
             let header = shard.header(slot);
             let (digest, as_of) = (header.digest(), header.copy.as_of());
@@ -405,8 +405,8 @@ impl Shared {
                 return Some((slot, Had::Something { as_of }));
             }
             // Until the repair an outdated copy would be in sync with keys that were deleted.
-            if self.kept.is_outdated() && !header.copy.is_in_sync() {
-                self.drop_copy(&mut shard, slot);
+            if self.recovery.kept.is_outdated() && !header.copy.is_in_sync() {
+                self.ownership.drop_copy(&mut shard, slot);
                 return None;
             }
             // Only a stale copy has news. One from before a restart had it all from a primary.
@@ -474,7 +474,7 @@ impl Shared {
                 _ => continue,
             };
             left.remove(slot);
-            self.syncs.end(slot, is_synced);
+            self.recovery.syncs.end(slot, is_synced);
         }
         self.metrics.cluster.sync_bytes_received.increment(message.len() as u64);
         self.metrics.cluster.sync_keys_received.increment(keys);

@@ -52,7 +52,7 @@ fn copy(at: &Shared) -> SlotCopy {
 async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
     for (has_arrived, is_fenced) in [(true, false), (false, false), (true, true)] {
         let (source, target) = source_and_target();
-        let link = source.link(TARGET).unwrap();
+        let link = source.replication.link(TARGET).unwrap();
         let group = Group::of(&Item { slot: SLOT, term: TERM, happened: Happened::Primary });
         let queue = source.store.shard_index(SLOT);
         link.push(queue, Outgoing::untallied(SLOT, &group));
@@ -68,7 +68,7 @@ async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
         link.end(&message, has_arrived.then_some(&[]));
         sync.await;
         assert_eq!(copy(&target.shared).is_in_sync(), has_arrived && !is_fenced);
-        assert!(target.shared.syncs.under_way().is_empty());
+        assert!(target.shared.recovery.syncs.under_way().is_empty());
     }
 }
 
@@ -78,9 +78,9 @@ async fn a_target_that_knows_a_higher_term_deposes_the_source() {
     let (source, target) = source_and_target();
     let higher = Term { counter: 4, node: 2 };
     target.shared.store.lock(SLOT).header_mut(SLOT).copy.catch_up_with(higher);
-    let _woken_by_the_members = source.kicked.notified().now_or_never();
+    let _woken_by_the_members = source.ownership.round_requested().now_or_never();
     target.sync_from(SOURCE, [SLOT].into_iter().collect()).await;
-    assert!(within(Duration::from_secs(1), source.kicked.notified()).await.is_some());
+    assert!(within(Duration::from_secs(1), source.ownership.round_requested()).await.is_some());
     assert!(!copy(&target.shared).is_in_sync());
     assert!(copy(&source).is_stale() && copy(&source).term() == higher);
 }

@@ -1,0 +1,72 @@
+//! The parts of [`Ownership`] that the rest of the cluster layer reads, and the signals of its
+//! reconciler.
+
+use std::sync::MutexGuard;
+use std::sync::atomic::Ordering;
+
+use tokio::sync::futures::Notified;
+use tokio::sync::watch;
+
+use crate::runtime::tasks::lock;
+
+use super::Ownership;
+use super::hints::Hints;
+use super::progress::Progress;
+use super::reports::SlotReports;
+
+impl Ownership {
+    /// Returns the believed primary of each slot.
+    pub(in crate::cluster) const fn hints(&self) -> &Hints {
+        &self.hints
+    }
+
+    /// Returns the slot reports of this node and of its peers.
+    pub(in crate::cluster) const fn reports(&self) -> &SlotReports {
+        &self.reports
+    }
+
+    /// Asks the reconciler for a round soon.
+    pub(in crate::cluster) fn request_round(&self) {
+        self.round_request.notify_one();
+    }
+
+    /// Waits until a round is requested.
+    pub(in crate::cluster) fn round_requested(&self) -> Notified<'_> {
+        self.round_request.notified()
+    }
+
+    /// Returns a receiver that is notified whenever a round ends.
+    pub(in crate::cluster) fn completed_rounds(&self) -> watch::Receiver<u64> {
+        self.rounds.subscribe()
+    }
+
+    /// Returns a receiver that is notified whenever a view is published.
+    pub(in crate::cluster) fn view_changes(&self) -> watch::Receiver<u64> {
+        self.viewed.subscribe()
+    }
+
+    /// Keeps other threads from publishing a view while the guard lives.
+    pub(in crate::cluster) fn lock_view(&self) -> MutexGuard<'_, ()> {
+        lock(&self.publishing)
+    }
+
+    /// Returns the result of the last round.
+    pub(in crate::cluster) fn progress(&self) -> Progress {
+        *lock(&self.progress)
+    }
+
+    /// Returns the number of slots without a primary that this node took over.
+    pub(in crate::cluster) fn slots_taken_over(&self) -> usize {
+        self.taken_over.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of slots that began empty here because no copy was left.
+    pub(in crate::cluster) fn slots_lost(&self) -> usize {
+        self.lost.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether a request for a handover is unanswered.
+    pub(in crate::cluster) fn has_pending_handovers(&self) -> bool {
+        !self.asked.is_empty()
+    }
+}

@@ -1,0 +1,53 @@
+//! The set of links: one for each other member, replaced as a whole when the members change.
+
+use std::sync::Arc;
+
+use arc_swap::Guard;
+
+use crate::cluster::view::{Standing, View};
+use crate::types::NodeId;
+
+use super::link::Link;
+use super::{Links, Replication};
+
+impl Replication {
+    /// Returns the link to a member.
+    pub(in crate::cluster) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
+        self.links.load().get(&node).cloned()
+    }
+
+    /// Returns all links. The guard is cheap, and meant to be held briefly.
+    pub(in crate::cluster) fn links(&self) -> Guard<Arc<Links>> {
+        self.links.load()
+    }
+
+    /// Replaces all links.
+    pub(in crate::cluster) fn replace_links(&self, links: Arc<Links>) {
+        debug_assert!(links.iter().all(|(node, link)| *node == link.node));
+        self.links.store(links);
+    }
+
+    /// Returns how many answers a member has given so far.
+    pub(in crate::cluster) fn answers_of(&self, node: NodeId) -> u64 {
+        self.links.load().get(&node).map_or(0, |link| link.regard.answers())
+    }
+
+    /// Marks the outcome of all queued writes as unknown: this node has dropped its roles.
+    pub(in crate::cluster) fn disown_queued_writes(&self) {
+        for link in self.links.load().values() {
+            link.disown();
+        }
+    }
+
+    /// Whether a node may be expected to answer.
+    pub(in crate::cluster) fn is_answering(&self, view: &View, node: NodeId) -> bool {
+        view.standing(node) == Standing::Alive
+            && self.links.load().get(&node).is_none_or(|link| !link.regard.is_unresponsive())
+    }
+
+    /// The members that are unresponsive now.
+    pub(in crate::cluster) fn unresponsive(&self, view: &View) -> Vec<Arc<Link>> {
+        let links = view.peers().filter_map(|node| self.link(node));
+        links.filter(|link| link.regard.is_unresponsive()).collect()
+    }
+}
