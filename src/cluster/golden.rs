@@ -129,7 +129,7 @@ fn execute(shared: &Shared, args: &[&[u8]], to_drive: &mut ToDrive) -> Vec<u8> {
     };
     let mut reply = Vec::new();
     let operation = Operation { row, run: &run, now: shared.clock.wall(), place: None };
-    drop(shared.execute(operation, (&mut reply).into(), to_drive));
+    drop(shared.read_or_write(operation, (&mut reply).into(), to_drive));
     assert!(reply.first().is_some_and(|it| *it != b'-'), "{}: {}", row.name, reply.escape_ascii());
     reply
 }

@@ -32,7 +32,7 @@ impl PeerService {
         let Some(row) = command::table::by_wire(run.command) else {
             return now(&Response::Unsupported);
         };
-        let (executed, reply) = self.cache.run_for_peer(row, run);
+        let (executed, reply) = self.cache.execute_for_peer(row, run);
         match executed {
             Executed::NotPrimary(_) if run.failover && row.is_write() => {
                 self.run_in_failover(row, run, budget)
@@ -77,7 +77,7 @@ impl PeerService {
             if cache.shared.clock.now() >= deadline {
                 return Response::NotPrimary(None).encode();
             }
-            let (executed, reply) = cache.run_for_peer(row, &run);
+            let (executed, reply) = cache.execute_for_peer(row, &run);
             cache.respond(executed, reply, &run).ready().await
         }))
     }
@@ -95,7 +95,7 @@ impl Serve for PeerService {
         let shared = &self.cache.shared;
         match decoded {
             Request::Run(run) => self.run(&run, budget),
-            Request::RunAll(Raw(bundle)) => self.cache.run_all(bundle),
+            Request::RunAll(Raw(bundle)) => self.cache.execute_bundle(bundle),
             Request::RunLong(_) => self.run_long(Bytes::copy_from_slice(request)),
             Request::Round(round) => self.cache.serve_round(&round),
             Request::WaitForLock { id, slot, request } => self.cache.serve_lock(id, slot, request),

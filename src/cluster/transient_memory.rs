@@ -234,7 +234,7 @@ mod tests {
             let ((row, run), mut out) = (run(args), Vec::new());
             let reply = (&mut out).into();
             let operation = Operation { row, run: &run, now: shared.clock.wall(), place: None };
-            shared.execute(operation, reply, &mut ToDrive::new())
+            shared.read_or_write(operation, reply, &mut ToDrive::new())
         };
         assert!(matches!(execute(&[b"SET", b"k", &[b'v'; 100]]), Executed::Waiting(_)));
         assert!(shared.workspace.is_empty(), "small ones are not counted");
@@ -263,12 +263,12 @@ mod tests {
         shared.replication.link(NodeId(1)).expect("it is known").set_standing(Standing::Gone);
         let value = vec![b'v'; 200_000];
         let (row, set) = run(&[b"SET", b"k", &value]);
-        assert!(matches!(cache.run_for_peer(row, &set).0, Executed::Waiting(_)));
+        assert!(matches!(cache.execute_for_peer(row, &set).0, Executed::Waiting(_)));
 
         let (row, get) = run(&[b"GET", b"k"]);
         let (mut sending, mut refused) = (Vec::new(), false);
         while !refused {
-            let (executed, reply) = cache.run_for_peer(row, &get);
+            let (executed, reply) = cache.execute_for_peer(row, &get);
             refused = matches!(executed, Executed::Crowded);
             sending.push(reply);
         }
@@ -282,7 +282,7 @@ mod tests {
         assert!(reply.starts_with(b"$200000\r\nvvv") && reply.len() == 200_011);
         drop(sending);
         assert!(shared.workspace.is_empty());
-        assert!(matches!(cache.run_for_peer(row, &get).0, Executed::Done));
+        assert!(matches!(cache.execute_for_peer(row, &get).0, Executed::Done));
     }
 
     #[test]

@@ -88,7 +88,7 @@ impl Cache {
         // What is the last id now is not the last one later.
         let is_about_last = !is_over && !blocking::last_ids(call.row, call.args).is_empty();
         if !is_split(&call) && !is_about_last {
-            match self.start_on_slot(&call, out) {
+            match self.resolve_slot(&call, out) {
                 Started::Waiting(reply) => first = Some(reply),
                 Started::Done if !is_over && out.get(from..).is_some_and(is_null) => {
                     out.truncate(from);
@@ -209,7 +209,7 @@ impl Blocked {
     async fn reply_to(&self, row: &'static Row, args: &[&[u8]], room: usize) -> Bytes {
         let mut out = Vec::new();
         let call = CommandCall { row, room, ..self.command.call(args, &self.cache.shared) };
-        let started = self.cache.start_on_slot(&call, &mut out);
+        let started = self.cache.resolve_slot(&call, &mut out);
         self.cache.finish(started, out, self.command.proto).await
     }
 

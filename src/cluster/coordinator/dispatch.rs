@@ -28,7 +28,7 @@ impl Cache {
             return self.start_waiting(call, kind, out);
         }
         match call.row.runs {
-            Runs::Slot => self.start_on_slot(call, out),
+            Runs::Slot => self.resolve_slot(call, out),
             Runs::FanOut(merge) => self.start_fan_out(call, merge, out),
             Runs::Keyspace => self.start_wide(call, out),
             Runs::Nodes if call.row.group == Group::Scripting => {

@@ -66,12 +66,12 @@ impl Cache {
             && let Some(part) = parts.next(arg)
         {
             if part.places.len() == total {
-                return self.start_run(call, run_of(call, part.slot), out);
+                return self.route_operation(call, run_of(call, part.slot), out);
             }
             let call =
                 CommandCall { row, args: &part.args, room: merged.room(), bundles: None, ..*call };
             let mut reply = Vec::new();
-            match self.start_run(&call, run_of(&call, part.slot), &mut reply) {
+            match self.route_operation(&call, run_of(&call, part.slot), &mut reply) {
                 Started::Done => merged.add(&part.places, reply.into()),
                 Started::Written(awaited) => {
                     merged.add(&part.places, reply.into());

@@ -12,7 +12,7 @@ use super::call::run_of;
 impl Cache {
     /// Starts a command that runs as one piece. It is one operation if its keys share a slot, and
     /// otherwise a transaction.
-    pub(in crate::cluster) fn start_on_slot(
+    pub(in crate::cluster) fn resolve_slot(
         &self,
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
@@ -20,7 +20,7 @@ impl Cache {
         if let Some(name) = only_key(call.row, call.args).filter(|_| call.row.id != Id::SortRo) {
             let place = call.place.filter(|place| place.is_of(call.db, name));
             let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
-            return self.start_run(call, run_of(call, slot), out);
+            return self.route_operation(call, run_of(call, slot), out);
         }
         let mut slots = keys(call.row, call.args).map(slot_of);
         // Without any key, the command's function knows what is wrong with the arguments.
@@ -31,10 +31,11 @@ impl Cache {
             return self.start_transaction(call);
         }
         if is_spread {
+            // Cluster level 1 has no transactions, and the cluster port allows none.
             return self
                 .start_gathered(call)
                 .unwrap_or_else(|| call.refuse(errors::CROSSSLOT, out));
         }
-        self.start_run(call, run_of(call, slot), out)
+        self.route_operation(call, run_of(call, slot), out)
     }
 }

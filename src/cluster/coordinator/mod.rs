@@ -1,27 +1,30 @@
-//! Commands: where a client's command runs, and how its primary runs it.
+//! The coordinator: the node that a client is connected to decides where each command runs.
 //!
-//! ```text
-//!  start ─┬─► walk · flush · publish                     all nodes are asked
-//!         ├─► fanout · script · blocked · exec           more than one operation
-//!         ▼            │
-//!       are the keys of one slot? ── no ──► cluster::transaction
-//!         ▼            ▼
-//!       send: one operation on one slot
-//!         ├── route: this node ─────────► here ─► execute ─► keyspace    under the slot's lock
-//!         └── route: another ─► bundle or pursuit ─► its primary
-//! ```
+//! # The path of a plain `SET`
+//!
+//! | step | file | task |
+//! |---|---|---|
+//! | `start` | `dispatch` | chooses the kind of execution by the command table |
+//! | `resolve_slot` | `key_slots` | hashes the key to its slot |
+//! | `route_operation` | `send` | finds the slot's primary (`ordering`, `route`) |
+//! | `execute_locally` | `primary::local` | runs it, if this node is the primary |
+//! | `send_to_primary` | `send` | otherwise sends it, in a `bundle` or alone (`retry`) |
+//!
+//! The module `primary` continues the path. Keys of several slots leave it in `resolve_slot`, for
+//! the module `transaction`.
 //!
 //! A command ends in one of three ways: executed; certainly not executed (`TRYAGAIN`, which client
 //! libraries repeat by themselves); or not known (`outcome unknown`), for a write that was sent,
 //! not answered, and is not safe to repeat.
 
-// What a command is, and what becomes of it.
+// A command, its start and its result.
 pub(super) mod call;
 pub(super) mod dispatch;
 pub(super) mod outcome;
 pub(super) mod owned_call;
+mod standalone;
 
-// One operation on one slot, from its coordinator.
+// One operation on one slot.
 pub(super) mod bundle;
 mod key_slots;
 pub(super) mod ordering;
@@ -29,9 +32,6 @@ pub(super) mod peer_call;
 pub(super) mod retry;
 pub(super) mod route;
 pub(super) mod send;
-mod standalone;
-
-// The same at its primary.
 
 // Commands over many slots, or all nodes.
 pub(super) mod fanout;
@@ -40,7 +40,3 @@ pub(super) mod merge;
 pub(super) mod publish;
 pub(super) mod scan;
 pub(super) mod split;
-
-// More than one command, and more than one moment.
-
-// Keys of several slots in a cluster that has not been upgraded.

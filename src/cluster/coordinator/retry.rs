@@ -371,7 +371,8 @@ impl Pursuit {
         let (row, run, now) = (self.row, &Run { failover, term: 0, ..run }, cache.shared.wall());
         let mut executed = Executed::Long;
         if !self.is_long {
-            executed = cache.run_here(Operation { row, run, now, place: None }, (&mut out).into());
+            executed =
+                cache.execute_locally(Operation { row, run, now, place: None }, (&mut out).into());
         }
         if matches!(executed, Executed::Long) {
             (executed, out) = Box::pin(cache.run_long_script(run)).await;

@@ -23,7 +23,7 @@ impl Cache {
     /// Starts an operation in one of three ways. It runs here, if nothing of the connection is
     /// under way on the slot that it could overtake. Or it is sent behind that. Or it waits.
     #[inline]
-    pub(in crate::cluster) fn start_run(
+    pub(in crate::cluster) fn route_operation(
         &self,
         call: &CommandCall<'_>,
         mut run: Run<'_>,
@@ -48,7 +48,7 @@ impl Cache {
         if target.node == Some(me) {
             run.failover = target.failover;
             let (run, now, place) = (&run, call.now, call.place);
-            match self.run_here(Operation { row, run, now, place }, out.into()) {
+            match self.execute_locally(Operation { row, run, now, place }, out.into()) {
                 Executed::Done => return Started::Done,
                 Executed::Waiting(awaited) => return Started::Written(awaited),
                 Executed::NotPrimary(_) | Executed::Crowded | Executed::Long | Executed::Locked => {
@@ -56,12 +56,12 @@ impl Cache {
                 }
             }
         }
-        self.send_run(call, run, target, before)
+        self.send_to_primary(call, run, target, before)
     }
 
     /// Sends an operation to `target`, or has it wait for what is under way `before` it.
     #[inline(never)]
-    fn send_run(
+    fn send_to_primary(
         &self,
         call: &CommandCall<'_>,
         mut run: Run<'_>,
@@ -117,7 +117,7 @@ impl Cache {
             if !cache.shared.workspace.has_room(args_len(call.args)) {
                 return call.refuse(&errors::try_again(CROWDED), out);
             }
-            cache.start_run(call, run_of(call, slot), out)
+            cache.route_operation(call, run_of(call, slot), out)
         };
         self.run_alone((id.row(), db), args, shape, start).await
     }

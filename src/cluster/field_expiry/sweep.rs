@@ -80,7 +80,7 @@ impl Cache {
         let (now, mut out) = (self.shared.clock.wall(), Vec::new());
         let operation = Operation { row: &DROP_ENDED, run: &run, now, place: None };
         // Nobody waits for it.
-        drop(self.run_here(operation, (&mut out).into()));
+        drop(self.execute_locally(operation, (&mut out).into()));
     }
 }
 

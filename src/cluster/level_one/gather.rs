@@ -50,7 +50,7 @@ impl Cache {
             // Behind what the client has sent before.
             let one = CommandCall::alone(Id::Exec.row(), &args, call.turns, call.now);
             let (one, mut out) = (CommandCall { room, ..one }, Vec::new());
-            let started = self.start_run(&one, run_of(&one, slot_of(name)), &mut out);
+            let started = self.route_operation(&one, run_of(&one, slot_of(name)), &mut out);
             Asked { key, started, out }
         };
         let asked: Vec<Asked> = names.into_iter().map(ask).collect();

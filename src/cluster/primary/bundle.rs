@@ -36,7 +36,7 @@ struct Answering {
 
 impl Cache {
     /// Executes the operations of a bundle.
-    pub(in crate::cluster) fn run_all(&self, bundle: &[u8]) -> Served {
+    pub(in crate::cluster) fn execute_bundle(&self, bundle: &[u8]) -> Served {
         let store = &self.shared.store;
         let mut out = Vec::with_capacity(FIRST_ROOM.max(2 * bundle.len()));
         out.resize(HEAD_MAX, 0);
@@ -60,14 +60,14 @@ impl Cache {
             store.warm(places.iter().flatten().map(KeyPlace::spot), Access::of(writes > 0));
             let now = self.shared.clock.wall();
             for (one, place) in next.iter().zip(&places) {
-                self.run_one((number, now), one.as_ref(), place.as_ref(), &mut answering);
+                self.execute_part((number, now), one.as_ref(), place.as_ref(), &mut answering);
                 number += 1;
             }
         }
         answering.served(self)
     }
 
-    fn run_one(
+    fn execute_part(
         &self,
         (number, now): (usize, WallMillis),
         one: Option<&(&Row, Run<'_>)>,
@@ -89,7 +89,7 @@ impl Cache {
             let executed = if refused.contains(&run.slot) {
                 Executed::Crowded
             } else {
-                self.run_behind(operation, out, &mut room)
+                self.execute_proxied(operation, out, &mut room)
             };
             let response = match executed {
                 Executed::Done => return,

@@ -282,7 +282,7 @@ mod tests {
         let (row, run) = operation(args);
         let (mut out, now) = (Vec::new(), shared.clock.wall());
         let operation = Operation { row, run: &run, now, place: None };
-        let executed = shared.execute(operation, (&mut out).into(), &mut ToDrive::new());
+        let executed = shared.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
         assert!(!matches!(executed, Executed::NotPrimary(_)), "it is this node's");
         String::from_utf8_lossy(&out).chars().take_while(|it| *it != '\r').collect()
     }
@@ -378,7 +378,7 @@ mod tests {
         let row = command::table::by_wire(command).expect("it is a command");
         let (mut out, now) = (Vec::new(), shared.clock.wall());
         let operation = Operation { row, run: &run, now, place: None };
-        let executed = shared.execute(operation, (&mut out).into(), &mut ToDrive::new());
+        let executed = shared.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
         assert!(matches!(executed, Executed::Done | Executed::Waiting(_)));
         String::from_utf8(out).expect("it is text")
     }

@@ -1,6 +1,7 @@
 //! Executes an operation at this node, under the lock of the slot's store shard. In one piece the
 //! primary role is checked, and writes are stamped, applied and queued for the replicas.
 
+use crate::cluster::Shared;
 use crate::cluster::coordinator::call::proto_of;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::primary::eviction::{needs_memory, room_for};
@@ -9,7 +10,6 @@ use crate::cluster::replication::link::ToDrive;
 use crate::cluster::replication::quorum::Awaited;
 use crate::cluster::transaction::Access;
 use crate::cluster::view::View;
-use crate::cluster::{Cache, Shared};
 use crate::command::table::parse;
 use crate::command::{Row, transaction};
 use crate::limits::{LANE_PAYLOAD_MAX, ROOM_TRIES_MAX};
@@ -68,39 +68,23 @@ impl<'a> From<&'a mut Vec<u8>> for ReplyTo<'a> {
     }
 }
 
-impl Cache {
-    /// Executes an operation, and starts sending what it queued.
-    pub(in crate::cluster) fn execute_here(
-        &self,
-        operation: Operation<'_, '_>,
-        reply: ReplyTo<'_>,
-    ) -> Executed {
-        let mut to_drive = ToDrive::new();
-        let executed = self.shared.execute(operation, reply, &mut to_drive);
-        if !to_drive.is_empty() {
-            self.drive(to_drive);
-        }
-        executed
-    }
-}
-
 impl Shared {
     /// Executes an operation, if this node may, and appends the reply.
-    pub(in crate::cluster) fn execute(
+    pub(in crate::cluster) fn read_or_write(
         &self,
         operation: Operation<'_, '_>,
         reply: ReplyTo<'_>,
         to_drive: &mut ToDrive,
     ) -> Executed {
         if transaction::writes(operation.row, &operation.run.args) {
-            self.write(operation, reply, to_drive)
+            self.execute_write(operation, reply, to_drive)
         } else {
-            self.read(operation, reply)
+            self.execute_read(operation, reply)
         }
     }
 
     /// Executes an operation that changes nothing: it needs neither room nor the other nodes.
-    fn read(&self, operation: Operation<'_, '_>, reply: ReplyTo<'_>) -> Executed {
+    fn execute_read(&self, operation: Operation<'_, '_>, reply: ReplyTo<'_>) -> Executed {
         let Operation { row, run, .. } = operation;
         let mut shard = self.store.lock(run.slot);
         if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
@@ -113,7 +97,7 @@ impl Shared {
     /// Executes an operation that may write. What it needs beside its arguments is known when it
     /// runs: it may have to run once more, with more room.
     #[inline(never)]
-    fn write(
+    fn execute_write(
         &self,
         operation: Operation<'_, '_>,
         mut reply: ReplyTo<'_>,

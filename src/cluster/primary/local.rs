@@ -1,13 +1,14 @@
-//! Runs an operation at this node, and starts sending what it queued.
+//! The entry to the primary's side: every operation that this node executes passes here.
 
 use crate::cluster::Cache;
+use crate::cluster::replication::link::ToDrive;
 use crate::command::transaction;
 
 use super::execute::{Executed, Operation, ReplyTo};
 
 impl Cache {
-    /// Executes an operation here and starts sending what it queued.
-    pub(in crate::cluster) fn run_here(
+    /// Executes an operation at this node, and starts sending its writes to the replicas.
+    pub(in crate::cluster) fn execute_locally(
         &self,
         operation: Operation<'_, '_>,
         reply: ReplyTo<'_>,
@@ -15,6 +16,11 @@ impl Cache {
         if transaction::has_script(operation.row, &operation.run.args) {
             return self.run_script(operation, reply);
         }
-        self.execute_here(operation, reply)
+        let mut to_drive = ToDrive::new();
+        let executed = self.shared.read_or_write(operation, reply, &mut to_drive);
+        if !to_drive.is_empty() {
+            self.drive(to_drive);
+        }
+        executed
     }
 }

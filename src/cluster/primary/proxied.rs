@@ -18,11 +18,15 @@ const REPLY_LEN: usize = 256;
 
 impl Cache {
     /// Executes a peer's operation. The reply takes room here until it is sent.
-    pub(in crate::cluster) fn run_for_peer(&self, row: &Row, run: &Run<'_>) -> (Executed, Bytes) {
+    pub(in crate::cluster) fn execute_for_peer(
+        &self,
+        row: &Row,
+        run: &Run<'_>,
+    ) -> (Executed, Bytes) {
         let (mut out, mut room) = (Vec::with_capacity(REPLY_LEN), None);
         out.resize(HEAD_MAX, 0);
         let operation = Operation { row, run, now: self.shared.clock.wall(), place: None };
-        let executed = self.run_behind(operation, &mut out, &mut room);
+        let executed = self.execute_proxied(operation, &mut out, &mut room);
         if matches!(executed, Executed::Crowded) {
             return (executed, Bytes::new());
         }
@@ -36,7 +40,7 @@ impl Cache {
     }
 
     /// Executes a peer's operation and appends the reply, for which room is taken if it is long.
-    pub(in crate::cluster) fn run_behind(
+    pub(in crate::cluster) fn execute_proxied(
         &self,
         operation: Operation<'_, '_>,
         out: &mut Vec<u8>,
@@ -58,7 +62,7 @@ impl Cache {
             }
             !is_crowded
         };
-        let executed = self.run_here(operation, ReplyTo { out, grows: Some(&mut grows) });
+        let executed = self.execute_locally(operation, ReplyTo { out, grows: Some(&mut grows) });
         if is_crowded { Executed::Crowded } else { executed }
     }
 

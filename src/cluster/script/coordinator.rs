@@ -156,7 +156,7 @@ impl Cache {
                 }
             }
         };
-        self.start_run(&call, run_of(&call, slot), out)
+        self.route_operation(&call, run_of(&call, slot), out)
     }
 
     /// Runs a script that names no key and takes long, until it touches one.
@@ -168,7 +168,7 @@ impl Cache {
         match result.ok().and_then(|result| self.end_without_keys(result, call.proto)) {
             Some(Ok(slot)) => {
                 let (call, mut out) = (owned.call(&args, &self.shared), Vec::new());
-                let started = self.start_run(&call, run_of(&call, slot), &mut out);
+                let started = self.route_operation(&call, run_of(&call, slot), &mut out);
                 self.finish(started, out, call.proto).await
             }
             Some(Err(reply)) => reply,

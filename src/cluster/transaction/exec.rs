@@ -199,7 +199,7 @@ impl Execution {
             let args: Vec<&[u8]> = piece.args.iter().map(|arg| &**arg).collect();
             let alone = CommandCall::alone(row, &args, turns, cache.shared.wall());
             let (call, mut out) = (CommandCall { proto, port, room, ..alone }, Vec::new());
-            let started = cache.start_run(&call, run_of(&call, slot), &mut out);
+            let started = cache.route_operation(&call, run_of(&call, slot), &mut out);
             let reply = cache.finish(started, out, proto).await;
             // A script may turn out to need other slots.
             if !is_wide(&reply) || port == Port::Cluster {

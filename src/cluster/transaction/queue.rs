@@ -159,7 +159,7 @@ impl Cache {
             },
             Work::Command(request) => {
                 let (row, run) = decode_run(request)?;
-                let (executed, reply) = self.run_for_peer(row, &run);
+                let (executed, reply) = self.execute_for_peer(row, &run);
                 self.try_respond(executed, reply, &run)
             }
         };

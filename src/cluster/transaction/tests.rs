@@ -429,7 +429,7 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
         let args = ["set", &key, &value].map(str::as_bytes);
         let call =
             CommandCall::alone(resolve(&args).unwrap(), &args, &turns, participant.shared.wall());
-        drop(participant.run_for_peer(call.row, &run_of(&call, filler)));
+        drop(participant.execute_for_peer(call.row, &run_of(&call, filler)));
     }
     assert!(participant.shared.store.lock(filler).header(filler).keys() < 500);
     cluster.values().await;
