@@ -37,6 +37,7 @@ pub(super) mod progress;
 pub(super) mod reconcile;
 pub(super) mod role;
 pub(super) mod round;
+mod round_effects;
 pub(super) mod take;
 pub(super) mod terms;
 

@@ -1,4 +1,4 @@
-//! Runs the rounds of this node, one after the other: it carries out what a [`Round`] asks for, and
+//! Runs the rounds of this node, one after the other: it carries out what a `Round` asks for, and
 //! decides nothing.
 //!
 //! A round runs whenever something changed, and once a second.
@@ -16,7 +16,8 @@ use crate::peer::{Answer, CallError};
 use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup};
 use crate::types::{NodeId, Phase, SlotSet};
 
-use super::round::{About, Act, Round};
+use super::round::{About, Act};
+use super::round_effects::{begin_round, run_effects};
 
 /// The least time between two rounds, so that a burst of changes costs one.
 const SETTLE: Duration = Duration::from_millis(10);
@@ -63,7 +64,8 @@ enum Heard {
 impl Cache {
     /// Runs one round; tells whether nothing is left to do.
     async fn round(&self, members: &dyn MemberPort, tasks: &TaskGroup) -> bool {
-        let (shared, mut round) = (&self.shared, Round::new(&self.shared));
+        let shared = &self.shared;
+        let mut round = begin_round(shared);
         let mut awaited: FuturesUnordered<BoxFuture<'static, Heard>> = FuturesUnordered::new();
         loop {
             while let Some(act) = round.poll() {
@@ -100,13 +102,18 @@ impl Cache {
             }
             match awaited.next().await {
                 Some(Heard::Answer(node, about, answer)) => {
-                    round.handle_answer(shared, node, about, &answer);
+                    round.handle_answer(node, about, answer);
                 }
                 Some(Heard::Pulled(node, done, ended)) => {
-                    round.handle_pulled(shared, node, &done, ended);
+                    if let Err(error) = ended {
+                        let node = shared.name(node);
+                        tracing::info!(%node, %error, "not taken over: cannot catch up");
+                    }
+                    round.handle_pulled(&done);
                 }
                 None => return false,
             }
+            run_effects(shared, &mut round);
         }
     }
 }

@@ -4,17 +4,15 @@
 //! And after a split nobody can tell which copy has what was acknowledged. So the node takes in
 //! what all other copies have, and of each key the newer record stays.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use crate::cluster::Shared;
 use crate::cluster::ownership::attempt::Attempt;
-use crate::cluster::replication::link::ToDrive;
-use crate::cluster::view::View;
 use crate::limits::PULLS_AT_ONCE;
-use crate::peer::wire::message::Terms;
+use crate::peer::wire::message::{HeldCopy, Terms};
 use crate::types::{NodeId, Slot, SlotSet};
 
 use super::Act;
+use super::effect::{ClaimedRoles, CopyComparison, PeerCopy};
 
 /// The slots that this node claims in a round.
 #[derive(Debug)]
@@ -52,56 +50,63 @@ impl Claim {
         self.promotes.subtract(slots);
     }
 
-    /// All others have said what copies they have. Slots that have a primary are its own.
-    pub(super) fn handle_terms(&mut self, shared: &Shared, terms: &BTreeMap<NodeId, Terms>) {
-        let (slots, me) = (self.slots(), shared.options.me.tag());
+    /// Returns the copies that the others have of the claimed slots. Gives up the slots that turn
+    /// out to have a primary.
+    pub(super) fn handle_terms(&mut self, terms: &BTreeMap<NodeId, Terms>) -> Vec<PeerCopy> {
+        let slots = self.slots();
+        let mut copies = Vec::new();
         for (node, said) in terms {
-            let held =
-                slots.iter().zip(&said.held).filter_map(|(slot, copy)| Some((slot, (*copy)?)));
-            for (slot, copy) in held {
-                let is_own_term = {
-                    let mut shard = shared.store.lock(slot);
-                    if shard.header(slot).digest() == copy.digest {
-                        self.lone.remove(slot);
-                    }
-                    let own = &mut shard.header_mut(slot).copy;
-                    own.hear_of(copy.term);
-                    own.term() == copy.term && copy.term.node == me
-                };
-                // What began with no data has nothing to give. Nor has a copy of this node's own
-                // term: nobody else wrote under it.
-                if copy.is_stale || !copy.term.is_hollow() && !is_own_term {
-                    self.copies.entry(*node).or_default().push((slot, copy.digest));
-                }
-            }
-        }
-        for said in terms.values() {
+            let copy = |(slot, held): (Slot, &Option<HeldCopy>)| {
+                Some(PeerCopy { node: *node, slot, held: (*held)? })
+            };
+            copies.extend(slots.iter().zip(&said.held).filter_map(copy));
             self.give_up(&said.taken);
+        }
+        copies
+    }
+
+    /// Records the copies of others that may have records which this node lacks.
+    pub(super) fn handle_comparisons(&mut self, comparisons: &[CopyComparison]) {
+        for &CopyComparison { copy, is_equal, is_own_term } in comparisons {
+            let PeerCopy { node, slot, held } = copy;
+            if is_equal {
+                self.lone.remove(slot);
+            }
+            // A copy that began with no data has nothing to give. Nor has a copy of this node's own
+            // term: nobody else wrote under it.
+            if held.is_stale || !held.term.is_hollow() && !is_own_term {
+                self.copies.entry(node).or_default().push((slot, held.digest));
+            }
         }
     }
 
-    /// What is to be taken in next: the slots of one node whose copies differ. They are few,
-    /// because a round waits for them: the next round goes on.
-    pub(super) fn next_pull(&mut self, shared: &Shared) -> Option<Act> {
-        while let Some((node, copies)) = self.copies.pop_first() {
-            let claimed = self.slots();
-            let differs = |(slot, digest): &(Slot, u64)| {
-                claimed.contains(*slot)
-                    && shared.store.lock(*slot).header(*slot).digest() != *digest
-            };
-            let mut differing: Vec<Slot> =
-                copies.into_iter().filter(differs).map(|(slot, _)| slot).collect();
-            let later = differing.split_off(differing.len().min(PULLS_AT_ONCE));
-            if !later.is_empty() {
-                self.give_up(&later.into_iter().collect());
-                shared.ownership.request_round();
-            }
-            if !differing.is_empty() {
-                self.pulling = differing.iter().copied().collect();
-                return Some(Act::Pull { from: node, slots: differing, lone: self.lone.clone() });
-            }
+    /// Returns the next node to pull from, with its digests of the slots that are still claimed.
+    pub(super) fn next_source(&mut self) -> Option<(NodeId, Vec<(Slot, u64)>)> {
+        let (node, mut digests) = self.copies.pop_first()?;
+        let claimed = self.slots();
+        digests.retain(|(slot, _)| claimed.contains(*slot));
+        Some((node, digests))
+    }
+
+    /// Limits the slots of one pull, because the round waits for them. Returns whether any were
+    /// left to the next round.
+    pub(super) fn defer_excess(&mut self, differing: &mut Vec<Slot>) -> bool {
+        let later = differing.split_off(differing.len().min(PULLS_AT_ONCE));
+        if !later.is_empty() {
+            self.give_up(&later.iter().copied().collect());
         }
-        None
+        !later.is_empty()
+    }
+
+    /// Begins to pull slots from a node.
+    pub(super) fn pull(&mut self, from: NodeId, slots: Vec<Slot>) -> Act {
+        self.pulling = slots.iter().copied().collect();
+        Act::Pull { from, slots, lone: self.lone.clone() }
+    }
+
+    /// Ends the claim, and returns the slots that are left of it.
+    pub(super) fn into_roles(self) -> ClaimedRoles {
+        ClaimedRoles { attempt: self.attempt, takes: self.takes, promotes: self.promotes }
     }
 
     /// What the last node has of these slots was taken in.
@@ -109,17 +114,5 @@ impl Claim {
         let mut missing = std::mem::take(&mut self.pulling);
         missing.subtract(done);
         self.give_up(&missing);
-    }
-
-    /// Makes this node the primary. Gives the queues that tell the replicas.
-    pub(super) fn take(
-        mut self,
-        shared: &Shared,
-        view: &View,
-        unreachable: &BTreeSet<NodeId>,
-    ) -> ToDrive {
-        shared.promote_all(view, &self.promotes, &mut self.attempt);
-        shared.take_over(&self.takes, unreachable, &mut self.attempt);
-        self.attempt.to_drive
     }
 }

@@ -6,14 +6,19 @@
 //!    asks the same after a fence, to find out which of its own copies still count.
 //! 4. The node takes in what other copies have, and becomes the primary.
 //!
-//! Call [`poll`](Round::poll) until it gives nothing, and carry out what it gives. Then hand over
-//! the next answer, and so on until the round [is over](Round::is_over).
+//! A round reads no clock and takes no lock. It hands out two kinds of work:
+//!
+//! - An [`Effect`] reads or changes this node's own state. The driver carries out all effects after
+//!   each input, without waiting, and hands their results back (`round_effects`).
+//! - An [`Act`] involves other nodes or tasks. The driver starts them once no effect is left, and
+//!   then hands in the next answer, until the round [is over](Round::is_over) (`reconcile`).
 //!
 //! The round is given up if the members changed while it waited for answers: a slot may seem free
 //! though its primary has come back meanwhile. The next round begins anew. So a lost message costs
 //! a round, never a slot.
 
 mod claim;
+pub(super) mod effect;
 mod ping;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,18 +27,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::Shared;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::replication::link::ToDrive;
 use crate::cluster::view::View;
 use crate::limits::{PROBE_TIMEOUT, REPORT_TIMEOUT};
+use crate::peer::Answer;
 use crate::peer::wire::message::{Request, Response, Terms};
-use crate::peer::{Answer, CallError};
-use crate::types::{NodeId, Phase, Slot, SlotSet, WallMillis};
+use crate::types::{Generation, NodeId, Phase, Slot, SlotSet, WallMillis};
 
-use super::plan::Plan;
-use super::reports::hear_others;
+use super::reports::{PeerReport, hear_others};
 use claim::Claim;
+use effect::{CopyComparison, Effect, Epoch, PlanStart, RoundPlan, SilentMember};
 use ping::Pinged;
 
 /// What the driver of a round is to do.
@@ -109,6 +113,7 @@ pub(in crate::cluster) struct Round {
     view: Arc<View>,
     fences: u64,
     step: Step,
+    effects: VecDeque<Effect>,
     acts: VecDeque<Act>,
     /// Answers of this step that are still to come, but for pings.
     awaited: usize,
@@ -121,12 +126,13 @@ pub(in crate::cluster) struct Round {
 }
 
 impl Round {
-    /// Begins a round.
-    pub(in crate::cluster) fn new(shared: &Shared) -> Self {
+    /// Begins a round under `view`. `fences` is the number of this node's fences so far.
+    pub(super) fn new(view: Arc<View>, fences: u64, silent: Vec<SilentMember>) -> Self {
         let mut round = Self {
-            view: shared.view(),
-            fences: shared.ownership.fence.count(),
+            view,
+            fences,
             step: Step::Over,
+            effects: VecDeque::new(),
             acts: VecDeque::new(),
             awaited: 0,
             terms: BTreeMap::new(),
@@ -134,12 +140,18 @@ impl Round {
             unreachable: BTreeSet::new(),
             is_idle: false,
         };
-        round.ping(shared);
+        round.ping(silent);
         round
     }
 
-    /// The next thing to do.
+    /// Returns the next effect on this node.
+    pub(super) fn poll_effect(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    /// Returns the next action. All effects must have been carried out.
     pub(in crate::cluster) fn poll(&mut self) -> Option<Act> {
+        debug_assert!(self.effects.is_empty(), "effects come before actions");
         self.acts.pop_front()
     }
 
@@ -153,23 +165,27 @@ impl Round {
         self.is_idle
     }
 
-    /// A node answered, or did not. An answer to a question of an earlier step is ignored.
-    pub(in crate::cluster) fn handle_answer(
-        &mut self,
-        shared: &Shared,
-        node: NodeId,
-        about: About,
-        answer: &Answer,
-    ) {
+    /// Returns the view under which the round began.
+    pub(super) const fn view(&self) -> &Arc<View> {
+        &self.view
+    }
+
+    /// Returns the members that answered nobody's pings.
+    pub(super) const fn unreachable(&self) -> &BTreeSet<NodeId> {
+        &self.unreachable
+    }
+
+    /// Handles a node's answer, or the lack of one. An answer to an earlier step is ignored.
+    pub(super) fn handle_answer(&mut self, node: NodeId, about: About, answer: Answer) {
         match (&mut self.step, about) {
             (Step::Pings(pinged), About::Presence) => {
                 if let Some(pinged) = pinged.get_mut(&node) {
                     pinged.handle_own(answer.is_ok());
                 }
-                if let Some(link) = shared.replication.link(node).filter(|_| answer.is_ok()) {
-                    link.regard.answered();
+                if answer.is_ok() {
+                    self.effects.push_back(Effect::NoteAnswered(node));
                 }
-                self.end_pings(shared);
+                self.end_pings();
             }
             (Step::Pings(pinged), About::PresenceOf(other)) => {
                 let heard = match answer.as_deref().map(Response::decode) {
@@ -179,35 +195,31 @@ impl Round {
                 if let Some(pinged) = pinged.get_mut(&other) {
                     pinged.handle_witness(heard);
                 }
-                self.end_pings(shared);
+                self.end_pings();
             }
             (Step::Reports(began), About::Report) => {
-                shared.hear_report(&self.view, node, answer, *began);
+                self.effects.push_back(Effect::StoreReport { node, answer, asked_at: *began });
                 self.awaited -= 1;
-                self.end_step(shared);
+                self.end_step();
             }
             (Step::Fence(..) | Step::Claim(_), About::Terms) => {
-                self.hear_terms(node, answer);
-                self.end_step(shared);
+                self.hear_terms(node, &answer);
+                self.end_step();
             }
             _ => {}
         }
     }
 
-    /// What a node has of some slots was taken in; of the others it was not, for this reason.
-    pub(in crate::cluster) fn handle_pulled(
-        &mut self,
-        shared: &Shared,
-        from: NodeId,
-        done: &SlotSet,
-        ended: Result<(), CallError>,
-    ) {
-        if let Err(error) = ended {
-            tracing::info!(node = %shared.name(from), %error, "not taken over: cannot catch up");
+    /// Goes on with the plan or the claim, unless the round is outdated.
+    pub(super) fn handle_epoch(&mut self, epoch: &Epoch) {
+        if self.is_outdated(epoch) {
+            self.is_idle = false;
+            return self.end();
         }
-        if let Step::Claim(claim) = &mut self.step {
-            claim.handle_pulled(done);
-            self.take(shared);
+        if matches!(self.step, Step::Reports(_)) {
+            self.effects.push_back(Effect::ReviewReports);
+        } else if let Step::Claim(claim) = std::mem::replace(&mut self.step, Step::Over) {
+            self.effects.push_back(Effect::TakeRoles(Box::new(claim.into_roles())));
         }
     }
 
@@ -216,20 +228,20 @@ impl Round {
     }
 
     /// Goes on if all that were asked for their reports or terms have answered.
-    fn end_step(&mut self, shared: &Shared) {
+    fn end_step(&mut self) {
         if self.awaited > 0 {
             return;
         }
         let terms = std::mem::take(&mut self.terms);
         match &mut self.step {
-            Step::Reports(_) => self.decide(shared),
+            Step::Reports(_) => self.effects.extend([Effect::SetClock, Effect::ReadEpoch]),
             Step::Fence(count, slots) => {
-                shared.lift_fence(&self.view, *count, slots, &terms);
+                let slots = std::mem::take(slots);
+                self.effects.push_back(Effect::LiftFence { count: *count, slots, terms });
                 self.end();
             }
             Step::Claim(claim) => {
-                claim.handle_terms(shared, &terms);
-                self.take(shared);
+                self.effects.push_back(Effect::CompareCopies(claim.handle_terms(&terms)));
             }
             Step::Pings(_) | Step::Over => {}
         }
@@ -239,10 +251,9 @@ impl Round {
         self.step = Step::Over;
     }
 
-    /// Whether what was heard in this round may not be true any more.
-    fn is_old(&self, shared: &Shared) -> bool {
-        shared.ownership.fence.count() != self.fences
-            || !Arc::ptr_eq(&shared.view().table, &self.view.table)
+    /// Returns whether the answers of this round may no longer be true.
+    fn is_outdated(&self, epoch: &Epoch) -> bool {
+        epoch.fences != self.fences || !Arc::ptr_eq(&epoch.table, &self.view.table)
     }
 
     /// The members that are to answer.
@@ -251,20 +262,18 @@ impl Round {
     }
 }
 
-/// Who is there.
+/// Step 1: pings.
 impl Round {
-    fn ping(&mut self, shared: &Shared) {
-        let (view, mut pinged) = (Arc::clone(&self.view), BTreeMap::new());
-        for link in shared.replication.unresponsive(&view) {
-            let node = link.node;
-            self.answers.insert(node, link.regard.answers());
+    fn ping(&mut self, silent: Vec<SilentMember>) {
+        let mut pinged = BTreeMap::new();
+        for SilentMember { node, answers, witnesses } in silent {
+            self.answers.insert(node, answers);
             if Rule::FailoverPings.is_broken() {
                 pinged.insert(node, Pinged::UNREACHABLE);
-            } else if view.peer_address(node).is_some() {
-                let witnesses = shared.witnesses(&view, node);
+            } else if let Some(witnesses) = witnesses {
                 // Of the last two each may be the one that is cut off, as long as others are
                 // missed.
-                let is_sure = witnesses.is_empty() && !view.misses_somebody();
+                let is_sure = witnesses.is_empty() && !self.view.misses_somebody();
                 pinged.insert(node, Pinged::new(witnesses.len(), is_sure));
                 self.ask(node, About::Presence, &Request::Present, PROBE_TIMEOUT);
                 for witness in witnesses {
@@ -275,101 +284,91 @@ impl Round {
             // A member that cannot be asked did not fail to answer.
         }
         self.step = Step::Pings(pinged);
-        self.end_pings(shared);
+        self.end_pings();
     }
 
-    fn end_pings(&mut self, shared: &Shared) {
+    fn end_pings(&mut self) {
         let Step::Pings(pinged) = &self.step else { return };
-        if !pinged.values().all(Pinged::is_known) {
-            return;
+        if pinged.values().all(Pinged::is_known) {
+            let failed = pinged.iter().filter(|(_, pinged)| pinged.is_unreachable());
+            self.effects.push_back(Effect::CountAnswers(failed.map(|(node, _)| *node).collect()));
         }
-        let unreachable = pinged.iter().filter(|(_, pinged)| pinged.is_unreachable());
-        // A ping may wait behind much else on its lane. An answer to that is a sign of life too.
-        let is_silent = |node: &NodeId| {
-            shared.replication.link(*node).map(|link| link.regard.answers())
-                == self.answers.get(node).copied()
-        };
-        self.unreachable = unreachable.map(|(node, _)| *node).filter(is_silent).collect();
-        for link in self.unreachable.iter().filter_map(|node| shared.replication.link(*node)) {
-            link.set_unreachable();
-        }
-        shared.ownership.asked.give_up(&self.unreachable);
-        self.ask_reports(shared);
+    }
+
+    /// Decides which of the members that failed their pings are unreachable. A ping may wait
+    /// behind other calls on its lane, so an answer to any call is a sign of life too.
+    pub(super) fn handle_answer_counts(&mut self, counts: &[(NodeId, Option<u64>)]) {
+        let silent =
+            counts.iter().filter(|(node, count)| *count == self.answers.get(node).copied());
+        self.unreachable = silent.map(|(node, _)| *node).collect();
+        self.effects.extend([Effect::GiveUpUnreachable, Effect::BeginExchange(self.reachable())]);
     }
 }
 
-/// Which slots they have.
+/// Step 2: slot reports and the plan.
 impl Round {
-    fn ask_reports(&mut self, shared: &Shared) {
-        let present: Vec<NodeId> = self.view.peers().collect();
-        shared.ownership.reports.begin_round(&present);
-        self.step = Step::Reports(shared.clock.wall());
-        let reachable = self.reachable();
-        self.awaited = reachable.len();
-        for node in reachable {
-            let known = shared.ownership.reports.known(node);
+    /// Asks members for their slot reports. `known` has the revision of each one's last report.
+    pub(super) fn handle_exchange_begun(
+        &mut self,
+        now: WallMillis,
+        known: Vec<(NodeId, Option<(Generation, u64)>)>,
+    ) {
+        self.step = Step::Reports(now);
+        self.awaited = known.len();
+        for (node, known) in known {
             let request = Request::SlotReport { known, heard: self.view.heard_fingerprint() };
             self.ask(node, About::Report, &request, REPORT_TIMEOUT);
         }
-        self.end_step(shared);
+        self.end_step();
     }
 
-    /// All reports are there.
-    fn decide(&mut self, shared: &Shared) {
-        shared.set_clock(&self.view);
-        if self.is_old(shared) {
+    /// Goes on to the plan or, if this node is fenced, to the end of the fence.
+    pub(super) fn handle_reports(&mut self, peers: BTreeMap<NodeId, PeerReport>, is_fenced: bool) {
+        if !is_fenced {
+            self.effects.push_back(Effect::MakePlan(peers));
+        } else if hear_others(&peers) {
+            // A member that only others hear may be the primary of this node's former slots. So
+            // every node hears that the fence is over before anything is taken.
+            self.end();
+        } else {
+            self.effects.push_back(Effect::ListFencedSlots);
+        }
+    }
+
+    /// Starts a plan, unless the round became outdated while it was made.
+    pub(super) fn handle_plan(&mut self, plan: RoundPlan, epoch: &Epoch) {
+        if self.is_outdated(epoch) {
             return self.end();
         }
-        let peers = shared.ownership.reports.peers();
-        shared.mind_doubts(&peers);
-        if shared.fenced().is_some() {
-            // A member that only others hear may be the primary of what this node had. So every
-            // node hears that the fence is over before anything is taken.
-            if hear_others(&peers) {
-                return self.end();
-            }
-            return self.ask_after_fence(shared);
+        self.effects.push_back(Effect::StartPlan(Box::new(plan)));
+    }
+
+    /// Begins the syncs and handovers of a plan, and claims its slots without a primary.
+    pub(super) fn handle_plan_started(&mut self, plan: RoundPlan, start: PlanStart) {
+        let RoundPlan { plan, primary, .. } = plan;
+        self.acts.push_back(Act::Send(start.to_drive));
+        self.is_idle = plan.is_idle() && !start.is_settling;
+        for (source, slots) in plan.syncs {
+            self.acts.push_back(Act::Sync(source, slots));
         }
-        let own = shared.own_report();
-        shared.forget_last_run(&own.primary);
-        let plan = shared.plan(&self.view, &own, &peers, &self.unreachable);
-        if self.is_old(shared) {
-            return self.end();
+        for (of, slots) in start.handovers {
+            let both = slots.intersection(&primary);
+            self.acts.push_back(Act::AskHandover { of, slots, both });
         }
-        let mut to_drive = ToDrive::new();
-        let is_settling = shared.mind_former_replicas(&self.view, &peers, &mut to_drive);
-        shared.renew_terms(&self.view, &mut to_drive);
-        self.acts.push_back(Act::Send(to_drive));
-        self.is_idle = plan.is_idle() && !is_settling;
-        self.start_moving(shared, &plan, &own.primary);
-        if shared.follow_phase(plan.progress, &self.view) {
+        if start.turns_active {
             self.acts.push_back(Act::Activate);
         }
-        shared.show_progress(plan.progress);
-        self.claim(shared, plan);
-    }
-
-    /// Drops copies that are not wanted, and begins syncs and handovers.
-    fn start_moving(&mut self, shared: &Shared, plan: &Plan, primary: &SlotSet) {
-        if !plan.drops.is_empty() {
-            tracing::info!(slots = plan.drops.len(), "slots dropped that others hold now");
-            plan.drops
-                .iter()
-                .for_each(|slot| shared.ownership.drop_copy(&mut shared.store.lock(slot), slot));
+        let claim = Claim::new(start.attempt, plan.takes, plan.promotes);
+        let slots = claim.slots();
+        self.step = Step::Claim(claim);
+        if !slots.is_empty() && !Rule::HighestTerm.is_broken() {
+            self.ask_terms(slots, true);
         }
-        for (source, slots) in &plan.syncs {
-            tracing::info!(node = %shared.name(*source), slots = slots.len(), "sync started");
-            self.acts.push_back(Act::Sync(*source, slots.clone()));
-        }
-        for (of, slots) in &plan.handovers {
-            let both = slots.intersection(primary);
-            let slots = shared.ownership.asked.begin(*of, slots.clone());
-            self.acts.push_back(Act::AskHandover { of: *of, slots, both });
-        }
+        self.end_step();
     }
 }
 
-/// Which copies they have of slots without a primary.
+/// Steps 3 and 4: the copies of others, and taking the role.
 impl Round {
     fn ask_terms(&mut self, slots: SlotSet, claims: bool) {
         let reachable = self.reachable();
@@ -393,40 +392,57 @@ impl Round {
         }
     }
 
-    fn ask_after_fence(&mut self, shared: &Shared) {
-        // Another thread may still be dropping roles.
-        let Some(count) = shared.ownership.fence.dropped() else { return self.end() };
-        let slots = shared.store.slots_where(|header| header.copy.is_fenced());
+    /// Asks for the terms of the slots that were in sync at the fence of this number. `fenced` is
+    /// `None` while another thread is still dropping roles.
+    pub(super) fn handle_fenced_slots(&mut self, fenced: Option<(u64, SlotSet)>) {
+        let Some((count, slots)) = fenced else { return self.end() };
         self.step = Step::Fence(count, slots.clone());
         self.ask_terms(slots, false);
-        self.end_step(shared);
+        self.end_step();
     }
 
-    fn claim(&mut self, shared: &Shared, plan: Plan) {
-        let claim = Claim::new(shared.ownership.attempt(), plan.takes, plan.promotes);
-        let slots = claim.slots();
-        self.step = Step::Claim(claim);
-        if !slots.is_empty() && !Rule::HighestTerm.is_broken() {
-            self.ask_terms(slots, true);
-        }
-        self.end_step(shared);
-    }
-
-    /// Takes in what the next node has, or becomes the primary if nothing is left to take in.
-    fn take(&mut self, shared: &Shared) {
+    /// Begins to pull from the nodes whose copies may have more than this node's.
+    pub(super) fn handle_comparisons(&mut self, comparisons: &[CopyComparison]) {
         let Step::Claim(claim) = &mut self.step else { return };
-        if let Some(pull) = claim.next_pull(shared) {
-            return self.acts.push_back(pull);
+        claim.handle_comparisons(comparisons);
+        self.next_source();
+    }
+
+    /// Pulls the slots in which a node's copy differs, or goes on to the next node.
+    pub(super) fn handle_differing_slots(&mut self, node: NodeId, mut differing: Vec<Slot>) {
+        let Step::Claim(claim) = &mut self.step else { return };
+        if claim.defer_excess(&mut differing) {
+            self.effects.push_back(Effect::RequestRound);
         }
-        let Step::Claim(claim) = std::mem::replace(&mut self.step, Step::Over) else { return };
-        if self.is_old(shared) {
-            self.is_idle = false;
-            return;
+        if differing.is_empty() {
+            self.next_source();
+        } else {
+            self.acts.push_back(claim.pull(node, differing));
         }
-        self.acts.push_back(Act::Send(claim.take(shared, &self.view, &self.unreachable)));
-        let is_known = |node| self.unreachable.contains(&node);
-        self.is_idle &=
-            shared.replication.unresponsive(&self.view).iter().all(|link| is_known(link.node));
+    }
+
+    /// Handles the end of a pull. The slots that are not in `done` are given up.
+    pub(super) fn handle_pulled(&mut self, done: &SlotSet) {
+        let Step::Claim(claim) = &mut self.step else { return };
+        claim.handle_pulled(done);
+        self.next_source();
+    }
+
+    /// Turns to the next node to pull from. After the last one the roles are taken, if the round
+    /// is not outdated.
+    fn next_source(&mut self) {
+        let Step::Claim(claim) = &mut self.step else { return };
+        self.effects.push_back(match claim.next_source() {
+            Some((node, digests)) => Effect::CompareDigests(node, digests),
+            None => Effect::ReadEpoch,
+        });
+    }
+
+    /// Sends the new terms to the replicas. A member that has become unresponsive meanwhile needs
+    /// another round soon.
+    pub(super) fn handle_roles_taken(&mut self, to_drive: ToDrive, unresponsive: &[NodeId]) {
+        self.acts.push_back(Act::Send(to_drive));
+        self.is_idle &= unresponsive.iter().all(|node| self.unreachable.contains(node));
     }
 }
 

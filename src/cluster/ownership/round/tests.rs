@@ -1,8 +1,13 @@
 //! Three nodes play their rounds against each other, without a network: what one asks is answered
 //! by the code of the others. A seed draws in which order messages arrive.
 
+use crate::cluster::Shared;
 use crate::cluster::ownership::attempt::Attempt;
+use crate::cluster::ownership::round_effects::{
+    begin_round, compare_copies, differing_slots, run_effects,
+};
 use crate::cluster::tests::{clock, node_by, table_of};
+use crate::peer::CallError;
 use crate::peer::wire::message::{HandedOver, HeldCopy};
 use crate::runtime::rng::Randomness;
 use crate::store::SlotCopy;
@@ -87,7 +92,7 @@ impl Play {
         let act = match round {
             Some(running) if running.is_over() => return *round = None,
             Some(running) => running.poll(),
-            None => return *round = Some(Round::new(shared)),
+            None => return *round = Some(begin_round(shared)),
         };
         let from = node;
         match act {
@@ -95,11 +100,12 @@ impl Play {
             Some(Act::Ask { of, about, request, .. }) => {
                 self.mail.push(Letter::Question { of, from, about, request });
             }
-            Some(Act::Pull { from, slots, .. }) => {
+            Some(Act::Pull { slots, .. }) => {
                 // There is no data.
                 let (shared, slots) = (Arc::clone(shared), slots.into_iter().collect());
                 let round = round.as_mut().expect("it is under way");
-                round.handle_pulled(&shared, from, &slots, Ok(()));
+                round.handle_pulled(&slots);
+                run_effects(&shared, round);
             }
             Some(Act::Sync(_, slots)) => {
                 for slot in slots.iter() {
@@ -124,7 +130,8 @@ impl Play {
             }
             Letter::Answer { to, from, about, answer } => {
                 if let Some((shared, Some(round))) = self.nodes.get_mut(&to) {
-                    round.handle_answer(shared, from, about, &answer);
+                    round.handle_answer(from, about, answer);
+                    run_effects(shared, round);
                 }
             }
             Letter::AskHandover { of, from, slots, attempt } => {
@@ -252,13 +259,14 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
         let (play, other) = (Play::new(0), NodeId(1));
         let shared = play.of(NodeId(0));
         let (link, mut round) =
-            (shared.replication.link(other).expect("it is known"), Round::new(shared));
+            (shared.replication.link(other).expect("it is known"), begin_round(shared));
         round.answers.insert(other, link.regard.answers());
         round.step = Step::Pings([(other, Pinged::new(0, true))].into());
         if has_answered {
             link.regard.answered();
         }
-        round.handle_answer(shared, other, About::Presence, &Err(CallError::TimedOut));
+        round.handle_answer(other, About::Presence, Err(CallError::TimedOut));
+        run_effects(shared, &mut round);
         assert_eq!(round.reachable().contains(&other), has_answered);
     }
 }
@@ -275,7 +283,11 @@ fn a_copy_is_lone_only_if_no_other_equals_it() {
         Terms { held: held.to_vec(), taken: SlotSet::new() }
     };
     let mut claim = Claim::new(shared.ownership.attempt(), claimed, SlotSet::new());
-    claim.handle_terms(shared, &[(NodeId(1), said([7, 7])), (NodeId(2), said([0, 7]))].into());
-    let Some(Act::Pull { lone, .. }) = claim.next_pull(shared) else { panic!("copies differ") };
+    let copies = claim.handle_terms(&[(NodeId(1), said([7, 7])), (NodeId(2), said([0, 7]))].into());
+    claim.handle_comparisons(&compare_copies(shared, &copies));
+    let (node, digests) = claim.next_source().expect("copies differ");
+    let differing = differing_slots(shared, &digests);
+    assert_eq!(differing, slots[..2]);
+    let Act::Pull { lone, .. } = claim.pull(node, differing) else { panic!("it is a pull") };
     assert!(!lone.contains(slots[0]) && lone.contains(slots[1]));
 }

@@ -1,0 +1,122 @@
+//! The effects that a round has on its own node, and the inputs that it reads from there.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::cluster::ownership::attempt::Attempt;
+use crate::cluster::ownership::plan::Plan;
+use crate::cluster::ownership::reports::PeerReport;
+use crate::cluster::replication::link::ToDrive;
+use crate::membership::service::MemberTable;
+use crate::peer::Answer;
+use crate::peer::wire::message::{HeldCopy, Terms};
+use crate::types::{NodeId, Slot, SlotSet, WallMillis};
+
+/// A read or a change of this node's own state. It never waits.
+///
+/// The result of an effect goes to the method of [`Round`](super::Round) that its variant names.
+#[derive(Debug)]
+pub(in crate::cluster) enum Effect {
+    /// Record that a member answered a ping.
+    NoteAnswered(NodeId),
+    /// Read how many answers these members have given so far, for `handle_answer_counts`.
+    CountAnswers(Vec<NodeId>),
+    /// Stop waiting for the acknowledgements and handovers of the unreachable members.
+    GiveUpUnreachable,
+    /// Begin an exchange of slot reports with these members, for `handle_exchange_begun`.
+    BeginExchange(Vec<NodeId>),
+    /// Store a member's answer to the request for its slot report.
+    StoreReport { node: NodeId, answer: Answer, asked_at: WallMillis },
+    /// Adjust this node's clock to those of the others.
+    SetClock,
+    /// Read the current [`Epoch`], for `handle_epoch`.
+    ReadEpoch,
+    /// Read the slot reports and mark doubtful copies for repair, for `handle_reports`.
+    ReviewReports,
+    /// List the copies that were in sync at the last fence, for `handle_fenced_slots`.
+    ListFencedSlots,
+    /// Judge those copies by the terms of the others, and end the fence of this number.
+    LiftFence { count: u64, slots: SlotSet, terms: BTreeMap<NodeId, Terms> },
+    /// Make a plan from these slot reports, for `handle_plan`.
+    MakePlan(BTreeMap<NodeId, PeerReport>),
+    /// Carry out the local part of a plan, for `handle_plan_started`.
+    StartPlan(Box<RoundPlan>),
+    /// Record the terms of these copies and compare them with the own ones, for
+    /// `handle_comparisons`.
+    CompareCopies(Vec<PeerCopy>),
+    /// Find the slots whose own digest differs from that of a node, for `handle_differing_slots`.
+    CompareDigests(NodeId, Vec<(Slot, u64)>),
+    /// Ask the reconciler for another round.
+    RequestRound,
+    /// Become the primary of the claimed slots, for `handle_roles_taken`.
+    TakeRoles(Box<ClaimedRoles>),
+}
+
+/// The member table and the number of fences. A round is outdated once either has changed.
+#[derive(Debug)]
+pub(in crate::cluster) struct Epoch {
+    pub(in crate::cluster) table: Arc<MemberTable>,
+    pub(in crate::cluster) fences: u64,
+}
+
+/// A member that is unresponsive when a round begins.
+#[derive(Debug)]
+pub(in crate::cluster) struct SilentMember {
+    pub(in crate::cluster) node: NodeId,
+    /// The number of answers that it has given so far.
+    pub(in crate::cluster) answers: u64,
+    /// The members through which it is pinged; `None` if it cannot be pinged.
+    pub(in crate::cluster) witnesses: Option<Vec<NodeId>>,
+}
+
+/// A plan, with the slot reports from which it was made.
+#[derive(Debug)]
+pub(in crate::cluster) struct RoundPlan {
+    pub(in crate::cluster) plan: Plan,
+    /// The slots of which this node was the primary.
+    pub(in crate::cluster) primary: SlotSet,
+    pub(in crate::cluster) peers: BTreeMap<NodeId, PeerReport>,
+}
+
+/// The result of [`Effect::StartPlan`].
+#[derive(Debug)]
+pub(in crate::cluster) struct PlanStart {
+    /// The replication queues that have something to send.
+    pub(in crate::cluster) to_drive: ToDrive,
+    /// Whether former replicas still wait for writes.
+    pub(in crate::cluster) is_settling: bool,
+    /// The handovers that are now registered as pending.
+    pub(in crate::cluster) handovers: Vec<(NodeId, Arc<SlotSet>)>,
+    /// Whether this node turns active.
+    pub(in crate::cluster) turns_active: bool,
+    /// The attempt to take the slots that have no primary.
+    pub(in crate::cluster) attempt: Attempt,
+}
+
+/// Another node's copy of a claimed slot.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cluster) struct PeerCopy {
+    pub(in crate::cluster) node: NodeId,
+    pub(in crate::cluster) slot: Slot,
+    pub(in crate::cluster) held: HeldCopy,
+}
+
+/// The relation of another node's copy to this node's.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cluster) struct CopyComparison {
+    pub(in crate::cluster) copy: PeerCopy,
+    /// Whether both have the same digest.
+    pub(in crate::cluster) is_equal: bool,
+    /// Whether both follow the same term, and this node began that term.
+    pub(in crate::cluster) is_own_term: bool,
+}
+
+/// The slots whose primary this node is about to become.
+#[derive(Debug)]
+pub(in crate::cluster) struct ClaimedRoles {
+    pub(in crate::cluster) attempt: Attempt,
+    /// The slots of which it has a copy in sync.
+    pub(in crate::cluster) takes: SlotSet,
+    /// The slots of which no copy is in sync.
+    pub(in crate::cluster) promotes: SlotSet,
+}
