@@ -90,8 +90,10 @@ impl Clocks {
     pub(super) fn note(
         &self,
         node: NodeId,
-        (wall, lead): (WallMillis, i64),
-        (asked, now): (WallMillis, WallMillis),
+        wall: WallMillis,
+        lead: i64,
+        asked: WallMillis,
+        now: WallMillis,
     ) {
         let took = now.saturating_since(asked);
         let clocks = (took <= QUICK_MILLIS).then(|| {
@@ -276,7 +278,7 @@ mod tests {
             for (node, told) in (0..).map(NodeId).zip(others) {
                 if let Some((own, system)) = told {
                     let wall = WallMillis(now.0.saturating_add_signed(*own));
-                    clocks.note(node, (wall, system - own), (now, now));
+                    clocks.note(node, wall, system - own, now, now);
                 }
             }
             let others = (0..).map(NodeId).take(others.len()).collect();
@@ -347,10 +349,10 @@ mod tests {
     async fn a_slow_answer_measures_nothing() {
         let scene = Scene::new(&[]);
         let now = scene.clocks.own.wall();
-        let told = (now.saturating_add(5_100), 0);
-        scene.clocks.note(NodeId(1), told, (now, now.saturating_add(1_001)));
+        let wall = now.saturating_add(5_100);
+        scene.clocks.note(NodeId(1), wall, 0, now, now.saturating_add(1_001));
         assert_eq!(lock(&scene.clocks.told)[&NodeId(1)].clocks, None);
-        scene.clocks.note(NodeId(1), told, (now, now.saturating_add(200)));
+        scene.clocks.note(NodeId(1), wall, 0, now, now.saturating_add(200));
         let clocks = lock(&scene.clocks.told)[&NodeId(1)].clocks;
         assert_eq!(clocks, Some(Offsets { own: 5_000, system: 5_000 }));
         scene.clocks.shift(5_000);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::cluster::coordinator::call::ReplyOptions;
 use crate::collections::ListMut;
 use crate::command::Id;
 use crate::config::{Acks, AcksShortfall};
@@ -668,9 +669,9 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     let beside = cache.clone();
     crate::runtime::tasks::spawn("repair", async move { beside.finish_writes().await });
     let args = ["rpush", "q", "last"].map(bytes::Bytes::from);
-    let shape = (Proto::Resp2, Port::Client, 64);
-    let at = (slot, Db::default());
-    assert_eq!(cache.run_at(Id::RPush, at, &args, shape).await, ":301\r\n");
+    let options = ReplyOptions { proto: Proto::Resp2, port: Port::Client, room: 64 };
+
+    assert_eq!(cache.run_at(Id::RPush, slot, Db::default(), &args, options).await, ":301\r\n");
     let has = |node: &Shared| node.store.lock(slot).find(slot, b"\0q")?.record().to_record();
     assert!(has(&replica) == has(&shared), "the copies differ");
 }

@@ -73,6 +73,15 @@ impl<'a> CommandCall<'a> {
     }
 }
 
+/// The settings of a connection that a command without a pipeline needs for its reply.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cluster) struct ReplyOptions {
+    pub(in crate::cluster) proto: Proto,
+    pub(in crate::cluster) port: Port,
+    /// The greatest length of the reply, in bytes.
+    pub(in crate::cluster) room: usize,
+}
+
 /// How a command is started: scripts over many slots run any command, and are given the way.
 pub(in crate::cluster) type Start = fn(&Cache, &CommandCall<'_>, &mut Vec<u8>) -> Started;
 

@@ -7,15 +7,15 @@ use crate::cluster::fault_injection::Rule;
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::primary::execute::{Executed, Operation};
 use crate::cluster::transient_memory::CROWDED;
-use crate::cluster::{Cache, CommandCall, Port, Started};
+use crate::cluster::{Cache, CommandCall, Started};
 use crate::command::Id;
 use crate::limits::LANE_PAYLOAD_MAX;
 use crate::peer::wire::message::Run;
-use crate::resp::{Proto, errors};
+use crate::resp::errors;
 use crate::runtime::tasks::BoxFuture;
 use crate::types::{Db, Slot};
 
-use super::call::run_of;
+use super::call::{ReplyOptions, run_of};
 use super::ordering::{Before, Route, Turn};
 use super::route::Target;
 
@@ -109,9 +109,10 @@ impl Cache {
     pub(in crate::cluster) async fn run_at(
         &self,
         id: Id,
-        (slot, db): (Slot, Db),
+        slot: Slot,
+        db: Db,
         args: &[Bytes],
-        shape: (Proto, Port, usize),
+        options: ReplyOptions,
     ) -> Bytes {
         let start = |cache: &Self, call: &CommandCall<'_>, out: &mut Vec<u8>| {
             if !cache.shared.workspace.has_room(args_len(call.args)) {
@@ -119,6 +120,6 @@ impl Cache {
             }
             cache.route_operation(call, run_of(call, slot), out)
         };
-        self.run_alone((id.row(), db), args, shape, start).await
+        self.run_alone(id.row(), db, args, options, start).await
     }
 }

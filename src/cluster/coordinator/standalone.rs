@@ -4,18 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::{Cache, CommandCall, Port, Started};
+use crate::cluster::coordinator::call::ReplyOptions;
+use crate::cluster::{Cache, CommandCall, Started};
 use crate::command::Row;
-use crate::resp::Proto;
 use crate::types::Db;
 
 impl Cache {
     /// Runs a command that follows no other of its connection, from its `start` to its reply.
     pub(in crate::cluster) async fn run_alone(
         &self,
-        (row, db): (&'static Row, Db),
+        row: &'static Row,
+        db: Db,
         args: &[Bytes],
-        (proto, port, room): (Proto, Port, usize),
+        ReplyOptions { proto, port, room }: ReplyOptions,
         start: impl FnOnce(&Self, &CommandCall<'_>, &mut Vec<u8>) -> Started,
     ) -> Bytes {
         let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();

@@ -38,7 +38,8 @@ impl Cache {
     /// where the walk over all entries goes on: a slot, and a hash in it.
     pub(in crate::cluster) async fn drop_ended_fields(&self, walk: &mut (u16, u64)) {
         let shared = &self.shared;
-        *walk = shared.find_timed_hashes(*walk);
+        let (slot, from) = *walk;
+        *walk = shared.find_timed_hashes(slot, from);
         let now = shared.clock.wall();
         for _ in 0..AT_ONCE {
             let Some(key) = shared.ends.take(now) else { return };
@@ -87,7 +88,7 @@ impl Cache {
 impl Shared {
     /// Goes on with the walk over all entries, and notes hashes of which fields end. Gives where it
     /// has come to.
-    fn find_timed_hashes(&self, (mut slot, mut from): (u16, u64)) -> (u16, u64) {
+    fn find_timed_hashes(&self, mut slot: u16, mut from: u64) -> (u16, u64) {
         let ([mut entries, slots], now) = (WALKED, self.clock.wall());
         for _ in 0..slots {
             let Some(at) = Slot::new(slot).filter(|_| entries > 0) else { break };

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use crate::cluster::coordinator::call::{error_reply, null_reply};
+use crate::cluster::coordinator::call::{ReplyOptions, error_reply, null_reply};
 use crate::cluster::coordinator::merge::Merged;
 use crate::cluster::coordinator::split::Parts;
 use crate::cluster::script::is_wide;
@@ -164,8 +164,8 @@ impl Execution {
             match command {
                 Queued::Command { row, db, mut args } if row.runs == Runs::Script => {
                     self.answers.push(Answer::Missing);
-                    match self.cache.spell_out((row, &mut args), &mut spelled).await {
-                        Ok(row) => self.part(slot).put((row, db), (place, Vec::new()), args),
+                    match self.cache.spell_out(row, &mut args, &mut spelled).await {
+                        Ok(row) => self.part(slot).put(row, db, place, Vec::new(), args),
                         Err(error) => self.answer(place, &[], error_reply(self.proto, error)),
                     }
                 }
@@ -234,7 +234,7 @@ impl Execution {
         };
         if are_equal(slots.iter().copied()) {
             self.answers.push(Answer::Missing);
-            return self.part(slot).put((row, db), (place, Vec::new()), args);
+            return self.part(slot).put(row, db, place, Vec::new(), args);
         }
         let Runs::FanOut(merge) = row.runs else {
             return self.answers.push(Answer::There(error_reply(self.proto, errors::CROSSSLOT)));
@@ -244,7 +244,7 @@ impl Execution {
         let mut parts = Parts::of(row, &args);
         while let Some(part) = parts.next(|at| args.get(at).copied().unwrap_or_default()) {
             let own = part.args.into_iter().map(Bytes::copy_from_slice).collect();
-            self.part(part.slot).put((row, db), (place, part.places), own);
+            self.part(part.slot).put(row, db, place, part.places, own);
         }
     }
 
@@ -344,8 +344,8 @@ impl Execution {
     }
 
     async fn run_part(&self, slot: Slot, args: &[Bytes], room: usize) -> Ran {
-        let shape = (self.proto, self.port, room);
-        let reply = self.cache.run_at(Id::Exec, (slot, Db::default()), args, shape).await;
+        let options = ReplyOptions { proto: self.proto, port: self.port, room };
+        let reply = self.cache.run_at(Id::Exec, slot, Db::default(), args, options).await;
         if is_null(&reply) {
             return Ran::Changed;
         }
@@ -355,7 +355,13 @@ impl Execution {
     /// Runs a command over the whole keyspace.
     async fn run_wide(&self, row: &'static Row, db: Db, args: &[Bytes]) -> Bytes {
         self.cache
-            .run_alone((row, db), args, (self.proto, self.port, self.room), Cache::start)
+            .run_alone(
+                row,
+                db,
+                args,
+                ReplyOptions { proto: self.proto, port: self.port, room: self.room },
+                Cache::start,
+            )
             .await
     }
 
@@ -403,9 +409,9 @@ fn keys_read(commands: &[Queued]) -> Option<KeysBySlot> {
 }
 
 impl Part {
-    fn put(&mut self, (row, db): (&Row, Db), place: (usize, Vec<usize>), args: Vec<Bytes>) {
+    fn put(&mut self, row: &Row, db: Db, place: usize, values: Vec<usize>, args: Vec<Bytes>) {
         transaction::put(&mut self.args, row, db, args.into_iter());
-        self.places.push(place);
+        self.places.push((place, values));
     }
 }
 

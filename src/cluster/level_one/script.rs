@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::{Start, error_reply};
+use crate::cluster::coordinator::call::{ReplyOptions, Start, error_reply};
 use crate::cluster::coordinator::owned_call::Owned;
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::script::{
@@ -122,12 +122,15 @@ impl Cache {
             let (there, script) = (Arc::clone(shared), Arc::clone(&owned));
             let run = shared.scripts.thread.run("script", async move {
                 let line = Line { steps: asks, replies };
-                (there.run_again(&script, (&steps, line), limits, left, seed), steps)
+                (
+                    there.run_again(&script, Replay { steps: &steps, line }, limits, left, seed),
+                    steps,
+                )
             });
             let serve = async {
                 let (answers, mut new) = (answers, Vec::new());
                 while let Some(mut step) = asked.recv().await {
-                    step.reply = self.run_step((&owned, start), &step, &mut looked, left).await?;
+                    step.reply = self.run_step(&owned, start, &step, &mut looked, left).await?;
                     let _it_may_have_stopped_waiting = answers.try_send(step.reply.clone());
                     left = left.saturating_sub(step.bytes());
                     new.push(step);
@@ -173,7 +176,8 @@ impl Cache {
     /// before it wrote: nothing was written.
     async fn run_step(
         &self,
-        (script, start): (&Owned, Start),
+        script: &Owned,
+        start: Start,
         step: &Step,
         looked: &mut Looked,
         room: usize,
@@ -186,7 +190,7 @@ impl Cache {
         let slot = slots.next().filter(|slot| slots.all(|other| other == *slot));
         let is_at_slots = matches!(step.row.runs, Runs::Slot | Runs::FanOut(_));
         let slot = slot.filter(|_| is_at_slots && !looked.has_written);
-        let shape = (step.proto, script.port, room);
+        let options = ReplyOptions { proto: step.proto, port: script.port, room };
         let mut args = transaction::begin();
         if step.row.is_write() && !looked.has_written {
             for (other, watched) in &looked.of_slots {
@@ -194,8 +198,8 @@ impl Cache {
                     args = watches(watched);
                 } else {
                     // A comparison that fails counts as a change.
-                    let at = (*other, Db::default());
-                    elements(&self.run_at(Id::Exec, at, &watches(watched), shape).await)?;
+                    let args = watches(watched);
+                    elements(&self.run_at(Id::Exec, *other, Db::default(), &args, options).await)?;
                 }
             }
         }
@@ -208,13 +212,13 @@ impl Cache {
                     looked.of_slots.entry(slot_of(&key.key)).or_default().push(key);
                 }
             }
-            return Some(self.run_anywhere((script, start), step, room).await);
+            return Some(self.run_anywhere(script, start, step, room).await);
         };
         transaction::put(&mut args, step.row, step.db, step.args.iter().cloned());
         for name in names.iter().filter(|_| !step.row.is_write()) {
             transaction::put_watch(&mut args, step.db, name.clone(), None);
         }
-        let reply = self.run_at(Id::Exec, (slot, Db::default()), &args, shape).await;
+        let reply = self.run_at(Id::Exec, slot, Db::default(), &args, options).await;
         if is_null(&reply) {
             return None;
         }
@@ -235,12 +239,7 @@ impl Cache {
     }
 
     /// Runs a command of a script that is about several slots, all keys or none.
-    async fn run_anywhere(
-        &self,
-        (script, start): (&Owned, Start),
-        step: &Step,
-        room: usize,
-    ) -> Bytes {
+    async fn run_anywhere(&self, script: &Owned, start: Start, step: &Step, room: usize) -> Bytes {
         let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
         let mut out = Vec::new();
         if !matches!(step.row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes) {
@@ -258,16 +257,25 @@ impl Cache {
     }
 }
 
+/// The inputs with which a script runs again.
+struct Replay<'s> {
+    /// The commands that it has run so far.
+    steps: &'s [Step],
+    /// The channel for its further commands.
+    line: Line,
+}
+
 impl Shared {
     /// Runs a script to its reply; `None` if it came to a command whose reply it does not wait for.
     fn run_again(
         &self,
         script: &Owned,
-        (steps, line): (&[Step], Line),
+        replay: Replay<'_>,
         limits: Limits,
         left: usize,
         random_seed: u64,
     ) -> Option<Bytes> {
+        let Replay { steps, line } = replay;
         let args: Vec<&[u8]> = script.args.iter().map(|arg| &**arg).collect();
         let (Ok(Parts { keys, arguments }), Some(text)) = (Parts::of(&args), args.get(1)) else {
             return Some(error_reply(script.proto, errors::SYNTAX));

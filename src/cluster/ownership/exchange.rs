@@ -26,7 +26,7 @@ impl Shared {
                 return;
             }
         };
-        self.clocks.note(node, (aside.wall, aside.lead), (asked_at, self.clock.wall()));
+        self.clocks.note(node, aside.wall, aside.lead, asked_at, self.clock.wall());
         self.told.hear(node, aside.figures);
         self.ownership.reports.heard(node, word, view.lacks(&aside.heard));
     }

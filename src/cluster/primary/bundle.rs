@@ -60,7 +60,7 @@ impl Cache {
             store.warm(places.iter().flatten().map(KeyPlace::spot), Access::of(writes > 0));
             let now = self.shared.clock.wall();
             for (one, place) in next.iter().zip(&places) {
-                self.execute_part((number, now), one.as_ref(), place.as_ref(), &mut answering);
+                self.execute_part(number, now, one.as_ref(), place.as_ref(), &mut answering);
                 number += 1;
             }
         }
@@ -69,7 +69,8 @@ impl Cache {
 
     fn execute_part(
         &self,
-        (number, now): (usize, WallMillis),
+        number: usize,
+        now: WallMillis,
         one: Option<&(&Row, Run<'_>)>,
         place: Option<&KeyPlace>,
         answering: &mut Answering,

@@ -57,7 +57,7 @@ impl Cache {
                 SentFor::Sync => None,
             };
             have_arrived &=
-                link.regard.is_waited_for() && self.transfer(link, (slot, &key), sent_for).await;
+                link.regard.is_waited_for() && self.transfer(link, slot, &key, sent_for).await;
         }
         have_arrived
     }
@@ -82,10 +82,12 @@ impl Cache {
         }
     }
 
-    async fn transfer(&self, link: &Arc<Link>, value: (Slot, &[u8]), sent_for: SentFor) -> bool {
+    async fn transfer(&self, link: &Arc<Link>, slot: Slot, key: &[u8], sent_for: SentFor) -> bool {
         let mut next = Next::Version;
         while next != Next::Nothing {
-            let Some((awaited, behind)) = self.queue_part(link, value, next) else { return false };
+            let Some((awaited, behind)) = self.queue_part(link, slot, key, next) else {
+                return false;
+            };
             acknowledgements(std::slice::from_ref(&awaited)).await;
             if sent_for == SentFor::Sync && next != Next::Version {
                 self.pace(PART_BYTES).await;
@@ -106,7 +108,8 @@ impl Cache {
     fn queue_part(
         &self,
         link: &Arc<Link>,
-        (slot, key): (Slot, &[u8]),
+        slot: Slot,
+        key: &[u8],
         next: Next,
     ) -> Option<(Awaited, Next)> {
         let shard = self.shared.store.lock(slot);

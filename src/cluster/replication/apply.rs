@@ -47,7 +47,7 @@ impl Shared {
                     }
                 };
                 let mut items = group.items.iter();
-                self.apply((from, wall), group, &mut |outcome| {
+                self.apply(from, wall, group, &mut |outcome| {
                     let merged =
                         matches!(outcome, Applied::InSync | Applied::Gap | Applied::OutOfSync);
                     let is_record = items.next().is_some_and(|item| {
@@ -70,7 +70,8 @@ impl Shared {
     /// sees half of an operation here. Tells the outcome of each item.
     pub(in crate::cluster) fn apply(
         &self,
-        (from, wall): (NodeId, WallMillis),
+        from: NodeId,
+        wall: WallMillis,
         group: &Group<'_>,
         outcomes: &mut dyn FnMut(Applied),
     ) {

@@ -103,7 +103,7 @@ impl Cache {
             shared.note_answer(link.node, &answer);
             match answer.as_deref().map(Response::decode) {
                 Ok(Some(Response::Replicated(outcomes))) => {
-                    shared.note_outcomes(link, missed, (&message.items, &outcomes));
+                    shared.note_outcomes(link, missed, &message.items, &outcomes);
                     let (items, lacking) = link.end(message, Some(&outcomes));
                     self.send_whole(link, &message.items, lacking);
                     if outcomes.is_empty() {
@@ -209,7 +209,7 @@ fn whole<'i>(
 impl Shared {
     /// Notes what a replica said of each item; it says nothing where all is well. `missed` is how
     /// often it had missed something, or was repaired, when it was first asked.
-    fn note_outcomes(&self, link: &Link, missed: u64, (items, outcomes): (&[u8], &[Applied])) {
+    fn note_outcomes(&self, link: &Link, missed: u64, items: &[u8], outcomes: &[Applied]) {
         let (metrics, node) = (&self.metrics.cluster, link.node);
         // What a repair ends with: it may come in the same message, behind a write that was missing
         // one.
@@ -358,7 +358,7 @@ mod tests {
         primary.publish(members);
         let link = primary.replication.link(NodeId(1)).expect("a member has a link");
         let items = group(slot, &[write(8)]);
-        let note = |missed| primary.note_outcomes(&link, missed, (&items, &[Applied::Gap]));
+        let note = |missed| primary.note_outcomes(&link, missed, &items, &[Applied::Gap]);
         let changes = || link.missed().changes();
         note(changes());
         assert!(link.missed().contains(slot), "it is to be repaired");
@@ -369,7 +369,7 @@ mod tests {
         let repaired = [items, group(slot, &[Happened::Equal])].concat();
         let outcomes = [Applied::Gap, Applied::InSync];
         link.missed().clear(slot);
-        primary.note_outcomes(&link, changes(), (&repaired, &outcomes));
+        primary.note_outcomes(&link, changes(), &repaired, &outcomes);
         assert_eq!(primary.gaps(), 1, "a repair has come behind it");
     }
 }

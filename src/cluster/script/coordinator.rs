@@ -34,13 +34,13 @@ impl Cache {
         }
         if !is_by_hash(call.row) {
             self.shared.scripts.keep_text(text);
-            return self.start_text(call, (text, start), out);
+            return self.start_text(call, text, start, out);
         }
         let Some(sha) = Sha::parse(text) else {
             return call.refuse(errors::NOSCRIPT, out);
         };
         if let Some(text) = self.shared.scripts.known_text(sha) {
-            return self.start_text(call, (&text, start), out);
+            return self.start_text(call, &text, start, out);
         }
         // Another node may have heard of it before this one was there.
         let (cache, owned) = (self.clone(), Owned::of(call));
@@ -51,7 +51,7 @@ impl Cache {
             let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
             let mut out = Vec::new();
             let started =
-                cache.start_text(&owned.call(&args, &cache.shared), (&text, start), &mut out);
+                cache.start_text(&owned.call(&args, &cache.shared), &text, start, &mut out);
             cache.finish(started, out, owned.proto).await
         }))
     }
@@ -60,7 +60,8 @@ impl Cache {
     /// `spelled` before. Gives the row that runs it then.
     pub(in crate::cluster) async fn spell_out(
         &self,
-        (row, args): (&'static Row, &mut [Bytes]),
+        row: &'static Row,
+        args: &mut [Bytes],
         spelled: &mut BTreeSet<Sha>,
     ) -> Result<&'static Row, &'static str> {
         Parts::of(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;
@@ -82,7 +83,8 @@ impl Cache {
     fn start_text(
         &self,
         call: &CommandCall<'_>,
-        (text, start): (&[u8], Start),
+        text: &[u8],
+        start: Start,
         out: &mut Vec<u8>,
     ) -> Started {
         let from = out.len();

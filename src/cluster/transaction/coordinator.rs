@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::error_reply;
+use crate::cluster::coordinator::call::{ReplyOptions, error_reply};
 use crate::cluster::script::{Counted, ENDS, IS_WIDE, Limits, why};
 use crate::cluster::{Cache, Port, Turns};
 use crate::command::transaction::has_script;
@@ -405,8 +405,8 @@ impl<'c> Coordinator<'c> {
         if let Some(scan) = &scan {
             sent.extend(["count".into(), self.history.page_count(scan).to_string().into()]);
         }
-        let shape = (proto, Port::Client, room);
-        let mut reply = self.cache.run_alone((row, db), &sent, shape, Cache::start_wide).await;
+        let options = ReplyOptions { proto, port: Port::Client, room };
+        let mut reply = self.cache.run_alone(row, db, &sent, options, Cache::start_wide).await;
         // The script cannot handle these errors: it may have written, or not.
         if errors::is_outcome_unknown(&reply) {
             return Err(Interruption::Unknown("a flush of the script was not acknowledged"));

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::{error_reply, run_of};
+use crate::cluster::coordinator::call::{ReplyOptions, error_reply, run_of};
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::script::is_wide;
 use crate::cluster::transaction::Program;
@@ -141,7 +141,7 @@ impl Execution {
                 Queued::Command { row, db, mut args }
                     if row.runs == Runs::Script && !scripts_split =>
                 {
-                    match self.cache.spell_out((row, &mut args), &mut piece.spelled).await {
+                    match self.cache.spell_out(row, &mut args, &mut piece.spelled).await {
                         Ok(row) => piece.push(position, row, db, args, self.port),
                         Err(error) => self.replies[position] = error_reply(self.proto, error),
                     }
@@ -212,8 +212,8 @@ impl Execution {
 
     /// Runs a command that is part of no piece.
     async fn run_alone(&mut self, position: usize, row: &'static Row, db: Db, args: &[Bytes]) {
-        let shape = (self.proto, self.port, self.room);
-        let reply = self.cache.run_alone((row, db), args, shape, Cache::start).await;
+        let options = ReplyOptions { proto: self.proto, port: self.port, room: self.room };
+        let reply = self.cache.run_alone(row, db, args, options, Cache::start).await;
         self.room = self.room.saturating_sub(reply.len());
         self.replies[position] = self.error_of_part(reply);
     }

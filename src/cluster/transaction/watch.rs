@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::error_reply;
+use crate::cluster::coordinator::call::{ReplyOptions, error_reply};
 use crate::cluster::{Cache, Port};
 use crate::command::{Id, Seen, transaction};
 use crate::limits::READ_AHEAD_MAX;
@@ -39,8 +39,15 @@ impl Cache {
             let mut watched = Vec::with_capacity(names.len());
             for key in names {
                 let args = [Bytes::from_static(b"watch"), key.clone()];
-                let reply =
-                    cache.run_at(Id::Watch, (slot_of(&key), db), &args, (proto, port, 0)).await;
+                let reply = cache
+                    .run_at(
+                        Id::Watch,
+                        slot_of(&key),
+                        db,
+                        &args,
+                        ReplyOptions { proto, port, room: 0 },
+                    )
+                    .await;
                 watched.push(Watched { db, seen: Seen::from_reply(&reply).ok_or(reply)?, key });
                 if watched.len().is_multiple_of(READ_AHEAD_MAX) {
                     // Own keys are answered at once: others of this thread have their turn.

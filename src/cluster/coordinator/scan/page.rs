@@ -60,6 +60,14 @@ impl From<KeysPage<'_>> for Page {
     }
 }
 
+/// The place at which a scan continues.
+#[derive(Clone, Copy)]
+struct ScanPosition {
+    slot: Slot,
+    /// The first key hash to visit.
+    from: u64,
+}
+
 impl Shared {
     /// Answers a peer that asks for keys.
     pub(in crate::cluster) fn serve_keys(self: &Arc<Self>, request: &[u8]) -> Served {
@@ -96,7 +104,14 @@ impl Shared {
                     page.next = Some((slot, from));
                     return page;
                 }
-                next = look(&self.store, asked, (slot, from), now, &mut page, &mut cost);
+                next = look(
+                    &self.store,
+                    asked,
+                    ScanPosition { slot, from },
+                    now,
+                    &mut page,
+                    &mut cost,
+                );
             }
         }
         page
@@ -133,11 +148,12 @@ const fn serves(header: &SlotHeader, asked: &KeysAsked<'_>) -> bool {
 fn look(
     store: &Store,
     asked: &KeysAsked<'_>,
-    (slot, from): (Slot, u64),
+    position: ScanPosition,
     now: WallMillis,
     page: &mut Page,
     cost: &mut usize,
 ) -> Option<u64> {
+    let ScanPosition { slot, from } = position;
     *cost += 1;
     let NamesAsked { look_at, pattern: Raw(pattern), kind } = asked.names?;
     let shard = store.lock(slot);

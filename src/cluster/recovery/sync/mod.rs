@@ -216,9 +216,9 @@ impl Cache {
             };
             (part, term, losses, link)
         };
-        let has_arrived = sender.walk(&link, (slot, part), term).await?;
+        let has_arrived = sender.walk(&link, slot, part, term).await?;
         let asks_again = !has_arrived || matches!(part, Part::Since(_));
-        if !asks_again && let Some(end) = self.close_slot(link, (slot, part), term, losses) {
+        if !asks_again && let Some(end) = self.close_slot(link, slot, part, term, losses) {
             sender.ends.push(end);
         } else {
             sender.put(&declined(slot, term));
@@ -231,7 +231,8 @@ impl Cache {
     fn close_slot(
         &self,
         link: Arc<Link>,
-        (slot, part): (Slot, Part),
+        slot: Slot,
+        part: Part,
         term: Term,
         losses: u64,
     ) -> Option<BoxFuture<'static, Group>> {
@@ -240,7 +241,7 @@ impl Cache {
         let mut shard = shared.store.lock(slot);
         let as_of = shard.clock_mut().last(wall);
         let header = shard.header_mut(slot);
-        if !shared.is_source(header, (slot, term), target) || link.losses() != losses {
+        if !shared.is_source(header, slot, term, target) || link.losses() != losses {
             return None;
         }
         if let Part::Repaired(until) = part {
@@ -259,7 +260,7 @@ impl Cache {
         let shared = Arc::clone(shared);
         Some(Box::pin(async move {
             let is_synced = link.drain(&ends, drops).await
-                && shared.is_source(shared.store.lock(slot).header(slot), (slot, term), target);
+                && shared.is_source(shared.store.lock(slot).header(slot), slot, term, target);
             if is_synced { synced } else { declined(slot, term) }
         }))
     }
@@ -326,14 +327,19 @@ impl<'a> Sender<'a> {
     async fn walk(
         &mut self,
         link: &Arc<Link>,
-        (slot, part): (Slot, Part),
+        slot: Slot,
+        part: Part,
         term: Term,
     ) -> Result<bool, CallError> {
         let (mut from, mut large) = ((part != Part::Nothing).then_some(0), Vec::new());
         while let Some(hash) = from {
             self.is_about_to_read();
-            from =
-                self.cache.shared.walk_step((slot, hash, part), term, &mut self.buffer, &mut large);
+            from = self.cache.shared.walk_step(
+                WalkPosition { slot, from: hash, part },
+                term,
+                &mut self.buffer,
+                &mut large,
+            );
             self.end_step().await?;
         }
         if !large.is_empty() {
@@ -381,10 +387,19 @@ impl<'a> Sender<'a> {
     }
 }
 
+/// The place at which the walk over a slot continues.
+#[derive(Clone, Copy)]
+struct WalkPosition {
+    slot: Slot,
+    /// The first key hash to visit.
+    from: u64,
+    part: Part,
+}
+
 impl Shared {
     /// Whether this node still sends `target` the slot's writes, under that term. The target may
     /// have said meanwhile, of an older copy, that it has none. Then it was sent nothing since.
-    fn is_source(&self, header: &SlotHeader, (slot, term): (Slot, Term), target: NodeId) -> bool {
+    fn is_source(&self, header: &SlotHeader, slot: Slot, term: Term, target: NodeId) -> bool {
         let follows =
             header.followers.contains(&target) || self.view.load().placement.holds(target, slot);
         follows && header.copy.is_primary() && header.copy.term() == term
@@ -419,7 +434,7 @@ impl Shared {
     /// the keys.
     fn walk_step(
         &self,
-        (slot, from, part): (Slot, u64, Part),
+        WalkPosition { slot, from, part }: WalkPosition,
         term: Term,
         buffer: &mut Vec<u8>,
         large: &mut Vec<Vec<u8>>,
@@ -463,7 +478,7 @@ impl Shared {
             }
             keys += u64::from(matches!(happened, Happened::Record(_)));
             let mut outcome = Applied::InSync;
-            self.apply((source, self.clock.wall()), &group, &mut |applied| outcome = applied);
+            self.apply(source, self.clock.wall(), &group, &mut |applied| outcome = applied);
             let is_synced = match (happened, outcome) {
                 (Happened::Declined, _) => false,
                 (_, Applied::Deposed { term, primary }) => {
