@@ -109,7 +109,9 @@ impl Fence {
 
     /// A thread that set a fence has dropped all roles.
     fn has_dropped(&self) {
-        lock(&self.state).dropping -= 1;
+        let mut state = lock(&self.state);
+        debug_assert!(state.dropping > 0, "each fence drops its roles once");
+        state.dropping -= 1;
     }
 
     /// The number of the last fence, once its roles are dropped.
@@ -121,6 +123,7 @@ impl Fence {
     /// Ends the fence of that number; `false` if there was another meanwhile.
     pub(super) fn lift(&self, count: u64) -> bool {
         let mut state = lock(&self.state);
+        debug_assert!(count <= state.count, "the number of fences only grows");
         let is_last = state.count == count;
         if is_last {
             state.reason = None;
@@ -191,6 +194,7 @@ impl Shared {
                 self.ownership.hints.clear_if(slot, self.options.me);
                 dropped += 1;
             }
+            debug_assert!(!header.copy.is_primary(), "a fence leaves no primary role");
         });
         self.ownership.fence.has_dropped();
         // A write that was queued under a role is in its queue by the time the role is dropped.

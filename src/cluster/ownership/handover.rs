@@ -104,6 +104,7 @@ impl Shared {
             if !header.copy.hand_over(asker) {
                 continue;
             }
+            debug_assert!(!header.copy.is_primary(), "the role ends before it is handed over");
             let (term, watermarks) = (header.copy.term(), header.watermarks.to_vec());
             let followers = followers(view, slot, &header.followers, asker);
             drop(shard);

@@ -62,6 +62,7 @@ impl Shared {
                 return;
             }
             header.copy.follow(term, primary.map(|hint| hint.node), None);
+            debug_assert!(!header.copy.is_primary(), "a higher term ends the role");
         }
         if let Some(hint) = primary {
             self.ownership.hints.set(slot, hint.node, hint.term);

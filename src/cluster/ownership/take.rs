@@ -28,7 +28,11 @@ impl Shared {
         let mut shard = self.store.lock(slot);
         let header = shard.header_mut(slot);
         let (me, newest) = (self.options.me, header.newest_term());
+        let previous = header.copy.term();
         if !self.ownership.is_fenced_since(attempt) && header.copy.take(me, newest, attempt.since) {
+            // The counter saturates, so it need not grow.
+            debug_assert!(header.copy.term().counter >= previous.counter, "terms only grow");
+            debug_assert_eq!(header.copy.term().node, me.tag(), "a primary has its own term");
             // Nobody has told what happened to its keys before.
             self.events.note_taken(slot, self.wall());
             self.announce_term(&shard, slot, &mut attempt.to_drive);
@@ -38,6 +42,7 @@ impl Shared {
 
     /// Tells the replicas of a slot, and this node's routes, the term that it has begun.
     fn announce_term(&self, shard: &Shard, slot: Slot, to_drive: &mut ToDrive) {
+        debug_assert!(shard.header(slot).copy.is_primary(), "only a primary announces a term");
         let group = Group::of_primary(slot, shard.header(slot), Happened::Primary);
         self.queue(&self.view.load(), shard, slot, &group, to_drive);
         self.ownership.hints.set(slot, self.options.me, shard.header(slot).copy.term().counter);

@@ -165,6 +165,7 @@ impl Shared {
         to_drive: &mut ToDrive,
     ) -> Executed {
         items.map_or(Executed::Done, |items| {
+            debug_assert!(shard.header(slot).copy.is_in_sync(), "only a copy in sync takes writes");
             self.metrics.store.writes_client.increment(1);
             let awaited = self.queue_write(view, shard, slot, &items, to_drive);
             awaited.map_or(Executed::Done, Executed::Waiting)

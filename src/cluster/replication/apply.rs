@@ -106,7 +106,9 @@ impl Shared {
         let is_mended = !is_write || matches!(item.happened, Happened::Synced { .. });
         // A write is numbered itself; other things tell how many there were.
         let before = number.map(|number| number.wrapping_sub(u32::from(!is_mended)));
+        let previous = header.copy.term();
         let lost = header.copy.follow(item.term, Some(from), before);
+        debug_assert!(header.copy.term() >= previous, "terms only grow");
         let has_gap = number.is_some_and(|number| header.copy.note_write(number)) && !is_mended;
         let applied = match (header.copy.is_in_sync(), has_gap) {
             (true, false) => Applied::InSync,

@@ -191,6 +191,8 @@ impl State {
 
     fn decide(&mut self, verdict: Verdict) {
         if self.verdict.is_none() {
+            debug_assert!(verdict != Verdict::Enough || self.needed == 0, "a write lacks acks");
+            debug_assert!(verdict != Verdict::Short || self.waiting == 0, "a replica may answer");
             self.verdict = Some(verdict);
             if let Some(waker) = self.waker.take() {
                 waker.wake();

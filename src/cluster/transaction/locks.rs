@@ -194,6 +194,10 @@ impl<W> SlotLocks<W> {
     /// Returns the next waiter to execute, or ends the drain. `blocked` is the previous waiter if
     /// it has to wait longer.
     pub(super) fn continue_drain(&mut self, blocked: Option<W>) -> Option<W> {
+        debug_assert!(
+            self.drainer.is_none_or(|thread| thread == std::thread::current().id()),
+            "one thread drains a queue at a time"
+        );
         let has_changed = std::mem::take(&mut self.has_changed);
         let next = match blocked {
             Some(waiter) if !has_changed => {
@@ -230,6 +234,10 @@ impl Shared {
             locks.release_all();
         }
         let result = access(locks);
+        debug_assert!(
+            header.copy.is_primary() || !locks.has_leases(),
+            "only a primary grants locks"
+        );
         header.has_locks = !locks.is_unused();
         if !header.has_locks {
             slots.remove(&slot);
