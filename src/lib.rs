@@ -62,8 +62,8 @@
 //! | [`KeyEvents`] | a stream of changes to keys |
 //! | [`Error`], [`Outcome`] | why a call failed, and whether it is safe to retry |
 //!
-//! The API consists of the crate root and the modules that are listed in this documentation. The
-//! hidden modules exist for the program and the tests, and may change with any release.
+//! The API consists of the crate root and the types that are reachable from it. Other items
+//! exist for the program and the tests, and may change with any release.
 //!
 //! # Modules
 //!

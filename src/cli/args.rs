@@ -123,7 +123,7 @@ pub(super) enum Verb {
     #[command(after_help = "Keys: q, Escape or Ctrl-C end it.")]
     Top,
     #[command(flatten)]
-    InspectVerb(InspectVerb),
+    Inspect(InspectVerb),
     #[command(flatten)]
     Data(Data),
     /// Leave the cluster permanently and stop the node

@@ -58,10 +58,10 @@ fn verdict(verdict: Field<'_>, output: Output) -> String {
 /// Runs one of the other inspection verbs.
 pub(super) async fn run(
     admin_client: &AdminClient,
-    inspect_verb: &InspectVerb,
+    verb: &InspectVerb,
     output: Output,
 ) -> Result<(), Failure> {
-    let watch = match inspect_verb {
+    let watch = match verb {
         InspectVerb::Members { watch }
         | InspectVerb::Ring { watch, verb: _ }
         | InspectVerb::Slots { watch, all: _ }
@@ -71,10 +71,10 @@ pub(super) async fn run(
     };
     let mut last = None;
     if !watch.watch {
-        return output.page(&page(admin_client, inspect_verb, output, &mut last).await?);
+        return output.page(&page(admin_client, verb, output, &mut last).await?);
     }
     loop {
-        output.redraw("", &page(admin_client, inspect_verb, output, &mut last).await?)?;
+        output.redraw("", &page(admin_client, verb, output, &mut last).await?)?;
         tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
@@ -103,12 +103,12 @@ pub(super) fn facts_page(json: Value) -> Page {
 /// Returns the page of a verb. `last` holds the previous sample of the counters, for rates.
 async fn page(
     admin_client: &AdminClient,
-    inspect_verb: &InspectVerb,
+    verb: &InspectVerb,
     output: Output,
     last: &mut Option<(Stats, Instant)>,
 ) -> Result<Page, Failure> {
     let summarize = output.format == Format::Table;
-    Ok(match inspect_verb {
+    Ok(match verb {
         InspectVerb::Members { .. } => members_page(admin_client.get("/v1/members").await?),
         InspectVerb::Ring { verb: None, .. } => ring_page(admin_client.get("/v1/ring").await?),
         InspectVerb::Ring { verb: Some(RingVerb::Locate { key }), .. } => {

@@ -97,8 +97,8 @@ fn dispatch(args: Args) -> Result<(), Failure> {
                 None => inspect::status(&AdminClient::for_query(&common)?, watch, output).await,
             },
             Verb::Top => top::top(&AdminClient::for_query(&common)?, output).await,
-            Verb::InspectVerb(inspect_verb) => {
-                inspect::run(&AdminClient::for_query(&common)?, &inspect_verb, output).await
+            Verb::Inspect(verb) => {
+                inspect::run(&AdminClient::for_query(&common)?, &verb, output).await
             }
             Verb::Data(data) => data::data(&AdminClient::for_query(&common)?, &data, output).await,
             Verb::Leave { timeout, force } => {
