@@ -239,8 +239,7 @@ fn run(store: &Store, of: Slot, model: &mut Model, step: &Step) {
             let version = stamped(*clock);
             let record =
                 if *deletes { tombstone(&key, version) } else { value(&key, version, *expires_at) };
-            let expected = model.merge(record.clone());
-            assert_eq!(shard.merge(of, record.as_ref()), expected);
+            assert_eq!(shard.merge(of, record.as_ref()), model.merge(record.clone()));
         }
         Step::Remove { key, up_to } => {
             let key = small_key(*key);
