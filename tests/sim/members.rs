@@ -44,10 +44,10 @@ pub(crate) async fn change(
         let words: Vec<&str> = words.into_iter().chain(names.iter().map(String::as_str)).collect();
         match (CommandOutcome::from_reply(&client.run(&words).await), is_full) {
             (CommandOutcome::Done(_), false) | (CommandOutcome::NotExecuted, true) => {
-                present.extend(numbers)
+                present.extend(numbers);
             }
             (CommandOutcome::Done(_), true) | (CommandOutcome::NotExecuted, false) => {
-                absent.extend(numbers)
+                absent.extend(numbers);
             }
             (CommandOutcome::Unknown | CommandOutcome::Refused, _) => {}
         }

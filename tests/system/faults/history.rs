@@ -223,7 +223,7 @@ impl History {
             Operation::Delete(key) => self.record_value(key, None, outcome),
             Operation::Increment(number, key) => match outcome {
                 CommandOutcome::Done(raised) => {
-                    self.counters[*number].raised(key, raised, findings)
+                    self.counters[*number].raised(key, raised, findings);
                 }
                 CommandOutcome::Unknown => self.counters[*number].unknown += 1,
                 CommandOutcome::NotExecuted | CommandOutcome::Refused => {}
