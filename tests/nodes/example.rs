@@ -1,4 +1,4 @@
-//! The worked example of the manual, as it stands there, while a node of its cluster is killed.
+//! Runs the example programs of the manual's clients page, and kills a node meanwhile.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
@@ -10,18 +10,18 @@ use std::time::Duration;
 use crate::support::skip::skip;
 use crate::support::{Cluster, free_port, now, wait_for};
 
-const PAGE: &str = include_str!("../../src/manual/example.md");
-/// Where Debian has the packages of Node.
+const PAGE: &str = include_str!("../../src/manual/clients.md");
+/// The folder of Debian's Node.js packages.
 const NODE_PACKAGES: &str = "/usr/share/nodejs";
 
-/// The program that stands in the manual in this language.
+/// Returns the page's first code block in `language`.
 fn program(language: &str) -> &'static str {
     let (_, rest) = PAGE.split_once(&format!("```{language}\n")).unwrap();
     rest.split_once("```").unwrap().0
 }
 
-/// What a service answers, and how long that takes.
-fn ask(port: u16) -> Option<(String, Duration)> {
+/// Requests a user from the service. Returns the response body and the latency.
+fn request_user(port: u16) -> Option<(String, Duration)> {
     let began = now();
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(20))).ok()?;
@@ -32,7 +32,7 @@ fn ask(port: u16) -> Option<(String, Duration)> {
     Some((body.to_owned(), now() - began))
 }
 
-/// Ends a service with the test.
+/// A service process, which is killed on drop.
 struct Service(Child);
 
 impl Drop for Service {
@@ -42,14 +42,15 @@ impl Drop for Service {
     }
 }
 
-fn runs_through_a_death(mut command: Command, can_run: &[&str]) {
-    let checked = Command::new(can_run[0])
-        .args(&can_run[1..])
+/// Checks that the service keeps answering after its node is killed. Skips if `probe` fails.
+fn assert_survives_node_death(mut command: Command, probe: &[&str]) {
+    let checked = Command::new(probe[0])
+        .args(&probe[1..])
         .env("NODE_PATH", NODE_PACKAGES)
         .stderr(Stdio::null())
         .status();
     if !checked.is_ok_and(|status| status.success()) {
-        skip(&format!("{} or its package redis is not installed", can_run[0]));
+        skip(&format!("{} or its package redis is not installed", probe[0]));
         return;
     }
     let mut cluster = Cluster::started(3, &[]);
@@ -58,30 +59,30 @@ fn runs_through_a_death(mut command: Command, can_run: &[&str]) {
     let port = free_port();
     command.env("NODES", nodes.join(",")).env("PORT", port.to_string());
     let _service = Service(command.env("NODE_PATH", NODE_PACKAGES).spawn().unwrap());
-    let (first, slow) = wait_for("the service answers", || ask(port));
+    let (first, slow) = wait_for("the service answers", || request_user(port));
     assert!(
         first.contains("\"name\": \"user 7\"") || first.contains("\"name\":\"user 7\""),
         "{first}"
     );
     assert!(slow >= Duration::from_secs(1), "it comes from the slow source");
-    let keys = |cluster: &Cluster| cluster.client(2).run(&["GET", "user:7"]).text();
-    assert_eq!(keys(&cluster).as_ref(), Some(&first), "another node has it");
+    let cached = |cluster: &Cluster| cluster.client(2).run(&["GET", "user:7"]).text();
+    assert_eq!(cached(&cluster).as_ref(), Some(&first), "another node has it");
     cluster.nodes[0].kill();
-    let (second, _) = ask(port).unwrap();
+    let (second, _) = request_user(port).unwrap();
     assert_eq!(second, first);
-    assert_eq!(keys(&cluster).as_ref(), Some(&first));
+    assert_eq!(cached(&cluster).as_ref(), Some(&first));
 }
 
 #[test]
-fn the_service_in_python_goes_on_when_a_node_dies() {
+fn the_python_service_survives_the_death_of_a_node() {
     let mut command = Command::new("/usr/bin/python3");
     command.args(["-c", program("python")]).stderr(Stdio::null());
-    runs_through_a_death(command, &["/usr/bin/python3", "-c", "import redis"]);
+    assert_survives_node_death(command, &["/usr/bin/python3", "-c", "import redis"]);
 }
 
 #[test]
-fn the_service_in_node_goes_on_when_a_node_dies() {
+fn the_javascript_service_survives_the_death_of_a_node() {
     let mut command = Command::new("node");
     command.args(["-e", program("javascript")]);
-    runs_through_a_death(command, &["node", "-e", "require('redis')"]);
+    assert_survives_node_death(command, &["node", "-e", "require('redis')"]);
 }
