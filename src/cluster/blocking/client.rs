@@ -1,12 +1,12 @@
-//! Commands that wait until there is something for them to take, as their coordinator sees them.
+//! The coordinator's side of blocking commands.
 //!
-//! Such a command runs like any other, and takes what is there. If there is nothing it takes a
-//! place among those who wait at the primary of its keys (`waits`), and runs again when it is
-//! called. So only a client that is there takes anything. A primary that moves or dies costs a
-//! client its call, and never its place: that goes by the time at which the command came.
+//! A blocking command first runs like any other. If it finds no data, it joins the wait queues at
+//! the primary of its keys (`queues`), and runs again when it is woken. So only a client that is
+//! still connected ever takes an item. If the primary moves or dies, the client has to join again
+//! but keeps its position, which depends on the command's arrival time.
 //!
-//! On the client port the keys may lie in several slots. Then the command runs for one after the
-//! other, and waits at all. Of streams it gives what all of them have.
+//! On the client port the keys may be in several slots. The command then tries one key after the
+//! other, and waits at all their slots. A stream read returns the entries of all its streams.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,32 +34,40 @@ use crate::types::{BodyRef, Instant, Key, Kind, NodeId, Slot};
 
 use super::queues::{Called, Waiting, Wanted};
 
-/// How long a primary lets another node wait before it answers that there is nothing.
+/// How long a primary holds a peer's wait request before it answers that there is no data.
+// RENAME AWAITED LONG_POLL_TIMEOUT
 const AWAITED: Duration = Duration::from_secs(2);
 /// The pause before another try, before a primary is looked for again that was not found, and
 /// before one is asked again at which too many wait.
 const PAUSES: [Duration; 3] =
     [Duration::from_millis(2), Duration::from_millis(50), Duration::from_secs(1)];
 
-/// A command that waits.
+/// A blocking command in progress.
+// RENAME Blocked BlockingCommand
 struct Blocked {
     cache: Cache,
     command: Owned,
     kind: Kind,
     ticket: Ticket,
+    // RENAME until deadline
     until: Option<Instant>,
 }
 
-/// What became of somebody who wants to wait at this node.
+/// The result of trying to join the wait queues at this node.
+// RENAME Joined JoinResult
 enum Joined {
+    // RENAME Waits Queued
     Waits(Waiting),
-    /// There is nothing to wait for.
+    /// There is no need to wait.
+    // RENAME Called Ready
     Called(Called),
-    /// Too many wait.
+    /// Too many clients are waiting.
+    // RENAME Crowded Full
     Crowded,
 }
 
-/// Tells a primary that somebody does not wait there any more.
+/// A guard that cancels a wait at a remote primary if it is dropped before the answer.
+// RENAME Afar RemoteWaitGuard
 struct Afar<'b> {
     blocked: &'b Blocked,
     node: NodeId,
@@ -69,6 +77,7 @@ struct Afar<'b> {
 
 impl Cache {
     /// Starts a command that waits for a value of this type.
+    // RENAME start_waiting start_blocking
     pub(in crate::cluster) fn start_waiting(
         &self,
         call: &CommandCall<'_>,
@@ -85,7 +94,7 @@ impl Cache {
         };
         let (call, from, mut first) = (CommandCall { bundles: None, ..*call }, out.len(), None);
         let is_over = until.is_some_and(|until| until <= shared.clock.now());
-        // What is the last id now is not the last one later.
+        // The last id of a stream changes, so it must be resolved before the first attempt.
         let is_about_last = !is_over && !blocking::last_ids(call.row, call.args).is_empty();
         if !is_split(&call) && !is_about_last {
             match self.resolve_slot(&call, out) {
@@ -104,7 +113,7 @@ impl Cache {
         Started::Waiting(Box::pin(blocked.run(first)))
     }
 
-    /// Lets a client of another node wait, or go.
+    /// Serves a peer's request to start or cancel the wait of one of its clients.
     pub(in crate::cluster) fn serve_waiting(&self, request: &Request<'_>) -> Served {
         let unsupported = Served::Now(Response::Unsupported.encode());
         let asked = match request {
@@ -117,7 +126,7 @@ impl Cache {
         };
         let Some(kind) = Kind::numbered(asked.kind) else { return unsupported };
         let keys: Vec<_> = asked.keys.iter().copied().zip(asked.marks.iter().copied()).collect();
-        // At once: it may leave with the next request.
+        // Join before returning: the next request may cancel the wait.
         let joined = self.shared.join(asked.ticket, asked.slot, kind, &keys);
         let (shared, slot) = (Arc::clone(&self.shared), asked.slot);
         Served::Later(Box::pin(async move { shared.wait(slot, joined, Some(AWAITED)).await }))
@@ -125,8 +134,9 @@ impl Cache {
 }
 
 impl Shared {
-    /// Answers when there is something to take, or this node is not the primary. If it is to answer
-    /// within a time it may say that there is nothing yet.
+    /// Waits until there is data or this node is no longer the primary, and returns the response.
+    /// After `timeout` it answers that there is no data yet.
+    // RENAME within_time timeout
     async fn wait(&self, slot: Slot, joined: Joined, within_time: Option<Duration>) -> Bytes {
         let called = match joined {
             Joined::Waits(mut waiting) => match within_time {
@@ -144,8 +154,7 @@ impl Shared {
         response.encode()
     }
 
-    /// Gives somebody a place among those who wait, if there is nothing to take under these keys
-    /// with their marks.
+    /// Queues a waiter, unless one of the keys already has data for its mark.
     fn join(&self, ticket: Ticket, slot: Slot, kind: Kind, keys: &[(&[u8], &[u8])]) -> Joined {
         let most = if ticket.node == self.options.me { WAITING_MAX } else { WAITING_AFAR_MAX };
         let now = self.clock.wall();
@@ -162,18 +171,19 @@ impl Shared {
             return Joined::Called(Called::ToTake);
         }
         let wanted = Wanted::new(slot, kind, keys.iter().copied());
-        // Under the lock of the shard: nothing is written between the look and this.
+        // The shard is still locked, so no write can come between the check and the join.
         self.waits.join(ticket, wanted, most).map_or(Joined::Crowded, Joined::Waits)
     }
 }
 
 impl Blocked {
-    /// Waits, and gives the reply.
+    /// Blocks until the command has a result, and returns the reply.
     async fn run(mut self, mut first: Option<BoxFuture<'static, Bytes>>) -> Bytes {
         let mut has_waited = false;
         if let Some(error) = self.fix_last_ids().await {
             return error;
         }
+        // RENAME is_told is_unblocked
         let is_told = || self.command.turns.are_waits_over();
         loop {
             let reply = match first.take() {
@@ -186,7 +196,7 @@ impl Blocked {
                     return null_reply(self.command.proto);
                 }
                 if has_waited {
-                    // Somebody else was faster, or a node is wrong about what it has.
+                    // Another client was faster, or the wake-up was spurious.
                     tokio::time::sleep(PAUSES[0]).await;
                 }
                 self.command.turns.begin_wait();
@@ -200,7 +210,8 @@ impl Blocked {
         }
     }
 
-    /// How long it may still wait.
+    /// Returns the time until the deadline, if there is one.
+    // RENAME left time_left
     fn left(&self) -> Option<Duration> {
         self.until.map(|until| until.saturating_since(self.cache.shared.clock.now()))
     }
@@ -213,8 +224,9 @@ impl Blocked {
         self.cache.finish(started, out, self.command.proto).await
     }
 
-    /// Has the command name the ids that are the last ones of their streams now. Gives the error if
-    /// one cannot be told.
+    /// Replaces each reference to a stream's last id by the current id. Returns the error reply if
+    /// one cannot be read.
+    // RENAME fix_last_ids resolve_last_ids
     async fn fix_last_ids(&mut self) -> Option<Bytes> {
         let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
         let mut ids = Vec::new();
@@ -224,7 +236,7 @@ impl Blocked {
             if reply.starts_with(b"-") {
                 return Some(reply);
             }
-            // The entry, of that its id.
+            // The id is the first element of the first entry.
             let first = |reply: &Bytes| elements(reply)?.into_iter().next();
             let id = first(&reply).as_ref().and_then(first);
             let id = match id.as_deref().map(Reply::decode) {
@@ -241,7 +253,8 @@ impl Blocked {
         None
     }
 
-    /// Runs the command. One that `has_waited` passes by what has another type by now.
+    /// Runs the command once. If it `has_waited`, it skips keys that now have another type.
+    // RENAME take attempt
     async fn take(&self, has_waited: bool) -> Bytes {
         let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
         let (row, proto) = (self.command.row, self.command.proto);
@@ -254,7 +267,9 @@ impl Blocked {
         let (mut of_streams, mut room) = (Vec::new(), self.command.room);
         for args in parts {
             let reply = self.reply_to(row, &args, room).await;
-            // A consumer hears that its stream is gone, and a move that its target is no list.
+            // A group consumer must learn that its stream is gone, and a move that its target is
+            // not a list.
+            // RENAME is_passed_by is_skipped
             let is_passed_by = has_waited
                 && blocking::may_split(row)
                 && row.id != Id::XReadGroup
@@ -263,12 +278,12 @@ impl Blocked {
                 continue;
             }
             let is_stream = self.kind == Kind::Stream && !reply.starts_with(b"-");
-            // What a group was given of earlier streams must reach its consumer.
+            // Entries of earlier streams that were delivered to a group must reach the consumer.
             let ends_all = row.id == Id::XRead && reply.starts_with(b"-WRONGTYPE");
             if !is_stream && (of_streams.is_empty() || ends_all) {
                 return reply;
             }
-            // What has no room any more the client asks for next.
+            // Streams that no longer fit in the reply are left for the client's next read.
             let left = room.checked_sub(reply.len());
             of_streams.extend(Some(reply).filter(|_| is_stream));
             let Some(left) = left.filter(|_| is_stream) else { break };
@@ -277,7 +292,8 @@ impl Blocked {
         if of_streams.is_empty() { null_reply(proto) } else { together(of_streams, proto) }
     }
 
-    /// Waits until there may be something to take, or its time is over.
+    /// Waits until there may be data, the deadline passes, or the client is unblocked.
+    // RENAME called wait_for_data
     async fn called(&self) {
         let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
         let row = self.command.row;
@@ -306,7 +322,8 @@ impl Blocked {
         }
     }
 
-    /// Waits at the primary of a slot until there is something.
+    /// Waits at the primary of a slot until one of the keys has data.
+    // RENAME called_at wait_at_primary
     async fn called_at(&self, slot: Slot, keys: Vec<(Key, Vec<u8>)>) {
         let shared = &self.cache.shared;
         let keys: Vec<(&[u8], &[u8])> =
@@ -338,8 +355,9 @@ impl Blocked {
         }
     }
 
-    /// Asks another node to say when there is something. Nothing if it does not answer, or is not
-    /// believed to be the primary any more.
+    /// Asks another node to answer when there is data. Returns no bytes if the call fails, or if
+    /// the node is no longer the believed primary.
+    // RENAME ask wait_remotely
     async fn ask(&self, node: NodeId, slot: Slot, keys: &[(&[u8], &[u8])]) -> Bytes {
         let (cache, options) = (&self.cache, &self.cache.shared.options);
         let mut views = cache.shared.view_changes();
@@ -373,13 +391,14 @@ impl Drop for Afar<'_> {
         if !self.has_answered {
             let Blocked { cache, ticket, .. } = self.blocked;
             let request = Request::Leave(self.slot, *ticket).encode();
-            // It is under way once it has begun; nobody waits for the answer.
+            // Starting the call sends the request. The answer is not needed.
             drop(cache.peers.call(self.node, request, cache.shared.options.call_timeout));
         }
     }
 }
 
-/// What several streams have, as one reply: each of these is about one of them.
+/// Merges replies for one stream each into a single reply.
+// RENAME together merge_stream_replies
 fn together(replies: Vec<Bytes>, proto: Proto) -> Bytes {
     let mut out = Vec::with_capacity(replies.iter().map(Bytes::len).sum());
     let mut reply = Encoder::new(&mut out, proto);
@@ -394,7 +413,7 @@ fn together(replies: Vec<Bytes>, proto: Proto) -> Bytes {
     out.into()
 }
 
-/// Whether the keys lie in several slots, of which one after the other is tried.
+/// Returns whether the keys are in several slots and must be tried one after the other.
 fn is_split(call: &CommandCall<'_>) -> bool {
     let slots = keys(call.row, call.args).map(slot_of);
     call.port == Port::Client && blocking::may_split(call.row) && !are_equal(slots)

@@ -1,11 +1,13 @@
-//! Who waits at this node, the primary, until there is something for them under a key.
+//! The primary's queues of clients that are blocked on keys.
 //!
-//! A command that waits is *called* when something comes under one of its keys, and runs once more,
-//! like any other. They are called in the order in which they came to the cluster, and for each key
-//! one at a time: the next one has its turn when that one has taken what was there, has come back
-//! with nothing, or has not come for a while. Who only reads a stream takes nothing from others:
-//! such clients are called together, and those of a group one after the other. When this node loses
-//! a role all are called who wait at that slot: they go on to its next primary.
+//! A waiter is *woken* when one of its keys receives data, and then runs its command again like any
+//! other. Waiters are woken in the order in which their commands reached the cluster, one at a time
+//! for each key. The next is woken when the previous one has taken an item, has come back
+//! empty-handed, or has not returned in time.
+//!
+//! Plain stream readers take nothing from each other, so they are woken together. The consumers of
+//! a group are woken one at a time. When this node loses a primary role, it wakes all waiters of
+//! that slot, and they move to the next primary.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -24,42 +26,49 @@ use crate::runtime::clock::SharedClock;
 use crate::runtime::tasks::lock;
 use crate::types::{Instant, Kind, NodeId, Slot};
 
-/// How long who was called may take to come, before the next one is called.
+/// How long a woken waiter has to run its command before the next one is woken.
+// RENAME COMING WAKE_TIMEOUT
 const COMING: Duration = Duration::from_millis(100);
 
-/// Why somebody is called.
+/// The reason why a waiter is woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Called WakeReason
 pub(in crate::cluster) enum Called {
-    /// There is something to take.
+    /// There is data to take.
+    // RENAME ToTake DataReady
     ToTake,
     /// This node is not the primary any more.
+    // RENAME Away NotPrimary
     Away,
 }
 
-/// Somebody who waits at a slot: a command may wait at several.
+/// The identity of a waiter. It includes the slot, because a command may wait at several.
+// RENAME Place WaiterId
 type Place = (Slot, Ticket);
 
-/// What somebody waits for.
+/// The condition that a waiter waits for.
 #[derive(Debug)]
+// RENAME Wanted WaitCondition
 pub(in crate::cluster) struct Wanted {
     slot: Slot,
     kind: Kind,
     queues: Vec<Name>,
 }
 
-/// The name of a queue. Those about one key lie beside each other.
+/// The name of a queue. The queues of one key sort next to each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+// RENAME Name QueueName
 struct Name {
     /// The stored key.
     key: Arc<[u8]>,
-    /// The type that its clients want.
+    /// The type that its waiters need.
     kind: Kind,
-    /// The group of consumers in whose turn they come; empty if there is none.
+    /// The consumer group of its waiters; empty if there is none.
     group: Arc<[u8]>,
 }
 
 impl Wanted {
-    /// Something of a type under any of these stored keys, with their marks.
+    /// Creates the condition that any of these stored keys has data of type `kind` for its mark.
     pub(in crate::cluster) fn new<'k>(
         slot: Slot,
         kind: Kind,
@@ -74,9 +83,10 @@ impl Wanted {
     }
 }
 
+// RENAME Waits WaitQueues
 pub(in crate::cluster) struct Waits {
     clock: SharedClock,
-    /// Queues in which somebody waits, or from which one comes. Most writes look no further.
+    /// The number of queues with a waiting or woken client. If it is 0, writes skip the lock.
     count: AtomicUsize,
     queues: Mutex<Queues>,
     /// The number of commands of this node's clients that ever had to wait.
@@ -87,28 +97,36 @@ pub(in crate::cluster) struct Waits {
 struct Queues {
     waiters: BTreeMap<Place, (Wanted, oneshot::Sender<Called>)>,
     by_name: BTreeMap<Name, Queue>,
-    /// How many came to each node.
+    /// The number of waiters from each coordinator.
+    // RENAME of_nodes per_node
     of_nodes: BTreeMap<NodeId, usize>,
-    /// Who was called from which queue, and when.
+    /// The woken waiters, oldest first, with their wake-up times and queues.
+    // RENAME called woken
     called: VecDeque<(Instant, Place, Name)>,
 }
 
-/// Those who wait for one key, and take what is there one after the other.
+/// The waiters for one key, which take its items in turn.
 #[derive(Debug, Default)]
 struct Queue {
     waiting: BTreeSet<Ticket>,
-    /// Who was called, and has not come yet.
+    /// The waiter that was woken and has not run yet.
+    // RENAME called woken
     called: Option<Ticket>,
-    /// Whether there was something for them when anything last happened to the key.
+    /// Whether the key had data for these waiters after its last change.
+    // RENAME is_filled has_data
     is_filled: bool,
 }
 
-/// A place in the queues; given up when dropped.
+/// A waiter's handle. Dropping it before the wake-up is received leaves the queues.
+// RENAME Waiting Waiter
 pub(in crate::cluster) struct Waiting {
     waits: Arc<Waits>,
+    // RENAME place id
     place: Place,
+    // RENAME call wakeup
     call: oneshot::Receiver<Called>,
-    /// Whether it was called, and comes.
+    /// Whether the wake-up was received.
+    // RENAME comes is_woken
     comes: bool,
 }
 
@@ -127,17 +145,19 @@ impl Waits {
         self.tickets_issued.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Whether anybody waits, or is on the way.
+    /// Returns whether any client is waiting, or was woken and has not run yet.
+    // RENAME are_any has_waiters
     pub(in crate::cluster) fn are_any(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// Takes a place. Called under the lock of the slot's shard, when there is nothing under any of
-    /// the keys. `None` if `most` wait that came to the same node.
+    /// Queues a waiter. Call this under the slot's shard lock, when none of the keys has data.
+    /// Returns `None` if the same coordinator already has `limit` waiters.
     pub(in crate::cluster) fn join(
         self: &Arc<Self>,
         ticket: Ticket,
         wanted: Wanted,
+        // RENAME most limit
         most: usize,
     ) -> Option<Waiting> {
         let mut queues = lock(&self.queues);
@@ -151,7 +171,7 @@ impl Waits {
             let queue = queues.by_name.entry(name.clone()).or_default();
             queue.waiting.insert(ticket);
             if queue.called.take_if(|called| *called == ticket).is_some() {
-                // It has come back with nothing.
+                // It was woken, but found no data.
                 queue.is_filled = false;
             }
         }
@@ -162,9 +182,10 @@ impl Waits {
         Some(Waiting { waits: Arc::clone(self), place, call, comes: false })
     }
 
-    /// Something happened to a stored key: `there` is the type of what is there now. `is_taken`
-    /// says that it was a command that waits which took something. Called under the lock of the
-    /// shard.
+    /// Wakes waiters after a change to a stored key. `current` is the type of its value now, and
+    /// `is_taken` says that a blocking command made the change. Call this under the shard lock.
+    // RENAME happened key_changed
+    // RENAME there current
     pub(in crate::cluster) fn happened(&self, key: &[u8], there: Option<Kind>, is_taken: bool) {
         let now = self.clock.now();
         let mut queues = lock(&self.queues);
@@ -172,6 +193,7 @@ impl Waits {
         let first = Name { key: key.into(), kind, group: Arc::default() };
         let about = queues.by_name.range_mut(first..).take_while(|(name, _)| *name.key == *key);
         let mut names: SmallVec<[Name; 1]> = SmallVec::new();
+        // RENAME told orphaned
         let mut told: SmallVec<[Ticket; 1]> = SmallVec::new();
         for (name, queue) in about {
             if is_taken {
@@ -179,7 +201,7 @@ impl Waits {
             }
             queue.is_filled = there == Some(name.kind) && !Rule::Calls.is_broken();
             if !name.group.is_empty() && !queue.is_filled {
-                // They all are to hear that their group is gone.
+                // All of them must learn that their group is gone.
                 told.extend(queue.waiting.iter().copied());
             }
             names.push(name.clone());
@@ -195,14 +217,16 @@ impl Waits {
         self.note(&queues);
     }
 
-    /// A stored key is gone without a command. Called under the lock of the shard.
+    /// Handles the removal of a stored key without a command. Call this under the shard lock.
+    // RENAME gone key_removed
     pub(in crate::cluster) fn gone(&self, key: &[u8]) {
         if self.are_any() {
             self.happened(key, None, false);
         }
     }
 
-    /// Keys were flushed: whoever waits for a stream looks whether its group is there.
+    /// Wakes all stream waiters after a flush, so that they check whether their group still exists.
+    // RENAME all_gone keys_flushed
     pub(in crate::cluster) fn all_gone(&self) {
         if !self.are_any() {
             return;
@@ -215,7 +239,8 @@ impl Waits {
         self.note(&queues);
     }
 
-    /// Calls the next ones where the last one has not come in time.
+    /// Wakes the next waiter in each queue whose woken waiter has not run in time.
+    // RENAME pass_on expire_wakeups
     pub(in crate::cluster) fn pass_on(&self) {
         if !self.are_any() {
             return;
@@ -230,7 +255,8 @@ impl Waits {
         self.note(&queues);
     }
 
-    /// Calls all who wait at these slots: this node is not their primary any more.
+    /// Wakes all waiters of these slots, because this node is no longer their primary.
+    // RENAME call_away wake_for_lost_slots
     pub(in crate::cluster) fn call_away(&self, slots: RangeInclusive<Slot>) {
         if !self.are_any() || Rule::CallsAway.is_broken() {
             return;
@@ -244,7 +270,7 @@ impl Waits {
         self.note(&queues);
     }
 
-    /// Somebody does not wait any more, whether called or not.
+    /// Removes a waiter, whether or not it was woken.
     pub(in crate::cluster) fn leave(&self, slot: Slot, ticket: Ticket) {
         let now = self.clock.now();
         let mut queues = lock(&self.queues);
@@ -260,13 +286,14 @@ impl Waits {
         self.note(&queues);
     }
 
+    // RENAME note update_count
     fn note(&self, queues: &Queues) {
         self.count.store(queues.by_name.len(), Ordering::Relaxed);
     }
 }
 
 impl Queues {
-    /// Takes somebody out of all queues.
+    /// Removes a waiter from all queues.
     fn take(&mut self, place: Place) -> Option<(Wanted, oneshot::Sender<Called>)> {
         let waiter = self.waiters.remove(&place)?;
         if let Some(of_node) = self.of_nodes.get_mut(&place.1.node) {
@@ -280,15 +307,17 @@ impl Queues {
         Some(waiter)
     }
 
-    /// Calls somebody; `false` if nobody listens there any more.
+    /// Wakes a waiter. Returns `false` if it is gone.
+    // RENAME call wake
     fn call(&mut self, place: Place, why: Called) -> bool {
         let Some((wanted, call)) = self.take(place) else { return false };
         wanted.queues.iter().for_each(|name| self.sweep(name));
         call.send(why).is_ok()
     }
 
-    /// Calls the first of a queue if there is something for it, unless another one is on the way.
-    /// All are called who take nothing from each other.
+    /// Wakes the first waiter of a queue if there is data, unless a woken one is still pending.
+    /// Wakes all waiters if they take nothing from each other.
+    // RENAME call_next wake_next
     fn call_next(&mut self, name: &Name, now: Instant) {
         let slot = slot_of(name.key.get(1..).unwrap_or_default());
         let takes_turns = name.kind != Kind::Stream || !name.group.is_empty();
@@ -305,7 +334,7 @@ impl Queues {
         }
     }
 
-    /// Who was called from a queue does not come.
+    /// Stops expecting a woken waiter, and wakes the next.
     fn give_up(&mut self, name: &Name, ticket: Ticket, now: Instant) {
         let Some(queue) = self.by_name.get_mut(name) else { return };
         if queue.called.take_if(|called| *called == ticket).is_some() {
@@ -314,7 +343,8 @@ impl Queues {
         self.sweep(name);
     }
 
-    /// Forgets a queue that is empty.
+    /// Removes a queue if it is empty.
+    // RENAME sweep remove_if_empty
     fn sweep(&mut self, name: &Name) {
         let is_over = |queue: &Queue| queue.waiting.is_empty() && queue.called.is_none();
         if self.by_name.get(name).is_some_and(is_over) {
@@ -324,11 +354,12 @@ impl Queues {
 }
 
 impl Waiting {
-    /// Waits to be called.
+    /// Waits for the wake-up.
+    // RENAME called woken
     pub(in crate::cluster) async fn called(&mut self) -> Called {
         let called = (&mut self.call).await;
         self.comes = true;
-        // Who left has nobody to call it.
+        // The sender is dropped if the waiter was removed.
         called.unwrap_or(Called::Away)
     }
 }
@@ -374,6 +405,7 @@ mod tests {
         waits.join(ticket(since), wanted, 9).expect("there is room")
     }
 
+    // RENAME is_called is_woken
     fn is_called(waiting: &mut Waiting) -> bool {
         waiting.comes |= waiting.call.try_recv().is_ok();
         waiting.comes
@@ -384,6 +416,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    // RENAME one_after_the_other_is_called_in_the_order_in_which_they_came waiters_are_woken_one_at_a_time_in_arrival_order
     async fn one_after_the_other_is_called_in_the_order_in_which_they_came() {
         let waits = waits();
         let [mut second, mut first, mut third] = [20, 10, 30].map(|at| join(&waits, at, &["a"]));
@@ -395,7 +428,7 @@ mod tests {
         assert!(is_called(&mut first) && !is_called(&mut second), "the first has not taken it yet");
         waits.happened(&stored("a"), LIST, true);
         assert!(is_called(&mut second) && !is_called(&mut third));
-        // It does not come.
+        // The second waiter does not run its command.
         waits.pass_on();
         assert!(!is_called(&mut third));
         tokio::time::advance(COMING).await;
@@ -406,6 +439,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    // RENAME who_comes_back_with_nothing_has_its_place_again a_waiter_that_finds_nothing_keeps_its_position
     async fn who_comes_back_with_nothing_has_its_place_again() {
         let waits = waits();
         let (mut first, mut second) = (join(&waits, 1, &["a", "b"]), join(&waits, 2, &["a"]));
@@ -417,6 +451,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    // RENAME who_is_gone_is_passed_by a_dropped_waiter_is_skipped
     async fn who_is_gone_is_passed_by() {
         let waits = waits();
         let (first, mut second) = (join(&waits, 1, &["a"]), join(&waits, 2, &["a"]));
@@ -447,6 +482,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    // RENAME who_wants_another_type_is_passed_by a_waiter_for_another_type_is_skipped
     async fn who_wants_another_type_is_passed_by() {
         let waits = waits();
         let (first, mut last) = (join(&waits, 1, &["a"]), join(&waits, 3, &["a"]));
@@ -456,6 +492,7 @@ mod tests {
         assert!(is_called(&mut last) && !is_called(&mut sorted));
     }
     #[tokio::test(start_paused = true)]
+    // RENAME readers_of_a_stream_are_called_together_and_consumers_in_turn stream_readers_wake_together_and_consumers_in_turn
     async fn readers_of_a_stream_are_called_together_and_consumers_in_turn() {
         let waits = waits();
         let join = |since, mark: &[u8]| {

@@ -1,10 +1,10 @@
-//! Commands of one connection that go to the same node in one call.
+//! Bundles the commands of one connection that go to the same node into one call.
 //!
-//! A connection starts the commands of a batch before it waits for any. Those that another node
-//! runs are gathered here, and leave when the connection waits, or when something is about to be
-//! sent that must not arrive before them. One future gives all their replies.
+//! A connection starts all commands of a batch before it waits for any. Those for other nodes are
+//! collected here. They are sent when the connection waits, or before a request that must not
+//! overtake them. One future returns all replies of a bundle.
 //!
-//! A command that was not executed goes on by itself, as if it had been sent alone.
+//! A command that was not executed is retried on its own, as if it had been sent alone.
 
 use std::mem;
 use std::sync::Mutex;
@@ -28,70 +28,78 @@ use super::outcome::not_sent;
 use super::retry::Tried;
 use super::route::Target;
 
-/// The first byte of an answer's part: a reply follows, or a response.
+/// The first byte of each part of an answer: it says whether a reply or a response follows.
 pub(in crate::cluster) const REPLY: u8 = 0;
 pub(in crate::cluster) const RESPONSE: u8 = 1;
 
-// A longer bundle would travel beside the lane, and later commands would overtake it.
+// A longer bundle would bypass the lane, and later commands could overtake it.
 const _: () = assert!(BUNDLE_MAX + BUNDLE_PART_MAX <= LANE_PAYLOAD_MAX);
 
-/// Bytes for which a request or an answer has room at first: enough for a usual pipeline.
+/// The initial capacity of a request or an answer, in bytes: enough for a typical pipeline.
+// RENAME FIRST_ROOM INITIAL_CAPACITY
 pub(in crate::cluster) const FIRST_ROOM: usize = 2048;
 
-/// What a connection has gathered.
+/// The bundles of one connection.
 #[derive(Default)]
 pub struct Bundles(Mutex<Gathered>);
 
 #[derive(Default)]
+// RENAME Gathered BundleList
 struct Gathered {
-    /// One for each node at most.
+    /// The unsent bundles: at most one for each node.
     open: Vec<Bundle>,
     sent: Vec<Sent>,
-    /// The number of the next one.
+    /// The number of the next bundle.
     next: u32,
 }
 
 struct Bundle {
     number: u32,
     to: NodeId,
-    /// The request, behind bytes that are free for its head.
+    /// The request, after space reserved for its header.
     request: Vec<u8>,
     members: Vec<Member>,
 }
 
 /// A command of a bundle.
+// RENAME Member BundledCommand
 struct Member {
     row: &'static Row,
     turn: Turn,
 }
 
-/// A bundle under way.
+/// A bundle in flight.
+// RENAME Sent SentBundle
 pub struct Sent {
-    /// Its number, by which commands name it.
+    /// The number by which its commands refer to it.
     pub number: u32,
-    /// What became of its commands.
+    /// The results of its commands.
     pub replies: BoxFuture<'static, Vec<Came>>,
 }
 
-/// What became of a command of a bundle.
+/// The result of one command of a bundle.
+// RENAME Came BundleReply
 pub enum Came {
     /// The encoded reply.
     Reply(Bytes),
-    /// It was not executed, and goes on by itself.
+    /// The command got no reply. The future retries it on its own if that is safe.
+    // RENAME GoesOn Retry
     GoesOn(BoxFuture<'static, Bytes>),
 }
 
-/// The place of a command's reply.
+/// The position of a command's reply among the bundles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME InBundle BundlePosition
 pub struct InBundle {
     /// The number of the bundle.
     pub bundle: u32,
-    /// Its place there.
+    /// The command's index in the bundle.
+    // RENAME at index
     pub at: usize,
 }
 
 impl Cache {
-    /// Has an operation leave together with others for its primary, if it is of the size for that.
+    /// Adds an operation to the bundle for its primary. Returns `None` if it must be sent alone.
     pub(in crate::cluster) fn add_to_bundle(
         &self,
         call: &CommandCall<'_>,
@@ -124,13 +132,13 @@ impl Cache {
         Some(place)
     }
 
-    /// Sends what a connection has gathered.
+    /// Sends the connection's open bundles.
     pub(in crate::cluster) fn send_open(&self, bundles: &Bundles) {
         let Gathered { open, sent, .. } = &mut *lock(&bundles.0);
         sent.extend(open.drain(..).map(|bundle| self.send_bundle(bundle)));
     }
 
-    /// Sends what a connection has gathered, and gives all that is under way.
+    /// Sends the connection's open bundles, and returns all bundles in flight.
     pub fn send_bundles(&self, bundles: &Bundles) -> Vec<Sent> {
         self.send_open(bundles);
         mem::take(&mut lock(&bundles.0).sent)
@@ -151,7 +159,8 @@ impl Cache {
         Sent { number, replies }
     }
 
-    /// Takes the answer apart. Each command that was not executed goes on by itself.
+    /// Splits a bundle's answer into replies, and retries for the commands that got none.
+    // RENAME sort_out split_answer
     fn sort_out(
         &self,
         to: NodeId,

@@ -1,4 +1,4 @@
-//! A command of a client as the cluster layer gets it, and the shapes of what becomes of it.
+//! A client's command as the cluster layer receives it, and the result of starting it.
 
 use std::sync::Arc;
 
@@ -17,19 +17,19 @@ use crate::types::{Db, Slot, WallMillis};
 use super::bundle::{Bundles, InBundle};
 use super::ordering::Turns;
 
-/// Which of a node's ports a command came in by.
+/// The port on which a command arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// Commands are about the whole cluster.
+    /// Keyspace commands cover the whole cluster.
     Client,
-    /// Commands about the keyspace are about this node: cluster clients ask every node.
+    /// Keyspace commands cover this node only: cluster clients ask every node.
     Cluster,
 }
 
 /// A command of a client.
 #[derive(Clone, Copy)]
 pub struct CommandCall<'a> {
-    /// Its row of the command table.
+    /// Its entry in the command table.
     pub row: &'static Row,
     /// Its name and arguments.
     pub args: &'a [&'a [u8]],
@@ -39,25 +39,30 @@ pub struct CommandCall<'a> {
     pub proto: Proto,
     /// The port of the connection.
     pub port: Port,
-    /// Bytes that the reply may have: what the client may still be sent. A longer one is not made.
+    /// The size limit of the reply, in bytes, from the client's output limit. A longer reply is not
+    /// built.
+    // RENAME room reply_limit
     pub room: usize,
-    /// The time at which it runs, if it runs at once. One reading does for many commands.
+    /// The time at which it runs, if it runs immediately. Many commands share one clock reading.
     pub now: WallMillis,
-    /// The commands of the connection that are under way.
+    /// The in-flight commands of the connection.
+    // RENAME turns order
     pub turns: &'a Arc<Turns>,
-    /// Where its first key has its entry, if somebody has looked.
+    /// The store location of its first key, if that was already computed.
     pub place: Option<&'a KeyPlace>,
-    /// What the connection has gathered for other nodes, if it sends that when it waits.
+    /// The connection's bundles for other nodes, if the caller sends them before it waits.
     pub bundles: Option<&'a Bundles>,
-    /// Whether a cluster client may be told to go to another node.
+    /// Whether a cluster client may be redirected to another node.
     pub may_redirect: bool,
 }
 
 impl<'a> CommandCall<'a> {
-    /// A command that no connection sends: it is answered in RESP2, at any length.
+    /// Creates a call that comes from no connection: RESP2, with no limit on the reply's size.
+    // RENAME alone standalone
     pub fn alone(
         row: &'static Row,
         args: &'a [&'a [u8]],
+        // RENAME turns order
         turns: &'a Arc<Turns>,
         now: WallMillis,
     ) -> Self {
@@ -66,7 +71,7 @@ impl<'a> CommandCall<'a> {
         Self { row, args, db, proto, port, room, now, turns, place, bundles, may_redirect }
     }
 
-    /// Ends it with an error.
+    /// Ends the command with an error reply.
     pub(in crate::cluster) fn refuse(&self, text: &str, out: &mut Vec<u8>) -> Started {
         Encoder::new(out, self.proto).error(text);
         Started::Done
@@ -78,26 +83,30 @@ impl<'a> CommandCall<'a> {
 pub(in crate::cluster) struct ReplyOptions {
     pub(in crate::cluster) proto: Proto,
     pub(in crate::cluster) port: Port,
-    /// The greatest length of the reply, in bytes.
+    /// The size limit of the reply, in bytes.
+    // RENAME room reply_limit
     pub(in crate::cluster) room: usize,
 }
 
-/// How a command is started: scripts over many slots run any command, and are given the way.
+/// The function that starts a command. It is passed to multi-slot scripts, which can run any.
+// RENAME Start StartFn
 pub(in crate::cluster) type Start = fn(&Cache, &CommandCall<'_>, &mut Vec<u8>) -> Started;
 
-/// A command on its way.
+/// The result of starting a command.
+// RENAME Started StartResult
 pub enum Started {
     /// Done: the reply was appended.
     Done,
-    /// Done: the reply was appended, and counts once copies have acknowledged the write.
+    /// The reply was appended, but may be sent only after replicas have acknowledged the write.
     Written(Awaited),
-    /// Under way: the future gives the encoded reply.
+    /// In flight: the future returns the encoded reply.
     Waiting(BoxFuture<'static, Bytes>),
-    /// To be sent with others of the connection: [`Cache::send_bundles`] gives their replies.
+    /// Added to a bundle: [`ClusterHandle::send_bundles`] returns the future of the replies.
+    // RENAME Gathered Bundled
     Gathered(InBundle),
 }
 
-/// The operation of a command whose keys are all in `slot`.
+/// Builds the operation for a command whose keys are all in `slot`.
 #[inline]
 pub(in crate::cluster) fn run_of<'a>(call: &CommandCall<'a>, slot: Slot) -> Run<'a> {
     Run {
@@ -116,7 +125,7 @@ pub(in crate::cluster) const fn proto_of(run: &Run<'_>) -> Proto {
     if run.resp3 { Proto::Resp3 } else { Proto::Resp2 }
 }
 
-/// What a command answers that found nothing.
+/// Returns the encoded null array.
 pub(in crate::cluster) fn null_reply(proto: Proto) -> Bytes {
     let mut out = Vec::new();
     Encoder::new(&mut out, proto).null_array();

@@ -1,4 +1,4 @@
-//! Starts a client's command in the way that its row of the command table names.
+//! Dispatches a client's command by the kind of execution that the command table specifies.
 
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::transient_memory::CROWDED;
@@ -12,7 +12,7 @@ use crate::store::{Access, KeyPlace};
 use crate::types::{Db, Slot};
 
 impl Cache {
-    /// Starts a command on keys. Its reply is appended to `out`, or given by the future.
+    /// Starts a command on keys. Its reply is appended to `out`, or returned by the future.
     pub fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> Started {
         if let Err(error) = call.row.check_level(|| self.shared.level()) {
             return call.refuse(&error, out);
@@ -21,7 +21,7 @@ impl Cache {
             return call.refuse(&errors::try_again(CROWDED), out);
         }
         if let Some(bundles) = call.bundles.filter(|_| call.row.runs != Runs::Slot) {
-            // Its parts must not arrive before the commands that came before it.
+            // Its parts must not overtake earlier commands that are still in a bundle.
             self.send_open(bundles);
         }
         if let Some(kind) = blocking::awaited(call.row) {
@@ -42,8 +42,8 @@ impl Cache {
         }
     }
 
-    /// Prepares for commands that are about to start, and tells where their first keys have their
-    /// entries; see [`Store::warm`].
+    /// Prefetches the entries of commands that are about to start, and appends the store locations
+    /// of their first keys to `places`. See [`Store::warm`].
     ///
     /// [`Store::warm`]: crate::store::Store::warm
     pub fn warm<'k>(
@@ -54,10 +54,10 @@ impl Cache {
     ) {
         let store = &self.shared.store;
         places.extend(names.map(|name| name.map(|name| store.place(db, name))));
-        // What others will be asked for is not read here.
+        // Keys of other nodes' slots are not prefetched.
         let (mut own, mut count) = ([(Slot::from_hash(0), 0); READ_AHEAD_MAX], 0);
         for place in places.iter().flatten().take(READ_AHEAD_MAX) {
-            // Without a branch: the processor cannot guess whose a slot is.
+            // Branchless: the processor cannot predict which node owns a slot.
             own[count] = place.spot();
             count += usize::from(self.shared.ownership.hints().is_own(place.slot()));
         }

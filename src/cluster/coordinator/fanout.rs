@@ -23,26 +23,29 @@ use super::ordering::Turn;
 use super::outcome::not_sent;
 use super::split::{Copied, Parts};
 
-/// A command whose first parts were started.
+/// A split command whose first parts have been started.
 struct FanOut {
-    /// The other parts, and their places among the commands of the connection.
+    /// The remaining parts, and their positions in the connection's command order.
     parts: Parts,
     turns: Vec<Turn>,
     merged: Merged,
-    /// Parts that run elsewhere: where their values belong, and their replies.
+    /// The parts in flight: the positions of their values, and their replies.
+    // RENAME under_way in_flight
     under_way: FuturesUnordered<Join<Ready<Vec<usize>>, BoxFuture<'static, Bytes>>>,
-    /// Parts that were written here.
+    /// Local writes that await acknowledgements.
     written: Vec<Awaited>,
-    /// The row of the parts.
+    /// The command that the parts run.
     row: &'static Row,
-    /// When a read began that must not see half of a transaction.
+    /// The start time of a read that must not see half of a transaction.
     began: Option<Instant>,
 }
 
 impl Cache {
-    /// Splits a command by slot. At most [`FAN_OUT_MAX`] parts are under way at a time, and after
-    /// [`FAN_OUT_STEP`] keys others have their turn on this thread. Each part has its place among
-    /// the commands of the connection before this returns.
+    /// Splits a command by slot and starts its parts.
+    ///
+    /// At most [`FAN_OUT_MAX`] parts are in flight at a time, and the task yields after every
+    /// [`FAN_OUT_STEP`] keys. Every part has its position in the connection's command order before
+    /// this returns.
     pub(in crate::cluster) fn start_fan_out(
         &self,
         call: &CommandCall<'_>,
@@ -52,6 +55,7 @@ impl Cache {
         let mut parts = Parts::of(call.row, call.args);
         let total = keys(call.row, call.args).count();
         let mut merged = Merged::new(merge, total, call.proto, call.room);
+        // RENAME under_way in_flight
         let (under_way, mut written) = (FuturesUnordered::new(), Vec::new());
         let aged =
             ledger_age::row_for(call.row).filter(|_| total > 1 && self.shared.has_transactions());
@@ -101,13 +105,14 @@ impl Cache {
             .is_some_and(|(began, age)| self.shared.may_be_torn(began, age))
     }
 
-    /// Starts the other parts as the first ones end, and waits for all.
+    /// Starts the remaining parts as earlier ones finish, and waits for all.
     fn end_fan_out(&self, call: &CommandCall<'_>, fan_out: FanOut) -> Started {
         let FanOut { mut parts, turns, mut merged, mut under_way, written, row, began } = fan_out;
         let (cache, CommandCall { row: whole, db, proto, port, room, .. }) = (self.clone(), *call);
         let later = (!turns.is_empty() || began.is_some()).then(|| Copied::of(call.args));
         let connection = Arc::clone(call.turns);
-        // Until the parts are started that the arguments belong to.
+        // Each part's arguments stay charged until the part starts.
+        // RENAME held permit
         let mut held =
             later.as_ref().and_then(|_| self.shared.workspace.charge(args_len(call.args)));
         Started::Waiting(Box::pin(async move {
@@ -152,7 +157,8 @@ impl Cache {
     }
 }
 
-/// Whether the other parts need not run: they change nothing, and their replies are not wanted.
+/// Returns whether the remaining parts can be skipped: the command is a read and has failed.
+// RENAME is_in_vain can_skip_rest
 const fn is_in_vain(row: &Row, merged: &Merged) -> bool {
     merged.has_failed() && !row.is_write()
 }

@@ -1,8 +1,8 @@
-//! `FLUSHDB` and `FLUSHALL`: a floor for each slot, at or below which nothing exists.
+//! `FLUSHDB` and `FLUSHALL`: sets a floor in each slot. Versions at or below it count as deleted.
 //!
-//! A slot to which nothing came since its last floor needs no other, as long as nobody can have
-//! more of it than its primary: every member is there and in sync. So an empty cluster is flushed
-//! at once.
+//! A slot that has not been written since its last floor needs no new one, provided that no node
+//! can hold more of it than its primary: every member is present and in sync. An empty cluster is
+//! therefore flushed immediately.
 
 use std::time::Duration;
 
@@ -16,14 +16,13 @@ use crate::types::{Db, Slot, SlotSet, Version};
 
 /// The pause before a flush is repeated.
 const FLUSH_PAUSE: Duration = Duration::from_millis(100);
-/// A node that does not answer holds a flush up for this part of the command's time. The rest is
-/// for the nodes that take its slots over.
+/// One attempt may take the command's timeout divided by this number. If a node does not answer,
+/// the remaining time is left for the nodes that take over its slots.
 const FLUSH_TRIES: u32 = 4;
 
 impl Cache {
-    /// Deletes everything. On the client port that is repeated for the slots for which it was not
-    /// done: a slot has no primary for a moment while it is handed over, or when its primary has
-    /// just died.
+    /// Deletes all keys of `db`, or of all databases. Retries the slots that were not flushed: a
+    /// slot briefly has no primary during a handover, or just after its primary has died.
     pub(in crate::cluster) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
         let (clock, budget) = (&self.shared.clock, self.shared.options.op_timeout);
         let deadline = clock.now() + budget;
@@ -32,6 +31,7 @@ impl Cache {
             Port::Cluster => self.shared.own_report().primary,
         };
         loop {
+            // RENAME patience timeout
             let patience = deadline.saturating_since(clock.now());
             let flushed = match port {
                 Port::Client => self.flush_everywhere(db, &left, patience).await,
@@ -42,7 +42,7 @@ impl Cache {
                 return Ok(());
             }
             tokio::time::sleep(FLUSH_PAUSE).await;
-            // Looked at before each try: one after a stop would flush what was written meanwhile.
+            // Checked before each attempt: after a stall, a flush would delete newer writes.
             if clock.now() >= deadline {
                 let why = format!("{} slots are not known to be flushed", left.len());
                 return Err(errors::outcome_unknown(&why));
@@ -50,15 +50,17 @@ impl Cache {
         }
     }
 
-    /// Asks every node that may answer to flush. Gives the slots for which that was done.
+    /// Asks every responsive node to flush. Returns the slots that were flushed.
     async fn flush_everywhere(
         &self,
         db: Option<Db>,
         slots: &SlotSet,
+        // RENAME patience timeout
         patience: Duration,
     ) -> SlotSet {
         let (shared, view) = (&self.shared, self.view());
-        // A node that does not answer must not use up the time of those that take its slots over.
+        // An unresponsive node must not use up the time of the nodes that take over its slots.
+        // RENAME patience timeout
         let patience = patience.min(shared.options.op_timeout / FLUSH_TRIES);
         let request = Request::Flush { db, slots: slots.clone() }.encode();
         let answering = view.peers().filter(|node| shared.replication.is_answering(&view, *node));
@@ -74,12 +76,14 @@ impl Cache {
         flushed
     }
 
-    /// Deletes everything in those of `slots` of which this node is the primary, acknowledged as
-    /// any write is. Gives those for which that is done, after `patience` at most.
+    /// Flushes those of `slots` whose primary is this node, with the acknowledgements of an
+    /// ordinary write. Returns the slots that were flushed within `timeout`.
+    // RENAME flush_here flush_locally
     pub(in crate::cluster) async fn flush_here(
         &self,
         db: Option<Db>,
         slots: &SlotSet,
+        // RENAME patience timeout
         patience: Duration,
     ) -> SlotSet {
         let shared = &self.shared;
@@ -92,12 +96,13 @@ impl Cache {
                 waiting.extend(floors);
                 tokio::task::yield_now().await;
             }
-            // After a stop it would flush what was written meanwhile, under roles that are lost.
+            // After a stall, continuing would delete newer writes, under roles that may be lost.
             if shared.clock.now() >= deadline {
                 break;
             }
         }
         for (slot, awaited) in waiting {
+            // RENAME patience timeout
             let patience = deadline.saturating_since(shared.clock.now());
             if self.verdict(awaited.within(patience)).await.is_ok() {
                 flushed.insert(slot);
@@ -106,9 +111,10 @@ impl Cache {
         flushed
     }
 
-    /// Sets a floor for each of `slots`, all of one store shard, and tells the replicas. Skips
-    /// slots of which this node is not the primary or to which it may not write. Adds those that
-    /// are done at once to `flushed`, and gives the answers to wait for of the others.
+    /// Sets a floor in each of `slots`, which share a store shard, and queues it for the replicas.
+    ///
+    /// Skips slots that this node is not the primary of, or may not write to. Adds the slots that
+    /// need no acknowledgement to `flushed`, and returns the pending writes of the others.
     fn raise_floors(
         &self,
         db: Option<Db>,
@@ -120,7 +126,7 @@ impl Cache {
         let (mut to_drive, mut waiting) = (ToDrive::new(), Vec::new());
         let Some(first) = slots.first() else { return waiting };
         let mut shard = shared.store.lock(*first);
-        // The replicas by the view of this moment, as for any write.
+        // Load the view under the lock, as every write does.
         let view = shared.view.load();
         for slot in slots.iter().copied() {
             let header = shard.header(slot);
@@ -154,7 +160,8 @@ impl Cache {
 }
 
 impl Shared {
-    /// Whether every member of a slot's replica set is in sync, by its last report.
+    /// Returns whether all other members of a slot's replica set last reported it as in sync.
+    // RENAME is_copied are_replicas_in_sync
     fn is_copied(&self, view: &View, slot: Slot) -> bool {
         let mut others = view.replica_set(slot).filter(|placed| placed.node != view.me);
         others.all(|placed| self.ownership.reports().is_in_sync(placed.node, slot))

@@ -10,7 +10,7 @@ use crate::store::KeyPlace;
 use super::call::run_of;
 
 impl Cache {
-    /// Starts a command that runs as one piece. It is one operation if its keys share a slot, and
+    /// Starts a command that is not split. It is a single operation if its keys share a slot, and
     /// otherwise a transaction.
     pub(in crate::cluster) fn resolve_slot(
         &self,
@@ -23,7 +23,7 @@ impl Cache {
             return self.route_operation(call, run_of(call, slot), out);
         }
         let mut slots = keys(call.row, call.args).map(slot_of);
-        // Without any key, the command's function knows what is wrong with the arguments.
+        // Without keys any slot will do: the command's handler reports the bad arguments.
         let slot = slots.next().unwrap_or_else(|| slot_of(b""));
         let is_spread = slots.any(|other| other != slot);
         let needs_locks = is_spread || reads_other_keys(call.row, call.args);

@@ -1,7 +1,7 @@
-//! The replies to the parts of a command, put together.
+//! Merges the replies to the parts of a command.
 //!
-//! Values are never decoded: each stays the piece of its part's reply that it came in, and is
-//! copied once, into the reply for the client.
+//! Values are never decoded. Each stays a slice of its part's reply, and is copied once, into the
+//! client's reply.
 
 use std::time::Duration;
 
@@ -13,14 +13,16 @@ use crate::resp::{Encoder, Proto, Reply, elements, errors};
 
 use super::call::error_reply;
 
-/// The error for a part's reply that has not the shape of its command's.
+/// The error for a part's reply that has the wrong shape for its command.
 const NOT_UNDERSTOOD: &str = "ERR BUG: a part's reply was not understood";
 
-/// What the parts have answered so far.
+/// The replies of the parts, merged so far.
+// RENAME Merged ReplyMerger
 pub(in crate::cluster) struct Merged {
     proto: Proto,
     answer: Answer,
-    /// Bytes that the parts may still answer.
+    /// The bytes still available for the replies of further parts.
+    // RENAME room reply_limit
     room: usize,
     /// Whether the replies begin with the age of their slot's ledger.
     has_ages: bool,
@@ -28,6 +30,7 @@ pub(in crate::cluster) struct Merged {
     ledger_age: Option<u64>,
 }
 
+// RENAME Answer MergeState
 enum Answer {
     Sum(i64),
     Values(Vec<Bytes>),
@@ -36,7 +39,8 @@ enum Answer {
 }
 
 impl Merged {
-    /// For a command about `total` keys, whose reply may have `room` bytes.
+    /// Creates a merger for a command with `total` keys, whose reply may have `reply_limit` bytes.
+    // RENAME room reply_limit
     pub(in crate::cluster) fn new(merge: Merge, total: usize, proto: Proto, room: usize) -> Self {
         let answer = match merge {
             Merge::Sum => Answer::Sum(0),
@@ -46,7 +50,7 @@ impl Merged {
         Self { proto, answer, room: room.max(REPLY_ROOM_MIN), has_ages: false, ledger_age: None }
     }
 
-    /// Expects replies of the rows in `command::aged`.
+    /// Expects each reply to begin with a ledger age (see `command::ledger_age`).
     pub(in crate::cluster) const fn expect_ages(&mut self) {
         self.has_ages = true;
     }
@@ -56,17 +60,19 @@ impl Merged {
         self.ledger_age.filter(|_| !self.has_failed()).map(Duration::from_millis)
     }
 
-    /// Bytes that the parts may still answer.
+    /// Returns the bytes still available for the replies of further parts.
+    // RENAME room reply_limit
     pub(in crate::cluster) const fn room(&self) -> usize {
         self.room
     }
 
-    /// Whether the reply is an error, whatever else is answered.
+    /// Returns whether the reply is an error, regardless of the remaining parts.
     pub(in crate::cluster) const fn has_failed(&self) -> bool {
         matches!(self.answer, Answer::Failed(_))
     }
 
-    /// Adds the reply of a part whose values have these places.
+    /// Adds the reply of a part whose values belong at `positions`.
+    // RENAME places positions
     pub(in crate::cluster) fn add(&mut self, places: &[usize], reply: Bytes) {
         if self.has_failed() {
             return;
@@ -81,7 +87,8 @@ impl Merged {
         }
     }
 
-    /// Adds a reply that is no error; or gives the error that the client gets instead.
+    /// Merges a successful reply, or returns the error to send to the client instead.
+    // RENAME places positions
     fn merge(&mut self, places: &[usize], reply: &Bytes) -> Result<(), &'static str> {
         match &mut self.answer {
             Answer::Sum(sum) => match Reply::decode(reply) {
@@ -111,7 +118,7 @@ impl Merged {
             Answer::Values(values) => {
                 reply.reserve(values.iter().map(Bytes::len).sum());
                 reply.array(values.len());
-                // By value: a part's reply is freed with the last of its values.
+                // Iterate by value, so that a part's reply is freed with its last value.
                 for value in values {
                     reply.encoded(&value);
                 }
@@ -135,6 +142,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME values_come_in_the_places_of_their_keys values_are_merged_in_key_order
     fn values_come_in_the_places_of_their_keys() {
         let mut values = merged(Merge::Array, 4);
         values.add(&[3, 0], Bytes::from_static(b"*2\r\n$1\r\na\r\n$-1\r\n"));
@@ -145,6 +153,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME parts_that_are_too_much_together_are_an_error an_oversized_merged_reply_is_an_error
     fn parts_that_are_too_much_together_are_an_error() {
         let mut values = merged(Merge::Array, 3);
         for place in 0..3 {
@@ -155,6 +164,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME one_failure_is_the_answer one_failed_part_fails_the_command
     fn one_failure_is_the_answer() {
         let mut sum = merged(Merge::Sum, 2);
         sum.add(&[0], Bytes::from_static(b":2\r\n"));

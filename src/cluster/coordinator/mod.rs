@@ -13,9 +13,9 @@
 //! The module `primary` continues the path. Keys of several slots leave it in `resolve_slot`, for
 //! the module `transaction`.
 //!
-//! A command ends in one of three ways: executed; certainly not executed (`TRYAGAIN`, which client
-//! libraries repeat by themselves); or not known (`outcome unknown`), for a write that was sent,
-//! not answered, and is not safe to repeat.
+//! A command has one of three outcomes: executed; certainly not executed (`TRYAGAIN`, which client
+//! libraries retry); or `outcome unknown`, for a write that was sent, was not answered, and is not
+//! safe to repeat.
 
 // A command, its start and its result.
 pub(super) mod call;

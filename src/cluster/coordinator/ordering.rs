@@ -1,13 +1,13 @@
-//! The commands of one connection that are on their way to other nodes, so that they look as if
-//! they ran in their order.
+//! Keeps the in-flight commands of one connection in order, so that they appear to run in the order
+//! in which the client sent them.
 //!
-//! A command that runs here runs at once. A command that is sent takes a *place* behind those
-//! before it on the same slot. It may follow them at once, while they are under way, on one
-//! condition: it goes to the same node, in the same lane, under the same term. A node never gets
-//! back a term that it lost. So if it refuses the first of them it refuses the others too.
+//! A local command runs immediately. A command for another node is queued behind the connection's
+//! earlier commands on the same slot. It may be sent while those are still in flight on one
+//! condition: it goes to the same node, in the same lane, under the same term. A node never regains
+//! a term that it has lost, so if it refuses the first command it also refuses the later ones.
 //!
-//! In every other case, and before anything is sent a second time, a command waits for its *turn*:
-//! until those before it on the slot are over.
+//! In every other case, and before any retry, a command waits for its *turn*: until all earlier
+//! commands on the slot have finished.
 
 use std::future::poll_fn;
 use std::iter::successors;
@@ -23,30 +23,33 @@ use crate::command::{Id, Row};
 use crate::runtime::tasks::lock;
 use crate::types::{NodeId, Slot};
 
-/// Where commands were sent that others may follow at once.
+/// A destination to which commands can be pipelined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) struct Route {
     /// The primary.
     pub(in crate::cluster) node: NodeId,
-    /// The counter of the term under which it is to run them; never 0.
+    /// The counter of the term under which the primary must run the commands; never 0.
     pub(in crate::cluster) term: u16,
 }
 
-/// What is under way before a new command on a slot.
+/// The in-flight commands that precede a new command on a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Before Predecessors
 pub(in crate::cluster) enum Before {
-    /// Nothing.
+    /// There are none.
     Nothing,
-    /// Commands that went there, all of them.
+    /// All were sent on this route.
     Sent(Route),
-    /// Commands that must be over first.
+    /// They must finish before the new command is sent.
+    // RENAME Held MustFinish
     Held,
 }
 
-/// How a command ended.
+/// The outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME End CommandOutcome
 pub(in crate::cluster) enum End {
-    /// A node answered it, and it may have changed something.
+    /// A node answered it, and it may have changed data.
     Served,
     /// A node answered it, and it changed nothing.
     Read,
@@ -56,41 +59,47 @@ pub(in crate::cluster) enum End {
     NotRun,
 }
 
-/// What a command does, for those that run before and behind it.
+/// The effect of a command, which decides whether it can be reordered or repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Effect {
     /// It only reads.
     Reads,
     /// It writes. Neither its reply nor what it leaves depends on what was there before.
     Overwrites,
-    /// It writes, and depends on what was there.
+    /// It writes, and depends on the old value.
     Changes,
 }
 
-/// Whether a command may be sent, or sent again.
+/// The decision whether a command may be sent or retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME May SendDecision
 pub(in crate::cluster) enum May {
-    /// Its turn has come.
+    /// It is the command's turn.
     Go {
-        /// Whether a node answered the one before it: if not, this one need not wait as long again.
+        /// Whether a node answered the preceding command. If not, the timeout is not restarted.
         served_before: bool,
     },
-    /// A command behind it ran, or may have: it must not run any more.
+    /// A later command has run, or may have, so this one must not run.
     Overtaken,
 }
 
-/// The commands of one connection that are under way.
+/// The in-flight commands of one connection, and the state that they share with it.
 #[derive(Debug, Default)]
+// RENAME Turns CommandOrder
 pub struct Turns {
+    // RENAME places entries
     places: Mutex<Places>,
-    /// Places whose command is not over. Changed under the lock, read without it by every command.
+    /// The number of unfinished entries. Written under the lock; every command reads it without.
     open: AtomicUsize,
     /// Whether the connection watches keys.
     watches: AtomicBool,
-    /// Whether a command has found nothing, and waits.
+    /// Whether a blocking command has found no data and is blocked.
+    // RENAME waits is_blocked
     waits: AtomicBool,
-    /// Whether it is to end.
+    /// Whether the blocked command has been asked to end.
+    // RENAME ends_wait unblock_requested
     ends_wait: AtomicBool,
+    // RENAME told changed
     told: Notify,
     /// Commands that have waited for a lock, until the connection takes them for its slow log.
     lock_waits: Mutex<Vec<LockWait>>,
@@ -101,56 +110,64 @@ pub struct Turns {
 pub struct LockWait {
     /// How long it waited.
     pub waited: Duration,
-    /// Its name and the start of its first arguments.
+    /// Its name and its first arguments, truncated.
     pub args: Vec<Vec<u8>>,
 }
 
-/// The shortest wait that is noted.
+/// The shortest wait that is recorded.
 const LOCK_WAIT_MIN: Duration = Duration::from_millis(1);
-/// Waits that are kept, arguments of each, and bytes of each argument.
+/// Limits on recorded waits, on the arguments of each, and on the bytes of each argument.
 const LOCK_WAITS_MAX: usize = 32;
 const LOCK_WAIT_ARGS_MAX: usize = 16;
 const LOCK_WAIT_ARG_BYTES_MAX: usize = 128;
 
 #[derive(Debug, Default)]
+// RENAME Places OrderEntries
 struct Places {
-    /// In the order of the commands.
+    /// The entries, in command order.
     all: Vec<Place>,
-    /// The last place of each slot.
+    /// The index of each slot's last entry.
     last: HashTable<u32>,
 }
 
 #[derive(Debug)]
+// RENAME Place OrderEntry
 struct Place {
     slot: Slot,
-    /// Where it was sent, if others may follow.
+    /// The route on which the command was sent, if later commands may follow it.
     route: Option<Route>,
-    /// The places of the same slot before and behind it.
+    /// The previous and the next entry of the same slot.
     previous: Option<u32>,
     next: Option<u32>,
-    /// Whether all before it on the slot are over.
+    /// Whether all earlier commands on the slot have finished.
     is_first: bool,
     state: State,
     waker: Option<Waker>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME State EntryState
 enum State {
     /// Sent, and not answered yet.
     Sent,
-    /// Waits for its turn, or has it. Nothing behind it is sent until it is over.
+    /// Waiting for its turn, or in its turn. No later command is sent until it has finished.
     Waiting {
         /// Whether a node may have executed it already.
         perhaps_run: bool,
     },
+    // RENAME Over Finished
     Over(End),
 }
 
-/// A command's place; given up when dropped.
+/// A command's position in the [`CommandOrder`]. Dropping it marks the command as finished.
 #[derive(Debug)]
+// RENAME Turn OrderGuard
 pub(in crate::cluster) struct Turn {
+    // RENAME turns order
     turns: Arc<Turns>,
+    // RENAME at index
     at: u32,
+    // RENAME end outcome
     end: End,
 }
 
@@ -162,13 +179,13 @@ fn hash(slot: Slot) -> u64 {
 }
 
 impl Turns {
-    /// How many commands, or parts of them, are under way.
+    /// Returns the number of commands, or parts of commands, in flight.
     pub fn len(&self) -> usize {
         self.open.load(Ordering::Acquire)
     }
 
-    /// Notes whether the connection watches keys. Then only primaries answer its reads: a replica
-    /// may have an older value than the one that is watched.
+    /// Records whether the connection watches keys. If so, only primaries answer its reads: a
+    /// replica may have an older value than the watched one.
     pub fn set_watching(&self, watches: bool) {
         self.watches.store(watches, Ordering::Relaxed);
     }
@@ -177,42 +194,50 @@ impl Turns {
         self.watches.load(Ordering::Relaxed)
     }
 
-    /// Has a command that waits end as if its time were over. One that takes something comes to its
-    /// end.
+    /// Ends a blocked command as if it had timed out. An attempt that is already taking an item
+    /// completes normally.
+    // RENAME end_wait unblock
     pub fn end_wait(&self) {
         self.ends_wait.store(true, Ordering::SeqCst);
         self.told.notify_waiters();
     }
 
-    /// A command begins that waits if it finds nothing.
+    /// Resets the blocking state at the start of a blocking command.
+    // RENAME may_wait reset_blocking
     pub(in crate::cluster) fn may_wait(&self) {
         self.waits.store(false, Ordering::SeqCst);
         self.ends_wait.store(false, Ordering::SeqCst);
     }
 
-    /// It waits from now on.
+    /// Marks the command as blocked.
+    // RENAME begin_wait set_blocked
     pub(in crate::cluster) fn begin_wait(&self) {
         self.waits.store(true, Ordering::SeqCst);
         self.told.notify_waiters();
     }
 
-    /// Waits until the command waits.
+    /// Waits until the command is blocked.
+    // RENAME wait_begun until_blocked
     pub async fn wait_begun(&self) {
         self.until(&self.waits).await;
     }
 
+    // RENAME are_waits_over is_unblock_requested
     pub(in crate::cluster) fn are_waits_over(&self) -> bool {
         self.ends_wait.load(Ordering::SeqCst)
     }
 
-    /// Waits until the command that waits is to end.
+    /// Waits until the blocked command is asked to end.
+    // RENAME waits_over until_unblock_requested
     pub(in crate::cluster) async fn waits_over(&self) {
         self.until(&self.ends_wait).await;
     }
 
+    // RENAME is_so flag
     async fn until(&self, is_so: &AtomicBool) {
         loop {
-            // It hears `notify_waiters` from now on, also before it is polled.
+            // The future receives `notify_waiters` from now on, even before it is polled.
+            // RENAME told changed
             let told = self.told.notified();
             if is_so.load(Ordering::SeqCst) {
                 return;
@@ -221,7 +246,7 @@ impl Turns {
         }
     }
 
-    /// Notes that a command has waited for a lock.
+    /// Records that a command has waited for a lock.
     pub(in crate::cluster) fn note_lock_wait(&self, waited: Duration, row: &Row, args: &[&[u8]]) {
         if waited < LOCK_WAIT_MIN {
             return;
@@ -241,12 +266,13 @@ impl Turns {
         std::mem::take(&mut lock(&self.lock_waits))
     }
 
-    /// Whether nothing is under way.
+    /// Returns whether no command is in flight.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What is under way before a new command on `slot`.
+    /// Returns the in-flight commands that a new command on `slot` would follow.
+    // RENAME before predecessors
     pub(in crate::cluster) fn before(&self, slot: Slot) -> Before {
         if self.is_empty() {
             return Before::Nothing;
@@ -260,8 +286,8 @@ impl Turns {
         }
     }
 
-    /// Takes a place behind all commands on `slot`. With a route the command is sent there at once;
-    /// that is right only if all before it went the same way.
+    /// Queues a command behind all others on `slot`. With a `route`, the caller sends it
+    /// immediately, which is correct only if all earlier commands took the same route.
     pub(in crate::cluster) fn join(self: &Arc<Self>, slot: Slot, route: Option<Route>) -> Turn {
         let mut places = lock(&self.places);
         if self.is_empty() {
@@ -309,16 +335,15 @@ impl Places {
         last.entry(hash(slot), is_same, |known| hash(slot_of(known))).insert(at);
     }
 
-    /// New commands on the slot are not sent behind a command that is to be sent again: they could
-    /// arrive before it.
+    /// Stops new commands on the slot from being pipelined behind a command that will be retried:
+    /// they could arrive before it.
     fn hold_followers(&mut self, at: u32) {
         if let Some(last) = self.last_of(self.at(at).slot) {
             self.at_mut(last).route = None;
         }
     }
 
-    /// A command is over. Those behind it on the slot that are over as well are passed by; the next
-    /// one has its turn.
+    /// Marks a command as finished, and gives the turn to the slot's next unfinished command.
     fn leave(&mut self, at: u32, end: End) {
         self.at_mut(at).state = State::Over(end);
         let mut place = self.at(at);
@@ -330,7 +355,7 @@ impl Places {
         self.wake_first(at);
     }
 
-    /// The first command of a slot may wait for the outcome of this one, which was sent behind it.
+    /// Wakes the slot's first command, which may be waiting for the outcome of the one at `at`.
     fn wake_first(&mut self, at: u32) {
         let mut first = at;
         while let Place { is_first: false, previous: Some(previous), .. } = *self.at(first) {
@@ -345,7 +370,8 @@ impl Places {
         }
     }
 
-    /// Whether the command at `at` may be sent now; `None` while that is not known.
+    /// Decides whether the command at `at` may be sent now. Returns `None` if it must wait.
+    // RENAME may decide
     fn may(&self, at: u32, effect: Effect) -> Option<May> {
         let place = self.at(at);
         if !place.is_first {
@@ -369,9 +395,11 @@ impl Places {
 }
 
 impl Turn {
-    /// Waits until all commands before it on the slot are over, and nothing is under way that was
-    /// sent behind it. To be asked before the command is sent without a route, and before it is
-    /// sent again; then a node may have executed it: `perhaps_run`.
+    /// Waits until all earlier commands on the slot have finished and no later one is in flight.
+    ///
+    /// Call this before sending a command without a route, and before a retry. `perhaps_run` says
+    /// that a node may already have executed the command.
+    // RENAME come wait_for_turn
     pub(in crate::cluster) async fn come(&self, effect: Effect, perhaps_run: bool) -> May {
         {
             let mut places = lock(&self.turns.places);
@@ -390,23 +418,25 @@ impl Turn {
         .await
     }
 
-    /// Whether a write before it on the slot was answered: what it reads must have that write.
+    /// Returns whether an earlier write on the slot was answered. A read must then see that write.
     pub(in crate::cluster) fn follows_write(&self) -> bool {
         let places = lock(&self.turns.places);
         let mut before = successors(places.at(self.at).previous, |at| places.at(*at).previous);
         before.any(|at| places.at(at).state == State::Over(End::Served))
     }
 
+    // RENAME turns order
     pub(in crate::cluster) fn turns(&self) -> &Turns {
         &self.turns
     }
 
-    /// Whether its connection watches keys.
+    /// Returns whether the connection watches keys.
     pub(in crate::cluster) fn is_watching(&self) -> bool {
         self.turns.is_watching()
     }
 
-    /// The command ends so. One that is given up without a word was not run.
+    /// Sets the command's outcome. The default is [`CommandOutcome::NotRun`].
+    // RENAME ends set_outcome
     pub(in crate::cluster) const fn ends(&mut self, end: End) {
         self.end = end;
     }
@@ -451,6 +481,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_command_has_its_turn_when_all_before_it_on_the_slot_are_over a_command_waits_for_earlier_commands_on_its_slot
     fn a_command_has_its_turn_when_all_before_it_on_the_slot_are_over() {
         let turns = Arc::new(Turns::default());
         assert_eq!(turns.before(slot(1)), Before::Nothing);
@@ -458,7 +489,7 @@ mod tests {
         assert_eq!(turns.before(slot(1)), Before::Held);
         let (second, third) = (turns.join(slot(1), None), turns.join(slot(1), None));
         assert_eq!([&first, &second, &third, &other].map(may), [Some(GO), None, None, Some(GO)]);
-        // The second is given up before the first is over: the third waits for both.
+        // The second is dropped before the first has finished: the third waits for both.
         over(second, End::NotRun);
         assert_eq!(may(&third), None);
         over(first, End::Served);
@@ -481,12 +512,13 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_command_that_was_refused_goes_again_before_those_that_followed_it a_refused_command_is_retried_before_later_ones
     fn a_command_that_was_refused_goes_again_before_those_that_followed_it() {
         let turns = Arc::new(Turns::default());
         let first = turns.join(slot(1), Some(TO));
         assert_eq!(turns.before(slot(1)), Before::Sent(TO));
         let second = turns.join(slot(1), Some(TO));
-        // The second is under way: it may still be answered.
+        // The second is in flight, and may still be answered.
         assert_eq!(may(&first), None);
         assert_eq!(may(&second), None);
         assert_eq!(may(&first), Some(GO));
@@ -495,6 +527,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_command_does_not_run_behind_one_that_followed_it an_overtaken_command_is_not_retried
     fn a_command_does_not_run_behind_one_that_followed_it() {
         for end in [End::Served, End::Read, End::Unknown] {
             let turns = Arc::new(Turns::default());
@@ -502,7 +535,7 @@ mod tests {
             assert_eq!(may(&lost), None);
             over(behind, end);
             assert_eq!(may(&lost), Some(May::Overtaken));
-            // The order of reads cannot be seen.
+            // The order of two reads is not observable.
             assert_eq!(may_as(&lost, Effect::Reads, false) == Some(GO), end == End::Read);
         }
     }
@@ -517,7 +550,7 @@ mod tests {
         assert_eq!(may_as(&behind, Effect::Overwrites, true), None);
         assert_eq!(may_as(&lost, Effect::Reads, false), Some(May::Overtaken));
         assert_eq!(may_as(&lost, Effect::Changes, false), Some(May::Overtaken));
-        // What the one behind writes is written once more, and counts.
+        // The later write is repeated too, so its value still wins.
         assert_eq!(may_as(&lost, Effect::Overwrites, true), Some(GO));
     }
 

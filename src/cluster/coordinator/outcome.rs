@@ -1,4 +1,4 @@
-//! What a client is told of a write once it was waited for.
+//! Turns the acknowledgements of a write into the outcome that the client sees.
 
 use bytes::Bytes;
 
@@ -10,14 +10,14 @@ use crate::resp::{Proto, errors};
 use super::call::error_reply;
 
 impl Cache {
-    /// Waits for a write's acknowledgements; or says why its outcome is not known.
+    /// Waits for a write's acknowledgements. The error says why its outcome is unknown.
     pub(in crate::cluster) async fn verdict(&self, awaited: Awaited) -> Result<(), &'static str> {
         acknowledgements(std::slice::from_ref(&awaited)).await;
         self.outcome_of(&awaited)
     }
 
-    /// Whether a write has its acknowledgements, after it was waited for; or why its outcome is not
-    /// known.
+    /// Returns the outcome of a write after the wait for its acknowledgements. The error says why
+    /// the outcome is unknown.
     pub(in crate::cluster) fn outcome_of(&self, awaited: &Awaited) -> Result<(), &'static str> {
         match awaited.verdict() {
             Some(Verdict::Enough) => Ok(()),
@@ -33,15 +33,16 @@ impl Cache {
         }
     }
 
-    /// What takes the place of a write's reply if its outcome is not known. To be asked once
-    /// [`acknowledgements`] were waited for.
+    /// Returns the error that replaces a write's reply if its outcome is unknown. Call this after
+    /// awaiting [`acknowledgements`].
     pub fn unknown_outcome(&self, awaited: &Awaited, proto: Proto) -> Option<Bytes> {
         let why = self.outcome_of(awaited).err()?;
         self.shared.metrics.cluster.outcome_unknown.increment(1);
         Some(error_reply(proto, &errors::outcome_unknown(why)))
     }
 
-    /// The reply of a command that was started with `out`, once it counts.
+    /// Waits for a started command to complete, and returns its reply. `out` is the buffer that it
+    /// was started with.
     pub async fn finish(&self, started: Started, out: Vec<u8>, proto: Proto) -> Bytes {
         match started {
             Started::Done => out.into(),
@@ -55,7 +56,7 @@ impl Cache {
     }
 }
 
-/// The reply to a command that was gathered for somebody who does not send what is gathered.
+/// Returns the error for a command that was bundled although its caller sends no bundles.
 pub(in crate::cluster) fn not_sent(proto: Proto) -> Bytes {
     error_reply(proto, "ERR BUG: the command was not sent")
 }

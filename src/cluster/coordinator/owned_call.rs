@@ -1,4 +1,4 @@
-//! A client's command that outlives its request: it runs again, or later.
+//! A client's command that outlives its request buffer, because it runs later or is retried.
 
 use std::sync::Arc;
 
@@ -9,14 +9,17 @@ use crate::command::Row;
 use crate::resp::Proto;
 use crate::types::Db;
 
-/// A command that outlives its request.
+/// An owned copy of a [`CommandCall`].
+// RENAME Owned OwnedCall
 pub(in crate::cluster) struct Owned {
     pub(in crate::cluster) row: &'static Row,
     pub(in crate::cluster) args: Vec<Bytes>,
     pub(in crate::cluster) db: Db,
     pub(in crate::cluster) proto: Proto,
     pub(in crate::cluster) port: Port,
+    // RENAME room reply_limit
     pub(in crate::cluster) room: usize,
+    // RENAME turns order
     pub(in crate::cluster) turns: Arc<Turns>,
 }
 

@@ -18,21 +18,25 @@ impl Cache {
         failover: bool,
         transfer: Duration,
     ) -> Call {
+        // RENAME patience timeout
         let patience = if failover { FAILOVER_PATIENCE } else { self.shared.options.call_timeout };
         self.peers.call(node, request.clone(), patience + transfer)
     }
 
-    /// Notes whether a node answered. `answers` is how many it had given when it was asked.
+    /// Records whether a node answered. `answers` is its answer count when the call was made.
     pub(in crate::cluster) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
-        // A node that answers others waits for copies of this write: another node is gone.
+        // A node that answers other calls is alive. It is waiting for a dead replica to acknowledge
+        // this write.
         if answer.is_ok() || self.shared.replication.answers_of(node) == answers {
             self.shared.note_answer(node, answer);
         }
     }
 
-    /// Whether a node answers a ping. A write that asks for a failover may take a second, and
-    /// cannot be called back. So it is sent only to a node that is there: the primary may be well,
-    /// and silent because it waits for this very node.
+    /// Returns whether a node answers a ping.
+    ///
+    /// A write that requests a failover may take a second and cannot be cancelled, so it is sent
+    /// only to a live node. The primary may be healthy, and silent only because it is waiting for
+    /// that node.
     pub(in crate::cluster) async fn answers_ping(&self, node: NodeId) -> bool {
         let answers = self.shared.replication.answers_of(node);
         let answer = self.call(node, &Request::Present.encode(), false, Duration::ZERO).await;
@@ -40,8 +44,8 @@ impl Cache {
         answer.is_ok()
     }
 
-    /// Collects the response of a request that waits at another node. After any error the request
-    /// may have been executed.
+    /// Fetches the response to a request that is parked at another node. After any error the
+    /// request may have been executed.
     pub(in crate::cluster) async fn collect(&self, node: NodeId, ticket: u64) -> Answer {
         let request = Request::Collect(ticket).encode();
         loop {
@@ -59,7 +63,7 @@ impl Cache {
     }
 }
 
-/// Returns the ticket if an encoded response says that its request waits.
+/// Returns the ticket if an encoded response says that the request is parked.
 pub(in crate::cluster) fn ticket_of(response: &[u8]) -> Option<u64> {
     let Some(Response::Parked(ticket)) = Response::decode(response) else { return None };
     Some(ticket)

@@ -1,8 +1,8 @@
-//! Commands about channels: every node is told a message, or asked who listens.
+//! Pub/sub commands: sends a message to every node, or queries every node's subscribers.
 //!
-//! Messages of one connection arrive in their order: each is started when the one before it was
-//! answered. A message is sent once. A node that does not get it has lost it for its clients, as in
-//! Redis when a replica is cut off.
+//! The messages of one connection arrive in order, because each starts after the previous one was
+//! answered. A message is sent once. If a node misses it, so do its clients, as with a disconnected
+//! replica in Redis.
 
 use std::sync::Arc;
 
@@ -25,6 +25,7 @@ use super::call::error_reply;
 
 impl Cache {
     /// Starts a command that runs at all nodes.
+    // RENAME start_at_all start_on_all_nodes
     pub(in crate::cluster) fn start_at_all(
         &self,
         call: &CommandCall<'_>,
@@ -40,7 +41,9 @@ impl Cache {
             }
         };
         let own = shared.answer_here(&command);
-        // Redis tells of one node's clients; so does the cluster port, whose clients ask all nodes.
+        // A query on the cluster port covers this node only, as in Redis: cluster clients ask every
+        // node themselves.
+        // RENAME is_told is_publish
         let is_told = matches!(command, ChannelCommand::Publish { .. });
         let calls =
             if is_told || call.port == Port::Client { self.ask_all(&command) } else { Vec::new() };
@@ -49,10 +52,11 @@ impl Cache {
             return Started::Done;
         }
         let (cache, row, room) = (self.clone(), call.row, call.room);
-        // The request takes it until it was answered.
+        // The request occupies this memory until it is answered.
+        // RENAME on_its_way permit
         let on_its_way = shared.workspace.charge(args_len(call.args));
         let args: Vec<Bytes> = match command {
-            // Only who heard it is still to be told.
+            // The reply needs only the number of receivers, not the arguments.
             ChannelCommand::Publish { .. } => vec![Bytes::new(); 3],
             _ => call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
         };
@@ -70,7 +74,7 @@ impl Cache {
         }))
     }
 
-    /// Sends a command to all other nodes. Gives the calls whose answers are worth waiting for.
+    /// Sends a command to all other nodes. Returns the calls to those that are responsive.
     fn ask_all(&self, command: &ChannelCommand<'_, '_>) -> Vec<(NodeId, Call)> {
         let (shared, view) = (&self.shared, self.view());
         if view.is_alone() {
@@ -107,12 +111,13 @@ impl Cache {
 }
 
 impl Shared {
-    /// Who listens at this node.
+    /// Returns this node's pub/sub subscriptions.
     pub fn channels(&self) -> &Arc<Channels> {
         &self.channels
     }
 
-    /// Does at this node what a command asks of every node.
+    /// Executes this node's part of a pub/sub command.
+    // RENAME answer_here answer_locally
     fn answer_here(&self, command: &ChannelCommand<'_, '_>) -> Answers {
         let answers = self.channels.answer(command);
         if let (ChannelCommand::Publish { .. }, [heard]) = (command, &*answers.counts) {
@@ -121,7 +126,7 @@ impl Shared {
         answers
     }
 
-    /// Answers another node's request about channels.
+    /// Answers a peer's pub/sub request.
     pub(in crate::cluster) fn serve_channels(&self, request: &Request<'_>) -> Bytes {
         let command = &match request {
             Request::Publish { kind, channel, message } => {
@@ -148,7 +153,7 @@ impl Shared {
     }
 }
 
-/// What other nodes are asked.
+/// Returns the peer request for a pub/sub command.
 fn request<'a>(command: &ChannelCommand<'_, 'a>) -> Request<'a> {
     match *command {
         ChannelCommand::Publish { kind, channel, message } => {

@@ -1,5 +1,5 @@
-//! A command on its way: sent to the node that is believed to be the slot's primary, and again to
-//! others until one has answered it, or its time is over.
+//! Sends a command to the believed primary of its slot, and retries until a node answers or the
+//! command times out.
 
 use std::mem;
 use std::ops::ControlFlow;
@@ -31,53 +31,60 @@ use super::route::Target;
 /// The first pause before a command is tried again, and the longest.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
 
-/// Why a command ends that must not run behind a later command of its connection.
+/// The error for a command that must not run after a later command of its connection.
 const OVERTAKEN: &str =
     "the connection to the node was lost, and a later command may have run there";
 
-/// A command on its way to another node, or waiting until its slot has a primary.
+/// A command that is in flight to another node, or is waiting for its slot to have a primary.
+// RENAME Pursuit ProxiedCommand
 pub(in crate::cluster) struct Pursuit {
     cache: Cache,
     row: &'static Row,
-    /// Of writes that were sent and not answered, only one that overwrites may be sent again.
+    /// An unanswered write may be sent again only if this is [`Effect::Overwrites`].
     effect: Effect,
-    /// Whether a write was sent and not answered. Then it may have been executed, whatever later
-    /// tries come to.
+    /// Whether a write was sent and not answered. It may then have been executed, regardless of the
+    /// results of later attempts.
     perhaps_executed: bool,
-    /// Whether a node, or the way to it, had no room for the command.
+    /// Whether a node, or the connection to it, had no capacity for the command.
+    // RENAME is_crowded was_busy
     is_crowded: bool,
-    /// Whether it is a script that takes longer than a call does.
+    /// Whether it is a script that outlasts the call timeout.
     is_long: bool,
     slot: Slot,
     proto: Proto,
     pub(in crate::cluster) request: Bytes,
-    /// Memory for the request, or for the value that it builds elsewhere: others wait for it.
+    /// The memory charged for the request, so that other commands wait for it.
+    // RENAME room permit
     room: Option<Room>,
-    /// Its place among the commands of its connection.
+    /// Its position in the connection's command order.
     turn: Turn,
-    /// How long the data that is sent for it takes to arrive, and how long all of it may take.
+    /// The expected transfer time of its data, and the timeout of the whole command.
     pub(in crate::cluster) transfer: Duration,
+    // RENAME patience timeout
     patience: Duration,
     deadline: Instant,
     pause: Duration,
 }
 
-/// What one try came to.
+/// The result of one attempt.
+// RENAME Tried AttemptResult
 pub(in crate::cluster) enum Tried {
     Reply(Bytes),
-    /// Not executed there; perhaps with the node that is the primary instead.
+    /// Not executed: the node is not the primary. It may name the node that is.
+    // RENAME Elsewhere NotPrimary
     Elsewhere(Option<PrimaryHint>),
-    /// Not executed there: other commands have the memory that it takes.
+    /// Not executed: other commands hold the memory that it needs.
+    // RENAME Crowded MemoryBusy
     Crowded,
-    /// Not executed there yet: a script that takes longer than a call does.
+    /// Not executed yet: a script that outlasts the call timeout.
     Long,
-    /// It waits there for a lock. Its response is to be collected with this ticket.
+    /// Waiting for a lock at the node. The response must be collected with this ticket.
     Parked(u64),
     Failed(CallError),
 }
 
 impl Tried {
-    /// What a try came to that brought no reply: another response, none that is known, or an error.
+    /// Classifies an attempt that brought no reply: another response, an unknown one, or an error.
     pub(in crate::cluster) fn without_reply(
         answer: Result<Option<Response<'_>>, CallError>,
     ) -> Self {
@@ -93,7 +100,9 @@ impl Tried {
 }
 
 impl Cache {
-    /// The pursuit that sees an operation through. `take_turn` is told the size of its request.
+    /// Prepares an operation for sending and retrying. `take_turn` receives the size of the
+    /// request.
+    // RENAME pursuit proxied_command
     pub(in crate::cluster) fn pursuit(
         &self,
         row: &'static Row,
@@ -108,9 +117,11 @@ impl Cache {
             (true, false) => Effect::Changes,
         };
         let stored = if repeatable { 0 } else { self.shared.edited_len(row, &run) };
+        // RENAME room permit
         let room = self.shared.workspace.charge(args_len(&run.args));
         let request = Request::Run(run).encode();
         let bytes = request.len() + stored;
+        // RENAME patience timeout
         let patience = self.shared.patience(bytes);
         Pursuit {
             cache: self.clone(),
@@ -133,8 +144,8 @@ impl Cache {
 }
 
 impl Pursuit {
-    /// Waits for the first answer, with which most commands end. What else may follow takes much
-    /// more memory.
+    /// Waits for the first answer, which ends most commands. The retry loop is boxed separately,
+    /// because its future is much larger.
     pub(in crate::cluster) async fn run(
         mut self,
         target: Target,
@@ -148,7 +159,9 @@ impl Pursuit {
         }
     }
 
-    /// Tries until the command ends. `last` is where it was tried before, and what that came to.
+    /// Makes attempts until the command ends. `last` is the target and result of an earlier
+    /// attempt.
+    // RENAME go_on retry
     pub(in crate::cluster) async fn go_on(mut self, mut last: Option<(Target, Tried)>) -> Bytes {
         let (mut has_turn, mut needs_primary) = (false, false);
         loop {
@@ -194,7 +207,7 @@ impl Pursuit {
             let mut asked = next.unwrap_or_else(|| self.cache.route(self.slot));
             asked.failover &= !needs_primary;
             if asked.node == Some(self.cache.shared.options.me) {
-                // The command must not be in its own way.
+                // Release the permit, or the command would compete with itself for memory.
                 self.room = None;
             }
             last = Some((asked, self.try_at(asked).await));
@@ -211,7 +224,7 @@ impl Pursuit {
         self.read_answer(asked, answers, answer)
     }
 
-    /// Notes a wait for a lock, which does not count against the command's timeout.
+    /// Records a wait for a lock, which does not count against the command's timeout.
     fn note_lock_wait(&mut self, since: Instant) {
         let waited = self.cache.shared.clock.now().saturating_since(since);
         self.deadline += waited;
@@ -220,8 +233,9 @@ impl Pursuit {
         }
     }
 
-    /// What to do after a try: to answer the client, or to go on, at a certain node if one is
-    /// given.
+    /// Handles the result of an attempt. Breaks with the client's reply, or continues, possibly
+    /// with the next target.
+    // RENAME handle_tried handle_attempt
     fn handle_tried(&mut self, asked: Target, tried: Tried) -> ControlFlow<Bytes, Option<Target>> {
         match tried {
             Tried::Reply(reply) => return ControlFlow::Break(self.served(reply)),
@@ -247,15 +261,15 @@ impl Pursuit {
         ControlFlow::Continue(None)
     }
 
-    /// Whether only the primary may answer. Another copy may lack the version that the connection
-    /// watches. With `acks = quorum` it may lack the write that the connection was just told of.
+    /// Returns whether only the primary may answer. A replica may lack the version that the
+    /// connection watches or, with `acks = quorum`, a write that was just acknowledged to it.
     fn needs_primary(&self) -> bool {
         let is_quorum = self.cache.shared.options.acks == Acks::Quorum;
         !self.row.is_write() && (self.turn.is_watching() || is_quorum && self.turn.follows_write())
     }
 
-    /// Where to go at once from a node that did not execute the command: to the primary of which
-    /// that node told, unless it is the same one under the same term.
+    /// Updates the routing hints after a refusal. Returns the hinted primary to try immediately,
+    /// unless it is the same node under the same term.
     fn follow(&self, asked: Target, hint: Option<PrimaryHint>) -> Option<Target> {
         let hints = self.cache.shared.ownership.hints();
         if let Some(PrimaryHint { node, term, .. }) = hint
@@ -295,7 +309,7 @@ impl Pursuit {
         error_reply(self.proto, &errors::outcome_unknown(why))
     }
 
-    /// Asks the other members of the replica set for a read.
+    /// Tries a read on the other members of the replica set.
     async fn try_replicas(&mut self, asked: NodeId) -> Option<Bytes> {
         let view = self.cache.view();
         let others = view.replica_set(self.slot).filter(|it| it.standing != Standing::Gone);
@@ -332,7 +346,8 @@ impl Pursuit {
         self.read_answer(target, answers, answer)
     }
 
-    /// The request as it is to be sent to `target`.
+    /// Returns the request, encoded for the given target.
+    // RENAME addressed request_for
     fn addressed(&self, Target { term, failover, .. }: Target) -> Bytes {
         match Request::decode(&self.request) {
             Some(Request::Run(run)) if self.is_long => {
@@ -345,7 +360,7 @@ impl Pursuit {
         }
     }
 
-    /// Reads a node's answer. `answers` is how many the node had given when it was asked.
+    /// Decodes a node's answer. `answers` is the node's answer count when the call was made.
     fn read_answer(&self, target: Target, answers: u64, answer: Answer) -> Tried {
         let Some(node) = target.node else { return Tried::Elsewhere(None) };
         self.cache.note_call(node, answers, &answer);
@@ -363,6 +378,7 @@ impl Pursuit {
         }
     }
 
+    // RENAME try_here try_locally
     async fn try_here(&mut self, failover: bool) -> Tried {
         let (cache, request, mut out) = (self.cache.clone(), self.request.clone(), Vec::new());
         let Some(Request::Run(run)) = Request::decode(&request) else {
@@ -405,7 +421,8 @@ impl Pursuit {
         }
     }
 
-    /// Pauses before the next try, if there may be one.
+    /// Backs off before the next attempt, unless the deadline has passed.
+    // RENAME wait back_off
     async fn wait(&mut self) {
         if !self.is_over() {
             tokio::time::sleep(self.pause).await;
@@ -413,7 +430,9 @@ impl Pursuit {
         }
     }
 
-    /// Whether the deadline has passed. Asked before each try: the node may have stood still.
+    /// Returns whether the deadline has passed. Checked before each attempt, because this node may
+    /// have stalled.
+    // RENAME is_over has_timed_out
     fn is_over(&self) -> bool {
         self.cache.shared.clock.now() >= self.deadline
     }
@@ -440,7 +459,8 @@ mod tests {
     use crate::store::SlotCopy;
     use crate::types::Phase;
 
-    /// A peer that gives this reply to everything, or never answers.
+    /// A peer that always returns this reply, or never answers.
+    // RENAME Says FixedReplyPeer
     struct Says(Option<&'static [u8]>);
 
     impl Serve for Says {
@@ -454,7 +474,7 @@ mod tests {
         fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
     }
 
-    /// `EXEC` would find the watched version, though the client had read the value before it.
+    /// Otherwise `EXEC` could find the watched version although the client had read an older value.
     #[tokio::test(start_paused = true)]
     async fn a_client_that_watches_keys_reads_nothing_from_a_replica() {
         let (network, primary, slot) = (MemoryNetwork::new(), NodeId(1), slot_of(b"k"));
@@ -463,7 +483,7 @@ mod tests {
         cache.shared.publish(members);
         cache.shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
         network.join(primary, Arc::new(Says(None)));
-        // From the second time on the primary is known to be unresponsive.
+        // From the second round on, the primary is known to be unresponsive.
         for (watches, expected) in [(true, "-TRYAGAIN"), (true, "-TRYAGAIN"), (false, "$-1")] {
             cache.shared.ownership.hints().set(slot, primary, 1);
             let (args, turns, mut out) = ([&b"get"[..], b"k"], Arc::default(), Vec::new());
@@ -476,8 +496,8 @@ mod tests {
         }
     }
 
-    /// A primary waited for its dead replica, and seemed dead itself. The next write asked that
-    /// replica for a failover, waited for a second, and its outcome was not known.
+    /// A primary that waits for its dead replica seems dead itself. Asking that replica for a
+    /// failover would take a second, and leave the write's outcome unknown.
     #[tokio::test(start_paused = true)]
     async fn a_failover_is_asked_only_of_a_node_that_answers() {
         let (network, [primary, dead]) = (MemoryNetwork::new(), [1, 2].map(NodeId));

@@ -1,5 +1,5 @@
-//! Where a command goes: to the node that is believed to be the primary of its slot. While that
-//! node does not answer it goes to the next member of the replica set.
+//! Routes a command to the believed primary of its slot or, while that node is unresponsive, to the
+//! next member of the replica set.
 
 use crate::cluster::view::View;
 use crate::cluster::{Cache, CommandCall};
@@ -9,19 +9,20 @@ use crate::types::{NodeId, Phase, Slot};
 
 use super::ordering::Route;
 
-/// Where to try a command.
+/// The destination of one attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::cluster) struct Target {
-    /// `None` where no node is known that could run it.
+    /// The node, or `None` if no known node could run the command.
     pub(in crate::cluster) node: Option<NodeId>,
     /// The counter of the term under which that node is the primary; 0 if it is not known.
     pub(in crate::cluster) term: u16,
-    /// Whether that node is to answer by failover, for a primary that does not answer.
+    /// Whether the node is to answer by failover, in place of an unresponsive primary.
     pub(in crate::cluster) failover: bool,
 }
 
 impl Cache {
-    /// The slot of a command, and the node that is believed to run it, if that is another one.
+    /// Returns a command's slot and its believed primary, if that is another node.
+    // RENAME elsewhere redirect_target
     pub fn elsewhere(&self, call: &CommandCall<'_>) -> Option<(Slot, NodeId)> {
         let mut slots = keys(call.row, call.args).map(slot_of);
         let slot = slots.next().filter(|slot| slots.all(|other| other == *slot))?;
@@ -30,8 +31,9 @@ impl Cache {
         (node != self.shared.options.me).then_some((slot, node))
     }
 
-    /// Where to try: at the node last heard to be the primary. While that node does not answer it
-    /// is the next member of the replica set that does, by failover.
+    /// Returns the target for a slot: its last known primary, or the successor of a primary that is
+    /// stopping. While the primary is unresponsive, returns the next responsive member of the
+    /// replica set, for a failover.
     pub(in crate::cluster) fn route(&self, slot: Slot) -> Target {
         let view = self.shared.view.load();
         let primary = self.route_to_primary(&view, slot);
@@ -42,7 +44,7 @@ impl Cache {
         heir.map_or(primary, |node| Target { node: Some(node), ..Target::default() })
     }
 
-    /// The same, also if the primary is stopping.
+    /// Like [`Self::route`], but does not bypass a primary that is stopping.
     pub(in crate::cluster) fn route_to_primary(&self, view: &View, slot: Slot) -> Target {
         let me = self.shared.options.me;
         let (hint, term) = self.shared.ownership.hints().get(slot).unzip();
@@ -56,9 +58,12 @@ impl Cache {
         next.map_or(primary, |node| Target { node: Some(node), term: 0, failover: true })
     }
 
-    /// The peer that takes a slot over from a node that is stopping. It is asked first: a write
-    /// that reaches the stopping node in its last moment would have an unknown outcome. Until the
-    /// handover the peer answers that the other node is still the primary.
+    /// Returns the peer that will take over a slot from a stopping node.
+    ///
+    /// That peer is tried first, because a write that reaches the stopping node just before it
+    /// exits would have an unknown outcome. Until the handover, the peer answers that the other
+    /// node is still the primary.
+    // RENAME heir_of successor_of
     fn heir_of(&self, view: &View, node: NodeId, slot: Slot) -> Option<NodeId> {
         if node == view.me || !matches!(view.phase_of(node)?, Phase::Paused | Phase::Leaving) {
             return None;
@@ -69,7 +74,7 @@ impl Cache {
 }
 
 impl Target {
-    /// The route on which others may follow at once: to a primary whose term is known.
+    /// Returns the route for pipelining, if the target is a primary whose term is known.
     pub(in crate::cluster) fn route(self) -> Option<Route> {
         let node = self.node.filter(|_| self.term != 0 && !self.failover)?;
         Some(Route { node, term: self.term })
@@ -84,7 +89,7 @@ mod tests {
     use crate::peer::wire::message::SlotReport;
     use crate::types::SlotSet;
 
-    /// A node without a copy of the slot sent its writes to the old primary until that had ended.
+    /// A node without a copy of the slot must not keep sending writes to a primary until it exits.
     #[tokio::test]
     async fn a_stopping_primary_is_passed_over_for_a_replica_in_sync() {
         let (primary, replica) = (NodeId(1), NodeId(2));

@@ -1,5 +1,5 @@
-//! Starts an operation on one slot: here, at once at the slot's primary, or once earlier commands
-//! of the connection have made way.
+//! Starts an operation on one slot: locally, at the slot's primary, or after earlier commands of
+//! the connection have finished.
 
 use bytes::Bytes;
 
@@ -20,8 +20,9 @@ use super::ordering::{Before, Route, Turn};
 use super::route::Target;
 
 impl Cache {
-    /// Starts an operation in one of three ways. It runs here, if nothing of the connection is
-    /// under way on the slot that it could overtake. Or it is sent behind that. Or it waits.
+    /// Starts an operation in one of three ways. It runs locally if this node serves the slot and
+    /// it cannot overtake an in-flight command of the connection. Otherwise it is sent to the
+    /// primary, behind any such commands, or waits for them.
     #[inline]
     pub(in crate::cluster) fn route_operation(
         &self,
@@ -59,7 +60,7 @@ impl Cache {
         self.send_to_primary(call, run, target, before)
     }
 
-    /// Sends an operation to `target`, or has it wait for what is under way `before` it.
+    /// Sends an operation to `target`, or makes it wait for the in-flight commands `before` it.
     #[inline(never)]
     fn send_to_primary(
         &self,
@@ -77,14 +78,15 @@ impl Cache {
             self.send_open(bundles);
         }
         let mut goes_now = before == Before::Nothing;
+        // RENAME pursuit command
         let pursuit = self.pursuit(row, run, |largest| {
-            // A large request travels beside the lane, or may find no room. So it follows no other
-            // command, and none follows it.
+            // A large request bypasses the lane, or may be refused for lack of capacity. So it is
+            // not pipelined behind another command, and none is pipelined behind it.
             let route = target.route().filter(|_| largest <= LANE_PAYLOAD_MAX);
             goes_now |= route.is_some();
             call.turns.join(slot, route)
         });
-        // The pursuit pings a node before it asks for a failover.
+        // The retry loop pings a node before it requests a failover.
         let fails_over = target.failover && row.is_write();
         let Some(node) = target.node.filter(|_| goes_now && !fails_over) else {
             return Started::Waiting(Box::pin(pursuit.go_on(None)));
@@ -94,7 +96,7 @@ impl Cache {
         Started::Waiting(Box::pin(pursuit.run(target, answers, sent)))
     }
 
-    /// Runs a command whose place was taken before it could be started.
+    /// Runs a command whose position in the command order was reserved earlier.
     pub(in crate::cluster) fn run_in_turn(
         &self,
         call: &CommandCall<'_>,
@@ -104,8 +106,7 @@ impl Cache {
         Box::pin(self.pursuit(call.row, run_of(call, slot), |_| turn).go_on(None))
     }
 
-    /// Runs an operation at a slot, wherever its primary is. The steps of an `EXEC` name their own
-    /// databases.
+    /// Runs an operation at the primary of `slot`. The steps of an `EXEC` name their own databases.
     pub(in crate::cluster) async fn run_at(
         &self,
         id: Id,

@@ -1,4 +1,4 @@
-//! The parts of a command on keys of several slots. Each has keys of one slot, and not too many.
+//! Splits a multi-key command into parts. Each has a bounded number of keys, all of one slot.
 
 use bytes::Bytes;
 
@@ -9,26 +9,31 @@ use crate::ring::slot_of;
 use crate::types::Slot;
 
 /// A part of a command.
+// RENAME Part CommandPart
 pub(in crate::cluster) struct Part<'a> {
     pub(in crate::cluster) slot: Slot,
     /// The command's name and the part's arguments.
     pub(in crate::cluster) args: Vec<&'a [u8]>,
-    /// Where the part's values belong in the reply.
+    /// The positions of the part's values in the reply.
+    // RENAME places positions
     pub(in crate::cluster) places: Vec<usize>,
 }
 
-/// Gives the parts of a command one after the other, by slot. More than [`FAN_OUT_STEP`] keys of
-/// one slot are several parts.
+/// Yields the parts of a command in slot order. More than [`FAN_OUT_STEP`] keys of one slot make
+/// several parts.
 #[derive(Clone)]
+// RENAME Parts CommandSplitter
 pub(in crate::cluster) struct Parts {
     row: &'static Row,
-    /// The slot of each key, and its place among the keys.
+    /// The slot of each key, and its position among the keys.
     keys: Vec<(Slot, usize)>,
-    /// How many of them are in parts that were given.
+    /// The number of keys in the parts yielded so far.
+    // RENAME given consumed
     given: usize,
 }
 
 /// Arguments that outlive their request.
+// RENAME Copied OwnedArgs
 pub(in crate::cluster) struct Copied {
     bytes: Vec<u8>,
     ends: Vec<usize>,
@@ -41,19 +46,20 @@ impl Parts {
         Self { row, keys, given: 0 }
     }
 
-    /// How many keys the given parts have.
+    /// Returns the number of keys in the parts yielded so far.
+    // RENAME given consumed
     pub(in crate::cluster) const fn given(&self) -> usize {
         self.given
     }
 
-    /// The slot of each part that was not given yet.
+    /// Returns the slot of each remaining part.
     pub(in crate::cluster) fn slots(&self) -> impl Iterator<Item = Slot> {
         let rest = self.keys.get(self.given..).unwrap_or_default();
         let of_slots = rest.chunk_by(|(slot, _), (other, _)| slot == other);
         of_slots.flat_map(|keys| keys.chunks(FAN_OUT_STEP)).filter_map(|part| Some(part.first()?.0))
     }
 
-    /// The next part; `arg` gives an argument of the command.
+    /// Returns the next part. `arg` looks up an argument of the command by its index.
     pub(in crate::cluster) fn next<'a>(
         &mut self,
         arg: impl Fn(usize) -> &'a [u8],
@@ -61,6 +67,7 @@ impl Parts {
         let rest = self.keys.get(self.given..)?;
         let slot = rest.first()?.0;
         let keys = rest.iter().take(FAN_OUT_STEP).take_while(|(other, _)| *other == slot);
+        // RENAME places positions
         let places: Vec<usize> = keys.map(|(_, place)| *place).collect();
         self.given += places.len();
         let (first, step) = (usize::from(self.row.keys.first), usize::from(self.row.keys.step));
@@ -91,7 +98,7 @@ impl Copied {
         self.ends.iter().map(|end| bytes.slice(std::mem::replace(&mut start, *end)..*end)).collect()
     }
 
-    /// An argument; empty if there is none at this place.
+    /// Returns an argument, or an empty slice if the index is out of range.
     pub(in crate::cluster) fn get(&self, at: usize) -> &[u8] {
         let start =
             at.checked_sub(1).and_then(|before| self.ends.get(before)).copied().unwrap_or(0);

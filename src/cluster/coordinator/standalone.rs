@@ -10,7 +10,8 @@ use crate::command::Row;
 use crate::types::Db;
 
 impl Cache {
-    /// Runs a command that follows no other of its connection, from its `start` to its reply.
+    /// Starts a command with `start`, outside any command order, and waits for its reply.
+    // RENAME run_alone run_standalone
     pub(in crate::cluster) async fn run_alone(
         &self,
         row: &'static Row,

@@ -1,6 +1,6 @@
-//! When fields of which hashes end. Nobody is shown what has ended; `commands/ended` removes it.
+//! The primary's index of hashes with expiring fields, ordered by the time of their next check.
 //!
-//! The primary remembers when to look at which hash, as far as it has heard of that.
+//! The index may be incomplete. Clients never see expired fields, and `sweep` removes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -11,24 +11,29 @@ use crate::runtime::tasks::lock;
 use crate::store::EntryRef;
 use crate::types::{BodyRef, Kind, WallMillis};
 
-/// Bytes for a key beside its name.
+/// The overhead of an indexed key beyond its name, in bytes.
+// RENAME HEAD KEY_OVERHEAD
 const HEAD: usize = 128;
 
 type StoredKey = Arc<[u8]>;
 
-/// When to look at which hash.
+/// The time of the next check for each hash with expiring fields.
 #[derive(Debug, Default)]
+// RENAME Ends FieldExpiryIndex
 pub(in crate::cluster) struct Ends(Mutex<Due>);
 
 #[derive(Debug, Default)]
+// RENAME Due Schedule
 struct Due {
     by_time: BTreeSet<(WallMillis, StoredKey)>,
+    // RENAME of_keys by_key
     of_keys: BTreeMap<StoredKey, WallMillis>,
     bytes: usize,
 }
 
-/// Whether an entry is there for clients. A hash is not if all its fields have ended.
+/// Returns whether clients can see an entry. A hash is invisible once all its fields have expired.
 #[inline]
+// RENAME is_there is_visible
 pub(in crate::cluster) fn is_there(entry: EntryRef<'_>, now: WallMillis) -> bool {
     let has_ended = || match entry.body() {
         BodyRef::Collection(Kind::Hash, blocks) => has_ended(blocks, now),
@@ -38,7 +43,9 @@ pub(in crate::cluster) fn is_there(entry: EntryRef<'_>, now: WallMillis) -> bool
 }
 
 impl Ends {
-    /// Fields of the hash under a stored key end at this time.
+    /// Schedules a check of the hash under a stored key, unless an earlier one is scheduled or the
+    /// index is full.
+    // RENAME note schedule
     pub(in crate::cluster) fn note(&self, key: &[u8], at: WallMillis) {
         let due = &mut *lock(&self.0);
         let before = due.of_keys.get(key).copied();
@@ -54,7 +61,8 @@ impl Ends {
         due.by_time.insert((at, key));
     }
 
-    /// Takes out a hash of which fields have ended.
+    /// Removes and returns a hash whose check is due.
+    // RENAME take pop_due
     pub(in crate::cluster) fn take(&self, now: WallMillis) -> Option<StoredKey> {
         let due = &mut *lock(&self.0);
         due.by_time.first().filter(|(at, _)| *at <= now)?;

@@ -1,4 +1,4 @@
-//! Expiry of hash fields: an index of their deadlines, and the sweep that removes them.
+//! Expiry of hash fields: an `index` of their deadlines, and the `sweep` that removes them.
 
 pub(super) mod index;
 pub(super) mod sweep;

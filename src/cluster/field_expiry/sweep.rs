@@ -1,7 +1,7 @@
-//! Removes fields of hashes whose time is over, at the primary.
+//! Removes expired hash fields at the primary.
 //!
-//! It looks at the hashes that are due, and walks over all entries, a few in every second, to find
-//! the others: those that came from another node, or for which there was no room.
+//! The sweep checks the hashes that the index reports as due. It also scans all entries, a few each
+//! second, for hashes that the index lacks: those that came from another node, or did not fit.
 
 use crate::cluster::primary::execute::Operation;
 use crate::cluster::{Cache, Shared};
@@ -13,29 +13,33 @@ use crate::ring::slot_of;
 use crate::store::{EntryRef, Store};
 use crate::types::{BodyRef, Db, Kind, SLOTS, Slot, WallMillis};
 
-/// Hashes that are looked at without a pause.
+/// The maximum number of hashes checked in one round.
+// RENAME AT_ONCE HASHES_PER_ROUND
 const AT_ONCE: usize = 64;
-/// Fields that are looked at under one hold of a lock.
+/// The number of fields visited per acquisition of a lock.
 const STEP: usize = 500;
-/// Milliseconds between two looks at a hash, and one more for so many of its fields.
+/// The minimum interval between two checks of a hash, in milliseconds.
 const PAUSE: u64 = 1_000;
-/// See [`PAUSE`].
+/// The interval grows by one millisecond for each this many fields.
 const FIELDS_PER_MILLI: u64 = 10;
 /// Entries and slots that the walk passes in a second.
 const WALKED: [usize; 2] = [5_000, 2_000];
 
-/// What a look at some fields found.
+/// The result of scanning some fields of a hash.
+// RENAME Looked FieldScan
 struct Looked {
     cursor: u64,
     count: usize,
+    // RENAME ended expired
     ended: Vec<Vec<u8>>,
-    /// When the next one ends.
+    /// The earliest future expiry among these fields.
     next: Option<WallMillis>,
 }
 
 impl Cache {
-    /// Removes fields that have ended from hashes of which this node is the primary. `walk` is
-    /// where the walk over all entries goes on: a slot, and a hash in it.
+    /// Removes expired fields from hashes whose primary is this node. `walk` is the position of the
+    /// background scan: a slot, and a key hash in it.
+    // RENAME drop_ended_fields remove_expired_fields
     pub(in crate::cluster) async fn drop_ended_fields(&self, walk: &mut (u16, u64)) {
         let shared = &self.shared;
         let (slot, from) = *walk;
@@ -44,13 +48,14 @@ impl Cache {
         for _ in 0..AT_ONCE {
             let Some(key) = shared.ends.take(now) else { return };
             let (mut cursor, mut next, mut count) = (0, None, 0_usize);
+            // RENAME looked scan
             while let Some(looked) = look_at_fields(&shared.store, &key, cursor, now) {
                 cursor = looked.cursor;
                 count += looked.count;
                 next = [next, looked.next].into_iter().flatten().min();
                 if !looked.ended.is_empty() {
                     self.drop_fields(&key, &looked.ended);
-                    // It may have been refused.
+                    // Check again: the removal may have been refused.
                     next = Some(now);
                 }
                 if cursor == 0 {
@@ -80,14 +85,14 @@ impl Cache {
         };
         let (now, mut out) = (self.shared.clock.wall(), Vec::new());
         let operation = Operation { row: &DROP_ENDED, run: &run, now, place: None };
-        // Nobody waits for it.
+        // The acknowledgements are not awaited.
         drop(self.execute_locally(operation, (&mut out).into()));
     }
 }
 
 impl Shared {
-    /// Goes on with the walk over all entries, and notes hashes of which fields end. Gives where it
-    /// has come to.
+    /// Continues the background scan, and indexes hashes with expiring fields. Returns the next
+    /// position.
     fn find_timed_hashes(&self, mut slot: u16, mut from: u64) -> (u16, u64) {
         let ([mut entries, slots], now) = (WALKED, self.clock.wall());
         for _ in 0..slots {
@@ -113,7 +118,8 @@ impl Shared {
     }
 }
 
-/// Looks at some fields; `None` if there is no such hash, or this node is not its primary.
+/// Scans some fields. Returns `None` if there is no such hash, or this node is not its primary.
+// RENAME look_at_fields scan_fields
 fn look_at_fields(store: &Store, key: &[u8], cursor: u64, now: WallMillis) -> Option<Looked> {
     let slot = slot_of(key.get(1..)?);
     let shard = store.lock(slot);

@@ -1,13 +1,12 @@
-//! What happens to keys of which this node is the primary, for clients of any node that want to
-//! hear it.
+//! The log of events on keys whose primary is this node, for interested clients on any node.
 //!
-//! As long as somebody asks, events enter a log, under the lock of their shard. Every node that has
-//! such clients reads the logs of all (`hearing`), each from where it stopped. The log has a bound:
-//! who reads too slowly, or for the first time, is told that something is missing.
+//! While the log has readers, events are appended under the lock of their shard. Every node with
+//! interested clients reads the logs of all nodes (`reader`), each from its last position. The log
+//! is bounded: a reader that is new or too slow is told that events are missing.
 //!
 //! Expiry produces events faster than any reader takes them, so the sweep waits while a reader is
-//! far behind ([`Events::has_capacity`]). An expiry is reported at most once: only by the node that
-//! was the primary when the key expired.
+//! far behind ([`EventLog::has_capacity`]). An expiry is reported at most once: only by the node
+//! that was the primary when the key expired.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -22,21 +21,24 @@ use crate::peer::wire::message::EventsFrom;
 use crate::runtime::tasks::lock;
 use crate::types::{Event, Generation, Instant, NodeId, Slot, WallMillis};
 
-/// For how long events are kept for a reader who does not ask any more.
+/// How long events are kept after a reader's last request.
+// RENAME PATIENCE IDLE_TIMEOUT
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long after its last request a reader still holds up expiry. One that is well asks at least
+/// How long after its last request a reader can still delay expiry. A healthy reader polls at least
 /// twice a second.
 const READER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Unread bytes at which expiry waits. The rest of the log is for the events of writes.
 const BACKLOG_MAX: u64 = EVENTS_MAX as u64 / 2;
 
-/// What an event takes beside its key.
+/// The overhead of an event beyond its key, in bytes.
+// RENAME BESIDE EVENT_OVERHEAD
 const BESIDE: usize = 32;
 
 /// The log of events.
 #[derive(Debug)]
+// RENAME Events EventLog
 pub(in crate::cluster) struct Events {
     is_wanted: AtomicBool,
     log: Mutex<Log>,
@@ -48,59 +50,66 @@ pub(in crate::cluster) struct Events {
 }
 
 #[derive(Debug)]
+// RENAME Log LogState
 struct Log {
-    /// The number of the log: a place in another one says nothing.
+    /// The identity of the log. A position in another log is meaningless here.
     number: u64,
-    /// How many events have left it.
+    /// The number of events dropped from the front.
+    // RENAME left dropped
     left: u64,
     events: VecDeque<Entry>,
     bytes: usize,
-    /// Bytes of all events that ever entered it.
+    /// The total size of all events ever appended, in bytes.
     added: u64,
-    /// When somebody last asked.
+    /// The time of the last read.
+    // RENAME asked last_read
     asked: Instant,
     readers: BTreeMap<NodeId, Reader>,
 }
 
 /// An event in the log.
 #[derive(Debug)]
+// RENAME Entry LogEntry
 struct Entry {
-    /// What happened; `None` stands for anything.
+    /// The event. `None` means that any key may have changed.
     event: Option<Event>,
     /// The stored key.
     key: Box<[u8]>,
-    /// [`Log::added`] before this event.
+    /// [`LogState::added`] before this event.
     offset: u64,
 }
 
 /// The progress of a node that reads the log.
 #[derive(Debug)]
+// RENAME Reader ReaderState
 struct Reader {
     /// The offset of the first event that it has not been sent.
     offset: u64,
+    // RENAME asked last_read
     asked: Instant,
 }
 
 impl Log {
-    /// The place behind its last event.
+    /// Returns the position after the last event.
     fn end(&self) -> EventsFrom {
         EventsFrom { log: self.number, place: self.left + self.events.len() as u64 }
     }
 }
 
-/// What a reader is told.
+/// The result of reading the log.
 #[derive(Debug, PartialEq, Eq)]
+// RENAME Told EventBatch
 pub(in crate::cluster) struct Told {
-    /// Where to go on.
+    /// The position to resume at.
     pub(in crate::cluster) next: EventsFrom,
-    /// Whether nothing is missing.
+    /// Whether no events are missing.
     pub(in crate::cluster) is_whole: bool,
-    /// A `wire::bundle` of events.
+    /// The events, encoded as in `peer::wire::bundle`.
     pub(in crate::cluster) events: Vec<u8>,
 }
 
 impl Events {
-    /// An empty log, which nobody reads yet.
+    /// Creates an empty log without readers.
     pub(in crate::cluster) fn new(generation: Generation, now: Instant) -> Self {
         let log = Log {
             number: generation.0,
@@ -120,20 +129,20 @@ impl Events {
         }
     }
 
-    /// Whether anybody wants to hear events.
+    /// Returns whether the log has readers.
     pub(in crate::cluster) fn are_wanted(&self) -> bool {
         self.is_wanted.load(Ordering::SeqCst)
     }
 
-    /// Notes what happened to a stored key. Called under the lock of its shard.
+    /// Records an event on a stored key. Call this under the lock of its shard.
     pub(in crate::cluster) fn note(&self, event: Event, key: &[u8]) {
         if self.are_wanted() {
             self.add(Some(event), key);
         }
     }
 
-    /// Notes that a stored key expired `at` that time, unless the slot had another primary then.
-    /// That node may have reported it. Called under the lock of its shard.
+    /// Records that a stored key expired at time `at`, unless the slot had another primary then,
+    /// which may have reported it. Call this under the lock of its shard.
     pub(in crate::cluster) fn note_expired(&self, slot: Slot, key: &[u8], at: WallMillis) {
         if !self.are_wanted() {
             return;
@@ -150,7 +159,7 @@ impl Events {
         self.withheld.swap(0, Ordering::Relaxed)
     }
 
-    /// Notes that this node became the primary of a slot. Called under the lock of its shard.
+    /// Records that this node became the primary of a slot. Call this under the lock of its shard.
     pub(in crate::cluster) fn note_taken(&self, slot: Slot, now: WallMillis) {
         self.taken_at[slot.index()].store(now.0, Ordering::Relaxed);
         self.note_all();
@@ -163,7 +172,7 @@ impl Events {
         log.readers.values().filter(is_active).all(|it| log.added - it.offset < BACKLOG_MAX)
     }
 
-    /// Notes that anything may have happened.
+    /// Records that any key may have changed.
     pub(in crate::cluster) fn note_all(&self) {
         if self.are_wanted() {
             self.add(None, &[]);
@@ -186,15 +195,17 @@ impl Events {
         self.filled.notify_waiters();
     }
 
-    /// What happened since a place in the log.
+    /// Returns the events from position `from` on, and records the reader's progress.
     pub(in crate::cluster) fn read(&self, reader: NodeId, from: EventsFrom, now: Instant) -> Told {
-        // Before the log is read: what is not noted because of this is older than the answer.
+        // Set before the log is read, so that any event that was not logged is older than the
+        // answer.
         self.is_wanted.store(true, Ordering::SeqCst);
         let mut log = lock(&self.log);
         log.asked = now;
         let end = log.end();
         let is_whole = from.log == end.log && (log.left..=end.place).contains(&from.place);
         let next = if is_whole { from } else { end };
+        // RENAME told batch
         let mut told = Told { next, is_whole, events: Vec::new() };
         let skipped = usize::try_from(next.place - log.left).unwrap_or(usize::MAX);
         let mut unread = log.added;
@@ -213,10 +224,11 @@ impl Events {
         told
     }
 
-    /// Waits until there is something new behind a place.
+    /// Waits until the log's end differs from `from`.
+    // RENAME grown wait_for_events
     pub(in crate::cluster) async fn grown(&self, from: EventsFrom) {
         loop {
-            // Before the log is looked at: it hears `notify_waiters` from now on.
+            // Created before the check, so that it receives every later `notify_waiters`.
             let notified = self.filled.notified();
             if lock(&self.log).end() != from {
                 return;
@@ -225,7 +237,8 @@ impl Events {
         }
     }
 
-    /// Ends the log if nobody has read it for a while.
+    /// Discards the log and stops logging if it has not been read for [`IDLE_TIMEOUT`].
+    // RENAME rest stop_if_idle
     pub(in crate::cluster) fn rest(&self, now: Instant) {
         if !self.are_wanted() {
             return;
@@ -254,6 +267,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_reader_goes_on_where_it_stopped a_reader_resumes_where_it_stopped
     fn a_reader_goes_on_where_it_stopped() {
         let (events, now) = log();
         events.note(Event::Set, b"\0early");
@@ -270,6 +284,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME who_is_too_slow_is_told_that_something_is_missing a_slow_reader_learns_of_the_gap
     fn who_is_too_slow_is_told_that_something_is_missing() {
         let (events, now) = log();
         let first = events.read(READER, EventsFrom::default(), now);

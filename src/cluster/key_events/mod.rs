@@ -1,4 +1,4 @@
-//! Keyspace events: the log at each primary, and the reader that collects them from all nodes.
+//! Keyspace events: the `log` at each primary, and the `reader` that collects them from all nodes.
 
 pub(super) mod log;
 pub(super) mod reader;

@@ -1,9 +1,9 @@
-//! Hears from all nodes what happens to keys, as long as clients of this node want to know: those
-//! that keep values themselves, and those that listen for events.
+//! Collects key events from all nodes while clients of this node need them, for client-side caching
+//! or for keyspace notifications.
 //!
-//! Each node is asked again and again for what is new in its log (`events`). Where something is
-//! missing, or a node does not answer, clients are told to forget all that they keep. The
-//! log warns of such a gap, because those that listen for events cannot be told.
+//! Each node is long-polled for new entries in its event log (`log`). If events are missing, or a
+//! node does not answer, caching clients are told to drop their whole cache. Subscribers to
+//! notifications cannot be told of a gap, so it is logged as a warning.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,25 +26,29 @@ use crate::types::{Event, NodeId};
 
 use super::log::Told;
 
-/// How long a node waits for something to tell before it answers that there is nothing.
+/// How long a node waits for an event before it answers that there is none.
+// RENAME LISTENING LONG_POLL_TIMEOUT
 const LISTENING: Duration = Duration::from_millis(500);
-/// Events after which others have their turn on the thread: many clients may hear each.
+/// The number of events delivered between yields. Each may go to many clients.
+// RENAME TOLD_AT_ONCE EVENTS_PER_YIELD
 const TOLD_AT_ONCE: usize = 16;
-/// The pause before a node is asked that did not answer.
+/// The pause before polling a node again that did not answer.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The progress in a node's log after an answer.
 #[derive(Clone, Copy)]
+// RENAME Heard ReadProgress
 struct Heard {
-    /// Where to go on.
+    /// The position to resume at.
     next: EventsFrom,
     /// Whether the answer began where the last one ended.
     is_whole: bool,
 }
 
 impl Cache {
-    /// Tells the clients of this node what happens to keys, until the node stops. To run on a
-    /// thread that serves clients.
+    /// Delivers key events to this node's clients until the node stops. Run this on a thread that
+    /// serves clients.
+    // RENAME hear_events run_event_reader
     pub async fn hear_events(self, mut stop: Stop) {
         let channels = self.shared.channels();
         let hearing = async {
@@ -56,7 +60,8 @@ impl Cache {
         stop.until(hearing).await;
     }
 
-    /// Hears what happens at all nodes as long as anybody here wants to know.
+    /// Polls all nodes for events as long as any local client needs them.
+    // RENAME hear poll_all_nodes
     async fn hear(&self) {
         let channels = self.shared.channels();
         let (mut asked, mut answers) = (BTreeSet::new(), FuturesUnordered::new());
@@ -84,7 +89,8 @@ impl Cache {
         }
     }
 
-    /// What a node answers when it is asked for events; nothing if it does not answer.
+    /// Polls a node for events after `pause`. The returned response is empty if the call fails.
+    // RENAME ask_events poll_events
     async fn ask_events(
         &self,
         node: NodeId,
@@ -103,7 +109,8 @@ impl Cache {
         (node, from, answer.unwrap_or_default())
     }
 
-    /// Answers a node that asks for events.
+    /// Answers a peer's request for events.
+    // RENAME tell_events serve_events
     pub(in crate::cluster) fn tell_events(&self, reader: NodeId, from: EventsFrom) -> Served {
         let cache = self.clone();
         Served::Later(Box::pin(async move { cache.shared.new_events(reader, from).await }))
@@ -111,14 +118,15 @@ impl Cache {
 }
 
 impl Shared {
-    /// What is new behind a place of this node's log, once there is anything or a while is over.
+    /// Returns the events after `from` in this node's log, once there are any or the poll times
+    /// out.
     async fn new_events(&self, reader: NodeId, from: EventsFrom) -> Bytes {
         let _nothing_may_happen = within(LISTENING, self.events.grown(from)).await;
         let Told { next, is_whole, events } = self.events.read(reader, from, self.clock.now());
         Response::Events { next, is_whole, events: Raw(&events) }.encode()
     }
 
-    /// Counts and logs the events between two places of a node's log, which this node never got.
+    /// Counts and logs the events between two positions of a node's log, which this node missed.
     fn count_gap(&self, node: NodeId, from: EventsFrom, next: EventsFrom, warnings: &mut Seldom) {
         if from == EventsFrom::default() {
             // The first request only finds the end of the log.
@@ -134,8 +142,11 @@ impl Shared {
         }
     }
 
-    /// Tells the clients of this node what another one answered. `None` if that is no answer.
+    /// Delivers the events of a response to this node's clients. Returns `None` if it is not a
+    /// valid response.
+    // RENAME hear deliver_events
     async fn hear(&self, answer: &[u8]) -> Option<Heard> {
+        // RENAME told encoded
         let (heard, told) = match Response::decode(answer) {
             Some(Response::Events { next, is_whole, events }) => {
                 (Some(Heard { next, is_whole }), events.0)

@@ -1,12 +1,12 @@
-//! `EXEC`, slot by slot.
+//! Runs `EXEC` slot by slot.
 //!
-//! The commands of a transaction are put together by slot. The part of a slot is one operation: its
-//! primary runs it under one lock, and no other command sees half of it. The parts of several slots
-//! run one after the other, in the order of their first commands, each in its slot's own way: a
-//! part that a node refuses because the slot is on its way to another one is sent there.
+//! The commands of a transaction are grouped by slot. Each slot's part is one operation: its
+//! primary runs it under one lock, so no other command sees half of it. The parts run one after the
+//! other, in the order of their first commands. Each is routed on its own, and follows its slot if
+//! that moves to another node.
 //!
-//! Watched keys are compared by version. The part of their slot compares them again under its lock.
-//! A transaction that only reads watches its own keys, and tries again if one has changed.
+//! Watched keys are compared by version. The part for their slot compares them again under its
+//! lock. A read-only transaction watches its own keys, and retries if one has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,25 +28,30 @@ use crate::ring::slot_of;
 use crate::runtime::tasks::BoxFuture;
 use crate::types::{Db, Slot};
 
-/// What is known of a command's reply.
+/// The state of a command's reply.
+// RENAME Answer CommandReply
 enum Answer {
     Missing,
+    // RENAME There Complete
     There(Bytes),
-    /// It runs at several slots.
+    /// The command runs on several slots.
     Merging(Merged),
 }
 
-/// What runs at one slot.
+/// The commands of a transaction that run on one slot.
+// RENAME Part SlotPart
 struct Part {
     slot: Slot,
     /// The arguments of its operation.
     args: Vec<Bytes>,
-    /// For each of its commands the place in the transaction, and of its values in that command's
-    /// reply.
+    /// For each of its commands: the position in the transaction, and the positions of its values
+    /// in that command's reply.
+    // RENAME places positions
     places: Vec<(usize, Vec<usize>)>,
 }
 
-/// How an operation at one slot ended.
+/// The outcome of an operation on one slot.
+// RENAME Ran PartOutcome
 enum Ran {
     Replies(Vec<Bytes>),
     /// A watched key has changed: nothing ran.
@@ -57,21 +62,21 @@ enum Ran {
 /// Keys with their databases.
 type KeysBySlot = BTreeMap<Slot, Vec<(Db, Bytes)>>;
 
-/// A transaction on its way.
+/// A transaction in progress.
 struct Execution {
     cache: Cache,
     proto: Proto,
     port: Port,
     room: usize,
     watched: BTreeMap<Slot, Vec<Watched>>,
-    /// The keys of its commands, if it is to see them at one moment.
+    /// The keys of its commands, if it must read them as one snapshot.
     read: Option<KeysBySlot>,
     answers: Vec<Answer>,
     /// Parts that have not run, in the order of their first commands.
     parts: Vec<Part>,
-    /// Where each slot's part is among them.
+    /// The index of each slot's part in `parts`.
     part_of: BTreeMap<Slot, usize>,
-    /// What is published behind those parts, with its places in the transaction.
+    /// The messages to publish after those parts, with their positions in the transaction.
     messages: Vec<(usize, &'static Row, Vec<Bytes>)>,
     /// Whether any part has run, or may have.
     has_begun: bool,
@@ -120,14 +125,14 @@ impl Execution {
         }
         let mut commands = commands.into_iter().peekable();
         loop {
-            // As far as the next command over the whole keyspace.
+            // Up to the next command over the whole keyspace.
             while let Some(command) = commands.next_if(|it| !it.row().is_some_and(splits)) {
                 self.place(command);
                 self.share_thread().await;
             }
             let wide = commands.next();
-            // One operation compares the watched keys and runs everything, or everything before
-            // what is about all nodes. If it fails nothing has run.
+            // A single operation compares the watched keys and runs all commands, or all before the
+            // first cluster-wide one. If it fails, nothing has run.
             let is_alone = !self.has_begun
                 && self.parts.len() <= 1
                 && self.watched.keys().all(|slot| self.part_of.contains_key(slot));
@@ -141,7 +146,7 @@ impl Execution {
             let Some(Queued::Command { row, db, args }) = wide else { break };
             self.has_begun = true;
             if row.is_write() {
-                // Its own flush is no change by others.
+                // The transaction's own flush must not count as a change to watched keys.
                 self.watched.clear();
             }
             let reply = self.run_wide(row, db, &args).await;
@@ -150,8 +155,8 @@ impl Execution {
         self.reply()
     }
 
-    /// Runs a transaction with scripts as one operation, if all of it keeps to one slot. Otherwise
-    /// nothing has run.
+    /// Runs a transaction with scripts as one operation, if it stays within one slot. Otherwise
+    /// returns `None`, and nothing has run.
     async fn run_with_scripts(&mut self, commands: &[Queued]) -> Option<Bytes> {
         let slot = self.slots(commands).next().filter(|_| are_equal(self.slots(commands)))?;
         let mut rows = commands.iter().filter_map(Queued::row);
@@ -187,14 +192,15 @@ impl Execution {
         }
     }
 
-    /// Gives others of this thread their turn, once in many commands.
+    /// Yields to other tasks once every [`READ_AHEAD_MAX`] commands.
+    // RENAME share_thread maybe_yield
     async fn share_thread(&self) {
         if self.answers.len().is_multiple_of(READ_AHEAD_MAX) {
             tokio::task::yield_now().await;
         }
     }
 
-    /// Publishes the messages that have waited for the parts around them.
+    /// Publishes the messages that were deferred until the surrounding parts had run.
     async fn publish(&mut self) {
         for (place, row, args) in std::mem::take(&mut self.messages) {
             let reply = self.run_wide(row, Db::default(), &args).await;
@@ -202,7 +208,7 @@ impl Execution {
         }
     }
 
-    /// The slots of the watched keys, and of the keys of all commands.
+    /// Returns the slots of the watched keys, and of the keys of all commands.
     fn slots(&self, commands: &[Queued]) -> impl Iterator<Item = Slot> {
         let of_commands = commands.iter().flat_map(|command| match command {
             Queued::Done(_) => Vec::new(),
@@ -214,7 +220,8 @@ impl Execution {
         self.watched.keys().copied().chain(of_commands)
     }
 
-    /// Puts a command into the parts of its slots.
+    /// Adds a command to the parts of its slots.
+    // RENAME place add_command
     fn place(&mut self, command: Queued) {
         let place = self.answers.len();
         let (row, db, args) = match command {
@@ -248,7 +255,7 @@ impl Execution {
         }
     }
 
-    /// The part of a slot; a new one begins with the slot's watched keys.
+    /// Returns the part for a slot. A new part begins with the slot's watched keys.
     fn part(&mut self, slot: Slot) -> &mut Part {
         let place = *self.part_of.entry(slot).or_insert(self.parts.len());
         if place == self.parts.len() {
@@ -258,7 +265,7 @@ impl Execution {
         &mut self.parts[place]
     }
 
-    /// Whether a watched key has changed; or it cannot be told, which is an error in its place.
+    /// Returns whether a watched key has changed. A failed comparison counts as a change.
     async fn has_changed(&mut self) -> bool {
         for (slot, watched) in &self.watched {
             let ran = self.run_part(*slot, &watches(watched), self.room).await;
@@ -269,8 +276,8 @@ impl Execution {
         false
     }
 
-    /// Runs the parts in their order. Gives the reply of the transaction if it is known from the
-    /// only one.
+    /// Runs the parts in order. Returns the whole transaction's reply if it ends early: a watched
+    /// key has changed, or the only part has failed.
     async fn run_parts(&mut self, is_alone: bool) -> Option<Bytes> {
         self.part_of.clear();
         let mut read = self.read_at_one_moment().await.into_iter();
@@ -285,11 +292,11 @@ impl Execution {
                     for ((place, values), reply) in part.places.iter().zip(replies) {
                         self.answer(*place, values, reply);
                     }
-                    // What this transaction wrote is no change by others.
+                    // The transaction's own writes must not count as changes to watched keys.
                     self.watched.remove(&part.slot);
                     continue;
                 }
-                // What only reads has left nothing, however far it came.
+                // A read-only transaction has no effects, however far it got.
                 Ran::Changed if !self.has_begun || self.read.is_some() => {
                     return Some(null_reply(self.proto));
                 }
@@ -305,9 +312,13 @@ impl Execution {
         None
     }
 
-    /// Runs parts that only read, until the keys of all others are unchanged after the last. Then
-    /// the replies show the moment in which the last part ran. Gives them as far as the first part
-    /// that fails; none if the transaction is not of this kind.
+    /// Runs read-only parts, and retries until the keys of all earlier parts are unchanged after
+    /// the last one. The replies are then a snapshot of the moment when the last part ran. The
+    /// final attempt is not checked.
+    ///
+    /// Returns the outcomes up to the first part that fails, or none for other kinds of
+    /// transaction.
+    // RENAME read_at_one_moment read_snapshot
     async fn read_at_one_moment(&self) -> Vec<Ran> {
         let mut all = Vec::new();
         let Some(read) = self.read.as_ref().filter(|_| self.parts.len() > 1) else { return all };
@@ -353,6 +364,7 @@ impl Execution {
     }
 
     /// Runs a command over the whole keyspace.
+    // RENAME run_wide run_keyspace_command
     async fn run_wide(&self, row: &'static Row, db: Db, args: &[Bytes]) -> Bytes {
         self.cache
             .run_alone(
@@ -365,7 +377,7 @@ impl Execution {
             .await
     }
 
-    /// Notes a reply, or the values of one that comes from several slots.
+    /// Records a command's reply, or one slot's share of it.
     fn answer(&mut self, place: usize, values: &[usize], reply: Bytes) {
         self.room = self.room.saturating_sub(reply.len());
         match &mut self.answers[place] {
@@ -391,7 +403,7 @@ impl Execution {
     }
 }
 
-/// The keys of a transaction, if it does nothing but read a few.
+/// Returns the keys of a transaction, if it only reads, and at most [`MOMENT_KEYS_MAX`] keys.
 fn keys_read(commands: &[Queued]) -> Option<KeysBySlot> {
     if commands.iter().filter_map(Queued::row).any(|row| row.is_write() || row.is_wide()) {
         return None;
@@ -428,7 +440,7 @@ mod tests {
     use crate::peer::{BulkStream, Caller, Serve, Served};
     use crate::types::{NodeId, Phase, Version};
 
-    /// A primary that gives these replies, one after the other.
+    /// A primary that returns these replies in order.
     struct Primary(Mutex<Vec<&'static str>>);
 
     impl Serve for Primary {
@@ -440,8 +452,8 @@ mod tests {
         fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
     }
 
-    /// The reply of a transaction on two slots. Its first part fails with `error`, and meanwhile
-    /// the watched key of its second part changes.
+    /// Returns the reply of a transaction on two slots. Its first part fails with `error`, and
+    /// meanwhile the watched key of its second part changes.
     async fn reply_after(error: &'static str) -> Bytes {
         let (network, other) = (MemoryNetwork::default(), NodeId(1));
         let cache = cache_beside(node(table(&[(0, Phase::Active), (1, Phase::Active)])), &network);

@@ -1,8 +1,8 @@
-//! Commands that only read, over keys of several slots: their values are gathered here, and the
-//! command runs on the copies.
+//! Read-only commands over keys of several slots: fetches the values, and runs the command on the
+//! copies.
 //!
-//! So `SINTER` or `ZUNION` works on any keys at the client port. Each value is of one moment, all
-//! of them together are not.
+//! This makes `SINTER` or `ZUNION` work on any keys on the client port. Each value is consistent in
+//! itself, but together they are not a snapshot.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +18,12 @@ use crate::limits::FAN_OUT_STEP;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
 use crate::ring::slot_of;
 
-/// Bytes of values that any thread takes; more belongs to the scripts' own.
+/// The most bytes of values to process on a client thread. More go to the script thread.
+// RENAME BRIEF INLINE_BYTES_MAX
 const BRIEF: usize = 256 * 1024;
 
-/// A value that is being asked for.
+/// A value that is being fetched.
+// RENAME Asked PendingFetch
 struct Asked {
     key: Bytes,
     started: Started,
@@ -29,25 +31,25 @@ struct Asked {
 }
 
 impl Cache {
-    /// Starts a command whose keys lie in several slots, if it only reads. `None` if it may not
-    /// run.
+    /// Starts a read-only command whose keys are in several slots. Returns `None` if the command
+    /// cannot run this way.
     pub(in crate::cluster) fn start_gathered(&self, call: &CommandCall<'_>) -> Option<Started> {
         let names: BTreeSet<&[u8]> = keys(call.row, call.args).collect();
         if call.port != Port::Client || call.row.is_write() || names.len() > FAN_OUT_STEP {
             return None;
         }
         if let Some(bundles) = call.bundles {
-            // The reads must not arrive before the commands that came before them.
+            // The reads must not overtake earlier commands that are still in a bundle.
             self.send_open(bundles);
         }
-        // All of them may be here before the first is read.
+        // All values may arrive before the first is read, so they share the memory limit.
         let room = self.shared.workspace.limit() / names.len().max(1);
         let ask = |name: &[u8]| {
             let (key, mut args) = (Bytes::copy_from_slice(name), transaction::begin());
             let words = [Bytes::from_static(b"dump"), key.clone()];
             transaction::put(&mut args, Id::Dump.row(), call.db, words.into_iter());
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-            // Behind what the client has sent before.
+            // Ordered after the client's earlier commands.
             let one = CommandCall::alone(Id::Exec.row(), &args, call.turns, call.now);
             let (one, mut out) = (CommandCall { room, ..one }, Vec::new());
             let started = self.route_operation(&one, run_of(&one, slot_of(name)), &mut out);
@@ -71,7 +73,7 @@ impl Cache {
                 return dump;
             }
             bytes += dump.len();
-            // Twice: as it came, and as a value.
+            // Counted twice: as a dump, and as the restored value.
             if !room.grow(dump.len() * 2) && bytes > BRIEF {
                 return error_reply(proto, &errors::try_again(CROWDED));
             }

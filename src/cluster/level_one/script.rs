@@ -1,15 +1,15 @@
-//! Scripts that look at keys of several slots, or at the whole keyspace, with `KEYS`, `SCAN` or the
-//! like.
+//! Scripts that access keys of several slots, or the whole keyspace with commands such as `KEYS` or
+//! `SCAN`.
 //!
-//! What they look at lies at several nodes. So they cannot run in one piece at one slot, as other
-//! scripts do: each of their commands runs as if the client had sent it, and others may write
-//! between them. But what a script has read before its first write must be there still when it
-//! writes: else it begins anew. Comparison and write are one step only where both are in one
-//! slot. What a script wrote before it was stopped stays.
+//! Their data is on several nodes, so they cannot run atomically at one slot like other scripts.
+//! Each command runs as if the client had sent it, and other clients may write in between. However,
+//! the keys that a script has read before its first write must be unchanged at that write, or the
+//! script restarts. The comparison and the write are atomic only within one slot. A script that is
+//! stopped keeps its earlier writes.
 //!
-//! A script does not keep its thread while a command is under way. For each command it runs once
-//! more, with the replies that it has had so far. After many commands that takes longer than to
-//! wait. Then it waits for replies that come soon, for a bounded turn.
+//! A script does not hold its thread while a command is in flight. Instead it is replayed for each
+//! command, with the replies so far. After many commands, replaying costs more than waiting, so the
+//! script then waits for prompt replies, for a bounded time slice.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -34,18 +34,23 @@ use crate::runtime::clock::within;
 use crate::script::{self, Call, Commands, Stop};
 use crate::types::{Db, Instant, Slot};
 
-/// Why a script did not run.
+/// The error for a script that had too many conflicts.
+// RENAME OTHERS_WRITE TOO_MANY_CONFLICTS
 const OTHERS_WRITE: &str = "others kept changing what the script had read";
-/// How often a script starts again because others changed what it had read.
+/// The maximum number of restarts after conflicts.
 const TRIES_MAX: usize = 16;
-/// Commands after which a script waits for replies.
+/// The number of commands after which a script waits for replies instead of being replayed.
+// RENAME MANY REPLAYED_COMMANDS_MAX
 const MANY: usize = 32;
-/// How long it waits for one. A later reply is there when the script runs once more.
+/// How long a script waits for one reply. A later reply is used in the next replay.
+// RENAME PATIENCE REPLY_TIMEOUT
 const PATIENCE: Duration = Duration::from_millis(20);
-/// For how long it goes on so. Then other scripts have their turn on the thread.
+/// How long a script may keep waiting for replies before it releases the thread.
+// RENAME TURN TIME_SLICE
 const TURN: Duration = Duration::from_millis(100);
 
-/// Why one was stopped; what its commands wrote before is stored.
+/// Returns the error for a stopped script, whose earlier writes remain stored.
+// RENAME why stop_error
 const fn why(stop: Stop) -> &'static str {
     match stop {
         Stop::Time => {
@@ -59,7 +64,8 @@ const fn why(stop: Stop) -> &'static str {
     }
 }
 
-/// A command that the script has come to, and its reply.
+/// A command that the script has issued, and its reply.
+// RENAME Step ScriptStep
 struct Step {
     row: &'static Row,
     db: Db,
@@ -68,30 +74,35 @@ struct Step {
     reply: Bytes,
 }
 
-/// A script that runs once more.
+/// The state of one replay of a script.
+// RENAME Again Replayer
 struct Again<'s> {
     shared: &'s Shared,
     steps: &'s [Step],
     next: usize,
     db: Db,
+    // RENAME line channel
     line: Line,
-    /// When it came to the first command that had no reply yet.
+    /// The time at which this run first considered waiting for a reply.
     since: Option<Instant>,
-    /// Whether it has asked for a reply that it has not got. Then nothing more of this run counts.
+    /// Whether a requested reply has not arrived. The rest of this run is then discarded.
+    // RENAME is_owed is_reply_pending
     is_owed: bool,
     limits: Limits,
     work: usize,
-    /// Bytes that the arguments of the next command may have.
+    /// The bytes available for the arguments of the next command.
     left: usize,
 }
 
-/// By which a script asks for commands and gets their replies, one at a time.
+/// The channel on which a script sends commands and receives their replies, one at a time.
+// RENAME Line StepChannel
 struct Line {
     steps: tokio::sync::mpsc::Sender<Step>,
     replies: mpsc::Receiver<Bytes>,
 }
 
-/// Whether a text names a command over the whole keyspace.
+/// Returns whether a script's source names a command over the whole keyspace.
+// RENAME may_be_wide may_scan_keyspace
 fn may_be_wide(text: &[u8]) -> bool {
     let is_quote = |byte: &u8| matches!(byte, b'\'' | b'"');
     let names = || table::ROWS.iter().filter(|row| row.runs == Runs::Keyspace).map(|row| row.name);
@@ -104,7 +115,7 @@ impl Cache {
     pub(in crate::cluster) async fn run_by_command(&self, owned: Owned, start: Start) -> Bytes {
         let shared = &self.shared;
         let (owned, mut steps) = (Arc::new(owned), Vec::new());
-        // A few over all keys come to their end; many together would not.
+        // A few scripts over all keys finish in time; many concurrent ones would not.
         let [of_all, of_slots] = &shared.scripts.wide;
         let is_of_all = owned.args.get(1).is_some_and(|text| may_be_wide(text));
         let turns = if is_of_all { of_all } else { of_slots };
@@ -158,22 +169,24 @@ impl Cache {
 }
 
 impl Step {
-    /// Bytes of its arguments and its reply.
+    /// Returns the size of the arguments and the reply, in bytes.
     fn bytes(&self) -> usize {
         self.args.iter().chain([&self.reply]).map(Bytes::len).sum()
     }
 }
 
-/// What a script that runs command by command has looked at, by slot, before it wrote anything.
+/// The keys that a script has read before its first write, by slot.
 #[derive(Default)]
+// RENAME Looked ReadSet
 struct Looked {
+    // RENAME of_slots by_slot
     of_slots: BTreeMap<Slot, Vec<Watched>>,
     has_written: bool,
 }
 
 impl Cache {
-    /// Runs a command of a script. `None` if something has changed that the script had looked at
-    /// before it wrote: nothing was written.
+    /// Runs a command of a script. Returns `None` if a key that the script read before its first
+    /// write has changed. In that case nothing was written.
     async fn run_step(
         &self,
         script: &Owned,
@@ -206,7 +219,7 @@ impl Cache {
         let Some(slot) = slot else {
             looked.has_written |= step.row.is_write();
             if is_at_slots && !looked.has_written {
-                // Before they are read: a change in between makes the script begin anew.
+                // Watch before reading: a change in between then restarts the script.
                 let seen = self.watch(script.port, (step.db, step.proto), names);
                 for key in within(self.shared.scripts.time_limit, seen).await?.ok()? {
                     looked.of_slots.entry(slot_of(&key.key)).or_default().push(key);
@@ -238,7 +251,7 @@ impl Cache {
         Some(reply.clone())
     }
 
-    /// Runs a command of a script that is about several slots, all keys or none.
+    /// Runs a command of a script that accesses several slots, all keys, or none.
     async fn run_anywhere(&self, script: &Owned, start: Start, step: &Step, room: usize) -> Bytes {
         let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
         let mut out = Vec::new();
@@ -248,7 +261,7 @@ impl Cache {
             return out.into();
         }
         let now = self.shared.clock.wall();
-        // What it reads is watched.
+        // The script's reads are watched, so only primaries may answer them.
         script.turns.set_watching(true);
         let alone = CommandCall::alone(step.row, &args, &script.turns, now);
         let call = CommandCall { db: step.db, proto: step.proto, port: script.port, room, ..alone };
@@ -262,11 +275,14 @@ struct Replay<'s> {
     /// The commands that it has run so far.
     steps: &'s [Step],
     /// The channel for its further commands.
+    // RENAME line channel
     line: Line,
 }
 
 impl Shared {
-    /// Runs a script to its reply; `None` if it came to a command whose reply it does not wait for.
+    /// Replays a script and returns its reply, or `None` if it reached a command whose reply it
+    /// does not wait for.
+    // RENAME run_again replay_script
     fn run_again(
         &self,
         script: &Owned,
@@ -310,8 +326,9 @@ impl Shared {
 }
 
 impl Again<'_> {
-    /// Whether it waits for the reply to its next command. A thread that is not the scripts' own
-    /// would keep that reply from coming.
+    /// Returns whether to wait for the reply to the next command. Only the script thread may wait:
+    /// blocking another thread would keep the reply from arriving.
+    // RENAME waits should_wait
     fn waits(&mut self) -> bool {
         let now = self.shared.clock.now();
         self.next > MANY
@@ -352,7 +369,7 @@ impl Commands for Again<'_> {
         }
         let own = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let step = Step { row, db: self.db, proto: reply.proto(), args: own, reply: Bytes::new() };
-        // Nobody takes it if the client has gone.
+        // The receiver is dropped if the client has disconnected.
         self.line.steps.try_send(step).map_err(|_| Stop::Again)?;
         let came = self.waits().then(|| self.line.replies.recv_timeout(PATIENCE).ok());
         let came = came.flatten().ok_or(Stop::Again)?;

@@ -19,18 +19,20 @@ use crate::resp::Proto;
 use crate::store::{Access, KeyPlace};
 use crate::types::{Slot, WallMillis};
 
-/// The answer to a bundle, in the making.
+/// The answer to a bundle, under construction.
 #[derive(Default)]
+// RENAME Answering BundleAnswer
 struct Answering {
-    /// Behind bytes that are free for its head.
+    /// The encoded answer, after space reserved for its header.
     out: Vec<u8>,
-    /// The memory that long replies take, each by itself: one may be of any length while others
-    /// have little.
+    /// The transient memory of long replies. Each has its own permit, because a single permit may
+    /// be of any size while the others are small.
+    // RENAME rooms permits
     rooms: Vec<Room>,
-    /// Writes that count once copies have acknowledged them, with the numbers of their parts.
+    /// Writes that await acknowledgements, and the numbers of their parts.
     written: Vec<Awaited>,
     numbers: Vec<(usize, Proto)>,
-    /// Slots in which a command could not wait for a lock. Later ones must not overtake it.
+    /// Slots in which a command could not be parked for a lock. Later ones must not overtake it.
     refused: Vec<Slot>,
 }
 
@@ -76,6 +78,7 @@ impl Cache {
         answering: &mut Answering,
     ) {
         let Answering { out, rooms, written, numbers, refused } = answering;
+        // RENAME room permit
         let mut room = None;
         put(out, |out| {
             let Some((row, run)) =
@@ -116,6 +119,7 @@ impl Cache {
 }
 
 impl Answering {
+    // RENAME served into_answer
     fn served(mut self, cache: &Cache) -> Served {
         if self.written.is_empty() {
             return Served::Now(self.finish(cache));
@@ -135,7 +139,7 @@ impl Answering {
         }))
     }
 
-    /// Puts other replies in the place of some, by their numbers.
+    /// Replaces the replies of the parts with the given numbers.
     fn replace(&mut self, by: &[(usize, Bytes)]) {
         let mut out = vec![0; HEAD_MAX];
         for (number, part) in parts(self.out.get(HEAD_MAX..).unwrap_or_default()).enumerate() {

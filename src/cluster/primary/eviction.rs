@@ -1,9 +1,9 @@
-//! Room in the store: the primary evicts, and the replicas follow.
+//! Frees memory in the store: the primary evicts, and the replicas follow.
 //!
-//! A write makes room before it takes its lock, among the entries whose primary is this node.
-//! Its own keys are pinned. The replicas hear of each victim in the ordered queues. A node that is
-//! sent more than it has room for evicts in the same way. It drops entries of which it is only a
-//! replica in two cases: it is well over its budget, or it would have to refuse a write otherwise.
+//! Before a write takes its lock, it evicts entries whose primary is this node. Its own keys are
+//! pinned. Each eviction reaches the replicas through the ordered queues. A node that receives more
+//! records than it has capacity for evicts in the same way. It drops replica entries in only two
+//! cases: it is well over its budget, or it would otherwise have to refuse a write.
 
 use crate::cluster::replication::group::Group;
 use crate::cluster::replication::link::ToDrive;
@@ -16,22 +16,24 @@ use crate::peer::wire::replication::{Happened, Item};
 use crate::store::{EntryRef, EvictionSink, Gone, Pins, Remains, Shard, Store};
 use crate::types::{Event, Slot};
 
-/// What an entry takes beside its key and value, at most, tables included.
+/// The maximum overhead of an entry beyond its key and value, including tables.
 const ENTRY_OVERHEAD: usize = 160;
-/// Bytes of a write from which the value that it replaces counts as free.
+/// The write size from which the replaced value counts as free memory.
 const REPLACES_MIN: usize = 16 * 1024;
-/// Steps of eviction that housekeeping takes before it yields.
+/// The number of eviction steps that maintenance takes between yields.
+// RENAME UPKEEP_STEPS MAINTENANCE_STEPS
 const UPKEEP_STEPS: usize = 128;
-/// Times that it does so in one round, so that its other work is not held up.
+/// The maximum number of such batches in one round, so that other maintenance is not delayed.
+// RENAME UPKEEP_TURNS MAINTENANCE_BATCHES
 const UPKEEP_TURNS: usize = 256;
 
-/// Tells clients and replicas of evicted entries.
+/// Notifies clients and replicas of evicted entries.
 struct Notifier<'a> {
     shared: &'a Shared,
     to_drive: &'a mut ToDrive,
-    /// The notices of the present step.
+    /// The replication items of the current step.
     notices: Vec<(Slot, Group)>,
-    /// The entries that the present step has evicted.
+    /// The number of entries that the current step has evicted.
     count: u64,
 }
 
@@ -70,22 +72,23 @@ impl EvictionSink for Notifier<'_> {
     }
 }
 
-/// Bytes of a command's arguments.
+/// Returns the total size of a command's arguments, in bytes.
 pub(in crate::cluster) fn args_len(args: &[&[u8]]) -> usize {
     args.iter().map(|arg| arg.len()).sum()
 }
 
-/// The room that an operation may need: all of its arguments, as entries.
+/// Estimates the memory that an operation may need, by counting all its arguments as entries.
+// RENAME room_for memory_needed
 pub(in crate::cluster) fn room_for(run: &Run<'_>) -> usize {
     args_len(&run.args) + ENTRY_OVERHEAD * run.args.len().div_ceil(2)
 }
 
-/// The commands of an operation.
+/// Returns the commands of an operation.
 fn steps<'s, 'a>(row: &'s Row, run: &'s Run<'a>) -> impl Iterator<Item = Step<'s, 'a>> {
     transaction::steps(row, run.db, &run.args)
 }
 
-/// Whether an operation must be refused when there is no memory for it.
+/// Returns whether an operation must be refused when there is no memory for it.
 pub(in crate::cluster) fn needs_memory(row: &Row, run: &Run<'_>) -> bool {
     row.needs_memory() || row.id == Id::Exec && steps(row, run).any(|step| step.row.needs_memory())
 }
@@ -100,8 +103,8 @@ fn replaced_len(shard: &Shard, row: &Row, run: &Run<'_>) -> usize {
 }
 
 impl Shared {
-    /// Reserves room in a shard for an operation's arguments and `more` bytes. If the budget does
-    /// not have it, returns the bytes to pass to [`Shared::make_room`].
+    /// Reserves memory in a shard for an operation's arguments and `more` bytes. If the budget
+    /// lacks it, returns the bytes to pass to [`ClusterState::free_memory`].
     pub(in crate::cluster) fn prepare(
         &self,
         shard: &mut Shard,
@@ -116,7 +119,7 @@ impl Shared {
         if shard.reserve(need) { Ok(()) } else { Err(need) }
     }
 
-    /// Takes an operation's share of the eviction, if the store is full. No lock may be held.
+    /// Performs an operation's share of the eviction, if the store is full. No lock may be held.
     #[inline]
     pub(in crate::cluster) fn evict_ahead(&self, row: &Row, run: &Run<'_>, to_drive: &mut ToDrive) {
         if self.store.pressure() > 0 {
@@ -125,7 +128,9 @@ impl Shared {
         }
     }
 
-    /// Evicts until `need` bytes of an operation fit; `false` if they cannot. No lock may be held.
+    /// Evicts until `need` bytes fit, sparing the operation's keys. Returns `false` if they cannot
+    /// fit. No lock may be held.
+    // RENAME make_room free_memory
     pub(in crate::cluster) fn make_room(
         &self,
         row: &Row,
@@ -136,8 +141,9 @@ impl Shared {
         self.store.make_room(need, &self.pins(row, run), &mut self.notifier(to_drive))
     }
 
-    /// Evicts until `need` bytes fit, sparing these stored keys of a slot; `false` if they cannot.
-    /// No lock may be held.
+    /// Evicts until `need` bytes fit, sparing these stored keys of a slot. Returns `false` if they
+    /// cannot fit. No lock may be held.
+    // RENAME make_room_for_keys free_memory_for_keys
     pub(in crate::cluster) fn make_room_for_keys<'k>(
         &self,
         slot: Slot,
@@ -171,8 +177,8 @@ impl Shared {
         Notifier { shared: self, to_drive, notices: Vec::new(), count: 0 }
     }
 
-    /// Bytes of the values that an operation edits, as far as this node has them or the arguments
-    /// tell: a replica may be sent all of them.
+    /// Estimates the size of the values that an operation edits, from the local copies and the
+    /// arguments. A replica may have to be sent all of those bytes.
     pub(in crate::cluster) fn edited_len(&self, row: &Row, run: &Run<'_>) -> usize {
         let length = |step: Step<'_, '_>| {
             let place = self.store.place_in(run.slot, step.db, step.args.get(1)?);
@@ -197,7 +203,7 @@ impl Shared {
     }
 }
 
-/// Counts dropped replicas, of which nobody is told.
+/// Counts dropped replica entries, which cause no notifications.
 struct ShedCounter<'a>(&'a Shared);
 
 impl EvictionSink for ShedCounter<'_> {
@@ -210,6 +216,7 @@ impl EvictionSink for ShedCounter<'_> {
 
 impl Cache {
     /// Evicts entries of this node's own slots if records from other nodes took it over its limit.
+    // RENAME make_room_for_copies evict_after_replication
     pub(in crate::cluster) fn make_room_for_copies(&self) {
         let shared = &self.shared;
         if shared.store.is_over_limit() {
@@ -237,8 +244,8 @@ impl Cache {
     }
 }
 
-/// By how much the table may grow for the operation's first key, where nothing makes room for
-/// it later.
+/// Returns how much the table may grow for the operation's first key. Returns 0 if eviction can
+/// free that memory later.
 fn table_growth(store: &Store, shard: &Shard, row: &Row, run: &Run<'_>) -> usize {
     if store.evicts() {
         return 0;
@@ -277,7 +284,7 @@ mod tests {
         (row, run)
     }
 
-    /// Runs a command of this node's slot and gives the start of its reply.
+    /// Runs a command on a slot of this node, and returns the first line of its reply.
     fn run(shared: &Shared, args: &[&[u8]]) -> String {
         let (row, run) = operation(args);
         let (mut out, now) = (Vec::new(), shared.clock.wall());
@@ -300,7 +307,7 @@ mod tests {
         header.copy = SlotCopy::PRIMARY;
     }
 
-    /// A node of less memory than others of its weight refused every second write.
+    /// This happens on a node with less memory than others of the same weight.
     #[test]
     fn a_node_full_of_replicas_drops_some_before_it_refuses_a_write() {
         let shared = one_of_two();
@@ -326,13 +333,13 @@ mod tests {
         let totals = shared.store.totals(shared.clock.wall());
         assert!(totals.keys < held && totals.keys > held / 2, "{} of {held}", totals.keys);
         assert!(totals.used_bytes <= totals.limit_bytes);
-        // Should this node become the primary, an older version of what went must not come back.
+        // If this node becomes the primary, older versions of the dropped entries must not return.
         let forgetful = Slot::all().filter(|it| shared.store.lock(*it).header(*it).forgotten > 0);
         assert!(forgetful.count() > 1);
     }
 
-    /// A replica dropped the first item of a group to make room for the second, which changes it.
-    /// Then it had half of the group, and was sent the long value whole.
+    /// Evicting the first item of a group to fit the second, which edits it, would leave half of
+    /// the group and force a resend of the full value.
     #[test]
     fn a_replica_makes_no_room_within_a_group() {
         let (shared, key, slot) = (one_of_two(), &b"\0k"[..], crate::ring::slot_of(b"k"));
@@ -350,7 +357,8 @@ mod tests {
         assert_eq!(shared.store.lock(slot).find(slot, key).map(EntryRef::version), Some(version));
     }
 
-    /// The coordinator gave up after a call's time, while the primary sent a replica the zeros.
+    /// The coordinator's timeout must allow for the zero padding that the primary sends to a
+    /// replica.
     #[test]
     fn a_value_that_is_not_there_yet_is_as_long_as_its_offset() {
         let shared = one_of_two();
@@ -383,8 +391,9 @@ mod tests {
         String::from_utf8(out).expect("it is text")
     }
 
-    /// The value itself was the first to go to make room for its end, and the reply counted it.
+    /// A value must not be evicted to fit its own extension while the reply still counts it.
     #[test]
+    // RENAME a_longer_value_is_there_or_the_client_is_told append_does_not_evict_its_own_value
     fn a_longer_value_is_there_or_the_client_is_told() {
         let shared = one_of_two();
         make_primary(&shared, b"k");
@@ -401,7 +410,7 @@ mod tests {
         assert!(shared.removals.evicted() > 0);
     }
 
-    /// Where one node has the only copy nothing tells of a removal, and the command ran once more.
+    /// With a single copy a removal leaves no record, but it must still prevent a second run.
     #[test]
     fn an_operation_that_removed_something_runs_once() {
         let alone = || {
@@ -412,17 +421,17 @@ mod tests {
         let shared = node(alone());
         shared.publish(alone());
         make_primary(&shared, b"k");
-        // Both the old and the new value do not fit.
+        // The old and the new value do not fit together.
         assert_eq!(run(&shared, &[b"SET", b"{k}log", &vec![b'v'; 600_000]]), "+OK");
         assert_eq!(run(&shared, &[b"SET", b"{k}job", b"done"]), "+OK");
-        // What is used is not the first to go.
+        // Reads protect the key from being evicted first.
         (0..3).for_each(|_| assert_eq!(run(&shared, &[b"GET", b"{k}job"]), "$4"));
         let tail = vec![b'x'; 100_000];
         let reply = exec(&shared, &[&[b"GETDEL", b"{k}job"], &[b"APPEND", b"{k}log", &tail]]);
         assert_eq!(reply, "*2\r\n$4\r\ndone\r\n:700000\r\n");
     }
 
-    /// A few kilobytes of `APPEND` to one large value made a record of it for each.
+    /// Each small `APPEND` to a large value may produce a full record of it.
     #[test]
     fn the_writes_of_a_transaction_have_a_bound_together() {
         let shared = one_of_two();
@@ -437,6 +446,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME deletes_of_what_is_not_there_have_a_part_of_the_budget tombstones_of_missing_keys_are_limited
     fn deletes_of_what_is_not_there_have_a_part_of_the_budget() {
         let shared = one_of_two();
         make_primary(&shared, b"own");

@@ -1,5 +1,5 @@
-//! Executes an operation at this node, under the lock of the slot's store shard. In one piece the
-//! primary role is checked, and writes are stamped, applied and queued for the replicas.
+//! Executes an operation at this node, under the lock of the slot's store shard. One critical
+//! section checks the primary role, and stamps, applies and queues the writes for the replicas.
 
 use crate::cluster::Shared;
 use crate::cluster::coordinator::call::proto_of;
@@ -20,7 +20,8 @@ use crate::types::{Slot, WallMillis};
 
 use super::keyspace::{Short, SlotKeyspace};
 
-/// What became of an operation at this node.
+/// The result of an operation at this node.
+// RENAME Executed ExecutionResult
 pub(in crate::cluster) enum Executed {
     /// Done; the reply was appended.
     Done,
@@ -28,9 +29,11 @@ pub(in crate::cluster) enum Executed {
     Waiting(Awaited),
     /// Not executed: this node is not the slot's primary.
     NotPrimary(Option<PrimaryHint>),
-    /// Not executed: other commands have the memory that it takes.
+    /// Not executed: other commands hold the memory that it needs.
+    // RENAME Crowded MemoryBusy
     Crowded,
-    /// Not executed: a script that takes longer than a moment, or keeps meeting other writes.
+    /// Not executed: a script that is too slow for a client thread, or keeps conflicting with
+    /// writes.
     Long,
     /// Not executed: it has to wait in the slot's queue for a transaction.
     Locked,
@@ -41,21 +44,22 @@ pub(in crate::cluster) enum Executed {
 pub(in crate::cluster) struct Operation<'o, 'a> {
     pub(in crate::cluster) row: &'o Row,
     pub(in crate::cluster) run: &'o Run<'a>,
-    /// When it runs.
+    /// The time at which it runs.
     pub(in crate::cluster) now: WallMillis,
-    /// Where its first key has its entry, if somebody has looked.
+    /// The store location of its first key, if that was already computed.
     pub(in crate::cluster) place: Option<&'o KeyPlace>,
 }
 
-/// Where a reply is appended.
+/// The destination of a reply.
 pub(in crate::cluster) struct ReplyTo<'a> {
     pub(in crate::cluster) out: &'a mut Vec<u8>,
-    /// Asked before a long reply becomes longer.
+    /// Called for permission before a long reply grows.
     pub(in crate::cluster) grows: Option<Grows<'a>>,
 }
 
 impl ReplyTo<'_> {
-    /// The same place once more.
+    /// Reborrows the destination.
+    // RENAME again reborrow
     fn again(&mut self) -> ReplyTo<'_> {
         let grows = self.grows.as_deref_mut().map(|grows| grows as Grows<'_>);
         ReplyTo { out: self.out, grows }
@@ -83,7 +87,7 @@ impl Shared {
         }
     }
 
-    /// Executes an operation that changes nothing: it needs neither room nor the other nodes.
+    /// Executes a read-only operation, which needs neither store memory nor other nodes.
     fn execute_read(&self, operation: Operation<'_, '_>, reply: ReplyTo<'_>) -> Executed {
         let Operation { row, run, .. } = operation;
         let mut shard = self.store.lock(run.slot);
@@ -94,8 +98,8 @@ impl Shared {
         Executed::Done
     }
 
-    /// Executes an operation that may write. What it needs beside its arguments is known when it
-    /// runs: it may have to run once more, with more room.
+    /// Executes an operation that may write. Its memory need beyond the arguments is known only
+    /// when it runs, so it may have to run again with a larger reservation.
     #[inline(never)]
     fn execute_write(
         &self,
@@ -115,6 +119,7 @@ impl Shared {
         }
         let bytes = room_for(run);
         let sent = if bytes > LANE_PAYLOAD_MAX && self.view.load().is_alone() { 0 } else { bytes };
+        // RENAME room permit
         let Ok(mut room) = self.workspace.take_if_large(sent) else { return Executed::Crowded };
         self.evict_ahead(row, run, to_drive);
         let mut more = 0;
@@ -128,8 +133,8 @@ impl Shared {
                     break;
                 }
             } else {
-                // The replicas by the view of this moment. If a view was published before this lock
-                // was taken, its repair has compared only what was written before.
+                // Load the view under the lock. If a view was published before the lock was taken,
+                // its repair has compared only earlier writes.
                 let view = self.view.load();
                 if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
                     return obstacle;
@@ -155,7 +160,7 @@ impl Shared {
         refuse(reply.out, errors::OOM)
     }
 
-    /// Queues what an operation wrote.
+    /// Queues an operation's writes for the replicas.
     fn queue_written(
         &self,
         view: &View,
@@ -183,7 +188,7 @@ impl Shared {
         })
     }
 
-    /// The same for an operation that accesses these keys.
+    /// Like [`Self::obstacle`], for an operation that accesses the given keys.
     #[inline]
     pub(in crate::cluster) fn obstacle_for<'k, K: Iterator<Item = (&'k [u8], Access)>>(
         &self,
@@ -204,10 +209,10 @@ impl Shared {
         })
     }
 
-    /// The answer if this node may not execute the operation. Either it is not the primary, or its
-    /// term is not the one that the coordinator knows. Under that term it may have refused an
-    /// earlier command.
+    /// Returns a refusal if this node is not the primary, or if its term differs from the
+    /// coordinator's. Under the coordinator's term it may have refused an earlier command.
     #[inline]
+    // RENAME elsewhere check_role
     fn elsewhere(&self, header: &SlotHeader, row: &Row, run: &Run<'_>) -> Option<Executed> {
         let may_read = run.failover
             && !row.is_write()

@@ -1,4 +1,4 @@
-//! The entry to the primary's side: every operation that this node executes passes here.
+//! The entry point of the primary: every operation that this node executes passes through here.
 
 use crate::cluster::Cache;
 use crate::cluster::replication::link::ToDrive;

@@ -13,16 +13,17 @@ use crate::peer::wire::raw::Raw;
 
 use super::execute::{Executed, Operation, ReplyTo};
 
-/// Bytes for which a reply is made ready: most are shorter.
+/// The initial capacity of a reply buffer. Most replies are shorter.
 const REPLY_LEN: usize = 256;
 
 impl Cache {
-    /// Executes a peer's operation. The reply takes room here until it is sent.
+    /// Executes a peer's operation. A long reply holds transient memory until it is sent.
     pub(in crate::cluster) fn execute_for_peer(
         &self,
         row: &Row,
         run: &Run<'_>,
     ) -> (Executed, Bytes) {
+        // RENAME room permit
         let (mut out, mut room) = (Vec::with_capacity(REPLY_LEN), None);
         out.resize(HEAD_MAX, 0);
         let operation = Operation { row, run, now: self.shared.clock.wall(), place: None };
@@ -39,24 +40,27 @@ impl Cache {
         (executed, reply.slice(start..))
     }
 
-    /// Executes a peer's operation and appends the reply, for which room is taken if it is long.
+    /// Executes a peer's operation and appends the reply. A long reply takes transient memory,
+    /// which is stored in `permit`.
     pub(in crate::cluster) fn execute_proxied(
         &self,
         operation: Operation<'_, '_>,
         out: &mut Vec<u8>,
+        // RENAME room permit
         room: &mut Option<Room>,
     ) -> Executed {
+        // RENAME is_crowded is_busy
         let (is_exec, mut is_crowded) = (operation.row.id == Id::Exec, false);
         let mut grows = |more| {
             if is_exec {
-                // Some of its commands have run: what it answers is bounded by the client's room
-                // alone.
+                // Some of its commands have already run, so only the client's reply limit bounds
+                // the reply.
                 *room =
                     room.take().or_else(|| self.shared.workspace.charge(more + LANE_PAYLOAD_MAX));
             } else if let Some(room) = room {
                 is_crowded = !room.grow(more);
             } else {
-                // With what the reply has so far.
+                // Include the bytes that the reply already has.
                 *room = self.shared.workspace.take(more + LANE_PAYLOAD_MAX);
                 is_crowded = room.is_none();
             }

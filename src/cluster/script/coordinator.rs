@@ -1,5 +1,4 @@
-//! A script at the node that the client asked: its text is found, and the script goes to the
-//! primary of its keys.
+//! The coordinator's side of a script: finds its source, and sends it to the primary of its keys.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +18,9 @@ use crate::types::Slot;
 use super::{IS_WIDE, Parts, is_by_hash, is_wide};
 
 impl Cache {
-    /// Starts `EVAL`, `EVALSHA`, or one of those that only read.
+    /// Starts `EVAL`, `EVALSHA`, or one of their read-only variants.
     ///
-    /// `start` is how any command is started: those of a script over many slots are.
+    /// At cluster level 1, a script over several slots starts each of its commands with `start`.
     pub(in crate::cluster) fn start_script(
         &self,
         call: &CommandCall<'_>,
@@ -42,7 +41,7 @@ impl Cache {
         if let Some(text) = self.shared.scripts.known_text(sha) {
             return self.start_text(call, &text, start, out);
         }
-        // Another node may have heard of it before this one was there.
+        // The script may have been loaded before this node joined.
         let (cache, owned) = (self.clone(), Owned::of(call));
         Started::Waiting(Box::pin(async move {
             let Some(text) = cache.find_text(sha).await else {
@@ -56,12 +55,14 @@ impl Cache {
         }))
     }
 
-    /// Puts the text of a script in the place of its hash, unless the text is among those that were
-    /// `spelled` before. Gives the row that runs it then.
+    /// Replaces a script's hash by its source, unless the hash is already in `expanded`. Returns
+    /// the command that runs the resulting arguments.
+    // RENAME spell_out expand_script
     pub(in crate::cluster) async fn spell_out(
         &self,
         row: &'static Row,
         args: &mut [Bytes],
+        // RENAME spelled expanded
         spelled: &mut BTreeSet<Sha>,
     ) -> Result<&'static Row, &'static str> {
         Parts::of(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;
@@ -79,7 +80,8 @@ impl Cache {
         Ok(row_with_text(row))
     }
 
-    /// Starts a script whose text is known, at the primary of its keys.
+    /// Starts a script whose source is known, at the primary of its keys.
+    // RENAME start_text start_with_source
     fn start_text(
         &self,
         call: &CommandCall<'_>,
@@ -123,7 +125,8 @@ impl Cache {
         }))
     }
 
-    /// Starts a script at one slot, as all are at first.
+    /// Starts a script on a single slot. Every script is tried this way first.
+    // RENAME start_narrow start_single_slot
     fn start_narrow(&self, call: &CommandCall<'_>, text: &[u8], out: &mut Vec<u8>) -> Started {
         let Ok(parts) = Parts::of(call.args) else {
             return call.refuse(errors::SYNTAX, out);
@@ -161,7 +164,8 @@ impl Cache {
         self.route_operation(&call, run_of(&call, slot), out)
     }
 
-    /// Runs a script that names no key and takes long, until it touches one.
+    /// Runs a long script that declares no keys. If it touches a key, it restarts at that key's
+    /// slot.
     async fn run_without_keys(&self, owned: Owned) -> Bytes {
         let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
         let call = owned.call(&args, &self.shared);
@@ -196,7 +200,7 @@ impl Cache {
     }
 }
 
-/// The row under which a script travels with its text.
+/// Returns the variant of a script command that carries the source instead of the hash.
 fn row_with_text(row: &Row) -> &'static Row {
     let id = match row.id {
         Id::EvalSha => Id::Eval,

@@ -1,4 +1,4 @@
-//! Runs a script that takes too long for a client thread, or that keeps meeting other writes.
+//! Runs a script that is too slow for a client thread, or that keeps conflicting with other writes.
 
 use std::sync::atomic::Ordering;
 
@@ -15,8 +15,7 @@ use crate::runtime::clock::within;
 use super::{Counted, OTHERS_RUN};
 
 impl Cache {
-    /// Runs a script that takes longer than a moment, or keeps meeting other writes. It ends within
-    /// [`Shared::transaction_timeout`].
+    /// Runs a slow or conflicting script. It ends within [`ClusterState::transaction_timeout`].
     pub(in crate::cluster) async fn run_long_script(&self, run: &Run<'_>) -> (Executed, Vec<u8>) {
         let (shared, mut out) = (&self.shared, Vec::new());
         let Some(row) = table::by_wire(run.command) else {
@@ -36,7 +35,7 @@ impl Cache {
         }
     }
 
-    /// Does [`Shared::run_unlocked`] on the thread of scripts.
+    /// Calls [`ClusterState::run_unlocked`] on the script thread.
     pub(super) async fn run_on_thread(
         &self,
         row: &'static Row,

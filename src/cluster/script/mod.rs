@@ -1,14 +1,15 @@
-//! Scripts: `EVAL` and its like, from the client to the primary of their keys.
+//! Scripts: `EVAL` and its variants, from the client to the primary of their keys.
 //!
-//! 1. The coordinator finds the text and the slot, and sends both to the slot's primary as it sends
-//!    any operation. A script that names no key runs here until it touches one.
-//! 2. The primary runs the script on a draft, without locks. A script that takes longer than a
-//!    moment runs on a thread of its own.
-//! 3. The writes are applied in one step if nothing has changed that the script has read. After a
-//!    conflict the script runs again under key locks, which hold off other writers.
+//! 1. The coordinator (`coordinator`) finds the source (`sources`) and the slot, and sends the
+//!    script to the slot's primary like any operation. A script that declares no keys runs at the
+//!    coordinator until it touches one.
+//! 2. The primary (`primary`) runs the script on a draft, without locks. A slow script runs on the
+//!    script thread (`long`).
+//! 3. The writes are applied atomically if nothing that the script read has changed. After a
+//!    conflict the script runs again under key locks, which block other writers.
 //!
 //! A script that needs keys of several slots, or the whole keyspace, runs at its coordinator as a
-//! transaction (`cluster::transaction`). A script that is stopped leaves nothing.
+//! transaction (`cluster::transaction`). A script that is stopped writes nothing.
 
 mod coordinator;
 mod long;
@@ -29,37 +30,43 @@ use crate::runtime::tasks::Executor;
 use crate::script::{Stop, Texts};
 use crate::types::Instant;
 
-/// Why a script did not run.
+/// The error for a script that timed out while it waited for other scripts.
+// RENAME OTHERS_RUN SCRIPTS_BUSY
 pub(super) const OTHERS_RUN: &str = "TRYAGAIN other scripts took all its time (script.time_limit)";
+// RENAME ENDS NODE_STOPPING
 pub(super) const ENDS: &str = "this node ends";
-/// What stands in the place of a reply until a script over many slots runs as one.
+/// The error for a script that needs more than one slot. On the client port the coordinator
+/// intercepts it, and runs the script again over several slots.
+// RENAME IS_WIDE NEEDS_MANY_SLOTS
 pub(super) const IS_WIDE: &str = "ERR Script attempted to access keys that do not hash to the same \
 slot, or all keys: that is for the client port";
-/// Scripts over the whole keyspace that run at a time, and those over several slots, at
-/// cluster level 1.
+/// The concurrency limits at cluster level 1: for scripts over the whole keyspace, and for scripts
+/// over several slots.
+// RENAME WIDE_AT_ONCE MULTI_SLOT_CONCURRENCY
 const WIDE_AT_ONCE: [usize; 2] = [2, 64];
 
-/// The work that no machine does in a microsecond.
+/// An upper bound on the work that any machine does in a microsecond.
+// RENAME MOST_A_MICROSECOND WORK_PER_MICROSECOND_MAX
 const MOST_A_MICROSECOND: u128 = 1_000;
 
-/// What a node keeps for scripts.
+/// A node's state for running scripts.
 #[derive(Debug)]
 pub(super) struct Scripts {
-    /// The thread of those that take long.
+    /// The thread for long scripts.
     pub(super) thread: Executor,
-    /// How long one may take.
+    /// The time limit of one script.
     pub(super) time_limit: Duration,
     texts: std::sync::Mutex<Texts>,
     /// The source of the seeds of `math.random`.
     seeds: AtomicU64,
-    /// Their own thread is given to one at a time.
+    /// Admits one script at a time to the script thread.
     turn: Semaphore,
-    /// Scripts over the whole keyspace that run at a time, and those over several slots.
+    /// Limits concurrent scripts over the whole keyspace, and those over several slots.
     pub(super) wide: [Semaphore; 2],
-    /// Scripts that wait, or run on their own thread.
+    /// The number of scripts that wait for the script thread or run on it.
     waiting: AtomicUsize,
     pub(super) running: AtomicUsize,
-    /// Raised to stop what runs.
+    /// Incremented to stop the running scripts.
     kills: AtomicU64,
 }
 
@@ -78,7 +85,8 @@ impl Scripts {
         }
     }
 
-    /// Runs something on the thread of those that take long. `None` if the node ends.
+    /// Runs `work` on the script thread. Returns `None` if the node is stopping.
+    // RENAME run_aside offload
     pub(super) async fn run_aside<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -91,24 +99,25 @@ impl Scripts {
         xxhash_rust::xxh3::xxh3_64(&self.seeds.fetch_add(1, Ordering::Relaxed).to_le_bytes())
     }
 
-    /// Returns whether long scripts have a thread of their own. In a simulation they have not.
+    /// Returns whether long scripts have a thread of their own. In a simulation they do not.
     pub(super) const fn has_own_thread(&self) -> bool {
         !matches!(self.thread, Executor::Caller)
     }
 
-    /// Waits until the thread of scripts is free.
+    /// Waits until the script thread is free.
     pub(super) async fn wait_for_thread(&self) -> ThreadTurn<'_> {
         ThreadTurn { _permit: self.turn.acquire().await.ok() }
     }
 }
 
-/// The right to use the thread of scripts for one run.
+/// The right to use the script thread for one run.
+// RENAME ThreadTurn ThreadPermit
 pub(super) struct ThreadTurn<'s> {
     _permit: Option<SemaphorePermit<'s>>,
 }
 
 impl ThreadTurn<'_> {
-    /// Runs a script on that thread. Returns `None` if the node ends.
+    /// Runs a script on the script thread. Returns `None` if the node is stopping.
     pub(super) async fn run<T: Send + 'static>(
         self,
         shared: &Arc<Shared>,
@@ -124,12 +133,14 @@ impl ThreadTurn<'_> {
 }
 
 /// Returns whether a reply is that of a script which needs more than one slot.
+// RENAME is_wide needs_many_slots
 pub(super) fn is_wide(reply: &[u8]) -> bool {
     let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
     text == Some(IS_WIDE.as_bytes())
 }
 
 /// The arguments of `EVAL`.
+// RENAME Parts EvalArgs
 pub(super) struct Parts<'a> {
     pub(super) keys: &'a [&'a [u8]],
     pub(super) arguments: &'a [&'a [u8]],
@@ -147,12 +158,14 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// What stops a script that may take long.
+/// The conditions that stop a long script.
 #[derive(Clone, Copy, Debug)]
+// RENAME Limits ScriptLimits
 pub(super) struct Limits {
-    /// How many scripts were stopped when it began.
+    /// The value of the kill counter when the script began.
     kills: u64,
-    /// When its time is over.
+    /// The script's deadline.
+    // RENAME until deadline
     pub(super) until: Instant,
 }
 
@@ -164,6 +177,7 @@ pub(super) const fn is_read_only(row: &Row) -> bool {
     matches!(row.id, Id::EvalRo | Id::EvalShaRo | Id::EvalRoLimited | Id::EvalShaRoLimited)
 }
 
+// RENAME why stop_error
 pub(super) const fn why(stop: Stop) -> &'static str {
     match stop {
         Stop::Time => errors::SCRIPT_TOOK_TOO_LONG,
@@ -173,7 +187,8 @@ pub(super) const fn why(stop: Stop) -> &'static str {
     }
 }
 
-/// Counts up while it lives.
+/// A guard that increments a counter for as long as it lives.
+// RENAME Counted CounterGuard
 pub(super) struct Counted<'c>(&'c AtomicUsize);
 
 impl<'c> Counted<'c> {
@@ -196,7 +211,8 @@ impl Shared {
         Limits { kills, until: self.clock.now() + self.scripts.time_limit }
     }
 
-    /// Whether a script may go on that has done so much work.
+    /// Checks whether a script that has done `work` may continue.
+    // RENAME may_go_on check_script_limits
     pub(super) fn may_go_on(
         &self,
         work: usize,
@@ -205,7 +221,7 @@ impl Shared {
         if self.scripts.kills.load(Ordering::Relaxed) != kills {
             return Err(Stop::Killed);
         }
-        // No machine does so much in that time; a simulated clock stands still.
+        // Bound the work as well as the time, because a simulated clock does not advance.
         let most = self.scripts.time_limit.as_micros().saturating_mul(MOST_A_MICROSECOND);
         let is_over = self.clock.now() >= until || work as u128 > most;
         if is_over { Err(Stop::Time) } else { Ok(()) }

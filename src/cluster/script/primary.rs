@@ -1,4 +1,4 @@
-//! A script at the primary of its keys, without locks. `long` takes over if that fails.
+//! Runs a script at the primary of its keys, without locks. `long` takes over if that fails.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::types::{Key, WallMillis};
 
 use super::IS_WIDE;
 
-/// Conflicts after which a brief script runs under locks.
+/// The number of conflicts after which a brief script is treated as a long one.
 const CONFLICTS_MAX: usize = 4;
 
 /// The store of a slot's primary, as the source of a draft without locks.
@@ -25,7 +25,7 @@ struct StoreSource<'s, 'a> {
     row: &'s Row,
     run: &'s Run<'a>,
     now: WallMillis,
-    /// Why the operation cannot go on here.
+    /// The reason why the operation cannot continue here.
     obstacle: Option<Executed>,
 }
 
@@ -72,7 +72,7 @@ impl Shared {
 }
 
 impl Cache {
-    /// Runs a script for whose slot this node is the primary, if that takes a moment.
+    /// Runs a script on a slot whose primary is this node, if it finishes quickly.
     pub(in crate::cluster) fn run_script(
         &self,
         Operation { row, run, .. }: Operation<'_, '_>,

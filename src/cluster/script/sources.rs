@@ -1,7 +1,7 @@
-//! The texts of scripts, which all nodes know: `SCRIPT` and its subcommands.
+//! Shares the sources of scripts among all nodes, and implements the subcommands of `SCRIPT`.
 //!
-//! Whoever loads a script tells all members. A node that was not there then asks the others when a
-//! client calls the script by its hash.
+//! The node that loads a script sends it to all members. A node that missed it asks the others when
+//! a client calls the script by its hash.
 
 use std::sync::atomic::Ordering;
 
@@ -22,6 +22,7 @@ use super::{ENDS, Scripts};
 
 impl Cache {
     /// Starts a subcommand of `SCRIPT`.
+    // RENAME start_about_scripts start_script_subcommand
     pub(in crate::cluster) fn start_about_scripts(
         &self,
         call: &CommandCall<'_>,
@@ -58,6 +59,7 @@ impl Cache {
                     return call.refuse("ERR SCRIPT FLUSH only support SYNC|ASYNC option", out);
                 }
                 lock(&self.shared.scripts.texts).clear();
+                // RENAME told answers
                 let told = self.ask_members(&Request::FlushScripts);
                 Started::Waiting(Box::pin(async move {
                     told.await;
@@ -66,6 +68,7 @@ impl Cache {
             }
             _ => {
                 let stopped = self.shared.scripts.kill();
+                // RENAME told answers
                 let told = self.ask_members(&Request::KillScripts);
                 Started::Waiting(Box::pin(async move {
                     let others = told.await;
@@ -80,7 +83,7 @@ impl Cache {
         }
     }
 
-    /// Keeps a text at all nodes, if it is a script.
+    /// Checks that a source compiles, and stores it on all nodes.
     async fn load_text(&self, text: Bytes, proto: Proto) -> Bytes {
         let checked = if text.len() > script::SHORT_MAX {
             let text = text.clone();
@@ -101,7 +104,7 @@ impl Cache {
         out.into()
     }
 
-    /// A text that any node has. Then this one has it too.
+    /// Returns a script's source from this node or any other, and caches it locally.
     pub(super) async fn find_text(&self, sha: Sha) -> Option<Bytes> {
         if let Some(text) = self.shared.scripts.known_text(sha) {
             return Some(text);
@@ -109,7 +112,7 @@ impl Cache {
         let asked = Request::FindScript { sha: sha.bytes() };
         let answers = self.ask_members(&asked).await;
         let texts = answers.iter().filter_map(|answer| match Response::decode(answer) {
-            // Others are believed no hash.
+            // Verify the hash instead of trusting the peer.
             Some(Response::Script(Some(Raw(text)))) if Sha::of(text) == sha => Some(text),
             _ => None,
         });
@@ -118,20 +121,20 @@ impl Cache {
         Some(text)
     }
 
-    /// Sends a request to all other members. The future gives the answers that came in time.
+    /// Sends a request to all other members. The future returns the answers that arrived in time.
     fn ask_members(
         &self,
         request: &Request<'_>,
     ) -> impl Future<Output = Vec<Bytes>> + Send + use<> {
         let calls = self.call_each(self.view().peers(), &request.encode(), REPORT_TIMEOUT);
-        // Who does not answer hears of it when somebody asks.
+        // A node that misses a source fetches it when a client needs it.
         let answers = join_all(calls.into_iter().map(|(_, call)| call));
         async move { answers.await.into_iter().flatten().collect() }
     }
 }
 
 impl Shared {
-    /// Answers what another node asks about scripts.
+    /// Answers a peer's request about scripts.
     pub(in crate::cluster) fn serve_scripts(&self, request: &Request<'_>) -> Bytes {
         let answer = match request {
             Request::KeepScript { text } => {
@@ -152,26 +155,27 @@ impl Shared {
         answer.encode()
     }
 
-    /// How many texts of scripts this node keeps, and the bytes that they take.
+    /// Returns the number of script sources that this node caches, and their size in bytes.
+    // RENAME kept_texts cached_scripts
     pub fn kept_texts(&self) -> (usize, usize) {
         lock(&self.scripts.texts).size()
     }
 }
 
 impl Scripts {
-    /// Keeps a text at this node.
+    /// Caches a source at this node, and returns its hash.
     pub(super) fn keep_text(&self, text: &[u8]) -> Sha {
         let sha = Sha::of(text);
         lock(&self.texts).keep(sha, text);
         sha
     }
 
-    /// A text that this node has.
+    /// Returns a source from this node's cache.
     pub(super) fn known_text(&self, sha: Sha) -> Option<Bytes> {
         lock(&self.texts).find(sha)
     }
 
-    /// Stops what runs on the thread of scripts. Tells whether anything did.
+    /// Stops the running long scripts. Returns whether there were any.
     fn kill(&self) -> bool {
         let runs = self.running.load(Ordering::Relaxed) > 0;
         if runs {

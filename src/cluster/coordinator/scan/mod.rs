@@ -1,14 +1,13 @@
-//! Commands about the whole keyspace: `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE`.
+//! Commands over the whole keyspace: `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE`.
 //!
-//! The coordinator asks all nodes at once, each for a page of the slots of which it is believed to
-//! be the primary. So no slot is asked of two nodes. Where a node does not serve a slot any more,
-//! or did not answer, the next members of the replica set are asked. They may answer as replicas,
-//! as for a read.
+//! The coordinator asks all nodes in parallel, each for a page (`page`) of the slots whose believed
+//! primary it is, so no slot is requested from two nodes. If a node no longer serves a slot, or
+//! does not answer, the next members of the replica set are asked. They may answer as replicas, as
+//! for a read.
 //!
-//! A place is a slot and a key hash, and means the same at every node. So a walk goes on at another
-//! node where the last one stopped. Every key that is there all the time is found, and found once.
-//! On the cluster port a walk covers the slots of which this node is the primary, and passes over
-//! the rest.
+//! A position is a slot and a key hash, and means the same on every node. A scan can therefore
+//! resume on another node. Every key that exists throughout the scan is found exactly once. On the
+//! cluster port a scan covers only the slots whose primary is this node.
 
 mod page;
 #[cfg(test)]
@@ -35,42 +34,47 @@ use crate::types::{Db, Instant, NodeId, Slot, SlotSet};
 
 use super::call::error_reply;
 
-/// The pause before nodes that had nothing to say are asked again.
+/// The pause before retrying after no node has made progress.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Keys that all nodes together look at for a page each of `KEYS`, however few match.
+/// The number of keys that all nodes together visit in one round of `KEYS`, however few match.
+// RENAME KEYS_LOOKED_AT KEYS_VISIT_LIMIT
 const KEYS_LOOKED_AT: u32 = 64 * 1024;
-/// Keys of which `RANDOMKEY` takes one.
+/// The number of keys that `RANDOMKEY` chooses from.
 const RANDOM_KEYS: u32 = 16;
-/// Slots in which a step of `SCAN` looks at first.
+/// The maximum number of slots in the first round of a `SCAN` call.
 const SCAN_SLOTS_AT_FIRST: usize = 64;
-/// How often it looks at most.
+/// The maximum number of rounds in a `SCAN` call.
+// RENAME SCAN_LOOKS SCAN_ROUNDS_MAX
 const SCAN_LOOKS: usize = 3;
-/// Steps of comparing names after which other work of the thread has its turn: a tenth of a
-/// millisecond.
+/// The number of pattern-matching steps between yields: a tenth of a millisecond.
 const MATCH_STEP: usize = 64 * 1024;
 
-/// What is left of a walk over the keys of a database.
+/// The state of a scan over the keys of a database.
+// RENAME Walk KeyScan
 struct Walk<'a> {
     cache: &'a Cache,
     port: Port,
     db: Db,
-    /// Slots whose end was not reached.
+    /// The slots that are not finished.
+    // RENAME left remaining
     left: SlotSet,
-    /// Where to go on in those of them that were begun: a key hash.
+    /// The key hash to resume at, for each partly scanned slot.
+    // RENAME begun resume_at
     begun: BTreeMap<Slot, u64>,
-    /// Those of them that the last node did not serve.
+    /// The remaining slots that the last node asked did not serve.
     refused: SlotSet,
-    /// Rounds in which there were such.
+    /// The number of rounds that ended with refused slots.
     tries: usize,
-    /// When it is given up if nothing is gained before.
+    /// The time at which the scan fails, unless it makes progress first.
     deadline: Instant,
 }
 
-/// Slots, by the node that is asked for them and whether it is to answer as a replica.
+/// Slots, grouped by the node to ask and by whether it is to answer as a replica.
 type Routes = BTreeMap<(NodeId, bool), SlotSet>;
 
 impl Cache {
-    /// Starts a command about the whole keyspace; on the cluster port about this node's part.
+    /// Starts a command over the whole keyspace or, on the cluster port, over this node's part.
+    // RENAME start_wide start_keyspace_command
     pub(in crate::cluster) fn start_wide(
         &self,
         call: &CommandCall<'_>,
@@ -98,7 +102,8 @@ impl Cache {
         }))
     }
 
-    /// Runs a command about the whole keyspace; writes its reply only if it succeeds.
+    /// Runs a command over the whole keyspace. Writes the reply only on success.
+    // RENAME run_wide run_keyspace_command
     async fn run_wide(
         &self,
         command: &KeyspaceCommand<'_>,
@@ -136,12 +141,13 @@ impl Cache {
         Ok(total)
     }
 
-    /// The names of keys, as far as they fit a reply of `room` bytes.
+    /// Returns the names that match `pattern`. Fails if they exceed `reply_limit` bytes.
     async fn all_keys(
         &self,
         db: Db,
         pattern: &[u8],
         port: Port,
+        // RENAME room reply_limit
         mut room: usize,
     ) -> Result<Vec<Vec<u8>>, String> {
         let asked = NamesAsked { look_at: KEYS_LOOKED_AT, pattern: Raw(pattern), kind: None };
@@ -159,7 +165,7 @@ impl Cache {
         Ok(found)
     }
 
-    /// One of the next keys from a random place on.
+    /// Returns one of the first keys after a random position.
     async fn random_key(&self, db: Db, port: Port) -> Result<Option<Vec<u8>>, String> {
         let rng = &self.shared.rng;
         let asked = NamesAsked { look_at: RANDOM_KEYS, pattern: Raw(b"*"), kind: None };
@@ -178,10 +184,11 @@ impl Cache {
         Ok(None)
     }
 
-    /// A step of a walk in the order of places, so that one number tells how far it came.
+    /// Runs one `SCAN` call. Keys are visited in position order, so one number describes the
+    /// progress.
     ///
-    /// First the node that has the next slots is asked alone. Then the nodes of further slots are
-    /// asked: of as many slots as should have what is missing, judged by what was found so far.
+    /// The first round asks only the node that has the next slots. Later rounds cover as many
+    /// further slots as should hold the missing keys, estimated from the density so far.
     async fn scan(
         &self,
         db: Db,
@@ -209,11 +216,11 @@ impl Cache {
             let look_at = u32::try_from(missing).unwrap_or(u32::MAX);
             let (pattern, kind) = (Raw(pattern), options.kind_number());
             let asked = Some(NamesAsked { look_at, pattern, kind });
-            // Slots that no node serves for a moment do not hold up what was found.
+            // Slots that briefly have no server must not delay the keys already found.
             let pages =
                 if look == 0 { walk.round(asked).await? } else { walk.try_all(asked).await };
             next = walk.place().or(behind);
-            // What nodes have beyond the first place that is left comes with a later step.
+            // Keys at or beyond the first unfinished position are left for a later call.
             let beyond = next.filter(|_| pages.len() > 1);
             let is_before = |name: &Vec<u8>| beyond.is_none_or(|next| self.place(db, name) < next);
             for page in pages {
@@ -231,14 +238,15 @@ impl Cache {
         Ok(())
     }
 
-    /// The place of a key.
+    /// Returns the scan position of a key.
+    // RENAME place position_of
     fn place(&self, db: Db, name: &[u8]) -> Cursor {
         let place = self.shared.store.place(db, name);
         Cursor { slot: place.slot(), hash: place.hash() }
     }
 }
 
-/// Whether a name matches; other work of the thread has its turn after so many steps.
+/// Returns whether a name matches a pattern. Yields whenever `steps` is used up.
 async fn matches(pattern: &[u8], name: &[u8], steps: &mut usize) -> bool {
     let mut search = Search::new(pattern, name);
     loop {
@@ -260,21 +268,23 @@ impl<'a> Walk<'a> {
         Self { cache, port, db, left, begun, refused, tries: 0, deadline }
     }
 
-    /// The first place that was not reached.
+    /// Returns the first position that has not been scanned.
+    // RENAME place position
     fn place(&self) -> Option<Cursor> {
         let slot = self.left.iter().next()?;
         let start = Cursor { slot, ..Cursor::start(self.db) };
         Some(self.begun.get(&slot).map_or(start, |hash| Cursor { slot, hash: *hash }))
     }
 
-    /// Leaves out all but the next slots, so many at most. Gives the place behind them.
+    /// Restricts the scan to the next `slots` slots. Returns the position after them.
     fn keep_next(&mut self, slots: usize) -> Option<Cursor> {
         let end = self.left.iter().next()?.onward().nth(slots)?;
         self.left.subtract(&SlotSet::onward(end));
         Some(Cursor { slot: end, ..Cursor::start(self.db) })
     }
 
-    /// Leaves out all but the next slots that one node is asked for. Gives the place behind them.
+    /// Restricts the scan to the leading run of slots that one node serves. Returns the position
+    /// after them.
     fn keep_first_run(&mut self) -> Option<Cursor> {
         let first = self.left.iter().next()?;
         let end = self.keep_next(SCAN_SLOTS_AT_FIRST);
@@ -286,11 +296,12 @@ impl<'a> Walk<'a> {
         others.map_or(end, |slots| self.keep_next(slots + 1))
     }
 
-    /// Asks every node that serves something of what is left for a page. Asks again until a node
-    /// answers, or gives up after the time that a command may take.
+    /// Requests a page from every node that serves remaining slots. Retries until the scan makes
+    /// progress, and fails after the operation timeout.
     async fn round(&mut self, names: Option<NamesAsked<'_>>) -> Result<Vec<Page>, String> {
         let clock = &self.cache.shared.clock;
         loop {
+            // RENAME has_gained progressed
             let (pages, has_gained) = self.ask(&self.left.clone(), names).await;
             if has_gained || self.left.is_empty() {
                 self.deadline = clock.now() + self.cache.shared.options.op_timeout;
@@ -306,8 +317,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Asks every node for a page. Slots that are refused are asked of each member that may serve
-    /// them. It does not wait until a node takes over slots that none serves.
+    /// Requests a page from every node, and tries each member of the replica set for refused slots.
+    /// Does not wait for a takeover of slots that no node serves.
     async fn try_all(&mut self, names: Option<NamesAsked<'_>>) -> Vec<Page> {
         let (mut pages, mut slots) = (Vec::new(), self.left.clone());
         loop {
@@ -319,13 +330,15 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Asks once for some of what is left; tells whether the walk has come further.
+    /// Requests one page from each node that serves some of `slots`. Also returns whether the scan
+    /// made progress.
+    // RENAME ask request_pages
     async fn ask(&mut self, slots: &SlotSet, names: Option<NamesAsked<'_>>) -> (Vec<Page>, bool) {
         let shared = &self.cache.shared;
         let (me, budget) = (shared.options.me, shared.options.call_timeout);
         let routes = self.routes(slots);
         let nodes = u32::try_from(routes.len()).unwrap_or(u32::MAX).max(1);
-        // What one node has less of, another has more.
+        // Keys are spread unevenly, so allow each node more than its average share.
         let share = |names: NamesAsked<'_>| (names.look_at / nodes * 2 + 8).min(names.look_at);
         let names = names.map(|names| NamesAsked { look_at: share(names), ..names });
         let mut own = Vec::new();
@@ -344,8 +357,9 @@ impl<'a> Walk<'a> {
             }
         }
         self.refused.subtract(slots);
+        // RENAME has_gained progressed
         let (mut pages, mut has_gained) = (Vec::new(), false);
-        // The others work meanwhile.
+        // The peers build their pages meanwhile.
         for asked in own {
             let page = shared.keys_page(&asked).await;
             has_gained |= self.note(me, &asked.slots, Some(&page));
@@ -369,7 +383,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Notes how far a page came; tells whether that is further than before.
+    /// Records the progress of a page, and returns whether there was any.
+    // RENAME note record_page
     fn note(&mut self, node: NodeId, slots: &SlotSet, page: Option<&Page>) -> bool {
         let Some(page) = page else {
             self.refused.union_with(slots);
@@ -379,6 +394,7 @@ impl<'a> Walk<'a> {
             self.cache.shared.ownership.hints().clear_if(slot, node);
         }
         let mut done = slots.clone();
+        // RENAME has_gained progressed
         let mut has_gained = false;
         if let Some((slot, hash)) = page.next {
             done.subtract(&SlotSet::onward(slot));
@@ -393,14 +409,15 @@ impl<'a> Walk<'a> {
         has_gained || !done.is_empty()
     }
 
-    /// Whose turn it is to be asked for what was refused: the primary's at 0, else that of a member
-    /// of the replica set.
+    /// Returns the node to ask for refused slots: 0 for the primary, or else the number of a member
+    /// of the replica set, counted from 1.
+    // RENAME turn fallback_index
     fn turn(&self) -> usize {
         self.tries % (usize::from(self.cache.view().table.facts.replicas) + 1)
     }
 
-    /// Which nodes to ask for slots: the primaries, and for what the last node refused one member
-    /// of the replica set after the other.
+    /// Groups `slots` by the node to ask: the primary or, for refused slots, each member of the
+    /// replica set in turn.
     fn routes(&self, slots: &SlotSet) -> Routes {
         let shared = &self.cache.shared;
         if self.port == Port::Cluster {
@@ -423,15 +440,16 @@ impl<'a> Walk<'a> {
 }
 
 impl Shared {
-    /// The members of a slot's replica set that may be expected to answer.
+    /// Returns the responsive members of a slot's replica set.
+    // RENAME answering responsive_members
     fn answering<'v>(&'v self, view: &'v View, slot: Slot) -> impl Iterator<Item = NodeId> + 'v {
         let answers =
             |node: &NodeId| *node == self.options.me || self.replication.is_answering(view, *node);
         view.replica_set(slot).map(|placed| placed.node).filter(answers)
     }
 
-    /// Adds these slots to the routes to their believed primaries. While a primary does not answer,
-    /// the next member of the replica set is asked.
+    /// Adds `slots` to the routes of their believed primaries. While a primary is unresponsive, the
+    /// next member of the replica set is used.
     fn add_primaries(&self, view: &View, slots: &SlotSet, routes: &mut Routes) {
         let (mut known, mut unknown) = self.ownership.hints().by_node(slots);
         if !unknown.is_empty() {

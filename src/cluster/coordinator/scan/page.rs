@@ -1,4 +1,4 @@
-//! A page of a walk: the keys of slots that this node serves, in the order of their hashes.
+//! Builds one page of a scan: keys of the slots that this node serves, in hash order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,33 +15,32 @@ use crate::peer::wire::raw::{Args, Raw};
 use crate::store::{Cursor, SlotHeader, Store};
 use crate::types::{Kind, Slot, SlotSet, WallMillis};
 
-/// Entries that are looked at under one hold of a shard lock.
+/// The number of entries visited per acquisition of a shard lock.
 const ENTRIES_AT_ONCE: usize = 1024;
-/// Looks into slots and entries after which other work of the thread has its turn: some tenths of a
-/// millisecond.
+/// The number of slot and entry visits between yields: a few tenths of a millisecond.
 const STEP: usize = 1024;
-/// Steps of comparing one name under the lock. The coordinator compares names that take more.
+/// The matching steps for one name under the lock. Costlier names are left to the coordinator.
 const MATCH_STEPS: usize = 256;
-/// How long a page may take: the coordinator must not take this node for unresponsive.
+/// The time limit of a page, so that the coordinator does not consider this node unresponsive.
 const PAGE_TIME: Duration = Duration::from_millis(20);
 
-/// A page of a walk.
+/// One page of a scan.
 #[derive(Debug, Default)]
 pub(super) struct Page {
-    /// Names that match, or may match: those that take long to compare are left to the coordinator.
+    /// Names that match, or may match: costly matches are left to the coordinator.
     pub(super) names: Vec<Vec<u8>>,
-    /// Keys that were looked at or counted.
+    /// The number of keys visited or counted.
     pub(super) count: u64,
-    /// Where to go on, if the end was not reached.
+    /// The position to resume at, unless the end was reached.
     pub(super) next: Option<(Slot, u64)>,
     /// Slots that this node does not serve.
     pub(super) refused: SlotSet,
-    /// Bytes of the names.
+    /// The size of the names, in bytes.
     bytes: usize,
 }
 
 impl Page {
-    /// Whether it holds what a page may: the names of keys can be as large as values.
+    /// Returns whether the page has reached its size limit. Key names can be as large as values.
     const fn is_full(&self) -> bool {
         self.bytes >= KEYS_PAGE_BYTES
     }
@@ -60,7 +59,7 @@ impl From<KeysPage<'_>> for Page {
     }
 }
 
-/// The place at which a scan continues.
+/// The position at which a scan continues.
 #[derive(Clone, Copy)]
 struct ScanPosition {
     slot: Slot,
@@ -69,7 +68,7 @@ struct ScanPosition {
 }
 
 impl Shared {
-    /// Answers a peer that asks for keys.
+    /// Answers a peer's request for keys.
     pub(in crate::cluster) fn serve_keys(self: &Arc<Self>, request: &[u8]) -> Served {
         let (shared, request) = (Arc::clone(self), Bytes::copy_from_slice(request));
         Served::Later(Box::pin(async move {
@@ -82,7 +81,8 @@ impl Shared {
         }))
     }
 
-    /// The next page of the keys that are asked for.
+    /// Returns the next page of the requested keys.
+    // RENAME asked request
     pub(super) async fn keys_page(&self, asked: &KeysAsked<'_>) -> Page {
         let (now, end) = (self.clock.wall(), self.clock.now() + PAGE_TIME);
         let (mut page, with_keys) = self.count(asked);
@@ -117,8 +117,9 @@ impl Shared {
         page
     }
 
-    /// How many keys there are in the slots that are asked for, and in which: one step, because it
-    /// does not grow with the keys.
+    /// Counts the keys of the requested slots, and returns the slots that have any. Does not yield,
+    /// because the cost does not depend on the number of keys.
+    // RENAME asked request
     fn count(&self, asked: &KeysAsked<'_>) -> (Page, SlotSet) {
         let (mut page, mut with_keys) = (Page::default(), SlotSet::new());
         for slots in self.store.by_shard(&asked.slots) {
@@ -139,14 +140,17 @@ impl Shared {
     }
 }
 
-/// Whether this node answers for a slot.
+/// Returns whether this node may answer the request for a slot.
+// RENAME asked request
 const fn serves(header: &SlotHeader, asked: &KeysAsked<'_>) -> bool {
     header.copy.is_primary() || asked.failover && header.copy.is_in_sync()
 }
 
-/// Looks at keys of one slot under its lock. Gives where to go on in it.
+/// Visits keys of one slot under its lock. Returns the hash to resume at, if the slot has more.
+// RENAME look scan_slot
 fn look(
     store: &Store,
+    // RENAME asked request
     asked: &KeysAsked<'_>,
     position: ScanPosition,
     now: WallMillis,

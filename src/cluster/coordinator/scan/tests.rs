@@ -1,4 +1,4 @@
-//! Walks over three nodes in memory, of which two have a copy of each slot.
+//! Tests of scans over three in-memory nodes, with two copies of each slot.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -17,7 +17,8 @@ use crate::types::{Key, Phase, Version};
 
 use super::*;
 
-/// Answers questions about keys.
+/// A peer that serves only requests for keys.
+// RENAME Keys KeysServer
 struct Keys(Arc<Shared>);
 
 impl Serve for Keys {
@@ -28,7 +29,7 @@ impl Serve for Keys {
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
 }
 
-/// Three nodes and the names that they have.
+/// Three nodes and the names of their keys.
 struct World {
     network: MemoryNetwork,
     caches: Vec<Cache>,
@@ -64,7 +65,7 @@ impl World {
         ids.map(|id| &**self.caches[id].shared()).collect()
     }
 
-    /// Makes the member of each replica set that `nth` tells the primary.
+    /// Makes member number `nth(slot)` of each replica set the primary.
     fn make_primary(&self, nth: impl Fn(Slot) -> usize) {
         for slot in Slot::all() {
             for (place, member) in self.members_of(slot).into_iter().enumerate() {
@@ -76,7 +77,7 @@ impl World {
         }
     }
 
-    /// What every way of looking finds at a node, but for SCAN.
+    /// Asserts that `DBSIZE`, `KEYS` and `RANDOMKEY` at one node find the expected keys.
     async fn assert_found_at(&self, cache: &Cache) {
         let (db, port) = (Db::default(), Port::Client);
         assert_eq!(cache.size(db, port).await, Ok(self.names.len() as u64));
@@ -88,7 +89,7 @@ impl World {
     }
 }
 
-/// One step of SCAN: the next cursor, and the names.
+/// Runs one `SCAN` call. Returns the next cursor and the names.
 async fn step(cache: &Cache, cursor: u64, count: u64) -> (u64, Vec<Vec<u8>>) {
     let mut out = Vec::new();
     let options = Scan { cursor, count, pattern: None, kind: None };
@@ -128,7 +129,7 @@ async fn every_key_is_found_once_at_every_node() {
     }
 }
 
-/// KEYS of an empty cluster of three took a hundred calls, one after the other.
+/// `KEYS` on an empty cluster must not need a long series of calls.
 #[tokio::test(start_paused = true)]
 async fn an_empty_cluster_is_walked_in_one_step() {
     let world = World::new(std::iter::empty());
@@ -141,8 +142,8 @@ async fn an_empty_cluster_is_walked_in_one_step() {
     assert!(walk.left.is_empty());
 }
 
-/// A node was asked for slots that it had just handed over. It counted nothing, and no other node
-/// was asked.
+/// A node that is asked for slots that it has just handed over refuses them. The scan must then ask
+/// another node.
 #[tokio::test(start_paused = true)]
 async fn a_slot_that_another_node_serves_now_is_found_there() {
     let world = World::new(some_names());
@@ -183,7 +184,7 @@ async fn a_scan_misses_nothing_while_slots_change_hands() {
     assert_eq!(found, world.names);
 }
 
-/// What a future gives, and how often it was polled.
+/// Returns a future's output, and how often it was polled.
 async fn polled<T>(work: impl Future<Output = T>) -> (T, usize) {
     let (mut work, mut polls) = (pin!(work), 0);
     let done = poll_fn(|context| {
@@ -193,8 +194,9 @@ async fn polled<T>(work: impl Future<Output = T>) -> (T, usize) {
     (done.await, polls)
 }
 
-/// KEYS at a node with all slots held its thread for half a second, and one long name for a minute.
+/// Neither many keys nor one long name may let `KEYS` block its thread.
 #[tokio::test(start_paused = true)]
+// RENAME other_work_has_its_turn_while_keys_are_walked_and_compared scanning_and_matching_yield_to_other_tasks
 async fn other_work_has_its_turn_while_keys_are_walked_and_compared() {
     let world = World::new((0..4_000).map(|number| format!("{{tag}}:{number}")));
     let member = world.members_of(slot_of(b"tag"))[0];

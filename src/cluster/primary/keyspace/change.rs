@@ -1,4 +1,4 @@
-//! Changes a value that is no string where it is, and notes how, for the replicas.
+//! Edits a collection in place, and records the edits for the replicas.
 
 use crate::cluster::field_expiry::index::is_there;
 use crate::collections;
@@ -9,10 +9,10 @@ use crate::types::{BLOCK, BlocksMut, BlocksRef, ChangeRef, Kind, Splice, Splices
 
 use super::{CHANGED_MIN, LARGE, SlotKeyspace};
 
-/// Notes how a collection is changed.
+/// A wrapper that records the edits to a collection.
 pub(in crate::cluster) struct SpliceRecorder<'n> {
     blocks: &'n mut dyn BlocksMut,
-    /// The changes, if anybody is to be told them.
+    /// The encoded edits, if they are to be replicated.
     splices: Option<&'n mut Vec<u8>>,
     is_changed: bool,
 }
@@ -41,7 +41,8 @@ impl BlocksMut for SpliceRecorder<'_> {
 }
 
 impl SlotKeyspace<'_> {
-    /// Changes the live collection of a key.
+    /// Edits the live collection under a key.
+    // RENAME change_there edit_collection
     pub(super) fn change_there(
         &mut self,
         place: &KeyPlace,
@@ -67,7 +68,7 @@ impl SlotKeyspace<'_> {
             is_empty = noting.is_changed && collections::is_empty(noting.blocks.view());
             noting.is_changed
         };
-        // What takes away, or has begun, is not refused: it makes room in the end.
+        // A command that removes data, or has already written, is not refused for lack of memory.
         let (command, may_pass) = (self.command, self.wrote || self.may_pass(false, 0));
         let takes = || !command.row().needs_memory();
         let stamp = self.stamp();
@@ -98,14 +99,17 @@ impl SlotKeyspace<'_> {
     }
 }
 
-/// What became of a change.
+/// The outcome of editing a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Changed ChangeOutcome
 pub(super) enum Changed {
     Done,
-    /// It did nothing.
+    /// The collection is unchanged.
+    // RENAME Nothing Unchanged
     Nothing,
     /// No items are left.
     Emptied,
-    /// There is no value.
+    /// The key has no live value.
+    // RENAME Gone Absent
     Gone,
 }

@@ -1,11 +1,11 @@
-//! The events by which clients are told what a command wrote, as Redis names them. See
+//! Maps commands to keyspace events, named as in Redis. See
 //! <https://redis.io/docs/latest/develop/pubsub/keyspace-notifications/>.
 
 use crate::command::Id;
 use crate::types::Event;
 
-/// The event of a value that a command writes. Nobody is told who has which entry of
-/// a stream.
+/// Returns the event for a value that a command writes. Changes to the pending entries of a stream
+/// have no event.
 pub(super) fn of_write(command: Id) -> Option<Event> {
     Some(match command {
         Id::XReadGroup | Id::XAck | Id::XClaim | Id::XAutoClaim => return None,

@@ -1,8 +1,9 @@
-//! What commands see of a slot: one slot of one database under its shard lock.
+//! The keyspace that commands run on: one slot of one database, under its shard lock.
 //!
-//! Here versions are stamped, room is asked for, and what happened is noted for the other nodes. An
-//! edit says by itself what it needs. If there is no room for it, the operation runs once more
-//! after others have made some, as long as it has written nothing.
+//! It stamps versions, reserves memory, and records writes for replication. An edit reports how
+//! much memory it needs. If that is not available and the operation has written nothing yet, the
+//! operation runs again after eviction. `change` edits collections, and `event` names the keyspace
+//! events.
 
 mod change;
 mod event;
@@ -36,18 +37,23 @@ use crate::types::{
 
 use super::execute::{Operation, ReplyTo};
 
-/// Bytes of the shortest value of which a change travels alone. A shorter one travels whole.
+/// The size of the smallest value whose edits are replicated as deltas. Smaller ones are sent
+/// whole.
+// RENAME CHANGED_MIN DELTA_VALUE_MIN
 const CHANGED_MIN: usize = 512;
-/// Bytes of a collection of which changes are sent also to nodes that may lack the rest. They say
-/// so, and get all of it once.
+/// The size from which a collection's deltas are sent even to nodes that may lack the base version.
+/// Such a node reports that, and receives the full value once.
+// RENAME LARGE LARGE_COLLECTION
 const LARGE: usize = 16 * 1024;
 
-/// Why an operation was not executed for which there was no room.
+/// The kind of memory that an operation lacked.
 #[derive(Clone, Copy)]
+// RENAME Short MemoryShortage
 pub(in crate::cluster) enum Short {
-    /// The store has no room for so many bytes more.
+    /// The store lacks capacity for this many more bytes.
     Store(usize),
-    /// Other commands have the memory beside the store.
+    /// Other commands hold the transient memory.
+    // RENAME Beside Transient
     Beside,
 }
 
@@ -55,7 +61,8 @@ pub(in crate::cluster) enum Short {
 pub(in crate::cluster) struct SlotKeyspace<'a> {
     shared: &'a Shared,
     shard: &'a mut Shard,
-    /// Where the first key has its entry, if somebody has looked.
+    /// The store location of the first key, if that was already computed.
+    // RENAME known first_key
     known: Option<&'a KeyPlace>,
     slot: Slot,
     db: Db,
@@ -63,29 +70,33 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     command: Id,
     now: WallMillis,
     term: Term,
-    /// Whether any other node must hear what happens to this slot.
+    /// Whether writes to this slot must be sent to any other node.
+    // RENAME heard is_replicated
     heard: bool,
-    /// The view by which they do.
+    /// The view that determines those nodes.
     view: Option<&'a View>,
     /// Whether anything was written or removed.
     wrote: bool,
-    /// What there was no room for when nothing was written yet. Then nothing is: the operation runs
-    /// once more.
+    /// A shortage that occurred before the first write. All further writes are then skipped, and
+    /// the operation runs again.
+    // RENAME short shortage
     pub(in crate::cluster) short: Option<Short>,
-    /// Whether the operation can run once more when others have made room.
+    /// Whether the operation may run again after eviction.
     pub(in crate::cluster) may_repeat: bool,
     /// Whether the writes belong to a committed transaction, and so cannot be refused.
     is_committed: bool,
-    /// The memory beside the store that the records of large values take.
+    /// The transient memory that the records of large values occupy.
+    // RENAME room permit
     pub(in crate::cluster) room: Option<Room>,
-    /// Bytes of the values that were.
+    /// The total size of the values written, in bytes.
     written: usize,
-    /// What happened, for the nodes that must hear it.
+    /// The writes, encoded for replication.
     items: Group,
 }
 
 impl<'a> SlotKeyspace<'a> {
-    /// The slot of an operation, as a read sees it.
+    /// Creates the keyspace for an operation. Its writes are not replicated until
+    /// [`Self::enable_replication`] is called.
     #[inline]
     pub(in crate::cluster) fn new(
         shared: &'a Shared,
@@ -132,7 +143,8 @@ impl<'a> SlotKeyspace<'a> {
         }
     }
 
-    /// Notes which other nodes must hear of what is written, which is about so many bytes.
+    /// Determines whether other nodes must receive the writes, which have about `bytes` bytes.
+    // RENAME is_replicated_in enable_replication
     pub(in crate::cluster) fn is_replicated_in(&mut self, view: &'a View, bytes: usize) {
         self.view = Some(view);
         self.heard = !self.shard.header(self.slot).followers.is_empty()
@@ -143,7 +155,7 @@ impl<'a> SlotKeyspace<'a> {
         }
     }
 
-    /// Runs the operation and appends its reply, which has the room that came with it.
+    /// Runs the operation and appends its reply, within the operation's reply limit.
     #[inline]
     pub(in crate::cluster) fn run(
         &mut self,
@@ -161,7 +173,7 @@ impl<'a> SlotKeyspace<'a> {
         command::execute(row, &run.args, self, &mut reply);
     }
 
-    /// What was written, if anything was.
+    /// Returns the writes for replication, or `None` if nothing was written.
     #[inline]
     pub(in crate::cluster) fn end(mut self) -> Option<Group> {
         if self.wrote {
@@ -171,37 +183,41 @@ impl<'a> SlotKeyspace<'a> {
         self.wrote.then_some(self.items)
     }
 
-    /// Tells whoever wants to know what happened to a key, and who waits for something under it.
+    /// Records a keyspace event, and wakes clients that are blocked on the key.
+    // RENAME tell notify
     fn tell(&self, event: Event, name: &[u8]) {
         self.note_event(event, name);
         self.call_waiting(name);
     }
 
-    /// Tells who waits for something under a key.
+    /// Wakes clients that are blocked on a key.
+    // RENAME call_waiting wake_blocked
     fn call_waiting(&self, name: &[u8]) {
         if self.shared.waits.are_any() {
             let there = self.live(name).and_then(EntryRef::kind);
-            // Its consumers are told, all of them.
+            // Treat the stream as gone, so that all consumers of a destroyed group wake up.
             let there = there.filter(|_| self.command != Id::XGroupDestroy);
             let is_taken = blocking::awaited(self.command.row()).is_some();
             self.shared.waits.happened(self.place(name).stored(), there, is_taken);
         }
     }
 
-    /// Tells that the present command has written a value.
+    /// Reports that the current command has written a value.
+    // RENAME tell_written notify_written
     fn tell_written(&self, name: &[u8]) {
         if self.shared.events.are_wanted() || self.shared.waits.are_any() {
             match event::of_write(self.command) {
                 Some(event) => self.tell(event, name),
-                // The next consumer has its turn.
+                // Wake the next consumer.
                 None if self.command == Id::XReadGroup => self.call_waiting(name),
                 None => {}
             }
         }
     }
 
-    /// Tells of a value whose time is over, before a write takes it away. The sweep will not find
-    /// it any more, and clients may still keep it.
+    /// Reports an expired value before a write replaces it. The sweep will no longer find it, and
+    /// clients may still cache it.
+    // RENAME note_ended notify_if_expired
     fn note_ended(&self, name: &[u8]) {
         if self.shared.events.are_wanted()
             && let Some(entry) = self.look(name)
@@ -210,7 +226,7 @@ impl<'a> SlotKeyspace<'a> {
         {
             match entry.expires_at().filter(|_| entry.is_expired(self.now)) {
                 Some(at) => self.shared.events.note_expired(self.slot, entry.key(), at),
-                // It is a hash whose last field has ended.
+                // A hash whose last field has expired.
                 None => self.note_event(Event::Del, name),
             }
         }
@@ -222,14 +238,15 @@ impl<'a> SlotKeyspace<'a> {
         }
     }
 
-    /// Whether there may be copies elsewhere, which must learn of a deletion.
+    /// Returns whether other nodes may have copies, which must learn of a deletion.
     fn leaves_tombstones(&self) -> bool {
-        // With one copy of each slot another node may be about to have it, or may have had it.
+        // Even with one copy of each slot, another node may be about to receive it, or may have had
+        // it.
         self.view.is_some_and(|view| view.table.facts.replicas > 1 || view.table.members.len() > 1)
             && !Rule::Tombstones.is_broken()
     }
 
-    /// Where a key of the slot has its entry.
+    /// Returns the store location of a key of this slot.
     #[inline]
     fn place(&self, name: &[u8]) -> Cow<'a, KeyPlace> {
         match self.known.filter(|place| place.is_of(self.db, name)) {
@@ -252,8 +269,8 @@ impl<'a> SlotKeyspace<'a> {
         }
         self.note_ended(name);
         let (place, stamp) = (self.place(name), self.stamp());
-        // What was reserved before the command was enough for it. A command that is never refused
-        // for want of memory (a delete, a new expiry) may pass the limit for a moment.
+        // The memory reserved before the command covers this write. A command that is never refused
+        // for lack of memory (a delete, a new expiry) may briefly exceed the limit.
         let make_room = |shard: &mut Shard, need| {
             let _reserved = shard.reserve(need);
         };
@@ -277,7 +294,8 @@ impl<'a> SlotKeyspace<'a> {
         self.note(Happened::Record(record), body.len());
     }
 
-    /// Gives the versions of writes: above everything known of the key and the slot.
+    /// Returns a function that stamps a write with a version above every known version of the key
+    /// and the slot.
     fn stamp(&self) -> impl FnOnce(&mut Shard, Version) -> Version + use<> {
         let (slot, db, now, own) = (self.slot, self.db, self.now, self.term);
         let origin = self.shared.options.me.tag();
@@ -285,14 +303,15 @@ impl<'a> SlotKeyspace<'a> {
             let header = shard.header(slot);
             let floor = header.floor(db);
             let above = stored.clock.max(floor.clock).max(watermarks::highest(header));
-            // Records taken in after a split may be of a higher term than this node's.
+            // Records merged after a split may have a higher term than this node's.
             let term = own.counter.max(stored.term).max(floor.term);
             let clock = shard.clock_mut().tick(now, above);
             Version { term, clock, origin }
         }
     }
 
-    /// Notes what was written, and how many bytes of values.
+    /// Records a write for replication, and counts its `bytes` of values.
+    // RENAME note record_write
     fn note(&mut self, happened: Happened<'_>, bytes: usize) {
         self.wrote = true;
         self.written += bytes;
@@ -301,8 +320,8 @@ impl<'a> SlotKeyspace<'a> {
         }
     }
 
-    /// Changes the live value of a key, if there is room for that in the store and on the way to
-    /// the replicas. What has begun already comes to its end.
+    /// Edits the live value of a key, if the store and the transient memory have capacity. An edit
+    /// that `has_begun` is never refused.
     fn edit(&mut self, name: &[u8], edit: &Edit<'_>, has_begun: bool) -> Result<(), CommandError> {
         let place = self.place(name);
         let Some(entry) = self.shard.look(&place).filter(|_| self.short.is_none()) else {
@@ -333,8 +352,9 @@ impl<'a> SlotKeyspace<'a> {
         Ok(())
     }
 
-    /// Whether the store may pass its limit for a moment. Where entries make room for others that
-    /// is better than to refuse, if the operation cannot run once more.
+    /// Returns whether the store may briefly exceed its limit. With eviction enabled, that is
+    /// better than refusing an operation that cannot run again.
+    // RENAME may_pass may_exceed_limit
     fn may_pass(&self, is_light: bool, bytes: usize) -> bool {
         let store = &self.shared.store;
         self.is_committed
@@ -342,13 +362,14 @@ impl<'a> SlotKeyspace<'a> {
                 && (is_light || (self.wrote || !self.may_repeat) && store.could_fit(bytes))
     }
 
-    /// Reserves room in the store.
+    /// Reserves memory in the store.
     fn reserve(&mut self, bytes: usize) -> Result<(), CommandError> {
         let has_room = self.shard.reserve(bytes);
         if has_room || self.may_pass(false, bytes) { Ok(()) } else { Err(self.refused(bytes)) }
     }
 
-    /// There is no room for so many bytes in the store.
+    /// Records that the store lacks capacity for `bytes`, and returns the error.
+    // RENAME refused out_of_memory
     fn refused(&mut self, bytes: usize) -> CommandError {
         if self.may_repeat && !self.wrote {
             self.short = Some(Short::Store(bytes));
@@ -358,7 +379,8 @@ impl<'a> SlotKeyspace<'a> {
         CommandError::OutOfMemory
     }
 
-    /// Takes the room that a large record needs on its way to the replicas.
+    /// Reserves the transient memory that a large record needs until it is replicated.
+    // RENAME reserve_beside reserve_transient
     fn reserve_beside(&mut self, bytes: usize) -> Result<(), CommandError> {
         let workspace = &self.shared.workspace;
         let has_room = match &mut self.room {
@@ -366,7 +388,7 @@ impl<'a> SlotKeyspace<'a> {
             room => workspace.take_if_large(bytes).map(|taken| *room = taken).is_ok(),
         };
         if !has_room && (self.wrote || self.is_committed) {
-            // It has begun, and comes to its end.
+            // The operation has begun to write, so it must complete.
             self.room = self.room.take().or_else(|| workspace.charge(bytes));
         } else if !has_room {
             self.short = Some(Short::Beside);
@@ -375,7 +397,8 @@ impl<'a> SlotKeyspace<'a> {
         Ok(())
     }
 
-    /// Notes that a value was written, as it is now.
+    /// Records the full current value of a key for replication.
+    // RENAME note_whole record_full_value
     fn note_whole(&mut self, place: &KeyPlace) {
         let Self { shard, items, .. } = self;
         let Some(entry) = shard.look(place) else { return };
@@ -387,8 +410,9 @@ impl<'a> SlotKeyspace<'a> {
         }
     }
 
-    /// Whether the change of a value may travel in the place of the value: most of it stays, and
-    /// everyone who hears of it has the rest.
+    /// Returns whether a delta may be replicated instead of the value: most of the value is
+    /// unchanged, and every receiver is in sync.
+    // RENAME is_change can_send_delta
     fn is_change(&self, value: usize, part: usize) -> bool {
         let Some(view) = self.view.filter(|_| value >= CHANGED_MIN && part <= value / 2) else {
             return false;
@@ -496,7 +520,8 @@ impl Keyspace for SlotKeyspace<'_> {
             Changed::Nothing => {}
             Changed::Done => self.tell_written(name),
             Changed::Emptied => {
-                // Nothing is there for others: the next event says so.
+                // Wake no blocked client: the collection is empty, and its removal is reported
+                // next.
                 if let Some(event) = event::of_write(self.command) {
                     self.note_event(event, name);
                 }
@@ -543,7 +568,7 @@ impl Keyspace for SlotKeyspace<'_> {
             self.set(name, &[&vec![0; at], part].concat(), expires_at);
             return Ok(());
         }
-        // Zeros are made where they are to stand.
+        // Create the value empty and extend it in place, to avoid copying the zero padding.
         if self.heard && !self.is_change(length, part.len()) {
             self.reserve_beside(length)?;
         }
