@@ -1,4 +1,4 @@
-//! Deprecated names of what `facts` offers. Programs reach them through `Node::cluster`.
+//! Deprecated names of the items in `facts`. Programs reach them through `Node::cluster`.
 
 #![expect(deprecated, reason = "the aliases are defined here")]
 

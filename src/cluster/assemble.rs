@@ -1,4 +1,4 @@
-//! Puts together what all threads of a node share.
+//! Builds the state that all threads of a node share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,24 +29,24 @@ use super::transaction::Transactions;
 use super::transient_memory::Workspace;
 use super::view::View;
 
-/// What the cluster layer works with.
+/// The services that the cluster layer depends on.
 pub struct ClusterParts {
     /// The local store.
     pub store: Arc<Store>,
     /// The clock.
     pub clock: Arc<SteadyClock>,
-    /// Randomness.
+    /// The random number generator.
     pub rng: Randomness,
     /// Metric handles.
     pub metrics: Metrics,
-    /// The members as they are now.
+    /// The current member table.
     pub table: Arc<MemberTable>,
-    /// Where scripts run that take long.
+    /// The executor for long-running scripts.
     pub scripts: Executor,
 }
 
 impl Shared {
-    /// The shared state of a node whose members are `parts.table`.
+    /// Creates the shared state of a node whose members are `parts.table`.
     pub fn new(options: ClusterOptions, parts: ClusterParts) -> Arc<Self> {
         let view = View::build(parts.table, &BTreeMap::new(), None);
         let placed = Arc::clone(&view.placement);

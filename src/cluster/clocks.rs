@@ -1,17 +1,18 @@
-//! The time of day.
+//! Keeps the node's wall clock in agreement with the cluster.
 //!
-//! Expiries are times of day, and so are the stamps of writes. So a node goes by a clock of its
-//! own, which a step of the system's clock does not move. In each round all members tell both of
-//! their clocks. Then the node sets its own:
+//! Expiry times and write timestamps are wall-clock times. A node therefore keeps its own clock,
+//! which a step of the system clock does not move. In each reconciler round, every member reports
+//! both its node clock and its system clock. The node then adjusts its own:
 //!
-//! - A node that does not serve yet, or is not sure of its copies, takes the time of the nodes that
-//!   serve.
-//! - A node that serves follows its system's clock. A step of a second or more counts once it has
-//!   stood for [`STANDS`], and only if the middle of all members' system clocks shows it too.
+//! - A node that is not serving yet, or is not sure of its copies, adopts the time of the serving
+//!   nodes.
+//! - A serving node follows its system clock. It follows a step of a second or more only after the
+//!   step has persisted for [`STEP_DELAY`], and only if the median of all members' system clocks
+//!   shows it too.
 //!
-//! If the number of clocks is even, any time between the two middle ones will do. A member that
-//! does not answer counts as one whose clock was not set. So of two nodes neither follows a step
-//! that the other has not made. A node that is alone follows every step.
+//! With an even number of clocks, any time between the two middle ones counts as the median. A
+//! member that does not answer counts as one whose clock has not stepped. So in a cluster of two,
+//! neither node follows a step that the other has not made. A single node follows every step.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,37 +27,43 @@ use super::Shared;
 use super::fault_injection::Rule;
 use super::view::View;
 
-/// From how many milliseconds on a difference is a step, and not a correction.
+/// The smallest difference that counts as a step rather than a correction, in milliseconds.
+// RENAME STEP STEP_MILLIS
 const STEP: u64 = 1_000;
-/// How long a step must have stood: time for an operator to see that a clock was set wrong.
+/// How long a step must persist before it is followed. This gives an operator time to notice a
+/// wrongly set clock.
+// RENAME STANDS STEP_DELAY
 const STANDS: Duration = Duration::from_mins(5);
-/// An answer that took longer measures nothing, in milliseconds.
+/// The longest round trip that yields a usable measurement, in milliseconds.
+// RENAME QUICK_MILLIS ROUND_TRIP_MAX_MILLIS
 const QUICK_MILLIS: u64 = 1_000;
 
-/// This node's clock, and what is known of the peers'.
+/// This node's clock and the latest samples of its peers' clocks.
 pub(super) struct Clocks {
     own: Arc<SteadyClock>,
+    // RENAME told samples
     told: Mutex<BTreeMap<NodeId, Told>>,
-    /// A step that is to be followed if it stands, and since when it does.
+    /// The step to follow if it persists, and the time at which it was first seen.
     step: Mutex<Option<(i64, Instant)>>,
-    /// Whether the log says that the system's clock is off.
+    /// Whether the last log message reported the system clock as wrong.
     is_off: AtomicBool,
-    /// Open once the clock was compared with those of all members.
+    /// Opens once the clock has been compared with those of all members.
     set: Latch,
 }
 
-/// What a peer last told of its clocks.
+/// The latest clock report of a peer.
 #[derive(Clone, Copy, Debug)]
+// RENAME Told ClockSample
 struct Told {
-    /// When it came, on this node's clock.
+    /// The time of arrival, on this node's clock.
     at: WallMillis,
-    /// Its clocks, where it answered quickly.
+    /// The peer's offsets; `None` if the round trip was too slow to measure them.
     clocks: Option<Offsets>,
-    /// Whether it came in the present round.
+    /// Whether the sample arrived in the current round.
     fresh: bool,
 }
 
-/// Milliseconds by which the clocks of a peer are ahead of this node's own.
+/// The milliseconds by which a peer's node clock and system clock are ahead of this node's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Offsets {
     own: i64,
@@ -64,7 +71,7 @@ struct Offsets {
 }
 
 impl Clocks {
-    /// Nothing known of others.
+    /// Creates the state without any samples.
     pub(super) fn new(own: Arc<SteadyClock>) -> Self {
         Self {
             own,
@@ -75,23 +82,25 @@ impl Clocks {
         }
     }
 
-    /// Milliseconds by which the system's clock is ahead of this node's.
+    /// Returns the milliseconds by which the system clock is ahead of the node clock.
     pub(super) fn lead(&self) -> i64 {
         self.own.lead()
     }
 
-    /// Whether the clock is good enough to remove what has expired by it.
+    /// Returns whether the clock is reliable enough to remove expired entries.
     pub(super) fn is_set(&self) -> bool {
         self.set.is_open()
     }
 
-    /// Notes a peer's clocks: what its own shows, and by how much its system's is ahead of that.
-    /// `asked` and `now` are this node's time before and after the question.
+    /// Records a peer's node clock (`wall`) and the `lead` of its system clock over that. `sent_at`
+    /// and `now` are this node's times before and after the request.
+    // RENAME note record_sample
     pub(super) fn note(
         &self,
         node: NodeId,
         wall: WallMillis,
         lead: i64,
+        // RENAME asked sent_at
         asked: WallMillis,
         now: WallMillis,
     ) {
@@ -104,8 +113,10 @@ impl Clocks {
         lock(&self.told).insert(node, Told { at: now, clocks, fresh: true });
     }
 
-    /// By how much this node's clock is wrong, by the clocks of the others. A node that does not
-    /// serve goes by those of `serving`, if there are any; else by all.
+    /// Returns the milliseconds to add to this node's clock, judging by the peers' clocks. A node
+    /// that is not serving uses the clocks of `serving` if any of them answered, and otherwise all
+    /// clocks.
+    // RENAME wanted correction
     fn wanted(&self, serves: bool, placed: &[NodeId], serving: &[NodeId]) -> i64 {
         let told = lock(&self.told);
         let heard = |node: &NodeId| told.get(node).filter(|told| told.fresh)?.clocks;
@@ -120,11 +131,12 @@ impl Clocks {
             }
             to_middle(own)
         };
-        // This node knows its own system's clock better than those of others.
+        // Prefer the local system clock, which is measured more precisely than those of peers.
         if lead.abs_diff(middle) < STEP { lead } else { middle }
     }
 
-    /// Whether a step has stood for long enough.
+    /// Records a step and returns whether it has persisted for [`STEP_DELAY`].
+    // RENAME has_stood has_persisted
     fn has_stood(&self, wanted: i64, now: Instant) -> bool {
         let mut step = lock(&self.step);
         match *step {
@@ -138,7 +150,7 @@ impl Clocks {
         }
     }
 
-    /// Moves the clock, and what the peers told with it.
+    /// Shifts the clock and adjusts the peers' offsets to match.
     fn shift(&self, millis: i64) {
         self.own.shift(millis);
         for clocks in lock(&self.told).values_mut().filter_map(|told| told.clocks.as_mut()) {
@@ -147,7 +159,8 @@ impl Clocks {
         }
     }
 
-    /// Says in the log when the system's clock begins to be off, and when it is right again.
+    /// Logs when the system clock starts or stops differing from the node clock.
+    // RENAME tell_lead log_lead
     fn tell_lead(&self) {
         let lead = self.lead();
         let is_off = lead.unsigned_abs() >= STEP;
@@ -157,15 +170,16 @@ impl Clocks {
         if is_off {
             tracing::warn!(
                 ahead_seconds = seconds(lead),
-                "the system's clock was set, or is wrong: the node keeps its own time"
+                "the system clock has jumped or is wrong: the node keeps its own time"
             );
         } else {
-            tracing::info!("the system's clock and the node's are the same again");
+            tracing::info!("the system clock and the node clock agree again");
         }
     }
 }
 
-/// By how much 0 is to be moved to stand between the middle ones of `clocks`.
+/// Returns the value closest to 0 that lies between the two middle values of `clocks`.
+// RENAME to_middle median_offset
 fn to_middle(mut clocks: Vec<i64>) -> i64 {
     clocks.sort_unstable();
     let lower = clocks.get(clocks.len().saturating_sub(1) / 2);
@@ -179,26 +193,27 @@ fn seconds(millis: i64) -> f64 {
 }
 
 impl Shared {
-    /// Seconds by which a peer's system clock is ahead of this node's. `None` if the peer was not
-    /// heard.
+    /// Returns the seconds by which a peer's system clock is ahead of this node's, or `None` if
+    /// there is no measurement.
     pub fn clock_offset(&self, node: NodeId) -> Option<f64> {
         let system = lock(&self.clocks.told).get(&node)?.clocks?.system;
         Some(seconds(system.saturating_sub(self.clocks.lead())))
     }
 
-    /// When a peer last gave its slot report; `None` if it did not yet, or is gone.
+    /// Returns the time of a peer's last slot report, or `None` if it has sent none or is gone.
     pub fn last_told(&self, node: NodeId) -> Option<WallMillis> {
         lock(&self.clocks.told).get(&node).map(|told| told.at)
     }
 
-    /// Waits until the node's clock was compared with those of the others.
+    /// Waits until the node clock has been compared with those of the other members.
     pub async fn clock_is_set(&self) {
         self.clocks.set.opened().await;
     }
 
-    /// Whether every member has answered in this round, former members too, or has had its time. A
-    /// cluster that was stopped as a whole starts node by node, and the clock of the first may be
-    /// the wrong one.
+    /// Returns whether every member, including former members, has answered in this round or the
+    /// wait for it has timed out. After a full shutdown a cluster starts node by node, and the
+    /// first node may be the one with the wrong clock.
+    // RENAME has_heard_all has_all_clock_samples
     fn has_heard_all(&self, view: &View) -> bool {
         let now = self.clock.now();
         let told = lock(&self.clocks.told);
@@ -209,7 +224,7 @@ impl Shared {
                 && awaited.all(|member| has_answered(&member.identity.node))
     }
 
-    /// Sets this node's clock after a round in which all were asked.
+    /// Adjusts this node's clock after a round that queried all peers.
     pub(super) fn set_clock(&self, view: &View) {
         let clocks = &self.clocks;
         let others: Vec<NodeId> = view.peers().collect();
@@ -231,10 +246,10 @@ impl Shared {
         } else if !is_step || !serves || clocks.has_stood(wanted, self.clock.now()) {
             clocks.shift(wanted);
             if is_step {
-                tracing::warn!(by_seconds = seconds(wanted), "the node's clock was set");
+                tracing::warn!(by_seconds = seconds(wanted), "the node clock was stepped");
             }
             if is_step && wanted < 0 {
-                // By the clock as it was too much had expired.
+                // The clock was ahead, so entries were treated as expired too early.
                 self.recovery.kept().prove_again();
                 self.ownership.reports().changed();
             }
@@ -260,10 +275,11 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    /// By how much the clocks of a peer that answers are ahead, its own and its system's.
+    /// The offsets of a peer's node clock and system clock; `None` if it does not answer.
     type Peer = Option<(i64, i64)>;
 
     /// A node with its peers' clocks.
+    // RENAME Scene Fixture
     struct Scene {
         system: Arc<SimulatedClock>,
         clocks: Clocks,
@@ -285,7 +301,8 @@ mod tests {
             Self { system, clocks, others }
         }
 
-        /// What this node's clock is to move by if its system's was set.
+        /// Returns the correction of the node clock after the system clock has stepped by `step`.
+        // RENAME after correction_after
         fn after(&self, step: i64, serves: bool) -> i64 {
             self.system.set_skew(step);
             self.clocks.wanted(serves, &self.others, &self.others)
@@ -293,7 +310,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_step_counts_where_the_middle_of_all_clocks_shows_it() {
+    async fn a_step_is_followed_only_if_the_median_shows_it() {
         let (right, stepped, unreachable) = (Some((0, 0)), Some((0, HOUR)), None);
         let cases: [(&[Peer], i64); 10] = [
             (&[], HOUR),
@@ -318,7 +335,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_small_correction_is_the_own_systems() {
+    async fn a_small_correction_follows_the_local_system_clock() {
         let scene = Scene::new(&[Some((40, 40)), Some((-700, -700))]);
         assert_eq!(scene.after(300, true), 300);
         assert_eq!(scene.after(300, false), 300);
@@ -335,7 +352,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_step_has_stood_when_it_did_not_change_for_minutes() {
+    async fn a_step_must_persist_for_minutes() {
         let scene = Scene::new(&[]);
         let at = |seconds| Instant::from_origin(Duration::from_secs(seconds));
         assert!(!scene.clocks.has_stood(HOUR, at(0)));
@@ -346,7 +363,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_answer_measures_nothing() {
+    async fn a_slow_answer_yields_no_measurement() {
         let scene = Scene::new(&[]);
         let now = scene.clocks.own.wall();
         let wall = now.saturating_add(5_100);

@@ -1,4 +1,4 @@
-//! Facts about slots and copies, for status, `explain` and `ring locate`.
+//! Read-only information about slots and copies, for status, `explain` and `ring locate`.
 
 use crate::peer::CallError;
 use crate::peer::wire::message::{CopyOfKey, Request, Response};
@@ -11,35 +11,35 @@ use super::ownership::progress::Progress;
 use super::view::Standing;
 use super::{Cache, Shared};
 
-/// Entries that went without a client's command.
+/// Counts of the entries that were removed without a client command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GoneCounts {
-    /// By time.
+    /// Entries that expired.
     pub expired: u64,
-    /// By memory pressure.
+    /// Entries that were evicted under memory pressure.
     pub evicted: u64,
 }
 
-/// How often slots moved to a node.
+/// Counts of the slots that moved to a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MoveCounts {
-    /// Slots without a primary that it took.
+    /// Slots that the node took over while they had no primary.
     pub taken_over: usize,
-    /// Slots that were synced to it.
+    /// Slots that were synced to the node.
     pub synced: usize,
-    /// How often the node was fenced.
+    /// The number of times that the node was fenced.
     pub fences: u64,
     /// Deprecated alias of `synced`.
     #[deprecated(note = "use `synced`")]
     pub filled: usize,
 }
 
-/// How many slots this node has to do with.
+/// The number of slots in which this node has each role.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SlotCounts {
     /// Slots of which it is the preferred primary.
     pub preferred: usize,
-    /// Slots of which it has another place in the replica set.
+    /// Slots of which it is another member of the replica set.
     pub replica: usize,
     /// Slots of which it is the primary.
     pub primary: usize,
@@ -56,13 +56,13 @@ pub struct SlotCounts {
     pub incomplete: usize,
 }
 
-/// A slot as this node holds it.
+/// The state of a slot at this node.
 #[derive(Clone, Debug)]
 pub struct SlotFacts {
     /// The slot.
     pub slot: Slot,
-    /// This node's place in the replica set, from 0, the preferred primary's; `None` if it has
-    /// none.
+    /// This node's position in the replica set, where 0 is the preferred primary; `None` if it is
+    /// not a member.
     pub place: Option<usize>,
     /// Whether this node is the primary.
     pub primary: bool,
@@ -72,9 +72,9 @@ pub struct SlotFacts {
     pub keys: u64,
     /// Digest of the live keys.
     pub digest: u64,
-    /// Clock up to which the last sync brought it.
+    /// The clock up to which the last sync brought the copy.
     pub as_of: u64,
-    /// The term that it follows, or has as the primary.
+    /// The term that this node follows, or has as the primary.
     pub term: Term,
 }
 
@@ -85,9 +85,9 @@ pub struct LocatedReplica {
     pub node: NodeId,
     /// Whether it is the preferred primary.
     pub preferred: bool,
-    /// Whether it says that its copy is in sync.
+    /// Whether it reports its copy as in sync.
     pub in_sync: bool,
-    /// Whether it says that it is the primary.
+    /// Whether it reports itself as the primary.
     pub primary: bool,
     /// Deprecated alias of `preferred`.
     #[deprecated(note = "use `preferred`")]
@@ -105,13 +105,13 @@ pub struct LocatedReplica {
 pub struct CopyFacts {
     /// The node.
     pub node: NodeId,
-    /// What it holds; an error if it did not answer.
+    /// The node's copy, or an error if it did not answer.
     pub copy: Result<CopyOfKey, CallError>,
 }
 
 impl Shared {
-    /// Copies beside the primary's that have a write when it is answered: as many as are waited
-    /// for, if so many nodes are there.
+    /// Returns the number of replicas that have a write when it is acknowledged: the number that
+    /// `acks` requires, capped by the number of responsive peers.
     pub fn other_copies(&self) -> usize {
         let view = self.view.load();
         let others = view.peers().filter(|node| self.replication.is_answering(&view, *node));
@@ -119,7 +119,7 @@ impl Shared {
         usize::from(needed).min(others.count())
     }
 
-    /// How many slots this node has to do with.
+    /// Returns the number of slots in which this node has each role.
     #[expect(deprecated, reason = "fills the aliases")]
     pub fn slot_counts(&self) -> SlotCounts {
         let view = self.view.load();
@@ -143,24 +143,24 @@ impl Shared {
         }
     }
 
-    /// The slots of which this node is the primary.
+    /// Returns the slots of which this node is the primary.
     pub fn primary_slots(&self) -> SlotSet {
         self.own_report().primary
     }
 
-    /// How often a replica had not got a write though nothing was known to be missing.
+    /// Returns how often a replica lacked a write although none was known to be missing.
     pub fn gaps(&self) -> usize {
         self.replication.gaps()
     }
 
-    /// Whether a handover was asked for and not answered yet.
+    /// Returns whether a handover request is in flight.
     pub fn is_asking(&self) -> bool {
         self.ownership.has_pending_handovers()
     }
 
-    /// Counts those of `slots` of which no other node says that it is the primary: how many another
-    /// node may still take over, and for how many there is no such node. Asks the reconciler to
-    /// hear the others anew.
+    /// Counts the `slots` that no peer reports as its primary slots. Returns the number that
+    /// another node may still take over, and the number that no node can. If there are any,
+    /// requests a reconciler round to refresh the peers' reports.
     pub fn unclaimed(&self, slots: &SlotSet) -> (usize, usize) {
         let mut unclaimed = slots.clone();
         for word in self.ownership.reports().peers().values() {
@@ -176,6 +176,7 @@ impl Shared {
                 && self.declines_custody(&view, node)
                 && peers.get(&node).is_none_or(|word| !word.report.in_sync.contains(slot))
         };
+        // RENAME has_heir has_successor
         let has_heir = |slot: &Slot| {
             view.replica_set(*slot).any(|placed| {
                 placed.node != view.me
@@ -188,12 +189,12 @@ impl Shared {
         (awaited, unclaimed.len() - awaited)
     }
 
-    /// Of how many slots this node is the primary or has a copy in sync.
+    /// Returns the number of slots of which this node is the primary or has a copy in sync.
     pub fn own_held(&self) -> usize {
         self.own_report().in_sync.len()
     }
 
-    /// How often slots moved to this node since its start.
+    /// Returns the counts of slots that moved to this node since it started.
     #[expect(deprecated, reason = "fills the aliases")]
     pub fn tallies(&self) -> MoveCounts {
         let synced = self.recovery.slots_synced();
@@ -205,29 +206,29 @@ impl Shared {
         }
     }
 
-    /// Entries that went without a client's command since the start.
+    /// Returns the counts of expired and evicted entries since the node started.
     pub fn counts(&self) -> GoneCounts {
         GoneCounts { expired: self.removals.expired(), evicted: self.removals.evicted() }
     }
 
-    /// What the last round of the reconciler found.
+    /// Returns the progress as of the last reconciler round.
     #[expect(deprecated, reason = "fills the alias")]
     pub fn progress(&self) -> Progress {
         let progress = self.ownership.progress();
         Progress { complete: progress.in_sync, ..progress }
     }
 
-    /// Bytes queued for a peer.
+    /// Returns the bytes queued for a peer.
     pub fn queued_bytes(&self, node: NodeId) -> usize {
         self.replication.link(node).map_or(0, |link| link.queued_bytes())
     }
 
-    /// Slots of which a peer missed something that is not repaired yet.
+    /// Returns the number of slots in which a peer has missed writes that are not yet repaired.
     pub fn dirty_slots(&self, node: NodeId) -> usize {
         self.replication.link(node).map_or(0, |link| link.missed().all().len())
     }
 
-    /// The slots of a range that this node holds or should hold.
+    /// Returns the state of those `slots` that this node holds or should hold.
     pub fn slot_facts(&self, slots: impl Iterator<Item = Slot>) -> Vec<SlotFacts> {
         let view = self.view.load();
         let facts = slots.map(|slot| {
@@ -247,7 +248,7 @@ impl Shared {
         facts.filter(|it| it.place.is_some() || it.primary || it.in_sync).collect()
     }
 
-    /// The replica set of a key's slot, with what its members say of it.
+    /// Returns a key's slot and its replica set, with the state that each member reports.
     #[expect(deprecated, reason = "fills the aliases")]
     pub fn locate_key(&self, name: &[u8]) -> (Slot, Vec<LocatedReplica>) {
         let slot = slot_of(name);
@@ -276,7 +277,8 @@ impl Shared {
         (slot, replicas.collect())
     }
 
-    /// This node's copy of a stored key.
+    /// Describes this node's copy of a key, which is given in its stored form.
+    // RENAME explain_here explain_local
     pub(super) fn explain_here(&self, slot: Slot, key: &[u8]) -> CopyOfKey {
         let now = self.clock.wall();
         let shard = self.store.lock(slot);
@@ -294,7 +296,7 @@ impl Shared {
 }
 
 impl Cache {
-    /// What every member that is not gone holds of a key.
+    /// Describes the copy of a key at every member that is not gone.
     pub async fn explain(&self, db: Db, name: &[u8]) -> (Slot, Vec<CopyFacts>) {
         let (slot, key) = (slot_of(name), Key::new(db, name));
         let request = Request::Explain { slot, key: Raw(key.stored()) }.encode();

@@ -1,52 +1,60 @@
-//! A switch for tests that breaks one rule at a time, so that the simulation proves itself: each
-//! broken rule must be found. Without the simulator's feature nothing is ever broken.
+//! A test switch that disables one protocol rule at a time. It validates the simulation, which must
+//! detect each broken rule. Without the `simulation` feature no rule is ever broken.
 
-/// A rule that can be broken.
+/// A protocol rule that tests can break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
     /// Only the primary writes.
     PrimaryRole,
-    /// A slot that has another primary is taken by its handover only.
+    /// A slot that has a primary moves only by handover.
     Handover,
     /// A replica pings the primary before it takes over by failover.
     FailoverPings,
-    /// A node that may have been away drops its primary roles.
+    /// A node that may have been unreachable drops its primary roles.
     Fence,
-    /// A node that stood still executes no write that may have been sent before.
+    /// A node that stalled executes no write that may have been sent before the stall.
+    // RENAME OldCommands StaleCommands
     OldCommands,
     /// A write is answered when the replicas have it.
     Acks,
-    /// A write that may have been executed is not repeated, unless that does no harm.
+    /// A write that may have been executed is retried only if that is harmless.
     RepeatOnlyHarmless,
-    /// A coordinator that does not know whether a write was executed says so.
+    /// A coordinator reports an unknown outcome of a write as unknown.
+    // RENAME UnknownIsTold UnknownIsReported
     UnknownIsTold,
     /// The higher version is kept.
     HigherVersion,
     /// A delete leaves a tombstone.
     Tombstones,
-    /// A replica that missed something is sent it again.
+    /// Writes that a replica missed are sent to it again.
     DirtyBits,
     /// A former replica keeps a slot until every member of its set has it.
     FormerReplicaKeeps,
-    /// A copy that was kept over a restart is proved equal before it counts.
+    /// A copy that survived a restart is verified before it counts as in sync.
+    // RENAME KeptIsProved RestoredIsVerified
     KeptIsProved,
     /// A node that takes a slot without a primary catches up with its highest term first.
     HighestTerm,
-    /// Commands of one connection on one slot run in their order.
+    /// Commands of one connection on one slot run in order.
+    // RENAME Turns CommandOrder
     Turns,
-    /// A step of the system's clock does not move the node's.
+    /// A step of the system clock does not move the node clock.
+    // RENAME OwnTime NodeClock
     OwnTime,
-    /// What one operation did reaches a replica as one.
+    /// The effects of one operation reach a replica atomically.
     Groups,
-    /// Clients forget what they keep when events may have been missed.
+    /// Client-side caches are invalidated when key events may have been missed.
+    // RENAME Forgetting InvalidateAfterGap
     Forgetting,
-    /// A change is made to the version that it names, and to no other.
+    /// A change is applied only to the base version that it names.
     Bases,
-    /// A change is also made to the parts of a value that have come so far.
+    /// A change is also applied to the parts of a value that have arrived so far.
     PartsFollowChanges,
-    /// A write calls the clients that wait for its key.
+    /// A write wakes the clients that are blocked on its key.
+    // RENAME Calls WakeBlocked
     Calls,
-    /// A node that loses a slot sends the clients that wait there on to the next primary.
+    /// A node that loses a slot redirects its blocked clients to the next primary.
+    // RENAME CallsAway RedirectBlocked
     CallsAway,
     /// No copy is promoted while a paused member may return with a newer one.
     PausedIsAwaited,
@@ -79,7 +87,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// The rules that simulated worlds must miss when they are broken.
+    /// The rules whose violation the simulated worlds must detect.
     pub const ALL: [Self; 24] = [
         Self::PrimaryRole,
         Self::Handover,
@@ -124,13 +132,13 @@ impl Rule {
         Self::Recovery,
     ];
 
-    /// Whether the rule is broken on this thread.
+    /// Returns whether the rule is broken on this thread.
     #[cfg(feature = "simulation")]
     pub(super) fn is_broken(self) -> bool {
         BROKEN.get() == Some(self)
     }
 
-    /// Whether the rule is broken on this thread: never.
+    /// Returns `false`: rules are broken only in simulation.
     #[cfg(not(feature = "simulation"))]
     pub(super) const fn is_broken(self) -> bool {
         false
@@ -139,11 +147,11 @@ impl Rule {
 
 #[cfg(feature = "simulation")]
 thread_local! {
-    /// A simulated world lives on one thread.
+    /// The broken rule. All nodes of a simulated world run on one thread.
     static BROKEN: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
 }
 
-/// Breaks a rule for all nodes on this thread, or none.
+/// Breaks a rule for all nodes on this thread. `None` restores all rules.
 #[cfg(feature = "simulation")]
 pub fn break_rule(rule: Option<Rule>) {
     BROKEN.set(rule);

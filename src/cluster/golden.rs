@@ -96,7 +96,7 @@ fn slot() -> Slot {
     slot_of(b"k")
 }
 
-/// A node of two, whose copy of the slot is out of sync.
+/// Returns one node of two, whose copy of the slot is out of sync.
 fn member(me: NodeId) -> Arc<Shared> {
     let table = Arc::new(table_of(me, &[(0, Phase::Active), (1, Phase::Active)]));
     let shared = node(Arc::clone(&table));
@@ -197,7 +197,7 @@ async fn the_blocks_and_digests_of_every_type_keep_their_bytes() {
 #[tokio::test(start_paused = true)]
 async fn dumps_keep_their_bytes() {
     let mut golden = Golden::open("dumps");
-    // A dump has items and no blocks, so a large value is no other case.
+    // A dump contains items rather than blocks, so large values need no separate case.
     for sample in small_samples() {
         let (written, restored) = (sample.written(), primary());
         let reply = run(&written, "dump k", &mut ToDrive::new());
@@ -209,7 +209,7 @@ async fn dumps_keep_their_bytes() {
     golden.finish();
 }
 
-/// A replica that passes on the batches that it is sent.
+/// A mock replica that forwards the batches it receives to a channel.
 struct Recorder(mpsc::Sender<Vec<u8>>);
 
 impl Serve for Recorder {

@@ -1,5 +1,5 @@
-//! Housekeeping of the store: expiry, tombstones, followers that are done, and the gauges that
-//! follow from slot headers.
+//! Periodic maintenance of the store: removes expired entries, old tombstones and finished
+//! followers, and updates the gauges that are derived from slot headers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,20 +15,22 @@ use crate::types::WallMillis;
 use super::view::View;
 use super::{Cache, Shared};
 
-/// How often expired entries are looked for.
+/// The interval between two sweeps for expired entries.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a sweep waits for the writes before it to arrive at the replicas.
+/// How long a sweep waits for earlier writes to reach the replicas.
+// RENAME SWEEP_PATIENCE SWEEP_REPLICATION_TIMEOUT
 const SWEEP_PATIENCE: Duration = Duration::from_millis(250);
-/// Entries that one sweep of one shard looks at, at most.
+/// The maximum number of entries that one sweep examines in one shard.
 const SWEEP_STEP: usize = 512;
-/// Entries that a sweep looks at before it checks again that their events have room in the log.
+/// The number of entries that a sweep examines between two checks of the event log's capacity.
 const SWEEP_STEP_WITH_EVENTS: usize = 32;
-/// Every so many sweeps the slower chores run.
+/// The number of sweeps between two runs of the less frequent tasks.
+// RENAME CHORES_EVERY SLOW_TASKS_EVERY
 const CHORES_EVERY: u32 = 10;
-/// How old a tombstone is at least when it goes, in milliseconds.
+/// The minimum age at which a tombstone is removed, in milliseconds.
 const TOMBSTONE_MILLIS: u64 = crate::limits::TOMBSTONE_AGE_MIN.as_secs() * 1_000;
 
-/// Keeps house until the group stops.
+/// Runs the maintenance loop until the task group stops.
 pub(super) async fn run(cache: Cache, mut stop: Stop) {
     let shared = &cache.shared;
     let mut sweeps = 0u32;
@@ -56,7 +58,8 @@ pub(super) async fn run(cache: Cache, mut stop: Stop) {
 }
 
 impl Cache {
-    /// Gathers what a mass expiry left in hollow pages, a little under each lock.
+    /// Compacts the pages that a mass expiry left sparse. Holds each shard lock only briefly.
+    // RENAME tidy compact_store
     async fn tidy(&self) {
         for index in 0..self.shared.store.shards() {
             while self.shared.store.lock_shard(index).tidy() {
@@ -67,20 +70,22 @@ impl Cache {
 }
 
 impl Shared {
-    /// Removes what has expired. Where a replica may have an older value of the key a tombstone
-    /// remains: else a repair would bring that value back. A value may expire before it has
-    /// arrived, so the sweep waits for the writes that are on their way.
+    /// Removes expired entries. If a replica may still have an older value of the key, a tombstone
+    /// is left, because a repair would otherwise bring that value back. A value can expire before
+    /// it has been replicated, so the sweep first waits for the writes in flight.
     async fn sweep(&self) {
         let now = self.clock.wall();
+        // RENAME is_seen is_replicated
         let is_seen = !self.replication.is_incomplete()
             && within(SWEEP_PATIENCE, self.has_all_arrived()).await == Some(true);
         let remains = if is_seen { Remains::Nothing } else { Remains::Tombstone };
-        // A sweep that waits for readers of events must not always stop at the same shards.
+        // Rotate the first shard, so that a sweep that waits for event readers does not always stop
+        // at the same shards.
         let shards = self.store.shards();
         let turn = u128::from(now.0) / SWEEP_INTERVAL.as_millis();
         let first = usize::try_from(turn % shards as u128).unwrap_or(0);
         for index in (first..shards).chain(0..first) {
-            // What was flushed is freed a little under each lock.
+            // Free flushed entries in small steps, releasing the lock in between.
             while self.store.lock_shard(index).free_garbage() {
                 tokio::task::yield_now().await;
             }
@@ -93,7 +98,7 @@ impl Shared {
         }
     }
 
-    /// Removes a little of what has expired in a shard; gives how many entries went.
+    /// Removes a bounded number of expired entries from a shard, and returns their count.
     fn sweep_shard(&self, index: usize, now: WallMillis, remains: Remains) -> u64 {
         let (mut shard, mut expired) = (self.store.lock_shard(index), 0);
         let has_readers = self.events.are_wanted();
@@ -126,10 +131,11 @@ impl Shared {
 
     /// Removes old tombstones.
     ///
-    /// - Where every replica is there, in sync and clean they go a minute after the delete.
-    /// - Else they go after `tombstone_grace`, or after a minute while they take more than their
-    ///   part of the budget. A replica that was away may then still have the deleted entry. It is
-    ///   dropped there, because this copy lacks it.
+    /// - If every replica is reachable, in sync and has missed no writes, a tombstone is removed a
+    ///   minute after the delete.
+    /// - Otherwise it is removed after `tombstone_grace`, or after a minute while tombstones exceed
+    ///   their share of the memory limit. A replica that was unreachable may then still have the
+    ///   deleted entry. That replica drops it, because this copy lacks it.
     async fn reap_tombstones(&self) {
         let wall = self.clock.wall();
         let unseen = !self.is_whole();
@@ -151,8 +157,9 @@ impl Shared {
         }
     }
 
-    /// Brings the metrics about this node's slots up to date. Does nothing if neither the slot
-    /// report nor the view changed since `shown`, because every slot is looked at.
+    /// Updates the metrics about this node's slots. This visits every slot, so it is skipped if
+    /// neither the slot report nor the view has changed since `shown`.
+    // RENAME show_slots update_slot_gauges
     fn show_slots(&self, shown: &mut Option<(u64, Arc<View>)>) {
         let (revision, view) = (self.ownership.reports().revision(), self.view());
         if let Some((last, of)) = shown
@@ -173,12 +180,13 @@ impl Shared {
         *shown = Some((revision, view));
     }
 
-    /// Brings the metrics that follow from the store and its headers up to date.
+    /// Updates the metrics that are derived from the store and its slot headers.
     pub fn show_gauges(&self) {
         self.show_store();
         self.show_slots(&mut None);
     }
 
+    // RENAME show_store update_store_gauges
     fn show_store(&self) {
         let wall = self.clock.wall();
         let totals = self.store.totals(wall);
@@ -216,7 +224,8 @@ impl Shared {
     }
 }
 
-/// How old a tombstone becomes while a replica may not have seen it, in milliseconds.
+/// Returns how long a tombstone is kept while a replica may not have seen it, in milliseconds.
+// RENAME waiting_grace effective_grace
 fn waiting_grace(configured: u64, bytes: u64, limit: u64) -> u64 {
     let too_many = bytes > limit / TOMBSTONES_PART;
     if too_many { configured.min(TOMBSTONE_MILLIS) } else { configured }
@@ -232,8 +241,8 @@ mod tests {
     use crate::store::SlotCopy;
     use crate::types::{BodyRef, NodeId, Phase, RecordRef, Term, Version};
 
-    /// Lets a value expire whose record waits for the replica; `fate` is what becomes of the
-    /// record. Gives how many values and tombstones are left.
+    /// Expires a value whose record is queued for the replica; `fate` decides the outcome of its
+    /// delivery. Returns the numbers of values and tombstones that remain.
     async fn left_after(fate: impl Fn(&Link, usize)) -> (u32, u32) {
         let members = || table(&[(0, Phase::Active), (1, Phase::Active)]);
         let (shared, slot) = (node(members()), crate::ring::slot_of(b"k"));
@@ -254,10 +263,10 @@ mod tests {
         (shard.header(slot).keys(), shard.header(slot).tombstones())
     }
 
-    /// A replica stood still and missed a short-lived value. It expired without a trace before
-    /// the replica was suspected. Then a repair brought back the value from before that write.
+    /// Without the tombstone, a repair from a stalled replica that missed a short-lived value would
+    /// bring back the previous value.
     #[tokio::test(start_paused = true)]
-    async fn an_expired_value_leaves_a_tombstone_unless_it_has_arrived() {
+    async fn an_expired_value_leaves_a_tombstone_unless_it_was_replicated() {
         let ends = |outcomes| {
             move |link: &Link, queue| {
                 link.end(&link.take(&mut vec![queue], &mut Vec::new()).unwrap(), outcomes);
@@ -269,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn tombstones_beyond_their_part_go_after_a_minute() {
+    fn tombstones_beyond_their_share_are_removed_after_a_minute() {
         let (hour, limit) = (3_600_000, 1 << 30);
         assert_eq!(waiting_grace(hour, limit / TOMBSTONES_PART, limit), hour);
         assert_eq!(waiting_grace(hour, limit / TOMBSTONES_PART + 1, limit), TOMBSTONE_MILLIS);

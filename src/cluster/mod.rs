@@ -1,52 +1,94 @@
-//! The distributed cache: where commands run, how writes are replicated, how slots move.
+//! The distributed cache: routes commands, replicates writes and moves slots between nodes.
 //!
 //! ```text
-//!            server, library, admin                     peers (Serve)
-//!                    │ Cache::start                          │ serve
-//!                    ▼                                       ▼
-//!  commands   the primary? ── this node ──► execute (shard lock: role, stamp, apply, queue)
-//!                    │                        │
-//!                    └── another ──► its node ▼
-//!  copies                          queues ─► replicas        sync · repair: what a copy lacks
-//!
-//!  ownership  view ─► plan ─► reconcile: sync, handover, take, drop
+//!  server, library, admin                             peers
+//!          │ ClusterHandle::start                       │ serve
+//!          ▼                                            ▼
+//!     coordinator ── this node is the primary ──►    primary
+//!          │                                            │ under the shard lock:
+//!          └── another node is ──► that peer            ▼ check role, stamp, apply, queue
+//!                                                  replication ──► replicas
 //! ```
 //!
-//! The coordinator decides *where* an operation runs. The primary decides *what* it does, under the
-//! shard lock. A peer never passes an operation on. No lock is held across an await or a call to a
-//! peer.
+//! The coordinator chooses the node that runs an operation. The primary executes it under the shard
+//! lock. A peer never forwards an operation. No lock is held across an await or a call to a peer.
+//!
+//! # Reading order
+//!
+//! Shared state:
+//!
+//! - `state`: `ClusterState`, which all threads share, and `ClusterHandle`, one thread's access to
+//!   it. `assemble` builds the state.
+//! - `view`: an immutable snapshot of the members and the placement.
+//!
+//! The path of a command:
+//!
+//! - `coordinator/`: routes, orders and retries the commands of this node's clients.
+//! - `serve`: dispatches the requests of peers.
+//! - `primary/`: executes operations and evicts entries.
+//! - `replication/`: delivers writes to the replicas and counts their acknowledgements.
+//! - `transient_memory`: bounds the memory of commands in flight.
+//!
+//! Failures and membership changes:
+//!
+//! - `ownership/`: decides which node is the primary of a slot, by handover, failover and fencing.
+//! - `recovery/`: brings copies up to date by sync, repair and warm restart.
+//!
+//! Features built on the command path:
+//!
+//! - `transaction/`: atomic commands, scripts and `MULTI` over several slots.
+//! - `script/`: `EVAL` and related commands.
+//! - `blocking/`: commands that wait for a key, such as `BLPOP`.
+//! - `key_events/`: keyspace events.
+//! - `field_expiry/`: expiry of hash fields.
+//! - `level_one/`: the non-atomic fallback for several slots at cluster level 1.
+//!
+//! Background work and reporting:
+//!
+//! - `maintenance`: removes expired entries and old tombstones, and updates gauges.
+//! - `clocks`: keeps the node's wall clock in agreement with the cluster.
+//! - `timer_lag`: measures how late timers fire.
+//! - `facts`, `overview_input`: data for the admin interface. `aliases` has deprecated names.
+//!
+//! For tests, `fault_injection` breaks protocol rules on purpose, and `golden` pins stored and
+//! replicated bytes.
 
-mod coordinator;
-mod ownership;
-mod replication;
-mod transaction;
-
-// What all of them work with.
+// Shared state.
 mod assemble;
-pub mod fault_injection;
 mod state;
-mod transient_memory;
 mod view;
 
-// What peers ask, and what goes on by itself.
-mod clocks;
-mod maintenance;
+// The path of a command.
+mod coordinator;
+mod primary;
+mod replication;
 mod serve;
-mod timer_lag;
+mod transient_memory;
 
-// What is told of all this.
-mod aliases;
+// Failures and membership changes.
+mod ownership;
+mod recovery;
+
+// Features built on the command path.
 mod blocking;
-mod facts;
 mod field_expiry;
-#[cfg(test)]
-mod golden;
 mod key_events;
 mod level_one;
-mod overview_input;
-mod primary;
-mod recovery;
 mod script;
+mod transaction;
+
+// Background work and reporting.
+mod aliases;
+mod clocks;
+mod facts;
+mod maintenance;
+mod overview_input;
+mod timer_lag;
+
+// Test support.
+pub mod fault_injection;
+#[cfg(test)]
+mod golden;
 #[cfg(test)]
 mod tests;
 
@@ -57,9 +99,10 @@ use crate::runtime::tasks::TaskGroup;
 use ownership::{fence, reconcile};
 use recovery::repair;
 
-/// What the commands will do that [`Cache::warm`] prepares for.
+/// The kind of access that [`ClusterHandle::warm`] prefetches for.
 pub(crate) use crate::store::Access;
-/// Made by the front end's [`Cache::warm`], carried by its commands.
+/// The location of a key. The server gets it from [`ClusterHandle::warm`] and passes it with the
+/// command.
 pub(crate) use crate::store::KeyPlace;
 #[expect(deprecated, reason = "the aliases stay public")]
 pub use aliases::SlotReport;
@@ -84,8 +127,8 @@ pub use transaction::watch::Watched;
 pub use view::{Placed, Standing, View};
 
 impl Cache {
-    /// Runs all background work of the cluster layer until the group stops: movement, repair,
-    /// expiry.
+    /// Spawns the background tasks of the cluster layer: the reconciler, repair, the fence timer
+    /// and maintenance. They run until the task group stops.
     pub fn spawn_workers(&self, tasks: &TaskGroup, members: &Arc<dyn MemberPort>) {
         tasks.spawn(
             "reconcile",

@@ -1,5 +1,5 @@
-//! What this node sees of the cluster, for the overview: its members, what they told of themselves,
-//! and where the copies are by their slot reports.
+//! Collects the input of the cluster overview: the members, the figures that they reported, and the
+//! locations of the copies according to their slot reports.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -13,23 +13,26 @@ use crate::types::{Db, FigureId, Figures, NodeId, SLOTS, Slot, SlotSet};
 use super::Shared;
 use super::view::{Standing, View};
 
-/// What the members told of their work, this node included.
+/// The latest figures of each member, including this node.
 #[derive(Debug, Default)]
+// RENAME Told MemberFigures
 pub(super) struct Told(Mutex<BTreeMap<NodeId, Figures>>);
 
 impl Told {
-    /// Notes what a peer told.
+    /// Stores the figures that a member reported.
+    // RENAME hear record
     pub(super) fn hear(&self, node: NodeId, figures: Figures) {
         lock(&self.0).insert(node, figures);
     }
 
-    /// Returns an added figure of a peer.
+    /// Returns one of a member's optional figures, by its id.
     pub(super) fn figure(&self, node: NodeId, id: FigureId) -> Option<u64> {
         lock(&self.0).get(&node)?.get(id)
     }
 }
 
-/// The copies in sync of each slot, on nodes that answer.
+/// The number of in-sync copies of each slot, on responsive nodes.
+// RENAME Copies CopyCounts
 struct Copies(Box<[u8]>);
 
 impl Copies {
@@ -45,7 +48,9 @@ impl Copies {
         self.0[slot.index()] as usize
     }
 
-    /// How many slots have fewer than their replica sets have members. `served` have a primary.
+    /// Counts the slots that have fewer copies than their replica set has members. `served` are the
+    /// slots that have a primary.
+    // RENAME short shortfall
     fn short(&self, view: &View, served: &SlotSet) -> SlotsShort {
         let all = if view.table.formed { u32::from(SLOTS) } else { 0 };
         let unserved = all.saturating_sub(narrow(served.len()));
@@ -60,17 +65,18 @@ impl Copies {
     }
 }
 
+// RENAME narrow saturating_u32
 fn narrow(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
 impl Shared {
-    /// Notes how this node is. The others hear of it with its next slot report.
+    /// Stores this node's figures. Peers receive them with its next slot report.
     pub fn tell(&self, own: Figures) {
         self.told.hear(self.options.me, own);
     }
 
-    /// What this node tells the others of itself.
+    /// Returns the figures that this node reports to its peers.
     pub(super) fn own_figures(&self) -> Figures {
         let own = lock(&self.told.0).get(&self.options.me).cloned().unwrap_or_default();
         let mut figures = Figures {
@@ -84,7 +90,7 @@ impl Shared {
         figures
     }
 
-    /// What this node sees of the cluster now.
+    /// Returns this node's current picture of the cluster.
     pub fn scene(&self) -> Scene {
         let (view, own) = (self.view(), self.own_report());
         let peers = self.ownership.reports().peers();
@@ -117,8 +123,9 @@ impl Shared {
         }
     }
 
-    /// Keys of each database in the whole cluster, and how many of them expire: those of other
-    /// nodes as of a second or two ago. `own` are those that this node serves.
+    /// Returns the cluster-wide number of keys in each database, and how many of them have an
+    /// expiry time. `own` are the counts of the keys that this node serves. The counts of other
+    /// nodes are a second or two old.
     pub fn databases(&self, own: &[(Db, u64, u64)]) -> BTreeMap<Db, (u64, u64)> {
         let view = self.view.load();
         let told = lock(&self.told.0);
@@ -134,13 +141,15 @@ impl Shared {
         all
     }
 
-    /// Forgets what members told that are not known any more.
+    /// Drops the figures of nodes that are no longer in the member table.
+    // RENAME forget_told prune_member_figures
     pub(super) fn forget_told(&self, view: &View) {
         lock(&self.told.0).retain(|node, _| view.table.get(*node).is_some());
     }
 }
 
-/// A member as it is seen; `report` is its slot report if it answers.
+/// Describes a member for the overview. `report` is its slot report, if it is responsive.
+// RENAME seen describe_member
 fn seen(view: &View, member: &MemberInfo, report: Option<&SlotReport>, copies: &Copies) -> Member {
     let (identity, meta) = (&member.identity, member.meta.as_ref());
     let placement = if identity.node == view.me { &view.target } else { &view.placement };

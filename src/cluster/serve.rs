@@ -1,4 +1,4 @@
-//! Answers peers: each request goes to the part that it is about.
+//! Dispatches each request of a peer to the module that handles it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    /// A service that executes through `cache`.
+    /// Creates a service that executes requests through `cache`.
     pub fn new(cache: Cache, members: Arc<dyn MemberPort>) -> Self {
         Self { cache, members }
     }
@@ -53,7 +53,8 @@ impl PeerService {
         }))
     }
 
-    /// Answers when it is clear whether this node becomes the primary of a slot.
+    /// Attempts a failover of a slot, and answers once it is decided whether this node becomes the
+    /// primary.
     fn fail_over(&self, slot: Slot, budget: Duration) -> Served {
         let cache = self.cache.clone();
         Served::Later(Box::pin(async move {
@@ -62,8 +63,8 @@ impl PeerService {
         }))
     }
 
-    /// Waits until it is clear whether this node becomes the primary; then executes the operation
-    /// if so.
+    /// Waits until the failover is decided, and executes the operation if this node has become the
+    /// primary.
     fn run_in_failover(&self, row: &'static Row, run: &Run<'_>, budget: Duration) -> Served {
         let (cache, slot) = (self.cache.clone(), run.slot);
         let request = Request::Run(run.clone()).encode();
@@ -73,7 +74,7 @@ impl PeerService {
             let Some(Request::Run(run)) = Request::decode(&request) else {
                 return Response::Unsupported.encode();
             };
-            // The client has been told that the outcome is not known: do not execute it now.
+            // The client has already received an unknown outcome, so the write must not run now.
             if cache.shared.clock.now() >= deadline {
                 return Response::NotPrimary(None).encode();
             }
@@ -83,6 +84,7 @@ impl PeerService {
     }
 }
 
+// RENAME now respond_now
 fn now(response: &Response<'_>) -> Served {
     Served::Now(response.encode())
 }
@@ -115,7 +117,8 @@ impl Serve for PeerService {
             Request::Keys(_) => shared.serve_keys(request),
             Request::Flush { db, slots } => {
                 let cache = self.cache.clone();
-                // The answer must come while the caller still listens.
+                // Answer before the caller times out.
+                // RENAME patience timeout
                 let patience = budget / 4 * 3;
                 Served::Later(Box::pin(async move {
                     Response::Flushed(cache.flush_here(db, &slots, patience).await).encode()

@@ -1,4 +1,4 @@
-//! What all threads of a node share, and the cache as one thread uses it.
+//! The state that all threads of a node share, and each thread's handle to it.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -37,18 +37,18 @@ use super::transaction::Transactions;
 use super::transient_memory::Workspace;
 use super::view::{Standing, View};
 
-/// What the cluster layer is told once.
+/// The settings of the cluster layer, fixed at startup.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
     /// This node.
     pub me: NodeId,
-    /// The number of its present start.
+    /// The generation of the current run.
     pub generation: Generation,
-    /// The other members when it stopped, if it was one before.
+    /// The other members at the time of the last shutdown; empty for a new node.
     pub former: BTreeSet<NodeId>,
     /// How many copies must have applied a write.
     pub acks: Acks,
-    /// What happens when too few are there.
+    /// The policy for writes when too few copies are available.
     pub acks_shortfall: AcksShortfall,
     /// How long one call to a peer may take.
     pub call_timeout: Duration,
@@ -62,18 +62,18 @@ pub struct ClusterOptions {
     pub max_value: ByteSize,
     /// How long a script may take.
     pub script_time: Duration,
-    /// Which events of keys are published to clients.
+    /// The classes of keyspace events that are published to clients.
     pub notices: Notices,
 }
 
 impl ClusterOptions {
-    /// The bytes of the largest value that a command may build.
+    /// Returns the size limit of a value, in bytes.
     pub(super) fn max_value(&self) -> usize {
         usize::try_from(self.max_value.0).unwrap_or(usize::MAX)
     }
 }
 
-/// What the cluster layer asks of the membership service.
+/// The operations of the membership service that the cluster layer uses.
 pub trait MemberPort: Send + Sync + 'static {
     /// Announces the node's phase.
     fn announce(&self, phase: Phase) -> BoxFuture<'_, ()>;
@@ -123,63 +123,66 @@ pub struct Shared {
     pub(super) removals: RemovalCounts,
     pub(super) clocks: Clocks,
     /// The figures that each member last reported.
+    // RENAME told figures
     pub(super) told: Told,
 }
 
-/// The cache as one thread uses it: the shared state, and that thread's way to the peers.
+/// One thread's handle to the cluster: the shared state and that thread's peer connections.
 #[derive(Clone)]
 // RENAME Cache ClusterHandle
 pub struct Cache {
     pub(super) shared: Arc<Shared>,
     pub(super) peers: Arc<dyn Peers>,
-    /// Replication queues that this thread is to drive.
+    /// The replication queues that this thread has yet to drive.
+    // RENAME gathered pending_queues
     pub(super) gathered: Arc<Mutex<ToDrive>>,
 }
 
 impl Shared {
-    /// Syncs send so many bytes per second from now on; 0 = as they can.
+    /// Sets the rate limit of syncs, in bytes per second; 0 means unlimited.
     pub fn set_sync_rate(&self, rate: ByteSize) {
         self.recovery.set_sync_rate(rate);
     }
 
-    /// The present view.
+    /// Returns the current view.
     pub fn view(&self) -> Arc<View> {
         self.view.load_full()
     }
 
-    /// Told whenever a new view is published.
+    /// Returns a receiver that is notified whenever a new view is published.
     pub fn view_changes(&self) -> tokio::sync::watch::Receiver<u64> {
         self.ownership.view_changes()
     }
 
-    /// A member's name, for logs.
+    /// Returns a member's name, for logs.
     pub(super) fn name(&self, node: NodeId) -> String {
         self.view.load().table.get(node).map_or_else(|| node.to_string(), MemberInfo::name)
     }
 
-    /// The time of day.
+    /// Returns the node's wall-clock time.
     pub fn wall(&self) -> WallMillis {
         self.clock.wall()
     }
 
-    /// The last stamp that a write of this node had, or one that it heard of.
+    /// Returns the newest write timestamp that this node has issued or observed.
     pub fn newest_stamp(&self) -> u64 {
         let newest = |index| self.store.lock_shard(index).clock_mut().newest();
         (0..self.store.shards()).map(newest).max().unwrap_or(0)
     }
 
-    /// The local store.
+    /// Returns the local store.
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// This node as the primary of a slot, under `term`.
+    /// Returns a hint that names this node as the primary under `term`.
     pub(super) fn own_hint(&self, term: Term) -> PrimaryHint {
         let node = self.options.me;
         PrimaryHint { node, term: term.counter, peer: self.view.load().peer_address(node) }
     }
 
-    /// The counter of the term under which this node is the primary of a slot; 0 if it is not.
+    /// Returns the counter of the term under which this node is the primary of a slot, or 0 if it
+    /// is not the primary.
     pub(super) fn own_term(&self, slot: Slot) -> u16 {
         let shard = self.store.lock(slot);
         let header = shard.header(slot);
@@ -191,13 +194,15 @@ impl Shared {
         Some(PrimaryHint { node, term, peer: self.view.load().peer_address(node) })
     }
 
-    /// How long an operation may take that sends so many bytes.
+    /// Returns the timeout of an operation that sends `bytes` bytes.
+    // RENAME patience op_timeout_for
     pub(super) fn patience(&self, bytes: usize) -> Duration {
         self.options.op_timeout + transfer_time(bytes)
     }
 }
 
-/// What is added to a timeout for a payload of so many bytes: nothing for one that fits a lane.
+/// Returns the time to add to a timeout for a payload of `bytes` bytes. It is zero for a payload
+/// that fits a lane.
 pub(super) fn transfer_time(bytes: usize) -> Duration {
     if bytes <= LANE_PAYLOAD_MAX {
         return Duration::ZERO;
@@ -221,17 +226,17 @@ impl Directory for Shared {
 }
 
 impl Cache {
-    /// The cache for a thread whose way to the peers is `peers`.
+    /// Creates the handle of a thread that reaches other nodes through `peers`.
     pub fn new(shared: Arc<Shared>, peers: Arc<dyn Peers>) -> Self {
         Self { shared, peers, gathered: Arc::default() }
     }
 
-    /// The shared state.
+    /// Returns the shared state.
     pub fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
 
-    /// The present view.
+    /// Returns the current view.
     pub fn view(&self) -> Arc<View> {
         self.shared.view()
     }

@@ -1,4 +1,4 @@
-//! One node's cluster layer between made-up members.
+//! Tests of one node's cluster layer among mock members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +29,8 @@ use super::*;
 
 const ME: NodeId = NodeId(0);
 
-/// A cluster with two copies of each slot and members of these numbers and phases, as `me` sees it.
+/// Returns the member table of `me` in a cluster with two copies of each slot. `members` are the
+/// ids and phases.
 pub(super) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
     let member = |(node, phase): &(u128, Phase)| MemberInfo {
         identity: Identity {
@@ -62,7 +63,8 @@ pub(super) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
     MemberTable { me, members, facts, level, refutations, formed, waiting_for }
 }
 
-/// A peer that answers requests for records, but for those about `damaged`, and takes writes.
+/// A mock peer that accepts writes and serves records, except those of the slot `damaged`.
+// RENAME Source MockPeer
 struct Source {
     shared: Arc<Shared>,
     damaged: Option<Slot>,
@@ -143,11 +145,11 @@ pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Ar
     Shared::new(options, parts)
 }
 
-/// A joining node was synced by a primary that heard it. The slot then went to a node that did not
-/// hear the joining node yet. What the new primary wrote until it did went nowhere, and no repair
-/// followed. The joining node passed for in sync without it (seed 12431).
+/// A joining node is synced by one primary, and the slot then moves to a node that does not know
+/// the joining node yet. The new primary's writes do not reach it. Without a repair it would count
+/// as in sync although it lacks them.
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_was_not_heard_at_a_handover_is_repaired_once_it_is() {
+async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
     use Phase::{Active, Joining};
     let (other, joiner) = (NodeId(1), NodeId(2));
     let shared = node(table(&[(0, Active), (1, Active)]));
@@ -174,9 +176,9 @@ async fn a_follower_that_was_not_heard_at_a_handover_is_repaired_once_it_is() {
     assert!(!link.missed().all().contains(slot), "a node that was heard all the time is not");
 }
 
-/// Else a former replica could give its copy up while what mends the new one is still queued.
+/// Otherwise a former replica could drop its copy while the repair of the new one is still queued.
 #[test]
-fn a_question_about_a_queue_begins_anew_with_every_change_drop_and_mending() {
+fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     let (link, slot) = (Link::new(NodeId(1), 1), Slot::new(7).unwrap());
     let arrives = |placements| [link.has_arrived(0, placements), link.has_arrived(0, placements)];
     assert_eq!(arrives(1), [false, true], "nothing was queued");
@@ -199,9 +201,10 @@ fn a_question_about_a_queue_begins_anew_with_every_change_drop_and_mending() {
     assert!(link.missed().contains(slot));
 }
 
-/// Else a deleted key could come back from it: the next primary takes in what it has.
+/// Otherwise a deleted key could come back, because the next primary merges the former replica's
+/// records.
 #[test]
-fn a_former_replica_gets_the_writes_of_a_slot_until_it_says_that_it_has_none() {
+fn a_former_replica_gets_writes_until_it_reports_no_copy() {
     use Phase::Active;
     let (former, newcomer) = (NodeId(1), NodeId(2));
     let shared = node(table(&[(0, Active), (1, Active)]));
@@ -247,7 +250,8 @@ fn a_former_replica_gets_the_writes_of_a_slot_until_it_says_that_it_has_none() {
     assert_eq!(write()[0], to_former);
 }
 
-/// A node outside the set gives its copy up when the set has what was queued before, and no sooner.
+/// A node outside the replica set drops its copy only when the set has all writes that were queued
+/// earlier.
 #[test]
 fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     use Phase::Active;
@@ -266,7 +270,7 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
         shared.ownership.reports().heard(node, Some(report), false);
     };
     let link = shared.replication.link(former).expect("it is known");
-    // Whether it waits for something, and whether it dismisses the former replica.
+    // Whether the primary is waiting, and whether it dismisses the former replica.
     let round = || {
         let queued = link.queued_bytes();
         let peers = shared.ownership.reports().peers();
@@ -303,7 +307,7 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     assert!(!dismissed.store.lock(slot).header(slot).copy.is_in_sync());
 }
 
-/// It may have missed writes before the fence, when nobody waited for it.
+/// The replica may have missed writes before the fence, while no write waited for it.
 #[test]
 fn a_replica_that_was_fenced_is_repaired() {
     use Phase::Active;
@@ -320,7 +324,7 @@ fn a_replica_that_was_fenced_is_repaired() {
     assert_eq!(missed.iter().collect::<Vec<_>>(), [primary]);
 }
 
-/// Sixty-four large values took longer than a call may, each time anew.
+/// Otherwise a fetch of many large values would exceed the call timeout on every retry.
 #[test]
 fn a_fetch_of_large_values_is_answered_in_parts() {
     use crate::types::{BodyRef, RecordRef, Version};
@@ -348,10 +352,10 @@ fn a_fetch_of_large_values_is_answered_in_parts() {
     assert!(keys(&[7]).is_empty());
 }
 
-/// The records that mend it may be queued behind the writes that are waited for. It refuses them
-/// once it has heard of the next term.
+/// The repair records may be queued behind the writes that the handover waits for. The follower
+/// refuses them once it knows the next term.
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_is_mended_during_a_handover_does_not_have_everything() {
+async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     use Phase::Active;
     let (mended, late) = (NodeId(1), NodeId(2));
     let members = [(0, Active), (1, Active), (2, Active)];
@@ -380,8 +384,8 @@ async fn a_follower_that_is_mended_during_a_handover_does_not_have_everything() 
     }
 }
 
-/// An asker whose first request was lost asks again. The slots of the first request were taken back
-/// when it came to nothing, and the answer to the second gave them to no node.
+/// A node whose first handover request was lost sends another. The slots of the first request are
+/// taken back when it fails. If the second answer included them, they would have no primary.
 #[test]
 fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     use Phase::Active;
@@ -406,9 +410,9 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     assert!(link.missed().contains(slot), "and the asker is repaired");
 }
 
-/// In the old primary's placement the new node was not of the set yet, and nobody had sent it what
-/// was written after a failover. In the new primary's placement the node was of the set already,
-/// and no news (seed 11459).
+/// The old primary's placement does not have the new node in the replica set, so the node misses
+/// the writes after a failover. The new primary's placement has it already, so no change of
+/// placement triggers a repair.
 #[tokio::test(start_paused = true)]
 async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired() {
     use Phase::Active;
@@ -459,7 +463,7 @@ fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
     assert!(!is_stale(mine) && !is_stale(other));
 }
 
-/// The part of a damaged batch that could not be read passed for applied.
+/// The unreadable part of a damaged batch must not count as applied.
 #[test]
 fn nothing_of_a_damaged_batch_is_acknowledged() {
     use crate::peer::wire::message::Response;
@@ -477,10 +481,10 @@ fn nothing_of_a_damaged_batch_is_acknowledged() {
     assert_eq!(applied(&batch), Response::Unsupported);
 }
 
-/// One of three copies could acknowledge such a write after another node had taken the slot over
-/// without it.
+/// Otherwise one of three copies could acknowledge such a write after another node has taken the
+/// slot over without it.
 #[test]
-fn a_fenced_node_vouches_for_no_write_that_it_has_under_way() {
+fn a_fenced_node_acknowledges_no_write_in_flight() {
     use Phase::Active;
     let shared = node(table(&[(0, Active), (1, Active)]));
     shared.publish(table(&[(0, Active), (1, Active)]));
@@ -506,7 +510,7 @@ fn a_fenced_node_vouches_for_no_write_that_it_has_under_way() {
     assert!(link.queued_bytes() > 0, "it is sent all the same");
 }
 
-/// Slots without a primary kept their keys, and the client was told that all was gone.
+/// Otherwise slots without a primary would keep their keys although the client got a success reply.
 #[tokio::test(start_paused = true)]
 async fn a_flush_is_done_once_every_slot_had_a_primary_that_did_it() {
     let clock = clock();
@@ -519,7 +523,7 @@ async fn a_flush_is_done_once_every_slot_had_a_primary_that_did_it() {
         header.copy = SlotCopy::PRIMARY;
     };
     Slot::all().filter(|slot| *slot != late).for_each(make_primary);
-    // Taken in after a split, it is of a higher term than this node's.
+    // Merged after a split, it has a higher term than this node's.
     put(&shared, late, b"\0key", Version { term: 7, clock: 5, origin: 1 });
     let keys = || shared.store.lock(late).header(late).keys();
     let refused = cache.flush(None, Port::Client).await;
@@ -532,7 +536,7 @@ async fn a_flush_is_done_once_every_slot_had_a_primary_that_did_it() {
     let (flushed, ()) = tokio::join!(cache.flush(None, Port::Client), takes_over);
     assert_eq!((flushed, keys()), (Ok(()), 0));
 
-    // A second try would flush what was written while the process stood still.
+    // A retry would flush the writes made while the process was stalled.
     put(&shared, late, b"\0new", Version { term: 8, clock: u64::MAX >> 16, origin: 1 });
     shared.store.lock(late).header_mut(late).copy = SlotCopy::IN_SYNC;
     let stands_still = async {
@@ -545,7 +549,7 @@ async fn a_flush_is_done_once_every_slot_had_a_primary_that_did_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slot_that_cannot_be_taken_in_holds_up_no_other() {
+async fn a_slot_that_cannot_be_merged_blocks_no_other() {
     let source = NodeId(1);
     let (shared, theirs) = (node(table(&[(0, Phase::Active)])), node(table(&[(1, Phase::Active)])));
     let slots: Vec<Slot> = Slot::all().take(100).collect();
@@ -562,14 +566,15 @@ async fn a_slot_that_cannot_be_taken_in_holds_up_no_other() {
     let there: SlotSet = slots.iter().copied().filter(is_there).collect();
     assert!(there == done && done.len() == 99 && !damaged.is_some_and(|slot| done.contains(slot)));
 
-    // The records are of a higher term than this node followed: it goes above that.
+    // The records have a higher term than this node followed, so it chooses a term above theirs.
     let slot = slots[0];
     shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
     shared.take_free(slot, &mut shared.ownership.attempt());
     assert_eq!(shared.store.lock(slot).header(slot).copy.term().counter, 8);
 }
 
-/// The node had synced another under the hollow term, which that node followed for a minute.
+/// Otherwise a node that was synced under the hollow term would follow it until the next periodic
+/// repair.
 #[test]
 fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
     use Phase::Active;
@@ -598,10 +603,9 @@ fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
     }
 }
 
-/// A node had missed a flush and took the slot over. It served what was flushed, and its copy
-/// differed for good.
+/// Otherwise the node would serve flushed keys, and its copy would differ permanently.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_takes_a_slot_over_hears_of_a_flush_that_it_missed() {
+async fn a_node_that_takes_a_slot_over_learns_of_a_missed_flush() {
     let source = NodeId(1);
     let (shared, theirs) = (node(table(&[(0, Phase::Active)])), node(table(&[(1, Phase::Active)])));
     let slot = Slot::all().next().expect("there are slots");
@@ -620,10 +624,10 @@ async fn a_node_that_takes_a_slot_over_hears_of_a_flush_that_it_missed() {
     assert_eq!(shared.store.lock(slot).header(slot).keys(), 1);
 }
 
-/// A node was cut off for longer than tombstones are kept, and took the slot when it was back. It
-/// took in the others' records, and kept a key that they had deleted.
+/// A node is cut off for longer than tombstones are kept, and takes the slot when it returns.
+/// Merging the other copies is not enough: it would keep a key that they have deleted.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_away_drops_what_the_others_have_deleted_and_forgotten() {
+async fn a_returning_node_drops_deleted_keys_whose_tombstones_are_gone() {
     let (source, slot) = (NodeId(1), Slot::from_hash(0));
     let at = |clock| Version { term: 1, clock, origin: 1 };
     for (last_write, is_lone, stays) in [(6, true, false), (8, true, true), (6, false, true)] {
@@ -645,7 +649,8 @@ async fn a_node_that_was_away_drops_what_the_others_have_deleted_and_forgotten()
     }
 }
 
-/// The replica is the next primary: an answer before that would acknowledge what only one node has.
+/// The replica is the next primary. An earlier reply would acknowledge a write that only one node
+/// has.
 #[tokio::test(start_paused = true)]
 async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     let (other, slot, network) = (NodeId(1), crate::ring::slot_of(b"q"), MemoryNetwork::new());
@@ -676,7 +681,7 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     assert!(has(&replica) == has(&shared), "the copies differ");
 }
 
-/// A peer came back while it was pinged. No write waited for it from then on (seed 172).
+/// A peer can come back while a ping to it is in flight. Writes must then wait for it again.
 #[test]
 fn any_answer_makes_a_peer_reachable_again() {
     let link = Link::new(NodeId(1), 1);

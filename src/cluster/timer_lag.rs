@@ -1,33 +1,38 @@
-//! How late a timer runs: what a starved machine shows first.
+//! Measures how late a periodic timer fires, which is the first sign of CPU starvation.
 //!
-//! The worst delay of the last half minute is kept, so that a scrape every ten seconds misses
-//! nothing. There are two windows: the older is forgotten when the younger is full.
+//! The worst delay is kept for 15 to 30 seconds, so that a scrape every ten seconds misses none.
+//! There are two windows: the previous one is dropped when the current one is full.
 
 use std::time::Duration;
 
 use crate::types::Instant;
 
-/// How long a window is.
+/// The length of a window.
 const WINDOW: Duration = Duration::from_secs(15);
 
-/// What a timer that ought to ring every so often has shown.
+/// The recent delays of a periodic timer.
 #[derive(Clone, Copy, Debug)]
+// RENAME Lateness TimerLag
 pub(super) struct Lateness {
+    // RENAME every interval
     every: Duration,
     last: Instant,
+    // RENAME began window_start
     began: Instant,
     worst: Duration,
+    // RENAME worst_before previous_worst
     worst_before: Duration,
 }
 
 impl Lateness {
-    /// A timer that is set for `every` from `now` on.
+    /// Starts to measure a timer that fires at the given interval from `now` on.
     pub(super) const fn new(every: Duration, now: Instant) -> Self {
         let none = Duration::ZERO;
         Self { every, last: now, began: now, worst: none, worst_before: none }
     }
 
-    /// Notes that the timer rang; gives the worst delay of late.
+    /// Records that the timer fired, and returns the worst recent delay.
+    // RENAME note record
     pub(super) fn note(&mut self, now: Instant) -> Duration {
         if now.saturating_since(self.began) >= WINDOW {
             (self.began, self.worst_before) = (now, self.worst);

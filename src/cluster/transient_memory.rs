@@ -1,9 +1,10 @@
-//! The memory that commands take on their way, beside the store and the buffers of clients: a value
-//! that is being built, its record for the replicas, a request or a reply between two nodes.
+//! Bounds the memory of commands in flight, outside the store and the client buffers: a value that
+//! is being built, its record for the replicas, and a request or reply between two nodes.
 //!
-//! All of them share one bound, and their room is taken before the bytes are there. What fits a
-//! lane is not counted: lanes and replication queues have bounds of their own. A command for which
-//! there is no room is not executed; it waits where it can, and ends in `TRYAGAIN`.
+//! All of these share one budget, the *workspace*, and reserve their bytes before they allocate
+//! them. Payloads that fit a lane are not counted, because lanes and replication queues have their
+//! own bounds. A command that gets no reservation is not executed. It waits where it can, and
+//! finally fails with `TRYAGAIN`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,45 +20,54 @@ use crate::runtime::tasks::BoxFuture;
 use super::Cache;
 use super::primary::eviction::args_len;
 
-/// The pause before a command looks again whether there is room for it.
+/// The interval at which a waiting command checks for free memory.
+// RENAME PAUSE POLL_INTERVAL
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// A command for which a node has no room waits for so many times its usual budget.
+/// The factor by which a command's timeout grows while a node has no memory for it.
+// RENAME PATIENT MEMORY_WAIT_FACTOR
 pub(super) const PATIENT: u32 = 4;
 
-/// One part in this many of the workspace is little.
+/// While others use at most the limit divided by this number, a reservation of any size succeeds.
+// RENAME LITTLE_PART LOW_USAGE_DIVISOR
 const LITTLE_PART: usize = 4;
 
-/// What a command is told for which there was no room in time.
+/// The error text for a command that got no memory in time.
+// RENAME CROWDED MEMORY_BUSY
 pub(super) const CROWDED: &str = "too many bytes of other commands are under way";
 
-/// Other commands have the memory that a command takes.
+/// The error when other commands hold the memory that a command needs.
 #[derive(Debug)]
+// RENAME Crowded MemoryBusy
 pub(super) struct Crowded;
 
-/// The bytes that commands have taken.
+/// The memory budget of commands in flight.
 #[derive(Debug)]
 pub(super) struct Workspace {
+    // RENAME taken reserved
     taken: AtomicUsize,
     limit: usize,
     gauge: Gauge,
 }
 
-/// Bytes of the workspace. They are given back when this is dropped.
+/// A reservation of workspace bytes, which is released on drop.
 #[derive(Debug)]
+// RENAME Room MemoryPermit
 pub(super) struct Room {
     workspace: Arc<Workspace>,
     bytes: usize,
 }
 
-/// Bytes in memory, and their room.
+/// A buffer together with its permit.
+// RENAME Held PermittedBuffer
 struct Held {
     bytes: Vec<u8>,
+    // RENAME _room _permit
     _room: Room,
 }
 
 impl Workspace {
-    /// The workspace of a node whose store may have so many bytes.
+    /// Creates the workspace of a node whose store is limited to `memory_limit` bytes.
     pub(super) fn new(memory_limit: u64, metrics: &ClusterMetrics) -> Arc<Self> {
         let limit = usize::try_from(memory_limit / WORKSPACE_PART).unwrap_or(usize::MAX);
         let limit = limit.max(WORKSPACE_MIN);
@@ -65,18 +75,22 @@ impl Workspace {
         Self { taken: AtomicUsize::new(0), limit, gauge: metrics.workspace.clone() }.into()
     }
 
-    /// Room for no bytes yet, which may grow.
+    /// Returns a permit for zero bytes, which can grow.
+    // RENAME empty_room empty_permit
     pub(super) fn empty_room(self: &Arc<Self>) -> Room {
         Room { workspace: Arc::clone(self), bytes: 0 }
     }
 
-    /// Room for so many bytes; `None` while others have it.
+    /// Reserves `bytes` bytes. Returns `None` if they are not available.
+    // RENAME take try_reserve
     pub(super) fn take(self: &Arc<Self>, bytes: usize) -> Option<Room> {
+        // RENAME room permit
         let mut room = self.empty_room();
         room.grow(bytes).then_some(room)
     }
 
-    /// As [`Workspace::take`], and nothing is taken for what fits a lane.
+    /// Like [`Workspace::try_reserve`], but reserves nothing for a payload that fits a lane.
+    // RENAME take_if_large reserve_if_large
     pub(super) fn take_if_large(self: &Arc<Self>, bytes: usize) -> Result<Option<Room>, Crowded> {
         match bytes {
             ..=LANE_PAYLOAD_MAX => Ok(None),
@@ -84,8 +98,9 @@ impl Workspace {
         }
     }
 
-    /// Takes what a command needs that was started when there was room. Two commands that start in
-    /// the same moment may pass the bound together.
+    /// Reserves bytes without checking the limit, for a command that passed the check when it
+    /// started. Two commands that start at the same time may together exceed the limit. Reserves
+    /// nothing for a payload that fits a lane.
     pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Option<Room> {
         (bytes > LANE_PAYLOAD_MAX).then(|| {
             self.gauge.set(level(self.taken.fetch_add(bytes, Ordering::Relaxed) + bytes));
@@ -93,30 +108,31 @@ impl Workspace {
         })
     }
 
-    /// Bytes that commands may take together.
+    /// Returns the bytes that all commands together may reserve.
     pub(super) const fn limit(&self) -> usize {
         self.limit
     }
 
-    /// Whether nobody has taken anything.
+    /// Returns whether no bytes are reserved.
     pub(super) fn is_empty(&self) -> bool {
         self.taken.load(Ordering::Relaxed) == 0
     }
 
-    /// Whether there would be room now. What fits a lane always has it.
+    /// Returns whether `bytes` bytes are available now. A payload that fits a lane always passes.
+    // RENAME has_room has_capacity
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         bytes <= LANE_PAYLOAD_MAX || self.fits(bytes, self.taken.load(Ordering::Relaxed))
     }
 
-    /// Where others have taken little, anyone gets what it needs, so that the largest value has its
-    /// turn.
+    /// Returns whether `bytes` may be reserved while other permits hold `others`. If those hold
+    /// little, any size is allowed, so that even the largest value makes progress.
     const fn fits(&self, bytes: usize, others: usize) -> bool {
         others <= self.limit / LITTLE_PART || bytes.saturating_add(others) <= self.limit
     }
 }
 
 impl Room {
-    /// Takes so many more bytes; `false` while others have them.
+    /// Reserves `more` additional bytes. Returns `false` if they are not available.
     pub(super) fn grow(&mut self, more: usize) -> bool {
         let fits = |taken: usize| {
             let (bytes, others) =
@@ -132,7 +148,8 @@ impl Room {
         true
     }
 
-    /// Gives back what is not needed any more.
+    /// Releases up to `bytes` bytes of the reservation.
+    // RENAME give_back release
     pub(super) fn give_back(&mut self, bytes: usize) {
         let spare = bytes.min(self.bytes);
         self.bytes -= spare;
@@ -140,13 +157,14 @@ impl Room {
         self.workspace.gauge.set(level(before.saturating_sub(spare)));
     }
 
-    /// Both as one.
+    /// Merges two permits into one.
     pub(super) fn join(mut self, mut other: Self) -> Self {
         self.bytes = self.bytes.saturating_add(std::mem::take(&mut other.bytes));
         self
     }
 
-    /// Keeps the room until nobody has these bytes any more.
+    /// Attaches the permit to a buffer, so that it is released with the last reference to the
+    /// buffer. Any excess over the buffer's length is released at once.
     pub(super) fn hold(mut self, bytes: Vec<u8>) -> Bytes {
         self.give_back(self.bytes.saturating_sub(bytes.len()));
         Bytes::from_owner(Held { bytes, _room: self })
@@ -154,13 +172,14 @@ impl Room {
 }
 
 impl Cache {
-    /// Whether any command has taken memory beside the store.
+    /// Returns whether any command holds transient memory.
     pub fn is_busy(&self) -> bool {
         !self.shared.workspace.is_empty()
     }
 
-    /// What to wait for before a command starts that takes more memory than there is now. `None` if
-    /// there is room for it.
+    /// Returns a future that waits until there is memory for a command, or until its timeout.
+    /// Returns `None` if the memory is available now.
+    // RENAME has_to_wait wait_for_memory
     pub fn has_to_wait(&self, args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
         let bytes = args_len(args);
         if self.shared.workspace.has_room(bytes) {
@@ -214,7 +233,7 @@ mod tests {
         (row, Run { command, db, resp3, failover, term, slot, room, args })
     }
 
-    /// One node of two, which is the primary of the slot of `k`.
+    /// Returns one node of two, which is the primary of the slot of `k`.
     fn primary() -> Arc<crate::cluster::Shared> {
         let members = [(0, Phase::Active), (1, Phase::Active)];
         let shared = node(table(&members));
@@ -228,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_of_a_large_write_takes_room_until_the_replicas_have_it() {
+    fn a_large_write_holds_memory_until_the_replicas_have_it() {
         let shared = primary();
         let execute = |args: &[&[u8]]| {
             let ((row, run), mut out) = (run(args), Vec::new());
@@ -255,9 +274,10 @@ mod tests {
         assert!(shared.workspace.is_empty());
     }
 
-    /// A pipeline of reads of one large value had its primary hold as many copies.
+    /// Otherwise a pipeline of reads of one large value would make its primary hold one copy per
+    /// read.
     #[test]
-    fn replies_for_another_node_take_room_until_they_are_sent() {
+    fn replies_to_a_peer_hold_memory_until_they_are_sent() {
         let shared = primary();
         let cache = cache_beside(Arc::clone(&shared), &MemoryNetwork::new());
         shared.replication.link(NodeId(1)).expect("it is known").set_standing(Standing::Gone);
@@ -286,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_share_one_bound_and_the_largest_has_its_turn() {
+    fn commands_share_one_limit_and_the_largest_makes_progress() {
         let workspace = Workspace::new(0, &ClusterMetrics::unregistered());
         assert_eq!(workspace.limit, WORKSPACE_MIN);
         let half = workspace.take(WORKSPACE_MIN / 2).expect("nobody else is there");
@@ -301,8 +321,9 @@ mod tests {
     }
 
     #[test]
-    fn room_is_kept_as_long_as_anyone_has_the_bytes() {
+    fn a_permit_lives_as_long_as_its_buffer() {
         let workspace = Workspace::new(0, &ClusterMetrics::unregistered());
+        // RENAME room permit
         let room = workspace.take(2 * MIB).expect("nobody else is there");
         let bytes = room.hold(vec![7; MIB]);
         assert_eq!(workspace.taken.load(Ordering::Relaxed), MIB);

@@ -1,8 +1,8 @@
-//! What one node knows of its cluster at a moment: members and placement, published as one
-//! immutable value that hot paths read without a lock.
+//! A node's snapshot of the members and the placement. It is published as one immutable value that
+//! hot paths read without a lock.
 //!
-//! A view says which node *should* hold a slot and be its primary. Which node *is* the primary
-//! stands in the slot's header.
+//! A view says which node *should* hold a slot and be its primary. The slot's header says whether
+//! this node *is* the primary.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,43 +18,47 @@ use super::fault_injection::Rule;
 use super::replication::link::Link;
 pub use super::replication::peer_health::Standing;
 
-/// A ring member with what replication needs to reach it.
+/// A ring member with its liveness and its replication link.
 #[derive(Clone, Debug)]
 pub struct Placed {
-    /// Its id.
+    /// The member's id.
     pub node: NodeId,
-    /// How it stands.
+    /// The member's liveness.
     pub standing: Standing,
-    /// The way to it; `None` for this node itself.
+    /// The replication link to the member; `None` for this node itself.
     pub(super) link: Option<Arc<Link>>,
 }
 
-/// Members and placement at a moment.
+/// A snapshot of the members and the placement.
 #[derive(Debug)]
 pub struct View {
     /// This node.
     pub me: NodeId,
     /// The phase of this node.
     pub phase: Phase,
-    /// The member table it was made from.
+    /// The member table that the view was built from.
     pub table: Arc<MemberTable>,
-    /// Where slots belong.
+    /// The assignment of slots to nodes.
     pub placement: Arc<Placement>,
-    /// How often that had changed.
+    /// The number of times that the placement has changed.
     pub(super) changes: u64,
-    /// Where slots belong once this node, if it is joining, is on the ring.
+    /// The placement once this node is on the ring. It equals `placement` unless the node is
+    /// joining.
     pub target: Arc<Placement>,
     /// The members of `placement`, in its order.
     placed: Vec<Placed>,
+    // RENAME heard_fingerprint live_fingerprint
     heard_fingerprint: u64,
 }
 
+// RENAME heard_in live_members_in
 fn heard_in(table: &MemberTable) -> impl Iterator<Item = NodeId> + '_ {
     let heard = |member: &&MemberInfo| standing(member) != Standing::Gone;
     table.members.iter().filter(heard).map(|member| member.identity.node)
 }
 
-/// The standing of a member.
+/// Returns the liveness of a member.
+// RENAME standing liveness_of
 pub(super) fn standing(member: &MemberInfo) -> Standing {
     match member.state {
         MemberState::Alive => Standing::Alive,
@@ -63,8 +67,8 @@ pub(super) fn standing(member: &MemberInfo) -> Standing {
     }
 }
 
-/// Whether slots belong to a member. With one copy of each slot a paused node keeps no place. It
-/// hands its slots to others before it stops, and they come back to it when it returns.
+/// Returns whether slots are assigned to a member. With one copy of each slot, a paused node leaves
+/// the ring. It hands its slots over before it stops, and gets them back when it returns.
 fn is_placed(table: &MemberTable, member: &MemberInfo) -> bool {
     let only_copies = table.facts.replicas == 1;
     member.is_placed() && !(only_copies && member.identity.phase == Phase::Paused)
@@ -105,7 +109,8 @@ fn with_custodians(placement: Placement, table: &MemberTable) -> Placement {
 }
 
 impl View {
-    /// The view of a member table; the placement of `last` is kept where its inputs are the same.
+    /// Builds the view of a member table. Reuses the placement of `last` if its inputs are the
+    /// same.
     pub(super) fn build(
         table: Arc<MemberTable>,
         links: &BTreeMap<NodeId, Arc<Link>>,
@@ -150,7 +155,7 @@ impl View {
         Self { me, phase, table, placement, changes, target, placed, heard_fingerprint }
     }
 
-    /// The members of a slot's replica set, the preferred primary first.
+    /// Returns the members of a slot's replica set, the preferred primary first.
     pub fn replica_set(&self, slot: Slot) -> impl Iterator<Item = &Placed> {
         self.placement
             .replicas(slot)
@@ -163,42 +168,45 @@ impl View {
         self.placement.custodian(slot) == Some(self.me)
     }
 
-    /// Returns whether another member has paused and keeps its place. Its snapshot may hold the
+    /// Returns whether another member is paused and still on the ring. Its snapshot may hold the
     /// newest copy of any slot, because a primary need not be in the replica set.
     pub(super) fn awaits_paused(&self) -> bool {
         let mut others = self.table.members.iter().filter(|it| it.identity.node != self.me);
         others.any(|member| member.identity.phase == Phase::Paused && member.is_placed())
     }
 
-    /// How a node stands; nodes that are not members are gone.
+    /// Returns the liveness of a node. A node that is not a member counts as gone.
     pub fn standing(&self, node: NodeId) -> Standing {
         self.table.get(node).map_or(Standing::Gone, standing)
     }
 
-    /// The members that are alive or suspect here, this node among them.
+    /// Returns the members that are alive or suspect in this view, including this node.
+    // RENAME heard live_members
     pub(super) fn heard(&self) -> Vec<NodeId> {
         heard_in(&self.table).collect()
     }
 
-    /// A number that two nodes share when they hear the same members.
+    /// Returns a hash of [`Self::live_members`], by which two nodes compare their sets.
+    // RENAME heard_fingerprint live_fingerprint
     pub(super) const fn heard_fingerprint(&self) -> u64 {
         self.heard_fingerprint
     }
 
-    /// Whether one of these members, which another node hears, is dead or not known here. It may be
-    /// a primary.
+    /// Returns whether any of the members that a peer considers live is dead or unknown in this
+    /// view. Such a member may be a primary.
+    // RENAME lacks lacks_any_of
     pub(super) fn lacks(&self, heard: &[NodeId]) -> bool {
         heard
             .iter()
             .any(|node| self.table.get(*node).is_none_or(|it| it.state == MemberState::Dead))
     }
 
-    /// Where a member is in its life, as it last said.
+    /// Returns the phase that a member last announced.
     pub(super) fn phase_of(&self, node: NodeId) -> Option<Phase> {
         Some(self.table.get(node)?.identity.phase)
     }
 
-    /// Members that can be talked to, this node excepted.
+    /// Returns the other members that are alive or suspect.
     pub fn others(&self) -> impl Iterator<Item = &MemberInfo> {
         self.table
             .members
@@ -207,35 +215,36 @@ impl View {
             .filter(|member| standing(member) != Standing::Gone)
     }
 
-    /// The ids of those members.
+    /// Returns the ids of [`Self::others`].
     pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> {
         self.others().map(|member| member.identity.node)
     }
 
-    /// The links to the other members of a slot's replica set.
+    /// Returns the links to the other members of a slot's replica set.
     pub(super) fn links(&self, slot: Slot) -> impl Iterator<Item = &Arc<Link>> {
         self.replica_set(slot).filter_map(|placed| placed.link.as_ref())
     }
 
-    /// Whether there are other members, and none of them is known to be well.
+    /// Returns whether there are other members that have not left, and none of them is alive.
     pub(super) fn is_alone(&self) -> bool {
         let mut others = self.table.members.iter().filter(|it| it.identity.node != self.me);
         let lost = others.clone().any(|it| it.state != MemberState::Left);
         lost && others.all(|it| standing(it) != Standing::Alive)
     }
 
-    /// Whether there are other members that are not gone, and did not pause.
+    /// Returns whether any other member is neither gone nor paused.
     pub(super) fn expects_answers(&self) -> bool {
         self.others().any(|member| member.identity.phase != Phase::Paused)
     }
 
-    /// Whether another member is dead, and its place still kept.
+    /// Returns whether a dead member is still on the ring.
+    // RENAME misses_somebody has_dead_ring_member
     pub(super) fn misses_somebody(&self) -> bool {
         let is_missed = |it: &&MemberInfo| it.state == MemberState::Dead;
         self.table.members.iter().filter(is_missed).any(|member| is_placed(&self.table, member))
     }
 
-    /// Where the peers of a node reach it.
+    /// Returns the address at which peers reach a node.
     pub fn peer_address(&self, node: NodeId) -> Option<SocketAddr> {
         Some(self.table.get(node)?.meta.as_ref()?.peer)
     }

@@ -35,7 +35,7 @@ fn room_for(writes: &Writes<'_>) -> usize {
     writes.effects.0.len() + keys.sum::<usize>()
 }
 
-/// Returns whether the effects on a key can be applied to what is stored now.
+/// Returns whether the effects on a key can be applied to its current value.
 pub(super) fn is_intact(shard: &Shard, slot: Slot, written: &WrittenKey<'_>) -> bool {
     let entry = shard.find(slot, written.key.0);
     if written.needs_base {
@@ -107,8 +107,8 @@ fn splice(blocks: &mut dyn BlocksMut, splices: &[u8]) -> bool {
 }
 
 impl Shared {
-    /// Returns the error for writes that this node does not accept now. Evicts what is needed for
-    /// them, so the caller must hold no shard lock.
+    /// Returns the error for writes that this node does not accept now. Evicts entries to make
+    /// space for them, so the caller must hold no shard lock.
     pub(super) fn admit(
         &self,
         slot: Slot,

@@ -253,7 +253,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
         })
     }
 
-    /// Takes in the response to a request for locks. Returns it if they were not granted.
+    /// Processes the response to a request for locks. Returns it if they were not granted.
     fn note_lock(
         &mut self,
         slot: Slot,

@@ -71,7 +71,7 @@ fn blocks_of(entry: EntryRef<'_>) -> BlocksRef<'_> {
     }
 }
 
-/// Reads what a shard stores under a key. Unless nothing is copied, it counts as a hit or a miss.
+/// Reads the value of a key from a shard. Unless nothing is copied, it counts as a hit or a miss.
 pub(super) fn read(
     shard: &mut Shard,
     slot: Slot,
@@ -141,7 +141,7 @@ impl BaseValue {
         Self::new(store, slot, key, read(shard, slot, key, prefetch, now))
     }
 
-    /// Returns what `WATCH` compares.
+    /// Returns the state that `WATCH` compares.
     pub(in crate::cluster) const fn seen(&self) -> Seen {
         Seen { version: self.version, is_live: self.head.is_some() }
     }

@@ -20,7 +20,7 @@ use super::rounds::Envelope;
 const HOME_SIZE_STEP: usize = 16 * 1024;
 /// The pause before a primary is asked again for the outcome, or to finish.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Why the outcome of a transaction is not known.
+/// The error text when the outcome of a transaction is unknown.
 const UNANSWERED: &str = "the commit of the transaction was not acknowledged";
 
 impl Attempt<'_, '_> {
@@ -130,8 +130,8 @@ impl Attempt<'_, '_> {
         Err(Interruption::Unknown(UNANSWERED))
     }
 
-    /// Applies the intents of a committed transaction. What this does not achieve in time is left
-    /// to recovery; the intents keep other commands from seeing the old values meanwhile.
+    /// Applies the intents of a committed transaction. Intents that are not applied in time are
+    /// left to recovery; they keep other commands from seeing the old values meanwhile.
     async fn finish(
         &mut self,
         home: Slot,

@@ -1,4 +1,4 @@
-//! Sees a program through at its coordinator: locks, runs, commit, and retries.
+//! Drives a program at its coordinator: locks, runs, commit and retries.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -45,7 +45,7 @@ pub(in crate::cluster) enum Failure {
     NotPrimary,
 }
 
-/// One program on its way.
+/// One program in flight.
 struct Coordinator<'c> {
     cache: &'c Cache,
     program: Arc<Program>,
@@ -77,6 +77,7 @@ struct LockedSource {
 }
 
 /// The channels by which the thread of scripts asks for a key and gets it.
+// RENAME KeyLine KeyChannel
 struct KeyLine {
     requests: tokio::sync::mpsc::Sender<(Key, bool)>,
     values: mpsc::Receiver<Option<Arc<BaseValue>>>,
@@ -87,7 +88,7 @@ impl Source for LockedSource {
         if let Some(base) = self.values.get(key) {
             return Some(Arc::clone(base));
         }
-        // After one failure the line is closed: a late answer must not pass for the next key's.
+        // One failure closes the channel: a late answer must not be mistaken for the next key's.
         let line = self.line.take()?;
         line.requests.try_send((key.clone(), wants_value)).ok()?;
         let base = line.values.recv_timeout(KEY_TIMEOUT).ok()??;
@@ -332,7 +333,7 @@ impl<'c> Coordinator<'c> {
                 RunResult::OutOfScope(_) => return refused(IS_WIDE),
                 RunResult::Failed(error) => return refused(error),
             }
-            // Local rounds never wait, and other clients of this thread need their turn.
+            // Local rounds never wait, so yield to the other clients of this thread.
             crate::runtime::tasks::requeue().await;
         }
     }

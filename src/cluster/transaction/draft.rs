@@ -5,7 +5,8 @@
 //! the stored result equals the draft even for `SPOP` or `XADD *`.
 //!
 //! A key that the source cannot supply reads as absent, and a missing block as empty. From then on
-//! the draft is *incomplete*: it serves only to collect what else the program needs.
+//! the draft is *incomplete*: it serves only to collect the other keys and blocks that the program
+//! needs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -115,7 +116,7 @@ struct WrittenEntry {
     needs_base: bool,
 }
 
-/// What an incomplete draft lacks.
+/// The keys and blocks that an incomplete draft lacks.
 #[derive(Default)]
 pub(in crate::cluster) struct Missing {
     /// Keys that are not locked, and whether their values are wanted.
@@ -220,7 +221,7 @@ impl<'d> Draft<'d> {
         self.misses
     }
 
-    /// Returns what `WATCH` compares; `None` if the key is missing.
+    /// Returns the state that `WATCH` compares; `None` if the key is missing.
     pub(super) fn watched(&mut self, name: &[u8]) -> Option<Seen> {
         let position = self.position(name, false);
         let entry = &mut self.entries[position];
@@ -249,7 +250,7 @@ impl<'d> Draft<'d> {
         }
     }
 
-    /// Returns what an incomplete draft lacks.
+    /// Returns the keys and blocks that an incomplete draft lacks.
     pub(super) fn into_missing(self) -> Missing {
         let mut missing = Missing::default();
         for Entry { key, base, is_read, traced, .. } in self.entries {
@@ -262,7 +263,7 @@ impl<'d> Draft<'d> {
         missing
     }
 
-    /// Returns what a complete draft has read, and its writes.
+    /// Returns the reads and the writes of a complete draft.
     pub(super) fn into_parts(self) -> (Vec<(Key, Seen)>, BTreeMap<Slot, SlotWrites>) {
         debug_assert_eq!(self.misses, 0, "BUG: an incomplete draft is committed");
         let read = self.entries.into_iter().filter(|entry| entry.is_read);

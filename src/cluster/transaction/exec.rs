@@ -3,7 +3,7 @@
 //! They run as one *piece*, which is atomic. A piece within one slot is one operation at that
 //! slot's primary, and any other is a transaction under key locks.
 //!
-//! A new piece begins behind a command that no lock can cover, such as `KEYS` or `FLUSHDB`. A
+//! A new piece begins after a command that no lock can cover, such as `KEYS` or `FLUSHDB`. A
 //! `MULTI` without `WATCH` is also split when it grows too large, so that bulk loads work.
 
 use std::collections::BTreeSet;
@@ -46,11 +46,11 @@ struct Piece {
     bytes: usize,
     /// The scripts whose texts are among the arguments.
     spelled: BTreeSet<Sha>,
-    /// The commands that publish, with their positions. They run when the piece has.
+    /// The commands that publish, with their positions. They run after the piece.
     messages: Vec<(usize, &'static Row, Vec<Bytes>)>,
 }
 
-/// One `EXEC` on its way.
+/// One `EXEC` in flight.
 struct Execution {
     cache: Cache,
     proto: Proto,
@@ -58,7 +58,7 @@ struct Execution {
     room: usize,
     turns: Arc<Turns>,
     replies: Vec<Bytes>,
-    /// Whether an earlier piece has run. A failure then concerns only the commands of its own piece.
+    /// Whether an earlier piece has run. A failure then affects only the commands of its own piece.
     has_begun: bool,
 }
 
@@ -218,7 +218,7 @@ impl Execution {
         self.replies[position] = self.error_of_part(reply);
     }
 
-    /// Replaces a `TRYAGAIN`, which would make a client repeat what has run before it.
+    /// Replaces a `TRYAGAIN`, which would make a client repeat the commands that have already run.
     fn error_of_part(&self, reply: Bytes) -> Bytes {
         if !reply.starts_with(b"-TRYAGAIN") {
             return reply;

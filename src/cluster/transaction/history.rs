@@ -1,7 +1,7 @@
 //! The committed part of a script that uses commands over the whole keyspace.
 //!
-//! No lock covers `KEYS`, `SCAN`, `DBSIZE` or a flush. So a script commits what it has done when it
-//! reaches one, and goes on in a new transaction. The Lua machine cannot be suspended: the script
+//! No lock covers `KEYS`, `SCAN`, `DBSIZE` or a flush. So a script commits its writes when it
+//! reaches one, and continues in a new transaction. The Lua machine cannot be suspended: the script
 //! starts again from its beginning, and the commands of its history get their recorded replies.
 
 use bytes::Bytes;
@@ -45,7 +45,7 @@ struct ScanPage {
     kind: Option<Vec<u8>>,
     /// The number of keys that were looked at for it.
     count: u64,
-    /// The cursor at which the page begins, and the one behind it; 0 at the end of the keyspace.
+    /// The cursor at which the page begins, and the one after it; 0 at the end of the keyspace.
     cursors: (u64, u64),
     /// The names with their cursors, in that order.
     names: Vec<(u64, Vec<u8>)>,

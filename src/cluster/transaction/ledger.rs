@@ -35,8 +35,8 @@ pub(super) fn each_intent_key(shard: &Shard, slot: Slot, mut visit: impl FnMut(&
 
 impl Shared {
     /// Flushes a database of a slot, or all of them, up to `floor`, and returns the group for the
-    /// replicas. The ledger survives. Locks do not: their transactions must not write what they
-    /// have read before the flush.
+    /// replicas. The ledger survives. Locks do not: their transactions must not write values that
+    /// they read before the flush.
     pub(in crate::cluster) fn flush_slot(
         &self,
         shard: &mut Shard,

@@ -1,7 +1,8 @@
 //! The key locks and the wait queue of each slot, at its primary.
 //!
 //! A key is locked by the hash of its name, in all databases at once. So a command that names
-//! another database, such as `MOVE`, needs no special case. A collision only causes a needless wait.
+//! another database, such as `MOVE`, needs no special case. A collision only causes a needless
+//! wait.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -20,7 +21,7 @@ use crate::types::{Instant, Slot, Term};
 use super::queue::Waiter;
 use super::{LEASE, ledger};
 
-/// What a command outside a transaction does to a key.
+/// The way in which a command outside a transaction accesses a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Access {
     Read,
@@ -185,7 +186,8 @@ impl<W> SlotLocks<W> {
         self.continue_drain(None)
     }
 
-    /// Ends the drain although waiters may be left, and returns none. The caller must start another.
+    /// Ends the drain although waiters may be left, and returns none. The caller must start
+    /// another.
     pub(super) const fn end_drain(&mut self) -> Option<W> {
         self.drainer = None;
         None

@@ -14,13 +14,13 @@ use super::watch::Watched;
 /// A command of a transaction, as `EXEC` finds it.
 #[derive(Clone, Debug)]
 pub enum Queued {
-    /// One that runs at the connection or the node: its reply.
+    /// The reply of a command that runs at the connection or the node.
     Done(Bytes),
-    /// One on keys.
+    /// A command on keys.
     Command {
-        /// Its row of the command table.
+        /// Its entry in the command table.
         row: &'static Row,
-        /// The database that was chosen before it.
+        /// The database that was selected when it was queued.
         db: Db,
         /// Its name and arguments.
         args: Vec<Bytes>,

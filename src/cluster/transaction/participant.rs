@@ -107,8 +107,9 @@ fn is_due(shard: &Shard, slot: Slot, written: &WrittenKey<'_>, clock: u64) -> bo
         // The key was flushed since then, and stays so.
         return false;
     }
-    // The successor of a primary may still have an expired value or a tombstone that the primary had
-    // removed. A version that is newer than the intent can only come from the other side of a split.
+    // The successor of a primary may still have an expired value or a tombstone that the primary
+    // had removed. A version that is newer than the intent can only come from the other side of a
+    // split.
     let is_due = if written.needs_base {
         is_intact(shard, slot, written)
     } else {

@@ -5,7 +5,7 @@
 //! a lock executes the requests at the head of the queue.
 //!
 //! A wait may last longer than a call between two nodes. The primary then answers with a *ticket*,
-//! and the coordinator collects the result with further calls. The request keeps its place.
+//! and the coordinator collects the result with further calls. The request keeps its position.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Ends what a coordinator has left behind: locks, intents and commit records.
+//! Cleans up the locks, intents and commit records that a coordinator has left behind.
 //!
 //! A record in the ledger is an orphan when its transaction has no lease in the slot: the
 //! coordinator stopped renewing it, or this node inherited the ledger. The primary then asks the
@@ -29,7 +29,7 @@ pub(super) struct IntentRecovery(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Slots that had orphans at the last look.
+    /// Slots that had orphans in the last survey.
     watched: SlotSet,
     /// The revision of this node's roles when all slots were last searched for ledgers.
     revision: u64,
@@ -58,7 +58,7 @@ struct Orphans {
     participants: Vec<Slot>,
 }
 
-/// The result of one look at the slots with locks or ledgers.
+/// The result of one pass over the slots with locks or ledgers.
 #[derive(Default)]
 struct Survey {
     orphans: BTreeMap<TransactionId, Orphans>,
@@ -155,7 +155,7 @@ impl Cache {
         }
     }
 
-    /// Makes one attempt to end a transaction. What is left is found again by the next look.
+    /// Makes one attempt to end a transaction. The next survey finds any records that remain.
     async fn resolve_orphans(&self, id: TransactionId, orphans: Orphans) {
         let Orphans { home, mut intents, participants } = orphans;
         let (mut messenger, is_home) = (Messenger::new(self), !participants.is_empty());

@@ -226,7 +226,7 @@ impl<'c> Messenger<'c> {
         nodes
     }
 
-    /// Learns from the response of a node where the primary of a slot is.
+    /// Updates the hint for a slot's primary from the response of a node.
     pub(super) fn note(&mut self, slot: Slot, node: NodeId, response: &SlotResponse) {
         let shared = &self.cache.shared;
         match response {

@@ -66,7 +66,7 @@ pub(in crate::cluster) struct RunOptions<'o> {
     pub(in crate::cluster) random_seed: u64,
     pub(in crate::cluster) pace: Pace,
     pub(in crate::cluster) scope: Scope,
-    /// Whether the run goes on after a miss, to find out what else is missing.
+    /// Whether the run continues after a miss, to find further missing keys and blocks.
     pub(in crate::cluster) speculates: bool,
     pub(in crate::cluster) history: &'o History,
     pub(in crate::cluster) proto: Proto,
@@ -222,7 +222,7 @@ impl Runner<'_> {
         self.draft.select(db);
     }
 
-    /// Returns whether a watched key differs from what the client has seen.
+    /// Returns whether a watched key has changed since the client's `WATCH`.
     pub(super) fn has_changed(&mut self, name: &[u8], seen: Option<Seen>) -> Result<bool, Stop> {
         // A script with a history has passed this test in its first transaction.
         if !self.options.history.is_empty() {
@@ -354,7 +354,7 @@ impl Runner<'_> {
         self.checkpoint(Some(program::Program { row, db, args, proto, room }))
     }
 
-    /// Runs one of the few commands that are about no key.
+    /// Runs one of the few commands without keys.
     fn run_without_keys(&mut self, row: &'static Row, args: &[&[u8]], reply: &mut Encoder<'_>) {
         let (Id::Publish | Id::SPublish, [_, channel, message]) = (row.id, args) else {
             return answer_plainly(self.shared, row, args, reply);
@@ -441,7 +441,7 @@ pub(in crate::cluster) fn selected(row: &Row, args: &[&[u8]]) -> Option<Db> {
     str::from_utf8(number).ok()?.parse().ok().and_then(Db::new)
 }
 
-/// Answers a script's command that is about no key, or refuses it.
+/// Answers or refuses a script's command that has no keys.
 pub(in crate::cluster) fn answer_plainly(
     shared: &Shared,
     row: &Row,

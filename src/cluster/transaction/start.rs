@@ -12,7 +12,7 @@ use crate::types::Slot;
 use super::program::Program;
 
 impl Cache {
-    /// Starts a command as a transaction. It runs behind the earlier commands of its connection on
+    /// Starts a command as a transaction. It runs after the earlier commands of its connection on
     /// the same slots, and before the later ones.
     pub(in crate::cluster) fn start_transaction(&self, call: &CommandCall<'_>) -> Started {
         if let Some(bundles) = call.bundles {
@@ -26,7 +26,7 @@ impl Cache {
         let (cache, turns) = (self.clone(), Arc::clone(call.turns));
         Started::Waiting(Box::pin(async move {
             for place in &places {
-                // Nothing is sent behind these places, so nothing can overtake them.
+                // Nothing is sent behind these positions, so nothing can overtake them.
                 place.come(Effect::Changes, false).await;
             }
             let reply = cache.run_transaction(program, &turns).await;

@@ -34,7 +34,7 @@ const TO_REPLICA: usize = 2;
 /// Long enough for every timeout and recovery.
 const LONG: Duration = Duration::from_secs(20);
 
-/// What happens to a request.
+/// The fate of a request in the test network.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Delivered,
@@ -265,7 +265,7 @@ async fn the_answer_to_the_commit_is_lost(cluster: Cluster) -> bool {
     cluster.increment().await == ":1\r\n" && cluster.has_values(["1", "1"]).await
 }
 
-/// The home loses its locks, and another client writes, while the commit is on its way.
+/// The home loses its locks, and another client writes, while the commit is in flight.
 async fn a_commit_arrives_without_its_locks(cluster: Cluster) -> bool {
     cluster
         .filter(|_, _, it| if is_commit(it) { Fate::Delayed(2 * MOMENT) } else { Fate::Delivered });
@@ -275,7 +275,7 @@ async fn a_commit_arrives_without_its_locks(cluster: Cluster) -> bool {
     cluster.has_values(["7", ""]).await
 }
 
-/// A participant inherits its intent and asks for the outcome while the commit is on its way.
+/// A participant inherits its intent and asks for the outcome while the commit is in flight.
 async fn a_commit_arrives_behind_a_resolve(cluster: Cluster) -> bool {
     cluster
         .filter(|_, _, it| if is_commit(it) { Fate::Delayed(7 * MOMENT) } else { Fate::Delivered });
@@ -327,7 +327,7 @@ async fn a_write_meets_an_intent(cluster: Cluster) -> bool {
     cluster.run(0, &["incr", "B"]).await == ":2\r\n" && cluster.has_values(["1", "2"]).await
 }
 
-/// One part of an `MGET` runs before a transaction, and the other behind it.
+/// One part of an `MGET` runs before a transaction, and the other after it.
 async fn a_transaction_passes_between_the_parts_of_a_read(cluster: Cluster) -> bool {
     let mut is_first = true;
     cluster.filter(move |from, to, _| {

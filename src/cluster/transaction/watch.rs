@@ -13,17 +13,18 @@ use crate::types::{Db, Slot};
 
 /// A key that a client watches.
 #[derive(Clone, Debug)]
+// RENAME Watched WatchedKey
 pub struct Watched {
     /// Its database.
     pub db: Db,
     /// Its name.
     pub key: Bytes,
-    /// What was there.
+    /// Its state at the time of `WATCH`.
     pub seen: Seen,
 }
 
 impl Cache {
-    /// Notes what is there under keys. The error is the whole reply.
+    /// Reads the current state of keys for `WATCH`. The error is the whole reply.
     pub fn watch(
         &self,
         port: Port,
@@ -50,7 +51,7 @@ impl Cache {
                     .await;
                 watched.push(Watched { db, seen: Seen::from_reply(&reply).ok_or(reply)?, key });
                 if watched.len().is_multiple_of(READ_AHEAD_MAX) {
-                    // Own keys are answered at once: others of this thread have their turn.
+                    // Local keys are answered at once, so yield to the other tasks of this thread.
                     tokio::task::yield_now().await;
                 }
             }
@@ -59,7 +60,7 @@ impl Cache {
     }
 }
 
-/// The start of a slot's operation: the comparison of its watched keys.
+/// Returns the start of a slot's operation: the comparison of its watched keys.
 pub(in crate::cluster) fn watches(watched: &[Watched]) -> Vec<Bytes> {
     let mut args = transaction::begin();
     for Watched { db, key, seen } in watched {
@@ -68,7 +69,7 @@ pub(in crate::cluster) fn watches(watched: &[Watched]) -> Vec<Bytes> {
     args
 }
 
-/// Whether all are the same.
+/// Returns whether all slots are the same.
 pub(in crate::cluster) fn are_equal(mut slots: impl Iterator<Item = Slot>) -> bool {
     let first = slots.next();
     slots.all(|slot| Some(slot) == first)
