@@ -311,7 +311,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_step_is_followed_only_if_the_median_shows_it() {
-        let (right, stepped, unreachable) = (Some((0, 0)), Some((0, HOUR)), None);
+        let right = Some((0, 0));
+        let stepped = Some((0, HOUR));
+        let unreachable = None;
         let cases: [(&[Peer], i64); 10] = [
             (&[], HOUR),
             (&[right], 0),

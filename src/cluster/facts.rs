@@ -298,7 +298,8 @@ impl Shared {
 impl Cache {
     /// Describes the copy of a key at every member that is not gone.
     pub async fn explain(&self, db: Db, name: &[u8]) -> (Slot, Vec<CopyFacts>) {
-        let (slot, key) = (slot_of(name), Key::new(db, name));
+        let slot = slot_of(name);
+        let key = Key::new(db, name);
         let request = Request::Explain { slot, key: Raw(key.stored()) }.encode();
         let calls = self.call_each(self.view().peers(), &request, self.shared.options.op_timeout);
         let own = self.shared.explain_here(slot, key.stored());

@@ -169,7 +169,9 @@ fn snapshot_piece(shared: &Shared) -> Vec<u8> {
 async fn the_blocks_and_digests_of_every_type_keep_their_bytes() {
     let mut golden = Golden::open("values");
     for sample in samples() {
-        let (name, written, loaded) = (sample.name, sample.written(), member(PRIMARY));
+        let name = sample.name;
+        let written = sample.written();
+        let loaded = member(PRIMARY);
         let pinned = golden.check(name, &snapshot_piece(&written));
         assert_eq!(loaded.load_piece(&pinned).unwrap().keys, 1, "{name}");
         golden.check(&format!("{name}.digest"), &digest(&written).to_be_bytes());
@@ -182,7 +184,8 @@ async fn the_blocks_and_digests_of_every_type_keep_their_bytes() {
         }
     }
 
-    let (flushed, loaded) = (primary(), member(PRIMARY));
+    let flushed = primary();
+    let loaded = member(PRIMARY);
     let floor = |clock| Version { term: 2, clock, origin: 0x0708_090a };
     flushed.store.lock(slot()).set_floor(slot(), None, floor(0x0102));
     flushed.store.lock(slot()).set_floor(slot(), Db::new(5), floor(0x0304));
@@ -199,7 +202,8 @@ async fn dumps_keep_their_bytes() {
     let mut golden = Golden::open("dumps");
     // A dump contains items rather than blocks, so large values need no separate case.
     for sample in small_samples() {
-        let (written, restored) = (sample.written(), primary());
+        let written = sample.written();
+        let restored = primary();
         let reply = run(&written, "dump k", &mut ToDrive::new());
         let Ok(Some((Reply::Bulk(dump), _))) = Reply::decode(&reply) else { panic!("no dump") };
         let pinned = golden.check(sample.name, &dump);
@@ -251,7 +255,8 @@ async fn the_changes_of_every_type_keep_their_bytes() {
 /// The tests of `ring` pin the placement, and those of `command::table` the numbers of commands.
 #[tokio::test(start_paused = true)]
 async fn the_numbers_that_nodes_agree_on_stay() {
-    let (mut golden, shared) = (Golden::open("numbers"), member(PRIMARY));
+    let mut golden = Golden::open("numbers");
+    let shared = member(PRIMARY);
     for key in ["key", "{user}.name", "{}x", "a-name-of-more-than-sixteen-bytes"] {
         golden.check(&format!("slot.{key}"), &slot_of(key.as_bytes()).get().to_be_bytes());
         let hash = shared.store.key_hash(&[&[3], key.as_bytes()].concat());
@@ -278,7 +283,8 @@ async fn the_numbers_that_nodes_agree_on_stay() {
 fn the_arguments_of_a_transaction_keep_their_bytes() {
     let mut golden = Golden::open("transaction");
     let version = Version { term: 0x0102, clock: 0x0304_0506_0708, origin: 0x090a_0b0c };
-    let (seen, db) = (Seen { version, is_live: true }, Db::new(6).unwrap());
+    let seen = Seen { version, is_live: true };
+    let db = Db::new(6).unwrap();
     let mut args = transaction::begin();
     transaction::put_watch(&mut args, db, Bytes::from("watched"), Some(seen));
     let command = ["hset", "key", "field", "value"];

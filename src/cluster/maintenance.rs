@@ -34,7 +34,8 @@ const TOMBSTONE_MILLIS: u64 = crate::limits::TOMBSTONE_AGE_MIN.as_secs() * 1_000
 pub(super) async fn run(cache: Cache, mut stop: Stop) {
     let shared = &cache.shared;
     let mut sweeps = 0u32;
-    let (mut shown, mut walk) = (None, (0, 0));
+    let mut shown = None;
+    let mut walk = (0, 0);
     while stop.sleep(SWEEP_INTERVAL).await {
         if shared.clocks.is_set() {
             shared.sweep().await;
@@ -100,7 +101,8 @@ impl Shared {
 
     /// Removes a bounded number of expired entries from a shard, and returns their count.
     fn sweep_shard(&self, index: usize, now: WallMillis, remains: Remains) -> u64 {
-        let (mut shard, mut expired) = (self.store.lock_shard(index), 0);
+        let mut shard = self.store.lock_shard(index);
+        let mut expired = 0;
         let has_readers = self.events.are_wanted();
         shard.sweep_promptly(has_readers);
         // Waiting must not cause the eviction of live entries.
@@ -245,10 +247,12 @@ mod tests {
     /// delivery. Returns the numbers of values and tombstones that remain.
     async fn left_after(fate: impl Fn(&Link, usize)) -> (u32, u32) {
         let members = || table(&[(0, Phase::Active), (1, Phase::Active)]);
-        let (shared, slot) = (node(members()), crate::ring::slot_of(b"k"));
+        let shared = node(members());
+        let slot = crate::ring::slot_of(b"k");
         shared.publish(members());
         shared.replication.set_incomplete(false);
-        let (version, body) = (Version { clock: 1, ..Version::ZERO }, BodyRef::String(b"v"));
+        let version = Version { clock: 1, ..Version::ZERO };
+        let body = BodyRef::String(b"v");
         let record = RecordRef { key: b"\0k", version, expires_at: Some(shared.wall()), body };
         shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
         shared.store.lock(slot).merge(slot, record);
@@ -279,7 +283,8 @@ mod tests {
 
     #[test]
     fn tombstones_beyond_their_share_are_removed_after_a_minute() {
-        let (hour, limit) = (3_600_000, 1 << 30);
+        let hour = 3_600_000;
+        let limit = 1 << 30;
         assert_eq!(waiting_grace(hour, limit / TOMBSTONES_PART, limit), hour);
         assert_eq!(waiting_grace(hour, limit / TOMBSTONES_PART + 1, limit), TOMBSTONE_MILLIS);
         assert_eq!(waiting_grace(1_000, limit, limit), 1_000);

@@ -56,7 +56,8 @@ impl Copies {
         let unserved = all.saturating_sub(narrow(served.len()));
         let mut slots = SlotsShort { unserved, ..SlotsShort::default() };
         for slot in Slot::all() {
-            let (copies, wanted) = (self.of(slot), view.replica_set(slot).count());
+            let copies = self.of(slot);
+            let wanted = view.replica_set(slot).count();
             slots.gone += u32::from(copies == 0 && wanted > 0);
             slots.single += u32::from(copies == 1 && wanted > 1);
             slots.short += u32::from(copies < wanted);
@@ -92,7 +93,8 @@ impl Shared {
 
     /// Returns this node's current picture of the cluster.
     pub fn scene(&self) -> Scene {
-        let (view, own) = (self.view(), self.own_report());
+        let view = self.view();
+        let own = self.own_report();
         let peers = self.ownership.reports().peers();
         let mut reports: BTreeMap<NodeId, &SlotReport> = BTreeMap::from([(view.me, &own)]);
         let answering =
@@ -151,7 +153,8 @@ impl Shared {
 /// Describes a member for the overview. `report` is its slot report, if it is responsive.
 // RENAME seen describe_member
 fn seen(view: &View, member: &MemberInfo, report: Option<&SlotReport>, copies: &Copies) -> Member {
-    let (identity, meta) = (&member.identity, member.meta.as_ref());
+    let identity = &member.identity;
+    let meta = member.meta.as_ref();
     let placement = if identity.node == view.me { &view.target } else { &view.placement };
     let its_slots = Slot::all().filter(|slot| placement.holds(identity.node, *slot));
     let share = match report {

@@ -66,7 +66,8 @@ impl PeerService {
     /// Waits until the failover is decided, and executes the operation if this node has become the
     /// primary.
     fn run_in_failover(&self, row: &'static Row, run: &Run<'_>, budget: Duration) -> Served {
-        let (cache, slot) = (self.cache.clone(), run.slot);
+        let cache = self.cache.clone();
+        let slot = run.slot;
         let request = Request::Run(run.clone()).encode();
         let deadline = cache.shared.clock.now() + budget;
         Served::Later(Box::pin(async move {

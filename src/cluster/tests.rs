@@ -58,7 +58,9 @@ pub(super) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
         origin: 0,
     };
     let members = members.iter().map(member).collect();
-    let (refutations, formed, waiting_for) = (0, true, String::new());
+    let refutations = 0;
+    let formed = true;
+    let waiting_for = String::new();
     let level = crate::types::LevelReport { current: 1, ..Default::default() };
     MemberTable { me, members, facts, level, refutations, formed, waiting_for }
 }
@@ -151,7 +153,8 @@ pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Ar
 #[tokio::test(start_paused = true)]
 async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
     use Phase::{Active, Joining};
-    let (other, joiner) = (NodeId(1), NodeId(2));
+    let other = NodeId(1);
+    let joiner = NodeId(2);
     let shared = node(table(&[(0, Active), (1, Active)]));
     shared.publish(table(&[(0, Active), (1, Active)]));
     let grown = table(&[(0, Active), (1, Active), (2, Active)]);
@@ -179,7 +182,8 @@ async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
 /// Otherwise a former replica could drop its copy while the repair of the new one is still queued.
 #[test]
 fn a_queue_check_restarts_after_every_change_drop_and_repair() {
-    let (link, slot) = (Link::new(NodeId(1), 1), Slot::new(7).unwrap());
+    let link = Link::new(NodeId(1), 1);
+    let slot = Slot::new(7).unwrap();
     let arrives = |placements| [link.has_arrived(0, placements), link.has_arrived(0, placements)];
     assert_eq!(arrives(1), [false, true], "nothing was queued");
     assert_eq!(arrives(2), [false, true], "the placement changed");
@@ -206,7 +210,8 @@ fn a_queue_check_restarts_after_every_change_drop_and_repair() {
 #[test]
 fn a_former_replica_gets_writes_until_it_reports_no_copy() {
     use Phase::Active;
-    let (former, newcomer) = (NodeId(1), NodeId(2));
+    let former = NodeId(1);
+    let newcomer = NodeId(2);
     let shared = node(table(&[(0, Active), (1, Active)]));
     shared.publish(table(&[(0, Active), (1, Active)]));
     let grown = table(&[(0, Active), (1, Active), (2, Active)]);
@@ -357,11 +362,13 @@ fn a_fetch_of_large_values_is_answered_in_parts() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     use Phase::Active;
-    let (mended, late) = (NodeId(1), NodeId(2));
+    let mended = NodeId(1);
+    let late = NodeId(2);
     let members = [(0, Active), (1, Active), (2, Active)];
     let shared = node(table(&members));
     shared.publish(table(&members));
-    let (slot, term) = (Slot::all().next().unwrap(), Term { counter: 3, node: 9 });
+    let slot = Slot::all().next().unwrap();
+    let term = Term { counter: 3, node: 9 };
     let queues = [shared.store.shard_index(slot)];
     let happened = crate::peer::wire::replication::Happened::Primary;
     let group = group::Group::of(&crate::peer::wire::replication::Item { slot, term, happened });
@@ -416,7 +423,8 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
 #[tokio::test(start_paused = true)]
 async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired() {
     use Phase::Active;
-    let (other, newcomer) = (NodeId(1), NodeId(2));
+    let other = NodeId(1);
+    let newcomer = NodeId(2);
     let members = [(0, Active), (1, Active), (2, Active)];
     let shared = node(table(&members));
     shared.publish(table(&members));
@@ -471,7 +479,8 @@ fn nothing_of_a_damaged_batch_is_acknowledged() {
     let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
     let slot = Slot::all().next().expect("there are slots");
     shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
-    let (term, happened) = (Term { counter: 2, node: 1 }, Happened::Primary);
+    let term = Term { counter: 2, node: 1 };
+    let happened = Happened::Primary;
     let mut batch = Vec::new();
     put_item(&mut batch, &Item { slot, term, happened });
     let applied = |batch: &[u8]| shared.apply_batch(NodeId(1), batch);
@@ -551,7 +560,8 @@ async fn a_flush_is_done_once_every_slot_had_a_primary_that_did_it() {
 #[tokio::test(start_paused = true)]
 async fn a_slot_that_cannot_be_merged_blocks_no_other() {
     let source = NodeId(1);
-    let (shared, theirs) = (node(table(&[(0, Phase::Active)])), node(table(&[(1, Phase::Active)])));
+    let shared = node(table(&[(0, Phase::Active)]));
+    let theirs = node(table(&[(1, Phase::Active)]));
     let slots: Vec<Slot> = Slot::all().take(100).collect();
     for slot in &slots {
         put(&theirs, *slot, b"\0key", Version { term: 7, clock: 5, origin: 1 });
@@ -578,7 +588,8 @@ async fn a_slot_that_cannot_be_merged_blocks_no_other() {
 #[test]
 fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
     use Phase::Active;
-    let (other, joiner) = (NodeId(1), NodeId(2));
+    let other = NodeId(1);
+    let joiner = NodeId(2);
     let members = [(0, Active), (1, Active), (2, Phase::Joining)];
     let shared = node(table(&members));
     shared.publish(table(&members));
@@ -607,7 +618,8 @@ fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_takes_a_slot_over_learns_of_a_missed_flush() {
     let source = NodeId(1);
-    let (shared, theirs) = (node(table(&[(0, Phase::Active)])), node(table(&[(1, Phase::Active)])));
+    let shared = node(table(&[(0, Phase::Active)]));
+    let theirs = node(table(&[(1, Phase::Active)]));
     let slot = Slot::all().next().expect("there are slots");
     let at = |clock| Version { term: 1, clock, origin: 1 };
     put(&shared, slot, b"\0flushed", at(5));
@@ -628,7 +640,8 @@ async fn a_node_that_takes_a_slot_over_learns_of_a_missed_flush() {
 /// Merging the other copies is not enough: it would keep a key that they have deleted.
 #[tokio::test(start_paused = true)]
 async fn a_returning_node_drops_deleted_keys_whose_tombstones_are_gone() {
-    let (source, slot) = (NodeId(1), Slot::from_hash(0));
+    let source = NodeId(1);
+    let slot = Slot::from_hash(0);
     let at = |clock| Version { term: 1, clock, origin: 1 };
     for (last_write, is_lone, stays) in [(6, true, false), (8, true, true), (6, false, true)] {
         let [shared, theirs] = [(); 2].map(|()| node(table(&[(0, Phase::Active)])));
@@ -653,9 +666,12 @@ async fn a_returning_node_drops_deleted_keys_whose_tombstones_are_gone() {
 /// has.
 #[tokio::test(start_paused = true)]
 async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
-    let (other, slot, network) = (NodeId(1), crate::ring::slot_of(b"q"), MemoryNetwork::new());
+    let other = NodeId(1);
+    let slot = crate::ring::slot_of(b"q");
+    let network = MemoryNetwork::new();
     let members = [(0, Phase::Active), (1, Phase::Active)];
-    let (shared, replica) = (node(table(&members)), node(table_of(other, &members).into()));
+    let shared = node(table(&members));
+    let replica = node(table_of(other, &members).into());
     shared.publish(table(&members));
     let term = Term { counter: 1, node: 1 };
     shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY.under(term);

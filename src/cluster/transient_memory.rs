@@ -227,9 +227,14 @@ mod tests {
 
     fn run<'a>(args: &[&'a [u8]]) -> (&'static Row, Run<'a>) {
         let row = parse::resolve(args).expect("it is a command");
-        let (command, slot) = (row.id.wire(), slot_of(args[1]));
+        let command = row.id.wire();
+        let slot = slot_of(args[1]);
         let args = Args::Own(args.iter().copied().collect());
-        let (db, resp3, failover, term, room) = (Db::default(), false, false, 0, u64::MAX);
+        let db = Db::default();
+        let resp3 = false;
+        let failover = false;
+        let term = 0;
+        let room = u64::MAX;
         (row, Run { command, db, resp3, failover, term, slot, room, args })
     }
 
@@ -286,7 +291,8 @@ mod tests {
         assert!(matches!(cache.execute_for_peer(row, &set).0, Executed::Waiting(_)));
 
         let (row, get) = run(&[b"GET", b"k"]);
-        let (mut sending, mut refused) = (Vec::new(), false);
+        let mut sending = Vec::new();
+        let mut refused = false;
         while !refused {
             let (executed, reply) = cache.execute_for_peer(row, &get);
             refused = matches!(executed, Executed::Crowded);

@@ -136,7 +136,8 @@ impl Shared {
         writes: Option<(&Writes<'_>, &[bool])>,
         to_drive: &mut ToDrive,
     ) -> Option<Awaited> {
-        let (view, wall) = (self.view.load(), self.clock.wall());
+        let view = self.view.load();
+        let wall = self.clock.wall();
         let mut bytes = writes.map_or(0, |(writes, _)| room_for(writes));
         if let LedgerUpdate::Replace(ledger) = ledger {
             bytes += ledger.map_or(0, <[u8]>::len) + ENTRY_OVERHEAD;

@@ -136,7 +136,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
         let shared = &self.cache.shared;
         let contention = &shared.transactions.contention;
         loop {
-            let (mut pending, now) = (self.pending(wanted.iter()), shared.clock.wall());
+            let mut pending = self.pending(wanted.iter());
+            let now = shared.clock.wall();
             let highest = lock(&self.leases.0).last_key_value().map(|(slot, _)| *slot);
             // Waiting costs no further round if the slot is the only one. A slot that is probably
             // busy is worth one, unless the attempt has passed such a slot already.
@@ -226,7 +227,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
         });
         let round = self.cache.send_round(self.id, envelopes.collect(), Duration::ZERO);
         let responses = round.responses().await;
-        let (mut busy, mut failure) = (None, None);
+        let mut busy = None;
+        let mut failure = None;
         for (((slot, keys), node), response) in pending.into_iter().zip(nodes).zip(responses) {
             match self.note_lock(slot, node, keys, response) {
                 Ok(()) => {}
@@ -244,7 +246,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
     ) -> Result<(), Interruption> {
         let clock = &self.cache.shared.clock;
         let node = self.locate(&[slot]).await[0];
-        let (request, since) = (self.lock_request(slot, keys.clone()), clock.now());
+        let request = self.lock_request(slot, keys.clone());
+        let since = clock.now();
         let response = self.cache.wait_for_lock(self.id, slot, node, request).await;
         self.waited += clock.now().saturating_since(since);
         self.note_lock(slot, node, keys, response).map_err(|response| match response {
@@ -269,7 +272,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
             SlotResponse::Values(stored) if stored.len() == keys.len() => stored,
             other => return Err(other),
         };
-        let (store, values) = (&self.cache.shared.store, Arc::make_mut(&mut self.values));
+        let store = &self.cache.shared.store;
+        let values = Arc::make_mut(&mut self.values);
         for (KeyRequest { key, .. }, stored) in keys.into_iter().zip(stored) {
             let base = Arc::new(BaseValue::new(store, slot, &key, stored));
             values.insert(key, base);
@@ -302,7 +306,9 @@ impl<'a, 'c> Attempt<'a, 'c> {
         missing: Vec<(Key, Vec<Bytes>)>,
         now: WallMillis,
     ) -> Result<(), Interruption> {
-        let (mut envelopes, mut bases, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut envelopes = Vec::new();
+        let mut bases = Vec::new();
+        let mut bytes = 0;
         for (key, commands) in missing {
             let slot = slot_of(key.name());
             let node = lock(&self.leases.0).get(&slot).copied();

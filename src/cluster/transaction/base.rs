@@ -85,7 +85,8 @@ pub(super) fn read(
     }
     let Some(entry) = shard.look(&place) else { return StoredValue::default() };
     let value = is_there(entry, now).then(|| {
-        let (blocks, bytes) = (blocks_of(entry), entry.value_len());
+        let blocks = blocks_of(entry);
+        let bytes = entry.value_len();
         let (count, mut room) = match prefetch {
             Prefetch::Small | Prefetch::Prefix if bytes <= SMALL_MAX => (usize::MAX, SMALL_MAX),
             Prefetch::Prefix if bytes <= PREFIX_MAX => (usize::MAX, PREFIX_MAX),
@@ -173,7 +174,8 @@ impl BaseValue {
         let fetches = rest.fetches.fetch_add(1, Ordering::Relaxed);
         let doublings = 2 * (fetches + 1).saturating_sub(EXACT_FETCHES);
         let reach = 1_usize.checked_shl(doublings).map_or(usize::MAX, |blocks| blocks - 1);
-        let (mut wanted, mut next) = (Vec::new(), 0);
+        let mut wanted = Vec::new();
+        let mut next = 0;
         let missing = std::mem::take(&mut *lock(&rest.missing));
         for number in missing {
             let end = number.saturating_add(reach).saturating_add(1).min(self.count());

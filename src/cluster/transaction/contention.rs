@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn a_slot_is_busy_for_a_moment_and_no_other_one_with_it() {
-        let (contention, now) = (Contention::new(), WallMillis(1_800_000_000_000));
+        let contention = Contention::new();
+        let now = WallMillis(1_800_000_000_000);
         let [slot, other] = [3, 259].map(Slot::from_hash);
         assert!(!contention.is_busy(slot, now));
         contention.note_busy(slot, now);

@@ -231,13 +231,17 @@ impl<'c> Coordinator<'c> {
         &mut self,
         messenger: &mut Messenger<'c>,
     ) -> Result<(Completion, bool), Interruption> {
-        let (cache, shared) = (self.cache, &self.cache.shared);
-        let (mut pause, mut retries_until) = (Duration::ZERO, None);
+        let cache = self.cache;
+        let shared = &self.cache.shared;
+        let mut pause = Duration::ZERO;
+        let mut retries_until = None;
         loop {
-            let (leases, began) = (Leases::default(), shared.clock.now());
+            let leases = Leases::default();
+            let began = shared.clock.now();
             let is_local = self.scope != Scope::Cluster;
             let mut attempt = Attempt::new(cache, messenger, &leases, self.mode, is_local);
-            let (id, until) = (attempt.id, self.limits.until);
+            let id = attempt.id;
+            let until = self.limits.until;
             let result = tokio::select! {
                 biased;
                 result = self.run_attempt(&mut attempt) => result,
@@ -284,10 +288,12 @@ impl<'c> Coordinator<'c> {
     /// Runs the program without any stored value. Returns `None` if it depends on one, or if it
     /// would probably have to wait for a lock.
     fn run_blind(&self) -> Option<Completion> {
-        let (shared, now) = (&self.cache.shared, self.cache.shared.clock.wall());
+        let shared = &self.cache.shared;
+        let now = self.cache.shared.clock.wall();
         let Self { random_seed, pace, scope, .. } = *self;
         let (Program { proto, room, .. }, history) = (&*self.program, &*self.history);
-        let (proto, room) = (*proto, *room);
+        let proto = *proto;
+        let room = *room;
         let options =
             RunOptions { now, random_seed, pace, scope, speculates: false, history, proto, room };
         let mut source = BlindSource(Arc::new(BaseValue::unknown()));
@@ -416,7 +422,8 @@ impl<'c> Coordinator<'c> {
             return Err(Interruption::Retry(super::attempt::NO_PRIMARY));
         }
         if let Some(scan) = scan {
-            let (history, mut portion) = (Arc::make_mut(&mut self.history), Vec::new());
+            let history = Arc::make_mut(&mut self.history);
+            let mut portion = Vec::new();
             let mut encoder = Encoder::new(&mut portion, proto);
             if history.begin_page(&self.cache.shared.store, db, &scan, &reply, &mut encoder) {
                 reply = portion.into();

@@ -133,7 +133,8 @@ impl SlotWrites {
             base: *base,
             needs_base: *needs_base,
         });
-        let (keys, effects) = (keys.collect(), Raw(&self.effects));
+        let keys = keys.collect();
+        let effects = Raw(&self.effects);
         Writes { now, needs_memory: self.needs_memory, keys, effects }
     }
 
@@ -176,7 +177,8 @@ impl Entry {
         self.content = Content::Absent;
         let Some(base) = self.base.as_deref() else { return };
         if let Some(head) = base.head().filter(|head| head.expires_at.is_none_or(|at| at > now)) {
-            let (kind, expires_at) = (Kind::numbered(head.kind), head.expires_at);
+            let kind = Kind::numbered(head.kind);
+            let expires_at = head.expires_at;
             self.content = Content::Base { kind, layer: Layer::over(base), expires_at };
         }
     }
@@ -297,7 +299,8 @@ impl<'d> Draft<'d> {
 
     /// Returns the position of an entry whose content the current command reads.
     fn read(&mut self, name: &[u8]) -> usize {
-        let (position, now) = (self.position(name, true), self.options.now);
+        let position = self.position(name, true);
+        let now = self.options.now;
         let entry = &mut self.entries[position];
         if matches!(entry.content, Content::Unread) {
             entry.read_base(now);
@@ -340,7 +343,8 @@ impl<'d> Draft<'d> {
 
     /// Replaces the value of an entry.
     fn replace(&mut self, position: usize, held: Held) {
-        let (expires_at, mut blocks) = (held.expires_at, Vec::new());
+        let expires_at = held.expires_at;
+        let mut blocks = Vec::new();
         let change = match held.view().value {
             Value::String(value) => Change::Set { value: Raw(value), expires_at },
             Value::Collection(kind, own) => {

@@ -198,7 +198,8 @@ impl Execution {
         if let Some(slot) = piece.slot.filter(|_| !piece.is_spread) {
             let args: Vec<&[u8]> = piece.args.iter().map(|arg| &**arg).collect();
             let alone = CommandCall::alone(row, &args, turns, cache.shared.wall());
-            let (call, mut out) = (CommandCall { proto, port, room, ..alone }, Vec::new());
+            let call = CommandCall { proto, port, room, ..alone };
+            let mut out = Vec::new();
             let started = cache.route_operation(&call, run_of(&call, slot), &mut out);
             let reply = cache.finish(started, out, proto).await;
             // A script may turn out to need other slots.
@@ -206,7 +207,8 @@ impl Execution {
                 return reply;
             }
         }
-        let (db, args) = (Db::default(), std::mem::take(&mut piece.args));
+        let db = Db::default();
+        let args = std::mem::take(&mut piece.args);
         cache.run_transaction(Program { row, db, args, proto, room }, turns).await
     }
 

@@ -41,7 +41,8 @@ impl Shared {
             }
             is_busy.then_some(SlotResponse::Busy)
         });
-        let (wall, mut bytes) = (self.clock.wall(), 0);
+        let wall = self.clock.wall();
+        let mut bytes = 0;
         let values = keys.iter().map(|wanted| {
             let prefetch = match (wanted.wants_value && bytes < PREFETCH_MAX, has_copy) {
                 (false, _) => Prefetch::Nothing,

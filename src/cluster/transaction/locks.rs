@@ -295,7 +295,8 @@ mod tests {
 
     #[test]
     fn only_shared_locks_coexist_and_a_lease_ends_by_itself() {
-        let (mut locks, start) = (SlotLocks::<()>::new(Term::default()), SystemClock::new().now());
+        let mut locks = SlotLocks::<()>::new(Term::default());
+        let start = SystemClock::new().now();
         locks.grant(id(1), LockMode::Shared, [7, 3].into(), start);
         locks.grant(id(2), LockMode::Exclusive, [5, 9].into(), start);
         assert!(!locks.conflicts(Some(id(3)), LockMode::Shared, 3));

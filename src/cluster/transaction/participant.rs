@@ -49,8 +49,10 @@ impl Cache {
     /// Executes the requests of a round. After a lock was refused, no further one is granted: the
     /// coordinator would have to release it.
     pub(super) fn execute_round(&self, Round { id, requests }: &Round) -> PendingRound {
-        let (mut pending, mut to_drive) = (PendingRound::default(), ToDrive::new());
-        let (mut is_busy, mut woken) = (false, Vec::new());
+        let mut pending = PendingRound::default();
+        let mut to_drive = ToDrive::new();
+        let mut is_busy = false;
+        let mut woken = Vec::new();
         for (slot, request) in requests {
             let is_lock = matches!(request, SlotRequest::Lock(_));
             let mut participant = Participant::new(&self.shared, *id, *slot, &mut to_drive);
@@ -183,7 +185,8 @@ impl<'p> Participant<'p> {
     /// Returns the wanted blocks of a value, and those that the traced commands read.
     fn fetch(&mut self, request: &FetchRequest) -> Result<SlotResponse, SlotResponse> {
         let FetchRequest { key, version, now, wanted, known, commands } = request;
-        let (shared, slot) = (self.shared, self.slot);
+        let shared = self.shared;
+        let slot = self.slot;
         let base = self.with_shard(|this, shard| {
             this.renew(shard)?;
             Ok(Arc::new(BaseValue::local(&shared.store, shard, slot, key, false, *now)))

@@ -35,7 +35,8 @@ pub(in crate::cluster) struct Program {
 impl Program {
     /// Copies the program of an operation.
     pub(in crate::cluster) fn of(row: &'static Row, run: &Run<'_>) -> Self {
-        let (joined, mut end) = (Bytes::from(run.args.concat()), 0);
+        let joined = Bytes::from(run.args.concat());
+        let mut end = 0;
         let slice = |arg: &&[u8]| {
             end += arg.len();
             joined.slice(end - arg.len()..end)
@@ -58,7 +59,8 @@ impl Program {
 
 /// Returns the keys that a program names, and the mode in which it locks them.
 pub(super) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, LockMode) {
-    let (mut keys, mut mode) = (WantedKeys::new(), LockMode::Shared);
+    let mut keys = WantedKeys::new();
+    let mut mode = LockMode::Shared;
     for step in steps(whole.row, whole.db, whole.args) {
         if let Some((name, _)) = step.compared() {
             keys.entry(Key::new(step.db, name)).or_insert(false);

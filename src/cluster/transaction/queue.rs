@@ -172,7 +172,8 @@ impl Cache {
     /// Fails the waiters of a slot that have waited too long. Behind a lease they wait for as long
     /// as a script may run. Behind an intent without one they wait as for a failover.
     pub(super) fn expire_waiters(&self, slot: Slot) {
-        let (shared, now) = (&self.shared, self.shared.clock.now());
+        let shared = &self.shared;
+        let now = self.shared.clock.now();
         let expired = shared.with_locks(&mut shared.store.lock(slot), slot, |locks| {
             let script =
                 if locks.has_leases() { shared.options.script_time } else { Duration::ZERO };

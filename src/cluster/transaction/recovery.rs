@@ -78,7 +78,8 @@ impl Shared {
 
     /// Ends the expired leases of a slot, and adds its orphans to the survey.
     fn survey(&self, slot: Slot, survey: &mut Survey) {
-        let (now, wall) = (self.clock.now(), self.clock.wall());
+        let now = self.clock.now();
+        let wall = self.clock.wall();
         let mut shard = self.store.lock(slot);
         let ids: Vec<TransactionId> =
             ledger::records(ledger::value(&shard, slot)).iter().map(|record| record.id).collect();
@@ -158,7 +159,8 @@ impl Cache {
     /// Makes one attempt to end a transaction. The next survey finds any records that remain.
     async fn resolve_orphans(&self, id: TransactionId, orphans: Orphans) {
         let Orphans { home, mut intents, participants } = orphans;
-        let (mut messenger, is_home) = (Messenger::new(self), !participants.is_empty());
+        let mut messenger = Messenger::new(self);
+        let is_home = !participants.is_empty();
         // A home asks itself too: until then it may be the only copy that has the record.
         let outcome = if is_home && Rule::RecordIsAcknowledged.is_broken() {
             Some(true)

@@ -76,7 +76,8 @@ fn size_of(request: &SlotRequest) -> usize {
 }
 
 fn batches(envelopes: Vec<Envelope>) -> Vec<Batch> {
-    let (mut full, mut open) = (Vec::new(), Vec::<Batch>::new());
+    let mut full = Vec::new();
+    let mut open = Vec::<Batch>::new();
     for (position, Envelope { slot, node, request }) in envelopes.into_iter().enumerate() {
         let index = open.iter().position(|batch| batch.node == node).unwrap_or_else(|| {
             open.push(Batch { node, positions: Vec::new(), requests: Vec::new(), bytes: 0 });
@@ -113,7 +114,8 @@ impl Cache {
         envelopes: Vec<Envelope>,
         extra_time: Duration,
     ) -> RoundInFlight {
-        let (count, me) = (envelopes.len(), self.shared.options.me);
+        let count = envelopes.len();
+        let me = self.shared.options.me;
         let mut batches = batches(envelopes);
         let extra_time = extra_time + transfer_time(batches.iter().map(|it| it.bytes).sum());
         // The other nodes work while this one does.
@@ -201,8 +203,10 @@ impl<'c> Messenger<'c> {
     /// Returns the node to ask for each slot. If a primary does not answer, the next replica is
     /// asked to take over first, as for any write.
     pub(super) async fn locate(&mut self, slots: &[Slot]) -> Vec<NodeId> {
-        let (cache, view) = (self.cache, self.cache.view());
-        let (mut nodes, mut asked) = (Vec::with_capacity(slots.len()), Vec::new());
+        let cache = self.cache;
+        let view = self.cache.view();
+        let mut nodes = Vec::with_capacity(slots.len());
+        let mut asked = Vec::new();
         for slot in slots {
             if let Some(node) = self.redirects.remove(slot) {
                 nodes.push(node);

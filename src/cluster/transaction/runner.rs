@@ -292,7 +292,8 @@ impl Runner<'_> {
             return RunResult::Incomplete(self.draft.into_missing());
         }
         let (reads, writes) = self.draft.into_parts();
-        let (now, messages) = (self.options.now, self.messages);
+        let now = self.options.now;
+        let messages = self.messages;
         RunResult::Complete(Completion { now, reply, reads, writes, messages, checkpoint })
     }
 
@@ -350,7 +351,8 @@ impl Runner<'_> {
             return Ok(());
         }
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        let (proto, room) = (reply.proto(), self.shared.workspace.limit());
+        let proto = reply.proto();
+        let room = self.shared.workspace.limit();
         self.checkpoint(Some(program::Program { row, db, args, proto, room }))
     }
 

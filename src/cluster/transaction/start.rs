@@ -23,7 +23,8 @@ impl Cache {
         slots.dedup();
         let mut places: Vec<_> = slots.iter().map(|slot| call.turns.join(*slot, None)).collect();
         let program = Program::of(call.row, &run_of(call, Slot::from_hash(0)));
-        let (cache, turns) = (self.clone(), Arc::clone(call.turns));
+        let cache = self.clone();
+        let turns = Arc::clone(call.turns);
         Started::Waiting(Box::pin(async move {
             for place in &places {
                 // Nothing is sent behind these positions, so nothing can overtake them.

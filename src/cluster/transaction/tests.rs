@@ -204,7 +204,9 @@ impl Cluster {
         };
         let words: Vec<String> = command.iter().map(word).collect();
         let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
-        let (cache, turns, mut out) = (self.nodes[node].clone(), Arc::default(), Vec::new());
+        let cache = self.nodes[node].clone();
+        let turns = Arc::default();
+        let mut out = Vec::new();
         let call = CommandCall::alone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
         let started = cache.start(&call, &mut out);
         async move { cache.finish(started, out, Proto::Resp2).await }
@@ -418,14 +420,17 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
     cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
     let write = "redis.call('set', KEYS[1], 1) redis.call('rpush', KEYS[2], 'second')";
     crate::runtime::clock::within(MOMENT, cluster.run(0, &["eval", write, "2", "A", "B"])).await;
-    let (participant, slot) = (&cluster.nodes[PARTICIPANT], cluster.slot(PARTICIPANT));
+    let participant = &cluster.nodes[PARTICIPANT];
+    let slot = cluster.slot(PARTICIPANT);
     assert_eq!(participant.shared.store.lock(slot).header(slot).keys(), 1);
 
     // Four times the memory of the node passes through another slot.
-    let (filler, value) = (slot_of(b"filler"), "v".repeat(4_000));
+    let filler = slot_of(b"filler");
+    let value = "v".repeat(4_000);
     participant.shared.store.lock(filler).header_mut(filler).copy = SlotCopy::PRIMARY;
     for number in 0..1_000 {
-        let (key, turns) = (format!("{{filler}}{number}"), Arc::default());
+        let key = format!("{{filler}}{number}");
+        let turns = Arc::default();
         let args = ["set", &key, &value].map(str::as_bytes);
         let call =
             CommandCall::alone(resolve(&args).unwrap(), &args, &turns, participant.shared.wall());
