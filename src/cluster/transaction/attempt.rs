@@ -64,6 +64,7 @@ pub(super) struct Attempt<'a, 'c> {
     is_local: bool,
     values: Arc<LockedValues>,
     /// The memory of the fetched blocks.
+    // RENAME room permit
     room: Room,
     /// The time spent in queues.
     pub(super) waited: Duration,

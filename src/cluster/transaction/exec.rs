@@ -55,7 +55,9 @@ struct Execution {
     cache: Cache,
     proto: Proto,
     port: Port,
+    // RENAME room reply_limit
     room: usize,
+    // RENAME turns order
     turns: Arc<Turns>,
     replies: Vec<Bytes>,
     /// Whether an earlier piece has run. A failure then affects only the commands of its own piece.

@@ -48,8 +48,10 @@ pub struct Transaction {
     /// The port of the connection.
     pub port: Port,
     /// Bytes that the reply may have.
+    // RENAME room reply_limit
     pub room: usize,
     /// The commands of the connection that are in flight.
+    // RENAME turns order
     pub turns: Arc<Turns>,
 }
 

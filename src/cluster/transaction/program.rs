@@ -29,6 +29,7 @@ pub(in crate::cluster) struct Program {
     pub(in crate::cluster) args: Vec<Bytes>,
     pub(in crate::cluster) proto: Proto,
     /// Bytes that the reply may have.
+    // RENAME room reply_limit
     pub(in crate::cluster) room: usize,
 }
 

@@ -71,6 +71,7 @@ pub(in crate::cluster) struct RunOptions<'o> {
     pub(in crate::cluster) history: &'o History,
     pub(in crate::cluster) proto: Proto,
     /// Bytes that the reply may have.
+    // RENAME room reply_limit
     pub(in crate::cluster) room: usize,
 }
 
