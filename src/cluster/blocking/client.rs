@@ -37,10 +37,12 @@ use super::queues::{Called, Waiting, Wanted};
 /// How long a primary holds a peer's wait request before it answers that there is no data.
 // RENAME AWAITED LONG_POLL_TIMEOUT
 const AWAITED: Duration = Duration::from_secs(2);
-/// The pause before another try, before a primary is looked for again that was not found, and
-/// before one is asked again at which too many wait.
-const PAUSES: [Duration; 3] =
-    [Duration::from_millis(2), Duration::from_millis(50), Duration::from_secs(1)];
+/// The pause after a wake-up that found no data, or after a redirect to another primary.
+const RETRY_PAUSE: Duration = Duration::from_millis(2);
+/// The pause after `TRYAGAIN`, or when the primary is unknown or unreachable.
+const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(50);
+/// The pause before asking a primary again that has too many waiters.
+const QUEUE_FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// A blocking command in progress.
 // RENAME Blocked BlockingCommand
@@ -92,7 +94,9 @@ impl Cache {
                 return Started::Done;
             }
         };
-        let (call, from, mut first) = (CommandCall { bundles: None, ..*call }, out.len(), None);
+        let call = CommandCall { bundles: None, ..*call };
+        let from = out.len();
+        let mut first = None;
         let is_over = until.is_some_and(|until| until <= shared.clock.now());
         // The last id of a stream changes, so it must be resolved before the first attempt.
         let is_about_last = !is_over && !blocking::last_ids(call.row, call.args).is_empty();
@@ -128,7 +132,8 @@ impl Cache {
         let keys: Vec<_> = asked.keys.iter().copied().zip(asked.marks.iter().copied()).collect();
         // Join before returning: the next request may cancel the wait.
         let joined = self.shared.join(asked.ticket, asked.slot, kind, &keys);
-        let (shared, slot) = (Arc::clone(&self.shared), asked.slot);
+        let shared = Arc::clone(&self.shared);
+        let slot = asked.slot;
         Served::Later(Box::pin(async move { shared.wait(slot, joined, Some(AWAITED)).await }))
     }
 }
@@ -197,13 +202,13 @@ impl Blocked {
                 }
                 if has_waited {
                     // Another client was faster, or the wake-up was spurious.
-                    tokio::time::sleep(PAUSES[0]).await;
+                    tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 self.command.turns.begin_wait();
                 self.called().await;
                 has_waited = true;
             } else if reply.starts_with(b"-TRYAGAIN") && !is_over {
-                tokio::time::sleep(PAUSES[1]).await;
+                tokio::time::sleep(UNAVAILABLE_PAUSE).await;
             } else {
                 return reply;
             }
@@ -257,14 +262,16 @@ impl Blocked {
     // RENAME take attempt
     async fn take(&self, has_waited: bool) -> Bytes {
         let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
-        let (row, proto) = (self.command.row, self.command.proto);
+        let row = self.command.row;
+        let proto = self.command.proto;
         let is_split = has_waited || is_split(&self.command.call(&args, &self.cache.shared));
         let parts: Vec<Vec<&[u8]>> = if is_split && blocking::may_split(row) {
             blocking::of_keys(row, &args)
         } else {
             vec![args]
         };
-        let (mut of_streams, mut room) = (Vec::new(), self.command.room);
+        let mut of_streams = Vec::new();
+        let mut room = self.command.room;
         for args in parts {
             let reply = self.reply_to(row, &args, room).await;
             // A group consumer must learn that its stream is gone, and a move that its target is
@@ -330,7 +337,7 @@ impl Blocked {
             keys.iter().map(|(key, mark)| (key.stored(), &mark[..])).collect();
         loop {
             let Some(node) = self.cache.route_to_primary(&shared.view(), slot).node else {
-                tokio::time::sleep(PAUSES[1]).await;
+                tokio::time::sleep(UNAVAILABLE_PAUSE).await;
                 continue;
             };
             let answer = if node == shared.options.me {
@@ -343,12 +350,12 @@ impl Blocked {
                 Some(Response::Present(false)) => continue,
                 Some(Response::NotPrimary(Some(hint))) if hint.node != node => {
                     shared.ownership.hints().set(slot, hint.node, hint.term);
-                    PAUSES[0]
+                    RETRY_PAUSE
                 }
-                Some(Response::Crowded) => PAUSES[2],
+                Some(Response::Crowded) => QUEUE_FULL_PAUSE,
                 _ => {
                     shared.ownership.hints().clear_if(slot, node);
-                    PAUSES[1]
+                    UNAVAILABLE_PAUSE
                 }
             };
             tokio::time::sleep(pause).await;
@@ -359,11 +366,14 @@ impl Blocked {
     /// the node is no longer the believed primary.
     // RENAME ask wait_remotely
     async fn ask(&self, node: NodeId, slot: Slot, keys: &[(&[u8], &[u8])]) -> Bytes {
-        let (cache, options) = (&self.cache, &self.cache.shared.options);
+        let cache = &self.cache;
+        let options = &self.cache.shared.options;
         let mut views = cache.shared.view_changes();
         let (keys, marks) = keys.iter().copied().unzip();
-        let (ticket, kind, keys, marks) =
-            (self.ticket, self.kind.number(), Args::Own(keys), Args::Own(marks));
+        let ticket = self.ticket;
+        let kind = self.kind.number();
+        let keys = Args::Own(keys);
+        let marks = Args::Own(marks);
         let request = Request::Await(AwaitedKeys { ticket, slot, kind, keys, marks }).encode();
         let answers = cache.shared.replication.answers_of(node);
         let mut afar = Afar { blocked: self, node, slot, has_answered: false };

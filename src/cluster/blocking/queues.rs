@@ -118,7 +118,7 @@ struct Queue {
 }
 
 /// A waiter's handle. Dropping it before the wake-up is received leaves the queues.
-// RENAME Waiting Waiter
+// RENAME Waiting WaiterHandle
 pub(in crate::cluster) struct Waiting {
     waits: Arc<Waits>,
     // RENAME place id

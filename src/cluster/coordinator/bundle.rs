@@ -106,7 +106,8 @@ impl Cache {
         run: &Run<'_>,
         route: Option<Route>,
     ) -> Option<InBundle> {
-        let (bundles, route) = (call.bundles?, route?);
+        let bundles = call.bundles?;
+        let route = route?;
         if call.row.runs != Runs::Slot || call.row.lengthens() || run.part_len() > BUNDLE_PART_MAX {
             return None;
         }

@@ -66,8 +66,13 @@ impl<'a> CommandCall<'a> {
         turns: &'a Arc<Turns>,
         now: WallMillis,
     ) -> Self {
-        let (db, proto, port, room) = (Db::default(), Proto::Resp2, Port::Client, usize::MAX);
-        let (place, bundles, may_redirect) = (None, None, false);
+        let db = Db::default();
+        let proto = Proto::Resp2;
+        let port = Port::Client;
+        let room = usize::MAX;
+        let place = None;
+        let bundles = None;
+        let may_redirect = false;
         Self { row, args, db, proto, port, room, now, turns, place, bundles, may_redirect }
     }
 

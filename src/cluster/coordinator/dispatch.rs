@@ -55,7 +55,8 @@ impl Cache {
         let store = &self.shared.store;
         places.extend(names.map(|name| name.map(|name| store.place(db, name))));
         // Keys of other nodes' slots are not prefetched.
-        let (mut own, mut count) = ([(Slot::from_hash(0), 0); READ_AHEAD_MAX], 0);
+        let mut own = [(Slot::from_hash(0), 0); READ_AHEAD_MAX];
+        let mut count = 0;
         for place in places.iter().flatten().take(READ_AHEAD_MAX) {
             // Branchless: the processor cannot predict which node owns a slot.
             own[count] = place.spot();

@@ -24,7 +24,8 @@ impl Cache {
     /// Deletes all keys of `db`, or of all databases. Retries the slots that were not flushed: a
     /// slot briefly has no primary during a handover, or just after its primary has died.
     pub(in crate::cluster) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
-        let (clock, budget) = (&self.shared.clock, self.shared.options.op_timeout);
+        let clock = &self.shared.clock;
+        let budget = self.shared.options.op_timeout;
         let deadline = clock.now() + budget;
         let mut left = match port {
             Port::Client => SlotSet::full(),
@@ -58,7 +59,8 @@ impl Cache {
         // RENAME patience timeout
         patience: Duration,
     ) -> SlotSet {
-        let (shared, view) = (&self.shared, self.view());
+        let shared = &self.shared;
+        let view = self.view();
         // An unresponsive node must not use up the time of the nodes that take over its slots.
         // RENAME patience timeout
         let patience = patience.min(shared.options.op_timeout / FLUSH_TRIES);
@@ -88,7 +90,8 @@ impl Cache {
     ) -> SlotSet {
         let shared = &self.shared;
         let deadline = shared.clock.now() + patience;
-        let (mut flushed, mut waiting) = (SlotSet::new(), Vec::new());
+        let mut flushed = SlotSet::new();
+        let mut waiting = Vec::new();
         let is_whole = shared.is_whole();
         for slots in shared.store.by_shard(slots) {
             let floors = self.raise_floors(db, &slots, is_whole, &mut flushed);
@@ -122,8 +125,10 @@ impl Cache {
         is_whole: bool,
         flushed: &mut SlotSet,
     ) -> Vec<(Slot, Awaited)> {
-        let (shared, wall) = (&self.shared, self.shared.clock.wall());
-        let (mut to_drive, mut waiting) = (ToDrive::new(), Vec::new());
+        let shared = &self.shared;
+        let wall = self.shared.clock.wall();
+        let mut to_drive = ToDrive::new();
+        let mut waiting = Vec::new();
         let Some(first) = slots.first() else { return waiting };
         let mut shard = shared.store.lock(*first);
         // Load the view under the lock, as every write does.
@@ -138,7 +143,8 @@ impl Cache {
                 flushed.insert(slot);
                 continue;
             }
-            let (term, newest) = (header.copy.term(), header.newest_term());
+            let term = header.copy.term();
+            let newest = header.newest_term();
             let clock = shard.clock_mut().tick(wall, 0);
             let origin = shared.options.me.tag();
             let version = Version { term: term.counter.max(newest), clock, origin };

@@ -64,7 +64,7 @@ pub(in crate::cluster) enum End {
 pub(in crate::cluster) enum Effect {
     /// It only reads.
     Reads,
-    /// It writes. Neither its reply nor what it leaves depends on what was there before.
+    /// It writes. Neither its reply nor the new value depends on the old value.
     Overwrites,
     /// It writes, and depends on the old value.
     Changes,
@@ -485,9 +485,11 @@ mod tests {
     fn a_command_has_its_turn_when_all_before_it_on_the_slot_are_over() {
         let turns = Arc::new(Turns::default());
         assert_eq!(turns.before(slot(1)), Before::Nothing);
-        let (first, other) = (turns.join(slot(1), None), turns.join(slot(2), None));
+        let first = turns.join(slot(1), None);
+        let other = turns.join(slot(2), None);
         assert_eq!(turns.before(slot(1)), Before::Held);
-        let (second, third) = (turns.join(slot(1), None), turns.join(slot(1), None));
+        let second = turns.join(slot(1), None);
+        let third = turns.join(slot(1), None);
         assert_eq!([&first, &second, &third, &other].map(may), [Some(GO), None, None, Some(GO)]);
         // The second is dropped before the first has finished: the third waits for both.
         over(second, End::NotRun);
@@ -531,7 +533,8 @@ mod tests {
     fn a_command_does_not_run_behind_one_that_followed_it() {
         for end in [End::Served, End::Read, End::Unknown] {
             let turns = Arc::new(Turns::default());
-            let (lost, behind) = (turns.join(slot(1), Some(TO)), turns.join(slot(1), Some(TO)));
+            let lost = turns.join(slot(1), Some(TO));
+            let behind = turns.join(slot(1), Some(TO));
             assert_eq!(may(&lost), None);
             over(behind, end);
             assert_eq!(may(&lost), Some(May::Overtaken));
@@ -543,7 +546,8 @@ mod tests {
     #[test]
     fn a_command_does_not_run_behind_one_that_waits_to_be_sent_again() {
         let turns = Arc::new(Turns::default());
-        let (lost, behind) = (turns.join(slot(1), Some(TO)), turns.join(slot(1), Some(TO)));
+        let lost = turns.join(slot(1), Some(TO));
+        let behind = turns.join(slot(1), Some(TO));
         assert_eq!(may(&lost), None);
         assert_eq!(may_as(&behind, Effect::Overwrites, false), None);
         assert_eq!(may_as(&lost, Effect::Reads, false), Some(GO), "nobody executed the other one");
@@ -557,7 +561,8 @@ mod tests {
     #[test]
     fn nothing_is_sent_behind_a_command_that_is_to_be_sent_again() {
         let turns = Arc::new(Turns::default());
-        let (lost, refused) = (turns.join(slot(1), Some(TO)), turns.join(slot(1), Some(TO)));
+        let lost = turns.join(slot(1), Some(TO));
+        let refused = turns.join(slot(1), Some(TO));
         assert_eq!(may(&lost), None);
         assert_eq!(turns.before(slot(1)), Before::Held);
         over(refused, End::NotRun);

@@ -76,7 +76,8 @@ impl Cache {
 
     /// Sends a command to all other nodes. Returns the calls to those that are responsive.
     fn ask_all(&self, command: &ChannelCommand<'_, '_>) -> Vec<(NodeId, Call)> {
-        let (shared, view) = (&self.shared, self.view());
+        let shared = &self.shared;
+        let view = self.view();
         if view.is_alone() {
             return Vec::new();
         }
@@ -130,7 +131,8 @@ impl Shared {
     pub(in crate::cluster) fn serve_channels(&self, request: &Request<'_>) -> Bytes {
         let command = &match request {
             Request::Publish { kind, channel, message } => {
-                let (channel, message) = (channel.0, message.0);
+                let channel = channel.0;
+                let message = message.0;
                 ChannelCommand::Publish { kind: *kind, channel, message }
             }
             Request::ChannelNames { kind, pattern } => {

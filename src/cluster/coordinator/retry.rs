@@ -28,8 +28,10 @@ use super::call::{error_reply, proto_of};
 use super::ordering::{Effect, End, May, Turn};
 use super::route::Target;
 
-/// The first pause before a command is tried again, and the longest.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
+/// The pause before the first retry. It doubles with each further one.
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+/// The longest pause between retries.
+const BACKOFF_MAX: Duration = Duration::from_millis(100);
 
 /// The error for a command that must not run after a later command of its connection.
 const OVERTAKEN: &str =
@@ -109,7 +111,8 @@ impl Cache {
         run: Run<'_>,
         take_turn: impl FnOnce(usize) -> Turn,
     ) -> Pursuit {
-        let (slot, proto) = (run.slot, proto_of(&run));
+        let slot = run.slot;
+        let proto = proto_of(&run);
         let repeatable = is_repeatable(row, &run.args) || Rule::RepeatOnlyHarmless.is_broken();
         let effect = match (row.is_write(), repeatable) {
             (false, _) => Effect::Reads,
@@ -138,7 +141,7 @@ impl Cache {
             transfer: transfer_time(bytes),
             patience,
             deadline: self.shared.clock.now() + patience,
-            pause: PAUSES.0,
+            pause: BACKOFF_MIN,
         }
     }
 }
@@ -217,8 +220,8 @@ impl Pursuit {
     /// Waits for the response of a command that waits for a lock at another node.
     async fn collect(&mut self, asked: Target, ticket: u64) -> Tried {
         let Some(node) = asked.node else { return Tried::Elsewhere(None) };
-        let (since, answers) =
-            (self.cache.shared.clock.now(), self.cache.shared.replication.answers_of(node));
+        let since = self.cache.shared.clock.now();
+        let answers = self.cache.shared.replication.answers_of(node);
         let answer = self.cache.collect(node, ticket).await;
         self.note_lock_wait(since);
         self.read_answer(asked, answers, answer)
@@ -380,11 +383,15 @@ impl Pursuit {
 
     // RENAME try_here try_locally
     async fn try_here(&mut self, failover: bool) -> Tried {
-        let (cache, request, mut out) = (self.cache.clone(), self.request.clone(), Vec::new());
+        let cache = self.cache.clone();
+        let request = self.request.clone();
+        let mut out = Vec::new();
         let Some(Request::Run(run)) = Request::decode(&request) else {
             return Tried::Elsewhere(None);
         };
-        let (row, run, now) = (self.row, &Run { failover, term: 0, ..run }, cache.shared.wall());
+        let row = self.row;
+        let run = &Run { failover, term: 0, ..run };
+        let now = cache.shared.wall();
         let mut executed = Executed::Long;
         if !self.is_long {
             executed =
@@ -426,7 +433,7 @@ impl Pursuit {
     async fn wait(&mut self) {
         if !self.is_over() {
             tokio::time::sleep(self.pause).await;
-            self.pause = (self.pause * 2).min(PAUSES.1);
+            self.pause = (self.pause * 2).min(BACKOFF_MAX);
         }
     }
 

@@ -92,7 +92,8 @@ mod tests {
     /// A node without a copy of the slot must not keep sending writes to a primary until it exits.
     #[tokio::test]
     async fn a_stopping_primary_is_passed_over_for_a_replica_in_sync() {
-        let (primary, replica) = (NodeId(1), NodeId(2));
+        let primary = NodeId(1);
+        let replica = NodeId(2);
         for (phase, in_sync, asked) in [
             (Phase::Active, SlotSet::full(), primary),
             (Phase::Paused, SlotSet::new(), primary),

@@ -30,7 +30,9 @@ impl Cache {
         mut run: Run<'_>,
         out: &mut Vec<u8>,
     ) -> Started {
-        let (me, slot, row) = (self.shared.options.me, run.slot, call.row);
+        let me = self.shared.options.me;
+        let slot = run.slot;
+        let row = call.row;
         let before =
             if Rule::Turns.is_broken() { Before::Nothing } else { call.turns.before(slot) };
         let mut target = match before {
@@ -48,7 +50,9 @@ impl Cache {
         }
         if target.node == Some(me) {
             run.failover = target.failover;
-            let (run, now, place) = (&run, call.now, call.place);
+            let run = &run;
+            let now = call.now;
+            let place = call.place;
             match self.execute_locally(Operation { row, run, now, place }, out.into()) {
                 Executed::Done => return Started::Done,
                 Executed::Waiting(awaited) => return Started::Written(awaited),
@@ -69,7 +73,8 @@ impl Cache {
         target: Target,
         before: Before,
     ) -> Started {
-        let (slot, row) = (run.slot, call.row);
+        let slot = run.slot;
+        let row = call.row;
         (run.failover, run.term) = (target.failover, target.term);
         if let Some(place) = self.add_to_bundle(call, &run, target.route()) {
             return Started::Gathered(place);

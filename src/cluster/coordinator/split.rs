@@ -70,7 +70,8 @@ impl Parts {
         // RENAME places positions
         let places: Vec<usize> = keys.map(|(_, place)| *place).collect();
         self.given += places.len();
-        let (first, step) = (usize::from(self.row.keys.first), usize::from(self.row.keys.step));
+        let first = usize::from(self.row.keys.first);
+        let step = usize::from(self.row.keys.step);
         let mut args = Vec::with_capacity(1 + places.len() * step);
         args.push(arg(0));
         for place in &places {
@@ -94,7 +95,8 @@ impl Copied {
 
     /// Returns all arguments.
     pub(in crate::cluster) fn into_args(self) -> Vec<Bytes> {
-        let (bytes, mut start) = (Bytes::from(self.bytes), 0);
+        let bytes = Bytes::from(self.bytes);
+        let mut start = 0;
         self.ends.iter().map(|end| bytes.slice(std::mem::replace(&mut start, *end)..*end)).collect()
     }
 

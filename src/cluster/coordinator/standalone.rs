@@ -21,7 +21,8 @@ impl Cache {
         start: impl FnOnce(&Self, &CommandCall<'_>, &mut Vec<u8>) -> Started,
     ) -> Bytes {
         let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-        let (turns, mut out) = (Arc::default(), Vec::new());
+        let turns = Arc::default();
+        let mut out = Vec::new();
         let alone = CommandCall::alone(row, &args, &turns, self.shared.clock.wall());
         let started = start(self, &CommandCall { db, proto, port, room, ..alone }, &mut out);
         self.finish(started, out, proto).await

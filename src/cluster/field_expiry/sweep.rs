@@ -22,8 +22,10 @@ const STEP: usize = 500;
 const PAUSE: u64 = 1_000;
 /// The interval grows by one millisecond for each this many fields.
 const FIELDS_PER_MILLI: u64 = 10;
-/// Entries and slots that the walk passes in a second.
-const WALKED: [usize; 2] = [5_000, 2_000];
+/// The number of entries after which a round of the background scan ends.
+const ENTRIES_PER_ROUND: usize = 5_000;
+/// The maximum number of slot visits in a round of the background scan.
+const SLOTS_PER_ROUND: usize = 2_000;
 
 /// The result of scanning some fields of a hash.
 // RENAME Looked FieldScan
@@ -47,7 +49,9 @@ impl Cache {
         let now = shared.clock.wall();
         for _ in 0..AT_ONCE {
             let Some(key) = shared.ends.take(now) else { return };
-            let (mut cursor, mut next, mut count) = (0, None, 0_usize);
+            let mut cursor = 0;
+            let mut next = None;
+            let mut count = 0_usize;
             // RENAME looked scan
             while let Some(looked) = look_at_fields(&shared.store, &key, cursor, now) {
                 cursor = looked.cursor;
@@ -83,7 +87,8 @@ impl Cache {
             room: u64::MAX,
             args: Args::Own([&b"hdel"[..], name].into_iter().chain(fields).collect()),
         };
-        let (now, mut out) = (self.shared.clock.wall(), Vec::new());
+        let now = self.shared.clock.wall();
+        let mut out = Vec::new();
         let operation = Operation { row: &DROP_ENDED, run: &run, now, place: None };
         // The acknowledgements are not awaited.
         drop(self.execute_locally(operation, (&mut out).into()));
@@ -94,10 +99,12 @@ impl Shared {
     /// Continues the background scan, and indexes hashes with expiring fields. Returns the next
     /// position.
     fn find_timed_hashes(&self, mut slot: u16, mut from: u64) -> (u16, u64) {
-        let ([mut entries, slots], now) = (WALKED, self.clock.wall());
-        for _ in 0..slots {
+        let mut entries = ENTRIES_PER_ROUND;
+        let now = self.clock.wall();
+        for _ in 0..SLOTS_PER_ROUND {
             let Some(at) = Slot::new(slot).filter(|_| entries > 0) else { break };
-            let (mut found, shard) = (Vec::new(), self.store.lock(at));
+            let mut found = Vec::new();
+            let shard = self.store.lock(at);
             let mut visit = |_, entry: EntryRef<'_>| {
                 entries = entries.saturating_sub(1);
                 if let BodyRef::Collection(Kind::Hash, blocks) = entry.body()

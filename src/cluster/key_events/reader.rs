@@ -64,7 +64,8 @@ impl Cache {
     // RENAME hear poll_all_nodes
     async fn hear(&self) {
         let channels = self.shared.channels();
-        let (mut asked, mut answers) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut asked = BTreeSet::new();
+        let mut answers = FuturesUnordered::new();
         let mut warnings = Seldom::default();
         while channels.want_events() {
             let view = self.view();

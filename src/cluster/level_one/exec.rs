@@ -324,7 +324,8 @@ impl Execution {
         let Some(read) = self.read.as_ref().filter(|_| self.parts.len() > 1) else { return all };
         for tries_left in (0..MOMENT_TRIES_MAX).rev() {
             all.clear();
-            let (mut comparisons, mut room) = (Vec::new(), self.room);
+            let mut comparisons = Vec::new();
+            let mut room = self.room;
             for (place, Part { slot, args, places }) in self.parts.iter().enumerate() {
                 let is_compared = tries_left > 0 && place + 1 < self.parts.len();
                 let keys = read.get(slot).filter(|_| is_compared).map_or(&[][..], Vec::as_slice);
@@ -408,7 +409,8 @@ fn keys_read(commands: &[Queued]) -> Option<KeysBySlot> {
     if commands.iter().filter_map(Queued::row).any(|row| row.is_write() || row.is_wide()) {
         return None;
     }
-    let (mut read, mut left) = (KeysBySlot::new(), MOMENT_KEYS_MAX);
+    let mut read = KeysBySlot::new();
+    let mut left = MOMENT_KEYS_MAX;
     for command in commands {
         let Queued::Command { row, db, args } = command else { continue };
         let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
@@ -455,7 +457,8 @@ mod tests {
     /// Returns the reply of a transaction on two slots. Its first part fails with `error`, and
     /// meanwhile the watched key of its second part changes.
     async fn reply_after(error: &'static str) -> Bytes {
-        let (network, other) = (MemoryNetwork::default(), NodeId(1));
+        let network = MemoryNetwork::default();
+        let other = NodeId(1);
         let cache = cache_beside(node(table(&[(0, Phase::Active), (1, Phase::Active)])), &network);
         let primary = Primary(Mutex::new(vec!["*0\r\n", error, "*-1\r\n"]));
         let _its_peers = network.join(other, Arc::new(primary));

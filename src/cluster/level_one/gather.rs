@@ -45,18 +45,21 @@ impl Cache {
         // All values may arrive before the first is read, so they share the memory limit.
         let room = self.shared.workspace.limit() / names.len().max(1);
         let ask = |name: &[u8]| {
-            let (key, mut args) = (Bytes::copy_from_slice(name), transaction::begin());
+            let key = Bytes::copy_from_slice(name);
+            let mut args = transaction::begin();
             let words = [Bytes::from_static(b"dump"), key.clone()];
             transaction::put(&mut args, Id::Dump.row(), call.db, words.into_iter());
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             // Ordered after the client's earlier commands.
             let one = CommandCall::alone(Id::Exec.row(), &args, call.turns, call.now);
-            let (one, mut out) = (CommandCall { room, ..one }, Vec::new());
+            let one = CommandCall { room, ..one };
+            let mut out = Vec::new();
             let started = self.route_operation(&one, run_of(&one, slot_of(name)), &mut out);
             Asked { key, started, out }
         };
         let asked: Vec<Asked> = names.into_iter().map(ask).collect();
-        let (cache, owned) = (self.clone(), Owned::of(call));
+        let cache = self.clone();
+        let owned = Owned::of(call);
         Some(Started::Waiting(Box::pin(async move { cache.run_gathered(owned, asked).await })))
     }
 

@@ -43,7 +43,8 @@ impl Cache {
         let mut out = Vec::with_capacity(FIRST_ROOM.max(2 * bundle.len()));
         out.resize(HEAD_MAX, 0);
         let mut answering = Answering { out, ..Answering::default() };
-        let (mut runs, mut number) = (parts(bundle).peekable(), 0);
+        let mut runs = parts(bundle).peekable();
+        let mut number = 0;
         let mut next: SmallVec<[Option<(&Row, Run<'_>)>; READ_AHEAD_MAX]> = SmallVec::new();
         let mut places: SmallVec<[Option<KeyPlace>; READ_AHEAD_MAX]> = SmallVec::new();
         let read = |part| Run::read(part).and_then(|run| Some((table::by_wire(run.command)?, run)));

@@ -231,7 +231,8 @@ impl Cache {
         let shared = &self.shared;
         shared.store.balance();
         for _ in 0..UPKEEP_TURNS {
-            let (pins, mut to_drive) = (Pins::default(), ToDrive::new());
+            let pins = Pins::default();
+            let mut to_drive = ToDrive::new();
             let has_more =
                 shared.store.relieve(UPKEEP_STEPS, &pins, &mut shared.notifier(&mut to_drive));
             self.drive(to_drive);
@@ -287,7 +288,8 @@ mod tests {
     /// Runs a command on a slot of this node, and returns the first line of its reply.
     fn run(shared: &Shared, args: &[&[u8]]) -> String {
         let (row, run) = operation(args);
-        let (mut out, now) = (Vec::new(), shared.clock.wall());
+        let mut out = Vec::new();
+        let now = shared.clock.wall();
         let operation = Operation { row, run: &run, now, place: None };
         let executed = shared.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
         assert!(!matches!(executed, Executed::NotPrimary(_)), "it is this node's");
@@ -316,8 +318,8 @@ mod tests {
         while shared.store.excess() <= shared.store.limit() / 50 {
             clock += 1;
             let key = [&[0][..], format!("theirs:{clock}").as_bytes()].concat();
-            let (slot, version) =
-                (crate::ring::slot_of(&key[1..]), Version { clock, ..Version::ZERO });
+            let slot = crate::ring::slot_of(&key[1..]);
+            let version = Version { clock, ..Version::ZERO };
             let body = BodyRef::String(&[7; 300]);
             let record = RecordRef { key: &key, version, expires_at: None, body };
             shared.store.lock(slot).merge(slot, record);
@@ -381,10 +383,12 @@ mod tests {
         }
         let args = Args::Own(args.iter().map(|arg| &**arg).collect());
         let (command, slot) = (Id::Exec.wire(), crate::ring::slot_of(b"k"));
-        let (db, room) = (Db::default(), u64::MAX);
+        let db = Db::default();
+        let room = u64::MAX;
         let run = Run { command, db, resp3: false, failover: false, term: 0, slot, room, args };
         let row = command::table::by_wire(command).expect("it is a command");
-        let (mut out, now) = (Vec::new(), shared.clock.wall());
+        let mut out = Vec::new();
+        let now = shared.clock.wall();
         let operation = Operation { row, run: &run, now, place: None };
         let executed = shared.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
         assert!(matches!(executed, Executed::Done | Executed::Waiting(_)));

@@ -85,7 +85,8 @@ impl Cache {
             Executed::Long => Response::Long,
             Executed::Locked => return None,
             Executed::Waiting(awaited) => {
-                let (cache, proto) = (self.clone(), proto_of(run));
+                let cache = self.clone();
+                let proto = proto_of(run);
                 let deadline = cache.shared.clock.now() + awaited.patience();
                 return Some(Served::Later(Box::pin(async move {
                     awaited.decided(|| cache.shared.clock.now() >= deadline).await;

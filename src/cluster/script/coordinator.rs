@@ -42,7 +42,8 @@ impl Cache {
             return self.start_text(call, &text, start, out);
         }
         // The script may have been loaded before this node joined.
-        let (cache, owned) = (self.clone(), Owned::of(call));
+        let cache = self.clone();
+        let owned = Owned::of(call);
         Started::Waiting(Box::pin(async move {
             let Some(text) = cache.find_text(sha).await else {
                 return error_reply(owned.proto, errors::NOSCRIPT);
@@ -99,7 +100,8 @@ impl Cache {
         if call.port != Port::Client || is_settled {
             return started;
         }
-        let (cache, mut owned) = (self.clone(), Owned::of(call));
+        let cache = self.clone();
+        let mut owned = Owned::of(call);
         if let Some(place) = owned.args.get_mut(1) {
             *place = Bytes::copy_from_slice(text);
         }
@@ -153,7 +155,8 @@ impl Cache {
                         return Started::Done;
                     }
                     Ok(None) | Err(_) => {
-                        let (cache, owned) = (self.clone(), Owned::of(&call));
+                        let cache = self.clone();
+                        let owned = Owned::of(&call);
                         return Started::Waiting(Box::pin(async move {
                             cache.run_without_keys(owned).await
                         }));
@@ -173,7 +176,8 @@ impl Cache {
         let result = self.run_on_thread(call.row, &run, Scope::NoKeys).await;
         match result.ok().and_then(|result| self.end_without_keys(result, call.proto)) {
             Some(Ok(slot)) => {
-                let (call, mut out) = (owned.call(&args, &self.shared), Vec::new());
+                let call = owned.call(&args, &self.shared);
+                let mut out = Vec::new();
                 let started = self.route_operation(&call, run_of(&call, slot), &mut out);
                 self.finish(started, out, call.proto).await
             }

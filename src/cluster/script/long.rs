@@ -17,7 +17,8 @@ use super::{Counted, OTHERS_RUN};
 impl Cache {
     /// Runs a slow or conflicting script. It ends within [`ClusterState::transaction_timeout`].
     pub(in crate::cluster) async fn run_long_script(&self, run: &Run<'_>) -> (Executed, Vec<u8>) {
-        let (shared, mut out) = (&self.shared, Vec::new());
+        let shared = &self.shared;
+        let mut out = Vec::new();
         let Some(row) = table::by_wire(run.command) else {
             return (Executed::NotPrimary(None), out);
         };
@@ -42,7 +43,8 @@ impl Cache {
         run: &Run<'_>,
         scope: Scope,
     ) -> Result<RunResult, Executed> {
-        let (shared, scripts) = (&self.shared, &self.shared.scripts);
+        let shared = &self.shared;
+        let scripts = &self.shared.scripts;
         if scripts.waiting.load(Ordering::Relaxed) >= SCRIPTS_WAITING_MAX {
             return Err(Executed::Crowded);
         }

@@ -129,7 +129,8 @@ impl Cache {
     pub(in crate::cluster) fn publish(&self, messages: Vec<Message>) {
         for Message { row, args } in messages {
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-            let (turns, now) = (&Arc::default(), self.shared.clock.wall());
+            let turns = &Arc::default();
+            let now = self.shared.clock.wall();
             let alone = CommandCall::alone(row, &args, turns, now);
             let call = CommandCall { room: 64, ..alone };
             if let Started::Waiting(answers) = self.start_at_all(&call, &mut Vec::new()) {

@@ -152,7 +152,8 @@ impl Cache {
     ) -> Result<Vec<Vec<u8>>, String> {
         let asked = NamesAsked { look_at: KEYS_LOOKED_AT, pattern: Raw(pattern), kind: None };
         let mut walk = Walk::new(self, db, port, SlotSet::full());
-        let (mut found, mut steps) = (Vec::new(), MATCH_STEP);
+        let mut found = Vec::new();
+        let mut steps = MATCH_STEP;
         while !walk.left.is_empty() {
             let pages = walk.round(Some(asked)).await?;
             for name in pages.into_iter().flat_map(|page| page.names) {
@@ -264,7 +265,8 @@ impl<'a> Walk<'a> {
             left.intersect_with(&cache.shared.own_report().primary);
         }
         let deadline = cache.shared.clock.now() + cache.shared.options.op_timeout;
-        let (begun, refused) = (BTreeMap::new(), SlotSet::new());
+        let begun = BTreeMap::new();
+        let refused = SlotSet::new();
         Self { cache, port, db, left, begun, refused, tries: 0, deadline }
     }
 
@@ -320,7 +322,8 @@ impl<'a> Walk<'a> {
     /// Requests a page from every node, and tries each member of the replica set for refused slots.
     /// Does not wait for a takeover of slots that no node serves.
     async fn try_all(&mut self, names: Option<NamesAsked<'_>>) -> Vec<Page> {
-        let (mut pages, mut slots) = (Vec::new(), self.left.clone());
+        let mut pages = Vec::new();
+        let mut slots = self.left.clone();
         loop {
             pages.extend(self.ask(&slots, names).await.0);
             slots = self.refused.clone();
@@ -335,7 +338,8 @@ impl<'a> Walk<'a> {
     // RENAME ask request_pages
     async fn ask(&mut self, slots: &SlotSet, names: Option<NamesAsked<'_>>) -> (Vec<Page>, bool) {
         let shared = &self.cache.shared;
-        let (me, budget) = (shared.options.me, shared.options.call_timeout);
+        let me = shared.options.me;
+        let budget = shared.options.call_timeout;
         let routes = self.routes(slots);
         let nodes = u32::try_from(routes.len()).unwrap_or(u32::MAX).max(1);
         // Keys are spread unevenly, so allow each node more than its average share.

@@ -70,7 +70,8 @@ struct ScanPosition {
 impl Shared {
     /// Answers a peer's request for keys.
     pub(in crate::cluster) fn serve_keys(self: &Arc<Self>, request: &[u8]) -> Served {
-        let (shared, request) = (Arc::clone(self), Bytes::copy_from_slice(request));
+        let shared = Arc::clone(self);
+        let request = Bytes::copy_from_slice(request);
         Served::Later(Box::pin(async move {
             let Some(Request::Keys(asked)) = Request::decode(&request) else {
                 return Response::Unsupported.encode();
@@ -84,7 +85,8 @@ impl Shared {
     /// Returns the next page of the requested keys.
     // RENAME asked request
     pub(super) async fn keys_page(&self, asked: &KeysAsked<'_>) -> Page {
-        let (now, end) = (self.clock.wall(), self.clock.now() + PAGE_TIME);
+        let now = self.clock.wall();
+        let end = self.clock.now() + PAGE_TIME;
         let (mut page, with_keys) = self.count(asked);
         let Some(names) = asked.names else { return page };
         page.count = 0;
@@ -121,7 +123,8 @@ impl Shared {
     /// because the cost does not depend on the number of keys.
     // RENAME asked request
     fn count(&self, asked: &KeysAsked<'_>) -> (Page, SlotSet) {
-        let (mut page, mut with_keys) = (Page::default(), SlotSet::new());
+        let mut page = Page::default();
+        let mut with_keys = SlotSet::new();
         for slots in self.store.by_shard(&asked.slots) {
             let Some(first) = slots.first() else { continue };
             let shard = self.store.lock(*first);
@@ -167,7 +170,8 @@ fn look(
     }
     let left = u64::from(look_at).saturating_sub(page.count);
     let limit = usize::try_from(left).unwrap_or(usize::MAX).min(ENTRIES_AT_ONCE);
-    let (mut last, mut full_at) = (from, None);
+    let mut last = from;
+    let mut full_at = None;
     let next = shard.scan(slot, from, limit, &mut |hash, entry| {
         if full_at.is_none() && page.is_full() && Cursor::tells_apart(last, hash) {
             full_at = Some(hash);

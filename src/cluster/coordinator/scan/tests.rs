@@ -51,7 +51,8 @@ impl World {
         let world = Self { network, caches, names: names.map(String::into_bytes).collect() };
         world.make_primary(|_| 0);
         for name in &world.names {
-            let (slot, key) = (slot_of(name), Key::new(Db::default(), name));
+            let slot = slot_of(name);
+            let key = Key::new(Db::default(), name);
             for member in world.members_of(slot) {
                 put(member, slot, key.stored(), Version { term: 1, clock: 5, origin: 1 });
             }
@@ -79,7 +80,8 @@ impl World {
 
     /// Asserts that `DBSIZE`, `KEYS` and `RANDOMKEY` at one node find the expected keys.
     async fn assert_found_at(&self, cache: &Cache) {
-        let (db, port) = (Db::default(), Port::Client);
+        let db = Db::default();
+        let port = Port::Client;
         assert_eq!(cache.size(db, port).await, Ok(self.names.len() as u64));
         let mut found = cache.all_keys(db, b"*", port, usize::MAX).await.unwrap();
         found.sort_unstable();
@@ -113,7 +115,8 @@ async fn every_key_is_found_once_at_every_node() {
     let world = World::new(some_names());
     for cache in &world.caches {
         world.assert_found_at(cache).await;
-        let (mut cursor, mut found) = (0, Vec::new());
+        let mut cursor = 0;
+        let mut found = Vec::new();
         loop {
             let (next, names) = step(cache, cursor, 7).await;
             found.extend(names);
@@ -133,7 +136,9 @@ async fn every_key_is_found_once_at_every_node() {
 #[tokio::test(start_paused = true)]
 async fn an_empty_cluster_is_walked_in_one_step() {
     let world = World::new(std::iter::empty());
-    let (cache, db, port) = (&world.caches[0], Db::default(), Port::Client);
+    let cache = &world.caches[0];
+    let db = Db::default();
+    let port = Port::Client;
     assert_eq!(step(cache, 0, 10).await, (0, Vec::new()));
     assert_eq!(cache.all_keys(db, b"*", port, usize::MAX).await, Ok(Vec::new()));
     assert_eq!(cache.random_key(db, port).await, Ok(None));
@@ -171,7 +176,9 @@ async fn a_replica_answers_while_a_slot_has_no_primary_or_a_dead_one() {
 #[tokio::test(start_paused = true)]
 async fn a_scan_misses_nothing_while_slots_change_hands() {
     let world = World::new(some_names());
-    let (mut cursor, mut found, mut steps) = (0, BTreeSet::new(), 0);
+    let mut cursor = 0;
+    let mut found = BTreeSet::new();
+    let mut steps = 0;
     loop {
         let (next, names) = step(&world.caches[steps % 3], cursor, 20).await;
         found.extend(names);
@@ -186,7 +193,8 @@ async fn a_scan_misses_nothing_while_slots_change_hands() {
 
 /// Returns a future's output, and how often it was polled.
 async fn polled<T>(work: impl Future<Output = T>) -> (T, usize) {
-    let (mut work, mut polls) = (pin!(work), 0);
+    let mut work = pin!(work);
+    let mut polls = 0;
     let done = poll_fn(|context| {
         polls += 1;
         work.as_mut().poll(context)
@@ -201,7 +209,9 @@ async fn other_work_has_its_turn_while_keys_are_walked_and_compared() {
     let world = World::new((0..4_000).map(|number| format!("{{tag}}:{number}")));
     let member = world.members_of(slot_of(b"tag"))[0];
     let names = Some(NamesAsked { look_at: u32::MAX, pattern: Raw(b"none*"), kind: None });
-    let (db, slots, begun) = (Db::default(), SlotSet::full(), BTreeMap::new());
+    let db = Db::default();
+    let slots = SlotSet::full();
+    let begun = BTreeMap::new();
     let asked = KeysAsked { db, slots, begun, failover: false, names };
     let (page, polls) = polled(member.keys_page(&asked)).await;
     assert!(page.count == 4_000 && page.names.is_empty() && page.next.is_none());

@@ -104,7 +104,8 @@ impl<'a> SlotKeyspace<'a> {
         operation: Operation<'a, '_>,
     ) -> Self {
         let Operation { run, now, place, .. } = operation;
-        let (db, command) = (run.db, operation.row.id);
+        let db = run.db;
+        let command = operation.row.id;
         Self { known: place, db, command, ..Self::of_slot(shared, shard, run.slot, now) }
     }
 
@@ -268,7 +269,8 @@ impl<'a> SlotKeyspace<'a> {
             return;
         }
         self.note_ended(name);
-        let (place, stamp) = (self.place(name), self.stamp());
+        let place = self.place(name);
+        let stamp = self.stamp();
         // The memory reserved before the command covers this write. A command that is never refused
         // for lack of memory (a delete, a new expiry) may briefly exceed the limit.
         let make_room = |shard: &mut Shard, need| {
@@ -283,8 +285,8 @@ impl<'a> SlotKeyspace<'a> {
     /// tells when the ledger last changed.
     pub(in crate::cluster) fn write_ledger(&mut self, ledger: Option<&[u8]>) {
         self.db = Db::default();
-        let (place, body) =
-            (KeyPlace::of_ledger(self.slot), ledger.map_or(BodyRef::Tombstone, BodyRef::String));
+        let place = KeyPlace::of_ledger(self.slot);
+        let body = ledger.map_or(BodyRef::Tombstone, BodyRef::String);
         let reserve = |shard: &mut Shard, need| {
             let _may_pass_the_limit = shard.reserve(need);
         };
@@ -297,7 +299,10 @@ impl<'a> SlotKeyspace<'a> {
     /// Returns a function that stamps a write with a version above every known version of the key
     /// and the slot.
     fn stamp(&self) -> impl FnOnce(&mut Shard, Version) -> Version + use<> {
-        let (slot, db, now, own) = (self.slot, self.db, self.now, self.term);
+        let slot = self.slot;
+        let db = self.db;
+        let now = self.now;
+        let own = self.term;
         let origin = self.shared.options.me.tag();
         move |shard, stored| {
             let header = shard.header(slot);
