@@ -1,4 +1,5 @@
-//! What `deploy/docker` says agrees with the program and with itself; `tests/docker/run` tries it.
+//! The files in `deploy/docker` agree with the program and with each other. `tests/docker/run` runs
+//! them.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot read its files has failed")]
 
@@ -32,8 +33,8 @@ fn texts(list: &Value) -> Vec<&str> {
     list.as_sequence().into_iter().flatten().map(|text| text.as_str().unwrap()).collect()
 }
 
-fn named<'a>(compose: &'a Value, what: &str) -> BTreeMap<&'a str, &'a Value> {
-    let entries = compose[what].as_mapping().unwrap().iter();
+fn named<'a>(compose: &'a Value, section: &str) -> BTreeMap<&'a str, &'a Value> {
+    let entries = compose[section].as_mapping().unwrap().iter();
     entries.map(|(name, value)| (name.as_str().unwrap(), value)).collect()
 }
 
@@ -43,13 +44,14 @@ fn nodes(compose: &Value) -> BTreeMap<&str, &Value> {
     services
 }
 
-/// The words after an instruction of the Dockerfile, each line of it by itself.
+/// Returns the arguments of each Dockerfile line that starts with `instruction`.
 fn instructions<'a>(dockerfile: &'a str, instruction: &str) -> Vec<&'a str> {
     let rest = |line: &'a str| Some(line.strip_prefix(instruction)?.trim());
     dockerfile.lines().filter_map(rest).collect()
 }
 
-/// The settings of a container: the image's variables and those of compose.yaml, and the secrets.
+/// Loads a container's settings from the variables of the image and of compose.yaml, and from its
+/// secrets.
 fn settings(of_compose: &Value) -> Config {
     let dockerfile = read("Dockerfile");
     let image = instructions(&dockerfile, "ENV ");
@@ -76,7 +78,7 @@ fn settings(of_compose: &Value) -> Config {
 }
 
 #[test]
-fn the_variables_of_a_container_are_good_settings() {
+fn container_variables_are_valid_settings() {
     let compose = compose();
     let nodes = nodes(&compose);
     assert_eq!(nodes.keys().copied().collect::<Vec<_>>(), ["node1", "node2", "node3"]);
@@ -97,14 +99,14 @@ fn the_variables_of_a_container_are_good_settings() {
         let data = instructions(&dockerfile, "VOLUME ")[0];
         assert_eq!(config.node.data_dir, Path::new(data));
         assert_eq!(texts(&node["volumes"]), [format!("{name}:{data}")]);
-        let patience = node["stop_grace_period"].as_str().unwrap().strip_suffix('s').unwrap();
+        let grace = node["stop_grace_period"].as_str().unwrap().strip_suffix('s').unwrap();
         let leaving = config.cluster.leave_timeout.as_secs();
-        assert!(patience.parse::<u64>().unwrap() > leaving, "{patience} s, {leaving} s");
+        assert!(grace.parse::<u64>().unwrap() > leaving, "{grace} s, {leaving} s");
     }
 }
 
 #[test]
-fn compose_names_what_exists() {
+fn compose_references_exist() {
     let compose = compose();
     let volumes = named(&compose, "volumes");
     let secrets = named(&compose, "secrets");
@@ -151,7 +153,7 @@ fn prometheus_scrapes_the_nodes_of_compose() {
         let host = url.strip_prefix("http://").unwrap().strip_suffix(":9400/v1/sd").unwrap();
         assert!(nodes(&compose).contains_key(host), "{url}");
     }
-    // The alerts are about this job.
+    // The alert rules refer to this job.
     let rules = fs::read_to_string(folder().join("../prometheus/rules.yml")).unwrap();
     assert!(rules.contains(&format!("up{{job=\"{}\"}}", job["job_name"].as_str().unwrap())));
     let together = tempfile::tempdir().unwrap();

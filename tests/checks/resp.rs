@@ -1,4 +1,4 @@
-//! Raw bytes in, raw bytes out, against one node's front end on a port of its own.
+//! Byte-level protocol tests against one node's client front end.
 
 #![expect(clippy::unwrap_used, reason = "a test ends where something is amiss")]
 
@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use crate::memory_backend::{FrontEnd, settings};
 
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 struct Connection {
     stream: TcpStream,
@@ -31,7 +31,7 @@ impl Connection {
         self.stream.write_all(bytes).await.unwrap();
     }
 
-    /// The next reply; `None` when the other side closes.
+    /// Returns the next reply, or `None` if the node closes the connection.
     async fn reply(&mut self) -> Option<Reply> {
         loop {
             if let Some((reply, length)) = Reply::decode(&self.buf).unwrap() {
@@ -39,14 +39,14 @@ impl Connection {
                 return Some(reply);
             }
             let read = self.stream.read_buf(&mut self.buf);
-            match tokio::time::timeout(PATIENCE, read).await.unwrap() {
+            match tokio::time::timeout(TIMEOUT, read).await.unwrap() {
                 Ok(0) | Err(_) => return None,
                 Ok(_) => {}
             }
         }
     }
 
-    /// Sends an inline request and gives its reply in short: text as it is, numbers as digits.
+    /// Sends an inline request and returns its reply as compact text.
     async fn ask(&mut self, line: &str) -> String {
         self.send(format!("{line}\r\n").as_bytes()).await;
         self.reply().await.map_or_else(|| "(closed)".to_owned(), |reply| short(&reply))
@@ -86,7 +86,7 @@ fn bulk_request(args: &[&[u8]]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn replies_keep_their_order_though_some_come_late() {
+async fn replies_keep_their_order_when_some_are_delayed() {
     let node = FrontEnd::start(settings(), None);
     let mut client = Connection::open(node.address(Port::Client)).await;
     client
@@ -105,7 +105,7 @@ async fn replies_keep_their_order_though_some_come_late() {
 }
 
 #[tokio::test]
-async fn a_large_write_is_waited_for_by_commands_on_its_slot() {
+async fn commands_wait_for_a_large_write_to_their_slot() {
     let node = FrontEnd::start(settings(), None);
     let mut client = Connection::open(node.address(Port::Client)).await;
     let large = vec![b'x'; 100_000];
@@ -143,7 +143,7 @@ async fn a_connection_chooses_its_protocol_and_database() {
 }
 
 #[tokio::test]
-async fn nothing_is_done_before_the_password_is_given() {
+async fn commands_are_refused_before_authentication() {
     let node = FrontEnd::start(settings(), Some("secret\n"));
     let mut client = Connection::open(node.address(Port::Client)).await;
     let noauth = "-NOAUTH Authentication required.";
@@ -168,8 +168,9 @@ async fn nothing_is_done_before_the_password_is_given() {
     node.stop().await;
 }
 
-/// A connection after the node stood still: the first ones may have waited during the stop.
-async fn open_anew(node: &FrontEnd) -> Connection {
+/// Connects after a stall. Retries, because the node may reject the first connections as having
+/// waited through the stall.
+async fn reconnect(node: &FrontEnd) -> Connection {
     for attempt in 1.. {
         let mut client = Connection::open(node.address(Port::Client)).await;
         if client.ask("ping").await == "PONG" {
@@ -180,10 +181,10 @@ async fn open_anew(node: &FrontEnd) -> Connection {
     unreachable!("it is taken, or it fails")
 }
 
-/// A node that stood still took a write from its socket that its client had given up long before:
-/// it came after another that had been acknowledged elsewhere meanwhile.
+/// The client may have given up on a write that waited in the socket during a stall. Running it
+/// could overwrite a newer write that another node has acknowledged meanwhile.
 #[tokio::test]
-async fn what_was_sent_before_the_node_stood_still_is_not_executed() {
+async fn requests_sent_before_a_stall_are_not_executed() {
     let node = FrontEnd::start(settings(), None);
     let mut client = Connection::open(node.address(Port::Client)).await;
     assert_eq!(client.ask("set k 1").await, "OK");
@@ -192,21 +193,21 @@ async fn what_was_sent_before_the_node_stood_still_is_not_executed() {
     let reply = client.reply().await.as_ref().map(short).unwrap();
     assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
     assert_eq!(client.reply().await, None);
-    let mut client = open_anew(&node).await;
+    let mut client = reconnect(&node).await;
     assert_eq!(client.ask("get k").await, "1");
-    // The last one waits for those before it, during which the node stands still.
+    // The last command waits for the earlier ones, and the node stalls during that wait.
     client.send(b"get late:50:k\r\nget stop\r\nflushall\r\n").await;
     let mut replies = Vec::new();
     while let Some(reply) = client.reply().await {
         replies.push(short(&reply));
     }
     assert!(replies.len() == 3 && replies[2].starts_with("-TRYAGAIN"), "{replies:?}");
-    assert_eq!(open_anew(&node).await.ask("get k").await, "1");
+    assert_eq!(reconnect(&node).await.ask("get k").await, "1");
     node.stop().await;
 }
 
 #[tokio::test]
-async fn garbage_is_answered_and_closed_and_others_go_on() {
+async fn a_protocol_error_closes_only_its_own_connection() {
     let node = FrontEnd::start(settings(), None);
     let mut other = Connection::open(node.address(Port::Client)).await;
     for (garbage, answer) in [
@@ -252,7 +253,7 @@ async fn a_value_that_comes_byte_by_byte_is_one_request() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_holds_up_no_other() {
+async fn a_client_that_does_not_read_blocks_no_other() {
     let limits = ClientConfig { output_buffer_limit: ByteSize(1 << 20), ..settings() };
     let node = FrontEnd::start(limits, None);
     let mut other = Connection::open(node.address(Port::Client)).await;
@@ -272,7 +273,7 @@ async fn a_client_that_does_not_read_holds_up_no_other() {
 }
 
 #[tokio::test]
-async fn connections_beyond_the_limit_are_told_so() {
+async fn connections_beyond_the_limit_get_an_error() {
     let node = FrontEnd::start(ClientConfig { max_clients: 1, ..settings() }, None);
     let mut first = Connection::open(node.address(Port::Client)).await;
     assert_eq!(first.ask("ping").await, "PONG");
@@ -283,9 +284,9 @@ async fn connections_beyond_the_limit_are_told_so() {
     node.stop().await;
 }
 
-/// Two thousand connections that said nothing kept every client with the password out, for good.
+/// Silent connections must not lock out clients that know the password.
 #[tokio::test]
-async fn who_proves_nothing_gives_way() {
+async fn unauthenticated_connections_are_evicted_at_the_limit() {
     let settings = ClientConfig { max_clients: 10, ..settings() };
     let node = FrontEnd::start(settings, Some("secret\n"));
     let address = node.address(Port::Client);
@@ -307,9 +308,9 @@ async fn who_proves_nothing_gives_way() {
     node.stop().await;
 }
 
-/// A client that was still sending had a reset in the place of the reason.
+/// A client that is still sending must receive the error instead of a connection reset.
 #[tokio::test]
-async fn a_value_that_is_too_large_is_refused_in_words() {
+async fn an_oversized_value_gets_an_error_reply() {
     let settings = ClientConfig { max_value_size: ByteSize(1 << 20), ..settings() };
     let node = FrontEnd::start(settings, None);
     let mut client = Connection::open(node.address(Port::Client)).await;
@@ -321,7 +322,7 @@ async fn a_value_that_is_too_large_is_refused_in_words() {
 }
 
 #[tokio::test]
-async fn who_guesses_passwords_is_slowed_down_and_nobody_else() {
+async fn only_the_password_guesser_is_throttled() {
     let node = FrontEnd::start(settings(), Some("secret\n"));
     let address = node.address(Port::Client);
     let mut guesser = Connection::open(address).await;
@@ -346,7 +347,7 @@ async fn an_idle_connection_is_closed() {
     let settings = ClientConfig { idle_timeout: Duration::from_millis(50), ..settings() };
     let node = FrontEnd::start(settings, None);
     // On a busy machine a connection may be idle for too long before its first command.
-    let served = tokio::time::timeout(PATIENCE, async {
+    let served = tokio::time::timeout(TIMEOUT, async {
         loop {
             let mut client = Connection::open(node.address(Port::Client)).await;
             match client.ask("ping").await.as_str() {
@@ -419,14 +420,14 @@ async fn commands_wait_while_the_clients_pause() {
 }
 
 #[tokio::test]
-async fn the_cluster_is_told_in_the_words_of_redis() {
+async fn cluster_commands_reply_in_the_redis_format() {
     let node = FrontEnd::start(settings(), None);
     let mut client = Connection::open(node.address(Port::Cluster)).await;
     let id = |number: u128| chickadee::types::NodeId(number).to_redis_hex();
     let slots = client.ask("cluster slots").await;
     let (one, two) =
         (format!("[127.0.0.1 7001 {} []]", id(1)), format!("[127.0.0.1 7002 {} []]", id(2)));
-    // Every master is met as one before it is as a replica.
+    // Every node appears as a master before it appears as a replica.
     let expected =
         format!("[[0 99 {one}] [8192 12287 {two}] [100 8191 {one}] [12288 16383 {two} {one}]]");
     assert_eq!(slots, expected);

@@ -1,5 +1,4 @@
-//! Nodes of two releases in one cluster: they work together where there is a protocol that both
-//! know.
+//! Nodes of two releases work together in one cluster if they share a protocol version.
 
 use std::error::Error;
 use std::path::Path;
@@ -14,15 +13,15 @@ use chickadee::rng::Randomness;
 use chickadee::{Config, Node, Seams};
 
 const KEYS: usize = 200;
-/// How long anything may take.
-const PATIENCE: Duration = Duration::from_mins(1);
+/// The timeout of every wait.
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 const OLD: Protocols = Protocols { oldest: 1, newest: 1 };
 const BOTH: Protocols = Protocols { oldest: 1, newest: 2 };
 const NEW: Protocols = Protocols { oldest: 2, newest: 2 };
 const OTHER: Protocols = Protocols { oldest: 3, newest: 3 };
 
-/// A node of a release that speaks these protocols.
+/// Starts a node that supports the given protocol versions.
 async fn started(
     name: &str,
     folder: &Path,
@@ -62,7 +61,7 @@ async fn until(holds: impl Fn() -> bool) -> Result<(), Box<dyn Error>> {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    Ok(tokio::time::timeout(PATIENCE, held).await?)
+    Ok(tokio::time::timeout(TIMEOUT, held).await?)
 }
 
 fn seed(node: &Node) -> Vec<String> {
@@ -71,12 +70,12 @@ fn seed(node: &Node) -> Vec<String> {
 
 async fn ready(nodes: &[Node]) -> Result<(), Box<dyn Error>> {
     for node in nodes {
-        tokio::time::timeout(PATIENCE, node.ready()).await??;
+        tokio::time::timeout(TIMEOUT, node.ready()).await??;
     }
     Ok(())
 }
 
-/// Every node finds every key, and counts what all have counted.
+/// Checks that every node finds every key and increments the shared counter.
 async fn serve(nodes: &[Node], counted: &mut i64) -> Result<(), Box<dyn Error>> {
     for node in nodes {
         for key in 0..KEYS {
@@ -103,7 +102,7 @@ async fn a_cluster_goes_from_one_protocol_to_the_next_node_by_node() -> Result<(
     }
     serve(&nodes, &mut counted).await?;
 
-    // Each is stopped, and comes back as one of the next release.
+    // Restart each node as the next release.
     for name in ["ada", "bob", "cyd"] {
         nodes.remove(0).shutdown().await;
         nodes.push(started(name, folder.path(), BOTH, seed(&nodes[0])).await?);
@@ -121,7 +120,7 @@ async fn a_cluster_goes_from_one_protocol_to_the_next_node_by_node() -> Result<(
     ready(&nodes).await?;
     until(|| nodes.iter().all(|node| level(node) == 2)).await?;
 
-    // At the next level, a node that does not know the first any more is one of them.
+    // At the next level, a node that has dropped the first protocol version can join.
     nodes.push(started("dee", folder.path(), NEW, seed(&nodes[0])).await?);
     ready(&nodes).await?;
     serve(&nodes, &mut counted).await?;
@@ -132,13 +131,12 @@ async fn a_cluster_goes_from_one_protocol_to_the_next_node_by_node() -> Result<(
 }
 
 #[tokio::test]
-async fn a_node_without_a_common_protocol_stays_out_and_harms_nobody() -> Result<(), Box<dyn Error>>
-{
+async fn a_node_without_a_common_protocol_is_refused() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
     let mut nodes = vec![started("ada", folder.path(), OLD, Vec::new()).await?];
     nodes.push(started("bob", folder.path(), BOTH, seed(&nodes[0])).await?);
     ready(&nodes).await?;
-    // Told to form a cluster if it finds none.
+    // This node is configured to form a cluster if it finds none.
     let forms = |config: &mut Config| config.cluster.form = true;
     let stranger = started_with("eve", folder.path(), OTHER, seed(&nodes[0]), forms).await?;
     let refused = |node: &Node| {

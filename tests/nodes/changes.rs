@@ -1,5 +1,5 @@
-//! Changes of large strings in clusters of real processes: only the change travels, unless the
-//! replica lacks the value.
+//! Changes to large strings in real clusters: only the change is replicated, unless the replica
+//! lacks the value.
 
 use crate::support::resp::{Reply, bulk, ok};
 use crate::support::{Cluster, Node, wait_for};
@@ -8,13 +8,13 @@ fn key(number: usize) -> String {
     format!("key:{number}")
 }
 
-/// Each of these commands sent the whole value to the replica.
+/// None of these commands may send the whole value to the replica.
 #[test]
-fn only_what_changes_of_a_large_value_is_sent() {
+fn only_the_change_to_a_large_value_is_replicated() {
     let mut cluster = Cluster::started(2, &[]);
     cluster.wait_settled(2);
     let mut client = cluster.client(0);
-    // A node adds up its traffic now and then: only the next sum has everything up to now.
+    // A node updates its traffic metric periodically, so only the next update is complete.
     let next_sum = |node: &Node| {
         let sum = || node.metric("chickadee_quic_bytes_total", "sent");
         let last = sum();
@@ -35,10 +35,10 @@ fn only_what_changes_of_a_large_value_is_sent() {
         assert_eq!(client.run(&["SETRANGE", key, "500000", "middle"]), Reply::Int(1_000_000));
         assert_eq!(client.run(&["APPEND", key, "end"]), Reply::Int(1_000_003));
     }
-    // With what nodes tell each other all the time.
+    // This includes the background traffic between nodes.
     let changes = sent() - before;
     assert!(changes < 500_000.0, "{changes}");
-    // Either node was the replica of some of them.
+    // Each node is the replica of some of the keys.
     cluster.nodes[0].kill();
     value[500_000..500_006].copy_from_slice(b"middle");
     value.extend_from_slice(b"end");
@@ -53,9 +53,9 @@ fn only_what_changes_of_a_large_value_is_sent() {
     }
 }
 
-/// A replica with less memory drops some of its copies, and has nothing that could be changed then.
+/// A replica with less memory evicts some copies, and then has no base to apply a change to.
 #[test]
-fn who_has_not_what_changes_is_sent_all_of_it() {
+fn a_replica_without_the_base_value_gets_the_full_value() {
     let mut cluster = Cluster::new(&["memory.limit=256MiB"]);
     cluster.add(&[]);
     cluster.add(&["memory.limit=16MiB"]);
@@ -68,7 +68,7 @@ fn who_has_not_what_changes_is_sent_all_of_it() {
         assert_eq!(client.run(&[b"SET", key.as_bytes(), &value]), ok());
     }
     for key in &keys {
-        // Where the smaller node is the primary the key may be gone.
+        // The key may have been evicted if the smaller node is its primary.
         let length = client.run(&["APPEND", key, "end"]);
         assert!(matches!(length, Reply::Int(1_000_003 | 3)), "{length:?}");
     }
@@ -83,7 +83,7 @@ fn who_has_not_what_changes_is_sent_all_of_it() {
     }
 }
 
-/// The command is short, but what it changes may be megabytes, which the coordinator waits for.
+/// The command is short, but the coordinator has to wait for work on megabytes of value.
 #[test]
 fn a_large_value_is_changed_through_either_node() {
     let cluster = Cluster::started(2, &[]);

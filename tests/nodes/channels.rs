@@ -10,8 +10,8 @@ fn array(parts: &[&str]) -> Reply {
     Reply::Array(Some(parts.iter().map(|part| bulk(part)).collect()))
 }
 
-/// What `SUBSCRIBE` and its kin answer for a name.
-fn told(word: &str, name: &str, count: i64) -> Reply {
+/// Returns the reply of `SUBSCRIBE` and related commands for one name.
+fn confirmation(word: &str, name: &str, count: i64) -> Reply {
     Reply::Array(Some(vec![bulk(word), bulk(name), Reply::Int(count)]))
 }
 
@@ -24,12 +24,12 @@ fn messages_reach_every_node_in_their_order() {
     let cluster = Cluster::started(3, &[]);
     let mut listeners: Vec<Client> = (0..3).map(|number| cluster.client(number)).collect();
     for listener in &mut listeners {
-        assert_eq!(listener.run(&["SUBSCRIBE", "news"]), told("subscribe", "news", 1));
+        assert_eq!(listener.run(&["SUBSCRIBE", "news"]), confirmation("subscribe", "news", 1));
     }
     let long = "x".repeat(100_000);
     for number in 0..3 {
         let mut publisher = cluster.client(number);
-        // In one write: a long message travels another way than those before and behind it.
+        // Pipelined, because a long message takes a different path than its neighbours.
         let texts: Vec<String> =
             (0..50).map(|n| if n == 20 { format!("{n}{long}") } else { n.to_string() }).collect();
         for text in &texts {
@@ -44,7 +44,7 @@ fn messages_reach_every_node_in_their_order() {
             }
         }
     }
-    // One that is larger than what is written at a time does not hold up those behind it.
+    // A message larger than one socket write does not block the ones after it.
     let larger = "y".repeat(1_000_000);
     let mut publisher = cluster.client(2);
     for text in [&larger, "behind"] {
@@ -53,7 +53,7 @@ fn messages_reach_every_node_in_their_order() {
             assert_eq!(listener.receive().unwrap(), array(&["message", "news", text]));
         }
     }
-    // What was written before a message is found by whoever hears it.
+    // A subscriber that receives a message sees the writes that preceded it.
     let mut publisher = cluster.client(1);
     for number in 0..50 {
         let value = number.to_string();
@@ -65,17 +65,17 @@ fn messages_reach_every_node_in_their_order() {
 }
 
 #[test]
-fn who_listens_is_known_at_every_node() {
+fn subscriptions_are_visible_at_every_node() {
     let cluster = Cluster::started(2, &[]);
     let (mut one, mut other) = (cluster.client(0), cluster.client(1));
     let mut asked = cluster.client(1);
     one.send(&words("SUBSCRIBE a b")).unwrap();
-    assert_eq!(one.receive().unwrap(), told("subscribe", "a", 1));
-    assert_eq!(one.receive().unwrap(), told("subscribe", "b", 2));
-    assert_eq!(one.run(&words("PSUBSCRIBE a*")), told("psubscribe", "a*", 3));
-    assert_eq!(other.run(&words("SUBSCRIBE a")), told("subscribe", "a", 1));
-    assert_eq!(other.run(&words("PSUBSCRIBE a*")), told("psubscribe", "a*", 2));
-    assert_eq!(other.run(&words("SSUBSCRIBE a")), told("ssubscribe", "a", 1));
+    assert_eq!(one.receive().unwrap(), confirmation("subscribe", "a", 1));
+    assert_eq!(one.receive().unwrap(), confirmation("subscribe", "b", 2));
+    assert_eq!(one.run(&words("PSUBSCRIBE a*")), confirmation("psubscribe", "a*", 3));
+    assert_eq!(other.run(&words("SUBSCRIBE a")), confirmation("subscribe", "a", 1));
+    assert_eq!(other.run(&words("PSUBSCRIBE a*")), confirmation("psubscribe", "a*", 2));
+    assert_eq!(other.run(&words("SSUBSCRIBE a")), confirmation("ssubscribe", "a", 1));
     assert_eq!(asked.run(&words("PUBSUB CHANNELS")), array(&["a", "b"]));
     assert_eq!(asked.run(&words("PUBSUB CHANNELS b*")), array(&["b"]));
     let counts = Reply::Array(Some(vec![bulk("a"), Reply::Int(2), bulk("c"), Reply::Int(0)]));
@@ -91,13 +91,13 @@ fn who_listens_is_known_at_every_node() {
     {
         assert_eq!(other.receive().unwrap(), array(expected));
     }
-    // In a transaction a message comes when the writes before it are there.
+    // A transaction's message is delivered after its earlier writes are applied.
     asked.run(&["MULTI"]);
     asked.run(&words("SET k v"));
     asked.run(&words("PUBLISH b done"));
     assert_eq!(asked.run(&["EXEC"]), Reply::Array(Some(vec![ok(), Reply::Int(1)])));
     assert_eq!(one.receive().unwrap(), array(&["message", "b", "done"]));
-    // Who is gone listens no more.
+    // Closed connections lose their subscriptions.
     drop((one, other));
     wait_for("nobody listens", || {
         (asked.run(&words("PUBLISH a 3")) == Reply::Int(0)).then_some(())
@@ -106,7 +106,7 @@ fn who_listens_is_known_at_every_node() {
 }
 
 #[test]
-fn no_message_comes_behind_the_answer_that_a_channel_was_left() {
+fn no_message_follows_the_unsubscribe_reply() {
     let cluster = Cluster::started(1, &[]);
     let (mut listener, mut publisher) = (cluster.client(0), cluster.client(0));
     let is_over = AtomicBool::new(false);
@@ -118,9 +118,9 @@ fn no_message_comes_behind_the_answer_that_a_channel_was_left() {
         });
         let mut heard = 0;
         for _ in 0..500 {
-            assert_eq!(listener.run(&["SUBSCRIBE", "news"]), told("subscribe", "news", 1));
+            assert_eq!(listener.run(&["SUBSCRIBE", "news"]), confirmation("subscribe", "news", 1));
             listener.send(&["UNSUBSCRIBE", "news"]).unwrap();
-            while listener.receive().unwrap() != told("unsubscribe", "news", 0) {
+            while listener.receive().unwrap() != confirmation("unsubscribe", "news", 0) {
                 heard += 1;
             }
             assert_eq!(listener.run(&["PING"]), Reply::Simple("PONG".into()));
@@ -147,7 +147,7 @@ fn messages_follow_the_protocol_that_a_transaction_chose() {
 }
 
 #[test]
-fn who_does_not_read_is_closed_and_others_hear_everything() {
+fn a_slow_subscriber_is_closed_and_others_miss_nothing() {
     let cluster =
         Cluster::started(2, &["client.max_value_size=1MiB", "client.output_buffer_limit=1MiB"]);
     let (mut slow, mut quick) = (cluster.client(0), cluster.client(0));
@@ -156,7 +156,7 @@ fn who_does_not_read_is_closed_and_others_hear_everything() {
     }
     let mut publisher = cluster.client(1);
     let text = "x".repeat(50_000);
-    // The sockets of both sides take some megabytes.
+    // The socket buffers of both sides absorb a few megabytes.
     let both = (0..4000).take_while(|_| {
         let heard = publisher.run(&["PUBLISH", "news", &text]);
         assert_eq!(quick.receive().unwrap(), array(&["message", "news", &text]));
@@ -170,7 +170,7 @@ fn who_does_not_read_is_closed_and_others_hear_everything() {
 }
 
 #[test]
-fn users_hear_their_own_channels_only() {
+fn users_are_limited_to_their_channels() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("users.acl");
     let write = |channels: &str| {
@@ -192,9 +192,9 @@ fn users_hear_their_own_channels_only() {
     denied(app.run(&["SUBSCRIBE", "app:1", "secret"]));
     denied(app.run(&["PUBLISH", "secret", "x"]));
     denied(app.run(&["PSUBSCRIBE", "app:1*"]));
-    assert_eq!(app.run(&["PSUBSCRIBE", "app:*"]), told("psubscribe", "app:*", 1));
-    assert_eq!(other.run(&["SUBSCRIBE", "all"]), told("subscribe", "all", 1));
-    // Who listens to what it may not hear any more is disconnected.
+    assert_eq!(app.run(&["PSUBSCRIBE", "app:*"]), confirmation("psubscribe", "app:*", 1));
+    assert_eq!(other.run(&["SUBSCRIBE", "all"]), confirmation("subscribe", "all", 1));
+    // A client is disconnected if it loses the permission for one of its subscriptions.
     write("&all");
     assert_eq!(cluster.client(0).run(&["ACL", "LOAD"]), ok());
     wait_for("it is closed", || app.is_closed().unwrap().then_some(()));

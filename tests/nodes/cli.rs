@@ -1,4 +1,4 @@
-//! The program from outside: exit codes, messages, and what it prints of a made-up node.
+//! The command line from outside: exit codes, messages, and its output for a fake node.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use crate::support::free_port;
 use crate::support::skip::skip;
 
-/// The program, with nothing of this process's surroundings.
+/// Returns a command that runs the program with an empty environment.
 fn program(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_chickadee"));
     command.env_clear().stdin(Stdio::null()).args(arguments);
@@ -78,10 +78,10 @@ fn an_unknown_variable_is_refused_with_the_nearest_name() {
     assert!(err.contains("did you mean \"CHICKADEE_CLUSTER_REPLICAS\"?"), "{err}");
 }
 
-/// A node whose seeds got lost on the way must not form a cluster of its own. Settings are only
-/// looked at: where this fails, no node is started.
+/// A node whose seeds were lost on the way must not form its own cluster. The test only checks the
+/// settings, so that a failure starts no node.
 #[test]
-fn an_empty_seed_is_refused_wherever_it_stands() {
+fn an_empty_seed_is_refused_from_every_source() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.toml");
     let file = file.to_str().unwrap();
@@ -164,7 +164,7 @@ fn credentials_stand_in_for_files_that_no_setting_names() {
 }
 
 #[test]
-fn the_example_is_a_file_that_is_good() {
+fn the_example_config_is_valid() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("example.toml");
     std::fs::write(&file, run(&["config", "example"]).1).unwrap();
@@ -187,6 +187,7 @@ fn a_secret_is_private_and_never_overwritten() {
 }
 
 /// A node that runs until this is dropped.
+// RENAME Running NodeProcess
 struct Running(Child);
 
 impl Drop for Running {
@@ -196,7 +197,7 @@ impl Drop for Running {
     }
 }
 
-/// The log of a node with these settings, up to the line that says that it started.
+/// Starts a node with these settings and returns its log up to the line "node started".
 fn log_of_start(folder: &Path, settings: &[&str]) -> Vec<String> {
     let data = format!("node.data_dir={}", folder.join("data").display());
     let own = ["client.listen=127.0.0.1:0", "gossip.listen=127.0.0.1:0", "peer.listen=127.0.0.1:0"];
@@ -219,7 +220,7 @@ fn log_of_start(folder: &Path, settings: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn a_node_that_tells_an_address_that_leads_nowhere_warns_once() {
+fn a_node_without_an_address_to_advertise_warns_once() {
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("secret");
     assert_eq!(run(&["keygen", "--out", secret.to_str().unwrap()]).0, 0);
@@ -249,16 +250,18 @@ fn a_node_that_tells_an_address_that_leads_nowhere_warns_once() {
     assert_eq!(found, [""; 0], "the route to a seed is found");
 }
 
-// --- a made-up node ------------------------------------------------------------------------
+// --- a fake node ---------------------------------------------------------------------------
 
-/// A node that is alone, holds one key, and is ready or not.
+/// A fake single node with one key, whose readiness the test controls.
+// RENAME MadeUp FakeNode
 struct MadeUp {
     client: SocketAddr,
     ready: AtomicBool,
     leaving: AtomicBool,
 }
 
-/// With this much time the made-up node does not leave.
+/// The timeout for which the fake node refuses to leave.
+// RENAME REFUSED REFUSED_TIMEOUT
 const REFUSED: Duration = Duration::from_secs(13);
 
 impl Source for MadeUp {
@@ -394,6 +397,7 @@ impl Source for MadeUp {
     }
 }
 
+// RENAME made_up_facts fake_facts
 fn made_up_facts() -> Facts {
     Facts {
         name: "c".into(),
@@ -470,7 +474,7 @@ impl Actions for MadeUp {
     }
 }
 
-/// Serves a made-up node while `body` runs with its address, its socket and itself.
+/// Serves a fake node while `body` runs. `body` gets its address, its socket path and the node.
 fn with_node(client: SocketAddr, body: impl FnOnce(&str, &str, &MadeUp) + Send) {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("admin.sock");
@@ -503,7 +507,7 @@ fn nowhere() -> SocketAddr {
 }
 
 #[test]
-fn looking_prints_tables_json_and_plain_columns() {
+fn inspection_prints_tables_json_and_plain_columns() {
     with_node(nowhere(), |address, socket, _| {
         let (code, out, err) = run(&["members", "--addr", address]);
         assert_eq!((code, err.as_str()), (0, ""));
@@ -571,7 +575,7 @@ fn actions_go_through_the_socket() {
 }
 
 #[test]
-fn progress_is_told_of_a_node_that_leaves_and_of_no_other() {
+fn progress_is_reported_only_while_a_node_leaves() {
     let refused = format!("{}s", REFUSED.as_secs());
     with_node(nowhere(), |_, socket, _| {
         let (code, out, err) = run(&["leave", "--timeout", &refused, "--socket", socket]);
@@ -583,7 +587,7 @@ fn progress_is_told_of_a_node_that_leaves_and_of_no_other() {
     });
 }
 
-/// A client port that expects these commands, in RESP, and answers each with these bytes.
+/// Starts a fake client port that expects the given commands and sends the given replies.
 fn client_port(
     turns: Vec<(&'static str, &'static str)>,
 ) -> (SocketAddr, std::thread::JoinHandle<()>) {
@@ -617,6 +621,7 @@ fn read_command(reader: &mut impl BufRead) -> String {
     parts.join(" ")
 }
 
+// RENAME talk assert_client_exchange
 fn talk(turns: Vec<(&'static str, &'static str)>, arguments: &[&str], expected: (i32, &str, &str)) {
     let (client, serving) = client_port(turns);
     with_node(client, |address, _, _| {
@@ -695,7 +700,7 @@ fn help_names_every_verb() {
     }
 }
 
-// --- what is installed beside the program --------------------------------------------------
+// --- completions and manual pages ----------------------------------------------------------
 
 #[test]
 fn bash_completes_verbs_flags_and_words() {
@@ -717,7 +722,7 @@ fn bash_completes_verbs_flags_and_words() {
 }
 
 #[test]
-fn completions_name_every_verb_and_are_what_their_shell_reads() {
+fn completions_name_every_verb_and_parse_in_their_shell() {
     let folder = tempfile::tempdir().unwrap();
     for shell in ["bash", "zsh", "fish"] {
         let (code, out, err) = run(&["completions", shell]);

@@ -1,4 +1,4 @@
-//! Clients over TLS: real nodes, a client of rustls, and redis-cli where it is installed.
+//! Clients over TLS: real nodes, a rustls client, and redis-cli if it is installed.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 #![expect(clippy::float_cmp, reason = "these metrics are whole numbers")]
@@ -27,7 +27,8 @@ fn file(setting: &str, path: &Path) -> String {
     format!("client.{setting}={}", path.display())
 }
 
-/// Settings of a node with TLS ports; clients need a certificate of `authority`, if there is one.
+/// Returns the settings of a node with TLS ports. If `authority` is given, clients need a
+/// certificate from it.
 fn settings(own: &Files, authority: Option<&Path>) -> Vec<String> {
     let mut settings = vec![ANY.to_owned(), ANY_CLUSTER.to_owned()];
     settings.push(file("tls_cert_file", &own.certificate));
@@ -40,7 +41,7 @@ fn started(count: usize, settings: &[String]) -> Cluster {
     Cluster::started(count, &settings.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// What redis-cli says, if it is here.
+/// Runs redis-cli over TLS. Returns `None` if it is not installed.
 fn redis_cli(address: SocketAddr, tls: &[&Path], command: &[&str]) -> Option<Output> {
     let mut program = Command::new("redis-cli");
     program.args(["-h", "127.0.0.1", "-p", &address.port().to_string(), "--tls"]);
@@ -69,12 +70,12 @@ fn clients_are_served_over_tls_as_over_tcp() {
         assert_eq!(client.ask("SET a 1").unwrap(), "+OK");
         assert_eq!(client.ask("INCR a").unwrap(), ":2");
         assert_eq!(node.metric("chickadee_clients", "kind=\"tls\""), 1.0);
-        // A reply that is larger than what TLS and the socket keep.
+        // A reply larger than the TLS and socket buffers.
         assert_eq!(client.ask("SETRANGE large 8000000 x").unwrap(), ":8000001");
         assert_eq!(client.ask("GET large").unwrap(), "$8000001");
         assert_eq!(client.line().unwrap().len(), 8_000_001);
         assert_eq!(client.ask("QUIT").unwrap(), "+OK");
-        // The node says goodbye before it closes: rustls would report an end without it.
+        // The node closes the connection after `QUIT`.
         assert_eq!(client.line().unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
         wait_for("the client is gone", || {
             (node.metric("chickadee_clients", "kind=\"tls\"") == 0.0).then_some(())
@@ -85,7 +86,7 @@ fn clients_are_served_over_tls_as_over_tcp() {
     if let Some(said) = redis_cli(address, &[&authority.file], &["GET", "a"]) {
         assert_eq!(String::from_utf8_lossy(&said.stdout), "2\n", "{said:?}");
     }
-    // Bytes that are no TLS are refused and counted, and nobody else is hurt.
+    // Plain text is rejected and counted, and other clients are unaffected.
     let mut plain = Client::connect(address);
     assert!(plain.try_run(&["PING"]).is_err());
     wait_for("the failed handshake is counted", || {
@@ -96,7 +97,7 @@ fn clients_are_served_over_tls_as_over_tcp() {
 }
 
 #[test]
-fn where_an_authority_is_set_only_its_clients_come_in() {
+fn a_client_authority_admits_only_its_own_certificates() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path(), "authority");
     let strangers = Authority::new(folder.path(), "strangers");
@@ -145,7 +146,7 @@ fn a_reload_swaps_the_certificate_and_a_wrong_one_changes_nothing() {
     let mut before = connect(&known).unwrap();
     let first = before.shown();
 
-    // A new certificate under the old names of files, and another authority of clients.
+    // A new certificate in the same files, and a different authority for clients.
     let second = authority.issue("node", 2098);
     fs::copy(&strangers.file, &trusted).unwrap();
     node.signal("HUP");
@@ -206,10 +207,9 @@ fn a_node_that_cannot_serve_tls_does_not_start_and_says_why() {
     refused(&[ANY.to_owned(), certificate, key], "chmod 600");
 }
 
-/// 256 connections that said nothing kept out everyone, and as many that began a handshake and did
-/// not go on would.
+/// Neither silent connections nor stalled handshakes may lock other clients out.
 #[test]
-fn a_handshake_that_does_not_go_on_keeps_nobody_out() {
+fn stalled_handshakes_do_not_lock_clients_out() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path(), "authority");
     let own = authority.issue("node", 2099);
@@ -228,7 +228,7 @@ fn a_handshake_that_does_not_go_on_keeps_nobody_out() {
 }
 
 #[test]
-fn a_certificate_that_ends_is_warned_of() {
+fn an_expired_certificate_logs_a_warning() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path(), "authority");
     let own = authority.issue("node", 2021);
@@ -238,9 +238,9 @@ fn a_certificate_that_ends_is_warned_of() {
     assert!(log.contains("ends=2021-01-01T00:00:00.000Z"), "{log}");
 }
 
-/// Beyond loopback a listener needs no password where it lets in only clients with a certificate.
+/// A listener beyond loopback needs no password if it requires client certificates.
 #[test]
-fn client_certificates_stand_for_a_password() {
+fn client_certificates_replace_a_password() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path(), "authority");
     let own = authority.issue("node", 2099);
@@ -277,7 +277,7 @@ fn the_slot_map_over_tls_names_tls_ports_only() {
     }
 }
 
-/// The ports of the masters in CLUSTER SLOTS, after a check that every slot is covered.
+/// Checks that `CLUSTER SLOTS` covers every slot, and returns the ports of the masters.
 fn ports_of_slots(client: &mut TlsClient) -> BTreeSet<u16> {
     let integer = |line: &str| line.strip_prefix(':').unwrap().parse::<u16>().unwrap();
     let header = client.ask("CLUSTER SLOTS").unwrap();

@@ -1,4 +1,4 @@
-//! Client libraries as their users have them, against a cluster of real processes.
+//! Unmodified client libraries against a cluster of real processes.
 
 use std::process::Command;
 

@@ -1,5 +1,5 @@
-//! Clusters of real processes on loopback: formed, joined, asked through any node, killed,
-//! restarted, left.
+//! Clusters of real processes on loopback: forming, joining, serving through any node, crashing,
+//! restarting and leaving.
 
 #![expect(
     clippy::unwrap_used,
@@ -22,7 +22,7 @@ use crate::support::pipeline::{Model, Step};
 use crate::support::resp::{Client, NIL, Reply, bulk, ok};
 use crate::support::{Cluster, Node, free_port, now, wait_for};
 
-/// Waits until a node knows of a member that is dead.
+/// Waits until a node sees a dead member.
 fn wait_for_a_death(node: &Node) {
     wait_for("the member is dead", || {
         let members = node.json("/v1/members")?;
@@ -62,7 +62,7 @@ fn any_node_serves_any_key() {
     });
 }
 
-/// A later command of a pipeline overtook one on keys of several slots, each time.
+/// A later command of a pipeline must not overtake a command on several slots.
 #[test]
 fn commands_of_one_connection_run_in_their_order() {
     for nodes in [1, 3] {
@@ -89,7 +89,7 @@ fn commands_of_one_connection_run_in_their_order() {
     }
 }
 
-/// Of an `MSET` over many slots only the first parts were sent before a later command ran.
+/// All parts of an `MSET` over many slots must be sent before a later command runs.
 #[test]
 fn a_command_over_many_slots_is_not_overtaken() {
     let cluster = Cluster::started(3, &[]);
@@ -110,8 +110,8 @@ fn a_command_over_many_slots_is_not_overtaken() {
     }
 }
 
-/// Most libraries write a pipeline as a whole before they read. Nothing was read while replies were
-/// written, so both sides waited for each other from some 8 MiB on.
+/// Most libraries write a whole pipeline before they read. The node must keep reading while it
+/// writes replies, or both sides deadlock once the socket buffers are full.
 #[test]
 fn a_pipeline_may_be_written_before_any_reply_is_read() {
     let cluster = Cluster::started(2, &[]);
@@ -133,7 +133,7 @@ fn a_pipeline_may_be_written_before_any_reply_is_read() {
     }
 }
 
-/// Whoever asked another node for many large values at a time was disconnected.
+/// A client that requests many large values of another node at once must not be disconnected.
 #[test]
 fn many_large_values_of_another_node_arrive() {
     let cluster = Cluster::started(2, &["client.output_buffer_limit=64MiB"]);
@@ -148,9 +148,9 @@ fn many_large_values_of_another_node_arrive() {
     }
 }
 
-/// Forty clients that did not read took as many times the largest value.
+/// Forty clients that do not read must not each hold a value of the largest size.
 #[test]
-fn what_connections_hold_together_is_bounded() {
+fn total_client_buffer_memory_is_bounded() {
     let settings =
         ["memory.limit=64MiB", "client.max_value_size=4MiB", "client.buffers_limit=16MiB"];
     let cluster = Cluster::started(1, &settings);
@@ -180,7 +180,7 @@ fn what_connections_hold_together_is_bounded() {
     drop(readers);
     assert!((0..3).all(|_| spared.receive().unwrap() == bulk(&value)), "it is not closed");
     wait_for("what they held is given back", || (held() < f64::from(1 << 20)).then_some(()));
-    // Requests that do not end.
+    // Incomplete requests.
     let before = closed();
     let mut writers: Vec<Client> = (0..15).map(|_| cluster.client(0)).collect();
     for writer in &mut writers {
@@ -205,9 +205,9 @@ fn values_of_any_size_and_byte_cross_nodes() {
     }
 }
 
-/// Its room is that of thousands of small ones of all shards.
+/// The large value needs the memory of thousands of small ones, across all shards.
 #[test]
-fn a_large_value_finds_room_among_many_small_ones() {
+fn a_large_value_evicts_many_small_ones() {
     let cluster = Cluster::started(1, &["memory.limit=16MiB"]);
     let mut client = cluster.client(0);
     for batch in 0..600 {
@@ -220,7 +220,7 @@ fn a_large_value_finds_room_among_many_small_ones() {
         assert!((0..1_000).all(|_| client.receive().unwrap() == ok()));
     }
     assert!(cluster.nodes[0].metric("chickadee_evictions_total", "memory") > 0.0);
-    // What one try does not free the next one finds free; it was 37 KB a try once.
+    // Memory that a failed attempt frees is available to the next one, so a few attempts suffice.
     for size in [300_000, 1_000_000] {
         let (key, value) = (format!("large:{size}"), "x".repeat(size));
         let tries = (0..3).map(|_| client.run(&["SET", &key, &value]));
@@ -228,9 +228,9 @@ fn a_large_value_finds_room_among_many_small_ones() {
     }
 }
 
-/// APPEND and SETRANGE make values longer than what they are given.
+/// `APPEND` and `SETRANGE` create values that are longer than their arguments.
 #[test]
-fn what_would_grow_past_the_limit_is_refused() {
+fn growth_past_the_memory_limit_is_refused() {
     let refused = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with("OOM"));
     for policy in ["evict", "refuse"] {
         let policy = format!("memory.policy={policy}");
@@ -254,17 +254,17 @@ fn what_would_grow_past_the_limit_is_refused() {
     assert!(used <= f64::from(16 << 20), "{used}");
 }
 
-/// The most memory that a node's process has had, in MiB.
+/// Returns the peak resident memory of a node's process, in MiB.
 fn peak_memory(node: &Node) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() / 1024
 }
 
-/// A request of 7 kB made replies of a gigabyte, and a pipeline of short ones as much of values,
-/// before any bound was looked at.
+/// A request of 7 kB can ask for a gigabyte of replies, and a pipeline of short requests for a
+/// gigabyte of values. The limits must be checked before the memory is allocated.
 #[test]
-fn what_a_node_has_no_memory_for_is_not_made() {
+fn limits_are_checked_before_memory_is_allocated() {
     let settings = ["memory.limit=128MiB", "client.output_buffer_limit=64MiB"];
     let cluster = Cluster::started(2, &settings);
     let mut clients = [cluster.client(0), cluster.client(1)];
@@ -303,7 +303,7 @@ fn copies_are_where_the_ring_says() {
         assert_eq!(client.run(&["SET", &key(number), "value"]), ok());
     }
     for number in 0..60 {
-        // Former replicas drop a slot once every member of its set has said that it is in sync.
+        // Former replicas drop a slot once its whole replica set has reported being in sync.
         wait_for("the copies are exactly where the ring says", || {
             let located = cluster.nodes[0].json(&format!("/v1/ring/locate?key={}", key(number)))?;
             let explained = cluster.nodes[2].json(&format!("/v1/explain?key={}", key(number)))?;
@@ -314,7 +314,7 @@ fn copies_are_where_the_ring_says() {
     }
 }
 
-/// The names of the rows that are wanted.
+/// Returns the names of the rows that match `wanted`.
 fn names(rows: &Value, wanted: impl Fn(&Value) -> bool) -> BTreeSet<String> {
     let rows = rows.as_array().into_iter().flatten().filter(|row| wanted(row));
     rows.filter_map(|row| row["name"].as_str()).map(str::to_owned).collect()
@@ -436,7 +436,7 @@ fn a_cluster_that_was_stopped_as_a_whole_comes_back_with_its_data() {
         assert_eq!(client.run(&["SET", &key(number), "first"]), ok());
     }
     assert_eq!(cluster.nodes[0].terminate(), Some(0));
-    // What the first one does not know when it is back.
+    // The first node misses these writes.
     let mut client = cluster.client(1);
     for number in 0..500 {
         assert_eq!(client.run(&["SET", &key(number), "second"]), ok());
@@ -474,7 +474,7 @@ fn nodes_with_one_and_the_same_seed_list_form_one_cluster() {
 }
 
 #[test]
-fn metrics_move_by_what_was_done() {
+fn metrics_count_the_operations() {
     let cluster = Cluster::started(2, &[]);
     let mut client = cluster.client(0);
     let sum = |name: &str, label: &str| {
@@ -512,8 +512,7 @@ fn scan_all(client: &mut Client) -> BTreeSet<String> {
     }
 }
 
-/// Writes keys from a thread of its own until it is told to stop, and knows which were
-/// acknowledged.
+/// A thread that writes keys until it is stopped, and records the acknowledged ones.
 struct Writer {
     stop: Arc<AtomicBool>,
     count: Arc<std::sync::atomic::AtomicUsize>,
@@ -553,7 +552,7 @@ impl Writer {
 }
 
 #[test]
-fn who_has_another_secret_is_kept_out_and_both_sides_say_why() {
+fn a_node_with_another_secret_is_refused_and_both_sides_log_why() {
     let cluster = Cluster::started(1, &[]);
     let mut stranger = Cluster::new(&[]);
     let seed = cluster.nodes[0].address("peer").port();
@@ -570,8 +569,8 @@ fn who_has_another_secret_is_kept_out_and_both_sides_say_why() {
     assert_eq!(cluster.nodes[0].status().unwrap()["members"]["alive"], 1);
 }
 
-/// Its name was still taken: it was refused, and after five seconds it formed a cluster of its own,
-/// which acknowledged writes. It must be let in without the help of failure detection.
+/// The node's name is still taken when it returns. It must be admitted without the help of failure
+/// detection, and must not form a cluster of its own, which would acknowledge writes.
 #[test]
 fn a_first_seed_that_lost_its_folder_comes_back_into_its_cluster() {
     let mut cluster = Cluster::new(&[SLOW_DETECTION]);
@@ -599,7 +598,7 @@ fn a_first_seed_that_lost_its_folder_comes_back_into_its_cluster() {
     }
 }
 
-/// They took each other for themselves, and each formed a cluster and was ready.
+/// The nodes share one id. None may mistake the others for itself and form a cluster alone.
 #[test]
 fn nodes_that_were_started_from_one_folder_say_so_and_form_no_clusters() {
     let mut cluster = Cluster::new(&[]);
@@ -617,7 +616,7 @@ fn nodes_that_were_started_from_one_folder_say_so_and_form_no_clusters() {
     }
     cluster.nodes.iter_mut().for_each(Node::start);
     for node in &cluster.nodes {
-        // A node that looks for five seconds may form a cluster then.
+        // A node may form a cluster after it has searched for five seconds.
         wait_for("the node had time to form a cluster", || {
             (node.status()?["uptime_seconds"].as_f64()? > 7.0).then_some(())
         });
@@ -635,8 +634,8 @@ fn nodes_that_were_started_from_one_folder_say_so_and_form_no_clusters() {
     });
 }
 
-/// Where no member told an admin address, or all told that of their own host, the gate of a rolling
-/// upgrade asked one node and was open.
+/// The gate of a rolling upgrade must check every member, even if none advertises a reachable admin
+/// address.
 #[test]
 fn a_wait_for_all_members_asks_each_of_them_though_none_serves_http() {
     let settings = ["admin.listen=", "peer.sync_rate=64KiB"];
@@ -659,7 +658,7 @@ fn a_wait_for_all_members_asks_each_of_them_though_none_serves_http() {
 }
 
 #[test]
-fn a_fact_changed_at_one_node_counts_on_all_and_after_a_restart() {
+fn a_changed_fact_reaches_all_nodes_and_survives_a_restart() {
     let mut cluster = Cluster::started(3, &[]);
     let shown = |node: &Node, fact: &str| node.json("/v1/cluster").map(|facts| facts[fact].clone());
     let mut client = cluster.client(0);
@@ -694,9 +693,9 @@ fn a_fact_changed_at_one_node_counts_on_all_and_after_a_restart() {
     assert_eq!(shown(&cluster.nodes[2], "replicas"), Some(3.into()), "not what its settings say");
 }
 
-/// With a grace that no test waits for, so that nothing else gives the place up.
+/// The ring grace is longer than the test, so that no timeout removes the member from the ring.
 #[test]
-fn a_burnt_host_is_replaced_under_its_name_or_forgotten() {
+fn a_lost_host_is_replaced_under_its_name_or_forgotten() {
     let mut cluster =
         Cluster::started(3, &["cluster.ring_grace=20m", "cluster.tombstone_grace=1h"]);
     let mut client = cluster.client(0);
@@ -707,7 +706,7 @@ fn a_burnt_host_is_replaced_under_its_name_or_forgotten() {
     let refused = cluster.nodes[0].cli(&["forget", "n1"]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("n1 is alive"), "{refused:?}");
     assert_eq!(cluster.nodes[0].cli(&["forget", "n9"]).status.code(), Some(1));
-    // A new host: another id, nothing on its disk, the old name.
+    // A new host: a different id, an empty disk and the old name.
     let new = cluster.add(&["node.name=n2"]);
     cluster.wait_agreed(&[0, 1, new], 3);
     let called = |node: &Node, name: &str| {
@@ -727,10 +726,9 @@ fn a_burnt_host_is_replaced_under_its_name_or_forgotten() {
     }
 }
 
-/// A probe that fails, or a packet that does not open, would show that a key was sealed with before
-/// everyone had it.
+/// A failed probe or a rejected packet would show that a key was used before every node had it.
 #[test]
-fn the_gossip_key_is_rotated_under_way_and_outlives_restarts() {
+fn the_gossip_key_is_rotated_online_and_survives_restarts() {
     let mut cluster = Cluster::started(3, &[]);
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("next");
@@ -769,7 +767,7 @@ fn the_gossip_key_is_rotated_under_way_and_outlives_restarts() {
     assert_eq!(keys(1, &["list", "--format", "plain"]), listed);
     assert!(lost(&cluster.nodes) <= before, "no probe failed, every packet opened");
 
-    // One after the other and all at once: no node is left that could tell them.
+    // Restart one node, then all at once, so that no running node can supply the key.
     cluster.nodes[0].terminate();
     cluster.nodes[0].start();
     cluster.wait_settled(3);
@@ -782,24 +780,26 @@ fn the_gossip_key_is_rotated_under_way_and_outlives_restarts() {
     cluster.wait_settled(3);
     let after = cluster.nodes[2].cli(&["keys", "list", "--format", "plain"]);
     assert_eq!(String::from_utf8_lossy(&after.stdout), listed);
-    // And one that comes later gets it from them.
+    // A node that joins later gets the key from the others.
     cluster.add(&[]);
     cluster.wait_settled(4);
     let new = cluster.nodes[3].cli(&["keys", "list", "--format", "plain"]);
     assert_eq!(String::from_utf8_lossy(&new.stdout), listed);
 }
 
-/// Asks something of a node, and says what was wrong with the answer.
+/// A query of a node. The error describes a wrong reply.
+// RENAME Look Query
 type Look = fn(&mut Client) -> Result<(), String>;
 
-/// What is asked of a node all the time from a thread of its own, and what came of it.
+/// A thread that repeats a query and collects the wrong replies.
+// RENAME Watch QueryLoop
 struct Watch {
     stop: Arc<AtomicBool>,
     thread: std::thread::JoinHandle<Vec<(Duration, String)>>,
 }
 
 impl Watch {
-    /// Notes each answer that is not as expected, with how long it took.
+    /// Starts the thread, which records each wrong reply with its latency.
     fn start(cluster: &Cluster, node: usize, look: Look) -> Self {
         let mut client = cluster.client(node);
         let stop = Arc::new(AtomicBool::new(false));
@@ -842,8 +842,8 @@ fn a_node_leaves_the_map_without_waiting_for_failure_detection() {
     }
 }
 
-/// DBSIZE, KEYS and SCAN answered TRYAGAIN for six seconds, and clients were sent to the node for
-/// as long.
+/// `DBSIZE`, `KEYS` and `SCAN` must not fail while failure detection is in progress, and clients must
+/// not be sent to the missing node.
 #[test]
 fn a_node_that_stops_or_dies_leaves_the_map_and_no_gap_in_the_keys() {
     let mut cluster = Cluster::started(3, &[]);
@@ -887,7 +887,7 @@ fn a_node_that_stops_or_dies_leaves_the_map_and_no_gap_in_the_keys() {
         for node in &cluster.nodes[..2] {
             wait_for("the map names who is there", || (!is_named(node)).then_some(()));
         }
-        // Until it is known to be gone, and after.
+        // Keep querying until the node is declared dead.
         wait_for_a_death(&cluster.nodes[0]);
         let wrong: Vec<_> = watches.into_iter().flat_map(Watch::stop).collect();
         assert!(wrong.is_empty(), "{wrong:?}");
@@ -896,9 +896,9 @@ fn a_node_that_stops_or_dies_leaves_the_map_and_no_gap_in_the_keys() {
     }
 }
 
-/// `status --wait replicated` said that another node might go while copies still lacked writes.
+/// `status --wait replicated` must not succeed while replicas still lack writes.
 #[test]
-fn a_node_may_go_once_another_has_all_that_it_has() {
+fn waiting_for_replication_makes_a_node_safe_to_stop() {
     let settings = ["cluster.replicas=2", "cluster.acks_shortfall=accept"];
     let cluster = Cluster::started(3, &settings);
     let words = |command: &str, with: &str| -> Vec<String> {

@@ -1,5 +1,4 @@
-//! Hashes, sets, sorted sets, lists and streams in clusters of real processes, and clients that
-//! wait for elements.
+//! Hashes, sets, sorted sets, lists, streams and blocking commands in clusters of real processes.
 
 #![expect(clippy::unwrap_used, reason = "a test whose cluster answers something else has failed")]
 
@@ -10,7 +9,7 @@ fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-/// Runs lines of commands; gives the last reply. All before it must have been carried out.
+/// Runs one command per line and returns the last reply. The earlier commands must succeed.
 fn run(client: &mut Client, lines: &str) -> Reply {
     let mut last = Reply::Int(0);
     for line in lines.lines().map(str::trim) {
@@ -24,7 +23,7 @@ fn array(parts: &[&str]) -> Reply {
     Reply::Array(Some(parts.iter().map(|part| bulk(part)).collect()))
 }
 
-/// What each of the values below has.
+/// A read of each value in the test below, with its expected reply.
 const READS: [(&str, &[&str]); 5] = [
     ("hmget h a b", &["3", "2"]),
     ("lrange l 0 -1", &["x", "a", "b"]),
@@ -42,7 +41,7 @@ fn values_of_every_type_are_the_same_at_every_node_and_outlive_one() {
         "hset h a 1 b 2\nhincrby h a 2\nrpush l a b\nlpush l x\nzadd z 1 b 2 a\nzincrby z 0.5 a
          sadd s member other\nsrem s other\nxadd st 1-1 f v",
     );
-    // One that lies in many blocks, of which changes travel alone.
+    // A set that spans many blocks, so that only its changes are replicated.
     for hundred in 0..100 {
         let members: Vec<String> = (0..100).map(|it| (hundred * 100 + it).to_string()).collect();
         run(&mut client, &format!("sadd many {}", members.join(" ")));
@@ -81,7 +80,8 @@ fn commands_take_keys_of_any_slots_on_the_client_port() {
     assert!(format!("{:?}", run(&mut cluster_client, "sinter a b")).contains("CROSSSLOT"));
 }
 
-/// A client that waits: its reply comes when there is something for it.
+/// Runs a blocking command on its own thread, and returns once the client is blocked.
+// RENAME waiting spawn_blocked
 fn waiting(cluster: &Cluster, number: usize, line: &str) -> std::thread::JoinHandle<Reply> {
     let (mut client, line) = (cluster.client(number), line.to_owned());
     let before = blocked(&cluster.nodes[number]);
@@ -90,6 +90,7 @@ fn waiting(cluster: &Cluster, number: usize, line: &str) -> std::thread::JoinHan
     waits
 }
 
+// RENAME blocked blocked_clients
 fn blocked(node: &Node) -> u64 {
     let mut client = Client::connect(node.address("client"));
     let info = client.run(&["info", "clients"]).text().unwrap_or_default();
@@ -117,7 +118,7 @@ fn clients_wait_for_elements_that_come_to_any_node() {
 }
 
 #[test]
-fn who_came_first_is_served_first_and_who_is_gone_takes_nothing() {
+fn blocked_clients_are_served_in_order_and_unblocked_ones_take_nothing() {
     let cluster = Cluster::started(2, &[]);
     let gone = waiting(&cluster, 0, "blpop jobs 0");
     let waits: Vec<_> = (0..4).map(|nth| waiting(&cluster, nth % 2, "blpop jobs 0")).collect();
@@ -137,12 +138,13 @@ fn who_came_first_is_served_first_and_who_is_gone_takes_nothing() {
 
 #[test]
 fn clients_go_on_waiting_when_the_primary_dies() {
-    // No command has to wait for the copy that dies: then its outcome would not be known.
+    // With `acks=one` no command waits for the dying replica, which would make its outcome unknown.
     let mut cluster = Cluster::started(3, &["cluster.acks=one"]);
     let keys: Vec<String> = (0..12).map(|number| format!("jobs:{number}")).collect();
     let waits: Vec<_> =
         keys.iter().map(|key| waiting(&cluster, 0, &format!("blpop {key} 0"))).collect();
-    // They have all been told that there is nothing: who was not does not know whether it took any.
+    // Make sure that every pop has found its list empty. A pop that is still in flight when the
+    // primary dies has an unknown outcome.
     let mut client = cluster.client(0);
     for _ in 0..3 {
         for key in &keys {
@@ -162,14 +164,14 @@ fn clients_go_on_waiting_when_the_primary_dies() {
     }
 }
 
-/// What XREAD answers of a stream with one entry.
+/// Returns the `XREAD` reply for a stream with one entry.
 fn stream(key: &str, id: &str, texts: &[&str]) -> Reply {
     let entry = Reply::Array(Some(vec![bulk(id), array(texts)]));
     Reply::Array(Some(vec![bulk(key), Reply::Array(Some(vec![entry]))]))
 }
 
 #[test]
-fn readers_of_streams_at_any_node_hear_what_comes() {
+fn stream_readers_at_any_node_receive_new_entries() {
     let cluster = Cluster::started(3, &[]);
     let mut client = cluster.client(1);
     run(&mut client, "xadd a 1-1 f old\nxadd b 1-1 f old");
@@ -226,7 +228,7 @@ fn each_entry_is_delivered_to_one_consumer_of_a_group() {
 }
 
 #[test]
-fn fields_that_have_ended_leave_no_key_behind() {
+fn expired_fields_leave_no_key_behind() {
     let cluster = Cluster::started(2, &[]);
     let mut client = cluster.client(0);
     run(&mut client, "hset {h}c f 1 g 2\nhpexpire {h}c 300 FIELDS 1 f");
@@ -240,9 +242,10 @@ fn fields_that_have_ended_leave_no_key_behind() {
     assert_eq!(run(&mut client, "sadd {h}b member"), Reply::Int(1));
 }
 
-/// Its arguments have no bytes, so the command passed for small. It then travelled beside the lane.
+/// Empty arguments have no payload, but the command must still count as large: it travels outside
+/// the lane.
 #[test]
-fn a_command_of_very_many_empty_arguments_keeps_its_place_in_a_pipeline() {
+fn a_command_with_many_empty_arguments_keeps_its_pipeline_order() {
     let cluster = Cluster::started(2, &[]);
     let (mut client, elements) = (cluster.client(0), "$0\r\n\r\n".repeat(70_000));
     for key in 'a'..='l' {
@@ -255,7 +258,7 @@ fn a_command_of_very_many_empty_arguments_keeps_its_place_in_a_pipeline() {
     }
 }
 
-/// The writes waited to leave together, and the reads of `SINTER` left before them.
+/// Writes wait to be sent as a batch. The reads of `SINTER` must not overtake them.
 #[test]
 fn a_read_of_several_slots_sees_the_writes_before_it() {
     let cluster = Cluster::started(2, &[]);
@@ -269,7 +272,7 @@ fn a_read_of_several_slots_sees_the_writes_before_it() {
 }
 
 #[test]
-fn a_waiting_move_is_told_that_its_target_is_no_list() {
+fn a_blocked_move_fails_if_its_target_is_not_a_list() {
     let cluster = Cluster::started(1, &[]);
     let (mut client, mut other) = (cluster.client(0), cluster.client(0));
     client.send(&words("blmove a {a}b left left 0")).unwrap();

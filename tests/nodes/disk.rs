@@ -1,4 +1,4 @@
-//! A node that cannot write its snapshot says so, and so do its peers.
+//! A node that cannot write its snapshot reports it, and so do its peers.
 
 use std::fs;
 
@@ -12,7 +12,7 @@ fn advice(node: &Node) -> Option<String> {
 fn failing_snapshots_warn_at_every_node_until_one_is_written() {
     let cluster = Cluster::started(2, &["snapshot.interval=1s"]);
     let faulty = &cluster.nodes[1];
-    // A folder in the place of the unfinished file fails every snapshot, for root too.
+    // A folder at the path of the temporary file makes every snapshot fail, even for root.
     let obstacle = faulty.data().join("snapshot.new");
     wait_for("no snapshot is being written", || fs::create_dir(&obstacle).ok());
     let name = faulty.status().unwrap()["node"]["name"].as_str().unwrap().to_owned();

@@ -1,4 +1,4 @@
-//! `chickadee doctor` on this machine: without a node, and with a cluster of real ones.
+//! `chickadee doctor` on this machine, without a node and with a real cluster.
 
 #![expect(
     clippy::unwrap_used,
@@ -13,7 +13,8 @@ use serde_json::Value;
 
 use crate::support::{Cluster, program};
 
-/// Settings of a node that has nothing to do with any other on this machine.
+/// Returns the arguments for a node that is isolated from all others on this machine.
+// RENAME apart isolated_settings
 fn apart(folder: &Path) -> Vec<String> {
     let settings = [
         "client.listen=127.0.0.1:0".to_owned(),
@@ -27,7 +28,7 @@ fn apart(folder: &Path) -> Vec<String> {
     settings.into_iter().flat_map(|setting| ["--set".to_owned(), setting]).collect()
 }
 
-/// The exit code and what was found, by check.
+/// Runs `doctor` and returns its exit code and JSON report.
 fn doctor(arguments: &[String]) -> (i32, Value) {
     let mut command = program();
     let output = command.args(["doctor", "--json"]).args(arguments).output().unwrap();
@@ -36,14 +37,14 @@ fn doctor(arguments: &[String]) -> (i32, Value) {
     (output.status.code().unwrap(), found.unwrap_or_else(|_| panic!("{errors}")))
 }
 
-/// The finding of a check.
+/// Returns the finding of a check.
 fn finding<'a>(found: &'a Value, check: &str) -> &'a Value {
     let findings = found["findings"].as_array().unwrap();
     findings.iter().find(|it| it["check"] == check).unwrap_or_else(|| panic!("{check}: {found}"))
 }
 
 #[test]
-fn a_machine_without_a_node_is_looked_at_and_left_as_it_was() {
+fn a_machine_without_a_node_is_checked_and_left_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let mut settings = apart(folder.path());
     let (code, found) = doctor(&settings);
@@ -66,7 +67,7 @@ fn a_machine_without_a_node_is_looked_at_and_left_as_it_was() {
 }
 
 #[test]
-fn what_is_wrong_is_a_line_with_what_to_do() {
+fn each_failure_is_a_line_with_advice() {
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "short").unwrap();
@@ -81,7 +82,7 @@ fn what_is_wrong_is_a_line_with_what_to_do() {
     assert!(line.contains("chmod 600") || line.contains("keygen"), "{line}");
     assert_eq!(line.split('\t').count(), 4, "{line}");
 
-    // Wrong settings and a node that was named and is not there end as they do elsewhere.
+    // Invalid settings and an unreachable node have the same exit codes as in other verbs.
     let output = program().args(["doctor", "--set", "cluster.replicas=99"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let nobody = folder.path().join("none.sock").display().to_string();
@@ -90,7 +91,7 @@ fn what_is_wrong_is_a_line_with_what_to_do() {
 }
 
 #[test]
-fn a_node_is_asked_for_itself_and_its_cluster() {
+fn a_running_node_and_its_cluster_are_checked() {
     let cluster = Cluster::started(2, &["memory.limit=32MiB"]);
     let folder = tempfile::tempdir().unwrap();
     let mut settings = apart(folder.path());
@@ -114,7 +115,7 @@ fn a_node_is_asked_for_itself_and_its_cluster() {
 }
 
 #[test]
-fn certificates_that_end_or_are_none_are_found_before_a_node_needs_them() {
+fn expiring_and_invalid_certificates_are_reported() {
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().to_str().unwrap();
     let cert = |arguments: &[&str]| {

@@ -1,5 +1,5 @@
-//! What clients are told without asking: what happens to keys at any node, and where to go when
-//! their node stops or their map is old.
+//! Messages pushed to clients: invalidations and key events from any node, and redirects when a
+//! node stops or a slot map is stale.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,13 @@ fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-/// A client of a node that reads, and one that is told what the first has to forget. The node hears
-/// what happens at all others by then.
+/// Returns a tracking client and the connection that receives its invalidations. Waits until their
+/// node receives the key events of all nodes.
+// RENAME keeper tracking_clients
 fn keeper(cluster: &Cluster, node: usize, options: &str) -> (Client, Client) {
-    let (mut reader, mut told) = (cluster.client(node), cluster.client(node));
-    let id = told.run(&words("CLIENT ID")).int().expect("a client has a number");
-    told.run(&words("SUBSCRIBE __redis__:invalidate"));
+    let (mut reader, mut listener) = (cluster.client(node), cluster.client(node));
+    let id = listener.run(&words("CLIENT ID")).int().expect("a client has a number");
+    listener.run(&words("SUBSCRIBE __redis__:invalidate"));
     let switch = format!("CLIENT TRACKING ON REDIRECT {id}{options}");
     assert_eq!(reader.run(&words(&switch)), ok());
     let mut unheard: Vec<String> = (0..64).map(|number| format!("first{number}")).collect();
@@ -24,24 +25,27 @@ fn keeper(cluster: &Cluster, node: usize, options: &str) -> (Client, Client) {
             reader.run(&["GET", name]);
             reader.run(&["SET", name, "v"]);
         }
-        for message in heard(&mut told) {
+        for message in heard(&mut listener) {
             unheard.retain(|name| !names(&message, name));
         }
         unheard.is_empty().then_some(())
     });
-    (reader, told)
+    (reader, listener)
 }
 
-/// Whether a message says that a key is to be forgotten.
+/// Returns whether a message invalidates the key `name`.
+// RENAME names invalidates
 fn names(message: &Reply, name: &str) -> bool {
     *message == forget(Reply::Array(Some(vec![bulk(name)])))
 }
 
+// RENAME forget invalidation
 fn forget(what: Reply) -> Reply {
     Reply::Array(Some(vec![bulk("message"), bulk("__redis__:invalidate"), what]))
 }
 
-/// The messages that have come to a client that listens.
+/// Returns the messages that a subscriber has received so far.
+// RENAME heard received_messages
 fn heard(listener: &mut Client) -> Vec<Reply> {
     listener.send(&["PING"]).expect("the node reads");
     let pong = Reply::Array(Some(vec![bulk("pong"), bulk("")]));
@@ -49,26 +53,29 @@ fn heard(listener: &mut Client) -> Vec<Reply> {
     messages.take_while(|message| *message != pong).collect()
 }
 
-/// Reads what is to be forgotten until it is `name`, or until it is everything for `None`.
-fn expect_forget(told: &mut Client, name: Option<&str>) {
+/// Reads invalidations until one names `name`, or, for `None`, until one covers all keys.
+// RENAME expect_forget expect_invalidation
+fn expect_forget(listener: &mut Client, name: Option<&str>) {
     let is_wanted = |message: &Reply| match name {
         Some(name) => names(message, name),
         None => *message == forget(NIL),
     };
-    while !is_wanted(&told.receive().expect("something is to be forgotten")) {}
+    while !is_wanted(&listener.receive().expect("something is to be forgotten")) {}
 }
 
-/// Has the reader keep a value that `SET` writes with these arguments. It reads after the event of
-/// that write has come: a late one would end its note of the key.
-fn keep(writer: &mut Client, (reader, told): (&mut Client, &mut Client), name: &str, rest: &str) {
+/// Writes a key with `SET name rest` and makes the reader track it. The reader reads after the
+/// event of that write has arrived, because a late event would end the tracking of the key.
+// RENAME keep track_key
+fn keep(writer: &mut Client, reader: &mut Client, listener: &mut Client, name: &str, rest: &str) {
     reader.run(&["GET", name]);
     assert_eq!(writer.run(&words(&format!("SET {name} {rest}"))), ok());
-    expect_forget(told, Some(name));
+    expect_forget(listener, Some(name));
     assert_eq!(reader.run(&["GET", name]), bulk(words(rest)[0]));
 }
 
 /// Returns a reader at `node` that has read a key which expires soon, and its connection for
 /// invalidations. If the key expires before it is read, the next attempt doubles the TTL.
+// RENAME keep_expiring track_expiring_key
 fn keep_expiring(
     cluster: &Cluster,
     node: usize,
@@ -78,52 +85,52 @@ fn keep_expiring(
     let mut ttl_millis = 300;
     wait_for("the key is read before it expires", || {
         ttl_millis *= 2;
-        let (mut reader, mut told) = keeper(cluster, node, "");
+        let (mut reader, mut listener) = keeper(cluster, node, "");
         reader.run(&["GET", name]);
         assert_eq!(writer.run(&["SET", name, "v", "PX", &ttl_millis.to_string()]), ok());
-        expect_forget(&mut told, Some(name));
-        (reader.run(&["GET", name]) == bulk("v")).then_some((reader, told))
+        expect_forget(&mut listener, Some(name));
+        (reader.run(&["GET", name]) == bulk("v")).then_some((reader, listener))
     })
 }
 
 #[test]
-fn who_keeps_a_value_hears_that_it_changed_anywhere() {
+fn a_tracked_key_is_invalidated_by_a_change_at_any_node() {
     let cluster = Cluster::started(3, &[]);
     let mut writer = cluster.client(1);
     for node in 0..3 {
-        let (mut reader, mut told) = keeper(&cluster, node, "");
+        let (mut reader, mut listener) = keeper(&cluster, node, "");
         for number in 0..30 {
             let name = format!("of{node}:{number}");
-            keep(&mut writer, (&mut reader, &mut told), &name, "old");
+            keep(&mut writer, &mut reader, &mut listener, &name, "old");
             match number % 4 {
                 0 => writer.run(&["SET", &name, "new"]),
                 1 => writer.run(&["DEL", &name]),
                 2 => writer.run(&["APPEND", &name, "er"]),
-                // It is alone with its expiry among many that stay.
+                // The only key that expires, among many that do not.
                 _ => writer.run(&["PEXPIRE", &name, "100"]),
             };
-            expect_forget(&mut told, Some(&name));
+            expect_forget(&mut listener, Some(&name));
         }
         let name = format!("of{node}:short");
-        let (mut reader, mut told) = keep_expiring(&cluster, node, &mut writer, &name);
-        expect_forget(&mut told, Some(&name));
+        let (mut reader, mut listener) = keep_expiring(&cluster, node, &mut writer, &name);
+        expect_forget(&mut listener, Some(&name));
         assert_eq!(reader.run(&["GET", &name]), NIL, "it has expired");
-        keep(&mut writer, (&mut reader, &mut told), &name, "v");
+        keep(&mut writer, &mut reader, &mut listener, &name, "v");
         assert_eq!(writer.run(&["FLUSHALL"]), ok());
-        expect_forget(&mut told, None);
+        expect_forget(&mut listener, None);
     }
-    let (mut reader, mut told) = keeper(&cluster, 0, " BCAST PREFIX user: PREFIX first");
+    let (mut reader, mut listener) = keeper(&cluster, 0, " BCAST PREFIX user: PREFIX first");
     writer.run(&["SET", "users", "none"]);
     writer.run(&["SET", "user:7", "Ada"]);
-    expect_forget(&mut told, Some("user:7"));
+    expect_forget(&mut listener, Some("user:7"));
     assert!(reader.run(&words("CLIENT TRACKING ON")).is_error());
     assert_eq!(reader.run(&words("CLIENT TRACKING OFF")), ok());
 }
 
 #[test]
-fn everything_is_forgotten_when_a_node_dies() {
+fn all_keys_are_invalidated_when_a_node_dies() {
     let mut cluster = Cluster::started(3, &[]);
-    let (mut reader, mut told) = keeper(&cluster, 0, "");
+    let (mut reader, mut listener) = keeper(&cluster, 0, "");
     let mut writer = cluster.client(1);
     for number in 0..50 {
         let name = number.to_string();
@@ -131,9 +138,9 @@ fn everything_is_forgotten_when_a_node_dies() {
         reader.run(&["GET", &name]);
     }
     writer.run(&["SET", "0", "new"]);
-    expect_forget(&mut told, Some("0"));
+    expect_forget(&mut listener, Some("0"));
     cluster.nodes[2].kill();
-    expect_forget(&mut told, None);
+    expect_forget(&mut listener, None);
 }
 
 #[test]
@@ -180,7 +187,7 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
         assert_eq!(hear(&name), "set expire incrby persist incrbyfloat append del");
         writer.run(&["SET", &name, "v", "PX", "100"]);
         assert_eq!(hear(&name), "set expire expired");
-        // Mostly the command comes before the sweep, which then finds nothing (seed 400029).
+        // The command usually runs before the expiry sweep, which then finds nothing.
         for command in ["DEL _", "SET _ w"] {
             writer.run(&["SET", &name, "v", "PX", "1"]);
             wait_for("it has expired", || (writer.run(&["GET", &name]) == NIL).then_some(()));
@@ -192,7 +199,7 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
     }
 }
 
-/// Their events are several times as large as a node's log.
+/// The events are several times the size of a node's event log.
 #[test]
 fn every_key_of_a_mass_expiry_is_reported_once() {
     const KEYS: usize = 12_000;
@@ -246,7 +253,7 @@ fn by_default_a_node_that_stops_names_no_address() {
 }
 
 #[test]
-fn clients_are_told_where_to_go_before_their_node_stops() {
+fn clients_get_a_new_address_before_their_node_stops() {
     let mut cluster = Cluster::started(2, &["client.moving_address=true"]);
     let (mut client, mut other) = (cluster.client(0), cluster.client(0));
     for line in ["HELLO 3", "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type external-ip"] {
@@ -256,15 +263,16 @@ fn clients_are_told_where_to_go_before_their_node_stops() {
     assert!(cluster.client(0).run(&words("CLIENT MAINT_NOTIFICATIONS ON here please")).is_error());
     let next = cluster.nodes[1].address("client").to_string();
     assert_eq!(cluster.nodes[0].terminate(), Some(0));
-    let told = format!("+OK\r\n>4\r\n$6\r\nMOVING\r\n:1\r\n:30\r\n${}\r\n{next}\r\n", next.len());
+    let expected =
+        format!("+OK\r\n>4\r\n$6\r\nMOVING\r\n:1\r\n:30\r\n${}\r\n{next}\r\n", next.len());
     let heard = client.rest();
-    assert!(heard.ends_with(&told), "{heard}");
+    assert!(heard.ends_with(&expected), "{heard}");
     assert!(!other.rest().contains("MOVING"), "it did not ask");
 }
 
-/// It took a detour with every second command for ever.
+/// Without a redirect, the client's commands for the moved slots would be proxied forever.
 #[test]
-fn a_cluster_client_with_an_old_map_is_told_once_where_to_go() {
+fn a_cluster_client_with_a_stale_map_is_redirected_once() {
     let mut cluster = Cluster::started(1, &[]);
     let mut client = Client::connect(cluster.nodes[0].address("cluster"));
     let name = |number: usize| format!("key{number}");

@@ -1,4 +1,4 @@
-//! A full cache keeps what is in use, and what its settings exempt from eviction.
+//! A full cache keeps the keys that are in use, and those that its settings exempt from eviction.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
@@ -111,7 +111,7 @@ fn evict_volatile_keeps_keys_without_an_expiry_through_a_restart() {
     assert_eq!(count(&mut cluster.client(0), "job:", 0..4_000), jobs);
 }
 
-/// The second node has half the memory, so it drops replicas by itself.
+/// The second node has half the memory, so it evicts copies on its own.
 #[test]
 fn protected_keys_stay_at_a_replica_that_is_too_small() {
     let mut cluster = Cluster::new(&["memory.protect=session:,bull:"]);

@@ -1,13 +1,13 @@
-//! What clients notice when a node of a cluster of real processes dies.
+//! Failover as clients see it, in a cluster of real processes.
 
 use crate::support::Cluster;
 use crate::support::resp::Reply;
 
-/// For three seconds after a handover nobody else took the slots. Where the node that had got them
-/// died meanwhile, and was started again at once, clients got errors until then.
+/// A node dies and restarts right after a handover to it. Its slots must fail over at once, without
+/// waiting out the handover.
 #[test]
 fn a_node_that_dies_with_new_roles_is_replaced_at_once() {
-    // No command has to wait for the copy that dies: then its outcome would not be known.
+    // With `acks=one` no command waits for the dying replica, which would make its outcome unknown.
     let mut cluster = Cluster::started(3, &["cluster.acks=one"]);
     cluster.nodes[2].kill();
     cluster.nodes[2].start();

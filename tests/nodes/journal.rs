@@ -1,5 +1,5 @@
-//! What systemd's journal gets: lines with priorities on stderr, or events with fields of their own
-//! at a journal of this test's own.
+//! Logging to systemd's journal: lines with priorities on stderr, or structured events on a journal
+//! socket that the test provides.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
@@ -14,10 +14,11 @@ use std::time::Duration;
 use crate::support::skip::skip;
 use crate::support::{program, wait_for};
 
-/// Where the journal listens.
+/// The path of the journal's socket.
 const JOURNAL: &str = "/run/systemd/journal/socket";
 
-/// A node alone with its data in `folder`; ended when it is dropped.
+/// A single node, killed when dropped.
+// RENAME Running NodeProcess
 struct Running(Child);
 
 impl Running {
@@ -44,8 +45,8 @@ impl Drop for Running {
     }
 }
 
-/// The lines that a node logs to a file, once it is ready; `stream` makes `JOURNAL_STREAM` of the
-/// file.
+/// Starts a node that logs to a file, and returns the lines once it has started. `stream` computes
+/// `JOURNAL_STREAM` from that file.
 fn logged(stream: impl FnOnce(&File) -> String) -> Vec<String> {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("log");
@@ -85,7 +86,7 @@ fn without_a_journal_its_format_is_refused() {
     assert!(errors.contains("set it to auto"), "{errors}");
 }
 
-/// The program as it runs where `folder` stands in the place of the journal's.
+/// Returns a command that runs the program with `folder` mounted over the journal's folder.
 fn with_journal(folder: &Path) -> Option<Command> {
     let script = "mount -t tmpfs none /run && mkdir -p /run/systemd/journal && \
                   mount --bind \"$0\" /run/systemd/journal && exec \"$@\"";

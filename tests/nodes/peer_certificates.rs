@@ -1,5 +1,5 @@
-//! Nodes that prove themselves with an operator's certificates: made by the command line, renewed
-//! by a reload, and refused where they are not of the cluster's authority.
+//! Nodes that authenticate with an operator's certificates: issued by the command line, renewed by
+//! a reload, and refused if they come from another authority.
 
 #![expect(clippy::unwrap_used, reason = "a test whose cluster answers something else has failed")]
 
@@ -9,18 +9,19 @@ use std::path::Path;
 use crate::support::resp::{bulk, ok};
 use crate::support::{Cluster, Node, program, wait_for};
 
-/// Runs `chickadee cert …`; what it said on stderr, and whether it did what it was told.
+/// Runs `chickadee cert …` and returns whether it succeeded, and its stderr.
 fn cert(arguments: &[&str]) -> (bool, String) {
     let done = program().arg("cert").args(arguments).output().unwrap();
     (done.status.success(), String::from_utf8_lossy(&done.stderr).into_owned())
 }
 
+// RENAME made run_cert
 fn made(arguments: &[&str]) {
     let (done, words) = cert(arguments);
     assert!(done, "{arguments:?}: {words}");
 }
 
-/// The settings of the node `name`, whose files are in `folder`.
+/// Returns the settings of the node `name`, whose files are in `folder`.
 fn settings(folder: &Path, name: &str) -> Vec<String> {
     let file =
         |setting: &str, file: String| format!("security.{setting}={}", folder.join(file).display());
@@ -36,6 +37,7 @@ fn add(cluster: &mut Cluster, folder: &Path, name: &str) -> usize {
     cluster.add(&settings.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
+// RENAME end certificate_expiry
 fn end(node: &Node) -> f64 {
     node.metric("chickadee_tls_certificate_not_after_timestamp_seconds", "use=\"peer\"")
 }
@@ -67,7 +69,7 @@ fn nodes_trust_an_operators_authority_and_take_renewed_certificates_while_they_r
     assert_eq!(cluster.client(0).run(&["SET", "key", "value"]), ok());
     assert_eq!(cluster.client(1).run(&["GET", "key"]), bulk("value"));
 
-    // A new authority: first all trust both, then each shows a certificate of the new one.
+    // Rotate the authority: all nodes first trust both, then each presents a new certificate.
     let (next, before) = (folder.join("next"), end(&cluster.nodes[0]));
     let next_at = next.to_str().unwrap();
     made(&["ca", "--out", next_at]);
@@ -90,13 +92,13 @@ fn nodes_trust_an_operators_authority_and_take_renewed_certificates_while_they_r
     for node in &cluster.nodes {
         assert!(reload(node) > 0.5);
     }
-    // A node that comes back makes every connection anew.
+    // A restarted node has to open every connection again.
     cluster.nodes[1].kill();
     cluster.nodes[1].start();
     cluster.wait_settled(3);
     assert_eq!(cluster.client(1).run(&["GET", "key"]), bulk("value"));
 
-    // A wrong file changes nothing.
+    // An invalid file changes nothing.
     fs::write(folder.join("n0.pem"), "no certificate\n").unwrap();
     assert!(reload(&cluster.nodes[0]) < 0.5);
     assert!(cluster.nodes[0].log().contains("security.cert_file"), "the log names the setting");
@@ -116,7 +118,7 @@ fn a_node_with_a_certificate_of_another_authority_is_kept_out() {
     add(&mut cluster, &ours, "n0");
     cluster.wait_settled(1);
     add(&mut cluster, &theirs, "n1");
-    // And one that has no certificate but what follows from the secret.
+    // Another node has only the certificate derived from the secret.
     cluster.add(&[]);
     for stranger in [1, 2] {
         wait_for("the stranger says that it is refused", || {
@@ -128,7 +130,7 @@ fn a_node_with_a_certificate_of_another_authority_is_kept_out() {
     assert_eq!(members.as_array().unwrap().len(), 1);
 }
 
-/// A certificate proves that an authority signed it, no more: such a node came in.
+/// A certificate proves only that the authority signed it, so the secret must be checked too.
 #[test]
 fn a_node_with_another_secret_is_kept_out_despite_its_certificate() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! Scripts in clusters of real processes: at any node, beside other clients, and while nodes go.
+//! Scripts in clusters of real processes: at any node, alongside other clients, and while nodes
+//! die.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -6,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use crate::support::resp::{Client, NIL, Reply, bulk, ok};
 use crate::support::{Cluster, wait_for};
 
-/// Lets so many through for a key: what rate limiters send.
+/// A typical rate limiter: admits `ARGV[1]` calls per key.
 const LIMITER: &str = "local count = redis.call('get', KEYS[1]) \
                        if count and tonumber(count) >= tonumber(ARGV[1]) then return 0 end \
                        redis.call('incr', KEYS[1]) redis.call('expire', KEYS[1], 100) return 1";
@@ -35,7 +36,7 @@ fn a_script_is_known_at_every_node_also_at_one_that_comes_later() {
 }
 
 #[test]
-fn what_a_script_publishes_is_heard_at_every_node_and_only_if_it_ends() {
+fn script_messages_reach_every_node_only_if_the_script_completes() {
     let cluster = Cluster::started(2, &["script.time_limit=50ms"]);
     let mut listener = cluster.client(1);
     listener.run(&["subscribe", "news"]);
@@ -50,9 +51,9 @@ fn what_a_script_publishes_is_heard_at_every_node_and_only_if_it_ends() {
     }
 }
 
-/// What packages send that clear a namespace: with the pattern as a key, or without any key.
+/// Libraries clear a namespace with such scripts, passing the pattern as a key or as an argument.
 #[test]
-fn a_script_may_look_at_all_keys_and_remove_them() {
+fn a_script_can_list_and_delete_all_keys() {
     let cluster = Cluster::started(3, &[]);
     let removes = "local found = redis.call('keys', KEYS[1] or ARGV[1]) local count = 0 \
                    for first = 1, #found, 50 do \
@@ -113,7 +114,7 @@ fn a_limiter_lets_no_more_through_while_a_node_is_killed() {
     for call in calls {
         call.join().unwrap();
     }
-    // A script whose node died may have counted without an answer.
+    // A script whose node died may have incremented without replying.
     assert!(passed.load(Ordering::Relaxed) <= 600, "{passed:?}");
 }
 
@@ -137,7 +138,7 @@ fn an_endless_script_is_stopped_and_stores_nothing() {
 /// Each script ends only when it is killed, after the writes. If a write had to wait for it, the
 /// script would reach its time limit instead.
 #[test]
-fn an_endless_script_holds_up_no_other_client() {
+fn an_endless_script_blocks_no_other_client() {
     let cluster = Cluster::started(2, &["script.time_limit=50s"]);
     let endless = "redis.call('set', KEYS[1], 'x') while true do end";
     let mut client = cluster.client(0);
@@ -195,8 +196,8 @@ fn a_script_that_runs_is_stopped_by_a_command_at_any_node() {
     assert!(text(&reply).contains("killed by user"), "{reply:?}");
 }
 
-/// As Symfony's tag cache does. The script began anew for each command, and its time was over
-/// after some two thousand.
+/// Symfony's tag cache does this. Restarting the script for each command would exceed its time
+/// limit.
 #[test]
 fn a_script_deletes_thousands_of_keys_of_any_slots_one_by_one() {
     const CLEAR: &str = "local deleted = 0

@@ -1,4 +1,4 @@
-//! What a service manager sees of the program: what it is told (`sd_notify`), and SIGHUP.
+//! The program under a service manager: `sd_notify` messages and SIGHUP.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
@@ -12,10 +12,11 @@ use std::time::Duration;
 use crate::support::resp::{Client, Reply, bulk};
 use crate::support::{free_port, program, wait_for};
 
-/// A node of its own with a settings file and a service manager.
+/// A single node with a settings file and a fake service manager.
 struct Service {
     child: Child,
-    /// What the manager was told so far.
+    /// The notifications received so far.
+    // RENAME told notifications
     told: String,
     manager: UnixDatagram,
     client_port: u16,
@@ -56,7 +57,8 @@ impl Service {
         Self { child, told, manager, client_port, folder, errors }
     }
 
-    /// Waits until the manager was told this line.
+    /// Waits until the manager has received `line`.
+    // RENAME wait_told wait_notified
     fn wait_told(&mut self, line: &str) {
         wait_for(&format!("the manager is told {line}"), || {
             let mut bytes = [0; 4096];
@@ -67,6 +69,7 @@ impl Service {
         });
     }
 
+    // RENAME forget clear_notifications
     fn forget(&mut self) {
         self.told.clear();
     }
@@ -88,7 +91,7 @@ impl Service {
         self.client().run(&["CONFIG", "GET", "maxclients"])
     }
 
-    /// Stops it in order; what it logged.
+    /// Stops the node gracefully and returns its log.
     fn stop(mut self) -> String {
         self.signal("TERM");
         assert!(self.child.wait().unwrap().success());
@@ -111,7 +114,7 @@ fn is_socket(path: &Path) -> bool {
 }
 
 #[test]
-fn the_manager_is_told_when_it_is_ready_healthy_and_stopping() {
+fn the_manager_is_notified_of_readiness_health_and_stopping() {
     let mut service = Service::start("", &[]);
     service.wait_told("READY=1\n");
     let (_, after) = service.told.split_once("READY=1\n").unwrap();
@@ -120,7 +123,7 @@ fn the_manager_is_told_when_it_is_ready_healthy_and_stopping() {
     service.wait_told("WATCHDOG=1\n");
     assert!(is_socket(&service.folder.path().join("admin.sock")), "in $RUNTIME_DIRECTORY");
     assert!(service.folder.path().join("state").is_dir(), "data in $STATE_DIRECTORY");
-    // A standstill that the manager bears is no end of it.
+    // A stall that the manager tolerates does not end the node or its watchdog messages.
     service.signal("STOP");
     while service.manager.recv(&mut [0; 4096]).is_ok() {}
     service.forget();
@@ -137,7 +140,7 @@ fn a_node_that_waits_for_its_seeds_counts_as_started_after_a_while() {
     let mut service = Service::start("", &[free_port()]);
     service.wait_told("STATUS=no cluster yet");
     assert!(!service.told.contains("READY=1"), "{}", service.told);
-    // Settings that are read again make it no more ready.
+    // A reload does not make the node ready.
     service.signal("HUP");
     service.forget();
     service.wait_told("EXTEND_TIMEOUT_USEC=");
@@ -147,7 +150,7 @@ fn a_node_that_waits_for_its_seeds_counts_as_started_after_a_while() {
 }
 
 #[test]
-fn settings_are_read_again_and_wrong_ones_change_nothing() {
+fn a_reload_applies_valid_settings_and_ignores_invalid_ones() {
     let mut service = Service::start("[client]\nmax_clients = 70\n", &[]);
     service.wait_told("READY=1\n");
     let told = |limit: &str| Reply::Array(Some(vec![bulk("maxclients"), bulk(limit)]));
@@ -160,7 +163,7 @@ fn settings_are_read_again_and_wrong_ones_change_nothing() {
     service.wait_told("READY=1\n");
     assert_eq!(service.max_clients(), told("71"));
 
-    // A password from now on; whoever was there before stays.
+    // Require a password from now on. Existing connections stay authenticated.
     let mut before = service.client();
     // Only an answer shows that the node has accepted the connection.
     assert_eq!(before.run(&["PING"]), Reply::Simple("PONG".into()));

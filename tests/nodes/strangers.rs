@@ -1,5 +1,4 @@
-//! What anyone who reaches a port of a real node may do without harm: open many connections, say
-//! nothing, read nothing.
+//! A real node withstands clients that open many connections, send nothing or read nothing.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -11,7 +10,7 @@ use std::time::Duration;
 use crate::support::resp::{Client, Reply, ok};
 use crate::support::{Cluster, wait_for};
 
-/// The answer to `GET path` over TCP.
+/// Returns the response to `GET path` over TCP.
 fn get(admin: SocketAddr, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(admin)?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
@@ -21,12 +20,13 @@ fn get(admin: SocketAddr, path: &str) -> std::io::Result<String> {
     Ok(answer)
 }
 
+// RENAME is_well is_healthy
 fn is_well(admin: SocketAddr) -> bool {
     get(admin, "/healthz").is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
 }
 
-/// With 128 open files a node took as many clients, and then could neither be seen nor tell others
-/// why they were not served.
+/// Clients must not use up all file descriptors: the node needs some to serve its admin port and to
+/// tell further clients why they are refused.
 #[test]
 fn a_node_has_as_many_clients_as_its_open_files_allow() {
     let mut cluster = Cluster::started(1, &[]);
@@ -53,10 +53,10 @@ fn a_node_has_as_many_clients_as_its_open_files_allow() {
     assert!(!node.log().contains("os error 24"), "{}", node.log());
 }
 
-/// 128 readers of all slots held up the thread on which a node finds out that it is late: it was
-/// fenced.
+/// Many readers of `/v1/slots` must not block the thread that detects stalls, or the node would
+/// fence itself.
 #[test]
-fn who_looks_holds_nobody_up() {
+fn admin_readers_do_not_stall_the_node() {
     const READERS: usize = 64;
     let cluster = Cluster::started(1, &[]);
     let node = &cluster.nodes[0];
@@ -84,7 +84,7 @@ fn who_looks_holds_nobody_up() {
 }
 
 #[test]
-fn who_does_not_read_keeps_no_one_from_asking_whether_a_node_is_well() {
+fn admin_clients_that_do_not_read_do_not_block_health_checks() {
     let cluster = Cluster::started(1, &[]);
     let admin = cluster.nodes[0].address("admin");
     let deaf: Vec<TcpStream> = (0..200)
@@ -98,7 +98,7 @@ fn who_does_not_read_keeps_no_one_from_asking_whether_a_node_is_well() {
     drop(deaf);
 }
 
-/// 50,000 wrong passwords left one line, with a count of 0.
+/// Refused logins are logged in summary, and the summary must count all of them.
 #[test]
 fn every_wrong_password_is_counted_in_the_log() {
     let folder = tempfile::tempdir().unwrap();
@@ -119,10 +119,10 @@ fn every_wrong_password_is_counted_in_the_log() {
     assert_eq!(client.run(&["AUTH", "secret"]), ok());
 }
 
-/// Each of them held the thread, and the lock of a shard, until the system had found memory for all
-/// its zeros. After ten seconds of that the roles of both nodes were lost.
+/// Such a write must not hold the thread and the shard lock while the kernel allocates its zeros.
+/// Many in a row would cost both nodes their primary roles.
 #[test]
-fn many_long_values_of_zeros_hold_nobody_up() {
+fn many_long_values_of_zeros_do_not_stall_the_node() {
     let cluster = Cluster::started(2, &["memory.limit=256MiB"]);
     let mut client = cluster.client(0);
     for number in 0..200 {
@@ -143,7 +143,8 @@ fn many_long_values_of_zeros_hold_nobody_up() {
     }
 }
 
-/// A connection stayed charged with its last reply, so an idle pool closed its own clients.
+/// A connection must not stay charged for its last reply, or the clients of an idle pool would be
+/// closed.
 #[test]
 fn replies_that_were_read_cost_no_client_its_connection() {
     let settings = ["client.max_value_size=1MiB", "client.buffers_limit=16MiB"];

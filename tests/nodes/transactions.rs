@@ -15,7 +15,7 @@ fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-/// Runs lines of commands; gives the last reply.
+/// Runs one command per line and returns the last reply.
 fn run(client: &mut Client, lines: &str) -> Reply {
     let replies = lines.lines().map(str::trim).map(|line| client.run(&words(line)));
     replies.last().unwrap()
@@ -67,7 +67,7 @@ fn a_transaction_does_not_run_once_a_watched_key_has_changed() {
             let replies = run(&mut client, &format!("multi\n{queued}\nexec"));
             assert_eq!(replies, nothing, "{before}, {change}, {queued}");
             assert_eq!(run(&mut client, "get elsewhere"), NIL);
-            // It is not watched any more.
+            // The key is no longer watched.
             assert_eq!(
                 run(&mut client, "multi\nping\nexec"),
                 array([Reply::Simple("PONG".into())])
@@ -81,7 +81,7 @@ fn a_transaction_does_not_run_once_a_watched_key_has_changed() {
     assert_eq!(run(&mut client, "multi\nset k w\nexec"), array([ok()]));
 }
 
-/// One transfer between two accounts; `false` if the connection has to be made anew.
+/// Attempts one transfer between two accounts. After an error the caller must reconnect.
 fn transfer(client: &mut Client, from: usize, to: usize) -> std::io::Result<()> {
     let (from, to) = (format!("account:{from}"), format!("account:{to}"));
     client.try_run(&["watch", &from, &to])?;
@@ -99,7 +99,7 @@ fn transfer(client: &mut Client, from: usize, to: usize) -> std::io::Result<()> 
     Ok(())
 }
 
-/// What all accounts have together; `None` while they cannot be read.
+/// Returns the sum of all accounts, or `None` if they cannot be read.
 fn sum(client: &mut Client) -> Option<i64> {
     let names: Vec<String> = (0..ACCOUNTS).map(|account| format!("account:{account}")).collect();
     let command = [vec!["mget".to_owned()], names].concat();
@@ -181,7 +181,8 @@ fn transfers_keep_their_sum_at_every_node_through_a_kill() {
     }
 }
 
-/// `WATCH` looked at database 0, and a `SELECT` held though its transaction did not run.
+/// `WATCH` must use the selected database, and a `SELECT` in an aborted transaction must have no
+/// effect.
 #[test]
 fn watch_and_select_keep_to_their_databases() {
     let cluster = Cluster::started(2, &[]);
@@ -215,13 +216,13 @@ fn a_message_does_not_split_a_transaction() {
     });
 }
 
-/// A worker of arq stores a job's result, and then takes the job from the queue. A client that
-/// asked for both in one transaction found neither.
+/// An arq worker stores a job's result, and then removes the job from the queue. A client that
+/// reads both in one transaction must find at least one.
 #[test]
 fn a_transaction_that_only_reads_sees_its_slots_at_one_moment() {
     let cluster = Cluster::started(3, &["peer.call_timeout=1s"]);
     let (mut worker, mut client) = (cluster.client(0), cluster.client(1));
-    // Reads in between, so that the worker often ends a job while they run.
+    // Extra reads, so that the worker often finishes a job while they run.
     let between: Vec<String> = (0..20).map(|number| format!("get other{number}")).collect();
     for job in 0..100 {
         run(&mut worker, &format!("sadd queue {job}"));
@@ -239,7 +240,7 @@ fn a_transaction_that_only_reads_sees_its_slots_at_one_moment() {
     }
 }
 
-/// It answered an error in the place of the watched key's value, on which no client tries again.
+/// Clients retry on a null reply, but not on an error in place of the watched key's value.
 #[test]
 fn a_transaction_that_only_reads_answers_null_if_a_watched_key_changes_meanwhile() {
     let cluster = Cluster::started(2, &["peer.call_timeout=1s"]);
@@ -267,7 +268,7 @@ fn a_script_does_not_split_a_transaction_on_one_slot() {
 }
 
 #[test]
-fn a_script_compares_what_it_has_read_of_several_slots() {
+fn a_script_validates_its_reads_of_several_slots() {
     const RAISE: &str = "local a = redis.call('mget', 'a', 'b')[1] or 0
                          return redis.call('set', 'a', a + 1)";
     let cluster = Cluster::started(3, &["peer.call_timeout=1s"]);

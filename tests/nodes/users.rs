@@ -1,4 +1,4 @@
-//! Users and passwords of real nodes: who gets in, what they may do, and what a reload changes.
+//! Users and passwords on real nodes: authentication, permissions and reloads.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 #![expect(clippy::float_cmp, reason = "these metrics are whole numbers")]
@@ -18,7 +18,7 @@ fn error(reply: &Reply) -> String {
     reply.text().unwrap()
 }
 
-/// Tells a node to read its settings again and waits until it has.
+/// Makes a node reload its settings and waits until it has.
 fn reload(node: &Node) {
     let read = || node.log().matches("settings were read again").count();
     let before = read();
@@ -32,7 +32,7 @@ fn wait_closed(client: &Client) {
 }
 
 #[test]
-fn each_line_of_the_password_file_lets_in_and_a_reload_takes_others() {
+fn every_password_in_the_file_works_until_a_reload_removes_it() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("passwords");
     fs::write(&file, "old\n").unwrap();
@@ -65,7 +65,7 @@ fn each_line_of_the_password_file_lets_in_and_a_reload_takes_others() {
 }
 
 #[test]
-fn users_may_do_what_their_file_says_and_a_reload_counts_at_the_next_command() {
+fn the_acl_file_is_enforced_and_a_reload_applies_at_the_next_command() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("users.acl");
     let (app, ops) = ("user app on >a ~app:* +@read +@write", "user ops on >o ~* +@all");
@@ -80,7 +80,7 @@ fn users_may_do_what_their_file_says_and_a_reload_counts_at_the_next_command() {
     assert!(error(&cluster.client(0).run(&["GET", "app:1"])).starts_with("NOAUTH"));
     assert!(error(&cluster.client(0).run(&["AUTH", "app", "o"])).starts_with("WRONGPASS"));
     let (mut app_client, mut ops_client) = (log_in("app", "a"), log_in("ops", "o"));
-    // Some of these keys are another node's.
+    // Some of these keys belong to another node.
     for number in 0..50 {
         assert_eq!(app_client.run(&["SET", &format!("app:{number}"), "x"]), ok());
     }
@@ -96,19 +96,19 @@ fn users_may_do_what_their_file_says_and_a_reload_counts_at_the_next_command() {
     let listed = ops_client.run(&["CLIENT", "LIST"]).text().unwrap();
     assert!(listed.contains("user=app") && listed.contains("user=ops"), "{listed}");
 
-    // Fewer rights count at once, on the connection that is there.
+    // Reduced permissions apply at once, also to existing connections.
     fs::write(&file, format!("user default off\nuser app on >a ~app:* +@read\n{ops}\n")).unwrap();
     reload(node);
     assert!(error(&app_client.run(&["SET", "app:1", "y"])).contains("'set'"));
     assert_eq!(app_client.run(&["GET", "app:1"]), bulk("x"));
-    // A wrong file changes nothing, whichever way it is read.
+    // An invalid file changes nothing, whether SIGHUP or `ACL LOAD` reads it.
     fs::write(&file, "user default off\nuser app on >a +@raed\n").unwrap();
     node.signal("HUP");
     let line = format!("{}:2: rule 3 names a category", file.display());
     wait_for("the line is named", || node.log().contains(&line).then_some(()));
     assert!(error(&ops_client.run(&["ACL", "LOAD"])).contains(&line));
     assert_eq!(app_client.run(&["GET", "app:1"]), bulk("x"));
-    // A script in a transaction has the rights that its user has at EXEC.
+    // A script in a transaction has the permissions that its user has at EXEC.
     fs::write(&file, format!("user default off\n{app} +@all\n{ops} &*\n")).unwrap();
     reload(node);
     let script = ["EVAL", "return redis.call('GET', 'other')", "0"];
@@ -121,7 +121,7 @@ fn users_may_do_what_their_file_says_and_a_reload_counts_at_the_next_command() {
     assert!(replies.contains("one of the keys"), "{replies}");
     fs::write(&file, format!("user default off\n{app}\n{ops}\n")).unwrap();
     reload(node);
-    // ACL LOAD is a reload of users alone, from the very next command on.
+    // ACL LOAD reloads only the users, and applies from the very next command.
     fs::write(&file, format!("user default off\n{ops} -flushall\n")).unwrap();
     ops_client.send(&["ACL", "LOAD"]).unwrap();
     ops_client.send(&["FLUSHALL"]).unwrap();
@@ -157,7 +157,7 @@ fn the_command_line_logs_in_as_the_user_of_its_variables() {
 }
 
 #[test]
-fn a_file_that_lets_strangers_in_is_refused() {
+fn an_acl_file_that_allows_anonymous_access_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("users.acl");
     fs::write(&file, "user ops on >o ~* +@all\n").unwrap();
@@ -173,7 +173,7 @@ fn a_file_that_lets_strangers_in_is_refused() {
 }
 
 #[test]
-fn who_is_let_in_and_who_is_not_stands_in_the_audit_log() {
+fn accepted_and_refused_logins_are_in_the_audit_log() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("passwords");
     fs::write(&file, "right-secret\n").unwrap();
@@ -208,7 +208,7 @@ fn a_script_has_the_rights_of_its_user_at_every_node() {
     assert_eq!(app.run(&["AUTH", "app", "a"]), ok());
     let call = "return redis.call(unpack(ARGV))";
     let sha = free.run(&["SCRIPT", "LOAD", call]).text().unwrap();
-    // It runs on the thread for long scripts.
+    // This script runs on the thread for long scripts.
     let long = format!("for _ = 1, 200000 do end {call}");
     let denied = |reply: Reply, what: &str| {
         let text = format!("{reply:?}");
@@ -222,9 +222,9 @@ fn a_script_has_the_rights_of_its_user_at_every_node() {
             &["EVAL", call, "1", &own][..],
             &["EVALSHA", &sha, "1", &own],
             &["EVAL", &long, "1", &own],
-            // It finds its slot when it touches a key.
+            // This script finds its slot when it first touches a key.
             &["EVAL", call, "0"],
-            // It runs command by command.
+            // This script runs command by command.
             &["EVAL", call, "2", &own, "elsewhere:own"],
         ] {
             let mut run = |command: &[&str]| app.run(&[start, command].concat());

@@ -1,8 +1,8 @@
-//! One node's front end over a map, on a port of its own, for tests of the protocol.
+//! A node's client front end over an in-memory map, on its own ports, for protocol tests.
 //!
-//! A key that begins with `late:<millis>:` belongs to "another node": its command runs, and its
-//! reply comes, only after so many milliseconds; large ones travel beside the others and take ten
-//! times as long. After a command on the key `stop` the node finds that it stood still.
+//! A key that starts with `late:<millis>:` simulates a key on another node: its command runs, and
+//! replies, only after that many milliseconds. Commands too large for a lane take ten times as
+//! long. A command on the key `stop` makes the node detect a stall.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
@@ -35,7 +35,7 @@ use chickadee::types::{
     ByteSize, Db, Instant, MemberState, NodeId, NodeName, Notices, Slot, Version,
 };
 
-/// Every key of a node.
+/// A backend that holds all keys in one map.
 #[derive(Clone)]
 pub(crate) struct Memory {
     clock: SharedClock,
@@ -66,7 +66,7 @@ impl Memory {
         execute(row, args, &mut database, &mut Encoder::new(out, proto));
     }
 
-    /// The live keys of a database.
+    /// Returns the live keys of a database.
     fn keys(&self, db: Db) -> Vec<Vec<u8>> {
         let now = self.clock.wall();
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
@@ -74,7 +74,7 @@ impl Memory {
         live.filter(|((of, _), _)| *of == db).map(|((_, name), _)| name.clone()).collect()
     }
 
-    /// The type of a value.
+    /// Returns the type name of a key's value.
     fn kind(&self, db: Db, name: &[u8]) -> &'static str {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let held = entries.get(&(db, name.to_vec()));
@@ -111,8 +111,8 @@ impl Memory {
     }
 }
 
-/// How late the reply of a key's command is.
-fn lateness(key: &[u8]) -> Option<Duration> {
+/// Returns the simulated delay of commands on `key`.
+fn delay_of(key: &[u8]) -> Option<Duration> {
     let rest = str::from_utf8(key.strip_prefix(b"late:")?).ok()?;
     rest.split(':').next()?.parse().ok().map(Duration::from_millis)
 }
@@ -137,7 +137,7 @@ impl Backend for Memory {
         if key == Some(b"stop") {
             self.stops.fetch_add(1, Ordering::Relaxed);
         }
-        let late = key.and_then(lateness);
+        let late = key.and_then(delay_of);
         let Some(late) = late else {
             self.run(call.row, call.args, call.db, call.proto, out);
             return Started::Done;
@@ -153,7 +153,7 @@ impl Backend for Memory {
         }))
     }
 
-    /// Versions are the cluster's: here only keys that come or go are noticed.
+    /// Notices only keys that appear or disappear, because this backend has no versions.
     fn watch(
         &self,
         _port: Port,
@@ -269,8 +269,8 @@ fn node_name(name: &str) -> NodeName {
     name.parse().unwrap()
 }
 
-/// Three nodes, of which the last is dead and has an address of IPv6; the first half of the slots
-/// belongs to the first.
+/// Returns a topology of three nodes. The last is dead and has an IPv6 address. The first is
+/// primary of the first half of the slots.
 fn topology() -> Topology {
     let ip = |id| if id == 3 { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() };
     let node = |id: u16, name, state| TopologyNode {
@@ -305,7 +305,7 @@ fn topology() -> Topology {
     }
 }
 
-/// The settings of a test's node: small bounds that a test can reach.
+/// Returns the default client settings of a test node.
 pub(crate) fn settings() -> ClientConfig {
     ClientConfig {
         listen: Vec::new(),
@@ -381,7 +381,7 @@ impl FrontEnd {
         Self { server, client, cluster, tasks }
     }
 
-    /// Where clients of a kind connect.
+    /// Returns the address of the given port.
     pub(crate) fn address(&self, port: Port) -> SocketAddr {
         match port {
             Port::Client => self.client,
@@ -389,7 +389,7 @@ impl FrontEnd {
         }
     }
 
-    /// Ends all connections and waits for them.
+    /// Closes all connections and waits for their tasks.
     pub(crate) async fn stop(self) {
         self.tasks.stop();
         self.server.clients().close_all();

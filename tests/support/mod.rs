@@ -1,4 +1,12 @@
-//! Clusters of real processes on loopback, for tests: started, asked, killed, and gone at the end.
+//! Test harness that starts, queries and kills clusters of real processes on loopback.
+//!
+//! - `resp`: a minimal blocking client.
+//! - `ports`: ports that are unique among test programs.
+//! - `pipeline`: random pipelines, and a model of their replies.
+//! - `namespace`: a private network in which datagrams can be dropped.
+//! - `skip`: reporting of skipped checks.
+//!
+//! Test programs include `memory_backend.rs` and `tls.rs` separately, by path.
 
 #![allow(
     dead_code,
@@ -25,43 +33,43 @@ use serde_json::Value;
 
 use resp::Client;
 
-/// How long a cluster may take for what it should do within a second or two.
+/// The timeout for conditions that a cluster normally reaches within a second or two.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
 
-/// The test's own clock: real processes live in real time.
+/// Returns the real time, which the processes under test also use.
 #[expect(clippy::disallowed_methods, reason = "real processes live in real time")]
 pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Waits a moment between two looks at a condition.
+/// Sleeps briefly between two polls of a condition.
 #[expect(clippy::disallowed_methods, reason = "between two looks at a condition, never for one")]
 pub(crate) fn pause() {
     std::thread::sleep(Duration::from_millis(20));
 }
 
-/// Waits until `condition` gives a value; fails with `what` after [`PATIENCE`].
-pub(crate) fn wait_for<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
-    wait_within(PATIENCE, what, condition)
+/// Polls `condition` until it returns a value. Panics with `description` after the default timeout.
+pub(crate) fn wait_for<T>(description: &str, condition: impl FnMut() -> Option<T>) -> T {
+    wait_within(PATIENCE, description, condition)
 }
 
-/// Waits until `condition` gives a value; fails with `what` after `patience`.
+/// Polls `condition` until it returns a value. Panics with `description` after `timeout`.
 pub(crate) fn wait_within<T>(
-    patience: Duration,
-    what: &str,
+    timeout: Duration,
+    description: &str,
     mut condition: impl FnMut() -> Option<T>,
 ) -> T {
-    let deadline = now() + patience;
+    let deadline = now() + timeout;
     loop {
         if let Some(value) = condition() {
             return value;
         }
-        assert!(now() < deadline, "not within {patience:?}: {what}");
+        assert!(now() < deadline, "not within {timeout:?}: {description}");
         pause();
     }
 }
 
-/// The program under test.
+/// Returns a command that runs the program under test.
 pub(crate) fn program() -> Command {
     program_at(Path::new(PROGRAM))
 }
@@ -85,36 +93,36 @@ pub(crate) fn free_port() -> u16 {
     ports::next()
 }
 
-/// A cluster in a folder of its own.
+/// A cluster in its own temporary folder.
 pub(crate) struct Cluster {
     /// The nodes, running or not, by number. Dropped before their folder, which holds the logs that
     /// a failing test shows.
     pub(crate) nodes: Vec<Node>,
     /// Settings that every node gets, as `key=value`.
     pub(crate) settings: Vec<String>,
-    /// The program that new nodes run.
+    /// The executable that new nodes run.
     pub(crate) program: PathBuf,
     folder: tempfile::TempDir,
 }
 
 /// One node of a test cluster.
 pub(crate) struct Node {
-    /// Its name.
+    /// The node name.
     pub(crate) name: String,
     folder: PathBuf,
     child: Option<Child>,
     peer_port: u16,
     args: Vec<String>,
-    /// The program that it runs, from its next start on.
+    /// The executable to run at the next start.
     pub(crate) program: PathBuf,
-    /// Variables for the process, from its next start on.
+    /// Environment variables for the next start.
     pub(crate) variables: Vec<(String, String)>,
-    /// The limits of open files for the process, soft and hard, from its next start on.
+    /// The soft and hard limits on open files for the next start.
     pub(crate) open_files: Option<(u32, u32)>,
 }
 
 impl Cluster {
-    /// A folder and a secret; no nodes yet.
+    /// Creates a folder and a secret, but no nodes.
     pub(crate) fn new(settings: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let secret = folder.path().join("secret");
@@ -124,7 +132,7 @@ impl Cluster {
         Self { folder, nodes: Vec::new(), settings, program: PROGRAM.into() }
     }
 
-    /// `count` nodes that join the first one; returns when all are ready.
+    /// Starts a cluster of `count` nodes and waits until it has settled.
     pub(crate) fn started(count: usize, settings: &[&str]) -> Self {
         let mut cluster = Self::new(settings);
         for _ in 0..count {
@@ -134,23 +142,23 @@ impl Cluster {
         cluster
     }
 
-    /// The cluster's secret file.
+    /// Returns the path of the cluster's secret file.
     pub(crate) fn secret(&self) -> PathBuf {
         self.folder.path().join("secret")
     }
 
-    /// Starts one more node, which joins those before it; its number.
+    /// Starts another node, with the first three as its seeds. Returns its number.
     pub(crate) fn add(&mut self, settings: &[&str]) -> usize {
         let seeds: Vec<u16> = self.nodes.iter().take(3).map(|node| node.peer_port).collect();
         self.add_at(free_port(), &seeds, settings)
     }
 
-    /// Starts a node whose peer port is the seed of that number, with all of them as seeds.
+    /// Starts a node that listens on `seeds[own]` and joins `seeds`. Returns its number.
     pub(crate) fn add_with_seeds(&mut self, seeds: &[u16], own: usize) -> usize {
         self.add_at(seeds[own], seeds, &[])
     }
 
-    /// Starts a node with that peer port, those seeds and settings of its own; its number.
+    /// Starts a node with the given peer port, seeds and extra settings. Returns its number.
     pub(crate) fn add_at(&mut self, peer_port: u16, seeds: &[u16], settings: &[&str]) -> usize {
         let number = self.nodes.len();
         let name = format!("n{number}");
@@ -182,8 +190,8 @@ impl Cluster {
         number
     }
 
-    /// Waits until these nodes are ready and agree on a placement of that many `nodes`, and nothing
-    /// has to move any more.
+    /// Waits until the nodes in `numbers` are ready and agree on a ring of `nodes` members, and no
+    /// slot has to move.
     pub(crate) fn wait_agreed(&self, numbers: &[usize], nodes: u64) {
         wait_for(&format!("nodes {numbers:?} agree on a ring of {nodes}"), || {
             let mut ids = Vec::new();
@@ -217,7 +225,7 @@ impl Cluster {
         self.wait_agreed(&(0..count).collect::<Vec<_>>(), count as u64);
     }
 
-    /// A client of a node's client port.
+    /// Connects to a node's client port.
     pub(crate) fn client(&self, number: usize) -> Client {
         Client::connect(self.nodes[number].address("client"))
     }
@@ -250,7 +258,7 @@ impl Node {
         self.child = Some(child);
     }
 
-    /// The process id.
+    /// Returns the process id.
     pub(crate) fn pid(&self) -> u32 {
         self.child.as_ref().expect("the node runs").id()
     }
@@ -262,64 +270,64 @@ impl Node {
         assert!(sent.expect("kill runs").success());
     }
 
-    /// Kills the process without a word (`kill -9`).
+    /// Kills the process with SIGKILL.
     pub(crate) fn kill(&mut self) {
         let mut child = self.child.take().expect("the node runs");
         child.kill().expect("a child can be killed");
         child.wait().expect("a child can be waited for");
     }
 
-    /// Asks the process to stop (SIGTERM) and waits for it; its exit code.
+    /// Sends SIGTERM, waits for the process and returns its exit code.
     pub(crate) fn terminate(&mut self) -> Option<i32> {
         self.signal("TERM");
         self.wait_exit()
     }
 
-    /// Waits until the process has ended by itself; its exit code.
+    /// Waits for the process to exit and returns its exit code.
     pub(crate) fn wait_exit(&mut self) -> Option<i32> {
         let mut child = self.child.take().expect("the node runs");
         wait_for(&format!("{} ends", self.name), || child.try_wait().expect("a child can be asked"))
             .code()
     }
 
-    /// The folder in which the node keeps what it must not forget.
+    /// Returns the node's data folder.
     pub(crate) fn data(&self) -> PathBuf {
         self.folder.join("data")
     }
 
-    /// The admin socket.
+    /// Returns the path of the admin socket.
     pub(crate) fn socket(&self) -> PathBuf {
         self.folder.join("admin.sock")
     }
 
-    /// What the node logged.
+    /// Returns the node's log so far.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.folder.join("log")).unwrap_or_default()
     }
 
-    /// `GET path` on the admin socket; the status code and the body.
+    /// Sends `GET path` to the admin socket. Returns the status code and the body.
     pub(crate) fn http(&self, path: &str) -> Option<(u16, String)> {
         get(&self.socket(), path)
     }
 
-    /// `GET path` as JSON.
+    /// Sends `GET path` and parses the body as JSON.
     pub(crate) fn json(&self, path: &str) -> Option<Value> {
         serde_json::from_str(&self.http(path)?.1).ok()
     }
 
-    /// `/v1/status`.
+    /// Fetches `/v1/status`.
     pub(crate) fn status(&self) -> Option<Value> {
         self.json("/v1/status")
     }
 
-    /// One of the node's addresses, by its name in the status.
+    /// Returns one of the node's addresses, by its name in the status.
     pub(crate) fn address(&self, which: &str) -> SocketAddr {
         wait_for("the status names the address", || {
             self.status()?["addresses"][which].as_str()?.parse().ok()
         })
     }
 
-    /// The sum of a metric's series whose labels contain `label`.
+    /// Returns the sum of a metric's series whose labels contain `label`.
     pub(crate) fn metric(&self, name: &str, label: &str) -> f64 {
         let (_, text) = wait_for("the node serves its metrics", || self.http("/metrics"));
         text.lines()
@@ -340,7 +348,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended by itself.
+            // The process may have exited already.
             let _ended_already = child.kill();
             let _reaped = child.wait();
         }

@@ -1,29 +1,29 @@
-//! A network of its own for one test, in which datagrams can be dropped.
+//! A private network for one test, in which datagrams can be dropped.
 //!
-//! The test runs itself once more in new namespaces, of the network and of process ids: whatever
-//! becomes of it, its processes end with it, and its network and the rules there are gone.
+//! The test runs itself again in new network and PID namespaces. However it ends, its processes,
+//! its network and its firewall rules disappear with it.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
 
 use super::skip::skip;
 
-/// Tells the test that it runs inside.
+/// The environment variable that is set inside the namespaces.
 const INSIDE: &str = "CHICKADEE_INSIDE";
 
-/// What is of its own there.
-const SEPARATE: [&str; 5] = ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+/// The arguments of `unshare` that create the namespaces.
+const UNSHARE_ARGS: [&str; 5] = ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
-/// The table for the rules, in which there are none.
-const NO_RULE: &str = "table inet faults {\n counter dropped {}\n chain in {\n \
+/// The nftables table, without any rules yet.
+const EMPTY_TABLE: &str = "table inet faults {\n counter dropped {}\n chain in {\n \
     type filter hook input priority 0; policy accept;\n }\n}\n";
 
-/// Whether this process runs in a network of its own.
+/// Returns whether this process runs inside the namespaces.
 pub(crate) fn is_inside() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-/// Runs the calling test again inside, if that can be done here.
+/// Runs the calling test again inside the namespaces, or skips it if they are unavailable.
 #[allow(clippy::print_stdout, reason = "the output of the test inside is passed on")]
 pub(crate) fn run_inside() {
     if let Some(missing) = missing() {
@@ -34,7 +34,7 @@ pub(crate) fn run_inside() {
     let test = thread.name().expect("the thread of a test has the name of the test");
     let own = std::env::current_exe().expect("the test knows its file");
     let mut command = Command::new("unshare");
-    command.args(SEPARATE).arg(own);
+    command.args(UNSHARE_ARGS).arg(own);
     command.args(["--exact", test, "--ignored", "--nocapture"]).env(INSIDE, "1");
     let output = command.stderr(Stdio::inherit()).output().expect("unshare runs");
     let report = String::from_utf8_lossy(&output.stdout);
@@ -44,32 +44,31 @@ pub(crate) fn run_inside() {
     assert!(report.contains(" 1 passed;"), "{test} did not run inside");
 }
 
-/// What is missing here, if anything.
+/// Returns the reason why this machine cannot run the test, if there is one.
 fn missing() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
         return Some("only root makes networks".to_owned());
     }
     let runs = |words: &[&str]| {
         let mut command = Command::new("unshare");
-        command.args(SEPARATE).args(words);
+        command.args(UNSHARE_ARGS).args(words);
         command.stdout(Stdio::null()).stderr(Stdio::null());
         command.status().is_ok_and(|status| status.success())
     };
-    let rules = format!("{NO_RULE}{}", rules_for(&[1, 2]));
+    let rules = format!("{EMPTY_TABLE}{}", rules_for(&[1, 2]));
     let needed: [&[&str]; 4] = [&["true"], &["ip", "link"], &["nft", &rules], &["ss", "-Hunap"]];
     let absent = needed.into_iter().find(|words| !runs(words));
     absent.map(|words| format!("in a network of its own `{}` does not run here", words.join(" ")))
 }
 
-/// Makes loopback ready, and rules that drop nothing as yet.
+/// Brings loopback up and installs the empty rule table.
 pub(crate) fn make_ready() {
     let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
     assert!(up.expect("ip runs").success(), "loopback is up");
-    nft(NO_RULE);
+    nft(EMPTY_TABLE);
 }
 
-/// The ports of all sockets for datagrams that a process has: it listens at some and calls others
-/// from more.
+/// Returns the ports of all UDP sockets of a process, both listening and outgoing.
 pub(crate) fn ports_of(process: u32) -> Vec<u16> {
     let listed = Command::new("ss").arg("-Hunap").output().expect("ss runs").stdout;
     let (listed, owner) = (String::from_utf8_lossy(&listed), format!("pid={process},"));
@@ -91,12 +90,12 @@ fn rules_for(ports: &[u16]) -> String {
     format!("{}{}", rule("dport"), rule("sport"))
 }
 
-/// Drops nothing from now on.
+/// Stops dropping datagrams.
 pub(crate) fn drop_nothing() {
     nft("flush chain inet faults in\n");
 }
 
-/// How many datagrams were dropped.
+/// Returns the number of dropped datagrams.
 pub(crate) fn dropped() -> u64 {
     let mut listed = Command::new("nft");
     listed.args(["list", "counter", "inet", "faults", "dropped"]);

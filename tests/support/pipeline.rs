@@ -1,8 +1,8 @@
-//! Random pipelines over few keys, and what their replies may be if commands run in their order.
+//! Random pipelines over a few keys, and a model of the replies that in-order execution allows.
 //!
-//! Where nothing fails there is one right reply to each command. Where nodes fail a write may or
-//! may not have run: then each key has several possible values, and what is read later must be one
-//! of them.
+//! Without failures, each command has exactly one correct reply. When nodes fail, a write may or
+//! may not have run. A key then has several possible values, and a later read must return one of
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,18 +25,18 @@ pub(crate) enum Step {
     Transaction(Vec<Self>),
 }
 
-/// The values that keys may have.
+/// The possible values of each key.
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
     name: String,
     possible: BTreeMap<usize, BTreeSet<Option<String>>>,
-    /// Keys of which any value may be found.
+    /// Keys for which any value is accepted.
     unsure: BTreeSet<usize>,
 }
 
 impl Step {
-    /// A random step over `keys` keys, the `number`th of all; `long` values travel by ways of their
-    /// own.
+    /// Draws step `number` at random, over `keys` keys. Some values are padded by `long` bytes, so
+    /// that they travel outside the lane.
     pub(crate) fn draw(rng: &mut StdRng, keys: usize, number: usize, long: usize) -> Self {
         if !rng.random_ratio(1, 40) {
             return Self::draw_one(rng, keys, number, long);
@@ -46,7 +46,7 @@ impl Step {
         Self::Transaction((0..count).map(one).collect())
     }
 
-    /// How many replies it has; the last one is to be checked.
+    /// Returns the number of replies to this step. Only the last one is to be checked.
     pub(crate) fn replies(&self) -> usize {
         match self {
             Self::Transaction(steps) => steps.len() + 2,
@@ -78,18 +78,18 @@ impl Step {
 }
 
 impl Model {
-    /// No key has a value yet; their names begin with `name`.
+    /// Creates a model without values, whose key names start with `name`.
     pub(crate) fn new(name: String) -> Self {
         Self { name, possible: BTreeMap::new(), unsure: BTreeSet::new() }
     }
 
-    /// What was written before may not be found by the next commands: the node that is asked may be
-    /// cut off from those who have it. Only what they write themselves counts for them.
+    /// Accepts any value for the keys written so far, until they are written again. The queried
+    /// node may be partitioned from the nodes that hold the earlier writes.
     pub(crate) fn forget(&mut self) {
         self.unsure.extend(self.possible.keys());
     }
 
-    /// The request of a step.
+    /// Encodes a step as RESP.
     pub(crate) fn request(&self, step: &Step) -> Vec<u8> {
         let name = |key: &usize| format!("{}:{key}", self.name);
         let with = |command: &str, rest: Vec<String>| [vec![command.to_owned()], rest].concat();
@@ -114,8 +114,8 @@ impl Model {
         format!("*{}\r\n{}", args.len(), bulks.concat()).into_bytes()
     }
 
-    /// Takes in the reply to the next step; `None` where the connection ended before it came. Gives
-    /// what is wrong with it.
+    /// Checks the reply to the next step and updates the model. `reply` is `None` if the connection
+    /// closed first. The error describes the mismatch.
     pub(crate) fn check(&mut self, step: &Step, reply: Option<&Reply>) -> Result<(), String> {
         let failure = match reply {
             None => Some(true),
@@ -177,7 +177,7 @@ impl Model {
         if right { Ok(()) } else { wrong(&before) }
     }
 
-    /// Whether an `APPEND` may have answered this length.
+    /// Applies an `APPEND` and returns whether `length` is a possible reply.
     fn append(&mut self, key: usize, more: &str, length: i64) -> bool {
         let values = self.of(key);
         let longer = values.iter().map(|value| appended(value.as_ref(), more));
@@ -197,8 +197,8 @@ impl Model {
         self.possible.insert(key, BTreeSet::from([value.cloned()]));
     }
 
-    /// A key was found with this value. Where a write may have run it may still be lost with its
-    /// node: then the others stay possible.
+    /// Returns whether `reply` is a possible value of `key`. The other values stay possible,
+    /// because a write with an unknown outcome may still be lost with its node.
     fn read(&mut self, key: usize, reply: &Reply) -> bool {
         let value = match reply {
             Reply::Null => None,
@@ -208,7 +208,8 @@ impl Model {
         self.unsure.contains(&key) || self.of(key).contains(&value)
     }
 
-    /// A step failed, of several keys perhaps a part only; it may have run all the same.
+    /// Records a failed step. If `perhaps` is set, it may have run anyway. A step on several keys
+    /// may have run in part in either case.
     fn fail(&mut self, step: &Step, perhaps: bool) {
         let news: Vec<(usize, Option<String>)> = match step {
             Step::Transaction(steps) => {
@@ -242,7 +243,7 @@ fn appended(value: Option<&String>, more: &str) -> String {
     value.cloned().unwrap_or_default() + more
 }
 
-/// Whether an error says that the command did not run.
+/// Returns whether an error guarantees that the command did not run.
 fn certainly_not_run(text: &[u8]) -> bool {
     !text.starts_with(b"ERR outcome unknown")
 }

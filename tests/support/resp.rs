@@ -1,4 +1,4 @@
-//! A client that speaks RESP2 over a blocking socket: as plain as a client can be.
+//! A minimal RESP2 client on a blocking socket.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -22,12 +22,12 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
-    /// Whether it is an error.
+    /// Returns whether this is an error.
     pub(crate) const fn is_error(&self) -> bool {
         matches!(self, Self::Error(_))
     }
 
-    /// The string, if it is one.
+    /// Returns the text of a string, status or error.
     pub(crate) fn text(&self) -> Option<String> {
         match self {
             Self::Bulk(Some(bytes)) => Some(String::from_utf8_lossy(bytes).into_owned()),
@@ -36,7 +36,7 @@ impl Reply {
         }
     }
 
-    /// The integer, if it is one.
+    /// Returns the value of an integer.
     pub(crate) const fn int(&self) -> Option<i64> {
         match self {
             Self::Int(number) => Some(*number),
@@ -59,12 +59,12 @@ impl From<Reply> for chickadee::resp::Reply {
     }
 }
 
-/// `+OK`.
+/// Returns `+OK`.
 pub(crate) fn ok() -> Reply {
     Reply::Simple("OK".to_owned())
 }
 
-/// A string reply.
+/// Returns a bulk string reply.
 pub(crate) fn bulk(text: &str) -> Reply {
     Reply::Bulk(Some(text.as_bytes().to_vec()))
 }
@@ -78,25 +78,26 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Connects; a reply may take as long as any other condition.
+    /// Connects with the harness's default timeout, which also applies to replies.
     pub(crate) fn connect(address: SocketAddr) -> Self {
         Self::try_connect(address).expect("the node accepts clients")
     }
 
-    /// Connects, if the node accepts.
+    /// Like [`Self::connect`], but returns an error instead of panicking.
     pub(crate) fn try_connect(address: SocketAddr) -> std::io::Result<Self> {
         Self::try_connect_within(address, PATIENCE, PATIENCE)
     }
 
-    /// Connects, if the node accepts within `patience`; a reply may take as long as `reply`.
+    /// Connects within `connect_timeout`. Each read may take up to `reply`.
     pub(crate) fn try_connect_within(
         address: SocketAddr,
-        patience: Duration,
+        connect_timeout: Duration,
         reply: Duration,
     ) -> std::io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, patience)?;
+        let stream = TcpStream::connect_timeout(&address, connect_timeout)?;
         if stream.local_addr()? == stream.peer_addr()? {
-            // The system drew, as the port to connect from, the very one that nobody listens on.
+            // A TCP self-connect: the kernel chose the target port, which has no listener, as the
+            // source port.
             return Err(std::io::ErrorKind::ConnectionRefused.into());
         }
         stream.set_read_timeout(Some(reply))?;
@@ -104,7 +105,8 @@ impl Client {
         Ok(Self { stream: BufReader::new(stream) })
     }
 
-    /// Whether the node has closed the connection, as far as is known without waiting.
+    /// Returns whether the node has closed the connection, without blocking. Unread data also
+    /// counts as closed.
     pub(crate) fn is_closed(&self) -> std::io::Result<bool> {
         let stream = self.stream.get_ref();
         stream.set_nonblocking(true)?;
@@ -118,7 +120,7 @@ impl Client {
         self.try_run(args).expect("the node answers")
     }
 
-    /// Runs one command, or says what became of the connection.
+    /// Runs one command and returns any connection error.
     pub(crate) fn try_run<A: AsRef<[u8]>>(&mut self, args: &[A]) -> std::io::Result<Reply> {
         self.send(args)?;
         self.receive()
@@ -173,10 +175,10 @@ impl Client {
         })
     }
 
-    /// Everything the node still says until it closes the connection.
+    /// Reads until the node closes the connection, and returns the text.
     pub(crate) fn rest(&mut self) -> String {
         let mut rest = Vec::new();
-        // A reset is an end like any other here.
+        // A reset counts as a normal close here.
         let _however_it_ended = self.stream.read_to_end(&mut rest);
         String::from_utf8_lossy(&rest).into_owned()
     }

@@ -1,4 +1,4 @@
-//! An authority with certificates for tests, as files, and a client that speaks TLS.
+//! A certificate authority that writes test certificates to files, and a TLS client.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -29,16 +29,16 @@ pub(crate) struct Files {
     pub(crate) key: PathBuf,
 }
 
-/// An authority that signs for tests.
+/// A certificate authority for tests.
 pub(crate) struct Authority {
     folder: PathBuf,
-    /// Its certificate.
+    /// The path of its certificate.
     pub(crate) file: PathBuf,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// A new one, with its certificate in `folder`.
+    /// Creates an authority and writes its certificate to `folder`.
     pub(crate) fn new(folder: &Path, name: &str) -> Self {
         let key = KeyPair::generate().expect("a key can be made");
         let mut params = CertificateParams::new(Vec::new()).expect("no names are good names");
@@ -50,7 +50,7 @@ impl Authority {
         Self { folder: folder.to_owned(), file, issuer: Issuer::new(params, key) }
     }
 
-    /// A certificate for 127.0.0.1 of that name, valid until the first day of `year`.
+    /// Issues a certificate called `name` for 127.0.0.1, valid until the first day of `year`.
     pub(crate) fn issue(&self, name: &str, year: i32) -> Files {
         let key = KeyPair::generate().expect("a key can be made");
         let names = vec!["127.0.0.1".to_owned(), "localhost".to_owned()];
@@ -70,7 +70,7 @@ impl Authority {
     }
 }
 
-/// How clients speak TLS that trust this authority.
+/// Returns a client configuration that trusts the authority in `trusted`.
 fn client_config(
     trusted: &Path,
     versions: &[&'static SupportedProtocolVersion],
@@ -83,7 +83,7 @@ fn client_config(
         .with_root_certificates(roots)
 }
 
-/// The first word of a client.
+/// Returns the bytes of a `ClientHello`.
 pub(crate) fn client_hello(trusted: &Path) -> Vec<u8> {
     let config = client_config(trusted, &[&TLS13]).with_no_client_auth();
     let name = ServerName::try_from("localhost").expect("a name");
@@ -97,7 +97,7 @@ pub(crate) fn client_hello(trusted: &Path) -> Vec<u8> {
 pub(crate) struct TlsClient(BufReader<StreamOwned<ClientConnection, TcpStream>>);
 
 impl TlsClient {
-    /// Connects and shakes hands; `trusted` is the authority of the node.
+    /// Connects and completes the handshake. `trusted` is the authority of the node's certificate.
     pub(crate) fn connect(
         address: SocketAddr,
         trusted: &Path,
@@ -119,18 +119,18 @@ impl TlsClient {
         let stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
         stream.set_read_timeout(Some(Duration::from_secs(20)))?;
         let mut client = Self(BufReader::new(StreamOwned::new(connection, stream)));
-        // With TLS 1.3 a client that is refused learns it from its first read.
+        // With TLS 1.3, a client learns of its rejection only at its first read.
         client.ask("PING")?;
         Ok(client)
     }
 
-    /// The first line of the reply to an inline command.
+    /// Sends an inline command and returns the first line of the reply.
     pub(crate) fn ask(&mut self, line: &str) -> std::io::Result<String> {
         self.0.get_mut().write_all(format!("{line}\r\n").as_bytes())?;
         self.line()
     }
 
-    /// One more line.
+    /// Reads the next line.
     pub(crate) fn line(&mut self) -> std::io::Result<String> {
         let mut reply = String::new();
         if self.0.read_line(&mut reply)? == 0 {
@@ -139,7 +139,7 @@ impl TlsClient {
         Ok(reply.trim_end().to_owned())
     }
 
-    /// The certificate that the node showed.
+    /// Returns the certificate that the node presented.
     pub(crate) fn shown(&self) -> CertificateDer<'static> {
         let shown = self.0.get_ref().conn.peer_certificates().expect("a node shows one");
         shown[0].clone().into_owned()

@@ -1,9 +1,9 @@
-//! Bits and counts in strings, and places in sorted sets: the same commands to both.
+//! Bit commands, `LCS`, the `PF*` commands and geo commands, compared with Redis.
 
 use super::types::script;
 use super::{Pair, Seeded};
 
-/// Runs lines under both versions of the protocol.
+/// Runs the lines under both RESP2 and RESP3.
 pub(crate) fn run(lines: &str) {
     let Some(mut pair) = Pair::start() else { return };
     script(&mut pair, lines);
@@ -59,7 +59,7 @@ fn bits() {
 }
 
 #[test]
-fn bits_of_several_values() {
+fn bit_operations() {
     run("set k1 abcd
          set k2 xy
          bitop and d k1 k2
@@ -81,7 +81,7 @@ fn bits_of_several_values() {
 }
 
 #[test]
-fn fields() {
+fn bit_fields() {
     run("bitfield f set u8 0 200 get u8 0 get i8 0
          bitfield f incrby u8 0 100
          bitfield f overflow sat incrby u8 0 250
@@ -112,7 +112,7 @@ fn fields() {
 }
 
 #[test]
-fn common_texts() {
+fn longest_common_subsequence() {
     run("set a ohmytext
          set b mynewtext
          lcs a b
@@ -128,7 +128,7 @@ fn common_texts() {
 }
 
 #[test]
-fn counts_of_different_elements() {
+fn hyperloglog() {
     run("pfadd h a b c d e f g
          pfadd h a
          pfadd h
@@ -160,7 +160,7 @@ fn counts_of_different_elements() {
 }
 
 #[test]
-fn places() {
+fn geo_commands() {
     run("geoadd s 13.361389 38.115556 Palermo 15.087269 37.502669 Catania
          geoadd s xx ch 13.361389 38.2 Palermo
          geoadd s nx 13.361389 38.115556 Palermo
@@ -208,9 +208,9 @@ fn places() {
          georadiusbymember_ro s Palermo 200 km asc withcoord");
 }
 
-/// All places that are near are found, wherever they are.
+/// `GEOSEARCH` finds all nearby points, anywhere on the globe.
 #[test]
-fn near_places() {
+fn geo_search_finds_all_nearby_points() {
     let (Some(mut pair), mut numbers) = (Pair::start(), Seeded(5)) else { return };
     let mut degree = |most: f64| {
         let part = u32::try_from(numbers.next() % 2_000_000).expect("it is small");

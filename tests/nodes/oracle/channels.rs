@@ -1,9 +1,9 @@
-//! Pub/sub beside Redis.
+//! Pub/sub, compared with Redis.
 
 use super::Pair;
 
 #[test]
-fn channels_have_the_texts_and_edges_of_redis() {
+fn pubsub_replies_match_redis() {
     let Some(pair) = Pair::start() else { return };
     let listening = "subscribe a b a\r\npsubscribe a* b?\r\nping\r\nping x\r\nget k\r\npublish a x\r\n\
                      unsubscribe b c\r\nssubscribe s\r\nsunsubscribe\r\nsunsubscribe\r\nunsubscribe\r\n\

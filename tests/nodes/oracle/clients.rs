@@ -1,11 +1,11 @@
-//! Commands about clients, beside `redis-server`.
+//! `CLIENT` commands, compared with Redis.
 
 use chickadee::resp::Reply;
 
 use super::{Pair, Side};
 
 #[test]
-fn clients_and_what_is_told_of_them() {
+fn client_subcommands() {
     let Some(mut pair) = Pair::start() else { return };
     pair.script(
         "client getname
@@ -57,7 +57,7 @@ fn clients_and_what_is_told_of_them() {
 }
 
 #[test]
-fn wrong_words_about_clients_are_refused() {
+fn invalid_client_arguments_are_refused() {
     let Some(mut pair) = Pair::start() else { return };
     pair.script(
         "client reply foo
@@ -77,7 +77,7 @@ fn wrong_words_about_clients_are_refused() {
 }
 
 #[test]
-fn the_same_replies_are_left_out() {
+fn client_reply_suppresses_the_same_replies() {
     let Some(pair) = Pair::start() else { return };
     let modes = ["client reply on", "client reply off", "client reply skip", "client reply foo"];
     for first in modes {
@@ -88,7 +88,8 @@ fn the_same_replies_are_left_out() {
     }
 }
 
-/// Each story is what the client that gets the invalidations does before and after the redirect.
+/// Each case has the commands that the receiver of the invalidations sends before and after the
+/// redirect.
 #[test]
 fn invalidations_reach_a_resp3_client_that_has_not_subscribed() {
     let Some(pair) = Pair::with_cluster() else { return };
@@ -110,7 +111,7 @@ fn invalidations_reach_a_resp3_client_that_has_not_subscribed() {
             let track = format!("client tracking on redirect {id}");
             ask(&mut reader, &track);
             ask(&mut told, after);
-            // Turning it on again forgets nothing.
+            // Enabling tracking again keeps the tracked keys.
             ask(&mut reader, &format!("get k{number}\n{track}\nset k{number} v"));
             let key = format!(">2\r\n$10\r\ninvalidate\r\n*1\r\n$2\r\nk{number}\r\n");
             // A node that has just begun to follow events invalidates everything.

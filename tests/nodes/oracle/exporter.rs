@@ -1,4 +1,4 @@
-//! What Prometheus's usual exporter for Redis finds at a node, beside `redis-server`.
+//! The series that the Prometheus Redis exporter finds at a node, compared with Redis.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -24,14 +24,14 @@ const NOT_AT_A_NODE: &[&str] = &[
     "redis_total_writes_processed",
 ];
 
-/// An exporter that is asked about any server; killed with this.
+/// An exporter process that can scrape any server. It is killed when dropped.
 struct Exporter {
     process: Child,
     address: SocketAddr,
 }
 
 impl Exporter {
-    /// `None` if there is none on this machine.
+    /// Starts the exporter. Returns `None` if it is not installed.
     fn start() -> Option<Self> {
         for _attempt in 0..5 {
             match Self::try_start()? {
@@ -60,12 +60,12 @@ impl Exporter {
         Some(exporter)
     }
 
-    /// Whether it is the exporter that listens there: another test may have been given the port.
+    /// Returns whether an exporter listens on the port, which another test may have taken.
     fn is_itself(&self) -> bool {
         self.ask("/").is_some_and(|page| page.contains("Redis Exporter"))
     }
 
-    /// What it says at a path; `None` if nobody answers.
+    /// Returns the response to `GET path`, or `None` if there is none.
     fn ask(&self, path: &str) -> Option<String> {
         let mut stream = TcpStream::connect(self.address).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
@@ -75,7 +75,7 @@ impl Exporter {
         Some(text)
     }
 
-    /// The names of the series that it finds at a server.
+    /// Scrapes a server and returns the names of its series.
     fn found_at(&self, server: SocketAddr) -> BTreeSet<String> {
         let text = self.ask(&format!("/scrape?target=redis://{server}")).unwrap();
         assert!(text.contains("redis_up 1"), "{server} was not read: {text}");
@@ -92,7 +92,7 @@ impl Drop for Exporter {
 }
 
 #[test]
-fn the_exporter_for_redis_finds_what_it_finds_at_redis() {
+fn the_exporter_finds_the_same_series_as_at_redis() {
     let Some(mut pair) = Pair::start() else { return };
     let Some(exporter) = Exporter::start() else { return };
     pair.script(

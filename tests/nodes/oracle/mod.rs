@@ -1,6 +1,9 @@
-//! Asks Chickadee and Debian's `redis-server` the same and compares the replies byte for byte.
+//! Sends the same requests to Chickadee and to `redis-server`, and compares the replies byte for
+//! byte. The tests are skipped if `redis-server` is not in the path.
 //!
-//! Both sides are addresses. Without `redis-server` in the path the tests are skipped.
+//! This file has the harness, and the tests of strings, keys and the protocol. Then come `types`,
+//! `bits` and `streams` (values), `transactions`, `scripts` and `slots` (several commands or keys),
+//! and `channels`, `clients`, `users` and `exporter` (the server).
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test ends where something is amiss")]
 
@@ -31,7 +34,7 @@ mod transactions;
 mod types;
 mod users;
 
-/// A front end on a thread of its own; ends with this.
+/// A Chickadee server on its own thread. It stops when dropped.
 struct Chickadee {
     address: SocketAddr,
     _alive: mpsc::Sender<()>,
@@ -57,14 +60,14 @@ impl Chickadee {
     }
 }
 
-/// A `redis-server` of its own for a test; killed with it.
+/// A `redis-server` for one test. It is killed when dropped.
 struct Oracle {
     process: Child,
     address: SocketAddr,
 }
 
 impl Oracle {
-    /// `None` if there is no `redis-server`.
+    /// Starts the server. Returns `None` if it is not installed.
     fn start(users: Option<&Path>) -> Option<Self> {
         for _attempt in 0..5 {
             let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
@@ -91,7 +94,8 @@ impl Oracle {
         panic!("redis-server does not start");
     }
 
-    /// Waits until this very process answers: another test may have been given the same port.
+    /// Waits for a reply and returns whether it came from this process. Another test may have taken
+    /// the port.
     fn is_up(&mut self) -> bool {
         let process = format!("process_id:{}\r\n", self.process.id());
         for _wait in 0..200 {
@@ -134,7 +138,7 @@ impl Side {
         Self { stream, buf: Vec::new() }
     }
 
-    /// Sends bytes and reads so many replies, as they came.
+    /// Sends `bytes` and returns the raw bytes of the next `replies` replies.
     fn ask(&mut self, bytes: &[u8], replies: usize) -> Vec<u8> {
         self.stream.write_all(bytes).unwrap();
         let (mut taken, mut piece) = (0, vec![0; 65536]);
@@ -153,7 +157,7 @@ impl Side {
     }
 }
 
-/// Both sides.
+/// A connection to each server.
 struct Pair {
     chickadee: Side,
     redis: Side,
@@ -176,7 +180,7 @@ impl Pair {
         Some(Self::of(node.address, Box::new(node), oracle))
     }
 
-    /// With real nodes, for what the cluster does and a front end alone only imitates.
+    /// Uses real nodes, for features that the in-memory backend only imitates.
     fn with_cluster() -> Option<Self> {
         Self::with_nodes(2)
     }
@@ -196,7 +200,7 @@ impl Pair {
         }
     }
 
-    /// The replies of both sides to a request, as trees.
+    /// Sends a request to both servers and returns their decoded replies.
     fn replies(&mut self, args: &[&[u8]]) -> [Reply; 2] {
         let request = request(args);
         [&mut self.chickadee, &mut self.redis].map(|side| {
@@ -205,14 +209,14 @@ impl Pair {
         })
     }
 
-    /// Everything that both sides say to some bytes on a connection of their own until they close.
+    /// Sends `bytes` to both servers on new connections, and compares all output until they close.
     fn same_stream(&self, bytes: &[u8]) {
         let [chickadee, redis] = self.addresses.map(|address| {
             let mut side = Side::connect(address);
             side.stream.write_all(bytes).unwrap();
             side.stream.shutdown(Shutdown::Write).unwrap();
             let mut said = Vec::new();
-            // A side that closes with unread bytes before it resets the connection.
+            // A server that closes with unread input resets the connection.
             let _what_was_said_counts = side.stream.read_to_end(&mut said);
             said
         });
@@ -238,7 +242,8 @@ impl Pair {
         );
     }
 
-    /// Asks each line; words are separated by a space, `''` is the empty string.
+    /// Compares the replies to each line. Words are separated by a space, and `''` is the empty
+    /// string.
     fn script(&mut self, lines: &str) {
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
             self.same(&words(line), "");
@@ -246,7 +251,7 @@ impl Pair {
     }
 }
 
-/// Whether both are the same time, but for the moment that passed between the two.
+/// Returns whether two replies are the same time, allowing for the delay between the requests.
 fn same_time(command: &[u8], a: &[u8], b: &[u8]) -> bool {
     let apart = match command.to_ascii_lowercase().as_slice() {
         b"ttl" | b"expiretime" => 1,
@@ -275,7 +280,8 @@ fn request(args: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// A small generator of its own, so that a seed repeats a run.
+/// A small random number generator, so that a seed reproduces a run.
+// RENAME Seeded SeededRng
 struct Seeded(u64);
 
 impl Seeded {
@@ -291,7 +297,7 @@ impl Seeded {
 }
 
 #[test]
-fn set_and_its_kin() {
+fn set_and_related_commands() {
     let Some(mut pair) = Pair::start() else { return };
     pair.script(
         "set k v
@@ -447,7 +453,7 @@ fn numbers() {
 }
 
 #[test]
-fn how_keys_are_kept() {
+fn object_and_memory_commands() {
     let Some(mut pair) = Pair::start() else { return };
     pair.script(
         "mset int -12 zero 0 padded 012 float 1.5 text abc empty ''
@@ -548,7 +554,7 @@ fn keys_and_times() {
 }
 
 #[test]
-fn wrong_commands_are_refused_in_the_same_words() {
+fn invalid_commands_get_the_same_errors() {
     let Some(mut pair) = Pair::start() else { return };
     pair.script(
         "del
@@ -642,7 +648,7 @@ fn resp3() {
 }
 
 #[test]
-fn bytes_that_are_hardly_requests() {
+fn malformed_and_unusual_requests() {
     let Some(pair) = Pair::start() else { return };
     for bytes in [
         &b"ping\r\nping\n\r\n\n   \nping\r\n"[..],
@@ -765,9 +771,9 @@ fn the_whole_keyspace() {
     pair.script("dbsize\n select 1\n dbsize\n flushdb\n select 0\n dbsize\n flushall\n dbsize");
 }
 
-/// Client libraries route by what `COMMAND` says: arities, flags, key positions and categories.
+/// Client libraries route by the output of `COMMAND`: arities, flags, key positions and categories.
 #[test]
-fn the_table_says_what_redis_says() {
+fn the_command_table_matches_redis() {
     let Some(mut pair) = Pair::start() else { return };
     let rows = table::ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
     for row in rows {
@@ -778,7 +784,7 @@ fn the_table_says_what_redis_says() {
         match (&chickadee[0], &redis[0]) {
             (_, Reply::Null | Reply::NullArray) => assert!(row.since > "7.0", "{}", row.name),
             (Reply::Array(chickadee), Reply::Array(redis)) => {
-                // Since 7.2 they may answer the score too.
+                // Since Redis 7.2 they take `WITHSCORE`, which changes their arity.
                 let is_longer = matches!(row.name, "zrank" | "zrevrank");
                 let from = if is_longer { 2 } else { 0 };
                 assert_eq!(chickadee[from..8], redis[from..8], "{}", row.name);
@@ -852,7 +858,7 @@ const COMMANDS: [&str; 35] = [
     "pttl",
 ];
 
-/// A command with arguments that often fit it.
+/// Returns a random command whose arguments are often valid.
 fn random_request(random: &mut Seeded) -> Vec<&'static str> {
     let name = random.pick(&COMMANDS);
     let mut args = vec![name, random.pick(&KEYS)];
@@ -890,7 +896,7 @@ fn random_request(random: &mut Seeded) -> Vec<&'static str> {
     args
 }
 
-/// Thousands of random commands on few keys; a difference is shown with the seed that repeats it.
+/// Thousands of random commands on a few keys. A mismatch is reported with its seed.
 #[test]
 fn random_commands() {
     let Some(mut pair) = Pair::start() else { return };

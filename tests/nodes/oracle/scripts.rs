@@ -1,7 +1,7 @@
-//! Scripts beside Redis: each line of `scripts.txt`, at a real node.
+//! Scripts on a real node, compared with Redis. Each line of `scripts.txt` is one case.
 //!
-//! A line that begins with `r` is the script. One that begins with `p` is what a script does in
-//! `pcall`; what it gives is compared as text.
+//! After the prefix `r`, the line is the script. After `p`, it is run inside `pcall`, and the
+//! results are compared as text.
 
 use std::sync::mpsc;
 
@@ -11,7 +11,7 @@ use super::{Chickadee, Oracle, Pair, Side};
 
 const LINES: &str = include_str!("scripts.txt");
 
-/// A node of its own, on a thread.
+/// Starts a real node on its own thread.
 fn node() -> Chickadee {
     let (give, take) = mpsc::channel();
     let (alive, ended) = mpsc::channel::<()>();
@@ -28,7 +28,7 @@ fn node() -> Chickadee {
     Chickadee { address: take.recv().unwrap(), _alive: alive }
 }
 
-/// A real node beside Redis.
+/// Starts a real node and Redis.
 fn pair() -> Option<Pair> {
     let oracle = Oracle::start(None)?;
     let node = node();
@@ -75,7 +75,7 @@ fn scripts_answer_as_in_redis() {
     );
 }
 
-/// Scripts see values that lie in many blocks as others do, with what they have changed themselves.
+/// Scripts see values that span many blocks like any others, including their own changes.
 #[test]
 fn scripts_on_large_values() {
     let Some(mut pair) = pair() else { return };

@@ -1,4 +1,4 @@
-//! Streams and groups of consumers: the same commands to both.
+//! Streams and consumer groups, compared with Redis.
 
 use chickadee::resp::Reply;
 
@@ -82,7 +82,7 @@ fn a_trim_removes_no_more_than_its_limit() {
 }
 
 #[test]
-fn reading_behind_ids() {
+fn reading_after_ids() {
     run("xadd s 1-1 a 1
          xadd s 2-1 a 2 b 3
          xadd t 3-1 c 4
@@ -199,7 +199,7 @@ fn groups() {
     run(GROUPS);
 }
 
-/// A reply as text, without times: they differ by the moment between the two.
+/// Formats a reply without its times, which differ between the two servers.
 fn timeless(command: &str, reply: &Reply) -> String {
     match reply {
         Reply::Integer(time) if *time > 1_000_000_000_000 => "time".to_owned(),
@@ -216,7 +216,7 @@ fn timeless(command: &str, reply: &Reply) -> String {
 }
 
 #[test]
-fn any_commands_on_groups() {
+fn random_commands_on_groups() {
     let Some(mut pair) = Pair::start() else { return };
     for seed in 0..60 {
         let (mut random, mut story) = (Seeded(seed), String::new());
@@ -251,7 +251,7 @@ fn any_commands_on_groups() {
             };
             story.extend([&line, "\n"]);
             let [chickadee, redis] = pair.replies(&words(&line)).map(|it| timeless(&line, &it));
-            // Since 7.2 the time of a consumer is told twice.
+            // Since Redis 7.2 a consumer has a second time, `active-time`.
             let chickadee = chickadee.replace(" active-time time", "");
             assert!(chickadee == redis, "seed {seed}\n{story}{chickadee}\n{redis}");
         }

@@ -1,9 +1,9 @@
-//! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH` beside Redis.
+//! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`, compared with Redis.
 
 use super::Pair;
 
 #[test]
-fn transactions_have_the_texts_and_edges_of_redis() {
+fn transaction_replies_match_redis() {
     let Some(mut pair) = Pair::with_cluster() else { return };
     pair.script(
         "multi
@@ -123,7 +123,7 @@ fn scripts_run_in_transactions_as_in_redis() {
 }
 
 #[test]
-fn errors_end_what_they_end_in_redis() {
+fn errors_abort_as_in_redis() {
     let Some(mut pair) = Pair::with_cluster() else { return };
     pair.script(
         "set a 1

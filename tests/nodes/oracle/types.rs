@@ -1,10 +1,10 @@
-//! Hashes, sets, sorted sets and lists: the same commands to both.
+//! Hashes, sets, sorted sets and lists, compared with Redis.
 
 use chickadee::resp::Reply;
 
 use super::{Pair, Seeded, words};
 
-/// Replies whose order is of no meaning.
+/// Commands whose replies have no defined order.
 pub(crate) const UNORDERED: [&str; 8] =
     ["spop", "smembers", "sinter", "sunion", "sdiff", "hgetall", "hkeys", "hvals"];
 
@@ -435,9 +435,11 @@ fn whole_values() {
 pub(crate) const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "{t}1"];
 const ITEMS: [&str; 12] = ["x", "y", "z", "1", "2", "3", "10", "-5", "long-item", "''", "w", "v"];
 const SCORES: [&str; 10] = ["0", "1", "2", "2.5", "-1", "10", "0.25", "inf", "-inf", "x"];
+// RENAME PLACES INDEXES
 const PLACES: [&str; 9] = ["0", "1", "2", "-1", "-2", "5", "-100", "100", "x"];
 
-/// `k` is a key, `i` an item, `s` a score, `p` a place; other words stand for themselves.
+/// Command templates: `k` is a key, `i` an item, `s` a score and `p` an index. Other words are
+/// literal.
 pub(crate) const SHAPES: [&str; 78] = [
     "hset k i i",
     "hset k i i i i",

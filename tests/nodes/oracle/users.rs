@@ -1,4 +1,4 @@
-//! Users and categories of commands, beside `redis-server`.
+//! ACL users and command categories, compared with Redis.
 
 use std::collections::BTreeSet;
 
@@ -7,15 +7,17 @@ use chickadee::resp::Reply;
 
 use super::{Pair, words};
 
-/// Users as Redis 7.0.15 has them; both sides read the same file. One rule for single commands
-/// each: Redis writes several in an order that differs from start to start.
+/// An ACL file in the syntax of Redis 7.0.15, which both servers read. Each user has at most one
+/// rule that allows a single command, because Redis lists several in an order that varies between
+/// starts.
 const USERS: &str = "user default on nopass ~* &* +@all\n\
     user alice on >secret ~app:* %R~shared:* &chan* +@read +set\n\
     user bob on #2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b ~* +@all -@dangerous\n\
     user carol off nopass\n\
     user dora on >one >two %W~log:* ~own:* +@all -client +client|id\n";
 
-/// What users are asked and ask, in this order.
+/// The requests of the test, in order.
+// RENAME ASKED REQUESTS
 const ASKED: &str = "acl whoami
          acl users
          acl list
@@ -76,7 +78,7 @@ const ASKED: &str = "acl whoami
          client kill user nobody";
 
 #[test]
-fn users_and_what_they_may_do() {
+fn users_and_permissions() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("users.acl");
     std::fs::write(&file, USERS).unwrap();
@@ -94,7 +96,7 @@ fn users_and_what_they_may_do() {
     assert_eq!(chickadee, redis);
 }
 
-/// Every command that is here is in the categories in which Redis has it.
+/// Every supported command is in the same categories as in Redis.
 #[test]
 fn categories_hold_the_same_commands() {
     let Some(mut pair) = Pair::start() else { return };
@@ -163,7 +165,7 @@ fn every_key_of_every_command_has_the_flags_that_redis_gives_it() {
         }
         not_compared.extend((!is_compared).then_some(row.name));
     }
-    // Channels are no keys, and Redis 7.0 has no expiry of fields.
+    // Channels are not keys, and Redis 7.0 has no field expiry.
     let excused = "ssubscribe sunsubscribe spublish hexpire hpexpire hexpireat hpexpireat httl hpttl \
                    hexpiretime hpexpiretime hpersist";
     not_compared.retain(|name| !excused.split(' ').any(|other| other == *name));
