@@ -842,7 +842,7 @@ fn a_node_leaves_the_map_without_waiting_for_failure_detection() {
     }
 }
 
-/// `DBSIZE`, `KEYS` and `SCAN` must not fail while failure detection is in progress, and clients must
+/// `DBSIZE`, `KEYS` and `SCAN` must not fail during failure detection, and clients must
 /// not be sent to the missing node.
 #[test]
 fn a_node_that_stops_or_dies_leaves_the_map_and_no_gap_in_the_keys() {
