@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use crate::types::Slot;
+use crate::types::{Slot, ledger_index, ledger_key};
 
 use super::shard::Shard;
 use super::{LEDGER_HASH, Policy};
@@ -78,8 +78,14 @@ impl Shard {
         }
         let is_pinned =
             |pins: &Pins| pins.slot == Some(slot) && pins.hashes.binary_search(&hash).is_ok();
-        // An intent applies to the version that it read, at the primary or at its successor.
-        let has_intents = || self.header(slot).has_ledger();
-        pins.is_some_and(|pins| is_pinned(pins) || has_intents()).then_some(Exemption::Temporary)
+        pins.is_some_and(|pins| is_pinned(pins) || self.has_intent(slot, key))
+            .then_some(Exemption::Temporary)
+    }
+
+    /// Returns whether an intent may write a stored key. The value must then stay: the intent
+    /// applies to the version that it read, at the primary or at its successor.
+    pub(super) fn has_intent(&self, slot: Slot, key: &[u8]) -> bool {
+        let ledger = || self.find(slot, &ledger_key(slot))?.value();
+        self.header(slot).has_ledger() && ledger().is_some_and(|it| ledger_index::contains(it, key))
     }
 }

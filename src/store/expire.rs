@@ -204,7 +204,7 @@ impl Shard {
         let key = entry.key();
         let slot = self.slot_of(key);
         let hash = self.key_hash(key);
-        if self.header(slot).has_ledger() {
+        if self.has_intent(slot, key) {
             // An intent may have read the value before it expired.
             look.count(1, entry.len());
             return false;

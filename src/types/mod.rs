@@ -13,6 +13,7 @@ pub mod channel;
 pub mod event;
 pub mod figures;
 pub mod key;
+pub(crate) mod ledger_index;
 pub mod level;
 pub mod member;
 pub mod node;

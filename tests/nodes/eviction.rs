@@ -129,3 +129,13 @@ fn protected_keys_stay_at_a_replica_that_is_too_small() {
         (kept == 1_000).then_some(())
     });
 }
+
+#[test]
+fn a_collection_can_be_renamed_while_writes_are_refused() {
+    let cluster = Cluster::started(1, &["memory.limit=16MiB", "memory.policy=evict-volatile"]);
+    let mut client = cluster.client(0);
+    assert_eq!(client.run(&["RPUSH", "{t}old", &"v".repeat(500_000)]), Reply::Int(1));
+    assert!(fill(&mut client, "job:", 0..4_000, None) < 4_000);
+    assert_eq!(client.run(&["RENAME", "{t}old", "{t}new"]), ok());
+    assert_eq!(client.run(&["LLEN", "{t}new"]), Reply::Int(1));
+}

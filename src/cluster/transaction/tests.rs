@@ -424,19 +424,19 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
     let slot = cluster.slot(PARTICIPANT);
     assert_eq!(participant.shared.store.lock(slot).header(slot).keys(), 1);
 
-    // Four times the memory of the node passes through another slot.
-    let filler = slot_of(b"filler");
+    // Four times the memory of the node passes through the slot of the intent.
     let value = "v".repeat(4_000);
-    participant.shared.store.lock(filler).header_mut(filler).copy = SlotCopy::PRIMARY;
     for number in 0..1_000 {
-        let key = format!("{{filler}}{number}");
+        let key = format!("{{{}}}{number}", cluster.keys[1]);
         let turns = Arc::default();
         let args = ["set", &key, &value].map(str::as_bytes);
         let call =
             CommandCall::alone(resolve(&args).unwrap(), &args, &turns, participant.shared.wall());
-        drop(participant.execute_for_peer(call.row, &run_of(&call, filler)));
+        drop(participant.execute_for_peer(call.row, &run_of(&call, slot)));
     }
-    assert!(participant.shared.store.lock(filler).header(filler).keys() < 500);
+    let last = format!("\0{{{}}}999", cluster.keys[1]);
+    assert!(participant.shared.store.lock(slot).find(slot, last.as_bytes()).is_some());
+    assert!(participant.shared.store.lock(slot).header(slot).keys() < 500);
     cluster.values().await;
     let expected = "*2\r\n$5\r\nfirst\r\n$6\r\nsecond\r\n";
     assert_eq!(cluster.run(0, &["lrange", "B", "0", "-1"]).await, expected);

@@ -6,13 +6,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Key, Slot, Version, WallMillis};
+use crate::types::{Key, Slot, Version, WallMillis, ledger_index};
 
 use super::message::PrimaryHint;
 use super::raw::Raw;
-
-/// The first byte of a ledger.
-const LEDGER_FORMAT: u8 = 1;
 
 /// The identity of one attempt of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -288,16 +285,17 @@ impl Effect<'_> {
 
 /// Returns the value of a ledger with these records.
 pub(crate) fn encode_ledger(records: &[LedgerRecord<'_>]) -> Vec<u8> {
-    let intents =
-        records.iter().map(|record| record.intent.map_or(0, |it| it.0.len()).saturating_add(64));
-    let mut out = Vec::with_capacity(intents.sum());
-    out.push(LEDGER_FORMAT);
+    let intents = || records.iter().filter_map(|record| record.intent);
+    let keys = intents().filter_map(|intent| Writes::decode(intent.0)).flat_map(|it| it.keys);
+    let mut out = ledger_index::encode(keys.map(|written| written.key.0));
+    let bytes: usize = intents().map(|intent| intent.0.len()).sum();
+    out.reserve(records.len().saturating_mul(64).saturating_add(bytes));
     append(&records, out)
 }
 
 /// Decodes the output of [`encode_ledger`]; `None` if it is malformed.
 pub(crate) fn decode_ledger(bytes: &[u8]) -> Option<Vec<LedgerRecord<'_>>> {
-    postcard::from_bytes(bytes.strip_prefix(&[LEDGER_FORMAT])?).ok()
+    postcard::from_bytes(ledger_index::split(bytes)?.1).ok()
 }
 
 fn append(value: &impl Serialize, out: Vec<u8>) -> Vec<u8> {

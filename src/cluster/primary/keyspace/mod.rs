@@ -362,7 +362,10 @@ impl<'a> SlotKeyspace<'a> {
     // RENAME may_pass may_exceed_limit
     fn may_pass(&self, is_light: bool, bytes: usize) -> bool {
         let store = &self.shared.store;
+        // These remove their source under the same lock, so they take no memory in the end.
+        let only_moves = matches!(self.command, Id::Rename | Id::RenameNx | Id::Move);
         self.is_committed
+            || only_moves
             || store.evicts()
                 && (is_light || (self.wrote || !self.may_repeat) && store.could_fit(bytes))
     }

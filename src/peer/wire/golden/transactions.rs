@@ -96,7 +96,7 @@ fn the_ledger_keeps_its_bytes() {
         participants,
         intent,
     };
-    let records = [record(vec![], Some(Raw(b"writes"))), record(vec![slot(417)], None)];
+    let records = [record(vec![], Some(Raw(&pinned))), record(vec![slot(417)], None)];
     let pinned = golden.check("Ledger", &encode_ledger(&records));
     assert_eq!(decode_ledger(&pinned), Some(records.to_vec()));
     golden.check("key", &ledger_key(slot(0x1112)));
