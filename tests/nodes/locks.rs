@@ -194,3 +194,22 @@ fn a_transaction_that_does_not_fit_writes_nothing() {
     assert!(reply.contains("OOM"), "{reply}");
     assert_eq!(["0", "large"].map(|key| client.run(&["exists", key])), [1, 0].map(Reply::Int));
 }
+
+/// Symfony's tag cache saves an item like this. If the tag names the item too early, an
+/// invalidation deletes nothing, and the item then survives without its tag.
+#[test]
+fn a_pipelined_reference_waits_for_the_value_that_it_names() {
+    let cluster = Cluster::started(2, &UNHURRIED);
+    let [mut script, mut writer, mut other] = [0, 1, 1].map(|number| cluster.client(number));
+    let endless = "redis.call('set', KEYS[1], 1) redis.call('set', KEYS[2], 1) while true do end";
+    script.send(&["eval", endless, "2", "item:1", "b"]).unwrap();
+    wait_for("the keys are locked", || {
+        (sum(&cluster, "chickadee_locked_keys") > 1.0).then_some(())
+    });
+    writer.send_raw(b"set item:1 value\r\nsadd tag item:1\r\n").unwrap();
+    wait_for("the writer waits", || (sum(&cluster, "chickadee_lock_waiters") > 0.0).then_some(()));
+    assert_eq!(other.run(&["scard", "tag"]), Reply::Int(0));
+
+    wait_for("the script runs", || (other.run(&["script", "kill"]) == ok()).then_some(()));
+    assert_eq!([(); 2].map(|()| writer.receive().unwrap()), [ok(), Reply::Int(1)]);
+}

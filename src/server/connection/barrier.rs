@@ -2,9 +2,23 @@
 //!
 //! Commands on a common slot are ordered by `cluster::CommandOrder`. The barrier covers commands
 //! that use keys which they do not name, and commands that may run a second time.
+//!
+//! It also orders *references*. Applications write a value and then add its id to a queue or an
+//! index, in one pipeline. The two keys have different primaries, so another client could find the
+//! id before the value exists. A write to a list, set, sorted set or stream therefore waits for the
+//! writes in flight if one of its arguments ends in the same id as one of their keys.
 
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::command::table::parse::keys;
+use crate::command::table::spec::Group;
 use crate::command::{Id, Row, Runs};
 use crate::server::stats::Route;
+
+/// Bytes at the end of a key or an argument that are searched for its id.
+const ID_BYTES_MAX: usize = 24;
+/// Arguments of a write that are compared with the keys in flight. A longer write always waits.
+const COMPARED_ARGS_MAX: usize = 64;
 
 /// The kinds of commands that have started since the connection last awaited all replies.
 #[derive(Debug, Default)]
@@ -14,18 +28,40 @@ pub(super) struct Barrier {
     /// A read over several slots. It runs again if it meets a transaction, and must not see a later
     /// write of its own connection then.
     has_spread_read: bool,
+    /// The hashed ids of the keys that writes in flight change.
+    written_ids: Vec<u64>,
 }
 
 impl Barrier {
-    /// Records that a command with `args` arguments has started.
+    /// Records that a command has started.
     #[inline]
     // RENAME note record
-    pub(super) fn note(&mut self, row: &Row, args: usize, route: Route) {
+    pub(super) fn note(&mut self, row: &Row, args: &[&[u8]], route: Route) {
         self.has_wide |= row.is_wide() || waits(row);
         self.has_spread_read |= matches!(row.runs, Runs::FanOut(_))
             && !row.is_write()
-            && args > 2
+            && args.len() > 2
             && matches!(route, Route::Proxied);
+        if matches!(route, Route::Proxied) && row.is_write() {
+            self.written_ids.extend(keys(row, args).map(hashed_id));
+        }
+    }
+
+    /// Returns whether a command adds or removes a reference to a key that a write in flight
+    /// changes. `args` are all its arguments, the name included.
+    #[inline]
+    pub(super) fn is_reference<'a>(&self, row: &Row, args: impl Iterator<Item = &'a [u8]>) -> bool {
+        let is_index = matches!(
+            row.group,
+            Group::List | Group::Set | Group::SortedSet | Group::Geo | Group::Stream
+        );
+        let refers = |(position, arg)| {
+            position >= COMPARED_ARGS_MAX || self.written_ids.contains(&hashed_id(arg))
+        };
+        is_index
+            && row.is_write()
+            && !self.written_ids.is_empty()
+            && args.enumerate().skip(2).any(refers)
     }
 
     /// Returns whether a command has to wait for the replies in flight.
@@ -43,9 +79,59 @@ impl Barrier {
     }
 }
 
+/// Returns the hash of the last run of letters and digits, as `17` is of both `job:17` and `17`.
+fn hashed_id(name: &[u8]) -> u64 {
+    let end = &name[name.len().saturating_sub(ID_BYTES_MAX)..];
+    let mut runs = end.rsplit(|byte| !byte.is_ascii_alphanumeric());
+    xxh3_64(runs.find(|run| !run.is_empty()).unwrap_or(end))
+}
+
 /// Returns whether a transaction command waits for all earlier commands, and later ones wait for
 /// it.
 // RENAME waits is_barrier
 const fn waits(row: &Row) -> bool {
     matches!(row.runs, Runs::Transaction) && !matches!(row.id, Id::Multi)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::table::parse::resolve;
+
+    fn follows(first: &str, route: Route, second: &str) -> bool {
+        let [first, second] =
+            [first, second].map(|line| line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        let mut barrier = Barrier::default();
+        barrier.note(resolve(&first).unwrap(), &first, route);
+        barrier.is_reference(resolve(&second).unwrap(), second.iter().copied())
+    }
+
+    #[test]
+    fn a_reference_waits_for_the_write_of_its_key() {
+        let many = format!("sadd tag{}", " other".repeat(COMPARED_ARGS_MAX));
+        for (first, second) in [
+            ("setex app:item-7 60 v", "sadd tag app:item-7"),
+            ("hset job:17 state new", "rpush queue 17"),
+            ("mset a 1 doc:{9f2c} 2", "zadd recent 5 9f2c"),
+            ("set order:4 v", "xadd orders * id 4"),
+            ("del user:8", "srem users 8"),
+            ("set item v", &many),
+        ] {
+            assert!(follows(first, Route::Proxied, second), "{first}; {second}");
+            assert!(!follows(first, Route::Local, second), "{first}; {second}");
+        }
+    }
+
+    #[test]
+    fn unrelated_commands_stay_parallel() {
+        for (first, second) in [
+            ("set job:17 v", "rpush queue 7"),
+            ("set job:17 v", "set other 17"),
+            ("set job:17 v", "sismember jobs 17"),
+            ("get job:17", "rpush queue 17"),
+            ("rpush queue a", "rpush queue b"),
+        ] {
+            assert!(!follows(first, Route::Proxied, second), "{first}; {second}");
+        }
+    }
 }

@@ -531,7 +531,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     // RENAME must_wait needs_earlier_replies
     // RENAME one request
     fn must_wait(&self, one: &Ahead) -> bool {
-        let is_held = |row| !self.session.is_queueing(row) && self.barrier.holds(row);
+        let is_held = |row| {
+            !self.session.is_queueing(row)
+                && (self.barrier.holds(row)
+                    || self.barrier.is_reference(row, one.args(&self.io.input)))
+        };
         !self.replies.all_at_once() && one.row.is_some_and(is_held)
     }
 
@@ -611,7 +615,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 };
                 let (route, followed) = parts.run(row, &args, wanted);
                 after = followed;
-                self.barrier.note(row, args.len(), route);
+                self.barrier.note(row, &args, route);
                 self.counts.count(row, route);
                 wanted |= self.session.resumes_answers(answers, row, &args);
             }
