@@ -199,6 +199,7 @@ pub(in crate::command) fn inter_card(call: &mut Call<'_, '_>) -> Done {
     let ([], args) = call.first()?;
     let (keys, options) = counted_keys(args)?;
     let limit = limit_of(options)?;
+    refuse_repeats(keys)?;
     let weights = vec![1.0; keys.len()];
     let query = CombineQuery { keys, weights, aggregate: Aggregate::Sum, with_scores: false };
     let count = combined(call, &query, SetOperation::Inter)?.len();

@@ -301,9 +301,9 @@ impl Task {
         buffer: &mut [u8],
     ) {
         let now = self.now();
-        let mut got = first;
+        let mut first = Some(first);
         for _ in 0..DATAGRAM_BATCH {
-            match got {
+            match first.take().unwrap_or_else(|| self.parts.datagrams.try_receive(buffer)) {
                 Ok((length, from)) => {
                     if let Some(datagram) = buffer.get_mut(..length) {
                         self.core.handle_packet(now, from, datagram);
@@ -316,7 +316,6 @@ impl Task {
                     return;
                 }
             }
-            got = self.parts.datagrams.try_receive(buffer);
         }
     }
 

@@ -128,7 +128,7 @@ fn insert(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
             if table.is_read_only() {
                 return Err(vm.failure("Attempt to modify a readonly table"));
             }
-            let place = usize::try_from(at - 1).ok().filter(|_| at < end);
+            let place = usize::try_from(at.saturating_sub(1)).ok().filter(|_| at < end);
             vm.work(usize::try_from(end.saturating_sub(at)).unwrap_or(0) / 16 + 1)?;
             match place {
                 Some(place) if table.splice(place, Some(value.clone())).is_some() => Ok(()),

@@ -145,6 +145,7 @@ fn no_script_ends_stalls_or_fills_the_node() {
              local function f(...) return 1 + f(...) end return f(unpack(t))",
             "local a, b = ('x'):rep(1e6), ('x'):rep(1e6) while a == b do end",
             "return table.insert({}, 1e18, 1)",
+            "return table.insert({}, -1e19, 1)",
             "return table.concat({}, 'x', 1, 1e18)",
             "return string.format('%99.99f', 1e308)",
             "local t = {} t.t = t local f f = function() return f, t end",
