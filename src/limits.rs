@@ -561,8 +561,6 @@ pub(crate) const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_hours(7 *
 
 /// How often the node repeats the warning about an expiring certificate.
 pub(crate) const CERTIFICATE_WARNING_INTERVAL: Duration = Duration::from_hours(24);
-pub(crate) const CERTIFICATE_WARNING: (Duration, Duration) =
-    (CERTIFICATE_WARNING_PERIOD, CERTIFICATE_WARNING_INTERVAL);
 
 /// Maximum passwords of one user, or lines of the password file: the current one, the next one, and
 /// spares.

@@ -83,10 +83,11 @@ impl Backend for FrontEnd {
     fn watch(
         &self,
         port: Port,
-        shape: (Db, Proto),
+        db: Db,
+        proto: Proto,
         names: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<Vec<Watched>, Bytes>> {
-        self.cache.watch(port, shape, names)
+        self.cache.watch(port, db, proto, names)
     }
 
     fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
@@ -103,11 +104,12 @@ impl Backend for FrontEnd {
 
     fn warm(
         &self,
-        shape: (Db, Access),
+        db: Db,
+        access: Access,
         keys: &[Option<&[u8]>],
         places: &mut Vec<Option<KeyPlace>>,
     ) {
-        self.cache.warm(shape, keys.iter().copied(), places);
+        self.cache.warm((db, access), keys.iter().copied(), places);
     }
 
     fn channels(&self) -> &Arc<Channels> {

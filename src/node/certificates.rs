@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::admin::status::Stamp;
 use crate::config::Config;
-use crate::limits::CERTIFICATE_WARNING;
+use crate::limits::{CERTIFICATE_WARNING_INTERVAL, CERTIFICATE_WARNING_PERIOD};
 use crate::runtime::clock::SharedClock;
 use crate::runtime::tasks::Executor;
 use crate::tls::{ClientTls, ClientTlsFiles, Credentials, PeerFiles};
@@ -54,7 +54,7 @@ pub(super) fn peer_credentials(
 /// Logs a warning if a certificate has expired or soon will. Returns whether it warned.
 fn warn_of_expiry(used_for: &'static str, end: WallMillis, now: WallMillis) -> bool {
     let left = Duration::from_millis(end.0.saturating_sub(now.0));
-    if left > CERTIFICATE_WARNING.0 {
+    if left > CERTIFICATE_WARNING_PERIOD {
         return false;
     }
     let ends = Stamp(end);
@@ -96,7 +96,7 @@ impl NodeState {
         let mut stop = self.tasks.stop_signal();
         self.tasks.spawn_on(control, "certificate", async move {
             // The first check happened when they were read.
-            let mut next = inner.clock.now() + CERTIFICATE_WARNING.1;
+            let mut next = inner.clock.now() + CERTIFICATE_WARNING_INTERVAL;
             while stop.sleep(CHECK_INTERVAL).await {
                 let now = inner.clock.now();
                 let wall = inner.clock.wall();
@@ -105,7 +105,7 @@ impl NodeState {
                 }
                 for (used_for, end) in inner.certificate_ends() {
                     if warn_of_expiry(used_for, end, wall) {
-                        next = now + CERTIFICATE_WARNING.1;
+                        next = now + CERTIFICATE_WARNING_INTERVAL;
                     }
                 }
             }

@@ -95,7 +95,7 @@ async fn start(
     let gossip = members_parts(&bootstrap.seams, ports.gossip, control_peers, &metrics, &tasks);
     let Bootstrap { config, seams: Seams { clock, rng, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
-    let server = Server::new(options, admission, (Arc::clone(&clock), rng), metrics.server.clone());
+    let server = Server::new(options, admission, Arc::clone(&clock), rng, metrics.server.clone());
     let inner = Arc::new(NodeState {
         me: file.node,
         generation: file.generation,
@@ -291,7 +291,7 @@ fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(TcpListener, Entrance)
                     () = inner.wait_for_active_member() => {}
                 }
             };
-            server.turn_away((&listener, entrance), served).await;
+            server.turn_away(&listener, entrance, served).await;
             let shared = Arc::clone(&inner.shared);
             let wake = move |now| shared.wake(now);
             let give = move |accepted| {
@@ -300,7 +300,7 @@ fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(TcpListener, Entrance)
                     tasks.spawn_on(&executor, "client", server.serve(front_end, accepted));
                 }
             };
-            server.listen(listener, entrance, stop, (wake, give)).await;
+            server.listen(listener, entrance, stop, wake, give).await;
         });
     }
 }

@@ -39,7 +39,8 @@ pub trait Backend: Send + Sync + 'static {
     fn watch(
         &self,
         port: Port,
-        shape: (Db, Proto),
+        db: Db,
+        proto: Proto,
         names: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<Vec<Watched>, Bytes>>;
 
@@ -68,7 +69,7 @@ pub trait Backend: Send + Sync + 'static {
     /// Prefetches the entries of commands that are about to start, given the first key of each. It
     /// may store their positions in `places`, for use in [`CommandCall`].
     // RENAME warm prefetch
-    fn warm(&self, shape: (Db, Access), keys: &[Option<&[u8]>], places: &mut Vec<Option<KeyPlace>>);
+    fn warm(&self, db: Db, access: Access, keys: &[Option<&[u8]>], places: &mut Vec<Option<KeyPlace>>);
 
     /// Returns the pub/sub subscriptions at this node.
     fn channels(&self) -> &Arc<Channels>;

@@ -169,9 +169,10 @@ mod tests {
     async fn no_reply_is_made_before_others_have_given_back_what_they_held() {
         let mut config = Config::on_loopback("n".parse().unwrap(), "unused").client;
         config.buffers_limit = ByteSize(4 * REPLY as u64);
-        let context = (Arc::new(SystemClock::new()) as _, Randomness::from_seed(1));
+        let clock = Arc::new(SystemClock::new());
+        let rng = Randomness::from_seed(1);
         let metrics = Metrics::unregistered().server;
-        let server = Server::new(config, Admission::default(), context, metrics);
+        let server = Server::new(config, Admission::default(), clock, rng, metrics);
         let most = AtomicUsize::new(0);
         let connection = async |_| {
             let (address, now) = ("127.0.0.1:1".parse().unwrap(), server.clock.now());

@@ -43,7 +43,8 @@ impl Server {
     // RENAME turn_away refuse_until
     pub async fn turn_away(
         &self,
-        (listener, entrance): (&TcpListener, Entrance),
+        listener: &TcpListener,
+        entrance: Entrance,
         served: impl Future<Output = ()>,
     ) {
         tokio::pin!(served);
@@ -70,13 +71,14 @@ impl Server {
         listener: TcpListener,
         entrance: Entrance,
         mut stop: Stop,
-        (wake, mut give): (impl Fn(Instant) -> u64, impl FnMut(Accepted)),
+        stall_count: impl Fn(Instant) -> u64,
+        mut hand_over: impl FnMut(Accepted),
     ) {
         // Connections in the backlog may predate a stall. They keep the earlier stall count until
         // the backlog has been seen empty.
-        let mut stops = wake(self.clock.now());
+        let mut stops = stall_count(self.clock.now());
         loop {
-            let before = wake(self.clock.now());
+            let before = stall_count(self.clock.now());
             let accepted = tokio::select! {
                 biased;
                 () = stop.stopped() => return,
@@ -101,7 +103,7 @@ impl Server {
             match accepted {
                 Ok((stream, from)) => {
                     if let Some(accepted) = self.admit(stream, from, entrance, stops).await {
-                        give(accepted);
+                        hand_over(accepted);
                     }
                 }
                 Err(error) => self.rest_from(&error).await,

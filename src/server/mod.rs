@@ -145,7 +145,8 @@ impl Server {
     pub fn new(
         config: ClientConfig,
         Admission { users, tls }: Admission,
-        (clock, rng): (SharedClock, Randomness),
+        clock: SharedClock,
+        rng: Randomness,
         metrics: ServerMetrics,
     ) -> Arc<Self> {
         metrics.clients_limit.set(level(config.max_clients));

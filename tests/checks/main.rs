@@ -1,5 +1,6 @@
 //! Tests without node processes: the sources, the manual, and nodes inside this program.
 
+mod commands_page;
 mod docker;
 mod embedded;
 mod manual;

@@ -10,7 +10,7 @@ const LINES: &str = include_str!("../nodes/oracle/scripts.txt");
 struct Work(usize);
 
 impl Commands for Work {
-    fn look(&mut self, work: usize) -> Result<(), Stop> {
+    fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
         self.0 = self.0.checked_sub(work).ok_or(Stop::Time)?;
         Ok(())
     }

@@ -756,7 +756,7 @@ fn every_verb_and_the_settings_have_a_manual_page() {
         assert!(page(&format!("chickadee-{verb}.1")).contains(&title), "{verb}");
         assert!(main.contains(&format!("chickadee\\-{verb}(1)")), "{verb}: {main}");
     }
-    assert!(page("chickadee-ring-locate.1").contains("The nodes that should have a key"));
+    assert!(page("chickadee-ring-locate.1").contains("Show the nodes that should hold a key"));
     assert!(page("chickadee.toml.5").contains("cluster.replicas"));
     assert!(!pages.join("chickadee-help.1").exists());
     for entry in std::fs::read_dir(&pages).unwrap() {

@@ -157,7 +157,8 @@ impl Backend for Memory {
     fn watch(
         &self,
         _port: Port,
-        (db, _): (Db, Proto),
+        db: Db,
+        _proto: Proto,
         names: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<Vec<Watched>, Bytes>> {
         let live = self.keys(db);
@@ -212,7 +213,8 @@ impl Backend for Memory {
 
     fn warm(
         &self,
-        _shape: (Db, Access),
+        _db: Db,
+        _access: Access,
         _keys: &[Option<&[u8]>],
         _places: &mut Vec<Option<KeyPlace>>,
     ) {
@@ -359,7 +361,7 @@ impl FrontEnd {
             None => Users::with_passwords(passwords),
         };
         let admission = Admission { users, tls: None };
-        let server = Server::new(settings, admission, (clock, rng), Metrics::unregistered().server);
+        let server = Server::new(settings, admission, clock, rng, Metrics::unregistered().server);
         let tasks = TaskGroup::new();
         let listen = |port| {
             let listener = Net::Os.bind_tcp(address(0)).unwrap();
@@ -373,7 +375,7 @@ impl FrontEnd {
                 group.spawn("connection", serve);
             };
             let (entrance, stop) = (Entrance::plain(port), tasks.stop_signal());
-            let accept = Arc::clone(&server).listen(listener, entrance, stop, (wake, give));
+            let accept = Arc::clone(&server).listen(listener, entrance, stop, wake, give);
             tasks.spawn("listener", accept);
             bound
         };

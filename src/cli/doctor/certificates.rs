@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::admin::status::Stamp;
 use crate::cli::output::span;
-use crate::limits::CERTIFICATE_WARNING;
+use crate::limits::CERTIFICATE_WARNING_PERIOD;
 
 use super::Finding;
 use super::facts::{CertificateFile, Facts, Validity};
@@ -39,7 +39,7 @@ fn finding_of(file: &CertificateFile, facts: &Facts) -> Finding {
         return Finding::fail(CHECK, format!("{named} ended at {}", Stamp(until)), exchange);
     }
     let found = format!("{named} ends at {}, in {}", Stamp(until), span(left.as_secs_f64()));
-    if left > CERTIFICATE_WARNING.0 {
+    if left > CERTIFICATE_WARNING_PERIOD {
         Finding::ok(CHECK, found)
     } else {
         Finding::warn(CHECK, found, exchange)

@@ -220,7 +220,7 @@ impl Cache {
             looked.has_written |= step.row.is_write();
             if is_at_slots && !looked.has_written {
                 // Watch before reading: a change in between then restarts the script.
-                let seen = self.watch(script.port, (step.db, step.proto), names);
+                let seen = self.watch(script.port, step.db, step.proto, names);
                 for key in within(self.shared.scripts.time_limit, seen).await?.ok()? {
                     looked.of_slots.entry(slot_of(&key.key)).or_default().push(key);
                 }

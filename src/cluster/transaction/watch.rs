@@ -28,7 +28,8 @@ impl Cache {
     pub fn watch(
         &self,
         port: Port,
-        (db, proto): (Db, Proto),
+        db: Db,
+        proto: Proto,
         names: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<Vec<Watched>, Bytes>> {
         let cache = self.clone();

@@ -154,8 +154,8 @@ macro_rules! commands {
             ExistsAged = 1006,
         }
 
-        pub(super) const TABLE: &[Row] = &[$(
-            Row {
+        pub(super) const TABLE: &[CommandSpec] = &[$(
+            CommandSpec {
                 id: Id::$id,
                 name: $name,
                 arity: $arity,
@@ -169,7 +169,7 @@ macro_rules! commands {
                 summary: $summary,
                 tips: &[$($($tip),+)?],
                 subcommands: &[$($(
-                    Row {
+                    CommandSpec {
                         id: Id::$sub_id,
                         name: $sub_name,
                         arity: $sub_arity,

@@ -131,7 +131,7 @@ impl Requests {
         }
         let keys = &keys[..self.ahead.len()];
         if keys.iter().any(Option::is_some) {
-            backend.warm((db, Access::of(writes)), keys, &mut self.places);
+            backend.warm(db, Access::of(writes), keys, &mut self.places);
         }
         (at, stop)
     }

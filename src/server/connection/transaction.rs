@@ -68,8 +68,7 @@ impl<B: Backend> Parts<'_, B> {
         let names = args.iter().skip(1).map(|name| Bytes::copy_from_slice(name)).collect();
         self.session.watched_bytes +=
             args.iter().map(|arg| arg.len() + size_of::<Watched>()).sum::<usize>();
-        let shape = (self.session.db, self.session.proto);
-        let seen = self.backend.watch(self.port, shape, names);
+        let seen = self.backend.watch(self.port, self.session.db, self.session.proto, names);
         let watches = Arc::clone(&self.session.watches);
         let noted = async move {
             match seen.await {
