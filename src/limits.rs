@@ -59,25 +59,20 @@ pub(crate) const REPLICATION_BATCH_MAX: usize = 30 * 1024;
 pub const REPLICATION_QUEUE_MAX: usize = 4 * 1024 * 1024;
 
 /// The size in bytes above which a collection is sent in chunks to a copy that lacks it.
-// RENAME WHOLE_MAX UNCHUNKED_MAX
-pub(crate) const WHOLE_MAX: usize = 256 * 1024;
+pub(crate) const UNCHUNKED_MAX: usize = 256 * 1024;
 
 /// The size in bytes at which a chunk is closed. One chunk is in flight at a time.
-// RENAME PART_BYTES CHUNK_BYTES
-pub(crate) const PART_BYTES: usize = 128 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 128 * 1024;
 
 /// Maximum writes waiting for a replica to receive all chunks of a collection.
-// RENAME UNFINISHED_MAX CHUNK_WAITERS_MAX
-pub(crate) const UNFINISHED_MAX: usize = 4_096;
+pub(crate) const CHUNK_WAITERS_MAX: usize = 4_096;
 
 /// How long a node keeps an incomplete collection while it waits for the next chunk.
-// RENAME PARTS_PATIENCE CHUNK_TIMEOUT
-pub(crate) const PARTS_PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a batch is retried to a peer that is not known to be gone: longer than a lost packet or
 /// a reconnect, shorter than a client's timeout.
-// RENAME REPLICATION_PATIENCE REPLICATION_TIMEOUT
-pub(crate) const REPLICATION_PATIENCE: Duration = Duration::from_millis(1_500);
+pub(crate) const REPLICATION_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The size in bytes at which a sync message is closed.
 pub(crate) const SYNC_MESSAGE_BYTES: usize = 64 * 1024;
@@ -108,8 +103,7 @@ pub(crate) const PING_WITNESSES: usize = 3;
 
 /// How long a write waits for a failover: enough for the round in progress, the pings, and one more
 /// round.
-// RENAME FAILOVER_PATIENCE FAILOVER_TIMEOUT
-pub(crate) const FAILOVER_PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 const _: () = assert!(PING_TIMEOUT.as_millis() < PROBE_TIMEOUT.as_millis());
 
@@ -122,13 +116,11 @@ const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
 
 /// Large values in transit may use the memory budget divided by this number, in addition to the
 /// budget.
-// RENAME WORKSPACE_PART TRANSIENT_MEMORY_DIVISOR
-pub(crate) const WORKSPACE_PART: u64 = 8;
+pub(crate) const TRANSIENT_MEMORY_DIVISOR: u64 = 8;
 
 /// The lower bound of that allowance, in bytes: a few megabytes for each of a dozen clients, or one
 /// value of the largest size.
-// RENAME WORKSPACE_MIN TRANSIENT_MEMORY_MIN
-pub(crate) const WORKSPACE_MIN: usize = 64 * 1024 * 1024;
+pub(crate) const TRANSIENT_MEMORY_MIN: usize = 64 * 1024 * 1024;
 
 // --- commands over many slots -------------------------------------------------------------------
 
@@ -140,13 +132,11 @@ pub(crate) const FAN_OUT_STEP: usize = 4096;
 
 /// Maximum keys for which a read-only transaction gets a consistent view. A larger one is a
 /// pipeline used for speed, and would rarely find all of its keys unchanged.
-// RENAME MOMENT_KEYS_MAX CONSISTENT_READ_KEYS_MAX
-pub(crate) const MOMENT_KEYS_MAX: usize = 128;
+pub(crate) const CONSISTENT_READ_KEYS_MAX: usize = 128;
 
 /// Maximum attempts of such a transaction while others change its keys. After that, the replies of
 /// the last attempt are used.
-// RENAME MOMENT_TRIES_MAX CONSISTENT_READ_ATTEMPTS_MAX
-pub(crate) const MOMENT_TRIES_MAX: usize = 4;
+pub(crate) const CONSISTENT_READ_ATTEMPTS_MAX: usize = 4;
 /// The number of keys after which a `MULTI` without `WATCH` commits and continues in a new
 /// transaction, so that a bulk load holds few locks at a time. A script does the same after its
 /// first `SCAN` or `KEYS`.
@@ -164,7 +154,7 @@ const _: () = assert!(DRAFT_BYTES_MAX < CALL_PAYLOAD_MAX);
 pub(crate) const TRANSACTIONS_MAX: usize = 1024;
 /// Maximum requests from other nodes waiting for locks at one node. Each may occupy a call.
 pub(crate) const TICKETS_MAX: usize = 3 * 1024;
-const _: () = assert!(TICKETS_MAX < SERVED_LATER_MAX);
+const _: () = assert!(TICKETS_MAX < DEFERRED_REQUESTS_MAX);
 
 /// Maximum keys that one `SCAN` call examines, regardless of its `COUNT`.
 pub(crate) const SCAN_COUNT_MAX: usize = 65_536;
@@ -179,8 +169,7 @@ pub(crate) const PATTERN_MAX: usize = 1024;
 
 /// Maximum bytes of key names in the index of hashes with expiring fields. Hashes that do not fit
 /// are found by a scan of all entries.
-// RENAME ENDS_BYTES FIELD_EXPIRY_INDEX_BYTES
-pub(crate) const ENDS_BYTES: usize = 8 * 1024 * 1024;
+pub(crate) const FIELD_EXPIRY_INDEX_BYTES: usize = 8 * 1024 * 1024;
 
 // --- pub/sub ------------------------------------------------------------------------------------
 
@@ -229,8 +218,7 @@ pub(crate) const REQUEST_BULK_MAX_BEFORE_AUTH: usize = 16 * 1024;
 
 /// The reply size in bytes that is always allowed, however much output is unsent. A completed write
 /// can therefore always be acknowledged.
-// RENAME REPLY_ROOM_MIN REPLY_LIMIT_MIN
-pub(crate) const REPLY_ROOM_MIN: usize = 8 * 1024;
+pub(crate) const REPLY_LIMIT_MIN: usize = 8 * 1024;
 
 /// Maximum bytes of one slot's reply to a command, unless the largest value needs more. Other
 /// commands on the slot's shard wait while the reply is built.
@@ -306,12 +294,10 @@ pub(crate) const ADMIN_CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long large responses of one kind may be generated without a pause. After that, the last
 /// response is reused for an equal time, so a flood of readers takes at most half of the admin
 /// thread.
-// RENAME ADMIN_ANSWERS_SPAN ADMIN_RESPONSE_BURST
-pub(crate) const ADMIN_ANSWERS_SPAN: Duration = Duration::from_secs(1);
+pub(crate) const ADMIN_RESPONSE_BURST: Duration = Duration::from_secs(1);
 
 /// Maximum unread bytes of large responses of one kind. Above it, no new one is generated.
-// RENAME ADMIN_ANSWERS_MAX ADMIN_RESPONSES_MAX
-pub(crate) const ADMIN_ANSWERS_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const ADMIN_RESPONSES_MAX: usize = 16 * 1024 * 1024;
 
 /// The largest body of an action, in bytes.
 pub(crate) const ADMIN_BODY_MAX: usize = 64 * 1024;
@@ -350,8 +336,7 @@ pub(crate) const STORE_PAGE_MAX: usize = 64 * 1024;
 
 /// Maximum slots that one reconciler round pulls from each replica whose copy differs, before this
 /// node becomes their primary.
-// RENAME PULLS_AT_ONCE PULLS_PER_ROUND_MAX
-pub(crate) const PULLS_AT_ONCE: usize = 256;
+pub(crate) const PULLS_PER_ROUND_MAX: usize = 256;
 
 /// The minimum time for which a tombstone is kept.
 pub(crate) const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
@@ -366,18 +351,15 @@ pub(crate) const UNUSED_SNAPSHOTS_MAX: usize = 3;
 
 /// Tombstones that are older than a minute and kept for absent replicas may use at most the budget
 /// divided by this number.
-// RENAME TOMBSTONES_PART OLD_TOMBSTONES_DIVISOR
-pub(crate) const TOMBSTONES_PART: u64 = 8;
+pub(crate) const OLD_TOMBSTONES_DIVISOR: u64 = 8;
 
 /// Deletes of absent keys are refused while all tombstones use more than the budget divided by this
 /// number.
-// RENAME TOMBSTONES_MAX_PART ALL_TOMBSTONES_DIVISOR
-pub(crate) const TOMBSTONES_MAX_PART: u64 = 4;
+pub(crate) const ALL_TOMBSTONES_DIVISOR: u64 = 4;
 
 /// Maximum attempts of a write to reserve memory. Other writes may take the memory that was freed
 /// for it.
-// RENAME ROOM_TRIES_MAX RESERVE_ATTEMPTS_MAX
-pub(crate) const ROOM_TRIES_MAX: usize = 16;
+pub(crate) const RESERVE_ATTEMPTS_MAX: usize = 16;
 
 /// Entries of a page that one eviction step examines.
 pub(crate) const STORE_EVICT_STEP: usize = 8;
@@ -401,8 +383,7 @@ pub(crate) const TRANSFER_STALL: Duration = Duration::from_secs(2);
 pub(crate) const TRANSFER_RATE_MIN: u64 = 4 * 1024 * 1024;
 
 /// Maximum requests of one lane whose response is deferred. Above it, the lane is not read.
-// RENAME SERVED_LATER_MAX DEFERRED_REQUESTS_MAX
-pub(crate) const SERVED_LATER_MAX: usize = 4096;
+pub(crate) const DEFERRED_REQUESTS_MAX: usize = 4096;
 
 /// Maximum streams that a peer may have open on one connection, in each direction.
 pub(crate) const TRANSPORT_STREAMS: u32 = 64;
@@ -441,7 +422,7 @@ pub(crate) const STREAM_WINDOW: u32 = 2 * 1024 * 1024;
 pub(crate) const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
 const _: () = assert!(LARGE_CALLS_MAX < TRANSPORT_STREAMS as usize);
-const _: () = assert!(WAITING_AFAR_MAX * 2 <= SERVED_LATER_MAX);
+const _: () = assert!(BLOCKED_REMOTE_MAX * 2 <= DEFERRED_REQUESTS_MAX);
 const _: () = assert!(CONNECTION_WINDOW as usize <= UDP_BUFFER);
 const _: () = assert!(CONNECTION_WINDOW as u64 / TRANSFER_RATE_MIN < TRANSFER_STALL.as_secs());
 const _: () = assert!(HANDSHAKES_BEFORE_RETRY < HANDSHAKES_MAX);
@@ -453,15 +434,12 @@ pub(crate) const EVENTS_MAX: usize = 4 * 1024 * 1024;
 /// The size in bytes at which a response with key events is closed.
 pub(crate) const EVENTS_READ_MAX: usize = 48 * 1024;
 /// Maximum events queued for a program that embeds a node. It misses events if it reads too slowly.
-// RENAME FEED_MAX KEY_EVENT_QUEUE_MAX
-pub(crate) const FEED_MAX: usize = 4096;
+pub(crate) const KEY_EVENT_QUEUE_MAX: usize = 4096;
 /// Maximum blocked commands at one node.
-// RENAME WAITING_MAX BLOCKED_MAX
-pub(crate) const WAITING_MAX: usize = 65_536;
+pub(crate) const BLOCKED_MAX: usize = 65_536;
 /// The limit that applies to blocked commands from another node's clients. Each occupies a call in
 /// its lane.
-// RENAME WAITING_AFAR_MAX BLOCKED_REMOTE_MAX
-pub(crate) const WAITING_AFAR_MAX: usize = 2_048;
+pub(crate) const BLOCKED_REMOTE_MAX: usize = 2_048;
 /// Maximum key prefixes that a client may track.
 pub(crate) const PREFIXES_MAX: usize = 1_000;
 /// Maximum bytes of one tracked prefix.
@@ -487,8 +465,7 @@ pub(crate) const BATCH_TIME: Duration = Duration::from_millis(10);
 pub(crate) const BATCH_PARTS_MAX: usize = 16 * 1024;
 
 /// The initial limit on a connection's pending replies, used until their size is known.
-// RENAME UNDER_WAY_FIRST IN_FLIGHT_INITIAL
-pub(crate) const UNDER_WAY_FIRST: usize = 32;
+pub(crate) const IN_FLIGHT_INITIAL: usize = 32;
 
 /// Maximum requests parsed ahead of the running one. In measurements, 16 let the processor prefetch
 /// memory for all of them at once, and more gain nothing.
@@ -528,8 +505,7 @@ pub(crate) const LINGER_MAX: Duration = Duration::from_secs(30);
 pub(crate) const LINGER_IDLE: Duration = Duration::from_secs(1);
 
 /// Maximum bytes that are read and discarded from a client while its connection lingers.
-// RENAME PARTING_BYTES_MAX LINGER_BYTES_MAX
-pub(crate) const PARTING_BYTES_MAX: u64 = REQUEST_BYTES_MAX as u64;
+pub(crate) const LINGER_BYTES_MAX: u64 = REQUEST_BYTES_MAX as u64;
 
 /// How long a client may take to authenticate, if it must: long enough for a person to type.
 pub(crate) const CLIENT_LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
@@ -547,8 +523,7 @@ pub(crate) const CLIENT_HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
 
 /// The client limit divided by this number gives the number of displaced connections that may still
 /// be closing while their successors are already admitted.
-// RENAME LEAVING_PART CLOSING_CLIENTS_DIVISOR
-pub(crate) const LEAVING_PART: usize = 8;
+pub(crate) const CLOSING_CLIENTS_DIVISOR: usize = 8;
 
 /// The longest certificate file that is read, in bytes.
 pub(crate) const CERTIFICATE_FILE_MAX: usize = 1024 * 1024;
@@ -571,25 +546,20 @@ pub(crate) const ACL_FILE_MAX: u64 = 1024 * 1024;
 
 /// The number of wrong passwords that one source may send within [`AUTH_FAILURE_WINDOW`] before it
 /// is throttled.
-// RENAME GUESSES_FREE AUTH_FAILURES_ALLOWED
-pub const GUESSES_FREE: u32 = 10;
+pub const AUTH_FAILURES_ALLOWED: u32 = 10;
 
 /// The period over which wrong passwords are counted and their source is remembered.
-// RENAME GUESSES_SPAN AUTH_FAILURE_WINDOW
-pub(crate) const GUESSES_SPAN: Duration = Duration::from_mins(1);
+pub(crate) const AUTH_FAILURE_WINDOW: Duration = Duration::from_mins(1);
 
 /// How long the reply to a wrong password is delayed for a throttled client. Its connection is
 /// closed after that reply.
-// RENAME GUESS_PAUSE AUTH_FAILURE_DELAY
-pub(crate) const GUESS_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const AUTH_FAILURE_DELAY: Duration = Duration::from_secs(1);
 
 /// Maximum sources of wrong passwords that are remembered, about 100 bytes each.
-// RENAME GUESS_SOURCES_MAX AUTH_FAILURE_SOURCES_MAX
-pub(crate) const GUESS_SOURCES_MAX: usize = 1024;
+pub(crate) const AUTH_FAILURE_SOURCES_MAX: usize = 1024;
 
 /// Maximum sources of wrong passwords that are logged at a time.
-// RENAME GUESS_LINES_MAX AUTH_FAILURE_LINES_MAX
-pub(crate) const GUESS_LINES_MAX: usize = 8;
+pub(crate) const AUTH_FAILURE_LINES_MAX: usize = 8;
 
 /// Maximum users in one file.
 pub(crate) const USERS_MAX: usize = 1024;

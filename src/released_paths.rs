@@ -4,7 +4,10 @@ pub use crate::runtime::{clock, net, rng};
 
 /// Types of `pubsub`.
 pub mod channels {
-    pub use crate::pubsub::{Answers, Channels, KeyEvent, KeyEvents, Mail, Mailbox, ToldTo};
+    pub use crate::pubsub::{
+        Channels, InvalidationTarget as ToldTo, InvalidationTarget, KeyEvent, KeyEvents, Mail,
+        Mailbox, PubSubResult, PubSubResult as Answers,
+    };
 }
 
 /// Types of `membership::service`.

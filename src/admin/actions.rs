@@ -8,40 +8,39 @@ use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue
 use crate::runtime::tasks::BoxFuture;
 
 /// The future of an action. The error explains to an operator why nothing was done.
-// RENAME Acted ActionFuture
-pub(crate) type Acted<'a, T> = BoxFuture<'a, Result<T, String>>;
+pub(crate) type ActionFuture<'a, T> = BoxFuture<'a, Result<T, String>>;
 
 /// Actions of the node.
 pub trait Actions: Send + Sync + 'static {
     /// Leaves the cluster permanently, within `timeout` or the configured timeout; the process then
     /// exits. If its data is not handed over in time, the node stays unless `force` is set.
-    fn leave(&self, timeout: Option<Duration>, force: bool) -> Acted<'_, Left>;
+    fn leave(&self, timeout: Option<Duration>, force: bool) -> ActionFuture<'_, Left>;
 
     /// Forms a cluster now instead of waiting for a member.
-    fn form(&self) -> Acted<'_, ()>;
+    fn form(&self) -> ActionFuture<'_, ()>;
 
     /// Removes a dead member, given by name or id, from the cluster at once.
-    fn forget(&self, member: String) -> Acted<'_, ()>;
+    fn forget(&self, member: String) -> ActionFuture<'_, ()>;
 
     /// Changes a cluster-wide setting, given by its name in the section `cluster`.
-    fn set_fact(&self, name: String, value: String) -> Acted<'_, Facts>;
+    fn set_fact(&self, name: String, value: String) -> ActionFuture<'_, Facts>;
 
     /// Raises the cluster level as far as all members support.
-    fn upgrade(&self) -> Acted<'_, ClusterLevel>;
+    fn upgrade(&self) -> ActionFuture<'_, ClusterLevel>;
 
     /// Returns the gossip key ring, sorted by id.
-    fn keys(&self) -> Acted<'_, Vec<KeyRow>>;
+    fn keys(&self) -> ActionFuture<'_, Vec<KeyRow>>;
 
     /// Returns the value that uses the most memory at this node, or `None` if all are small.
-    fn largest(&self) -> Acted<'_, Option<LargestValue>>;
+    fn largest(&self) -> ActionFuture<'_, Option<LargestValue>>;
 
     /// Adds a key derived from the contents of a secret file. Every member then accepts packets
     /// sealed with it.
-    fn add_key(&self, contents: Bytes) -> Acted<'_, KeyChanged>;
+    fn add_key(&self, contents: Bytes) -> ActionFuture<'_, KeyChanged>;
 
     /// Makes every member seal with this key.
-    fn use_key(&self, id: u8) -> Acted<'_, KeyChanged>;
+    fn use_key(&self, id: u8) -> ActionFuture<'_, KeyChanged>;
 
     /// Removes a key that no member seals with.
-    fn remove_key(&self, id: u8) -> Acted<'_, KeyChanged>;
+    fn remove_key(&self, id: u8) -> ActionFuture<'_, KeyChanged>;
 }

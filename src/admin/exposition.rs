@@ -4,7 +4,7 @@
 use std::fmt::{self, Write};
 use std::time::Duration;
 
-use crate::admin::Source;
+use crate::admin::AdminSource;
 use crate::admin::status::{Peer, Status};
 use crate::metrics::{ProcessMetrics, Row, rendered};
 use crate::types::MemberState;
@@ -14,7 +14,7 @@ use crate::types::MemberState;
 const NO_ZONE: &str = "none";
 
 /// Returns the body of `GET /metrics`.
-pub(crate) fn exposition(source: &dyn Source, process: &ProcessMetrics) -> String {
+pub(crate) fn exposition(source: &dyn AdminSource, process: &ProcessMetrics) -> String {
     let mut out = source.metrics();
     if !out.is_empty() && !out.ends_with('\n') {
         out.push('\n');
@@ -22,21 +22,20 @@ pub(crate) fn exposition(source: &dyn Source, process: &ProcessMetrics) -> Strin
     let status = source.status();
     let peers = source.peers();
     let certificates = source.certificate_ends();
-    let rendered = Rendered { status: &status, peers: &peers, certificates: &certificates };
+    let rendered = StatusSeries { status: &status, peers: &peers, certificates: &certificates };
     write!(out, "{rendered}").expect("writing to a string succeeds");
     out.push_str(&process.render());
     out
 }
 
 /// The series of `metrics::rendered`.
-// RENAME Rendered StatusSeries
-struct Rendered<'a> {
+struct StatusSeries<'a> {
     status: &'a Status,
     peers: &'a [Peer],
     certificates: &'a [(&'static str, f64)],
 }
 
-impl fmt::Display for Rendered<'_> {
+impl fmt::Display for StatusSeries<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let version = self.status.node.version.as_str();
         let revision = option_env!("GIT_REVISION").unwrap_or("unknown");
@@ -74,7 +73,7 @@ impl fmt::Display for Rendered<'_> {
     }
 }
 
-impl Rendered<'_> {
+impl StatusSeries<'_> {
     fn node(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let node = &self.status.node;
         let zone = node.zone.as_deref().unwrap_or(NO_ZONE);
@@ -187,7 +186,7 @@ mod tests {
     fn a_peer_has_one_state_and_strange_names_are_escaped() {
         let status = FakeNode::default().status();
         let peers = [peer("a\"b\\c\nd")];
-        let text = Rendered { status: &status, peers: &peers, certificates: &[] }.to_string();
+        let text = StatusSeries { status: &status, peers: &peers, certificates: &[] }.to_string();
         let ones: Vec<&str> = text
             .lines()
             .filter(|line| line.starts_with("chickadee_peer_state") && line.ends_with(" 1"))
@@ -198,7 +197,7 @@ mod tests {
     #[test]
     fn without_peers_there_is_no_empty_family() {
         let status = FakeNode::default().status();
-        let text = Rendered { status: &status, peers: &[], certificates: &[] }.to_string();
+        let text = StatusSeries { status: &status, peers: &[], certificates: &[] }.to_string();
         assert!(!text.contains("chickadee_peer"), "{text}");
     }
 }

@@ -7,26 +7,23 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 /// Domains in which no name can be registered on the Internet.
-// RENAME OWN_DOMAINS LOCAL_DOMAINS
-const OWN_DOMAINS: [&str; 4] = [".localhost", ".local", ".internal", ".home.arpa"];
+const LOCAL_DOMAINS: [&str; 4] = [".localhost", ".local", ".internal", ".home.arpa"];
 
 /// The host names that are allowed in addition to IP addresses and local names.
 #[derive(Clone, Debug, Default)]
-// RENAME Hosts AllowedHosts
-pub struct Hosts(Vec<String>);
+pub struct AllowedHosts(Vec<String>);
 
-impl Hosts {
+impl AllowedHosts {
     /// Creates the list. An entry `.domain` allows all names below that domain.
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         Self(names.into_iter().map(|name| name.to_ascii_lowercase()).collect())
     }
 
     /// Returns whether a request with this `Host` header may be answered.
-    // RENAME include allows
-    pub(super) fn include(&self, host: &str) -> bool {
+    pub(super) fn allows(&self, host: &str) -> bool {
         let name = without_port(host).trim_end_matches('.').to_ascii_lowercase();
         let is_address = name.parse::<IpAddr>().is_ok() || in_brackets(&name);
-        let is_local = !name.contains('.') || OWN_DOMAINS.iter().any(|end| name.ends_with(end));
+        let is_local = !name.contains('.') || LOCAL_DOMAINS.iter().any(|end| name.ends_with(end));
         let is_known = |known: &String| {
             name == *known || known.starts_with('.') && name.ends_with(known.as_str())
         };
@@ -52,10 +49,9 @@ mod tests {
     use super::*;
 
     #[test]
-    // RENAME a_foreign_name_is_told_from_a_right_one foreign_names_are_refused
-    fn a_foreign_name_is_told_from_a_right_one() {
+    fn foreign_names_are_refused() {
         let names = ["Cache1.example.com", ".prod.example.com"];
-        let hosts = Hosts::new(names.map(str::to_owned));
+        let hosts = AllowedHosts::new(names.map(str::to_owned));
         for right in [
             "127.0.0.1:9400",
             "10.0.0.1",
@@ -68,7 +64,7 @@ mod tests {
             "CACHE1.example.com.",
             "db7.prod.example.com",
         ] {
-            assert!(hosts.include(right), "{right}");
+            assert!(hosts.allows(right), "{right}");
         }
         for foreign in [
             "evil.example",
@@ -80,7 +76,7 @@ mod tests {
             "[::1].evil.example",
             "a.b:c",
         ] {
-            assert!(!hosts.include(foreign), "{foreign}");
+            assert!(!hosts.allows(foreign), "{foreign}");
         }
     }
 }

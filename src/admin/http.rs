@@ -20,10 +20,10 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
-use crate::admin::{Hosts, Source, routes};
+use crate::admin::{AdminSource, AllowedHosts, routes};
 use crate::config::AdminConfig;
 use crate::limits;
-use crate::pending_connections::{Place, Places};
+use crate::pending_connections::{ConnectionTicket, PendingConnections};
 use crate::runtime::clock::{Clock, SystemClock, within};
 use crate::runtime::tasks::{self, Executor, Stop, TaskGroup, lock};
 
@@ -57,8 +57,7 @@ pub enum AdminError {
 
 /// Listeners that are bound but not served yet. Any runtime may serve them.
 #[derive(Debug)]
-// RENAME Bound AdminListeners
-pub struct Bound {
+pub struct AdminListeners {
     tcp: Vec<std::net::TcpListener>,
     addresses: Vec<SocketAddr>,
     socket: StdUnixListener,
@@ -67,12 +66,11 @@ pub struct Bound {
 
 /// The options for serving admin HTTP.
 #[derive(Clone)]
-// RENAME Served ServeOptions
-pub struct Served {
+pub struct ServeOptions {
     /// The node.
-    pub source: Arc<dyn Source>,
+    pub source: Arc<dyn AdminSource>,
     /// The host names that are allowed over TCP.
-    pub hosts: Hosts,
+    pub hosts: AllowedHosts,
     /// The connection limit, which applies to TCP and to the socket separately.
     pub connections: usize,
 }
@@ -83,7 +81,7 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 /// The delay after a failed accept, for example when file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-impl Bound {
+impl AdminListeners {
     /// Binds every address and the socket.
     pub async fn bind(config: &AdminConfig) -> Result<Self, AdminError> {
         let mut tcp = Vec::new();
@@ -104,16 +102,14 @@ impl Bound {
     }
 
     /// Serves on `executor` until the group stops, and then removes the socket file.
-    pub fn serve(self, served: Served, group: &TaskGroup, executor: &Executor) {
-        let Served { source, hosts, connections } = served;
-        // RENAME looking read_only
-        let looking = routes::for_hosts(routes::router(Arc::clone(&source), false), hosts);
-        // RENAME places tcp_connections
-        let places = Connections::new(connections);
+    pub fn serve(self, served: ServeOptions, group: &TaskGroup, executor: &Executor) {
+        let ServeOptions { source, hosts, connections } = served;
+        let read_only = routes::for_hosts(routes::router(Arc::clone(&source), false), hosts);
+        let tcp_connections = Connections::new(connections);
         for listener in self.tcp {
-            let router = looking.clone();
+            let router = read_only.clone();
             let stop = group.stop_signal();
-            let places = Arc::clone(&places);
+            let places = Arc::clone(&tcp_connections);
             group.spawn_on(executor, "admin http", async move {
                 match TcpListener::from_std(listener) {
                     Ok(listener) => accept_loop(listener, router, places, stop).await,
@@ -174,8 +170,7 @@ trait Listener: Send + Sync {
 
     /// The maximum lifetime of a connection. A connection with a lifetime can also be displaced by
     /// newer ones. `None` for the Unix socket, whose actions may take any time.
-    // RENAME LIFE LIFETIME
-    const LIFE: Option<Duration>;
+    const LIFETIME: Option<Duration>;
 
     /// Accepts the next connection, and returns it with its remote address.
     fn next(&self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
@@ -184,7 +179,7 @@ trait Listener: Send + Sync {
 impl Listener for TcpListener {
     type Stream = TcpStream;
 
-    const LIFE: Option<Duration> = Some(limits::ADMIN_CONNECTION_TIMEOUT);
+    const LIFETIME: Option<Duration> = Some(limits::ADMIN_CONNECTION_TIMEOUT);
 
     async fn next(&self) -> io::Result<(TcpStream, SocketAddr)> {
         self.accept().await
@@ -194,7 +189,7 @@ impl Listener for TcpListener {
 impl Listener for UnixListener {
     type Stream = UnixStream;
 
-    const LIFE: Option<Duration> = None;
+    const LIFETIME: Option<Duration> = None;
 
     async fn next(&self) -> io::Result<(UnixStream, SocketAddr)> {
         let here = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -206,19 +201,16 @@ impl Listener for UnixListener {
 struct Connections {
     max: usize,
     clock: SystemClock,
-    open: Mutex<Places<Arc<Notify>>>,
+    open: Mutex<PendingConnections<Arc<Notify>>>,
     ended: Notify,
 }
 
 /// A permit for one connection. It is released when dropped.
-// RENAME Connection ConnectionPermit
-struct Connection {
+struct ConnectionPermit {
     all: Arc<Connections>,
-    // RENAME place ticket
-    place: Place,
+    ticket: ConnectionTicket,
     /// Notified when a newer connection displaces this one.
-    // RENAME gives_way displaced
-    gives_way: Arc<Notify>,
+    displaced: Arc<Notify>,
 }
 
 impl Connections {
@@ -229,32 +221,31 @@ impl Connections {
     }
 
     /// Waits until the number of connections is below the limit.
-    // RENAME has_place wait_for_capacity
-    async fn has_place(&self) {
+    async fn wait_for_capacity(&self) {
         while lock(&self.open).len() >= self.max {
             self.ended.notified().await;
         }
     }
 
     /// Registers a connection. At the limit, displaces the oldest connection of the busiest source.
-    fn take(self: &Arc<Self>, from: SocketAddr) -> Connection {
+    fn take(self: &Arc<Self>, from: SocketAddr) -> ConnectionPermit {
         let from = from.into();
         let now = self.clock.now();
         let gives_way = Arc::new(Notify::new());
         let mut open = lock(&self.open);
         if open.len() >= self.max
-            && let Some(oldest) = open.make_way(from, now, Duration::ZERO)
+            && let Some(oldest) = open.displace(from, now, Duration::ZERO)
         {
             oldest.notify_one();
         }
-        let place = open.take(from, now, Arc::clone(&gives_way));
-        Connection { all: Arc::clone(self), place, gives_way }
+        let place = open.insert(from, now, Arc::clone(&gives_way));
+        ConnectionPermit { all: Arc::clone(self), ticket: place, displaced: gives_way }
     }
 }
 
-impl Drop for Connection {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        lock(&self.all.open).give_up(self.place);
+        lock(&self.all.open).remove(self.ticket);
         self.all.ended.notify_one();
     }
 }
@@ -268,8 +259,8 @@ async fn accept_loop<L: Listener>(
 ) {
     loop {
         let next = async {
-            if L::LIFE.is_none() {
-                connections.has_place().await;
+            if L::LIFETIME.is_none() {
+                connections.wait_for_capacity().await;
             }
             listener.next().await
         };
@@ -286,8 +277,8 @@ async fn accept_loop<L: Listener>(
                 let _it_ends_by_itself = tasks::spawn("admin connection", async move {
                     tokio::select! {
                         biased;
-                        () = connection.gives_way.notified() => {}
-                        () = serve_connection(stream, router, L::LIFE, stop) => {}
+                        () = connection.displaced.notified() => {}
+                        () = serve_connection(stream, router, L::LIFETIME, stop) => {}
                     }
                 });
             }
@@ -299,8 +290,7 @@ async fn accept_loop<L: Listener>(
     }
 }
 
-// RENAME life lifetime
-async fn serve_connection<S>(stream: S, router: Router, life: Option<Duration>, mut stop: Stop)
+async fn serve_connection<S>(stream: S, router: Router, lifetime: Option<Duration>, mut stop: Stop)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -310,7 +300,7 @@ where
         .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
     tokio::pin!(connection);
     let over = async {
-        match life {
+        match lifetime {
             Some(life) => tokio::time::sleep(life).await,
             None => std::future::pending().await,
         }
@@ -352,20 +342,19 @@ mod tests {
         String::from_utf8_lossy(&answer).lines().next().unwrap_or_default().to_owned()
     }
 
-    fn served(connections: usize) -> Served {
+    fn served(connections: usize) -> ServeOptions {
         let source = Arc::new(FakeNode::default());
-        Served { source, hosts: Hosts::default(), connections }
+        ServeOptions { source, hosts: AllowedHosts::default(), connections }
     }
 
     const LEAVE: &str = "POST /v1/leave HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 
     #[tokio::test]
-    // RENAME tcp_looks_and_the_socket_acts only_the_socket_allows_actions
-    async fn tcp_looks_and_the_socket_acts() {
+    async fn only_the_socket_allows_actions() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.sock");
         let group = TaskGroup::new();
-        let bound = Bound::bind(&config(path.clone())).await.unwrap();
+        let bound = AdminListeners::bind(&config(path.clone())).await.unwrap();
         let address = bound.addresses()[0];
         bound.serve(served(8), &group, &Executor::Caller);
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
@@ -382,11 +371,10 @@ mod tests {
     const HEALTH: &str = "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 
     #[tokio::test]
-    // RENAME a_client_that_does_not_read_gives_way a_silent_client_is_displaced
-    async fn a_client_that_does_not_read_gives_way() {
+    async fn a_silent_client_is_displaced() {
         let folder = tempfile::tempdir().unwrap();
         let group = TaskGroup::new();
-        let bound = Bound::bind(&config(folder.path().join("a.sock"))).await.unwrap();
+        let bound = AdminListeners::bind(&config(folder.path().join("a.sock"))).await.unwrap();
         let address = bound.addresses()[0];
         bound.serve(served(8), &group, &Executor::Caller);
         let mut silent = Vec::new();
@@ -405,7 +393,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.sock");
         let group = TaskGroup::new();
-        let bound = Bound::bind(&config(path.clone())).await.unwrap();
+        let bound = AdminListeners::bind(&config(path.clone())).await.unwrap();
         let address = bound.addresses()[0];
         bound.serve(served(8), &group, &Executor::Caller);
         let ask = |what: &str, host: &str| {
@@ -432,13 +420,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.sock");
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-        let first = Bound::bind(&config(path.clone())).await.unwrap();
-        let second = Bound::bind(&config(path.clone())).await.unwrap_err().to_string();
+        let first = AdminListeners::bind(&config(path.clone())).await.unwrap();
+        let second = AdminListeners::bind(&config(path.clone())).await.unwrap_err().to_string();
         assert!(second.contains("another process listens there"), "{second}");
         drop(first);
         let plain = folder.path().join("plain");
         fs::write(&plain, b"").unwrap();
-        let error = Bound::bind(&config(plain)).await.unwrap_err().to_string();
+        let error = AdminListeners::bind(&config(plain)).await.unwrap_err().to_string();
         assert!(error.contains("not a socket"), "{error}");
     }
 
@@ -449,11 +437,11 @@ mod tests {
         let address = taken.local_addr().unwrap();
         let path = folder.path().join("a.sock");
         let taken = AdminConfig { listen: vec![address], ..config(path) };
-        let error = Bound::bind(&taken).await;
+        let error = AdminListeners::bind(&taken).await;
         let error = error.unwrap_err().to_string();
         assert!(error.starts_with(&format!("cannot listen on {address} (admin HTTP)")), "{error}");
         let long = config(folder.path().join("x".repeat(100)));
-        let error = Bound::bind(&long).await.unwrap_err();
+        let error = AdminListeners::bind(&long).await.unwrap_err();
         assert!(matches!(error, AdminError::PathTooLong { .. }), "{error}");
     }
 }

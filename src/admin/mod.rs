@@ -28,12 +28,12 @@ mod routes;
 pub mod stats;
 pub mod status;
 
-pub(crate) use actions::Acted;
+pub(crate) use actions::ActionFuture;
 pub use actions::Actions;
 pub(crate) use exposition::exposition;
-pub use hosts::Hosts;
-pub use http::{AdminError, Bound, Served};
-pub use overview_stream::Seen;
+pub use hosts::AllowedHosts;
+pub use http::{AdminError, AdminListeners, ServeOptions};
+pub use overview_stream::OverviewSnapshot;
 
 use std::sync::Arc;
 
@@ -47,13 +47,12 @@ use crate::runtime::tasks::BoxFuture;
 use crate::types::Db;
 
 /// The interface through which admin HTTP reads the current state of the node.
-// RENAME Source AdminSource
-pub trait Source: Actions {
+pub trait AdminSource: Actions {
     /// Returns the node's own status.
     fn status(&self) -> Status;
 
     /// Returns this node's overview of the whole cluster, which is updated every second.
-    fn overviews(&self) -> watch::Receiver<Arc<Seen>>;
+    fn overviews(&self) -> watch::Receiver<Arc<OverviewSnapshot>>;
 
     /// Returns every member that is not forgotten, including this node, sorted by name.
     fn members(&self) -> Vec<Member>;

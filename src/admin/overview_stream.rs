@@ -17,22 +17,20 @@ use crate::overview::Overview;
 
 /// The duration of a stream. It ends shortly before the connection would be cut off, and the client
 /// reconnects.
-// RENAME LOOKS_FOR STREAM_DURATION
-const LOOKS_FOR: Duration = ADMIN_CONNECTION_TIMEOUT.saturating_sub(Duration::from_secs(10));
+const STREAM_DURATION: Duration = ADMIN_CONNECTION_TIMEOUT.saturating_sub(Duration::from_secs(10));
 /// The delay before the client reconnects.
 const RETRY: Duration = Duration::from_millis(300);
 
 /// An overview and its lazily serialized JSON.
 #[derive(Debug, Default)]
-// RENAME Seen OverviewSnapshot
-pub struct Seen {
+pub struct OverviewSnapshot {
     /// The overview.
     pub overview: Overview,
     present: OnceLock<String>,
     past: OnceLock<String>,
 }
 
-impl Seen {
+impl OverviewSnapshot {
     /// Wraps an overview without serializing it.
     pub fn new(overview: Overview) -> Self {
         Self { overview, ..Self::default() }
@@ -62,47 +60,42 @@ fn json(part: &impl Serialize) -> String {
 type PastMark = (u64, usize, Option<String>);
 
 /// The position of one subscriber in the stream.
-// RENAME Reader Subscriber
-struct Reader {
-    // RENAME seen snapshots
-    seen: watch::Receiver<Arc<Seen>>,
+struct Subscriber {
+    snapshots: watch::Receiver<Arc<OverviewSnapshot>>,
     past: Option<PastMark>,
     /// Whether `present` of the newest overview has been sent.
-    // RENAME is_told is_sent
-    is_told: bool,
+    is_sent: bool,
     until: Pin<Box<Sleep>>,
 }
 
-impl Reader {
+impl Subscriber {
     /// Returns the next event. Each overview yields `past`, if that has changed, and then
     /// `present`.
     async fn next(&mut self) -> Option<Event> {
-        if self.is_told {
+        if self.is_sent {
             tokio::select! {
                 biased;
-                changed = self.seen.changed() => changed.ok()?,
+                changed = self.snapshots.changed() => changed.ok()?,
                 () = &mut self.until => return None,
             }
-            self.is_told = false;
+            self.is_sent = false;
         }
-        // RENAME seen snapshot
-        let seen = Arc::clone(&self.seen.borrow_and_update());
-        let mark = seen.past_mark();
+        let snapshot = Arc::clone(&self.snapshots.borrow_and_update());
+        let mark = snapshot.past_mark();
         if self.past.as_ref() != Some(&mark) {
             self.past = Some(mark);
-            return Some(Event::default().event("past").retry(RETRY).data(seen.past()));
+            return Some(Event::default().event("past").retry(RETRY).data(snapshot.past()));
         }
-        self.is_told = true;
-        Some(Event::default().event("present").data(seen.present()))
+        self.is_sent = true;
+        Some(Event::default().event("present").data(snapshot.present()))
     }
 }
 
 /// Returns a stream of server-sent events: `past` first and whenever it changes, and `present`
 /// every second.
-// RENAME seen snapshots
-pub(super) fn events(seen: watch::Receiver<Arc<Seen>>) -> impl IntoResponse {
-    let until = Box::pin(tokio::time::sleep(LOOKS_FOR));
-    let reader = Reader { seen, past: None, is_told: false, until };
+pub(super) fn events(snapshots: watch::Receiver<Arc<OverviewSnapshot>>) -> impl IntoResponse {
+    let until = Box::pin(tokio::time::sleep(STREAM_DURATION));
+    let reader = Subscriber { snapshots, past: None, is_sent: false, until };
     Sse::new(stream::unfold(reader, async |mut reader| {
         let event = reader.next().await?;
         Some((Ok::<_, Infallible>(event), reader))

@@ -5,56 +5,49 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 
-use crate::limits::{ADMIN_ANSWERS_MAX, ADMIN_ANSWERS_SPAN};
+use crate::limits::{ADMIN_RESPONSE_BURST, ADMIN_RESPONSES_MAX};
 use crate::runtime::clock::{Clock, SystemClock};
 use crate::runtime::tasks::lock;
 use crate::types::Instant;
 
 /// The most recent responses of one route.
 #[derive(Debug, Default)]
-// RENAME LargeAnswer ResponseCache
-pub(super) struct LargeAnswer(Mutex<Made>);
+pub(super) struct ResponseCache(Mutex<CacheState>);
 
 #[derive(Debug, Default)]
-// RENAME Made CacheState
-struct Made {
-    // RENAME question query
-    question: String,
+struct CacheState {
+    query: String,
     last: Bytes,
     /// Earlier responses that clients are still reading.
-    // RENAME read in_use
-    read: Vec<Bytes>,
+    in_use: Vec<Bytes>,
     /// The time at which the idle time will have caught up with the time spent on building
     /// responses.
-    // RENAME rested idle_until
-    rested: Instant,
+    idle_until: Instant,
 }
 
-impl LargeAnswer {
+impl ResponseCache {
     /// Returns the response to `query`, built by `make`. If building takes too much of the time, or
     /// clients hold too many unread responses, returns the last response instead, or `None` if that
     /// was for another query.
     pub(super) fn get(
         &self,
-        // RENAME question query
-        question: &str,
+        query: &str,
         clock: &SystemClock,
         make: impl FnOnce() -> Vec<u8>,
     ) -> Option<Bytes> {
-        // RENAME made state
-        let mut made = lock(&self.0);
+        let mut state = lock(&self.0);
         let began = clock.now();
-        made.read.retain(|answer| !answer.is_unique());
-        let held: usize = made.read.iter().map(Bytes::len).sum();
-        if made.rested > began + ADMIN_ANSWERS_SPAN || held > ADMIN_ANSWERS_MAX {
-            return (made.question == question).then(|| made.last.clone());
+        state.in_use.retain(|answer| !answer.is_unique());
+        let held: usize = state.in_use.iter().map(Bytes::len).sum();
+        if state.idle_until > began + ADMIN_RESPONSE_BURST || held > ADMIN_RESPONSES_MAX {
+            return (state.query == query).then(|| state.last.clone());
         }
         let answer = Bytes::from(make());
         let cost = clock.now().saturating_since(began);
-        made.rested = made.rested.max(began) + cost * 2;
-        question.clone_into(&mut made.question);
-        let before = std::mem::replace(&mut made.last, answer.clone());
-        made.read.push(before);
+        state.idle_until = state.idle_until.max(began) + cost * 2;
+        query.clone_into(&mut state.query);
+        let before = std::mem::replace(&mut state.last, answer.clone());
+        state.in_use.push(before);
         Some(answer)
     }
 }
@@ -66,15 +59,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    // RENAME answers_are_new_but_under_a_flood responses_are_fresh_except_under_overload
-    async fn answers_are_new_but_under_a_flood() {
-        let (large, clock) = (LargeAnswer::default(), SystemClock::new());
+    async fn responses_are_fresh_except_under_overload() {
+        let (large, clock) = (ResponseCache::default(), SystemClock::new());
         let answer = |question, content: u8| {
             large.get(question, &clock, || vec![content]).map(|answer| answer[0])
         };
         assert_eq!((answer("a", 1), answer("a", 2)), (Some(1), Some(2)));
         // Simulate responses that took more than a second to build.
-        lock(&large.0).rested = clock.now() + ADMIN_ANSWERS_SPAN + Duration::from_millis(8);
+        lock(&large.0).idle_until = clock.now() + ADMIN_RESPONSE_BURST + Duration::from_millis(8);
         assert_eq!((answer("a", 3), answer("b", 3)), (Some(2), None));
         tokio::time::advance(Duration::from_millis(8)).await;
         assert_eq!((answer("b", 4), answer("a", 5)), (Some(4), Some(5)));
@@ -82,8 +74,8 @@ mod tests {
 
     #[tokio::test]
     async fn answers_that_nobody_reads_are_bounded() {
-        let (large, clock) = (LargeAnswer::default(), SystemClock::new());
-        let answer = |question| large.get(question, &clock, || vec![0; ADMIN_ANSWERS_MAX / 4]);
+        let (large, clock) = (ResponseCache::default(), SystemClock::new());
+        let answer = |question| large.get(question, &clock, || vec![0; ADMIN_RESPONSES_MAX / 4]);
         let mut unread: Vec<_> = (0..100).filter_map(|_| answer("a")).collect();
         assert_eq!(unread.len(), 100, "the last one is given again");
         unread.sort_by_key(|answer| answer.as_ptr());

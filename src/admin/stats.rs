@@ -118,8 +118,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME stats_follow_what_the_node_counted stats_match_the_metrics
-    fn stats_follow_what_the_node_counted() {
+    fn stats_match_the_metrics() {
         let (metrics, handle) = Metrics::new();
         metrics.store.hits.increment(3);
         metrics.store.keys.set(7.0);

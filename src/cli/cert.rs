@@ -12,7 +12,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{self, Output, Page, span};
 use crate::runtime::clock::{Clock, SystemClock};
 use crate::tls::authority::{Authority, Pair, Validity};
-use crate::tls::pem::{self, Described};
+use crate::tls::pem::{self, CertificateSummary};
 use crate::types::WallMillis;
 
 /// The base name of the authority's files.
@@ -22,7 +22,7 @@ const CA: &str = "ca";
 pub(super) fn cert(verb: &CertVerb, output: Output) -> Result<(), Failure> {
     match verb {
         CertVerb::Ca { cluster, out, valid } => {
-            let pair = Authority::make(cluster, validity(*valid)).map_err(failed)?;
+            let pair = Authority::generate(cluster, validity(*valid)).map_err(failed)?;
             let [certificate, key] = write(out, CA, &pair)?;
             output::note(&format!(
                 "wrote {} and {}; the key signs nodes: keep it where no node runs",
@@ -88,11 +88,11 @@ fn show(file: &Path, output: Output) -> Result<(), Failure> {
     let json = certificates.iter().map(entry).collect();
     let rows = certificates.iter().map(|certificate| row(certificate, now)).collect();
     output.page(&Page { json, head: &["SUBJECT", "ISSUER", "NAMES", "ENDS", "LEFT"], rows })?;
-    let is_valid = |one: &Described| one.not_before <= now && now < one.not_after;
+    let is_valid = |one: &CertificateSummary| one.not_before <= now && now < one.not_after;
     if certificates.iter().all(is_valid) { Ok(()) } else { Err(Failure::Unhealthy) }
 }
 
-fn entry(certificate: &Described) -> serde_json::Value {
+fn entry(certificate: &CertificateSummary) -> serde_json::Value {
     serde_json::json!({
         "subject": certificate.subject,
         "issuer": certificate.issuer,
@@ -102,7 +102,7 @@ fn entry(certificate: &Described) -> serde_json::Value {
     })
 }
 
-fn row(certificate: &Described, now: WallMillis) -> Vec<String> {
+fn row(certificate: &CertificateSummary, now: WallMillis) -> Vec<String> {
     let left = Duration::from_millis(certificate.not_after.saturating_since(now));
     let left = if left.is_zero() { "ended".to_owned() } else { span(left.as_secs_f64()) };
     let text = |text: &str| output::printable(text.as_bytes());

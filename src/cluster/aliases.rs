@@ -4,7 +4,7 @@
 
 use crate::types::{Slot, SlotSet, Term};
 
-use super::{Shared, SlotFacts};
+use super::{ClusterState, SlotFacts};
 
 /// Deprecated form of [`SlotFacts`].
 #[deprecated(note = "use `SlotFacts`")]
@@ -28,7 +28,7 @@ pub struct SlotReport {
     pub term: Term,
 }
 
-impl Shared {
+impl ClusterState {
     /// Deprecated alias of [`Shared::primary_slots`].
     #[deprecated(note = "use `primary_slots`")]
     pub fn acting_slots(&self) -> SlotSet {

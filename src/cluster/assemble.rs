@@ -14,17 +14,17 @@ use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::Executor;
 use crate::store::Store;
 
-use super::blocking::queues::Waits;
+use super::blocking::queues::WaitQueues;
 use super::clocks::Clocks;
-use super::field_expiry::index::Ends;
-use super::key_events::log::Events;
-use super::overview_input::Told;
+use super::field_expiry::index::FieldExpiryIndex;
+use super::key_events::log::EventLog;
+use super::overview_input::MemberFigures;
 use super::ownership::Ownership;
 use super::primary::removals::RemovalCounts;
 use super::recovery::Recovery;
 use super::replication::Replication;
 use super::script::Scripts;
-use super::state::{ClusterOptions, Shared};
+use super::state::{ClusterOptions, ClusterState};
 use super::transaction::Transactions;
 use super::transient_memory::Workspace;
 use super::view::View;
@@ -45,14 +45,14 @@ pub struct ClusterParts {
     pub scripts: Executor,
 }
 
-impl Shared {
+impl ClusterState {
     /// Creates the shared state of a node whose members are `parts.table`.
     pub fn new(options: ClusterOptions, parts: ClusterParts) -> Arc<Self> {
         let view = View::build(parts.table, &BTreeMap::new(), None);
         let placed = Arc::clone(&view.placement);
         let clock = Arc::clone(&parts.clock) as SharedClock;
         let ownership = Ownership::new(options.me, options.generation, placed, clock.now());
-        let events = Events::new(options.generation, clock.now());
+        let events = EventLog::new(options.generation, clock.now());
         let channels = Arc::new(Channels::default());
         channels.set_notices(options.notices);
         let recovery = Recovery::new(options.sync_rate, options.former.clone(), clock.now());
@@ -70,14 +70,14 @@ impl Shared {
             store: parts.store,
             channels,
             events,
-            waits: Waits::new(Arc::clone(&clock)),
-            ends: Ends::default(),
+            waits: WaitQueues::new(Arc::clone(&clock)),
+            ends: FieldExpiryIndex::default(),
             removals: RemovalCounts::default(),
             clock,
             rng: parts.rng,
             metrics: parts.metrics,
             view: ArcSwap::from_pointee(view),
-            told: Told::default(),
+            figures: MemberFigures::default(),
             clocks: Clocks::new(parts.clock),
         })
     }

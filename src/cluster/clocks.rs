@@ -23,26 +23,22 @@ use crate::runtime::clock::SteadyClock;
 use crate::runtime::tasks::{Latch, lock};
 use crate::types::{Instant, NodeId, Phase, WallMillis};
 
-use super::Shared;
+use super::ClusterState;
 use super::fault_injection::Rule;
 use super::view::View;
 
 /// The smallest difference that counts as a step rather than a correction, in milliseconds.
-// RENAME STEP STEP_MILLIS
-const STEP: u64 = 1_000;
+const STEP_MILLIS: u64 = 1_000;
 /// How long a step must persist before it is followed. This gives an operator time to notice a
 /// wrongly set clock.
-// RENAME STANDS STEP_DELAY
-const STANDS: Duration = Duration::from_mins(5);
+const STEP_DELAY: Duration = Duration::from_mins(5);
 /// The longest round trip that yields a usable measurement, in milliseconds.
-// RENAME QUICK_MILLIS ROUND_TRIP_MAX_MILLIS
-const QUICK_MILLIS: u64 = 1_000;
+const ROUND_TRIP_MAX_MILLIS: u64 = 1_000;
 
 /// This node's clock and the latest samples of its peers' clocks.
 pub(super) struct Clocks {
     own: Arc<SteadyClock>,
-    // RENAME told samples
-    told: Mutex<BTreeMap<NodeId, Told>>,
+    samples: Mutex<BTreeMap<NodeId, ClockSample>>,
     /// The step to follow if it persists, and the time at which it was first seen.
     step: Mutex<Option<(i64, Instant)>>,
     /// Whether the last log message reported the system clock as wrong.
@@ -53,8 +49,7 @@ pub(super) struct Clocks {
 
 /// The latest clock report of a peer.
 #[derive(Clone, Copy, Debug)]
-// RENAME Told ClockSample
-struct Told {
+struct ClockSample {
     /// The time of arrival, on this node's clock.
     at: WallMillis,
     /// The peer's offsets; `None` if the round trip was too slow to measure them.
@@ -75,7 +70,7 @@ impl Clocks {
     pub(super) fn new(own: Arc<SteadyClock>) -> Self {
         Self {
             own,
-            told: Mutex::default(),
+            samples: Mutex::default(),
             step: Mutex::default(),
             is_off: AtomicBool::new(false),
             set: Latch::new(),
@@ -94,54 +89,50 @@ impl Clocks {
 
     /// Records a peer's node clock (`wall`) and the `lead` of its system clock over that. `sent_at`
     /// and `now` are this node's times before and after the request.
-    // RENAME note record_sample
-    pub(super) fn note(
+    pub(super) fn record_sample(
         &self,
         node: NodeId,
         wall: WallMillis,
         lead: i64,
-        // RENAME asked sent_at
-        asked: WallMillis,
+        sent_at: WallMillis,
         now: WallMillis,
     ) {
-        let took = now.saturating_since(asked);
-        let clocks = (took <= QUICK_MILLIS).then(|| {
-            let half_way = asked.saturating_add(took / 2);
+        let took = now.saturating_since(sent_at);
+        let clocks = (took <= ROUND_TRIP_MAX_MILLIS).then(|| {
+            let half_way = sent_at.saturating_add(took / 2);
             let own = wall.0.cast_signed().saturating_sub(half_way.0.cast_signed());
             Offsets { own, system: own.saturating_add(lead) }
         });
-        lock(&self.told).insert(node, Told { at: now, clocks, fresh: true });
+        lock(&self.samples).insert(node, ClockSample { at: now, clocks, fresh: true });
     }
 
     /// Returns the milliseconds to add to this node's clock, judging by the peers' clocks. A node
     /// that is not serving uses the clocks of `serving` if any of them answered, and otherwise all
     /// clocks.
-    // RENAME wanted correction
-    fn wanted(&self, serves: bool, placed: &[NodeId], serving: &[NodeId]) -> i64 {
-        let told = lock(&self.told);
+    fn correction(&self, serves: bool, placed: &[NodeId], serving: &[NodeId]) -> i64 {
+        let told = lock(&self.samples);
         let heard = |node: &NodeId| told.get(node).filter(|told| told.fresh)?.clocks;
         let lead = self.lead();
         let middle = if serves {
             let system = |node| heard(node).map_or(0, |clocks| clocks.system);
-            to_middle(placed.iter().map(system).chain([lead]).collect())
+            median_offset(placed.iter().map(system).chain([lead]).collect())
         } else {
             let mut own: Vec<i64> = serving.iter().filter_map(heard).map(|it| it.own).collect();
             if own.is_empty() {
                 own = told.keys().filter_map(heard).map(|it| it.own).chain([0]).collect();
             }
-            to_middle(own)
+            median_offset(own)
         };
         // Prefer the local system clock, which is measured more precisely than those of peers.
-        if lead.abs_diff(middle) < STEP { lead } else { middle }
+        if lead.abs_diff(middle) < STEP_MILLIS { lead } else { middle }
     }
 
     /// Records a step and returns whether it has persisted for [`STEP_DELAY`].
-    // RENAME has_stood has_persisted
-    fn has_stood(&self, wanted: i64, now: Instant) -> bool {
+    fn has_persisted(&self, wanted: i64, now: Instant) -> bool {
         let mut step = lock(&self.step);
         match *step {
-            Some((known, since)) if known.abs_diff(wanted) < STEP => {
-                now.saturating_since(since) >= STANDS
+            Some((known, since)) if known.abs_diff(wanted) < STEP_MILLIS => {
+                now.saturating_since(since) >= STEP_DELAY
             }
             _ => {
                 *step = Some((wanted, now));
@@ -153,17 +144,16 @@ impl Clocks {
     /// Shifts the clock and adjusts the peers' offsets to match.
     fn shift(&self, millis: i64) {
         self.own.shift(millis);
-        for clocks in lock(&self.told).values_mut().filter_map(|told| told.clocks.as_mut()) {
+        for clocks in lock(&self.samples).values_mut().filter_map(|told| told.clocks.as_mut()) {
             clocks.own = clocks.own.saturating_sub(millis);
             clocks.system = clocks.system.saturating_sub(millis);
         }
     }
 
     /// Logs when the system clock starts or stops differing from the node clock.
-    // RENAME tell_lead log_lead
-    fn tell_lead(&self) {
+    fn log_lead(&self) {
         let lead = self.lead();
-        let is_off = lead.unsigned_abs() >= STEP;
+        let is_off = lead.unsigned_abs() >= STEP_MILLIS;
         if self.is_off.swap(is_off, Ordering::Relaxed) == is_off {
             return;
         }
@@ -179,8 +169,7 @@ impl Clocks {
 }
 
 /// Returns the value closest to 0 that lies between the two middle values of `clocks`.
-// RENAME to_middle median_offset
-fn to_middle(mut clocks: Vec<i64>) -> i64 {
+fn median_offset(mut clocks: Vec<i64>) -> i64 {
     clocks.sort_unstable();
     let lower = clocks.get(clocks.len().saturating_sub(1) / 2);
     let upper = clocks.get(clocks.len() / 2);
@@ -192,17 +181,17 @@ fn seconds(millis: i64) -> f64 {
     millis as f64 / 1_000.0
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns the seconds by which a peer's system clock is ahead of this node's, or `None` if
     /// there is no measurement.
     pub fn clock_offset(&self, node: NodeId) -> Option<f64> {
-        let system = lock(&self.clocks.told).get(&node)?.clocks?.system;
+        let system = lock(&self.clocks.samples).get(&node)?.clocks?.system;
         Some(seconds(system.saturating_sub(self.clocks.lead())))
     }
 
     /// Returns the time of a peer's last slot report, or `None` if it has sent none or is gone.
     pub fn last_told(&self, node: NodeId) -> Option<WallMillis> {
-        lock(&self.clocks.told).get(&node).map(|told| told.at)
+        lock(&self.clocks.samples).get(&node).map(|told| told.at)
     }
 
     /// Waits until the node clock has been compared with those of the other members.
@@ -213,10 +202,9 @@ impl Shared {
     /// Returns whether every member, including former members, has answered in this round or the
     /// wait for it has timed out. After a full shutdown a cluster starts node by node, and the
     /// first node may be the one with the wrong clock.
-    // RENAME has_heard_all has_all_clock_samples
-    fn has_heard_all(&self, view: &View) -> bool {
+    fn has_all_clock_samples(&self, view: &View) -> bool {
         let now = self.clock.now();
-        let told = lock(&self.clocks.told);
+        let told = lock(&self.clocks.samples);
         let mut awaited = view.others().filter(|it| it.identity.phase != Phase::Paused);
         let has_answered = |node| told.get(node).is_some_and(|told| told.fresh);
         self.recovery.kept().has_waited(view, now)
@@ -228,7 +216,7 @@ impl Shared {
     pub(super) fn set_clock(&self, view: &View) {
         let clocks = &self.clocks;
         let others: Vec<NodeId> = view.peers().collect();
-        lock(&clocks.told).retain(|node, _| others.contains(node));
+        lock(&clocks.samples).retain(|node, _| others.contains(node));
         let placed: Vec<NodeId> = (view.table.members.iter())
             .filter(|member| member.is_placed() && member.identity.node != view.me)
             .map(|member| member.identity.node)
@@ -239,11 +227,11 @@ impl Shared {
         let serving: Vec<NodeId> = placed.iter().filter(serving).copied().collect();
         let is_sure = self.fenced().is_none() && self.recovery.kept().until() == 0;
         let serves = is_active(view.me) && is_sure;
-        let wanted = clocks.wanted(serves, &placed, &serving);
-        let is_step = wanted.unsigned_abs() >= STEP;
-        if Rule::OwnTime.is_broken() {
+        let wanted = clocks.correction(serves, &placed, &serving);
+        let is_step = wanted.unsigned_abs() >= STEP_MILLIS;
+        if Rule::NodeClock.is_broken() {
             clocks.shift(clocks.lead());
-        } else if !is_step || !serves || clocks.has_stood(wanted, self.clock.now()) {
+        } else if !is_step || !serves || clocks.has_persisted(wanted, self.clock.now()) {
             clocks.shift(wanted);
             if is_step {
                 tracing::warn!(by_seconds = seconds(wanted), "the node clock was stepped");
@@ -257,13 +245,13 @@ impl Shared {
         if !is_step {
             *lock(&clocks.step) = None;
         }
-        if !clocks.set.is_open() && self.has_heard_all(view) {
+        if !clocks.set.is_open() && self.has_all_clock_samples(view) {
             clocks.set.open();
         }
-        for told in lock(&clocks.told).values_mut() {
+        for told in lock(&clocks.samples).values_mut() {
             told.fresh = false;
         }
-        clocks.tell_lead();
+        clocks.log_lead();
         self.metrics.cluster.clock_lead.set(seconds(clocks.lead()));
     }
 }
@@ -279,14 +267,13 @@ mod tests {
     type Peer = Option<(i64, i64)>;
 
     /// A node with its peers' clocks.
-    // RENAME Scene Fixture
-    struct Scene {
+    struct Fixture {
         system: Arc<SimulatedClock>,
         clocks: Clocks,
         others: Vec<NodeId>,
     }
 
-    impl Scene {
+    impl Fixture {
         fn new(others: &[Peer]) -> Self {
             let system = Arc::new(SimulatedClock::new(WallMillis(1_795_000_000_000)));
             let clocks = Clocks::new(Arc::new(SteadyClock::new(Arc::clone(&system) as _)));
@@ -294,7 +281,7 @@ mod tests {
             for (node, told) in (0..).map(NodeId).zip(others) {
                 if let Some((own, system)) = told {
                     let wall = WallMillis(now.0.saturating_add_signed(*own));
-                    clocks.note(node, wall, system - own, now, now);
+                    clocks.record_sample(node, wall, system - own, now, now);
                 }
             }
             let others = (0..).map(NodeId).take(others.len()).collect();
@@ -302,10 +289,9 @@ mod tests {
         }
 
         /// Returns the correction of the node clock after the system clock has stepped by `step`.
-        // RENAME after correction_after
-        fn after(&self, step: i64, serves: bool) -> i64 {
+        fn correction_after(&self, step: i64, serves: bool) -> i64 {
             self.system.set_skew(step);
-            self.clocks.wanted(serves, &self.others, &self.others)
+            self.clocks.correction(serves, &self.others, &self.others)
         }
     }
 
@@ -330,7 +316,7 @@ mod tests {
             for sign in [1, -1] {
                 let mirrored = |clocks: &Peer| clocks.map(|(a, b)| (a, b * sign));
                 let others: Vec<_> = others.iter().map(mirrored).collect();
-                let wanted = Scene::new(&others).after(HOUR * sign, true);
+                let wanted = Fixture::new(&others).correction_after(HOUR * sign, true);
                 assert_eq!(wanted, expected * sign, "{others:?}");
             }
         }
@@ -338,44 +324,44 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_small_correction_follows_the_local_system_clock() {
-        let scene = Scene::new(&[Some((40, 40)), Some((-700, -700))]);
-        assert_eq!(scene.after(300, true), 300);
-        assert_eq!(scene.after(300, false), 300);
+        let scene = Fixture::new(&[Some((40, 40)), Some((-700, -700))]);
+        assert_eq!(scene.correction_after(300, true), 300);
+        assert_eq!(scene.correction_after(300, false), 300);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_does_not_serve_takes_the_time_of_those_that_do() {
         let others = [Some((-HOUR, -HOUR)), Some((-HOUR, 0))];
-        assert_eq!(Scene::new(&others).after(0, false), -HOUR);
-        let mut scene = Scene::new(&others[..1]);
-        assert_eq!(scene.after(0, false), -HOUR);
+        assert_eq!(Fixture::new(&others).correction_after(0, false), -HOUR);
+        let mut scene = Fixture::new(&others[..1]);
+        assert_eq!(scene.correction_after(0, false), -HOUR);
         scene.others.clear();
-        assert_eq!(scene.after(0, false), 0, "neither of two serves: nobody can tell");
+        assert_eq!(scene.correction_after(0, false), 0, "neither of two serves: nobody can tell");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_step_must_persist_for_minutes() {
-        let scene = Scene::new(&[]);
+        let scene = Fixture::new(&[]);
         let at = |seconds| Instant::from_origin(Duration::from_secs(seconds));
-        assert!(!scene.clocks.has_stood(HOUR, at(0)));
-        assert!(!scene.clocks.has_stood(HOUR + 20, at(299)));
-        assert!(scene.clocks.has_stood(HOUR, at(300)));
-        assert!(!scene.clocks.has_stood(2 * HOUR, at(301)), "another step");
-        assert!(!scene.clocks.has_stood(2 * HOUR, at(600)));
+        assert!(!scene.clocks.has_persisted(HOUR, at(0)));
+        assert!(!scene.clocks.has_persisted(HOUR + 20, at(299)));
+        assert!(scene.clocks.has_persisted(HOUR, at(300)));
+        assert!(!scene.clocks.has_persisted(2 * HOUR, at(301)), "another step");
+        assert!(!scene.clocks.has_persisted(2 * HOUR, at(600)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_answer_yields_no_measurement() {
-        let scene = Scene::new(&[]);
+        let scene = Fixture::new(&[]);
         let now = scene.clocks.own.wall();
         let wall = now.saturating_add(5_100);
-        scene.clocks.note(NodeId(1), wall, 0, now, now.saturating_add(1_001));
-        assert_eq!(lock(&scene.clocks.told)[&NodeId(1)].clocks, None);
-        scene.clocks.note(NodeId(1), wall, 0, now, now.saturating_add(200));
-        let clocks = lock(&scene.clocks.told)[&NodeId(1)].clocks;
+        scene.clocks.record_sample(NodeId(1), wall, 0, now, now.saturating_add(1_001));
+        assert_eq!(lock(&scene.clocks.samples)[&NodeId(1)].clocks, None);
+        scene.clocks.record_sample(NodeId(1), wall, 0, now, now.saturating_add(200));
+        let clocks = lock(&scene.clocks.samples)[&NodeId(1)].clocks;
         assert_eq!(clocks, Some(Offsets { own: 5_000, system: 5_000 }));
         scene.clocks.shift(5_000);
-        let clocks = lock(&scene.clocks.told)[&NodeId(1)].clocks;
+        let clocks = lock(&scene.clocks.samples)[&NodeId(1)].clocks;
         assert_eq!(clocks, Some(Offsets { own: 0, system: 0 }));
     }
 }

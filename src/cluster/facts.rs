@@ -6,10 +6,10 @@ use crate::peer::wire::raw::Raw;
 use crate::ring::slot_of;
 use crate::types::{Db, Key, NodeId, Phase, Slot, SlotSet, Term};
 
-use super::field_expiry::index::is_there;
+use super::field_expiry::index::is_visible;
 use super::ownership::progress::Progress;
 use super::view::Standing;
-use super::{Cache, Shared};
+use super::{ClusterHandle, ClusterState};
 
 /// Counts of the entries that were removed without a client command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,7 +109,7 @@ pub struct CopyFacts {
     pub copy: Result<CopyOfKey, CallError>,
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns the number of replicas that have a write when it is acknowledged: the number that
     /// `acks` requires, capped by the number of responsive peers.
     pub fn other_copies(&self) -> usize {
@@ -176,8 +176,7 @@ impl Shared {
                 && self.declines_custody(&view, node)
                 && peers.get(&node).is_none_or(|word| !word.report.in_sync.contains(slot))
         };
-        // RENAME has_heir has_successor
-        let has_heir = |slot: &Slot| {
+        let has_successor = |slot: &Slot| {
             view.replica_set(*slot).any(|placed| {
                 placed.node != view.me
                     && !is_declined(*slot, placed.node)
@@ -185,7 +184,7 @@ impl Shared {
                     && view.phase_of(placed.node) != Some(Phase::Paused)
             })
         };
-        let awaited = unclaimed.iter().filter(has_heir).count();
+        let awaited = unclaimed.iter().filter(has_successor).count();
         (awaited, unclaimed.len() - awaited)
     }
 
@@ -278,8 +277,7 @@ impl Shared {
     }
 
     /// Describes this node's copy of a key, which is given in its stored form.
-    // RENAME explain_here explain_local
-    pub(super) fn explain_here(&self, slot: Slot, key: &[u8]) -> CopyOfKey {
+    pub(super) fn explain_local(&self, slot: Slot, key: &[u8]) -> CopyOfKey {
         let now = self.clock.wall();
         let shard = self.store.lock(slot);
         let Some(entry) = shard.find(slot, key) else {
@@ -287,7 +285,7 @@ impl Shared {
         };
         let record = entry.record();
         CopyOfKey {
-            present: is_there(entry, now),
+            present: is_visible(entry, now),
             version: Some(record.version),
             expires_at: record.expires_at,
             bytes: record.body.len() as u64,
@@ -295,14 +293,14 @@ impl Shared {
     }
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Describes the copy of a key at every member that is not gone.
     pub async fn explain(&self, db: Db, name: &[u8]) -> (Slot, Vec<CopyFacts>) {
         let slot = slot_of(name);
         let key = Key::new(db, name);
         let request = Request::Explain { slot, key: Raw(key.stored()) }.encode();
         let calls = self.call_each(self.view().peers(), &request, self.shared.options.op_timeout);
-        let own = self.shared.explain_here(slot, key.stored());
+        let own = self.shared.explain_local(slot, key.stored());
         let mut copies = vec![CopyFacts { node: self.shared.options.me, copy: Ok(own) }];
         for (node, call) in calls {
             let copy = call.await.and_then(|bytes| match Response::decode(&bytes) {

@@ -13,15 +13,13 @@ pub enum Rule {
     /// A node that may have been unreachable drops its primary roles.
     Fence,
     /// A node that stalled executes no write that may have been sent before the stall.
-    // RENAME OldCommands StaleCommands
-    OldCommands,
+    StaleCommands,
     /// A write is answered when the replicas have it.
     Acks,
     /// A write that may have been executed is retried only if that is harmless.
     RepeatOnlyHarmless,
     /// A coordinator reports an unknown outcome of a write as unknown.
-    // RENAME UnknownIsTold UnknownIsReported
-    UnknownIsTold,
+    UnknownIsReported,
     /// The higher version is kept.
     HigherVersion,
     /// A delete leaves a tombstone.
@@ -31,31 +29,25 @@ pub enum Rule {
     /// A former replica keeps a slot until every member of its set has it.
     FormerReplicaKeeps,
     /// A copy that survived a restart is verified before it counts as in sync.
-    // RENAME KeptIsProved RestoredIsVerified
-    KeptIsProved,
+    RestoredIsVerified,
     /// A node that takes a slot without a primary catches up with its highest term first.
     HighestTerm,
     /// Commands of one connection on one slot run in order.
-    // RENAME Turns CommandOrder
-    Turns,
+    CommandOrder,
     /// A step of the system clock does not move the node clock.
-    // RENAME OwnTime NodeClock
-    OwnTime,
+    NodeClock,
     /// The effects of one operation reach a replica atomically.
     Groups,
     /// Client-side caches are invalidated when key events may have been missed.
-    // RENAME Forgetting InvalidateAfterGap
-    Forgetting,
+    InvalidateAfterGap,
     /// A change is applied only to the base version that it names.
     Bases,
     /// A change is also applied to the parts of a value that have arrived so far.
     PartsFollowChanges,
     /// A write wakes the clients that are blocked on its key.
-    // RENAME Calls WakeBlocked
-    Calls,
+    WakeBlocked,
     /// A node that loses a slot redirects its blocked clients to the next primary.
-    // RENAME CallsAway RedirectBlocked
-    CallsAway,
+    RedirectBlocked,
     /// No copy is promoted while a paused member may return with a newer one.
     PausedIsAwaited,
     /// A stopping node gives the last copy of a slot to a node that stays.
@@ -93,24 +85,24 @@ impl Rule {
         Self::Handover,
         Self::FailoverPings,
         Self::Fence,
-        Self::OldCommands,
+        Self::StaleCommands,
         Self::Acks,
         Self::RepeatOnlyHarmless,
-        Self::UnknownIsTold,
+        Self::UnknownIsReported,
         Self::HigherVersion,
         Self::Tombstones,
         Self::DirtyBits,
         Self::FormerReplicaKeeps,
-        Self::KeptIsProved,
+        Self::RestoredIsVerified,
         Self::HighestTerm,
-        Self::Turns,
-        Self::OwnTime,
+        Self::CommandOrder,
+        Self::NodeClock,
         Self::Groups,
-        Self::Forgetting,
+        Self::InvalidateAfterGap,
         Self::Bases,
         Self::PartsFollowChanges,
-        Self::Calls,
-        Self::CallsAway,
+        Self::WakeBlocked,
+        Self::RedirectBlocked,
         Self::PausedIsAwaited,
         Self::Custody,
     ];

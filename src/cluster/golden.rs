@@ -8,12 +8,12 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::command::table::parse;
-use crate::command::{Id, Seen, blocking, transaction};
+use crate::command::{Id, WatchedState, blocking, transaction};
 use crate::golden::Golden;
 use crate::peer::memory::MemoryNetwork;
-use crate::peer::wire::message::{Request, Response, Run};
+use crate::peer::wire::message::{Request, Response, SlotOperation};
 use crate::peer::wire::raw::{Args, Raw};
-use crate::peer::{BulkStream, Caller, Serve, Served};
+use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::resp::Reply;
 use crate::ring::slot_of;
 use crate::store::SlotCopy;
@@ -22,7 +22,7 @@ use crate::types::{Db, Event, Kind, NodeId, Phase, Slot, Term, Version, Zone};
 use super::primary::execute::Operation;
 use super::replication::link::ToDrive;
 use super::tests::{cache_beside, node, table_of};
-use super::{Cache, Shared};
+use super::{ClusterHandle, ClusterState};
 
 const PRIMARY: NodeId = NodeId(0);
 const REPLICA: NodeId = NodeId(1);
@@ -97,34 +97,34 @@ fn slot() -> Slot {
 }
 
 /// Returns one node of two, whose copy of the slot is out of sync.
-fn member(me: NodeId) -> Arc<Shared> {
+fn member(me: NodeId) -> Arc<ClusterState> {
     let table = Arc::new(table_of(me, &[(0, Phase::Active), (1, Phase::Active)]));
     let shared = node(Arc::clone(&table));
     shared.publish(table);
     shared
 }
 
-fn with_copy(shared: Arc<Shared>, copy: SlotCopy) -> Arc<Shared> {
+fn with_copy(shared: Arc<ClusterState>, copy: SlotCopy) -> Arc<ClusterState> {
     let term = Term { counter: 3, node: PRIMARY.tag() };
     shared.store.lock(slot()).header_mut(slot()).copy = copy.under(term);
     shared
 }
 
-fn primary() -> Arc<Shared> {
+fn primary() -> Arc<ClusterState> {
     with_copy(member(PRIMARY), SlotCopy::PRIMARY)
 }
 
 /// Executes a command, which must not fail, and returns its reply.
-fn execute(shared: &Shared, args: &[&[u8]], to_drive: &mut ToDrive) -> Vec<u8> {
+fn execute(shared: &ClusterState, args: &[&[u8]], to_drive: &mut ToDrive) -> Vec<u8> {
     let row = parse::resolve(args).unwrap();
-    let run = Run {
+    let run = SlotOperation {
         command: row.id.wire(),
         db: Db::new(2).unwrap(),
         resp3: false,
         failover: false,
         term: 0,
         slot: slot(),
-        room: 1 << 20,
+        reply_limit: 1 << 20,
         args: Args::Borrowed(args),
     };
     let mut reply = Vec::new();
@@ -134,12 +134,12 @@ fn execute(shared: &Shared, args: &[&[u8]], to_drive: &mut ToDrive) -> Vec<u8> {
     reply
 }
 
-fn run(shared: &Shared, command: &str, to_drive: &mut ToDrive) -> Vec<u8> {
+fn run(shared: &ClusterState, command: &str, to_drive: &mut ToDrive) -> Vec<u8> {
     execute(shared, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>(), to_drive)
 }
 
 impl Sample {
-    fn written(&self) -> Arc<Shared> {
+    fn written(&self) -> Arc<ClusterState> {
         let shared = primary();
         for command in &self.writes {
             run(&shared, command, &mut ToDrive::new());
@@ -148,18 +148,18 @@ impl Sample {
     }
 
     /// Makes a node the primary, and returns its replies to the reads.
-    fn read(&self, shared: Arc<Shared>) -> Vec<String> {
+    fn read(&self, shared: Arc<ClusterState>) -> Vec<String> {
         let shared = with_copy(shared, SlotCopy::PRIMARY);
         let read = |it: &&str| run(&shared, it, &mut ToDrive::new()).escape_ascii().to_string();
         self.reads.iter().chain(&["type k"]).map(read).collect()
     }
 }
 
-fn digest(shared: &Shared) -> u64 {
+fn digest(shared: &ClusterState) -> u64 {
     shared.store.lock(slot()).header(slot()).digest()
 }
 
-fn snapshot_piece(shared: &Shared) -> Vec<u8> {
+fn snapshot_piece(shared: &ClusterState) -> Vec<u8> {
     let mut piece = Vec::new();
     assert_eq!(shared.snapshot_piece(slot(), 0, &mut piece), (1, None));
     piece
@@ -217,12 +217,12 @@ async fn dumps_keep_their_bytes() {
 struct Recorder(mpsc::Sender<Vec<u8>>);
 
 impl Serve for Recorder {
-    fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> Served {
+    fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> ServerAnswer {
         let Some(Request::Replicate(Raw(batch))) = Request::decode(request) else {
             panic!("not a batch");
         };
         self.0.try_send(batch.to_vec()).unwrap();
-        Served::Now(Response::Replicated(Vec::new()).encode())
+        ServerAnswer::Now(Response::Replicated(Vec::new()).encode())
     }
 
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
@@ -234,7 +234,7 @@ async fn the_changes_of_every_type_keep_their_bytes() {
     for sample in samples() {
         let (network, (sender, mut batches)) = (MemoryNetwork::new(), mpsc::channel(1));
         let _recorder = network.join(REPLICA, Arc::new(Recorder(sender)));
-        let cache: Cache = cache_beside(primary(), &network);
+        let cache: ClusterHandle = cache_beside(primary(), &network);
         let mut sent = Vec::new();
         for command in &sample.writes {
             let mut to_drive = ToDrive::new();
@@ -264,7 +264,7 @@ async fn the_numbers_that_nodes_agree_on_stay() {
     }
     golden.check("tag.node", &NodeId(0x0102_0304 << 70 | 5).tag().to_be_bytes());
     golden.check("tag.zone", &"north".parse::<Zone>().unwrap().tag().to_be_bytes());
-    golden.check("heard", &shared.view().heard_fingerprint().to_be_bytes());
+    golden.check("heard", &shared.view().live_fingerprint().to_be_bytes());
     for kind in Kind::ALL {
         let pinned = golden.check(&format!("type.{}", kind.name()), &[kind.number()]);
         assert_eq!(Kind::numbered(pinned[0]), Some(kind));
@@ -274,7 +274,8 @@ async fn the_numbers_that_nodes_agree_on_stay() {
         assert_eq!(Event::numbered(pinned[0]), Some(event));
     }
     let args: [&[u8]; 7] = [b"xreadgroup", b"group", b"team", b"ada", b"streams", b"k", b">"];
-    let pinned = golden.check("mark.group", &blocking::mark(Id::XReadGroup.row(), &args, b">"));
+    let pinned =
+        golden.check("mark.group", &blocking::wait_marker(Id::XReadGroup.row(), &args, b">"));
     assert_eq!(blocking::group_of(&pinned), b"team");
     golden.finish();
 }
@@ -283,7 +284,7 @@ async fn the_numbers_that_nodes_agree_on_stay() {
 fn the_arguments_of_a_transaction_keep_their_bytes() {
     let mut golden = Golden::open("transaction");
     let version = Version { term: 0x0102, clock: 0x0304_0506_0708, origin: 0x090a_0b0c };
-    let seen = Seen { version, is_live: true };
+    let seen = WatchedState { version, is_live: true };
     let db = Db::new(6).unwrap();
     let mut args = transaction::begin();
     transaction::put_watch(&mut args, db, Bytes::from("watched"), Some(seen));
@@ -294,7 +295,7 @@ fn the_arguments_of_a_transaction_keep_their_bytes() {
     let decoded: Args<'_> = postcard::from_bytes(&pinned).unwrap();
     let steps: Vec<_> = transaction::steps(Id::Exec.row(), Db::default(), &decoded).collect();
     let [watch, write] = steps[..] else { panic!("{steps:?}") };
-    assert_eq!(watch.compared().map(|(_, seen)| Seen::from_bytes(seen)), Some(Some(seen)));
+    assert_eq!(watch.compared().map(|(_, seen)| WatchedState::from_bytes(seen)), Some(Some(seen)));
     assert_eq!((write.row.id, write.db), (Id::HSet, db));
     assert_eq!(write.args, command.map(str::as_bytes));
     golden.finish();

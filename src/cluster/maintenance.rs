@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::hlc;
-use crate::limits::TOMBSTONES_PART;
+use crate::limits::OLD_TOMBSTONES_DIVISOR;
 use crate::metrics::level;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::Stop;
@@ -13,25 +13,23 @@ use crate::store::Remains;
 use crate::types::WallMillis;
 
 use super::view::View;
-use super::{Cache, Shared};
+use super::{ClusterHandle, ClusterState};
 
 /// The interval between two sweeps for expired entries.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a sweep waits for earlier writes to reach the replicas.
-// RENAME SWEEP_PATIENCE SWEEP_REPLICATION_TIMEOUT
-const SWEEP_PATIENCE: Duration = Duration::from_millis(250);
+const SWEEP_REPLICATION_TIMEOUT: Duration = Duration::from_millis(250);
 /// The maximum number of entries that one sweep examines in one shard.
 const SWEEP_STEP: usize = 512;
 /// The number of entries that a sweep examines between two checks of the event log's capacity.
 const SWEEP_STEP_WITH_EVENTS: usize = 32;
 /// The number of sweeps between two runs of the less frequent tasks.
-// RENAME CHORES_EVERY SLOW_TASKS_EVERY
-const CHORES_EVERY: u32 = 10;
+const SLOW_TASKS_EVERY: u32 = 10;
 /// The minimum age at which a tombstone is removed, in milliseconds.
 const TOMBSTONE_MILLIS: u64 = crate::limits::TOMBSTONE_AGE_MIN.as_secs() * 1_000;
 
 /// Runs the maintenance loop until the task group stops.
-pub(super) async fn run(cache: Cache, mut stop: Stop) {
+pub(super) async fn run(cache: ClusterHandle, mut stop: Stop) {
     let shared = &cache.shared;
     let mut sweeps = 0u32;
     let mut shown = None;
@@ -40,28 +38,27 @@ pub(super) async fn run(cache: Cache, mut stop: Stop) {
         if shared.clocks.is_set() {
             shared.sweep().await;
         }
-        shared.events.rest(shared.clock.now());
-        cache.tidy().await;
+        shared.events.stop_if_idle(shared.clock.now());
+        cache.compact_store().await;
         cache.relieve().await;
         shared.store.release_memory();
-        shared.show_slots(&mut shown);
+        shared.update_slot_gauges(&mut shown);
         sweeps = sweeps.wrapping_add(1);
-        cache.maintain_transactions(sweeps.is_multiple_of(CHORES_EVERY));
-        if sweeps.is_multiple_of(CHORES_EVERY) {
+        cache.maintain_transactions(sweeps.is_multiple_of(SLOW_TASKS_EVERY));
+        if sweeps.is_multiple_of(SLOW_TASKS_EVERY) {
             shared.reap_tombstones().await;
-            cache.drop_ended_fields(&mut walk).await;
+            cache.remove_expired_fields(&mut walk).await;
             shared.count_withheld_events();
             shared.forget_done_followers();
-            shared.forget_told(&shared.view());
-            shared.show_store();
+            shared.prune_member_figures(&shared.view());
+            shared.update_store_gauges();
         }
     }
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Compacts the pages that a mass expiry left sparse. Holds each shard lock only briefly.
-    // RENAME tidy compact_store
-    async fn tidy(&self) {
+    async fn compact_store(&self) {
         for index in 0..self.shared.store.shards() {
             while self.shared.store.lock_shard(index).tidy() {
                 tokio::task::yield_now().await;
@@ -70,16 +67,15 @@ impl Cache {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Removes expired entries. If a replica may still have an older value of the key, a tombstone
     /// is left, because a repair would otherwise bring that value back. A value can expire before
     /// it has been replicated, so the sweep first waits for the writes in flight.
     async fn sweep(&self) {
         let now = self.clock.wall();
-        // RENAME is_seen is_replicated
-        let is_seen = !self.replication.is_incomplete()
-            && within(SWEEP_PATIENCE, self.has_all_arrived()).await == Some(true);
-        let remains = if is_seen { Remains::Nothing } else { Remains::Tombstone };
+        let is_replicated = !self.replication.is_incomplete()
+            && within(SWEEP_REPLICATION_TIMEOUT, self.has_all_arrived()).await == Some(true);
+        let remains = if is_replicated { Remains::Nothing } else { Remains::Tombstone };
         // Rotate the first shard, so that a sweep that waits for event readers does not always stop
         // at the same shards.
         let shards = self.store.shards();
@@ -114,7 +110,7 @@ impl Shared {
                 expired += 1;
                 if gone.header.copy.is_primary() {
                     self.events.note_expired(gone.slot, gone.key, gone.expires_at.unwrap_or(now));
-                    self.waits.gone(gone.key);
+                    self.waits.key_removed(gone.key);
                 }
                 remains
             });
@@ -145,7 +141,7 @@ impl Shared {
         let grace = if unseen {
             let grace = self.view.load().table.facts.tombstone_grace.as_millis();
             let grace = u64::try_from(grace).unwrap_or(u64::MAX);
-            waiting_grace(grace, self.store.tombstone_bytes(), self.store.limit())
+            effective_grace(grace, self.store.tombstone_bytes(), self.store.limit())
         } else {
             TOMBSTONE_MILLIS
         };
@@ -161,8 +157,7 @@ impl Shared {
 
     /// Updates the metrics about this node's slots. This visits every slot, so it is skipped if
     /// neither the slot report nor the view has changed since `shown`.
-    // RENAME show_slots update_slot_gauges
-    fn show_slots(&self, shown: &mut Option<(u64, Arc<View>)>) {
+    fn update_slot_gauges(&self, shown: &mut Option<(u64, Arc<View>)>) {
         let (revision, view) = (self.ownership.reports().revision(), self.view());
         if let Some((last, of)) = shown
             && *last == revision
@@ -184,12 +179,11 @@ impl Shared {
 
     /// Updates the metrics that are derived from the store and its slot headers.
     pub fn show_gauges(&self) {
-        self.show_store();
-        self.show_slots(&mut None);
+        self.update_store_gauges();
+        self.update_slot_gauges(&mut None);
     }
 
-    // RENAME show_store update_store_gauges
-    fn show_store(&self) {
+    fn update_store_gauges(&self) {
         let wall = self.clock.wall();
         let totals = self.store.totals(wall);
         self.metrics.cluster.tracked_keys.set(level(self.channels.tracked().1));
@@ -227,9 +221,8 @@ impl Shared {
 }
 
 /// Returns how long a tombstone is kept while a replica may not have seen it, in milliseconds.
-// RENAME waiting_grace effective_grace
-fn waiting_grace(configured: u64, bytes: u64, limit: u64) -> u64 {
-    let too_many = bytes > limit / TOMBSTONES_PART;
+fn effective_grace(configured: u64, bytes: u64, limit: u64) -> u64 {
+    let too_many = bytes > limit / OLD_TOMBSTONES_DIVISOR;
     if too_many { configured.min(TOMBSTONE_MILLIS) } else { configured }
 }
 
@@ -239,7 +232,7 @@ mod tests {
     use crate::cluster::replication::group::Group;
     use crate::cluster::replication::link::{Link, Outgoing};
     use crate::cluster::tests::{node, table};
-    use crate::peer::wire::replication::{Happened, Item};
+    use crate::peer::wire::replication::{Item, ReplicationOp};
     use crate::store::SlotCopy;
     use crate::types::{BodyRef, NodeId, Phase, RecordRef, Term, Version};
 
@@ -257,7 +250,7 @@ mod tests {
         shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
         shared.store.lock(slot).merge(slot, record);
         shared.ownership.reports().changed();
-        let item = Item { slot, term: Term::default(), happened: Happened::Record(record) };
+        let item = Item { slot, term: Term::default(), op: ReplicationOp::Record(record) };
         let (link, queue) =
             (shared.replication.link(NodeId(1)).unwrap(), shared.store.shard_index(slot));
         link.push(queue, Outgoing::untallied(slot, &Group::of(&item)));
@@ -285,8 +278,11 @@ mod tests {
     fn tombstones_beyond_their_share_are_removed_after_a_minute() {
         let hour = 3_600_000;
         let limit = 1 << 30;
-        assert_eq!(waiting_grace(hour, limit / TOMBSTONES_PART, limit), hour);
-        assert_eq!(waiting_grace(hour, limit / TOMBSTONES_PART + 1, limit), TOMBSTONE_MILLIS);
-        assert_eq!(waiting_grace(1_000, limit, limit), 1_000);
+        assert_eq!(effective_grace(hour, limit / OLD_TOMBSTONES_DIVISOR, limit), hour);
+        assert_eq!(
+            effective_grace(hour, limit / OLD_TOMBSTONES_DIVISOR + 1, limit),
+            TOMBSTONE_MILLIS
+        );
+        assert_eq!(effective_grace(1_000, limit, limit), 1_000);
     }
 }

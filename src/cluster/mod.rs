@@ -107,9 +107,9 @@ pub(crate) use crate::store::KeyPlace;
 #[expect(deprecated, reason = "the aliases stay public")]
 pub use aliases::SlotReport;
 pub use assemble::ClusterParts;
-pub use coordinator::bundle::{Bundles, Came, InBundle, Sent};
-pub use coordinator::call::{CommandCall, Port, Started};
-pub use coordinator::ordering::{LockWait, Turns};
+pub use coordinator::bundle::{BundlePosition, BundleReply, Bundles, SentBundle};
+pub use coordinator::call::{CommandCall, Port, StartResult};
+pub use coordinator::ordering::{CommandOrder, LockWait};
 pub use facts::{CopyFacts, GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts};
 pub use ownership::agreement::{Agreement, Lack};
 pub use ownership::fence::FenceReason;
@@ -120,13 +120,17 @@ pub(crate) use recovery::warm_restart::UNKNOWN_CLOCK;
 pub use replication::quorum::Awaited;
 pub(crate) use replication::quorum::acknowledgements;
 pub use serve::PeerService;
-pub use state::{Cache, ClusterOptions, MemberPort, Shared};
+pub use state::{ClusterHandle, ClusterOptions, ClusterState, MemberPort};
 pub use transaction::StalledIntent;
 pub use transaction::multi::{Queued, Transaction};
-pub use transaction::watch::Watched;
+pub use transaction::watch::WatchedKey;
 pub use view::{Placed, Standing, View};
 
-impl Cache {
+/// The released name of [`ClusterState`].
+#[doc(hidden)]
+pub use state::ClusterState as Shared;
+
+impl ClusterHandle {
     /// Spawns the background tasks of the cluster layer: the reconciler, repair, the fence timer
     /// and maintenance. They run until the task group stops.
     pub fn spawn_workers(&self, tasks: &TaskGroup, members: &Arc<dyn MemberPort>) {

@@ -10,18 +10,16 @@ use crate::peer::wire::message::SlotReport;
 use crate::runtime::tasks::lock;
 use crate::types::{Db, FigureId, Figures, NodeId, SLOTS, Slot, SlotSet};
 
-use super::Shared;
+use super::ClusterState;
 use super::view::{Standing, View};
 
 /// The latest figures of each member, including this node.
 #[derive(Debug, Default)]
-// RENAME Told MemberFigures
-pub(super) struct Told(Mutex<BTreeMap<NodeId, Figures>>);
+pub(super) struct MemberFigures(Mutex<BTreeMap<NodeId, Figures>>);
 
-impl Told {
+impl MemberFigures {
     /// Stores the figures that a member reported.
-    // RENAME hear record
-    pub(super) fn hear(&self, node: NodeId, figures: Figures) {
+    pub(super) fn record(&self, node: NodeId, figures: Figures) {
         lock(&self.0).insert(node, figures);
     }
 
@@ -32,10 +30,9 @@ impl Told {
 }
 
 /// The number of in-sync copies of each slot, on responsive nodes.
-// RENAME Copies CopyCounts
-struct Copies(Box<[u8]>);
+struct CopyCounts(Box<[u8]>);
 
-impl Copies {
+impl CopyCounts {
     fn count<'r>(reports: impl Iterator<Item = &'r SlotReport>) -> Self {
         let mut copies = vec![0u8; usize::from(SLOTS)].into_boxed_slice();
         for slot in reports.flat_map(|report| report.in_sync.iter()) {
@@ -50,10 +47,9 @@ impl Copies {
 
     /// Counts the slots that have fewer copies than their replica set has members. `served` are the
     /// slots that have a primary.
-    // RENAME short shortfall
-    fn short(&self, view: &View, served: &SlotSet) -> SlotsShort {
+    fn shortfall(&self, view: &View, served: &SlotSet) -> SlotsShort {
         let all = if view.table.formed { u32::from(SLOTS) } else { 0 };
-        let unserved = all.saturating_sub(narrow(served.len()));
+        let unserved = all.saturating_sub(saturating_u32(served.len()));
         let mut slots = SlotsShort { unserved, ..SlotsShort::default() };
         for slot in Slot::all() {
             let copies = self.of(slot);
@@ -66,20 +62,19 @@ impl Copies {
     }
 }
 
-// RENAME narrow saturating_u32
-fn narrow(count: usize) -> u32 {
+fn saturating_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-impl Shared {
+impl ClusterState {
     /// Stores this node's figures. Peers receive them with its next slot report.
     pub fn tell(&self, own: Figures) {
-        self.told.hear(self.options.me, own);
+        self.figures.record(self.options.me, own);
     }
 
     /// Returns the figures that this node reports to its peers.
     pub(super) fn own_figures(&self) -> Figures {
-        let own = lock(&self.told.0).get(&self.options.me).cloned().unwrap_or_default();
+        let own = lock(&self.figures.0).get(&self.options.me).cloned().unwrap_or_default();
         let mut figures = Figures {
             taken_over: self.ownership.slots_taken_over() as u64,
             lost: self.ownership.slots_lost() as u64,
@@ -100,15 +95,15 @@ impl Shared {
         let answering =
             peers.iter().filter(|(node, _)| self.replication.is_answering(&view, **node));
         reports.extend(answering.map(|(node, word)| (*node, &word.report)));
-        let copies = Copies::count(reports.values().copied());
+        let copies = CopyCounts::count(reports.values().copied());
         let served: SlotSet = reports.values().flat_map(|report| report.primary.iter()).collect();
-        let mut told = lock(&self.told.0).clone();
+        let mut told = lock(&self.figures.0).clone();
         told.insert(view.me, self.own_figures());
         let mut members = Vec::new();
         for member in &view.table.members {
             let report = reports.get(&member.identity.node).copied();
             let figures = told.remove(&member.identity.node);
-            members.push(Member { figures, ..seen(&view, member, report, &copies) });
+            members.push(Member { figures, ..describe_member(&view, member, report, &copies) });
         }
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let facts = &view.table.facts;
@@ -120,7 +115,7 @@ impl Shared {
             waiting_for: (!view.table.formed).then(|| view.table.waiting_for.clone()),
             level: view.table.level.clone(),
             members,
-            slots: copies.short(&view, &served),
+            slots: copies.shortfall(&view, &served),
             snapshots: SnapshotState::default(),
         }
     }
@@ -130,7 +125,7 @@ impl Shared {
     /// nodes are a second or two old.
     pub fn databases(&self, own: &[(Db, u64, u64)]) -> BTreeMap<Db, (u64, u64)> {
         let view = self.view.load();
-        let told = lock(&self.told.0);
+        let told = lock(&self.figures.0);
         let others = told
             .iter()
             .filter(|(node, _)| **node != view.me && view.standing(**node) != Standing::Gone);
@@ -144,15 +139,18 @@ impl Shared {
     }
 
     /// Drops the figures of nodes that are no longer in the member table.
-    // RENAME forget_told prune_member_figures
-    pub(super) fn forget_told(&self, view: &View) {
-        lock(&self.told.0).retain(|node, _| view.table.get(*node).is_some());
+    pub(super) fn prune_member_figures(&self, view: &View) {
+        lock(&self.figures.0).retain(|node, _| view.table.get(*node).is_some());
     }
 }
 
 /// Describes a member for the overview. `report` is its slot report, if it is responsive.
-// RENAME seen describe_member
-fn seen(view: &View, member: &MemberInfo, report: Option<&SlotReport>, copies: &Copies) -> Member {
+fn describe_member(
+    view: &View,
+    member: &MemberInfo,
+    report: Option<&SlotReport>,
+    copies: &CopyCounts,
+) -> Member {
     let identity = &member.identity;
     let meta = member.meta.as_ref();
     let placement = if identity.node == view.me { &view.target } else { &view.placement };
@@ -163,14 +161,14 @@ fn seen(view: &View, member: &MemberInfo, report: Option<&SlotReport>, copies: &
             let replicas = report.in_sync.iter().filter(|slot| !report.primary.contains(*slot));
             let awaited = its_slots.filter(|slot| !report.in_sync.contains(*slot));
             Share {
-                serves: narrow(report.primary.len()),
-                only: narrow(report.primary.iter().filter(alone).count()),
-                copies: narrow(replicas.count()),
-                awaits: narrow(awaited.count()),
+                serves: saturating_u32(report.primary.len()),
+                only: saturating_u32(report.primary.iter().filter(alone).count()),
+                copies: saturating_u32(replicas.count()),
+                awaits: saturating_u32(awaited.count()),
                 missing: 0,
             }
         }
-        None => Share { missing: narrow(its_slots.count()), ..Share::default() },
+        None => Share { missing: saturating_u32(its_slots.count()), ..Share::default() },
     };
     Member {
         node: identity.node,

@@ -5,36 +5,36 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::command::{self, Row};
+use crate::command::{self, CommandSpec};
 use crate::peer::wire::bundle;
-use crate::peer::wire::message::{Request, Response, Run};
+use crate::peer::wire::message::{Request, Response, SlotOperation};
 use crate::peer::wire::raw::Raw;
-use crate::peer::{BulkStream, Caller, Serve, Served};
+use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::store::Access;
 use crate::types::{Instant, Slot};
 
-use super::primary::execute::Executed;
-use super::{Cache, MemberPort};
+use super::primary::execute::ExecutionResult;
+use super::{ClusterHandle, MemberPort};
 
 /// Serves peers on one thread.
 pub struct PeerService {
-    cache: Cache,
+    cache: ClusterHandle,
     members: Arc<dyn MemberPort>,
 }
 
 impl PeerService {
     /// Creates a service that executes requests through `cache`.
-    pub fn new(cache: Cache, members: Arc<dyn MemberPort>) -> Self {
+    pub fn new(cache: ClusterHandle, members: Arc<dyn MemberPort>) -> Self {
         Self { cache, members }
     }
 
-    fn run(&self, run: &Run<'_>, budget: Duration) -> Served {
+    fn run(&self, run: &SlotOperation<'_>, budget: Duration) -> ServerAnswer {
         let Some(row) = command::table::by_wire(run.command) else {
-            return now(&Response::Unsupported);
+            return respond_now(&Response::Unsupported);
         };
         let (executed, reply) = self.cache.execute_for_peer(row, run);
         match executed {
-            Executed::NotPrimary(_) if run.failover && row.is_write() => {
+            ExecutionResult::NotPrimary(_) if run.failover && row.is_write() => {
                 self.run_in_failover(row, run, budget)
             }
             executed => self.cache.respond(executed, reply, run),
@@ -42,9 +42,9 @@ impl PeerService {
     }
 
     /// Runs a script that takes longer than a call.
-    fn run_long(&self, request: Bytes) -> Served {
+    fn run_long(&self, request: Bytes) -> ServerAnswer {
         let cache = self.cache.clone();
-        Served::Later(Box::pin(async move {
+        ServerAnswer::Later(Box::pin(async move {
             let Some(Request::RunLong(run)) = Request::decode(&request) else {
                 return Response::Unsupported.encode();
             };
@@ -55,9 +55,9 @@ impl PeerService {
 
     /// Attempts a failover of a slot, and answers once it is decided whether this node becomes the
     /// primary.
-    fn fail_over(&self, slot: Slot, budget: Duration) -> Served {
+    fn fail_over(&self, slot: Slot, budget: Duration) -> ServerAnswer {
         let cache = self.cache.clone();
-        Served::Later(Box::pin(async move {
+        ServerAnswer::Later(Box::pin(async move {
             cache.failover(slot, budget).await;
             Response::Present(true).encode()
         }))
@@ -65,12 +65,17 @@ impl PeerService {
 
     /// Waits until the failover is decided, and executes the operation if this node has become the
     /// primary.
-    fn run_in_failover(&self, row: &'static Row, run: &Run<'_>, budget: Duration) -> Served {
+    fn run_in_failover(
+        &self,
+        row: &'static CommandSpec,
+        run: &SlotOperation<'_>,
+        budget: Duration,
+    ) -> ServerAnswer {
         let cache = self.cache.clone();
         let slot = run.slot;
         let request = Request::Run(run.clone()).encode();
         let deadline = cache.shared.clock.now() + budget;
-        Served::Later(Box::pin(async move {
+        ServerAnswer::Later(Box::pin(async move {
             cache.failover(slot, budget).await;
             let Some(Request::Run(run)) = Request::decode(&request) else {
                 return Response::Unsupported.encode();
@@ -85,15 +90,14 @@ impl PeerService {
     }
 }
 
-// RENAME now respond_now
-fn now(response: &Response<'_>) -> Served {
-    Served::Now(response.encode())
+fn respond_now(response: &Response<'_>) -> ServerAnswer {
+    ServerAnswer::Now(response.encode())
 }
 
 impl Serve for PeerService {
-    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> Served {
+    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
         let Some(decoded) = Request::decode(request) else {
-            return now(&Response::Unsupported);
+            return respond_now(&Response::Unsupported);
         };
         let shared = &self.cache.shared;
         match decoded {
@@ -107,52 +111,56 @@ impl Serve for PeerService {
             Request::KeepScript { .. }
             | Request::FindScript { .. }
             | Request::FlushScripts
-            | Request::KillScripts => Served::Now(shared.serve_scripts(&decoded)),
+            | Request::KillScripts => ServerAnswer::Now(shared.serve_scripts(&decoded)),
             Request::Replicate(Raw(batch)) => {
                 let response = shared.apply_batch(from.node, batch);
-                self.cache.make_room_for_copies();
-                now(&response)
+                self.cache.evict_after_replication();
+                respond_now(&response)
             }
-            Request::SlotReport { known, heard } => now(&shared.answer_report(known, heard)),
+            Request::SlotReport { known, heard } => {
+                respond_now(&shared.answer_report(known, heard))
+            }
             Request::Handover { slots } => self.cache.serve_handover(from.node, &slots),
             Request::Keys(_) => shared.serve_keys(request),
             Request::Flush { db, slots } => {
                 let cache = self.cache.clone();
                 // Answer before the caller times out.
-                // RENAME patience timeout
-                let patience = budget / 4 * 3;
-                Served::Later(Box::pin(async move {
-                    Response::Flushed(cache.flush_here(db, &slots, patience).await).encode()
+                let timeout = budget / 4 * 3;
+                ServerAnswer::Later(Box::pin(async move {
+                    Response::Flushed(cache.flush_locally(db, &slots, timeout).await).encode()
                 }))
             }
             Request::Explain { slot, key: Raw(key) } => {
-                now(&Response::Explained(shared.explain_here(slot, key)))
+                respond_now(&Response::Explained(shared.explain_local(slot, key)))
             }
-            Request::Digests { slots } => now(&Response::Digests(shared.digests(&slots))),
-            Request::List { slot, from } => now(&shared.answer_list(slot, from)),
+            Request::Digests { slots } => respond_now(&Response::Digests(shared.digests(&slots))),
+            Request::List { slot, from } => respond_now(&shared.answer_list(slot, from)),
             Request::Fetch { slot, hashes } => {
-                now(&Response::Fetched(Raw(&shared.fetch(slot, &hashes))))
+                respond_now(&Response::Fetched(Raw(&shared.fetch(slot, &hashes))))
             }
             Request::Terms { slots, claims } => {
-                now(&Response::Terms(shared.terms(&slots, claims.as_deref())))
+                respond_now(&Response::Terms(shared.terms(&slots, claims.as_deref())))
             }
-            Request::Present => now(&Response::Present(true)),
+            Request::Present => respond_now(&Response::Present(true)),
             Request::Publish { .. } | Request::ChannelNames { .. } | Request::Listeners { .. } => {
-                Served::Now(shared.serve_channels(&decoded))
+                ServerAnswer::Now(shared.serve_channels(&decoded))
             }
-            Request::Events(place) => self.cache.tell_events(from.node, place),
+            Request::Events(place) => self.cache.serve_events(from.node, place),
             Request::Await(_) | Request::Leave(..) => self.cache.serve_waiting(&decoded),
             Request::Probe { node } => self.cache.probe(node),
             Request::Member(request) => {
                 let answer = self.members.serve(from, request);
-                Served::Later(Box::pin(async move { Response::Member(answer.await).encode() }))
+                ServerAnswer::Later(Box::pin(
+                    async move { Response::Member(answer.await).encode() },
+                ))
             }
         }
     }
 
     fn prepare(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
         let store = &self.cache.shared.store;
-        let keys = requests.filter_map(|it| Run::first_key(it).or_else(|| bundle::only_key(it)));
+        let keys =
+            requests.filter_map(|it| SlotOperation::first_key(it).or_else(|| bundle::only_key(it)));
         let spots = keys.map(|(slot, db, key)| store.place_in(slot, db, key).spot());
         store.warm(spots, Access::Write);
     }

@@ -22,11 +22,11 @@ use crate::runtime::tasks::BoxFuture;
 use crate::store::Store;
 use crate::types::{ByteSize, Generation, NodeId, Notices, Phase, Slot, Term, WallMillis};
 
-use super::blocking::queues::Waits;
+use super::blocking::queues::WaitQueues;
 use super::clocks::Clocks;
-use super::field_expiry::index::Ends;
-use super::key_events::log::Events;
-use super::overview_input::Told;
+use super::field_expiry::index::FieldExpiryIndex;
+use super::key_events::log::EventLog;
+use super::overview_input::MemberFigures;
 use super::ownership::Ownership;
 use super::primary::removals::RemovalCounts;
 use super::recovery::Recovery;
@@ -96,8 +96,7 @@ impl MemberPort for Members {
 ///
 /// It holds the services that every part uses, and one owner for the state of each subject. The
 /// fields of an owner are private to its module.
-// RENAME Shared ClusterState
-pub struct Shared {
+pub struct ClusterState {
     pub(super) options: ClusterOptions,
     pub(super) store: Arc<Store>,
     pub(super) clock: SharedClock,
@@ -115,30 +114,27 @@ pub struct Shared {
     pub(super) transactions: Transactions,
     pub(super) scripts: Scripts,
     /// The events of keys of which this node is the primary.
-    pub(super) events: Events,
+    pub(super) events: EventLog,
     /// The clients that are blocked on keys of which this node is the primary.
-    pub(super) waits: Arc<Waits>,
+    pub(super) waits: Arc<WaitQueues>,
     /// The hashes that have fields with an expiry time.
-    pub(super) ends: Ends,
+    pub(super) ends: FieldExpiryIndex,
     pub(super) removals: RemovalCounts,
     pub(super) clocks: Clocks,
     /// The figures that each member last reported.
-    // RENAME told figures
-    pub(super) told: Told,
+    pub(super) figures: MemberFigures,
 }
 
 /// One thread's handle to the cluster: the shared state and that thread's peer connections.
 #[derive(Clone)]
-// RENAME Cache ClusterHandle
-pub struct Cache {
-    pub(super) shared: Arc<Shared>,
+pub struct ClusterHandle {
+    pub(super) shared: Arc<ClusterState>,
     pub(super) peers: Arc<dyn Peers>,
     /// The replication queues that this thread has yet to drive.
-    // RENAME gathered pending_queues
-    pub(super) gathered: Arc<Mutex<ToDrive>>,
+    pub(super) pending_queues: Arc<Mutex<ToDrive>>,
 }
 
-impl Shared {
+impl ClusterState {
     /// Sets the rate limit of syncs, in bytes per second; 0 means unlimited.
     pub fn set_sync_rate(&self, rate: ByteSize) {
         self.recovery.set_sync_rate(rate);
@@ -195,8 +191,7 @@ impl Shared {
     }
 
     /// Returns the timeout of an operation that sends `bytes` bytes.
-    // RENAME patience op_timeout_for
-    pub(super) fn patience(&self, bytes: usize) -> Duration {
+    pub(super) fn op_timeout_for(&self, bytes: usize) -> Duration {
         self.options.op_timeout + transfer_time(bytes)
     }
 }
@@ -211,7 +206,7 @@ pub(super) fn transfer_time(bytes: usize) -> Duration {
     Duration::from_micros(micros)
 }
 
-impl Directory for Shared {
+impl Directory for ClusterState {
     fn locate(&self, node: NodeId) -> Option<SocketAddr> {
         let view = self.view.load();
         if view.standing(node) == Standing::Gone {
@@ -225,14 +220,14 @@ impl Directory for Shared {
     }
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Creates the handle of a thread that reaches other nodes through `peers`.
-    pub fn new(shared: Arc<Shared>, peers: Arc<dyn Peers>) -> Self {
-        Self { shared, peers, gathered: Arc::default() }
+    pub fn new(shared: Arc<ClusterState>, peers: Arc<dyn Peers>) -> Self {
+        Self { shared, peers, pending_queues: Arc::default() }
     }
 
     /// Returns the shared state.
-    pub fn shared(&self) -> &Arc<Shared> {
+    pub fn shared(&self) -> &Arc<ClusterState> {
         &self.shared
     }
 

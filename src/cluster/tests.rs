@@ -10,9 +10,9 @@ use crate::config::{Acks, AcksShortfall};
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::metrics::Metrics;
 use crate::peer::memory::MemoryNetwork;
-use crate::peer::wire::message::{HandedOver, Request, Response, SlotReport};
+use crate::peer::wire::message::{Request, Response, SlotHandover, SlotReport};
 use crate::peer::wire::raw::Raw;
-use crate::peer::{BulkStream, Caller, Serve, Served};
+use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::resp::Proto;
 use crate::runtime::clock::{SimulatedClock, SteadyClock};
 use crate::runtime::rng::Randomness;
@@ -66,15 +66,14 @@ pub(super) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
 }
 
 /// A mock peer that accepts writes and serves records, except those of the slot `damaged`.
-// RENAME Source MockPeer
-struct Source {
-    shared: Arc<Shared>,
+struct MockPeer {
+    shared: Arc<ClusterState>,
     damaged: Option<Slot>,
 }
 
-impl Serve for Source {
-    fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> Served {
-        Served::Now(match Request::decode(request) {
+impl Serve for MockPeer {
+    fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> ServerAnswer {
+        ServerAnswer::Now(match Request::decode(request) {
             Some(Request::List { slot, from }) if Some(slot) != self.damaged => {
                 self.shared.answer_list(slot, from).encode()
             }
@@ -89,13 +88,13 @@ impl Serve for Source {
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
 }
 
-pub(super) fn cache_beside(shared: Arc<Shared>, network: &MemoryNetwork) -> Cache {
-    let serve = Source { shared: Arc::clone(&shared), damaged: None };
+pub(super) fn cache_beside(shared: Arc<ClusterState>, network: &MemoryNetwork) -> ClusterHandle {
+    let serve = MockPeer { shared: Arc::clone(&shared), damaged: None };
     let peers = network.join(ME, Arc::new(serve));
-    Cache::new(shared, peers)
+    ClusterHandle::new(shared, peers)
 }
 
-pub(super) fn put(shared: &Shared, slot: Slot, key: &[u8], version: Version) {
+pub(super) fn put(shared: &ClusterState, slot: Slot, key: &[u8], version: Version) {
     let body = BodyRef::String(b"value");
     let record = RecordRef { key, version, expires_at: None, body };
     shared.store.lock(slot).merge(slot, record);
@@ -109,11 +108,11 @@ pub(super) fn clock() -> Arc<SimulatedClock> {
     Arc::new(SimulatedClock::new(WallMillis(1_700_000_000_000)))
 }
 
-pub(super) fn node(table: Arc<MemberTable>) -> Arc<Shared> {
+pub(super) fn node(table: Arc<MemberTable>) -> Arc<ClusterState> {
     node_by(clock(), table)
 }
 
-pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Arc<Shared> {
+pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Arc<ClusterState> {
     let store = Store::new(StoreOptions {
         shards: 2,
         limit: ByteSize(1 << 20),
@@ -144,7 +143,7 @@ pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Ar
         script_time: Duration::from_secs(1),
         notices: Notices::default(),
     };
-    Shared::new(options, parts)
+    ClusterState::new(options, parts)
 }
 
 /// A joining node is synced by one primary, and the slot then moves to a node that does not know
@@ -168,7 +167,7 @@ async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
         header.copy = SlotCopy::IN_SYNC.under(term);
     }
     let followers = vec![(other, true), (joiner, false)];
-    let given = HandedOver { slot, term, clock: 5, watermarks: Vec::new(), followers };
+    let given = SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers };
     assert_eq!(shared.accept(other, &[given], &mut shared.ownership.attempt()), 1);
 
     shared.publish(table(&[(0, Active), (1, Active), (2, Joining)]));
@@ -194,8 +193,8 @@ fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     link.missed().end_repair(&begun, &SlotSet::new());
     assert_eq!(arrives(1), [false, true], "and mended");
 
-    let happened = crate::peer::wire::replication::Happened::Primary;
-    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), happened };
+    let happened = crate::peer::wire::replication::ReplicationOp::Primary;
+    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op: happened };
     let group = group::Group::of(&item);
     assert!(link.push(0, link::Outgoing::untallied(slot, &group)), "it is to be driven");
     assert!(link.has_arrived(0, 1), "it was queued after the question");
@@ -220,8 +219,8 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
     let slot = slot.expect("three nodes share some slot by two");
     let write = || {
         let term = Term { counter: 3, node: 9 };
-        let happened = crate::peer::wire::replication::Happened::Primary;
-        let item = crate::peer::wire::replication::Item { slot, term, happened };
+        let happened = crate::peer::wire::replication::ReplicationOp::Primary;
+        let item = crate::peer::wire::replication::Item { slot, term, op: happened };
         let group = group::Group::of(&item);
         let shard = shared.store.lock(slot);
         shared.queue(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
@@ -302,11 +301,11 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     let dismissed = node(table_of(former, &members).into());
     dismissed.publish(table_of(former, &members).into());
     dismissed.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
-    let happened = crate::peer::wire::replication::Happened::Dismissed;
+    let happened = crate::peer::wire::replication::ReplicationOp::Dismissed;
     let group = group::Group::of(&crate::peer::wire::replication::Item {
         slot,
         term: Term::default(),
-        happened,
+        op: happened,
     });
     assert_eq!(dismissed.apply_batch(ME, group.items()), Response::Replicated(Vec::new()));
     assert!(!dismissed.store.lock(slot).header(slot).copy.is_in_sync());
@@ -370,15 +369,16 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     let slot = Slot::all().next().unwrap();
     let term = Term { counter: 3, node: 9 };
     let queues = [shared.store.shard_index(slot)];
-    let happened = crate::peer::wire::replication::Happened::Primary;
-    let group = group::Group::of(&crate::peer::wire::replication::Item { slot, term, happened });
+    let happened = crate::peer::wire::replication::ReplicationOp::Primary;
+    let group =
+        group::Group::of(&crate::peer::wire::replication::Item { slot, term, op: happened });
     let link = |node| shared.replication.link(node).expect("it is known");
     assert!(link(late).push(queues[0], link::Outgoing::untallied(slot, &group)));
 
     for is_mended in [false, true] {
         let followers = vec![(ME, false), (mended, false), (late, false)];
         let mut handed_over =
-            [HandedOver { slot, term, clock: 5, watermarks: Vec::new(), followers }];
+            [SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers }];
         let drain = shared.drain_followers(&mut handed_over, &queues);
         let mend = async {
             if is_mended {
@@ -441,7 +441,7 @@ async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired(
         }
         let mut followers = vec![(other, true)];
         followers.extend(follows.then_some((newcomer, true)));
-        let given = HandedOver { slot, term, clock: 5, watermarks: Vec::new(), followers };
+        let given = SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers };
         assert_eq!(shared.accept(other, &[given], &mut shared.ownership.attempt()), 1);
         let is_dirty =
             |node| shared.replication.link(node).expect("it is known").missed().contains(slot);
@@ -475,14 +475,14 @@ fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
 #[test]
 fn nothing_of_a_damaged_batch_is_acknowledged() {
     use crate::peer::wire::message::Response;
-    use crate::peer::wire::replication::{Happened, Item, put_item};
+    use crate::peer::wire::replication::{Item, ReplicationOp, put_item};
     let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
     let slot = Slot::all().next().expect("there are slots");
     shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
     let term = Term { counter: 2, node: 1 };
-    let happened = Happened::Primary;
+    let happened = ReplicationOp::Primary;
     let mut batch = Vec::new();
-    put_item(&mut batch, &Item { slot, term, happened });
+    put_item(&mut batch, &Item { slot, term, op: happened });
     let applied = |batch: &[u8]| shared.apply_batch(NodeId(1), batch);
     assert_eq!(applied(&batch), Response::Replicated(Vec::new()));
     let whole = batch.clone();
@@ -503,8 +503,8 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
     }
-    let happened = crate::peer::wire::replication::Happened::Primary;
-    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), happened };
+    let happened = crate::peer::wire::replication::ReplicationOp::Primary;
+    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op: happened };
     let group = group::Group::of(&item);
     let tally = quorum::Tally::new(1, 1);
     let awaited = Awaited::new(Arc::clone(&tally), Duration::ZERO);
@@ -515,7 +515,7 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
     shared.fence_off(FenceReason::Late);
     assert_eq!(awaited.verdict(), Some(quorum::Verdict::Deposed));
     assert!(shared.store.lock(slot).header(slot).copy.is_doubtful());
-    tally.answered(crate::peer::wire::message::Applied::InSync);
+    tally.answered(crate::peer::wire::message::ApplyOutcome::InSync);
     assert!(link.queued_bytes() > 0, "it is sent all the same");
 }
 
@@ -569,7 +569,7 @@ async fn a_slot_that_cannot_be_merged_blocks_no_other() {
     let network = MemoryNetwork::new();
     let cache = cache_beside(Arc::clone(&shared), &network);
     let damaged = slots.get(3).copied();
-    network.join(source, Arc::new(Source { shared: theirs, damaged }));
+    network.join(source, Arc::new(MockPeer { shared: theirs, damaged }));
     let (done, ended) = cache.pull_slots(source, &slots, &SlotSet::new()).await;
     assert!(ended.is_err());
     let is_there = |slot: &Slot| shared.store.lock(*slot).header(*slot).keys() == 1;
@@ -628,10 +628,10 @@ async fn a_node_that_takes_a_slot_over_learns_of_a_missed_flush() {
     put(&theirs, slot, b"\0later", at(9));
     let network = MemoryNetwork::new();
     let cache = cache_beside(Arc::clone(&shared), &network);
-    network.join(source, Arc::new(Source { shared: Arc::clone(&theirs), damaged: None }));
+    network.join(source, Arc::new(MockPeer { shared: Arc::clone(&theirs), damaged: None }));
     let (done, ended) = cache.pull_slots(source, &[slot], &SlotSet::new()).await;
     assert!(ended.is_ok() && done.contains(slot));
-    let digest = |shared: &Shared| shared.store.lock(slot).header(slot).digest();
+    let digest = |shared: &ClusterState| shared.store.lock(slot).header(slot).digest();
     assert_eq!(digest(&shared), digest(&theirs));
     assert_eq!(shared.store.lock(slot).header(slot).keys(), 1);
 }
@@ -652,7 +652,7 @@ async fn a_returning_node_drops_deleted_keys_whose_tombstones_are_gone() {
         theirs.store.lock(slot).header_mut(slot).forget(8);
         let network = MemoryNetwork::new();
         let cache = cache_beside(Arc::clone(&shared), &network);
-        network.join(source, Arc::new(Source { shared: theirs, damaged: None }));
+        network.join(source, Arc::new(MockPeer { shared: theirs, damaged: None }));
         let lone = is_lone.then_some(slot).into_iter().collect();
         assert!(cache.pull_slots(source, &[slot], &lone).await.1.is_ok());
         let shard = shared.store.lock(slot);
@@ -684,16 +684,16 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     let body = BodyRef::Collection(Kind::List, BlocksRef::Kept(&list));
     let version = Version { term: 1, clock: 1, origin: 1 };
     shared.store.lock(slot).merge(slot, RecordRef { key: b"\0q", version, expires_at: None, body });
-    network.join(other, Arc::new(Source { shared: Arc::clone(&replica), damaged: None }));
+    network.join(other, Arc::new(MockPeer { shared: Arc::clone(&replica), damaged: None }));
 
     let cache = cache_beside(Arc::clone(&shared), &network);
     let beside = cache.clone();
     crate::runtime::tasks::spawn("repair", async move { beside.finish_writes().await });
     let args = ["rpush", "q", "last"].map(bytes::Bytes::from);
-    let options = ReplyOptions { proto: Proto::Resp2, port: Port::Client, room: 64 };
+    let options = ReplyOptions { proto: Proto::Resp2, port: Port::Client, reply_limit: 64 };
 
     assert_eq!(cache.run_at(Id::RPush, slot, Db::default(), &args, options).await, ":301\r\n");
-    let has = |node: &Shared| node.store.lock(slot).find(slot, b"\0q")?.record().to_record();
+    let has = |node: &ClusterState| node.store.lock(slot).find(slot, b"\0q")?.record().to_record();
     assert!(has(&replica) == has(&shared), "the copies differ");
 }
 

@@ -12,36 +12,31 @@ const WINDOW: Duration = Duration::from_secs(15);
 
 /// The recent delays of a periodic timer.
 #[derive(Clone, Copy, Debug)]
-// RENAME Lateness TimerLag
-pub(super) struct Lateness {
-    // RENAME every interval
-    every: Duration,
+pub(super) struct TimerLag {
+    interval: Duration,
     last: Instant,
-    // RENAME began window_start
-    began: Instant,
+    window_start: Instant,
     worst: Duration,
-    // RENAME worst_before previous_worst
-    worst_before: Duration,
+    previous_worst: Duration,
 }
 
-impl Lateness {
+impl TimerLag {
     /// Starts to measure a timer that fires at the given interval from `now` on.
     pub(super) const fn new(every: Duration, now: Instant) -> Self {
         let none = Duration::ZERO;
-        Self { every, last: now, began: now, worst: none, worst_before: none }
+        Self { interval: every, last: now, window_start: now, worst: none, previous_worst: none }
     }
 
     /// Records that the timer fired, and returns the worst recent delay.
-    // RENAME note record
-    pub(super) fn note(&mut self, now: Instant) -> Duration {
-        if now.saturating_since(self.began) >= WINDOW {
-            (self.began, self.worst_before) = (now, self.worst);
+    pub(super) fn record(&mut self, now: Instant) -> Duration {
+        if now.saturating_since(self.window_start) >= WINDOW {
+            (self.window_start, self.previous_worst) = (now, self.worst);
             self.worst = Duration::ZERO;
         }
-        let late = now.saturating_since(self.last).saturating_sub(self.every);
+        let late = now.saturating_since(self.last).saturating_sub(self.interval);
         self.last = now;
         self.worst = self.worst.max(late);
-        self.worst.max(self.worst_before)
+        self.worst.max(self.previous_worst)
     }
 }
 
@@ -53,18 +48,18 @@ mod tests {
     fn the_worst_is_kept_for_a_window_and_then_forgotten() {
         let every = Duration::from_millis(100);
         let mut now = Instant::from_origin(Duration::from_secs(1));
-        let mut lateness = Lateness::new(every, now);
+        let mut lateness = TimerLag::new(every, now);
         now += every + Duration::from_millis(70);
-        assert_eq!(lateness.note(now), Duration::from_millis(70));
+        assert_eq!(lateness.record(now), Duration::from_millis(70));
         let late = now;
         while now.saturating_since(late) < WINDOW {
             now += every;
-            assert_eq!(lateness.note(now), Duration::from_millis(70));
+            assert_eq!(lateness.record(now), Duration::from_millis(70));
         }
         while now.saturating_since(late) < WINDOW * 2 + every {
             now += every;
-            lateness.note(now);
+            lateness.record(now);
         }
-        assert_eq!(lateness.note(now + every), Duration::ZERO);
+        assert_eq!(lateness.record(now + every), Duration::ZERO);
     }
 }

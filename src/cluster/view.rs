@@ -47,19 +47,16 @@ pub struct View {
     pub target: Arc<Placement>,
     /// The members of `placement`, in its order.
     placed: Vec<Placed>,
-    // RENAME heard_fingerprint live_fingerprint
-    heard_fingerprint: u64,
+    live_fingerprint: u64,
 }
 
-// RENAME heard_in live_members_in
-fn heard_in(table: &MemberTable) -> impl Iterator<Item = NodeId> + '_ {
-    let heard = |member: &&MemberInfo| standing(member) != Standing::Gone;
+fn live_members_in(table: &MemberTable) -> impl Iterator<Item = NodeId> + '_ {
+    let heard = |member: &&MemberInfo| liveness_of(member) != Standing::Gone;
     table.members.iter().filter(heard).map(|member| member.identity.node)
 }
 
 /// Returns the liveness of a member.
-// RENAME standing liveness_of
-pub(super) fn standing(member: &MemberInfo) -> Standing {
+pub(super) fn liveness_of(member: &MemberInfo) -> Standing {
     match member.state {
         MemberState::Alive => Standing::Alive,
         MemberState::Suspect => Standing::Suspect,
@@ -143,16 +140,25 @@ impl View {
             .iter()
             .map(|member| Placed {
                 node: member.node,
-                standing: table.get(member.node).map_or(Standing::Gone, standing),
+                standing: table.get(member.node).map_or(Standing::Gone, liveness_of),
                 link: links.get(&member.node).cloned(),
             })
             .collect();
         let mut heard = Xxh3Default::new();
-        heard_in(&table).for_each(|node| heard.update(&node.0.to_le_bytes()));
+        live_members_in(&table).for_each(|node| heard.update(&node.0.to_le_bytes()));
         let heard_fingerprint = heard.digest();
         let changes =
             last.map_or(0, |last| last.changes + u64::from(last.placement.id() != placement.id()));
-        Self { me, phase, table, placement, changes, target, placed, heard_fingerprint }
+        Self {
+            me,
+            phase,
+            table,
+            placement,
+            changes,
+            target,
+            placed,
+            live_fingerprint: heard_fingerprint,
+        }
     }
 
     /// Returns the members of a slot's replica set, the preferred primary first.
@@ -177,25 +183,22 @@ impl View {
 
     /// Returns the liveness of a node. A node that is not a member counts as gone.
     pub fn standing(&self, node: NodeId) -> Standing {
-        self.table.get(node).map_or(Standing::Gone, standing)
+        self.table.get(node).map_or(Standing::Gone, liveness_of)
     }
 
     /// Returns the members that are alive or suspect in this view, including this node.
-    // RENAME heard live_members
-    pub(super) fn heard(&self) -> Vec<NodeId> {
-        heard_in(&self.table).collect()
+    pub(super) fn live_members(&self) -> Vec<NodeId> {
+        live_members_in(&self.table).collect()
     }
 
     /// Returns a hash of [`Self::live_members`], by which two nodes compare their sets.
-    // RENAME heard_fingerprint live_fingerprint
-    pub(super) const fn heard_fingerprint(&self) -> u64 {
-        self.heard_fingerprint
+    pub(super) const fn live_fingerprint(&self) -> u64 {
+        self.live_fingerprint
     }
 
     /// Returns whether any of the members that a peer considers live is dead or unknown in this
     /// view. Such a member may be a primary.
-    // RENAME lacks lacks_any_of
-    pub(super) fn lacks(&self, heard: &[NodeId]) -> bool {
+    pub(super) fn lacks_any_of(&self, heard: &[NodeId]) -> bool {
         heard
             .iter()
             .any(|node| self.table.get(*node).is_none_or(|it| it.state == MemberState::Dead))
@@ -212,7 +215,7 @@ impl View {
             .members
             .iter()
             .filter(|member| member.identity.node != self.me)
-            .filter(|member| standing(member) != Standing::Gone)
+            .filter(|member| liveness_of(member) != Standing::Gone)
     }
 
     /// Returns the ids of [`Self::others`].
@@ -229,7 +232,7 @@ impl View {
     pub(super) fn is_alone(&self) -> bool {
         let mut others = self.table.members.iter().filter(|it| it.identity.node != self.me);
         let lost = others.clone().any(|it| it.state != MemberState::Left);
-        lost && others.all(|it| standing(it) != Standing::Alive)
+        lost && others.all(|it| liveness_of(it) != Standing::Alive)
     }
 
     /// Returns whether any other member is neither gone nor paused.
@@ -238,8 +241,7 @@ impl View {
     }
 
     /// Returns whether a dead member is still on the ring.
-    // RENAME misses_somebody has_dead_ring_member
-    pub(super) fn misses_somebody(&self) -> bool {
+    pub(super) fn has_dead_ring_member(&self) -> bool {
         let is_missed = |it: &&MemberInfo| it.state == MemberState::Dead;
         self.table.members.iter().filter(is_missed).any(|member| is_placed(&self.table, member))
     }

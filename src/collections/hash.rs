@@ -9,10 +9,10 @@ use crate::types::{BlocksMut, BlocksRef, WallMillis};
 use super::item::{Item, Layout};
 use super::leaves::Leaves;
 use super::members::Scanned;
-use super::sequence::{MAIN, Order, Sequence, Shape, TIMED};
+use super::sequence::{ItemOrder, MAIN, Sequence, SequenceShape, TIMED};
 
-const fn shape(seed: u64) -> Shape {
-    Shape { layout: Layout::Pair, tables: MAIN, order: Order::Hashed(seed) }
+const fn shape(seed: u64) -> SequenceShape {
+    SequenceShape { layout: Layout::Pair, tables: MAIN, order: ItemOrder::Hashed(seed) }
 }
 
 /// A read-only view of a hash at a point in time.
@@ -56,7 +56,7 @@ impl<'a> HashRef<'a> {
     }
 
     fn pair(self, item: Item<'a>) -> Option<(&'a [u8], &'a [u8])> {
-        self.is_live(&item).then_some((item.name, item.other))
+        self.is_live(&item).then_some((item.name, item.payload))
     }
 
     /// Returns the number of live fields.
@@ -71,7 +71,7 @@ impl<'a> HashRef<'a> {
 
     /// Returns the value of a field.
     pub fn get(self, field: &[u8]) -> Option<&'a [u8]> {
-        self.find(field).map(|item| item.other)
+        self.find(field).map(|item| item.payload)
     }
 
     /// Returns the expiry of a field: `None` if it is absent, `Some(None)` if it is persistent.

@@ -28,8 +28,7 @@ pub(super) struct Item<'a> {
     /// The text, the field or the member.
     pub(super) name: &'a [u8],
     /// The value or the score; empty if the item has neither.
-    // RENAME other payload
-    pub(super) other: &'a [u8],
+    pub(super) payload: &'a [u8],
     /// The expiry of the value, in milliseconds since 1970; 0 for none.
     pub(super) ends_at: u64,
     /// The encoded length in bytes.
@@ -57,7 +56,7 @@ impl Layout {
             Self::Scored => rest.split_at_checked(SCORE)?,
             Self::Ranked => (before, rest),
         };
-        Some(Item { name, other, ends_at, len: bytes.len() - rest.len() })
+        Some(Item { name, payload: other, ends_at, len: bytes.len() - rest.len() })
     }
 
     /// Iterates over the items in `bytes`.
@@ -162,17 +161,16 @@ impl Layout {
     }
 
     /// Encodes an item.
-    // RENAME other payload
-    pub(super) fn item(self, name: &[u8], other: &[u8]) -> Vec<u8> {
-        let mut out = Vec::with_capacity(name.len() + other.len() + 10);
+    pub(super) fn item(self, name: &[u8], payload: &[u8]) -> Vec<u8> {
+        let mut out = Vec::with_capacity(name.len() + payload.len() + 10);
         if self == Self::Ranked {
-            out.extend_from_slice(other);
+            out.extend_from_slice(payload);
         }
         put_text(&mut out, name);
         match self {
             Self::Text | Self::Ranked => {}
-            Self::Pair => put_text(&mut out, other),
-            Self::Scored => out.extend_from_slice(other),
+            Self::Pair => put_text(&mut out, payload),
+            Self::Scored => out.extend_from_slice(payload),
         }
         out
     }
@@ -237,7 +235,7 @@ mod tests {
                 names.iter().flat_map(|name| layout.item(name, &other(name))).collect();
             let back: Vec<_> = layout.items(&bytes).collect();
             assert_eq!(back.iter().map(|item| item.name).collect::<Vec<_>>(), names);
-            assert!(back.iter().all(|item| item.other == other(item.name)));
+            assert!(back.iter().all(|item| item.payload == other(item.name)));
             assert_eq!(back.iter().map(|item| item.len).sum::<usize>(), bytes.len());
             let (at, found) = layout.find(&bytes, b"").expect("it is there");
             assert_eq!((at, found), (back[0].len + back[1].len, back[2]));

@@ -4,19 +4,18 @@
 use crate::types::{BlocksMut, Splice};
 
 use super::item::Item;
-use super::sequence::{HEAD, LARGE, Location, MAIN, Sequence, Shape, count_of};
+use super::sequence::{HEAD, LARGE, Location, MAIN, Sequence, SequenceShape, count_of};
 use super::{LEAF_MAX, SMALL_MAX};
 
 /// The first block that can be a leaf.
-// RENAME LEAVES FIRST_LEAF_BLOCK
-const LEAVES: usize = 7;
+const FIRST_LEAF_BLOCK: usize = 7;
 /// The maximum size of a joined leaf. A larger one would soon be split again.
 const JOINED_MAX: usize = LEAF_MAX / 4 * 3;
 
 /// A mutable sequence of items.
 pub(super) struct Leaves<'b> {
     pub(super) blocks: &'b mut dyn BlocksMut,
-    pub(super) shape: Shape,
+    pub(super) shape: SequenceShape,
 }
 
 /// The two parts of a leaf that is being split.
@@ -37,7 +36,7 @@ impl Leaves<'_> {
 
     pub(super) fn splice(&mut self, block: usize, at: usize, removed: usize, part: &[u8]) {
         // Corrupt tables may name any block.
-        if block <= LEAVES || block <= self.blocks.view().count() {
+        if block <= FIRST_LEAF_BLOCK || block <= self.blocks.view().count() {
             self.blocks.splice(Splice { block, at, removed, part });
         }
     }
@@ -55,11 +54,10 @@ impl Leaves<'_> {
     }
 
     /// Adds to the item counts of a leaf and of the collection.
-    // RENAME count add_to_counts
-    fn count(&mut self, leaf: usize, more: isize) {
+    fn add_to_counts(&mut self, leaf: usize, more: isize) {
         let count = self.view().count(leaf).saturating_add_signed(more);
         self.set_count(leaf, count);
-        self.count_all(more);
+        self.add_to_total(more);
     }
 
     fn set_count(&mut self, leaf: usize, count: usize) {
@@ -67,8 +65,7 @@ impl Leaves<'_> {
         self.splice(self.shape.tables + 1, leaf * 2, 2, &count);
     }
 
-    // RENAME count_all add_to_total
-    fn count_all(&mut self, more: isize) {
+    fn add_to_total(&mut self, more: isize) {
         if self.shape.tables == MAIN {
             let count = self.view().len().saturating_add_signed(more);
             let count = u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes();
@@ -99,7 +96,7 @@ impl Leaves<'_> {
                 self.split(location.leaf);
             }
         }
-        self.count_all(1);
+        self.add_to_total(1);
     }
 
     /// Replaces `length` bytes at a location with `item`.
@@ -114,7 +111,7 @@ impl Leaves<'_> {
     pub(super) fn remove(&mut self, location: Location, length: usize, items: usize) {
         self.change(location.leaf, location.at, length, &[]);
         if !self.view().is_small() {
-            self.count(location.leaf, -isize::try_from(items).unwrap_or(isize::MAX));
+            self.add_to_counts(location.leaf, -isize::try_from(items).unwrap_or(isize::MAX));
             self.join(location.leaf);
         }
     }
@@ -137,28 +134,26 @@ impl Leaves<'_> {
     }
 
     /// Removes the items of a large collection that satisfy `should_remove`, leaf by leaf.
-    // RENAME goes should_remove
-    pub(super) fn remove_where(&mut self, goes: impl Fn(&Item<'_>) -> bool) {
+    pub(super) fn remove_where(&mut self, should_remove: impl Fn(&Item<'_>) -> bool) {
         let mut kept = Vec::new();
         // Iterate backwards, so that removing or joining a leaf shifts none that is still to be
         // visited.
         for index in (0..self.view().leaves()).rev() {
             let leaf = self.view().leaf(index);
             let mut at = 0;
-            // RENAME gone removed
-            let mut gone = 0;
+            let mut removed = 0;
             kept.clear();
             for item in self.shape.layout.items(leaf) {
-                if goes(&item) {
-                    gone += 1;
+                if should_remove(&item) {
+                    removed += 1;
                 } else {
                     kept.extend_from_slice(&leaf[at..at + item.len]);
                 }
                 at += item.len;
             }
-            if gone > 0 {
+            if removed > 0 {
                 self.change(index, 0, at, &kept);
-                self.count(index, -gone);
+                self.add_to_counts(index, -removed);
                 self.join(index);
             }
         }
@@ -166,7 +161,7 @@ impl Leaves<'_> {
 
     /// Inserts a new leaf before the one at `index`.
     fn add_leaf(&mut self, index: usize, items: &[u8], count: usize, key: u64) {
-        let block = self.vacant();
+        let block = self.allocate_block();
         self.splice(block, 0, 0, items);
         let tables = self.shape.tables;
         let number = u32::try_from(block).unwrap_or(u32::MAX);
@@ -179,12 +174,11 @@ impl Leaves<'_> {
     }
 
     /// Allocates a block number, from the free list if possible.
-    // RENAME vacant allocate_block
-    fn vacant(&mut self) -> usize {
+    fn allocate_block(&mut self) -> usize {
         let blocks = self.blocks.view();
         let head = blocks.block(0);
         let (free, _) = head.get(HEAD..).unwrap_or_default().as_chunks::<4>();
-        let Some(number) = free.last() else { return blocks.count().max(LEAVES) };
+        let Some(number) = free.last() else { return blocks.count().max(FIRST_LEAF_BLOCK) };
         let number = u32::from_le_bytes(*number) as usize;
         let at = head.len() - 4;
         self.splice(0, at, 4, &[]);
@@ -224,9 +218,9 @@ impl Leaves<'_> {
         let is_due =
             count <= 2 * self.shape.leaf_items() || count.is_multiple_of(self.shape.leaf_items());
         let halves = match self.shape.is_hashed() {
-            true if is_due => self.by_hash(leaf),
+            true if is_due => self.halves_by_hash(leaf),
             true => None,
-            false => self.by_place(leaf),
+            false => self.halves_by_position(leaf),
         };
         let Some(Halves { low, high, moved, key }) = halves else { return };
         let length = leaf.len();
@@ -242,8 +236,7 @@ impl Leaves<'_> {
     }
 
     /// Splits an ordered leaf near its middle.
-    // RENAME by_place halves_by_position
-    fn by_place(&self, leaf: &[u8]) -> Option<Halves> {
+    fn halves_by_position(&self, leaf: &[u8]) -> Option<Halves> {
         let mut at = 0;
         let mut nth = 0;
         let mut cut = None;
@@ -261,8 +254,7 @@ impl Leaves<'_> {
 
     /// Splits a leaf by the hashes of its items. The border lies between two different values of
     /// [`SequenceShape::key_of`].
-    // RENAME by_hash halves_by_hash
-    fn by_hash(&self, leaf: &[u8]) -> Option<Halves> {
+    fn halves_by_hash(&self, leaf: &[u8]) -> Option<Halves> {
         let keyed = |item: Item<'_>| (self.shape.key_of(item.name), item.len);
         let mut keys: Vec<(u64, usize)> = self.shape.layout.items(leaf).map(keyed).collect();
         keys.sort_unstable();
@@ -285,12 +277,11 @@ impl Leaves<'_> {
         let mut at = 0;
         let mut moved = 0;
         for item in self.shape.layout.items(leaf) {
-            // RENAME goes is_high
-            let goes = self.shape.key_of(item.name) >= border;
-            let half = if goes { &mut high } else { &mut low };
+            let is_high = self.shape.key_of(item.name) >= border;
+            let half = if is_high { &mut high } else { &mut low };
             half.extend_from_slice(leaf.get(at..at + item.len)?);
             at += item.len;
-            moved += usize::from(goes);
+            moved += usize::from(is_high);
         }
         Some(Halves { low: Some(low), high, moved, key: border })
     }
@@ -345,7 +336,7 @@ impl Leaves<'_> {
     pub(super) fn spread(&mut self, items: &[u8]) {
         let count = self.shape.layout.items(items).count();
         self.add_leaf(0, items, count, 0);
-        self.count_all(isize::try_from(count).unwrap_or(isize::MAX));
+        self.add_to_total(isize::try_from(count).unwrap_or(isize::MAX));
         self.split(0);
     }
 

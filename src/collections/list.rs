@@ -4,14 +4,13 @@ use crate::types::{BlocksMut, BlocksRef};
 
 use super::item::Layout;
 use super::leaves::Leaves;
-use super::sequence::{Location, MAIN, Order, Sequence, Shape};
+use super::sequence::{ItemOrder, Location, MAIN, Sequence, SequenceShape};
 
-pub(super) const ELEMENTS: Shape =
-    Shape { layout: Layout::Text, tables: MAIN, order: Order::Placed };
+pub(super) const ELEMENTS: SequenceShape =
+    SequenceShape { layout: Layout::Text, tables: MAIN, order: ItemOrder::Positional };
 
 /// The maximum number of elements that [`ListMut::remove_all`] removes one by one.
-// RENAME MANY SINGLE_REMOVALS_MAX
-const MANY: usize = 256;
+const SINGLE_REMOVALS_MAX: usize = 256;
 
 /// A read-only view of a list.
 #[derive(Clone, Copy, Debug)]
@@ -121,7 +120,7 @@ impl<'b> ListMut<'b> {
     /// Removes the elements at `positions`, which must descend. If there are many, the list is
     /// rebuilt without them.
     pub fn remove_all(&mut self, positions: &[usize]) {
-        if positions.len() <= MANY {
+        if positions.len() <= SINGLE_REMOVALS_MAX {
             return positions.iter().for_each(|position| self.remove(*position, 1));
         }
         let mut gone = positions.iter().rev().peekable();

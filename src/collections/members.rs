@@ -53,22 +53,21 @@ impl<'a> Sequence<'a> {
 
 impl Leaves<'_> {
     /// Sets the payload of a name. Returns whether the name is new.
-    // RENAME other payload
-    pub(super) fn put(&mut self, name: &[u8], other: &[u8]) -> bool {
+    pub(super) fn put(&mut self, name: &[u8], payload: &[u8]) -> bool {
         let layout = self.shape.layout;
         let (location, found) = self.view().find(name);
         let Some(item) = found else {
-            self.insert(location, &layout.item(name, other));
+            self.insert(location, &layout.item(name, payload));
             return true;
         };
-        if item.other != other {
-            if item.other.len() == other.len() && layout != Layout::Ranked {
+        if item.payload != payload {
+            if item.payload.len() == payload.len() && layout != Layout::Ranked {
                 // Splice only the payload.
-                let at = location.at + item.len - other.len();
-                self.replace(Location { at, ..location }, other.len(), other);
+                let at = location.at + item.len - payload.len();
+                self.replace(Location { at, ..location }, payload.len(), payload);
             } else {
                 let length = item.len;
-                self.replace(location, length, &layout.item(name, other));
+                self.replace(location, length, &layout.item(name, payload));
             }
         }
         false

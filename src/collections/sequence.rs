@@ -18,40 +18,36 @@ pub(super) const HEAD: usize = 5;
 /// which are exact up to 2^53.
 const DROPPED_BITS: u32 = 16;
 /// The number of leaf counts that are summed in one chunk.
-// RENAME AT_ONCE SUM_CHUNK
-const AT_ONCE: usize = 64;
+const SUM_CHUNK: usize = 64;
 
 /// The encoding and order of a sequence's items, and the blocks that index its leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Shape SequenceShape
-pub(super) struct Shape {
+pub(super) struct SequenceShape {
     pub(super) layout: Layout,
     /// The first of the blocks with the tables.
     pub(super) tables: usize,
-    pub(super) order: Order,
+    pub(super) order: ItemOrder,
 }
 
 /// The order of items across the leaves of a large collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Order ItemOrder
-pub(super) enum Order {
+pub(super) enum ItemOrder {
     /// By the hashes of their names, with this seed.
     Hashed(u64),
     /// By position.
-    // RENAME Placed Positional
-    Placed,
+    Positional,
 }
 
-impl Shape {
+impl SequenceShape {
     pub(super) const fn is_hashed(self) -> bool {
-        matches!(self.order, Order::Hashed(_))
+        matches!(self.order, ItemOrder::Hashed(_))
     }
 
     /// Returns the maximum number of items in a leaf. A search by name walks the leaf, so such
     /// leaves are shorter. Lists are accessed by position, and longer leaves keep queues dense.
     pub(super) const fn leaf_items(self) -> usize {
         match (self.order, self.layout) {
-            (Order::Placed, Layout::Text) => 128,
+            (ItemOrder::Positional, Layout::Text) => 128,
             _ => 64,
         }
     }
@@ -59,8 +55,8 @@ impl Shape {
     /// Returns the key that selects the leaf of a name: 48 bits of its hash.
     pub(super) fn key_of(self, name: &[u8]) -> u64 {
         match self.order {
-            Order::Hashed(seed) => xxh3_64_with_seed(name, seed) >> DROPPED_BITS,
-            Order::Placed => 0,
+            ItemOrder::Hashed(seed) => xxh3_64_with_seed(name, seed) >> DROPPED_BITS,
+            ItemOrder::Positional => 0,
         }
     }
 }
@@ -72,7 +68,7 @@ pub(super) const MAIN: usize = 1;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sequence<'a> {
     pub(super) blocks: BlocksRef<'a>,
-    pub(super) shape: Shape,
+    pub(super) shape: SequenceShape,
     /// The first byte of block 0.
     flags: u8,
 }
@@ -91,7 +87,7 @@ pub(super) struct Location {
 impl<'a> Sequence<'a> {
     /// Creates a view of the items of this shape in `blocks`.
     #[inline]
-    pub(super) fn new(blocks: BlocksRef<'a>, shape: Shape) -> Self {
+    pub(super) fn new(blocks: BlocksRef<'a>, shape: SequenceShape) -> Self {
         Self { blocks, shape, flags: blocks.block(0).first().copied().unwrap_or(0) }
     }
 
@@ -196,9 +192,8 @@ impl<'a> Sequence<'a> {
         let mut last_at = 0;
         let item = |position: usize| {
             let leaf = begins.partition_point(|begin| *begin <= position).saturating_sub(1);
-            // RENAME goes_on resumes
-            let goes_on = leaf == last_leaf && position >= last;
-            let (from, start) = if goes_on { (last, last_at) } else { (begins[leaf], 0) };
+            let resumes = leaf == last_leaf && position >= last;
+            let (from, start) = if resumes { (last, last_at) } else { (begins[leaf], 0) };
             let bytes = self.leaf(leaf).get(start..)?;
             let (at, _) = self.shape.layout.skip(bytes, position - from);
             (last, last_leaf, last_at) = (position, leaf, start + at);
@@ -318,7 +313,7 @@ fn sum_of(counts: &[[u8; 2]]) -> usize {
 fn forward(counts: &[[u8; 2]], position: usize) -> (usize, usize) {
     let mut leaf = 0;
     let mut left = position;
-    for chunk in counts.chunks(AT_ONCE) {
+    for chunk in counts.chunks(SUM_CHUNK) {
         let sum = sum_of(chunk);
         if left < sum {
             break;
@@ -332,11 +327,10 @@ fn forward(counts: &[[u8; 2]], position: usize) -> (usize, usize) {
 }
 
 /// Like [`forward`], counting from the end: 1 is the last item, and 0 is the end of the last leaf.
-// RENAME behind from_end
-fn backward(counts: &[[u8; 2]], behind: usize) -> (usize, usize) {
+fn backward(counts: &[[u8; 2]], from_end: usize) -> (usize, usize) {
     let mut end = counts.len();
-    let mut left = behind;
-    for chunk in counts.rchunks(AT_ONCE) {
+    let mut left = from_end;
+    for chunk in counts.rchunks(SUM_CHUNK) {
         let sum = sum_of(chunk);
         if left <= sum {
             break;

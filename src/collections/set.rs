@@ -5,10 +5,10 @@ use crate::types::{BlocksMut, BlocksRef};
 use super::item::Layout;
 use super::leaves::Leaves;
 use super::members::Scanned;
-use super::sequence::{MAIN, Order, Sequence, Shape};
+use super::sequence::{ItemOrder, MAIN, Sequence, SequenceShape};
 
-const fn shape(seed: u64) -> Shape {
-    Shape { layout: Layout::Text, tables: MAIN, order: Order::Hashed(seed) }
+const fn shape(seed: u64) -> SequenceShape {
+    SequenceShape { layout: Layout::Text, tables: MAIN, order: ItemOrder::Hashed(seed) }
 }
 
 /// A read-only view of a set.

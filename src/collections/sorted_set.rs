@@ -6,17 +6,17 @@ use super::item::{Item, Layout, SCORE};
 use super::leaves::Leaves;
 use super::members::Scanned;
 use super::score;
-use super::sequence::{Location, MAIN, Order, Sequence, Shape};
+use super::sequence::{ItemOrder, Location, MAIN, Sequence, SequenceShape};
 
-const BY_SCORE: Shape = Shape { layout: Layout::Ranked, tables: MAIN, order: Order::Placed };
+const BY_SCORE: SequenceShape =
+    SequenceShape { layout: Layout::Ranked, tables: MAIN, order: ItemOrder::Positional };
 
 /// When more than 1/N of the members are removed, walking all of them is faster than finding each.
-// RENAME MANY_PART BULK_REMOVAL_DIVISOR
-const MANY_PART: usize = 32;
+const BULK_REMOVAL_DIVISOR: usize = 32;
 
 /// Returns the shape of the index by name, which only a large sorted set has.
-const fn by_name(seed: u64) -> Shape {
-    Shape { layout: Layout::Scored, tables: 4, order: Order::Hashed(seed) }
+const fn by_name(seed: u64) -> SequenceShape {
+    SequenceShape { layout: Layout::Scored, tables: 4, order: ItemOrder::Hashed(seed) }
 }
 
 /// A read-only view of a sorted set.
@@ -51,12 +51,11 @@ pub enum Bound<'a> {
 
 impl Bound<'_> {
     /// Returns whether the bound is after an item.
-    // RENAME is_behind is_after
-    fn is_behind(&self, item: &Item<'_>) -> bool {
+    fn is_after(&self, item: &Item<'_>) -> bool {
         match self {
             Self::Start => false,
-            Self::Score(score) => *item.other < score::to_bytes(*score)[..],
-            Self::BehindScore(score) => *item.other <= score::to_bytes(*score)[..],
+            Self::Score(score) => *item.payload < score::to_bytes(*score)[..],
+            Self::BehindScore(score) => *item.payload <= score::to_bytes(*score)[..],
             Self::Member(member) => item.name < *member,
             Self::BehindMember(member) => item.name <= *member,
             Self::End => true,
@@ -65,7 +64,7 @@ impl Bound<'_> {
 }
 
 fn scored(item: Item<'_>) -> (&[u8], f64) {
-    (item.name, score::from_bytes(item.other))
+    (item.name, score::from_bytes(item.payload))
 }
 
 impl<'a> SortedRef<'a> {
@@ -97,13 +96,13 @@ impl<'a> SortedRef<'a> {
 
     /// Returns the score of a member.
     pub fn score(self, member: &[u8]) -> Option<f64> {
-        self.by_name().find(member).1.map(|item| score::from_bytes(item.other))
+        self.by_name().find(member).1.map(|item| score::from_bytes(item.payload))
     }
 
     /// Returns the number of members before `member`; `None` if it is absent.
     pub fn rank(self, member: &[u8]) -> Option<usize> {
         let item = self.by_name().find(member).1?;
-        Some(self.by_score().position(self.locate(item.other, member)))
+        Some(self.by_score().position(self.locate(item.payload, member)))
     }
 
     /// Returns the location at which a member with this score is or would be.
@@ -111,7 +110,7 @@ impl<'a> SortedRef<'a> {
         // A big-endian integer compares like its bytes, without a call to `memcmp`.
         let number = |score: &[u8]| score.first_chunk().copied().map(u64::from_be_bytes);
         let wanted = (number(score), member);
-        self.by_score().partition(|item| (number(item.other), item.name) < wanted)
+        self.by_score().partition(|item| (number(item.payload), item.name) < wanted)
     }
 
     /// Returns the number of members before a bound.
@@ -119,7 +118,7 @@ impl<'a> SortedRef<'a> {
         match bound {
             Bound::Start => 0,
             Bound::End => self.len(),
-            bound => self.by_score().position(self.by_score().partition(|it| bound.is_behind(it))),
+            bound => self.by_score().position(self.by_score().partition(|it| bound.is_after(it))),
         }
     }
 
@@ -181,11 +180,10 @@ impl<'b> SortedMut<'b> {
         let bytes = score::to_bytes(score);
         let (named, found) = view.by_name().find(member);
         let is_small = view.by_score().is_small();
-        let old = found.and_then(|item| Some((*item.other.first_chunk::<SCORE>()?, item.len)));
-        // RENAME had old_score
-        let had = old.map(|(old, _)| score::from_bytes(&old));
-        if !allows(had) || old.is_some_and(|(old, _)| old == bytes) {
-            return had;
+        let old = found.and_then(|item| Some((*item.payload.first_chunk::<SCORE>()?, item.len)));
+        let old_score = old.map(|(old, _)| score::from_bytes(&old));
+        if !allows(old_score) || old.is_some_and(|(old, _)| old == bytes) {
+            return old_score;
         }
         match old {
             Some((_, length)) if is_small => self.by_score().remove(named, length, 1),
@@ -202,7 +200,7 @@ impl<'b> SortedMut<'b> {
         if self.by_score().is_outgrown() {
             self.outgrow();
         }
-        had
+        old_score
     }
 
     /// Removes a member from the sequence ordered by score.
@@ -219,7 +217,7 @@ impl<'b> SortedMut<'b> {
         let items = self.by_score().outgrow();
         let named = Layout::Ranked.items(&items);
         let named: Vec<u8> =
-            named.flat_map(|item| Layout::Scored.item(item.name, item.other)).collect();
+            named.flat_map(|item| Layout::Scored.item(item.name, item.payload)).collect();
         self.by_score().spread(&items);
         self.by_name().spread(&named);
     }
@@ -230,12 +228,12 @@ impl<'b> SortedMut<'b> {
         let from = |position| ranked.from(ranked.locate(position));
         if ranked.is_small() {
             // There is no index by name to update.
-        } else if count > ranked.len() / MANY_PART {
+        } else if count > ranked.len() / BULK_REMOVAL_DIVISOR {
             let own =
-                |position| from(position).next().map(|it| (it.other.to_vec(), it.name.to_vec()));
+                |position| from(position).next().map(|it| (it.payload.to_vec(), it.name.to_vec()));
             let (Some(low), high) = (own(position), own(position + count)) else { return };
             let is_before = |item: &Item<'_>, (score, name): &(Vec<u8>, Vec<u8>)| {
-                (item.other, item.name) < (score, name)
+                (item.payload, item.name) < (score, name)
             };
             self.by_name().remove_where(|it| {
                 !is_before(it, &low) && high.as_ref().is_none_or(|high| is_before(it, high))
@@ -253,7 +251,7 @@ impl<'b> SortedMut<'b> {
 
     /// Removes a member. Returns its score.
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
-        let old = self.view().by_name().find(member).1?.other.to_vec();
+        let old = self.view().by_name().find(member).1?.payload.to_vec();
         if !self.view().by_score().is_small() {
             self.by_name().take(member);
         }

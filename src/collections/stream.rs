@@ -134,10 +134,9 @@ impl EntryId {
 }
 
 /// A reader of big-endian integers. It yields zeros if the bytes are truncated.
-// RENAME Numbers FieldReader
-struct Numbers<'a>(&'a [u8]);
+struct FieldReader<'a>(&'a [u8]);
 
-impl Numbers<'_> {
+impl FieldReader<'_> {
     fn next<const N: usize>(&mut self) -> [u8; N] {
         let Some((number, rest)) = self.0.split_first_chunk() else { return [0; N] };
         self.0 = rest;
@@ -148,24 +147,22 @@ impl Numbers<'_> {
         EntryId::of_bytes(self.next())
     }
 
-    // RENAME long read_u64
-    fn long(&mut self) -> u64 {
+    fn read_u64(&mut self) -> u64 {
         u64::from_be_bytes(self.next())
     }
 
-    // RENAME short read_u32
-    fn short(&mut self) -> u32 {
+    fn read_u32(&mut self) -> u32 {
         u32::from_be_bytes(self.next())
     }
 }
 
 impl StreamHead {
     fn read(value: &[u8]) -> Self {
-        let mut numbers = Numbers(value);
+        let mut numbers = FieldReader(value);
         let last = numbers.id();
-        let added = numbers.long();
+        let added = numbers.read_u64();
         let removed = numbers.id();
-        Self { last, added, removed, groups: numbers.short() }
+        Self { last, added, removed, groups: numbers.read_u32() }
     }
 
     fn to_bytes(self) -> Vec<u8> {
@@ -178,12 +175,12 @@ impl StreamHead {
 
 impl Group {
     fn read(value: &[u8]) -> Self {
-        let mut numbers = Numbers(value);
-        let number = numbers.short();
+        let mut numbers = FieldReader(value);
+        let number = numbers.read_u32();
         let last = numbers.id();
-        let read = numbers.long();
+        let read = numbers.read_u64();
         let read = Some(read).filter(|read| *read != UNKNOWN);
-        Self { number, last, read, consumers: numbers.short() }
+        Self { number, last, read, consumers: numbers.read_u32() }
     }
 
     fn to_bytes(self) -> Vec<u8> {
@@ -196,8 +193,8 @@ impl Group {
 
 impl Consumer {
     fn read(value: &[u8]) -> Self {
-        let mut numbers = Numbers(value);
-        Self { number: numbers.short(), seen: numbers.long() }
+        let mut numbers = FieldReader(value);
+        Self { number: numbers.read_u32(), seen: numbers.read_u64() }
     }
 
     fn to_bytes(self) -> Vec<u8> {
@@ -207,8 +204,8 @@ impl Consumer {
 
 impl Pending {
     fn read(value: &[u8]) -> Self {
-        let mut numbers = Numbers(value);
-        Self { consumer: numbers.short(), since: numbers.long(), count: numbers.short() }
+        let mut numbers = FieldReader(value);
+        Self { consumer: numbers.read_u32(), since: numbers.read_u64(), count: numbers.read_u32() }
     }
 
     fn to_bytes(self) -> Vec<u8> {
@@ -270,9 +267,8 @@ fn entry_key(id: EntryId) -> Vec<u8> {
 }
 
 /// Returns the key prefix of a group's consumers or pending entries.
-// RENAME what kind
-fn group_key(what: u8, group: u32) -> Vec<u8> {
-    [&[what][..], &group.to_be_bytes()].concat()
+fn group_key(kind: u8, group: u32) -> Vec<u8> {
+    [&[kind][..], &group.to_be_bytes()].concat()
 }
 
 fn named_key(start: &[u8], name: &[u8]) -> Vec<u8> {

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use crate::types::{Blocks, BlocksMut, BlocksRef, OwnBlocks, Splice, Splices, WallMillis};
 
 use super::item::Layout;
-use super::sequence::{HEAD, Sequence, Shape};
+use super::sequence::{HEAD, Sequence, SequenceShape};
 use super::*;
 
 const SEED: u64 = 7;
@@ -16,14 +16,13 @@ const NOW: WallMillis = WallMillis(1_000);
 
 /// Blocks with a second copy that only receives their splices.
 #[derive(Default)]
-// RENAME Copied ReplicatedBlocks
-struct Copied {
+struct ReplicatedBlocks {
     own: OwnBlocks,
     copy: OwnBlocks,
     log: Vec<u8>,
 }
 
-impl BlocksMut for Copied {
+impl BlocksMut for ReplicatedBlocks {
     fn view(&self) -> BlocksRef<'_> {
         self.own.view()
     }
@@ -34,13 +33,12 @@ impl BlocksMut for Copied {
     }
 }
 
-impl Copied {
+impl ReplicatedBlocks {
     /// Applies the logged splices to the copy and verifies every table. Returns the size of the
     /// splices.
-    fn check(&mut self, shapes: &[Shape]) -> usize {
-        // RENAME told splices
-        let told = std::mem::take(&mut self.log);
-        for splice in Splices(&told).iter() {
+    fn check(&mut self, shapes: &[SequenceShape]) -> usize {
+        let splices = std::mem::take(&mut self.log);
+        for splice in Splices(&splices).iter() {
             self.copy.splice(splice.expect("the log holds valid splices"));
         }
         assert_eq!(self.own, self.copy);
@@ -57,7 +55,7 @@ impl Copied {
             assert!(blocks.block(0).len() <= SMALL_MAX);
             assert!((1..blocks.count()).all(|number| blocks.block(number).is_empty()));
         }
-        told.len()
+        splices.len()
     }
 }
 
@@ -86,12 +84,12 @@ fn check_leaves(sequence: Sequence<'_>) -> usize {
     sequence.leaves()
 }
 
-const fn hashed(layout: Layout, tables: usize) -> Shape {
-    Shape { layout, tables, order: sequence::Order::Hashed(SEED) }
+const fn hashed(layout: Layout, tables: usize) -> SequenceShape {
+    SequenceShape { layout, tables, order: sequence::ItemOrder::Hashed(SEED) }
 }
 
-const fn placed(layout: Layout) -> Shape {
-    Shape { layout, tables: sequence::MAIN, order: sequence::Order::Placed }
+const fn placed(layout: Layout) -> SequenceShape {
+    SequenceShape { layout, tables: sequence::MAIN, order: sequence::ItemOrder::Positional }
 }
 
 /// Returns texts of varied lengths, most of them short.
@@ -113,7 +111,7 @@ proptest! {
         steps in proptest::collection::vec((any::<bool>(), 0u32..600, 0u32..2_000), 1..2_500),
         shrinks in any::<bool>(),
     ) {
-        let mut blocks = Copied::default();
+        let mut blocks = ReplicatedBlocks::default();
         let mut model = BTreeMap::new();
         for (number, (removes, field, value)) in steps.iter().enumerate() {
             let removes = *removes && (shrinks && number > steps.len() / 2 || number % 3 == 0);
@@ -143,7 +141,7 @@ proptest! {
     fn fields_expire_on_time(
         steps in proptest::collection::vec((0u8..8, 0u32..300, 0u64..400), 1..2_000),
     ) {
-        let mut blocks = Copied::default();
+        let mut blocks = ReplicatedBlocks::default();
         let mut model: BTreeMap<Vec<u8>, (Vec<u8>, Option<WallMillis>)> = BTreeMap::new();
         for (step, (kind, field, time)) in (0..).zip(steps) {
             let now = WallMillis(NOW.0 + step / 2);
@@ -181,7 +179,7 @@ proptest! {
     fn a_list_behaves_like_a_vector(
         steps in proptest::collection::vec((0u8..10, any::<u32>(), 0u32..2_000), 1..2_500),
     ) {
-        let mut blocks = Copied::default();
+        let mut blocks = ReplicatedBlocks::default();
         let mut model = Vec::new();
         for (kind, at, element) in steps {
             let element = text(element);
@@ -239,7 +237,7 @@ proptest! {
     fn a_sorted_set_behaves_like_a_sorted_map(
         steps in proptest::collection::vec((0u8..4, 0u32..900, -20i32..20), 1..2_500),
     ) {
-        let mut blocks = Copied::default();
+        let mut blocks = ReplicatedBlocks::default();
         let mut model = BTreeMap::new();
         for (kind, member, score) in steps {
             let member = text(member);
@@ -278,7 +276,7 @@ proptest! {
     fn a_stream_keeps_its_entries_and_their_delivery_state(
         steps in proptest::collection::vec((0u8..12, 0u32..700, 0u32..2_000), 1..2_500),
     ) {
-        let mut blocks = Copied::default();
+        let mut blocks = ReplicatedBlocks::default();
         let mut model = BTreeMap::new();
         let mut pending = BTreeMap::new();
         let mut last = 0;
@@ -350,20 +348,19 @@ proptest! {
 
 #[test]
 fn a_large_set_is_dense_and_changes_by_a_few_bytes() {
-    let mut blocks = Copied::default();
+    let mut blocks = ReplicatedBlocks::default();
     let name = |number: u32| format!("member:{number:05}");
-    // RENAME told largest_change
-    let mut told = 0;
+    let mut largest_change = 0;
     for number in 0..50_000 {
         assert!(SetMut::new(&mut blocks, SEED).add(name(number).as_bytes()));
         if number % 100 == 0 {
             blocks.check(&[]);
         } else if number % 100 == 1 {
-            told = blocks.check(&[]).max(told);
+            largest_change = blocks.check(&[]).max(largest_change);
         }
     }
     blocks.check(&[hashed(Layout::Text, 1)]);
-    assert!(told < 4_000, "a split sends at most a leaf: {told}");
+    assert!(largest_change < 4_000, "a split sends at most a leaf: {largest_change}");
     let set = SetRef::new(blocks.own.view(), SEED);
     assert!(set.has(b"member:00007") && !set.has(b"member:50000"));
     let bytes = blocks.own.view().bytes();
@@ -401,7 +398,7 @@ fn a_large_set_is_dense_and_changes_by_a_few_bytes() {
 #[test]
 fn a_sorted_set_of_a_million_members_behaves_like_a_map() {
     const MEMBERS: u32 = 1_000_000;
-    let mut blocks = Copied::default();
+    let mut blocks = ReplicatedBlocks::default();
     let mut model = vec![None; MEMBERS as usize];
     for step in 0..3 * MEMBERS {
         let drawn = xxhash_rust::xxh3::xxh3_64(&step.to_le_bytes());
@@ -431,7 +428,7 @@ fn a_sorted_set_of_a_million_members_behaves_like_a_map() {
 
 #[test]
 fn a_queue_stays_dense() {
-    let mut blocks = Copied::default();
+    let mut blocks = ReplicatedBlocks::default();
     let job = |number: u32| [format!("{number:06}").as_bytes(), &[b'j'; 94]].concat();
     (0..10_000).for_each(|number| ListMut::new(&mut blocks).push_back(&job(number)));
     for number in 0..30_000 {
@@ -470,7 +467,7 @@ fn damaged_bytes_are_read_without_a_panic() {
 
 #[test]
 fn many_elements_are_removed_at_once() {
-    let mut blocks = Copied::default();
+    let mut blocks = ReplicatedBlocks::default();
     let mut list = ListMut::new(&mut blocks);
     for number in 0..5_000_u32 {
         list.push_back(&number.to_le_bytes());

@@ -15,15 +15,14 @@ use crate::command::stream::parse_id;
 use crate::command::stream::read::{ReadOptions, entries_after};
 use crate::command::table::Id;
 use crate::command::table::parse::{keys, streams};
-use crate::command::table::spec::{Flags, Group, Row};
+use crate::command::table::spec::{CommandSpec, Flags, Group};
 use crate::types::{BlocksRef, Kind};
 
 /// The first byte of a wait marker that names a consumer group. Other markers are entry ids.
 const GROUP_MARKER: u8 = b'g';
 
 /// Returns the type of value that a command waits for, or `None` if it does not block.
-// RENAME awaited awaited_kind
-pub(crate) fn awaited(row: &Row) -> Option<Kind> {
+pub(crate) fn awaited_kind(row: &CommandSpec) -> Option<Kind> {
     let kind = match row.group {
         Group::SortedSet => Kind::Sorted,
         Group::Stream => Kind::Stream,
@@ -34,8 +33,7 @@ pub(crate) fn awaited(row: &Row) -> Option<Kind> {
 
 /// Returns the wait marker for a stream key: either the id after which entries are awaited, or the
 /// consumer group whose undelivered entries are awaited.
-// RENAME mark wait_marker
-pub(crate) fn mark<'a>(row: &Row, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {
+pub(crate) fn wait_marker<'a>(row: &CommandSpec, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {
     let member = ReadOptions::parse(row, args).ok().and_then(|reads| reads.member);
     match (member, id) {
         (Some(member), _) => [&[GROUP_MARKER], member.group].concat(),
@@ -52,8 +50,7 @@ pub(crate) fn group_of(mark: &[u8]) -> &[u8] {
 
 /// Returns whether a client that waits on a key with the value `found` should wake up. It should if
 /// the awaited data is present, or if its consumer group no longer exists.
-// RENAME is_there is_ready
-pub(crate) fn is_there(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &[u8]) -> bool {
+pub(crate) fn is_ready(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &[u8]) -> bool {
     let blocks = match found {
         Some((of, blocks)) if of == kind => blocks,
         _ => return mark.first() == Some(&GROUP_MARKER),
@@ -70,7 +67,7 @@ pub(crate) fn is_there(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &
 }
 
 /// Returns the argument position and the key for each `$` id of an `XREAD`.
-pub(crate) fn last_ids<'a>(row: &Row, args: Args<'a>) -> Vec<(usize, &'a [u8])> {
+pub(crate) fn last_ids<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<(usize, &'a [u8])> {
     let Some((keys, ids)) = streams(row, args).filter(|_| row.id == Id::XRead) else {
         return Vec::new();
     };
@@ -83,8 +80,7 @@ pub(crate) fn last_ids<'a>(row: &Row, args: Args<'a>) -> Vec<(usize, &'a [u8])> 
 ///
 /// # Errors
 /// The timeout is not a valid number of seconds.
-// RENAME patience timeout
-pub(crate) fn patience(row: &Row, args: Args<'_>) -> Result<Option<Duration>, CommandError> {
+pub(crate) fn timeout(row: &CommandSpec, args: Args<'_>) -> Result<Option<Duration>, CommandError> {
     if row.group == Group::Stream {
         // A parse error is reported when the command runs at its slot.
         let timeout = ReadOptions::parse(row, args).map(|reads| reads.timeout);
@@ -96,13 +92,12 @@ pub(crate) fn patience(row: &Row, args: Args<'_>) -> Result<Option<Duration>, Co
 
 /// Returns whether the command can be tried on one key at a time. `BLMOVE` and `BRPOPLPUSH` cannot,
 /// because they move an element between two keys.
-pub(crate) fn may_split(row: &Row) -> bool {
+pub(crate) fn may_split(row: &CommandSpec) -> bool {
     !matches!(row.id, Id::BLMove | Id::BRPopLPush)
 }
 
 /// Splits a command into one single-key command for each of its keys.
-// RENAME of_keys split_by_key
-pub(crate) fn of_keys<'a>(row: &Row, args: Args<'a>) -> Vec<Vec<&'a [u8]>> {
+pub(crate) fn split_by_key<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<Vec<&'a [u8]>> {
     let Some((names, ids)) = streams(row, args) else {
         return keys(row, args).map(|key| for_key(row, args, key)).collect();
     };
@@ -111,7 +106,7 @@ pub(crate) fn of_keys<'a>(row: &Row, args: Args<'a>) -> Vec<Vec<&'a [u8]>> {
     names.iter().zip(ids).map(|(key, id)| [options, &[*key, *id]].concat()).collect()
 }
 
-fn for_key<'a>(row: &Row, args: Args<'a>, key: &'a [u8]) -> Vec<&'a [u8]> {
+fn for_key<'a>(row: &CommandSpec, args: Args<'a>, key: &'a [u8]) -> Vec<&'a [u8]> {
     let keys = args.get(2).filter(|_| has_timeout_first(row)).and_then(|count| {
         let count: usize = str::from_utf8(count).ok()?.parse().ok()?;
         count.checked_add(3)
@@ -126,7 +121,7 @@ fn for_key<'a>(row: &Row, args: Args<'a>, key: &'a [u8]) -> Vec<&'a [u8]> {
     }
 }
 
-fn has_timeout_first(row: &Row) -> bool {
+fn has_timeout_first(row: &CommandSpec) -> bool {
     matches!(row.id, Id::BLMPop | Id::BZMPop)
 }
 
@@ -178,8 +173,8 @@ mod tests {
         ] {
             let args = words(line);
             let row = resolve(&args).expect("a command");
-            assert_eq!(of_keys(row, &args).get(1), Some(&words(one)));
-            assert!(patience(row, &args).is_ok() && awaited(row).is_some());
+            assert_eq!(split_by_key(row, &args).get(1), Some(&words(one)));
+            assert!(timeout(row, &args).is_ok() && awaited_kind(row).is_some());
         }
     }
 }

@@ -2,23 +2,22 @@
 
 use crate::command::error::CommandError;
 use crate::command::keyspace::Keyspace;
-use crate::command::table::spec::Row;
+use crate::command::table::spec::CommandSpec;
 use crate::resp::Encoder;
 
 /// The result of a command: either it has replied, or it failed without changing anything.
-// RENAME Done CommandResult
-pub(crate) type Done = Result<(), CommandError>;
+pub(crate) type CommandResult = Result<(), CommandError>;
 
 /// Arguments, borrowed from the request.
 pub(crate) type Args<'c> = &'c [&'c [u8]];
 
 /// The implementation of a command that runs at the slot of its keys.
-pub(crate) type Function = fn(&mut Call<'_, '_>) -> Done;
+pub(crate) type Function = fn(&mut Call<'_, '_>) -> CommandResult;
 
 /// A running command: its arguments, its keyspace and its reply encoder.
 pub struct Call<'c, 'e> {
     /// The command's row in the table.
-    pub row: &'c Row,
+    pub row: &'c CommandSpec,
     /// The command name and its arguments. A subcommand has both names.
     pub args: Args<'c>,
     /// The slot of the command's keys.
@@ -29,7 +28,7 @@ pub struct Call<'c, 'e> {
 
 impl<'c> Call<'c, '_> {
     /// Fails if the reply so far exceeds the size limit. Call this before changing any data.
-    pub(super) const fn ensure_reply_fits(&self) -> Done {
+    pub(super) const fn ensure_reply_fits(&self) -> CommandResult {
         if self.reply.is_over() { Err(CommandError::ReplyTooLong) } else { Ok(()) }
     }
 

@@ -18,9 +18,9 @@ pub(crate) fn check_length(patterns: &[&[u8]]) -> Result<(), CommandError> {
 /// The worst-case time is the product of both lengths. To match a client's pattern against keys,
 /// which may be long, use [`GlobMatcher`].
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    let mut search = Search::new(pattern, text);
+    let mut search = GlobMatcher::new(pattern, text);
     loop {
-        if let Some(matched) = search.go_on(&mut { usize::MAX }) {
+        if let Some(matched) = search.resume(&mut { usize::MAX }) {
             return matched;
         }
     }
@@ -34,8 +34,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 /// The quirks of Redis are kept: an unclosed `[` extends to the end of the pattern, and an empty
 /// text matches only the empty pattern and `*`.
 #[derive(Clone, Copy, Debug)]
-// RENAME Search GlobMatcher
-pub(crate) struct Search<'a> {
+pub(crate) struct GlobMatcher<'a> {
     pattern: &'a [u8],
     text: &'a [u8],
     /// The next positions to compare.
@@ -51,7 +50,7 @@ struct Positions {
     text: usize,
 }
 
-impl<'a> Search<'a> {
+impl<'a> GlobMatcher<'a> {
     /// Creates a matcher that has not compared anything yet.
     pub(crate) const fn new(pattern: &'a [u8], text: &'a [u8]) -> Self {
         Self { pattern, text, at: Positions { pattern: 0, text: 0 }, star: None }
@@ -59,8 +58,7 @@ impl<'a> Search<'a> {
 
     /// Continues matching, and subtracts the work done from `steps`. Returns `None` if `steps` runs
     /// out before the result is known.
-    // RENAME go_on resume
-    pub(crate) fn go_on(&mut self, steps: &mut usize) -> Option<bool> {
+    pub(crate) fn resume(&mut self, steps: &mut usize) -> Option<bool> {
         if self.text.is_empty() {
             return Some(matches!(self.pattern, b"" | b"*"));
         }
@@ -174,7 +172,7 @@ mod tests {
     #[test]
     fn a_pattern_with_many_stars_takes_few_steps() {
         let pattern = [&b"a*".repeat(512)[..], b"b"].concat();
-        assert_eq!(Search::new(&pattern, &[b'a'; 1024]).go_on(&mut 4096), Some(false));
+        assert_eq!(GlobMatcher::new(&pattern, &[b'a'; 1024]).resume(&mut 4096), Some(false));
     }
 
     #[test]
@@ -182,10 +180,10 @@ mod tests {
         let pattern = [b"*", &[b'a'; 100][..], b"[bc]"].concat();
         let text = [b'a'; 10_000];
         for (text, expected) in [(&text[..], false), (&[&text[..], b"c"].concat(), true)] {
-            let mut search = Search::new(&pattern, text);
+            let mut search = GlobMatcher::new(&pattern, text);
             let mut steps = 1;
             let matched = loop {
-                match search.go_on(&mut 1_000) {
+                match search.resume(&mut 1_000) {
                     Some(matched) => break matched,
                     None => steps += 1,
                 }
@@ -193,7 +191,7 @@ mod tests {
             assert_eq!((matched, matches(&pattern, text)), (expected, expected));
             assert!((900..1_200).contains(&steps), "{steps}");
         }
-        let mut prefix = Search::new(b"a*", &text);
-        assert_eq!(prefix.go_on(&mut 2), Some(true), "a trailing star matches without a scan");
+        let mut prefix = GlobMatcher::new(b"a*", &text);
+        assert_eq!(prefix.resume(&mut 2), Some(true), "a trailing star matches without a scan");
     }
 }

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use crate::collections::{HashRef, Scanned, SetRef, SortedRef};
-use crate::command::call::{Args, Done};
+use crate::command::call::{Args, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::glob;
 use crate::command::key::scan::Scan;
@@ -172,7 +172,7 @@ pub(super) fn scan<'a, I: Items<'a>>(
     options: Args<'_>,
     may_omit: bool,
     reply: &mut Encoder<'_>,
-) -> Done {
+) -> CommandResult {
     if items.count() == 0 {
         Scan::reply::<&[u8]>(0, &[], reply);
         return Ok(());

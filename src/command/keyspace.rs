@@ -5,8 +5,12 @@ use crate::collections::{
 };
 use crate::command::error::CommandError;
 use crate::command::table::Id;
-use crate::command::transaction::Seen;
+use crate::command::transaction::WatchedState;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, WallMillis};
+
+/// The released name of [`EntryStats`].
+#[doc(hidden)]
+pub use self::EntryStats as Kept;
 
 /// The data that a command runs against: usually one slot of one database, under its shard lock.
 ///
@@ -40,7 +44,7 @@ pub trait Keyspace {
     fn db(&self) -> Db;
 
     /// Returns the state of a key for `WATCH`, without counting an access.
-    fn seen(&self, name: &[u8]) -> Seen;
+    fn seen(&self, name: &[u8]) -> WatchedState;
 
     /// Returns whether the commands so far have reached the write limit of one operation.
     fn is_full(&self) -> bool {
@@ -54,7 +58,7 @@ pub trait Keyspace {
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>>;
 
     /// Returns the statistics of the live entry, without counting an access.
-    fn kept(&mut self, name: &[u8]) -> Option<Kept>;
+    fn kept(&mut self, name: &[u8]) -> Option<EntryStats>;
 
     /// Stores a string, replacing any existing value. `expires_at` must be after `now`.
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>);
@@ -119,8 +123,7 @@ pub trait Keyspace {
 
 /// The access count and memory usage of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Kept EntryStats
-pub struct Kept {
+pub struct EntryStats {
     /// The recent accesses counted by the eviction policy, from 0 to 3.
     pub uses: u8,
     /// The size in bytes, including the key and the entry's share of the tables.

@@ -6,25 +6,25 @@
 
 use bytes::Bytes;
 
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::restricted_script::like;
 use crate::command::table::Id;
-use crate::command::table::spec::Row;
+use crate::command::table::spec::CommandSpec;
 use crate::command::{key, string};
 
-static ROWS: [Row; 2] = [
-    Row { function: Some(run), ..like(Id::MGet, Id::MGetAged) },
-    Row { function: Some(run), ..like(Id::Exists, Id::ExistsAged) },
+static ROWS: [CommandSpec; 2] = [
+    CommandSpec { function: Some(run), ..like(Id::MGet, Id::MGetAged) },
+    CommandSpec { function: Some(run), ..like(Id::Exists, Id::ExistsAged) },
 ];
 
-fn run(call: &mut Call<'_, '_>) -> Done {
+fn run(call: &mut Call<'_, '_>) -> CommandResult {
     let age = call.keyspace.ledger_age().and_then(|age| i64::try_from(age).ok());
     call.reply.integer(age.unwrap_or(-1));
     if call.row.id == Id::MGetAged { string::mget(call) } else { key::exists(call) }
 }
 
 /// Returns the spec for the parts of a command, or `None` if they use the command's own spec.
-pub(crate) fn row_for(whole: &Row) -> Option<&'static Row> {
+pub(crate) fn row_for(whole: &CommandSpec) -> Option<&'static CommandSpec> {
     match whole.id {
         Id::MGet => Some(&ROWS[0]),
         Id::Exists => Some(&ROWS[1]),
@@ -33,7 +33,7 @@ pub(crate) fn row_for(whole: &Row) -> Option<&'static Row> {
 }
 
 /// Returns the spec with this command number.
-pub(crate) fn by_number(number: u16) -> Option<&'static Row> {
+pub(crate) fn by_number(number: u16) -> Option<&'static CommandSpec> {
     ROWS.iter().find(|row| row.id.wire() == number)
 }
 

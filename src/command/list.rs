@@ -6,11 +6,11 @@ use std::ops::Range;
 
 use crate::collections::{ListMut, ListRef, Popped};
 use crate::command::blocking::parse_timeout;
-use crate::command::call::{Args, Call, Done};
+use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::{counted_keys, parse_count, parse_integer};
 use crate::command::table::Id;
-use crate::limits::REPLY_ROOM_MIN;
+use crate::limits::REPLY_LIMIT_MIN;
 
 const NO_SUCH_KEY: CommandError = CommandError::Refused("ERR no such key");
 const OUT_OF_RANGE: CommandError = CommandError::Refused("ERR index out of range");
@@ -80,7 +80,7 @@ fn position(at: i64, length: usize) -> Option<usize> {
 }
 
 /// Runs `LPUSH`, `RPUSH`, `LPUSHX` and `RPUSHX`.
-pub(super) fn push(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn push(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], elements) = call.first()?;
     let needs_list = matches!(call.row.id, Id::LPushX | Id::RPushX);
     if needs_list && call.keyspace.list(key)?.is_empty() {
@@ -99,7 +99,7 @@ pub(super) fn push(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// LPOP and RPOP.
-pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn pop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let count = match options {
         [] => None,
@@ -130,12 +130,12 @@ pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
 
 /// Pops an element if it is short enough to fit any reply. This fast path needs only one lookup.
 fn pop_short(call: &mut Call<'_, '_>, key: &[u8], end: End) -> Result<Popped, CommandError> {
-    const SHORT: usize = REPLY_ROOM_MIN / 2;
+    const SHORT: usize = REPLY_LIMIT_MIN / 2;
     call.keyspace.change_list(key, |list| list.pop(end == End::Left, SHORT))
 }
 
 /// Writes `elements` to the reply and removes them from the given end.
-fn take(call: &mut Call<'_, '_>, key: &[u8], end: End, elements: &[Vec<u8>]) -> Done {
+fn take(call: &mut Call<'_, '_>, key: &[u8], end: End, elements: &[Vec<u8>]) -> CommandResult {
     for element in elements {
         call.reply.bulk(element);
     }
@@ -146,13 +146,13 @@ fn take(call: &mut Call<'_, '_>, key: &[u8], end: End, elements: &[Vec<u8>]) -> 
     Ok(())
 }
 
-pub(super) fn len(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn len(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.reply.count(call.keyspace.list(key)?.len());
     Ok(())
 }
 
-pub(super) fn get_range(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn get_range(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, start, end] = call.all()?;
     let start = parse_integer(start)?;
     let end = parse_integer(end)?;
@@ -163,7 +163,7 @@ pub(super) fn get_range(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn index(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn index(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, at] = call.all()?;
     let list = call.keyspace.list(key)?;
     if list.is_empty() {
@@ -176,7 +176,7 @@ pub(super) fn index(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn set(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, at, element] = call.all()?;
     let length = call.keyspace.list(key)?.len();
     if length == 0 {
@@ -188,7 +188,7 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn insert(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn insert(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, side, pivot, element] = call.all()?;
     let offset = match side.to_ascii_lowercase().as_slice() {
         b"before" => 0,
@@ -212,7 +212,7 @@ pub(super) fn insert(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn rem(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, count, element] = call.all()?;
     let count = parse_integer(count)?;
     let max = match usize::try_from(count.unsigned_abs()) {
@@ -239,7 +239,7 @@ pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn trim(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn trim(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, start, end] = call.all()?;
     let start = parse_integer(start)?;
     let end = parse_integer(end)?;
@@ -293,7 +293,7 @@ impl PosOptions {
     }
 }
 
-pub(super) fn pos(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn pos(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, element], options) = call.first()?;
     let PosOptions { rank, count, max } = PosOptions::parse(options)?;
     let list = call.keyspace.list(key)?;
@@ -328,7 +328,7 @@ pub(super) fn pos(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Runs `LMOVE`, `RPOPLPUSH` and their blocking variants.
-pub(super) fn transfer(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn transfer(call: &mut Call<'_, '_>) -> CommandResult {
     let ([source, target], ends) = call.first()?;
     let (from, to) = match ends {
         [from, to, ..] => (End::parse(from)?, End::parse(to)?),
@@ -355,7 +355,7 @@ pub(super) fn transfer(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Runs `LMPOP` and `BLMPOP`. `args` starts at the number of keys.
-fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> Done {
+fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> CommandResult {
     let (keys, options) = counted_keys(args)?;
     let Some((end, options)) = options.split_first() else { return Err(CommandError::Syntax) };
     let end = End::parse(end)?;
@@ -381,12 +381,12 @@ fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> Done {
     Ok(())
 }
 
-pub(super) fn mpop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn mpop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     pop_first(call, args)
 }
 
-pub(super) fn blocking_mpop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn blocking_mpop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([timeout], args) = call.first()?;
     parse_timeout(timeout)?;
     pop_first(call, args)
@@ -394,7 +394,7 @@ pub(super) fn blocking_mpop(call: &mut Call<'_, '_>) -> Done {
 
 /// Runs `BLPOP` and `BRPOP`: pops from the first non-empty list. If all are empty, the reply is
 /// null, and the cluster makes the client wait.
-pub(super) fn blocking_pop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn blocking_pop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     let Some((timeout, keys)) = args.split_last() else {
         return Err(CommandError::WrongArity(call.row.name));

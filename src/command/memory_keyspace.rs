@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use crate::collections;
 use crate::command::error::CommandError;
-use crate::command::keyspace::{EntryView, Kept, Keyspace, Value};
-use crate::command::transaction::Seen;
+use crate::command::keyspace::{EntryStats, EntryView, Keyspace, Value};
+use crate::command::transaction::WatchedState;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, OwnBlocks, Splice, Version, WallMillis};
 
 /// An owned value of any type, with its expiry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// RENAME Held OwnedEntry
-pub struct Held {
+pub struct OwnedEntry {
     /// The collection type, or `None` for a string, which is a single block.
     pub kind: Option<Kind>,
     /// The encoded value.
@@ -20,15 +19,14 @@ pub struct Held {
     pub expires_at: Option<WallMillis>,
 }
 
-impl Held {
+impl OwnedEntry {
     /// Creates a string.
     pub fn string(value: &[u8], expires_at: Option<WallMillis>) -> Self {
         Self { kind: None, blocks: OwnBlocks(vec![value.to_vec()]), expires_at }
     }
 
     /// Creates an empty collection.
-    // RENAME none empty_collection
-    pub fn none(kind: Kind) -> Self {
+    pub fn empty_collection(kind: Kind) -> Self {
         Self { kind: Some(kind), ..Self::default() }
     }
 
@@ -86,7 +84,7 @@ impl Held {
     }
 }
 
-impl From<EntryView<'_>> for Held {
+impl From<EntryView<'_>> for OwnedEntry {
     fn from(entry: EntryView<'_>) -> Self {
         match entry.value {
             Value::String(value) => Self::string(value, entry.expires_at),
@@ -96,15 +94,13 @@ impl From<EntryView<'_>> for Held {
 }
 
 /// Entries by database and key.
-// RENAME HeldByKey OwnedEntries
-pub type HeldByKey = BTreeMap<(Db, Vec<u8>), Held>;
+pub type OwnedEntries = BTreeMap<(Db, Vec<u8>), OwnedEntry>;
 
 /// A [`Keyspace`] backed by a map.
 #[derive(Debug)]
-// RENAME HeldKeyspace MemoryKeyspace
-pub struct HeldKeyspace<'m> {
+pub struct MemoryKeyspace<'m> {
     /// All values.
-    pub entries: &'m mut HeldByKey,
+    pub entries: &'m mut OwnedEntries,
     /// The database.
     pub db: Db,
     /// The time at which commands run.
@@ -115,14 +111,14 @@ pub struct HeldKeyspace<'m> {
     pub seed: u64,
 }
 
-impl HeldKeyspace<'_> {
-    fn live_entry(&mut self, name: &[u8]) -> Option<&mut Held> {
+impl MemoryKeyspace<'_> {
+    fn live_entry(&mut self, name: &[u8]) -> Option<&mut OwnedEntry> {
         let owned = self.entries.get_mut(&(self.db, name.to_vec()))?;
         owned.is_live(self.now).then_some(owned)
     }
 }
 
-impl Keyspace for HeldKeyspace<'_> {
+impl Keyspace for MemoryKeyspace<'_> {
     fn now(&self) -> WallMillis {
         self.now
     }
@@ -147,10 +143,10 @@ impl Keyspace for HeldKeyspace<'_> {
         self.entries.len() as u64
     }
 
-    fn seen(&self, name: &[u8]) -> Seen {
+    fn seen(&self, name: &[u8]) -> WatchedState {
         let owned = self.entries.get(&(self.db, name.to_vec()));
         let is_live = owned.is_some_and(|owned| owned.is_live(self.now));
-        Seen { version: Version::ZERO, is_live }
+        WatchedState { version: Version::ZERO, is_live }
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
@@ -161,13 +157,13 @@ impl Keyspace for HeldKeyspace<'_> {
         self.live_entry(name).map(|owned| owned.view())
     }
 
-    fn kept(&mut self, name: &[u8]) -> Option<Kept> {
+    fn kept(&mut self, name: &[u8]) -> Option<EntryStats> {
         self.live_entry(name)
-            .map(|owned| Kept { uses: 0, bytes: name.len().saturating_add(owned.len()) })
+            .map(|owned| EntryStats { uses: 0, bytes: name.len().saturating_add(owned.len()) })
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {
-        self.entries.insert((self.db, name.to_vec()), Held::string(value, expires_at));
+        self.entries.insert((self.db, name.to_vec()), OwnedEntry::string(value, expires_at));
     }
 
     fn put(
@@ -176,7 +172,7 @@ impl Keyspace for HeldKeyspace<'_> {
         (kind, blocks): (Kind, BlocksRef<'_>),
         expires_at: Option<WallMillis>,
     ) -> Result<(), CommandError> {
-        let owned = Held::collection(kind, blocks, expires_at);
+        let owned = OwnedEntry::collection(kind, blocks, expires_at);
         self.entries.insert((self.db, name.to_vec()), owned);
         Ok(())
     }
@@ -187,7 +183,8 @@ impl Keyspace for HeldKeyspace<'_> {
         kind: Kind,
         change: &mut dyn FnMut(&mut dyn BlocksMut),
     ) -> Result<(), CommandError> {
-        let mut owned = self.live_entry(name).cloned().unwrap_or_else(|| Held::none(kind));
+        let mut owned =
+            self.live_entry(name).cloned().unwrap_or_else(|| OwnedEntry::empty_collection(kind));
         owned.change(kind, change)?;
         if owned.is_empty() {
             self.entries.remove(&(self.db, name.to_vec()));
@@ -203,9 +200,10 @@ impl Keyspace for HeldKeyspace<'_> {
         part: (usize, &[u8]),
         expires_at: Option<WallMillis>,
     ) -> Result<(), CommandError> {
-        let mut owned = self.live_entry(name).cloned().unwrap_or_else(|| Held::string(&[], None));
+        let mut owned =
+            self.live_entry(name).cloned().unwrap_or_else(|| OwnedEntry::string(&[], None));
         owned.overwrite(part);
-        self.entries.insert((self.db, name.to_vec()), Held { expires_at, ..owned });
+        self.entries.insert((self.db, name.to_vec()), OwnedEntry { expires_at, ..owned });
         Ok(())
     }
 

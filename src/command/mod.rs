@@ -69,18 +69,28 @@ pub mod transaction;
 
 pub use call::Call;
 pub use error::CommandError;
-pub(crate) use hash::field_expiry::DROP_ENDED;
+pub(crate) use hash::field_expiry::DROP_EXPIRED_FIELDS;
 pub use key::scan::KeyspaceCommand;
-pub use keyspace::{EntryView, Kept, Keyspace, Value};
-pub use memory_keyspace::{Held, HeldByKey, HeldKeyspace};
+pub use keyspace::{EntryStats, EntryView, Keyspace, Value};
+pub use memory_keyspace::{MemoryKeyspace, OwnedEntries, OwnedEntry};
 pub use pubsub::ChannelCommand;
 pub(crate) use table::Id;
-pub use table::spec::{Flags, Merge, Row, Runs};
-pub use transaction::Seen;
+pub use table::spec::{CommandSpec, Flags, Merge, Runs};
+pub use transaction::WatchedState;
 // Released paths of modules that have moved.
 pub use {pubsub as channel, table::spec as row};
 
 use crate::resp::Encoder;
+
+/// The released name of [`EntryStats`].
+#[doc(hidden)]
+pub use keyspace::EntryStats as Kept;
+/// The released name of [`CommandSpec`].
+#[doc(hidden)]
+pub use table::spec::CommandSpec as Row;
+/// The released name of [`WatchedState`].
+#[doc(hidden)]
+pub use transaction::WatchedState as Seen;
 
 /// The Redis version reported to clients. Several client libraries choose features by it alone.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
@@ -91,7 +101,12 @@ pub(crate) const REDIS_VERSION: &str = "7.4.0";
 /// are not trusted: if they do not match the spec, the reply is an error. A reply that exceeds the
 /// encoder's limit also becomes an error; a command that both returns and changes a value checks
 /// for this before it writes. An error replaces any partial reply.
-pub fn execute(row: &Row, args: &[&[u8]], keyspace: &mut dyn Keyspace, reply: &mut Encoder<'_>) {
+pub fn execute(
+    row: &CommandSpec,
+    args: &[&[u8]],
+    keyspace: &mut dyn Keyspace,
+    reply: &mut Encoder<'_>,
+) {
     let done = match row.function {
         // The arguments of a transaction are its commands.
         Some(function) if table::parse::takes(row, args.len()) || row.id == Id::Exec => {

@@ -5,7 +5,7 @@
 use crate::command::error::CommandError;
 use crate::command::glob;
 use crate::command::table::Id;
-use crate::command::table::spec::Row;
+use crate::command::table::spec::CommandSpec;
 use crate::limits::CHANNEL_MAX;
 use crate::resp::errors;
 use crate::types::channel::ChannelKind;
@@ -42,7 +42,7 @@ pub enum ChannelCommand<'s, 'a> {
 
 impl<'s, 'a> ChannelCommand<'s, 'a> {
     /// Parses the arguments of a pub/sub command that runs on all nodes.
-    pub fn parse(row: &Row, args: &'s [&'a [u8]]) -> Result<Self, CommandError> {
+    pub fn parse(row: &CommandSpec, args: &'s [&'a [u8]]) -> Result<Self, CommandError> {
         use ChannelKind::{Plain, Shard};
         match (row.id, args) {
             (Id::Publish | Id::SPublish, [_, channel, message]) => {
@@ -91,7 +91,7 @@ pub(crate) fn check_name(channel: &[u8]) -> Result<(), CommandError> {
 }
 
 /// Returns the channels of a request that need an ACL check, and whether they are patterns.
-pub(crate) fn channels<'s, 'a>(row: &Row, args: &'s [&'a [u8]]) -> (&'s [&'a [u8]], bool) {
+pub(crate) fn channels<'s, 'a>(row: &CommandSpec, args: &'s [&'a [u8]]) -> (&'s [&'a [u8]], bool) {
     let names = match row.id {
         Id::Subscribe | Id::SSubscribe | Id::PSubscribe => args.get(1..),
         Id::Publish | Id::SPublish => args.get(1..2),

@@ -5,11 +5,11 @@
 //! release that would ignore the rights does not know that number, and refuses the request. Clients
 //! cannot invoke these variants by name, so they cannot supply rights of their own.
 
-use crate::command::table::spec::{Row, level_of};
+use crate::command::table::spec::{CommandSpec, level_of};
 use crate::command::table::{Id, TABLE};
 
 /// The restricted variants of `EVAL`, `EVALSHA`, `EVAL_RO` and `EVALSHA_RO`.
-static ROWS: [Row; 4] = [
+static ROWS: [CommandSpec; 4] = [
     like(Id::Eval, Id::EvalLimited),
     like(Id::EvalSha, Id::EvalShaLimited),
     like(Id::EvalRo, Id::EvalRoLimited),
@@ -17,27 +17,27 @@ static ROWS: [Row; 4] = [
 ];
 
 /// Returns a copy of the spec of `plain` under another number.
-pub(super) const fn like(plain: Id, id: Id) -> Row {
+pub(super) const fn like(plain: Id, id: Id) -> CommandSpec {
     let mut index = 0;
     while TABLE[index].id.wire() != plain.wire() {
         index += 1;
     }
     let row = &TABLE[index];
-    Row { id, level: level_of(id.wire(), row.runs), ..*row }
+    CommandSpec { id, level: level_of(id.wire(), row.runs), ..*row }
 }
 
 /// Returns the restricted variant of a command, or `None` if the command runs no script.
-pub(crate) fn row_for(plain: &Row) -> Option<&'static Row> {
+pub(crate) fn row_for(plain: &CommandSpec) -> Option<&'static CommandSpec> {
     ROWS.iter().find(|row| row.name == plain.name)
 }
 
 /// Returns the spec with this command number.
-pub(crate) fn by_number(number: u16) -> Option<&'static Row> {
+pub(crate) fn by_number(number: u16) -> Option<&'static CommandSpec> {
     ROWS.iter().find(|row| row.id.wire() == number)
 }
 
 /// Returns the encoded rights of a script, or `None` if it is unrestricted.
-pub(crate) fn rights<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+pub(crate) fn rights<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     by_number(row.id.wire()).map(|_| args.first().copied().unwrap_or_default())
 }
 

@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::command::table::{self, parse};
-use crate::command::{Row, glob, pubsub};
+use crate::command::{CommandSpec, glob, pubsub};
 
 /// A set of commands and subcommands, with one bit for each command number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ impl CommandSet {
     }
 
     /// Adds or removes a command with its subcommands, or a single subcommand.
-    pub(crate) fn put(&mut self, row: &Row, allowed: bool) {
+    pub(crate) fn put(&mut self, row: &CommandSpec, allowed: bool) {
         for row in std::iter::once(row).chain(row.subcommands) {
             let number = usize::from(row.id.wire());
             if allowed && self.0.len() <= number / 64 {
@@ -37,7 +37,7 @@ impl CommandSet {
         }
     }
 
-    fn has(&self, row: &Row) -> bool {
+    fn has(&self, row: &CommandSpec) -> bool {
         let number = usize::from(row.id.wire());
         self.0.get(number / 64).is_some_and(|word| word >> (number % 64) & 1 == 1)
     }
@@ -65,8 +65,7 @@ impl KeyPattern {
 
 /// The reason that a user may not run a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Denied AclDenial
-pub(crate) enum Denied {
+pub(crate) enum AclDenial {
     /// The user may not run the command.
     Command,
     /// The user may not access one of the keys.
@@ -87,14 +86,12 @@ pub(crate) struct Rights {
 
 impl Rights {
     /// Returns rights that allow everything.
-    // RENAME whole unrestricted
-    pub(crate) fn whole() -> Self {
+    pub(crate) fn unrestricted() -> Self {
         Self { commands: CommandSet::all(), all_keys: true, all_channels: true, ..Self::default() }
     }
 
     /// Returns whether the rights allow everything, so that no check is needed.
-    // RENAME are_whole are_unrestricted
-    pub(crate) fn are_whole(&self) -> bool {
+    pub(crate) fn are_unrestricted(&self) -> bool {
         self.all_keys && self.all_channels && self.commands == CommandSet::all()
     }
 
@@ -112,14 +109,14 @@ impl Rights {
 
     /// Checks the command, keys and channels of a request. Commands that may run before a login
     /// need no right, so the caller does not check them.
-    pub(crate) fn check(&self, row: &Row, args: &[&[u8]]) -> Result<(), Denied> {
+    pub(crate) fn check(&self, row: &CommandSpec, args: &[&[u8]]) -> Result<(), AclDenial> {
         if !self.commands.has(row) {
-            return Err(Denied::Command);
+            return Err(AclDenial::Command);
         }
         self.check_keys(row, args)?;
         let (channels, are_patterns) = pubsub::channels(row, args);
         let may = |name: &&[u8]| self.allows_channel(name, are_patterns);
-        if channels.iter().all(may) { Ok(()) } else { Err(Denied::Channel) }
+        if channels.iter().all(may) { Ok(()) } else { Err(AclDenial::Channel) }
     }
 
     /// Returns whether a channel may be used. A pattern must be one of the user's own.
@@ -130,19 +127,19 @@ impl Rights {
         self.all_channels || self.channels.iter().any(fits)
     }
 
-    fn check_keys(&self, row: &Row, args: &[&[u8]]) -> Result<(), Denied> {
+    fn check_keys(&self, row: &CommandSpec, args: &[&[u8]]) -> Result<(), AclDenial> {
         if self.all_keys {
             return Ok(());
         }
         let reads_all = |pattern: &KeyPattern| pattern.read && pattern.pattern == "*";
         if parse::reads_other_keys(row, args) && !self.keys.iter().any(reads_all) {
-            return Err(Denied::Key);
+            return Err(AclDenial::Key);
         }
         let mut keys = parse::keys(row, args).zip(parse::accesses(row, args));
         if keys.all(|(key, access)| self.allows_key(key, access)) {
             Ok(())
         } else {
-            Err(Denied::Key)
+            Err(AclDenial::Key)
         }
     }
 
@@ -174,8 +171,8 @@ mod tests {
             rights.check(Id::SortRo.row(), &args)
         };
         assert_eq!(check("own*", "sort_ro own by nosort get #"), Ok(()));
-        assert_eq!(check("own*", "sort_ro own by secret*"), Err(Denied::Key));
-        assert_eq!(check("own*", "sort_ro own get # get secret*"), Err(Denied::Key));
+        assert_eq!(check("own*", "sort_ro own by secret*"), Err(AclDenial::Key));
+        assert_eq!(check("own*", "sort_ro own get # get secret*"), Err(AclDenial::Key));
         assert_eq!(check("*", "sort_ro own get secret*"), Ok(()));
     }
 

@@ -3,7 +3,7 @@
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 use crate::collections::SetMut;
-use crate::command::call::{Args, Call, Done};
+use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::items::{self, RandomSelection};
 use crate::command::number::{counted_keys, parse_count, parse_cursor, refuse_repeats};
@@ -11,7 +11,7 @@ use crate::command::sampling::Sampler;
 use crate::command::table::Id;
 use crate::types::{BlocksMut, Kind, OwnBlocks};
 
-pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], members) = call.first()?;
     let new = call
         .keyspace
@@ -20,7 +20,7 @@ pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn rem(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], members) = call.first()?;
     let removed = call
         .keyspace
@@ -29,19 +29,19 @@ pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn card(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn card(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.reply.count(call.keyspace.members(key)?.len());
     Ok(())
 }
 
-pub(super) fn is_member(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn is_member(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, member] = call.all()?;
     call.reply.integer(i64::from(call.keyspace.members(key)?.has(member)));
     Ok(())
 }
 
-pub(super) fn are_members(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn are_members(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], members) = call.first()?;
     let set = call.keyspace.members(key)?;
     call.reply.array(members.len());
@@ -51,7 +51,7 @@ pub(super) fn are_members(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn members(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn members(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     let set = call.keyspace.members(key)?;
     call.reply.set(set.len());
@@ -61,7 +61,7 @@ pub(super) fn members(call: &mut Call<'_, '_>) -> Done {
 
 /// Runs `SPOP`. The choice depends only on the key, the set and the time, because a script that
 /// runs again must pop the same members.
-pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn pop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let count = match options {
         [] => None,
@@ -100,7 +100,7 @@ pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn rand_member(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn rand_member(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let selection = RandomSelection::parse(options, None)?;
     let random = call.keyspace.random();
@@ -108,13 +108,13 @@ pub(super) fn rand_member(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn scan(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn scan(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, cursor], options) = call.first()?;
     let cursor = parse_cursor(cursor)?;
     items::scan(call.keyspace.members(key)?, cursor, options, false, call.reply)
 }
 
-pub(super) fn transfer(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn transfer(call: &mut Call<'_, '_>) -> CommandResult {
     let [source, target, member] = call.all()?;
     let (is_present, is_empty) = {
         let set = call.keyspace.members(source)?;
@@ -191,7 +191,7 @@ fn combined(
 }
 
 /// SINTER, SUNION and SDIFF.
-pub(super) fn combine(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
     let members = combined(call, keys, SetOperation::of(call.row.id))?;
     call.reply.set(members.len());
@@ -202,7 +202,7 @@ pub(super) fn combine(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Runs `SINTERSTORE`, `SUNIONSTORE` and `SDIFFSTORE`.
-pub(super) fn combine_store(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn combine_store(call: &mut Call<'_, '_>) -> CommandResult {
     let ([target], keys) = call.first()?;
     let members = combined(call, keys, SetOperation::of(call.row.id))?;
     if members.is_empty() {
@@ -221,7 +221,7 @@ pub(super) fn combine_store(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn inter_card(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn inter_card(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     let too_many = "ERR Number of keys can't be greater than number of args";
     let (keys, options) = counted_keys(args).map_err(|error| match error {

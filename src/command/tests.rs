@@ -1,6 +1,6 @@
 //! Tests of commands against a slot in memory, with a clock that the test sets.
 
-use crate::limits::REPLY_ROOM_MIN;
+use crate::limits::REPLY_LIMIT_MIN;
 use crate::resp::Proto;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
 
@@ -10,17 +10,17 @@ use super::*;
 #[derive(Default)]
 struct Memory {
     now: WallMillis,
-    entries: HeldByKey,
+    entries: OwnedEntries,
     full_of_tombstones: bool,
     full_of_entries: bool,
 }
 
 impl Memory {
-    fn slot(&mut self) -> HeldKeyspace<'_> {
+    fn slot(&mut self) -> MemoryKeyspace<'_> {
         let db = Db::default();
         let now = self.now;
         let max_value_size = 1024;
-        HeldKeyspace { entries: &mut self.entries, db, now, max_value_size, seed: 0 }
+        MemoryKeyspace { entries: &mut self.entries, db, now, max_value_size, seed: 0 }
     }
 }
 
@@ -47,10 +47,10 @@ impl Keyspace for Memory {
         7
     }
 
-    fn seen(&self, name: &[u8]) -> Seen {
+    fn seen(&self, name: &[u8]) -> WatchedState {
         let entry = self.entries.get(&(Db::default(), name.to_vec()));
         let is_live = entry.is_some_and(|it| it.expires_at.is_none_or(|at| at > self.now));
-        Seen { version: Version::ZERO, is_live }
+        WatchedState { version: Version::ZERO, is_live }
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
@@ -62,8 +62,8 @@ impl Keyspace for Memory {
         owned.expires_at.is_none_or(|at| at > self.now).then(|| owned.view())
     }
 
-    fn kept(&mut self, name: &[u8]) -> Option<Kept> {
-        self.slot().kept(name).map(|kept| Kept { uses: 2, ..kept })
+    fn kept(&mut self, name: &[u8]) -> Option<EntryStats> {
+        self.slot().kept(name).map(|kept| EntryStats { uses: 2, ..kept })
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {
@@ -384,10 +384,10 @@ fn memory_usage_and_access_count_are_reported() {
 
 #[test]
 fn a_command_whose_reply_is_too_long_changes_nothing() {
-    let long = vec![b'v'; REPLY_ROOM_MIN];
+    let long = vec![b'v'; REPLY_LIMIT_MIN];
     let mut memory = Memory::at(1);
     let key = (Db::default(), b"k".to_vec());
-    let owned = Held::string(&long, None);
+    let owned = OwnedEntry::string(&long, None);
     memory.entries.insert(key.clone(), owned.clone());
     let mut run = |text: &str, limit: usize| {
         let args: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
@@ -403,9 +403,9 @@ fn a_command_whose_reply_is_too_long_changes_nothing() {
     {
         assert_eq!(run(text, 100), refused, "{text}");
     }
-    assert_eq!(run("mget k k none", 2 * REPLY_ROOM_MIN), refused);
-    assert_eq!(run("mget k k none", 3 * REPLY_ROOM_MIN).0.len(), 9 + 4 + 2 * (9 + long.len()) + 5);
-    assert!(!run("getdel k", 2 * REPLY_ROOM_MIN).1, "that fits");
+    assert_eq!(run("mget k k none", 2 * REPLY_LIMIT_MIN), refused);
+    assert_eq!(run("mget k k none", 3 * REPLY_LIMIT_MIN).0.len(), 9 + 4 + 2 * (9 + long.len()) + 5);
+    assert!(!run("getdel k", 2 * REPLY_LIMIT_MIN).1, "that fits");
 }
 
 #[test]

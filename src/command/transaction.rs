@@ -10,22 +10,25 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::execute;
 use crate::command::table::parse;
-use crate::command::table::spec::{Row, Runs};
+use crate::command::table::spec::{CommandSpec, Runs};
 use crate::command::table::{self, Id};
 use crate::resp::{Reply, errors};
 use crate::types::{Db, Version};
+
+/// The released name of [`WatchedState`].
+#[doc(hidden)]
+pub use self::WatchedState as Seen;
 
 /// The size of a header in bytes: command number, database and argument count.
 const HEADER_LEN: usize = 7;
 
 /// The state of a key as `WATCH` compares it. A write, removal or expiry changes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// RENAME Seen WatchedState
-pub struct Seen {
+pub struct WatchedState {
     /// The version of the entry or tombstone, or [`Version::ZERO`] if there is neither.
     pub version: Version,
     /// Whether there is a live value.
@@ -36,7 +39,7 @@ pub struct Seen {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Step<'s, 'a> {
     /// The command's spec.
-    pub row: &'s Row,
+    pub row: &'s CommandSpec,
     /// The database of its keys.
     pub db: Db,
     /// Its name and arguments.
@@ -54,7 +57,7 @@ impl<'a> Step<'_, 'a> {
     }
 }
 
-impl Seen {
+impl WatchedState {
     /// The encoded size in bytes.
     pub const BYTES: usize = Version::BYTES + 1;
 
@@ -95,7 +98,7 @@ pub(crate) fn begin() -> Vec<Bytes> {
 
 /// Appends a step that compares a key with `seen`. Without `seen`, the step replies with the key's
 /// current state.
-pub(crate) fn put_watch(out: &mut Vec<Bytes>, db: Db, key: Bytes, seen: Option<Seen>) {
+pub(crate) fn put_watch(out: &mut Vec<Bytes>, db: Db, key: Bytes, seen: Option<WatchedState>) {
     let mut step = vec![Bytes::from_static(b"watch"), key];
     step.extend(seen.map(|seen| Bytes::copy_from_slice(&seen.to_bytes())));
     put(out, Id::Watch.row(), db, step.into_iter());
@@ -104,7 +107,7 @@ pub(crate) fn put_watch(out: &mut Vec<Bytes>, db: Db, key: Bytes, seen: Option<S
 /// Appends a command to the arguments of an operation.
 pub(crate) fn put(
     out: &mut Vec<Bytes>,
-    row: &Row,
+    row: &CommandSpec,
     db: Db,
     args: impl ExactSizeIterator<Item = Bytes>,
 ) {
@@ -117,7 +120,7 @@ pub(crate) fn put(
 /// Returns the commands of an operation: the operation itself, or the commands of its transaction.
 /// Stops at the first malformed one.
 pub(crate) fn steps<'s, 'a>(
-    row: &'s Row,
+    row: &'s CommandSpec,
     db: Db,
     args: &'s [&'a [u8]],
 ) -> impl Iterator<Item = Step<'s, 'a>> + use<'s, 'a> {
@@ -145,7 +148,7 @@ fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'
 }
 
 /// Runs `WATCH` at the slot of its key: replies with the state that `EXEC` will compare.
-pub(super) fn watch(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn watch(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.reply.bulk(call.keyspace.seen(key).to_bytes());
     Ok(())
@@ -153,7 +156,7 @@ pub(super) fn watch(call: &mut Call<'_, '_>) -> Done {
 
 /// Runs `EXEC` at a slot: executes the commands in order, or none of them if a watched key has
 /// changed.
-pub(super) fn exec(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn exec(call: &mut Call<'_, '_>) -> CommandResult {
     let commands = || steps(call.row, Db::default(), call.args);
     let mut count = 0_usize;
     let mut taken = 1_usize;
@@ -164,7 +167,7 @@ pub(super) fn exec(call: &mut Call<'_, '_>) -> Done {
             continue;
         };
         call.keyspace.select(step.db);
-        if Seen::from_bytes(seen) != Some(call.keyspace.seen(name)) {
+        if WatchedState::from_bytes(seen) != Some(call.keyspace.seen(name)) {
             call.reply.null_array();
             return Ok(());
         }
@@ -185,14 +188,14 @@ pub(super) fn exec(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Returns whether any command of an operation may change data.
-pub(crate) fn writes(row: &Row, args: &[&[u8]]) -> bool {
+pub(crate) fn writes(row: &CommandSpec, args: &[&[u8]]) -> bool {
     steps(row, Db::default(), args).any(|step| step.row.is_write())
 }
 
 /// Returns whether an operation is a script, or a transaction that contains one.
 #[inline]
-pub(crate) fn has_script(row: &Row, args: &[&[u8]]) -> bool {
-    let is_script = |row: &Row| row.runs == Runs::Script;
+pub(crate) fn has_script(row: &CommandSpec, args: &[&[u8]]) -> bool {
+    let is_script = |row: &CommandSpec| row.runs == Runs::Script;
     is_script(row)
         || row.id == Id::Exec && steps(row, Db::default(), args).any(|it| is_script(it.row))
 }
@@ -200,7 +203,7 @@ pub(crate) fn has_script(row: &Row, args: &[&[u8]]) -> bool {
 /// Returns whether an unanswered transaction may be sent again. It may if it only reads, or if it
 /// overwrites each key before any other use of it. A second run then has the same result as the
 /// first.
-pub(super) fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
+pub(super) fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
     let steps = || steps(row, Db::default(), args);
     if !steps().any(|step| step.row.is_write()) {
         return steps().all(|step| parse::is_repeatable(step.row, step.args));
@@ -238,7 +241,7 @@ mod tests {
         args
     }
 
-    fn with<T>(args: &[Bytes], look: impl FnOnce(&Row, &[&[u8]]) -> T) -> T {
+    fn with<T>(args: &[Bytes], look: impl FnOnce(&CommandSpec, &[&[u8]]) -> T) -> T {
         let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
         look(table::lookup(b"exec").unwrap(), &args)
     }

@@ -52,8 +52,7 @@ mod tests {
     use crate::runtime::net::Net;
 
     #[tokio::test]
-    // RENAME datagrams_pass_and_too_long_ones_are_seen_to_be datagrams_pass_and_oversized_ones_are_detectable
-    async fn datagrams_pass_and_too_long_ones_are_seen_to_be() {
+    async fn datagrams_pass_and_oversized_ones_are_detectable() {
         let bind = || {
             let any = SocketAddr::from(([127, 0, 0, 1], 0));
             GossipSocket::new(Net::Os.bind_udp(any, 1 << 16).unwrap())

@@ -34,19 +34,17 @@ pub(crate) const fn level(count: usize) -> f64 {
 
 /// A guard that keeps a gauge raised by one until it is dropped.
 #[derive(Debug)]
-// RENAME UnderWay GaugeGuard
-pub(crate) struct UnderWay(Gauge);
+pub(crate) struct GaugeGuard(Gauge);
 
-impl UnderWay {
+impl GaugeGuard {
     /// Increments the gauge.
-    // RENAME on new
-    pub(crate) fn on(gauge: &Gauge) -> Self {
+    pub(crate) fn new(gauge: &Gauge) -> Self {
         gauge.increment(1.0);
         Self(gauge.clone())
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.decrement(1.0);
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left};
-use crate::admin::{Acted, Actions};
+use crate::admin::{ActionFuture, Actions};
 use crate::membership::service::{FactsChange, KeyChange, KeysError, MemberInfo};
 use crate::membership::swim::GossipKey;
 use crate::tls::Secret;
@@ -19,7 +19,7 @@ use super::admin_source::{NodeSource, count, shown_facts};
 const KEY_SHOWN: usize = 100;
 
 impl Actions for NodeSource {
-    fn leave(&self, timeout: Option<Duration>, force: bool) -> Acted<'_, Left> {
+    fn leave(&self, timeout: Option<Duration>, force: bool) -> ActionFuture<'_, Left> {
         Box::pin(async move {
             let node = Arc::clone(&self.0);
             let (answer, answered) = oneshot::channel();
@@ -46,11 +46,11 @@ impl Actions for NodeSource {
         })
     }
 
-    fn form(&self) -> Acted<'_, ()> {
+    fn form(&self) -> ActionFuture<'_, ()> {
         Box::pin(async move { self.0.members.form().await.map_err(|error| error.to_string()) })
     }
 
-    fn forget(&self, member: String) -> Acted<'_, ()> {
+    fn forget(&self, member: String) -> ActionFuture<'_, ()> {
         Box::pin(async move {
             let table = self.0.members.table();
             // A member that has left may have had the same name.
@@ -74,7 +74,7 @@ impl Actions for NodeSource {
         })
     }
 
-    fn set_fact(&self, name: String, value: String) -> Acted<'_, Facts> {
+    fn set_fact(&self, name: String, value: String) -> ActionFuture<'_, Facts> {
         Box::pin(async move {
             let node = &self.0;
             let table = node.members.table();
@@ -95,7 +95,7 @@ impl Actions for NodeSource {
         })
     }
 
-    fn upgrade(&self) -> Acted<'_, ClusterLevel> {
+    fn upgrade(&self) -> ActionFuture<'_, ClusterLevel> {
         Box::pin(async move {
             let node = &self.0;
             node.members.upgrade().await.map_err(|error| error.to_string())?;
@@ -104,7 +104,7 @@ impl Actions for NodeSource {
         })
     }
 
-    fn keys(&self) -> Acted<'_, Vec<KeyRow>> {
+    fn keys(&self) -> ActionFuture<'_, Vec<KeyRow>> {
         Box::pin(async move {
             let keys = self.0.members.keys().await.ok_or("the node is stopping")?;
             let rows = keys.ring.keys().map(|(id, key)| KeyRow {
@@ -116,7 +116,7 @@ impl Actions for NodeSource {
         })
     }
 
-    fn largest(&self) -> Acted<'_, Option<LargestValue>> {
+    fn largest(&self) -> ActionFuture<'_, Option<LargestValue>> {
         let largest = self.0.shared.store().largest().and_then(|(stored, bytes)| {
             let (db, key) = stored.split_first()?;
             let key = key.get(..KEY_SHOWN).unwrap_or(key);
@@ -125,7 +125,7 @@ impl Actions for NodeSource {
         Box::pin(std::future::ready(Ok(largest)))
     }
 
-    fn add_key(&self, contents: Bytes) -> Acted<'_, KeyChanged> {
+    fn add_key(&self, contents: Bytes) -> ActionFuture<'_, KeyChanged> {
         Box::pin(async move {
             let secret = Secret::parse(&contents).map_err(|error| error.to_string())?;
             let key = GossipKey::new(*secret.gossip_key(&self.0.config.cluster.name));
@@ -133,11 +133,11 @@ impl Actions for NodeSource {
         })
     }
 
-    fn use_key(&self, id: u8) -> Acted<'_, KeyChanged> {
+    fn use_key(&self, id: u8) -> ActionFuture<'_, KeyChanged> {
         Box::pin(self.change_keys(KeyChange::Use(id)))
     }
 
-    fn remove_key(&self, id: u8) -> Acted<'_, KeyChanged> {
+    fn remove_key(&self, id: u8) -> ActionFuture<'_, KeyChanged> {
         Box::pin(self.change_keys(KeyChange::Remove(id)))
     }
 }

@@ -12,7 +12,7 @@ use crate::admin::status::{
     Peer, Replica, Ring, RingNode, RingStatus, Role, SlotFilter, SlotRow, Stamp, Status,
     StoreStatus,
 };
-use crate::admin::{Bound, Hosts, Seen, Served, Source};
+use crate::admin::{AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot, ServeOptions};
 use crate::cluster::{Agreement, Lack};
 use crate::config::seed_address;
 use crate::hlc;
@@ -33,10 +33,14 @@ pub(super) fn count(number: usize) -> u32 {
 
 impl NodeState {
     /// Starts the overview task on `executor`, and the admin server if its ports are bound.
-    pub(super) fn serve_admin(self: &Arc<Self>, bound: Option<Bound>, executor: &Executor) {
-        let served = Served {
+    pub(super) fn serve_admin(
+        self: &Arc<Self>,
+        bound: Option<AdminListeners>,
+        executor: &Executor,
+    ) {
+        let served = ServeOptions {
             source: Arc::new(NodeSource(Arc::clone(self))),
-            hosts: Hosts::new(self.own_names()),
+            hosts: AllowedHosts::new(self.own_names()),
             connections: self.descriptors.admin,
         };
         self.spawn_overview(executor);
@@ -94,7 +98,7 @@ impl NodeSource {
     }
 }
 
-impl Source for NodeSource {
+impl AdminSource for NodeSource {
     #[expect(deprecated, reason = "fills the aliases")]
     fn status(&self) -> Status {
         let node = &self.0;
@@ -150,7 +154,7 @@ impl Source for NodeSource {
         }
     }
 
-    fn overviews(&self) -> watch::Receiver<Arc<Seen>> {
+    fn overviews(&self) -> watch::Receiver<Arc<OverviewSnapshot>> {
         self.0.overviews()
     }
 

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 
 use crate::cluster::{
-    Bundles, Cache, CommandCall, Port, Sent, Shared, Started, Transaction, View, Watched,
+    Bundles, ClusterHandle, ClusterState, CommandCall, Port, SentBundle, StartResult, Transaction,
+    View, WatchedKey,
 };
 use crate::command::table::parse::first_key;
 use crate::persist::machine::{processor_time, resident_memory};
@@ -23,14 +24,14 @@ use super::NodeState;
 
 /// The server's backend on one shard thread.
 pub(super) struct FrontEnd {
-    cache: Cache,
+    cache: ClusterHandle,
     node: Arc<NodeState>,
     /// The cached topology, with the view that it was built from.
     topology: Mutex<Option<(Arc<View>, Arc<Topology>)>>,
 }
 
 impl FrontEnd {
-    pub(super) fn new(cache: Cache, node: Arc<NodeState>) -> Self {
+    pub(super) fn new(cache: ClusterHandle, node: Arc<NodeState>) -> Self {
         Self { cache, node, topology: Mutex::default() }
     }
 
@@ -46,7 +47,7 @@ impl FrontEnd {
     /// Returns the `MOVED` error for a cluster client with a stale slot map, if the published
     /// topology also names the slot's current primary.
     fn redirect(&self, call: &CommandCall<'_>) -> Option<String> {
-        let (slot, primary) = self.cache.elsewhere(call)?;
+        let (slot, primary) = self.cache.redirect_target(call)?;
         self.moved_to(slot, |master| master.id == primary)
     }
 
@@ -59,7 +60,7 @@ impl FrontEnd {
 }
 
 impl Backend for FrontEnd {
-    fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> Started {
+    fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
         let moved = match call.port {
             Port::Cluster if self.node.stopping.is_open() => self.moved(call),
             Port::Cluster if call.may_redirect => self.redirect(call),
@@ -67,12 +68,12 @@ impl Backend for FrontEnd {
         };
         if let Some(moved) = moved {
             Encoder::new(out, call.proto).error(moved);
-            return Started::Done;
+            return StartResult::Done;
         }
         self.cache.start(call, out)
     }
 
-    fn send(&self, bundles: &Bundles) -> Vec<Sent> {
+    fn send(&self, bundles: &Bundles) -> Vec<SentBundle> {
         self.cache.send_bundles(bundles)
     }
 
@@ -86,7 +87,7 @@ impl Backend for FrontEnd {
         db: Db,
         proto: Proto,
         names: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<Vec<Watched>, Bytes>> {
+    ) -> BoxFuture<'static, Result<Vec<WatchedKey>, Bytes>> {
         self.cache.watch(port, db, proto, names)
     }
 
@@ -98,11 +99,11 @@ impl Backend for FrontEnd {
         self.cache.is_busy()
     }
 
-    fn has_to_wait(&self, args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
-        self.cache.has_to_wait(args)
+    fn wait_for_memory(&self, args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
+        self.cache.wait_for_memory(args)
     }
 
-    fn warm(
+    fn prefetch(
         &self,
         db: Db,
         access: Access,
@@ -120,7 +121,7 @@ impl Backend for FrontEnd {
         slot_of(key)
     }
 
-    fn wake(&self, now: Instant) -> u64 {
+    fn stall_count(&self, now: Instant) -> u64 {
         self.node.shared.wake(now)
     }
 
@@ -148,7 +149,7 @@ impl Backend for FrontEnd {
         self.node.shared.view().table.level.current
     }
 
-    fn other_copies(&self) -> usize {
+    fn acked_replicas(&self) -> usize {
         self.node.shared.other_copies()
     }
 
@@ -183,13 +184,13 @@ impl Backend for FrontEnd {
             cluster_databases: cluster_databases.collect(),
             cpu: processor_time(),
             #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate")]
-            commands_a_second: figures.map_or(0, |figures| figures.commands as u64),
+            commands_per_second: figures.map_or(0, |figures| figures.commands as u64),
             databases,
             hits: totals.reads.hits,
             misses: totals.reads.misses,
             expired: counts.expired,
             evicted: counts.evicted,
-            scripts: node.shared.kept_texts(),
+            scripts: node.shared.cached_scripts(),
         }
     }
 }
@@ -215,7 +216,7 @@ fn as_primary(store: &Store, db: Db) -> DatabaseFacts {
 }
 
 /// Builds the topology that cluster clients are shown.
-fn topology(shared: &Shared, view: &View, ready: bool) -> Topology {
+fn topology(shared: &ClusterState, view: &View, ready: bool) -> Topology {
     let nodes: Vec<TopologyNode> = view
         .table
         .members

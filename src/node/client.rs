@@ -45,7 +45,7 @@ pub struct Cache {
 #[derive(Clone)]
 pub(super) struct ShardHandle {
     pub(super) executor: Executor,
-    pub(super) cache: cluster::Cache,
+    pub(super) cache: cluster::ClusterHandle,
 }
 
 impl Cache {
@@ -197,7 +197,7 @@ impl Cache {
     }
 }
 
-async fn run(cache: &cluster::Cache, db: Db, args: &[Bytes]) -> Result<Bytes, Error> {
+async fn run(cache: &cluster::ClusterHandle, db: Db, args: &[Bytes]) -> Result<Bytes, Error> {
     let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
     let row =
         command::table::parse::resolve(&args).map_err(|error| Error::Command(error.to_string()))?;
@@ -207,7 +207,7 @@ async fn run(cache: &cluster::Cache, db: Db, args: &[Bytes]) -> Result<Bytes, Er
     let proto = Proto::Resp3;
     let now = cache.shared().wall();
     let turns = Arc::default();
-    let alone = CommandCall::alone(row, &args, &turns, now);
+    let alone = CommandCall::standalone(row, &args, &turns, now);
     let call = CommandCall { db, proto, ..alone };
     let mut out = Vec::new();
     let started = cache.start(&call, &mut out);

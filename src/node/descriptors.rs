@@ -7,7 +7,7 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::{ClientConfig, Config, keys};
-use crate::limits::{ADMIN_CONNECTIONS_MAX, LEAVING_PART};
+use crate::limits::{ADMIN_CONNECTIONS_MAX, CLOSING_CLIENTS_DIVISOR};
 
 use super::shards::shards_of;
 
@@ -48,7 +48,7 @@ impl Descriptors {
         let left = limit.saturating_sub(RESERVED + RESERVED_PER_SHARD * shards as u64);
         let admin = (left / 8).clamp(ADMIN_MIN, ADMIN_CONNECTIONS_MAX as u64);
         // Connections that are being closed still hold a descriptor.
-        let part = LEAVING_PART as u64;
+        let part = CLOSING_CLIENTS_DIVISOR as u64;
         let clients = left.saturating_sub(2 * admin + 1) * part / (part + 1);
         let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         Self { clients: count(clients.max(1)), admin: count(admin) }
@@ -76,7 +76,7 @@ pub(crate) fn files_for(config: &Config) -> u64 {
 }
 
 const fn needed(clients: u64, shards: usize) -> u64 {
-    let leaving = clients / LEAVING_PART as u64 + 2;
+    let leaving = clients / CLOSING_CLIENTS_DIVISOR as u64 + 2;
     RESERVED
         + RESERVED_PER_SHARD * shards as u64
         + 2 * ADMIN_CONNECTIONS_MAX as u64
@@ -92,7 +92,7 @@ mod tests {
     fn descriptors_are_kept_for_more_than_clients() {
         for (limit, shards) in [(128, 1), (256, 1), (1024, 1), (20_000, 4), (1 << 20, 128)] {
             let shared = Descriptors::share(Some(limit), shards);
-            let leaving = shared.clients / LEAVING_PART + 1;
+            let leaving = shared.clients / CLOSING_CLIENTS_DIVISOR + 1;
             let taken = (shared.clients + leaving + 2 * shared.admin) as u64;
             let own = RESERVED + RESERVED_PER_SHARD * shards as u64;
             assert!(taken + own <= limit, "{limit}: {shared:?}");

@@ -56,9 +56,9 @@ impl Node {
             passed.await.ok()?;
         }
         *at = Stuck::Membership;
-        inner.members.pulse().await.then_some(())?;
+        inner.members.check_liveness().await.then_some(())?;
         *at = Stuck::PeerPort;
-        inner.transport.pulse().await;
+        inner.transport.check_liveness().await;
         Some(())
     }
 }

@@ -53,7 +53,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::watch;
 
 use crate::admin::status::{Addresses, Member, Status};
-use crate::admin::{Seen, Source};
+use crate::admin::{AdminSource, OverviewSnapshot};
 use crate::cluster;
 use crate::config::Config;
 use crate::membership::service::Members;
@@ -140,9 +140,9 @@ pub(crate) struct NodeState {
     addresses: Addresses,
     members: Members,
     transport: Arc<Transport>,
-    shared: Arc<cluster::Shared>,
+    shared: Arc<cluster::ClusterState>,
     /// The control thread's handle to the cluster layer.
-    control: cluster::Cache,
+    control: cluster::ClusterHandle,
     control_thread: Executor,
     descriptors: Descriptors,
     shards: Arc<[ShardHandle]>,
@@ -151,7 +151,7 @@ pub(crate) struct NodeState {
     /// The tasks that accept clients. They stop before the other tasks.
     listeners: TaskGroup,
     /// The latest overview of the cluster.
-    overview: watch::Sender<Arc<Seen>>,
+    overview: watch::Sender<Arc<OverviewSnapshot>>,
     /// Opens when the node starts to stop. From then on it is not ready.
     stopping: Latch,
     /// Whether a leave is in progress that can still be cancelled.
@@ -266,7 +266,7 @@ impl Node {
 
     /// Returns the state of the cluster layer, for tests.
     #[doc(hidden)]
-    pub fn cluster(&self) -> &Arc<cluster::Shared> {
+    pub fn cluster(&self) -> &Arc<cluster::ClusterState> {
         &self.inner.shared
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::admin::Seen;
+use crate::admin::OverviewSnapshot;
 use crate::overview::{Observer, Scene, SnapshotState};
 use crate::runtime::tasks::Executor;
 use crate::server::stats::{BUCKETS, p99_micros};
@@ -95,7 +95,7 @@ impl NodeState {
                 }
                 inner.shared.tell(figures);
                 let overview = observer.observe(inner.scene());
-                inner.overview.send_replace(Arc::new(Seen::new(overview)));
+                inner.overview.send_replace(Arc::new(OverviewSnapshot::new(overview)));
                 tokio::select! {
                     biased;
                     () = stop.stopped() => return,
@@ -160,7 +160,7 @@ impl NodeState {
     }
 
     /// Subscribes to the overview.
-    pub(super) fn overviews(&self) -> watch::Receiver<Arc<Seen>> {
+    pub(super) fn overviews(&self) -> watch::Receiver<Arc<OverviewSnapshot>> {
         self.overview.subscribe()
     }
 }

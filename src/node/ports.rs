@@ -11,17 +11,17 @@ use crate::config::{Config, seed_address};
 use crate::limits::UDP_BUFFER;
 use crate::membership::socket::GossipSocket;
 use crate::runtime::net::{Net, TcpListener};
-use crate::server::{Entrance, Port};
+use crate::server::{ListenerKind, Port};
 
 use super::Error;
 
 /// Ports that are bound but not served yet. The transport binds the peer port itself.
 pub(super) struct Ports {
     /// The listeners for clients.
-    pub(super) entrances: Vec<(TcpListener, Entrance)>,
+    pub(super) entrances: Vec<(TcpListener, ListenerKind)>,
     pub(super) gossip: GossipSocket,
     /// `None` in a simulation, where there is no HTTP.
-    pub(super) admin: Option<admin::Bound>,
+    pub(super) admin: Option<admin::AdminListeners>,
     net: Net,
 }
 
@@ -36,13 +36,17 @@ impl Ports {
             client.push(tcp(keys::CLIENT_LISTEN, *address)?);
         }
         let cluster = cluster_listen(config, &client)?;
-        let plain = Entrance::plain(Port::Client);
+        let plain = ListenerKind::plain(Port::Client);
         let mut entrances: Vec<_> = client.into_iter().map(|listener| (listener, plain)).collect();
         let settings = &config.client;
         for (addresses, what, entrance) in [
-            (&cluster, keys::CLUSTER_LISTEN, Entrance::plain(Port::Cluster)),
-            (&settings.tls_listen, keys::TLS_LISTEN, Entrance::tls(Port::Client)),
-            (&settings.cluster_tls_listen, keys::CLUSTER_TLS_LISTEN, Entrance::tls(Port::Cluster)),
+            (&cluster, keys::CLUSTER_LISTEN, ListenerKind::plain(Port::Cluster)),
+            (&settings.tls_listen, keys::TLS_LISTEN, ListenerKind::tls(Port::Client)),
+            (
+                &settings.cluster_tls_listen,
+                keys::CLUSTER_TLS_LISTEN,
+                ListenerKind::tls(Port::Cluster),
+            ),
         ] {
             for address in addresses {
                 entrances.push((tcp(what, *address)?, entrance));
@@ -55,8 +59,11 @@ impl Ports {
             address,
             source,
         })?;
-        let admin =
-            if net.is_simulated() { None } else { Some(admin::Bound::bind(&config.admin).await?) };
+        let admin = if net.is_simulated() {
+            None
+        } else {
+            Some(admin::AdminListeners::bind(&config.admin).await?)
+        };
         Ok(Self { entrances, gossip: GossipSocket::new(gossip), admin, net })
     }
 
@@ -66,18 +73,18 @@ impl Ports {
         config: &Config,
         peer: SocketAddr,
     ) -> Result<Addresses, Error> {
-        let first = |entrance: Entrance, what: &'static str| {
+        let first = |entrance: ListenerKind, what: &'static str| {
             let found = self.entrances.iter().find(|(_, which)| *which == entrance);
             let found = found.map(|(listener, _)| listener.local_addr());
             found.map(|address| bound(address, what, config.gossip.listen)).transpose()
         };
         let missing = |what: &str| Error::Settings(format!("{what} names no address"));
-        let client = first(Entrance::plain(Port::Client), keys::CLIENT_LISTEN)?
+        let client = first(ListenerKind::plain(Port::Client), keys::CLIENT_LISTEN)?
             .ok_or_else(|| missing(keys::CLIENT_LISTEN))?;
-        let cluster = first(Entrance::plain(Port::Cluster), keys::CLUSTER_LISTEN)?
+        let cluster = first(ListenerKind::plain(Port::Cluster), keys::CLUSTER_LISTEN)?
             .ok_or_else(|| missing(keys::CLUSTER_LISTEN))?;
-        let client_tls = first(Entrance::tls(Port::Client), keys::TLS_LISTEN)?;
-        let cluster_tls = first(Entrance::tls(Port::Cluster), keys::CLUSTER_TLS_LISTEN)?;
+        let client_tls = first(ListenerKind::tls(Port::Client), keys::TLS_LISTEN)?;
+        let cluster_tls = first(ListenerKind::tls(Port::Cluster), keys::CLUSTER_TLS_LISTEN)?;
         let gossip = bound(self.gossip.local_addr(), keys::GOSSIP_LISTEN, config.gossip.listen)?;
         let admin = self.admin.as_ref().and_then(|admin| admin.addresses().first().copied());
         let wanted = [

@@ -22,7 +22,7 @@ use crate::runtime::clock::SystemClock;
 use crate::runtime::net::{Net, TcpListener};
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{BoxFuture, Executor, Latch, TaskGroup};
-use crate::server::{Entrance, Server};
+use crate::server::{ListenerKind, Server};
 use crate::types::{MemberState, NodeId, Phase};
 
 use super::backend::FrontEnd;
@@ -87,10 +87,11 @@ async fn start(
     directory.set(members.clone());
 
     let parts = bootstrap.cluster_parts(&metrics, members.table(), scripts);
-    let shared = cluster::Shared::new(bootstrap.cluster_options(), parts);
+    let shared = cluster::ClusterState::new(bootstrap.cluster_options(), parts);
     let joined: Arc<dyn MemberPort> = Arc::new(members.clone());
     let control_peers = transport.peers(0)?;
-    let control_cache = cluster::Cache::new(Arc::clone(&shared), Arc::clone(&control_peers));
+    let control_cache =
+        cluster::ClusterHandle::new(Arc::clone(&shared), Arc::clone(&control_peers));
     let handles = serve_peers(&shards, &transport, &shared, &joined, &tasks).await?;
     let gossip = members_parts(&bootstrap.seams, ports.gossip, control_peers, &metrics, &tasks);
     let Bootstrap { config, seams: Seams { clock, rng, .. }, file, admission, .. } = bootstrap;
@@ -166,7 +167,7 @@ fn run(inner: &Arc<NodeState>, port: &Arc<dyn MemberPort>, control: &Executor) {
     inner.control.spawn_workers(tasks, port);
     if let Some(shard) = inner.shards.first() {
         // Delivering events to many clients must not delay the control thread.
-        let heard = shard.cache.clone().hear_events(tasks.stop_signal());
+        let heard = shard.cache.clone().run_event_reader(tasks.stop_signal());
         tasks.spawn_on(&shard.executor, "hear events", heard);
     }
 }
@@ -183,7 +184,7 @@ async fn follow_members(inner: Arc<NodeState>) {
             if member.state == MemberState::Dead || is_too_old {
                 inner.transport.disconnect(member.identity.node);
             } else {
-                inner.transport.started_again(member.identity.node, member.identity.generation);
+                inner.transport.disconnect_older(member.identity.node, member.identity.generation);
             }
         }
         inner.shared.publish(table);
@@ -227,7 +228,7 @@ async fn bind_peers(port: &Executor, options: TransportOptions) -> Result<Arc<Tr
 async fn serve_peers(
     shards: &[Executor],
     transport: &Arc<Transport>,
-    shared: &Arc<cluster::Shared>,
+    shared: &Arc<cluster::ClusterState>,
     port: &Arc<dyn MemberPort>,
     tasks: &TaskGroup,
 ) -> Result<Vec<ShardHandle>, Error> {
@@ -244,7 +245,7 @@ async fn serve_peers(
                 .await
                 .ok_or(Error::Stopped)?,
         }?;
-        let cache = cluster::Cache::new(shared, peers);
+        let cache = cluster::ClusterHandle::new(shared, peers);
         let service = Arc::new(PeerService::new(cache.clone(), Arc::clone(port)));
         tasks.spawn_on(executor, "peers of a shard", acceptor.run(service));
         handles.push(ShardHandle { executor: executor.clone(), cache });
@@ -254,7 +255,7 @@ async fn serve_peers(
 
 /// Accepts clients once the cluster can serve them, and assigns them to the shards round-robin.
 /// Clients that connect earlier are rejected.
-fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(TcpListener, Entrance)>) {
+fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(TcpListener, ListenerKind)>) {
     let front_ends: Vec<(Executor, Arc<FrontEnd>)> = inner
         .shards
         .iter()
@@ -272,11 +273,11 @@ fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(TcpListener, Entrance)
                 () = stop.stopped() => return,
                 () = node.shared.has_stood_still() => {}
             }
-            node.server.close_old();
+            node.server.close_after_stall();
         }
     });
     let stop = inner.tasks.stop_signal();
-    inner.tasks.spawn("watch strangers", Arc::clone(&inner.server).watch_strangers(stop));
+    inner.tasks.spawn("watch strangers", Arc::clone(&inner.server).watch_logins(stop));
     for (listener, entrance) in entrances {
         let (inner, tasks) = (Arc::clone(inner), inner.tasks.clone());
         let mut turns = front_ends.clone().into_iter().cycle();
@@ -291,7 +292,7 @@ fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(TcpListener, Entrance)
                     () = inner.wait_for_active_member() => {}
                 }
             };
-            server.turn_away(&listener, entrance, served).await;
+            server.refuse_until(&listener, entrance, served).await;
             let shared = Arc::clone(&inner.shared);
             let wake = move |now| shared.wake(now);
             let give = move |accepted| {

@@ -197,7 +197,7 @@ impl NodeState {
             member.state == MemberState::Alive && member.identity.phase == Phase::Active
         });
         let addresses: Vec<_> = others.filter_map(|it| Some(it.meta.as_ref()?.client)).collect();
-        self.server.clients().send_away(&addresses);
+        self.server.clients().notify_moving(&addresses);
     }
 
     /// Waits for moving clients to disconnect, then closes the others once they have their replies.

@@ -18,7 +18,7 @@ use crate::limits::{BULK_MESSAGE_MAX, BULK_QUEUE_MAX, CALL_PAYLOAD_MAX, LANE_IN_
 use crate::runtime::tasks::{self, BoxFuture};
 use crate::types::{Generation, NodeId};
 
-use super::{Answer, BulkMessage, BulkStream, Call, CallError, Caller, Peers, Serve, Served};
+use super::{Answer, BulkMessage, BulkStream, Call, CallError, Caller, Peers, Serve, ServerAnswer};
 
 /// The first port of the fake addresses, which nodes get in the order of joining.
 const FIRST_PORT: u16 = 7401;
@@ -26,12 +26,11 @@ const FIRST_PORT: u16 = 7401;
 /// An in-memory network. Clones share the same network.
 #[derive(Clone, Default)]
 pub struct MemoryNetwork {
-    shared: Arc<Shared>,
+    shared: Arc<NetworkInner>,
 }
 
 #[derive(Default)]
-// RENAME Shared NetworkInner
-struct Shared {
+struct NetworkInner {
     state: Mutex<State>,
     /// Notified whenever a link or a member changes.
     changed: watch::Sender<u64>,
@@ -43,12 +42,11 @@ struct State {
     /// The address and last generation of every node that ever joined.
     known: BTreeMap<NodeId, (SocketAddr, Generation)>,
     cut: BTreeSet<(NodeId, NodeId)>,
-    lanes: BTreeMap<(Start, Start), Lane>,
+    lanes: BTreeMap<(NodeGeneration, NodeGeneration), Lane>,
 }
 
 /// One generation of a node, as a map key.
-// RENAME Start NodeGeneration
-type Start = (NodeId, Generation);
+type NodeGeneration = (NodeId, Generation);
 
 struct Member {
     generation: Generation,
@@ -85,7 +83,7 @@ impl MemoryNetwork {
         let generation = *last;
         state.members.insert(node, Member { generation, serve });
         drop(state);
-        self.shared.tell();
+        self.shared.notify_changed();
         Arc::new(MemoryPeers { shared: Arc::clone(&self.shared), own: Caller { node, generation } })
     }
 
@@ -97,7 +95,7 @@ impl MemoryNetwork {
     /// Removes a node. Calls in flight to it are lost, and it becomes unreachable.
     pub fn remove(&self, node: NodeId) {
         self.shared.lock().members.remove(&node);
-        self.shared.tell();
+        self.shared.notify_changed();
     }
 
     /// Assigns the address of a removed node to one that has not joined yet.
@@ -111,13 +109,13 @@ impl MemoryNetwork {
     /// Blocks all traffic between two nodes, in both directions.
     pub fn cut(&self, a: NodeId, b: NodeId) {
         self.shared.lock().cut.insert(pair(a, b));
-        self.shared.tell();
+        self.shared.notify_changed();
     }
 
     /// Restores a link that was cut.
     pub fn heal(&self, a: NodeId, b: NodeId) {
         self.shared.lock().cut.remove(&pair(a, b));
-        self.shared.tell();
+        self.shared.notify_changed();
     }
 }
 
@@ -133,13 +131,12 @@ enum Link {
     Gone,
 }
 
-impl Shared {
+impl NetworkInner {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    // RENAME tell notify_changed
-    fn tell(&self) {
+    fn notify_changed(&self) {
         self.changed.send_modify(|count| *count += 1);
     }
 
@@ -196,7 +193,7 @@ impl Shared {
 }
 
 async fn deliver(
-    shared: Weak<Shared>,
+    shared: Weak<NetworkInner>,
     from: Caller,
     to: Caller,
     serve: Arc<dyn Serve>,
@@ -208,7 +205,7 @@ async fn deliver(
             Link::Open => Some(serve.serve(from, &payload, budget)),
             Link::Cut | Link::Gone => None,
         };
-        if let (Some(Served::Now(bytes)), Link::Open) = (&served, shared.link(from, to)) {
+        if let (Some(ServerAnswer::Now(bytes)), Link::Open) = (&served, shared.link(from, to)) {
             let _caller_may_have_gone = answer.send(Ok(bytes.clone()));
             continue;
         }
@@ -216,8 +213,8 @@ async fn deliver(
             let _in_flight = in_flight;
             let reply = async {
                 match served {
-                    Some(Served::Now(bytes)) => bytes,
-                    Some(Served::Later(later)) => later.await,
+                    Some(ServerAnswer::Now(bytes)) => bytes,
+                    Some(ServerAnswer::Later(later)) => later.await,
                     None => std::future::pending().await,
                 }
             };
@@ -238,7 +235,7 @@ async fn deliver(
 
 /// One node's view of a [`MemoryNetwork`].
 struct MemoryPeers {
-    shared: Arc<Shared>,
+    shared: Arc<NetworkInner>,
     own: Caller,
 }
 
@@ -306,7 +303,7 @@ impl Peers for MemoryPeers {
 
 /// Creates one direction of a bulk stream between two nodes.
 fn half(
-    shared: &Arc<Shared>,
+    shared: &Arc<NetworkInner>,
     from: Caller,
     to: Caller,
 ) -> (mpsc::Sender<BulkMessage>, mpsc::Receiver<Answer>) {
@@ -342,8 +339,8 @@ mod tests {
     struct Echo;
 
     impl Serve for Echo {
-        fn serve(&self, _: Caller, request: &[u8], _: Duration) -> Served {
-            Served::Now(Bytes::copy_from_slice(request))
+        fn serve(&self, _: Caller, request: &[u8], _: Duration) -> ServerAnswer {
+            ServerAnswer::Now(Bytes::copy_from_slice(request))
         }
 
         /// Holds the stream until it is aborted.
@@ -367,7 +364,7 @@ mod tests {
         assert_eq!(a.call(B, WORD, BUDGET).await, Err(CallError::TimedOut));
         assert_eq!(b.call(A, WORD, BUDGET).await, Err(CallError::TimedOut));
         assert_eq!(bulk.incoming.recv().await, Some(Err(CallError::Lost)));
-        assert!(a.open_bulk(B, BUDGET).await.unwrap_err().is_certain());
+        assert!(a.open_bulk(B, BUDGET).await.unwrap_err().is_not_executed());
         network.heal(A, B);
         assert_eq!(a.call(B, WORD, BUDGET).await, Ok(WORD));
         assert_eq!(b.call(A, WORD, BUDGET).await, Ok(WORD));
@@ -381,7 +378,7 @@ mod tests {
         network.join(B, Arc::new(Echo));
         let address = network.address(B).unwrap();
         network.remove(B);
-        assert!(a.call_address(address, WORD, BUDGET).await.unwrap_err().is_certain());
+        assert!(a.call_address(address, WORD, BUDGET).await.unwrap_err().is_not_executed());
         let old = network.join(B, Arc::new(Echo));
         let (who, _) = a.call_address(address, WORD, BUDGET).await.unwrap();
         assert_eq!(who, Caller { node: B, generation: Generation(2) });

@@ -66,8 +66,7 @@ impl CallError {
     }
 
     /// Returns whether the peer certainly did not execute the call.
-    // RENAME is_certain is_not_executed
-    pub const fn is_certain(&self) -> bool {
+    pub const fn is_not_executed(&self) -> bool {
         match self {
             Self::Busy
             | Self::Unreachable(_)
@@ -175,8 +174,7 @@ pub trait Peers: Send + Sync + 'static {
 }
 
 /// The answer to a request, immediate or deferred.
-// RENAME Served ServerAnswer
-pub enum Served {
+pub enum ServerAnswer {
     /// An answer that is ready.
     Now(Bytes),
     /// A deferred answer. Later requests on the lane do not wait for it. The future is polled at
@@ -184,7 +182,7 @@ pub enum Served {
     Later(BoxFuture<'static, Bytes>),
 }
 
-impl Served {
+impl ServerAnswer {
     /// Waits for the answer.
     pub async fn ready(self) -> Bytes {
         match self {
@@ -199,7 +197,7 @@ impl Served {
 pub trait Serve: Send + Sync + 'static {
     /// Answers one request. `request` borrows from the lane's buffer; `budget` is the time left
     /// until the caller's timeout.
-    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> Served;
+    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer;
 
     /// Prepares for a batch of requests that arrived together. Called before they are served.
     fn wake(&self, _now: Instant) {}

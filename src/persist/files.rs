@@ -8,7 +8,7 @@ use std::sync::Arc;
 use metrics::Gauge;
 use tokio::sync::Semaphore;
 
-use crate::metrics::UnderWay;
+use crate::metrics::GaugeGuard;
 use crate::runtime::tasks::Executor;
 
 use super::storage::{Storage, StorageError};
@@ -41,7 +41,7 @@ impl Files {
         T: Send + 'static,
         E: From<StorageError> + Send + 'static,
     {
-        let _waits = UnderWay::on(&self.waiting);
+        let _waits = GaugeGuard::new(&self.waiting);
         let turn = Arc::clone(&self.turn).acquire_owned().await;
         let storage = Arc::clone(&self.storage);
         let done = self.thread.run("files", async move {

@@ -13,8 +13,7 @@ use crate::types::ByteSize;
 use crate::types::node::NAME_MAX;
 
 /// The number of bytes that are read to decide whether a credential is blank.
-// RENAME BLANK_LOOK BLANK_CHECK_BYTES
-const BLANK_LOOK: u64 = 4096;
+const BLANK_CHECK_BYTES: u64 = 4096;
 /// The data folder of a node that runs as a system service.
 const SYSTEM_DATA_DIR: &str = "/var/lib/chickadee";
 
@@ -67,7 +66,7 @@ fn credentials(folder: &Path) -> BTreeMap<&'static str, PathBuf> {
 /// Returns whether the first [`BLANK_CHECK_BYTES`] of a file are all white space.
 fn is_blank(path: &Path) -> io::Result<bool> {
     let mut bytes = Vec::new();
-    fs::File::open(path)?.take(BLANK_LOOK).read_to_end(&mut bytes)?;
+    fs::File::open(path)?.take(BLANK_CHECK_BYTES).read_to_end(&mut bytes)?;
     Ok(bytes.trim_ascii().is_empty())
 }
 

@@ -137,10 +137,10 @@ impl NodeFile {
         let Some(bytes) = storage.read(NAME)? else { return Ok(None) };
         match decode(&bytes) {
             Ok(file) => Ok(Some(file)),
-            Err(Fault::Later(version)) => {
+            Err(DecodeFault::Later(version)) => {
                 Err(NodeFileError::Later { path: path(), version: char::from(version) })
             }
-            Err(Fault::Damaged(why)) => Err(NodeFileError::Damaged { path: path(), why }),
+            Err(DecodeFault::Damaged(why)) => Err(NodeFileError::Damaged { path: path(), why }),
         }
     }
 
@@ -162,29 +162,28 @@ impl NodeFile {
     }
 }
 
-// RENAME Fault DecodeFault
-enum Fault {
+enum DecodeFault {
     Damaged(&'static str),
     Later(u8),
 }
 
-fn decode(bytes: &[u8]) -> Result<NodeFile, Fault> {
+fn decode(bytes: &[u8]) -> Result<NodeFile, DecodeFault> {
     let (body, checksum) =
-        bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(Fault::Damaged("too short"))?;
+        bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(DecodeFault::Damaged("too short"))?;
     if xxh3_64(body) != u64::from_le_bytes(*checksum) {
-        return Err(Fault::Damaged("wrong checksum"));
+        return Err(DecodeFault::Damaged("wrong checksum"));
     }
-    let rest = body.strip_prefix(MARKER).ok_or(Fault::Damaged("not a node file"))?;
-    let (version, fields) = rest.split_first().ok_or(Fault::Damaged("too short"))?;
+    let rest = body.strip_prefix(MARKER).ok_or(DecodeFault::Damaged("not a node file"))?;
+    let (version, fields) = rest.split_first().ok_or(DecodeFault::Damaged("too short"))?;
     let read = match *version {
         VERSION_1 => postcard::from_bytes(fields).map(|file: NodeFile| {
             let level = if file.facts.is_some() { FIRST_LEVEL } else { 0 };
             (file, level)
         }),
         VERSION_2 => postcard::from_bytes(fields),
-        later => return Err(Fault::Later(later)),
+        later => return Err(DecodeFault::Later(later)),
     };
-    let (file, level) = read.map_err(|_| Fault::Damaged("unreadable fields"))?;
+    let (file, level) = read.map_err(|_| DecodeFault::Damaged("unreadable fields"))?;
     Ok(NodeFile { level, ..file })
 }
 

@@ -64,7 +64,7 @@ pub trait Storage: Send + Sync + 'static {
     /// The default copies the file and then removes it.
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
         let path = self.describe(from);
-        let unreadable = fault("cannot read", Path::new(&path));
+        let unreadable = io_error("cannot read", Path::new(&path));
         let source = self.open(from)?.ok_or_else(|| unreadable(io::ErrorKind::NotFound.into()))?;
         let mut source = BufReader::new(source);
         let mut target = self.create(to)?;
@@ -120,14 +120,14 @@ const UNFINISHED: &str = "new";
 impl DirectoryStorage {
     /// Takes ownership of `folder`. If it does not exist, it is created for this user only.
     pub fn open(folder: &Path) -> Result<Self, StorageError> {
-        let fault = |what| fault(what, folder);
+        let fault = |what| io_error(what, folder);
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(folder)
             .map_err(fault("cannot make the folder"))?;
         let path = folder.join(LOCK_FILE);
-        let lock = private().create(true).truncate(false).open(&path);
+        let lock = private_file_options().create(true).truncate(false).open(&path);
         let lock = lock.map_err(fault("cannot write to the folder"))?;
         match lock.try_lock() {
             Ok(()) => {
@@ -153,7 +153,7 @@ impl DirectoryStorage {
 
     fn replace(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
         let temporary = path.with_extension(UNFINISHED);
-        let mut file = private().create(true).truncate(true).open(&temporary)?;
+        let mut file = private_file_options().create(true).truncate(true).open(&temporary)?;
         file.write_all(contents)?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
@@ -173,15 +173,13 @@ pub(crate) fn available_in(folder: &Path) -> io::Result<Option<u64>> {
     Ok((system.f_blocks > 0).then(|| system.f_bavail.saturating_mul(system.f_frsize)))
 }
 
-// RENAME private private_file_options
-fn private() -> OpenOptions {
+fn private_file_options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).mode(0o600);
     options
 }
 
-// RENAME fault io_error
-fn fault(what: &'static str, path: &Path) -> impl Fn(io::Error) -> StorageError {
+fn io_error(what: &'static str, path: &Path) -> impl Fn(io::Error) -> StorageError {
     let path = path.display().to_string();
     move |source| StorageError::Io { what, path: path.clone(), source }
 }
@@ -192,21 +190,21 @@ impl Storage for DirectoryStorage {
         match fs::read(&path) {
             Ok(contents) => Ok(Some(contents)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(fault("cannot read", &path)(error)),
+            Err(error) => Err(io_error("cannot read", &path)(error)),
         }
     }
 
     fn write(&self, name: &str, contents: &[u8]) -> Result<(), StorageError> {
         let path = self.folder.join(name);
-        self.replace(&path, contents).map_err(fault("cannot write", &path))
+        self.replace(&path, contents).map_err(io_error("cannot write", &path))
     }
 
     fn create(&self, name: &str) -> Result<Box<dyn NewFile>, StorageError> {
         let path = self.folder.join(name);
         let temporary = path.with_extension(UNFINISHED);
-        let file = private().create(true).truncate(true).open(&temporary);
-        let file = BufWriter::new(file.map_err(fault("cannot write", &temporary))?);
-        Ok(Box::new(NewInFolder { file, temporary, path, committed: false }))
+        let file = private_file_options().create(true).truncate(true).open(&temporary);
+        let file = BufWriter::new(file.map_err(io_error("cannot write", &temporary))?);
+        Ok(Box::new(NewDiskFile { file, temporary, path, committed: false }))
     }
 
     fn open(&self, name: &str) -> Result<Option<Box<dyn Read + Send>>, StorageError> {
@@ -214,7 +212,7 @@ impl Storage for DirectoryStorage {
         match File::open(&path) {
             Ok(file) => Ok(Some(Box::new(BufReader::new(file)))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(fault("cannot read", &path)(error)),
+            Err(error) => Err(io_error("cannot read", &path)(error)),
         }
     }
 
@@ -222,7 +220,7 @@ impl Storage for DirectoryStorage {
         let path = self.folder.join(name);
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(fault("cannot remove", &path)(error))
+                Err(io_error("cannot remove", &path)(error))
             }
             _ => Ok(()),
         }
@@ -230,16 +228,16 @@ impl Storage for DirectoryStorage {
 
     fn contains(&self, name: &str) -> Result<bool, StorageError> {
         let path = self.folder.join(name);
-        path.try_exists().map_err(fault("cannot look for", &path))
+        path.try_exists().map_err(io_error("cannot look for", &path))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
         let path = self.folder.join(from);
-        fs::rename(&path, self.folder.join(to)).map_err(fault("cannot rename", &path))
+        fs::rename(&path, self.folder.join(to)).map_err(io_error("cannot rename", &path))
     }
 
     fn available(&self) -> Result<Option<u64>, StorageError> {
-        available_in(&self.folder).map_err(fault("cannot measure", &self.folder))
+        available_in(&self.folder).map_err(io_error("cannot measure", &self.folder))
     }
 
     fn describe(&self, name: &str) -> String {
@@ -247,27 +245,26 @@ impl Storage for DirectoryStorage {
     }
 }
 
-// RENAME NewInFolder NewDiskFile
-struct NewInFolder {
+struct NewDiskFile {
     file: BufWriter<File>,
     temporary: PathBuf,
     path: PathBuf,
     committed: bool,
 }
 
-impl NewFile for NewInFolder {
+impl NewFile for NewDiskFile {
     fn append(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
-        self.file.write_all(bytes).map_err(fault("cannot write", &self.temporary))
+        self.file.write_all(bytes).map_err(io_error("cannot write", &self.temporary))
     }
 
     fn commit(mut self: Box<Self>) -> Result<(), StorageError> {
         let written = self.file.flush().and_then(|()| fs::rename(&self.temporary, &self.path));
         self.committed = written.is_ok();
-        written.map_err(fault("cannot write", &self.path))
+        written.map_err(io_error("cannot write", &self.path))
     }
 }
 
-impl Drop for NewInFolder {
+impl Drop for NewDiskFile {
     fn drop(&mut self) {
         if !self.committed {
             // The file could fill the disk. If the removal fails, the next write replaces it.
@@ -305,7 +302,7 @@ impl Storage for MemoryStorage {
     fn create(&self, name: &str) -> Result<Box<dyn NewFile>, StorageError> {
         let storage = self.clone();
         let name = name.to_owned();
-        Ok(Box::new(NewInMemory { storage, name, contents: Vec::new() }))
+        Ok(Box::new(NewMemoryFile { storage, name, contents: Vec::new() }))
     }
 
     fn open(&self, name: &str) -> Result<Option<Box<dyn Read + Send>>, StorageError> {
@@ -327,14 +324,13 @@ impl Storage for MemoryStorage {
     }
 }
 
-// RENAME NewInMemory NewMemoryFile
-struct NewInMemory {
+struct NewMemoryFile {
     storage: MemoryStorage,
     name: String,
     contents: Vec<u8>,
 }
 
-impl NewFile for NewInMemory {
+impl NewFile for NewMemoryFile {
     fn append(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         self.contents.extend_from_slice(bytes);
         Ok(())

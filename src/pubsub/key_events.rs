@@ -3,13 +3,12 @@
 use bytes::Bytes;
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use crate::limits::FEED_MAX;
+use crate::limits::KEY_EVENT_QUEUE_MAX;
 use crate::types::{Db, Event};
 
 /// Broadcasts key events to all subscribers in this process.
 #[derive(Debug)]
-// RENAME Feed KeyEventSender
-pub(super) struct Feed(broadcast::Sender<KeyEvent>);
+pub(super) struct KeyEventSender(broadcast::Sender<KeyEvent>);
 
 /// An item of [`KeyEvents`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,34 +44,30 @@ impl KeyEvents {
     }
 }
 
-impl Default for Feed {
+impl Default for KeyEventSender {
     fn default() -> Self {
-        Self(broadcast::Sender::new(FEED_MAX))
+        Self(broadcast::Sender::new(KEY_EVENT_QUEUE_MAX))
     }
 }
 
-impl Feed {
-    // RENAME read subscribe
-    pub(super) fn read(&self) -> KeyEvents {
+impl KeyEventSender {
+    pub(super) fn subscribe(&self) -> KeyEvents {
         KeyEvents(self.0.subscribe())
     }
 
     /// Returns whether there is any subscriber.
-    // RENAME is_read has_subscribers
-    pub(super) fn is_read(&self) -> bool {
+    pub(super) fn has_subscribers(&self) -> bool {
         self.0.receiver_count() > 0
     }
 
-    // RENAME tell send
-    pub(super) fn tell(&self, event: Event, db: Db, name: &[u8]) {
-        if self.is_read() {
+    pub(super) fn send(&self, event: Event, db: Db, name: &[u8]) {
+        if self.has_subscribers() {
             let key = Bytes::copy_from_slice(name);
             let _the_last_may_have_gone = self.0.send(KeyEvent::Happened { event, db, key });
         }
     }
 
-    // RENAME miss send_missed
-    pub(super) fn miss(&self) {
+    pub(super) fn send_missed(&self) {
         let _nobody_may_read = self.0.send(KeyEvent::Missed);
     }
 }
@@ -82,16 +77,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    // RENAME who_is_too_slow_hears_that_events_were_missed a_slow_subscriber_learns_that_events_were_missed
-    async fn who_is_too_slow_hears_that_events_were_missed() {
-        let feed = Feed::default();
-        assert!(!feed.is_read());
-        let mut events = feed.read();
-        feed.tell(Event::Set, Db::default(), b"first");
+    async fn a_slow_subscriber_learns_that_events_were_missed() {
+        let feed = KeyEventSender::default();
+        assert!(!feed.has_subscribers());
+        let mut events = feed.subscribe();
+        feed.send(Event::Set, Db::default(), b"first");
         let key = Bytes::from("first");
         let first = KeyEvent::Happened { event: Event::Set, db: Db::default(), key };
         assert_eq!(events.next().await, Some(first));
-        (0..=FEED_MAX).for_each(|_| feed.tell(Event::Del, Db::default(), b"k"));
+        (0..=KEY_EVENT_QUEUE_MAX).for_each(|_| feed.send(Event::Del, Db::default(), b"k"));
         assert_eq!(events.next().await, Some(KeyEvent::Missed));
         assert!(matches!(events.next().await, Some(KeyEvent::Happened { event: Event::Del, .. })));
         drop(feed);

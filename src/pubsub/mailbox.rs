@@ -11,8 +11,7 @@ use crate::resp::Proto;
 use crate::runtime::tasks::lock;
 
 /// The memory overhead of a queued message, in bytes.
-// RENAME BESIDE MESSAGE_OVERHEAD
-const BESIDE: usize = 32;
+const MESSAGE_OVERHEAD: usize = 32;
 
 /// A bounded queue of the messages that a client's connection has not taken yet.
 #[derive(Debug)]
@@ -20,18 +19,15 @@ pub struct Mailbox {
     client: u64,
     limit: usize,
     resp3: AtomicBool,
-    // RENAME waiting queue
-    waiting: Mutex<Waiting>,
+    queue: Mutex<MessageQueue>,
     filled: Notify,
 }
 
 #[derive(Debug, Default)]
-// RENAME Waiting MessageQueue
-struct Waiting {
+struct MessageQueue {
     messages: VecDeque<Bytes>,
     bytes: usize,
-    // RENAME is_over has_overflowed
-    is_over: bool,
+    has_overflowed: bool,
 }
 
 /// The result of [`Mailbox::take`].
@@ -48,7 +44,7 @@ impl Mailbox {
     pub fn new(client: u64, limit: usize) -> Self {
         let resp3 = AtomicBool::new(false);
         let filled = Notify::new();
-        Self { client, limit, resp3, waiting: Mutex::default(), filled }
+        Self { client, limit, resp3, queue: Mutex::default(), filled }
     }
 
     /// Returns the client's id.
@@ -69,18 +65,19 @@ impl Mailbox {
     /// Adds a message. Returns `false` if the mailbox has overflowed, in which case it discards all
     /// messages and accepts no more.
     pub(super) fn put(&self, message: Bytes) -> bool {
-        let mut waiting = lock(&self.waiting);
-        if waiting.is_over {
+        let mut waiting = lock(&self.queue);
+        if waiting.has_overflowed {
             return false;
         }
         let is_first = waiting.messages.is_empty();
-        waiting.bytes = waiting.bytes.saturating_add(message.len()).saturating_add(BESIDE);
+        waiting.bytes =
+            waiting.bytes.saturating_add(message.len()).saturating_add(MESSAGE_OVERHEAD);
         if waiting.bytes > self.limit && !is_first {
-            *waiting = Waiting { is_over: true, ..Waiting::default() };
+            *waiting = MessageQueue { has_overflowed: true, ..MessageQueue::default() };
         } else {
             waiting.messages.push_back(message);
         }
-        let is_kept = !waiting.is_over;
+        let is_kept = !waiting.has_overflowed;
         drop(waiting);
         self.filled.notify_one();
         is_kept
@@ -94,8 +91,8 @@ impl Mailbox {
 
     /// Takes messages until their size reaches `bytes`, or none is left.
     pub fn take(&self, bytes: usize) -> Mail {
-        let mut waiting = lock(&self.waiting);
-        if waiting.is_over {
+        let mut waiting = lock(&self.queue);
+        if waiting.has_overflowed {
             return Mail::Lost;
         }
         let mut taken = 0;
@@ -103,7 +100,7 @@ impl Mailbox {
         while taken < bytes
             && let Some(message) = waiting.messages.pop_front()
         {
-            taken += message.len() + BESIDE;
+            taken += message.len() + MESSAGE_OVERHEAD;
             messages.push(message);
         }
         waiting.bytes -= taken;
@@ -113,18 +110,17 @@ impl Mailbox {
     /// Discards the messages and returns to RESP2, for `RESET`.
     pub fn reset(&self) {
         self.set_proto(Proto::Resp2);
-        *lock(&self.waiting) = Waiting::default();
+        *lock(&self.queue) = MessageQueue::default();
     }
 
     /// Returns whether messages were lost. If so, the mailbox accepts no more.
-    // RENAME is_over has_overflowed
-    pub(super) fn is_over(&self) -> bool {
-        lock(&self.waiting).is_over
+    pub(super) fn has_overflowed(&self) -> bool {
+        lock(&self.queue).has_overflowed
     }
 
     /// Returns the size of the queued messages in bytes.
     pub fn bytes(&self) -> usize {
-        lock(&self.waiting).bytes
+        lock(&self.queue).bytes
     }
 
     /// Waits until the queue has grown by more than `more` bytes, or has overflowed. If `more` is
@@ -133,7 +129,7 @@ impl Mailbox {
         let before = if more == 0 { 0 } else { self.bytes() };
         loop {
             let notified = self.filled.notified();
-            if self.is_over() || self.bytes() > before.saturating_add(more) {
+            if self.has_overflowed() || self.bytes() > before.saturating_add(more) {
                 return;
             }
             notified.await;

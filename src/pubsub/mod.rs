@@ -20,13 +20,13 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use tokio::sync::Notify;
 
-use key_events::Feed;
+use key_events::KeyEventSender;
 pub use key_events::{KeyEvent, KeyEvents};
 pub use mailbox::{Mail, Mailbox};
-pub use replies::Answers;
+pub use replies::PubSubResult;
 pub(crate) use tracking::INVALIDATE;
-pub use tracking::ToldTo;
-use tracking::Tracked;
+pub use tracking::InvalidationTarget;
+use tracking::TrackingTable;
 
 use crate::command::glob;
 use crate::resp::{Encoder, Proto};
@@ -35,22 +35,20 @@ use crate::types::channel::{ByKind, ChannelKind};
 use crate::types::{Db, Event, Notices};
 
 /// The subscribers of one channel or pattern, by client id.
-// RENAME Listeners Subscribers
-type Listeners = BTreeMap<u64, Arc<Mailbox>>;
+type Subscribers = BTreeMap<u64, Arc<Mailbox>>;
 
 /// The subscriptions of this node's clients.
 #[derive(Debug, Default)]
 pub struct Channels {
-    names: Mutex<ByKind<BTreeMap<Bytes, Listeners>>>,
+    names: Mutex<ByKind<BTreeMap<Bytes, Subscribers>>>,
     /// The keys that clients cache.
-    tracked: Tracked,
+    tracked: TrackingTable,
     /// The bits of [`Notices`].
     notices: AtomicU16,
     /// The key events for a program that embeds the node.
-    feed: Feed,
+    feed: KeyEventSender,
     /// Notified when [`Self::want_events`] may have become true.
-    // RENAME asked interest_changed
-    asked: Notify,
+    interest_changed: Notify,
 }
 
 impl Channels {
@@ -79,28 +77,26 @@ impl Channels {
         let channels = lock(&self.names);
         let word: &[u8] = if kind == ChannelKind::Shard { b"smessage" } else { b"message" };
         let listeners = channels.of(kind).get(channel);
-        // RENAME heard delivered
-        let mut heard = listeners.map_or(0, |to| tell(to, &[word, channel, message]));
+        let mut delivered = listeners.map_or(0, |to| send_to_all(to, &[word, channel, message]));
         if kind == ChannelKind::Plain {
             let patterns = channels.of(ChannelKind::Pattern).iter();
             for (pattern, to) in patterns.filter(|(pattern, _)| glob::matches(pattern, channel)) {
-                heard += tell(to, &[b"pmessage", pattern, channel, message]);
+                delivered += send_to_all(to, &[b"pmessage", pattern, channel, message]);
             }
         }
-        heard
+        delivered
     }
 
     /// Returns the number of deliveries that a message on `channel` would cause.
     pub fn hearers(&self, kind: ChannelKind, channel: &[u8]) -> usize {
         let channels = lock(&self.names);
-        // RENAME heard direct
-        let heard = channels.of(kind).get(channel).map_or(0, BTreeMap::len);
+        let direct = channels.of(kind).get(channel).map_or(0, BTreeMap::len);
         if kind == ChannelKind::Shard {
-            return heard;
+            return direct;
         }
         let patterns = channels.of(ChannelKind::Pattern).iter();
         let matching = patterns.filter(|(pattern, _)| glob::matches(pattern, channel));
-        heard + matching.map(|(_, to)| to.len()).sum::<usize>()
+        direct + matching.map(|(_, to)| to.len()).sum::<usize>()
     }
 
     /// Returns the names of this kind that have subscribers and match `pattern`, if given.
@@ -126,9 +122,9 @@ impl Channels {
 impl Channels {
     /// Starts tracking for a client. With `prefixes`, it gets invalidations for all keys that begin
     /// with one of them; without, for the keys that it reads.
-    pub fn track(&self, client: u64, to: ToldTo, prefixes: Vec<Bytes>) {
+    pub fn track(&self, client: u64, to: InvalidationTarget, prefixes: Vec<Bytes>) {
         self.tracked.begin(client, to, prefixes);
-        self.asked.notify_one();
+        self.interest_changed.notify_one();
     }
 
     /// Stops tracking for a client.
@@ -138,13 +134,13 @@ impl Channels {
 
     /// Records that a client is about to read and cache a key.
     pub fn keeps(&self, client: u64, name: &[u8]) {
-        self.tracked.note(client, name, &|other, name| self.tell_other(other, name));
+        self.tracked.record_read(client, name, &|other, name| self.send_redirected(other, name));
     }
 
     /// Invalidates a key that a tracking client is about to change. As in Redis, the invalidation
     /// arrives with the reply; the key event would come later.
     pub fn writes(&self, name: &[u8]) {
-        self.tracked.change(name, &|other, name| self.tell_other(other, name));
+        self.tracked.invalidate(name, &|other, name| self.send_redirected(other, name));
     }
 
     /// Returns the number of tracking clients and the number of tracked keys.
@@ -158,12 +154,11 @@ impl Channels {
     }
 
     /// Sends a redirected invalidation to `client`, if it subscribes to the invalidation channel.
-    // RENAME tell_other send_redirected
-    fn tell_other(&self, client: u64, name: Option<&[u8]>) {
+    fn send_redirected(&self, client: u64, name: Option<&[u8]>) {
         let names = lock(&self.names);
         let listeners = names.of(ChannelKind::Plain).get(INVALIDATE);
         if let Some(mailbox) = listeners.and_then(|listeners| listeners.get(&client)) {
-            tracking::forget(mailbox, name);
+            tracking::send_invalidation(mailbox, name);
         }
     }
 
@@ -175,56 +170,55 @@ impl Channels {
     /// Sets the classes of events that are published as keyspace notifications.
     pub fn set_notices(&self, notices: Notices) {
         self.notices.store(notices.bits(), Ordering::Relaxed);
-        self.asked.notify_one();
+        self.interest_changed.notify_one();
     }
 
     /// Returns whether this node has any consumer of key events.
     pub fn want_events(&self) -> bool {
         // Notifications count even without subscribers, because no event after a `SUBSCRIBE` may be
         // missed.
-        self.tracked.is_used() || self.notices().are_on() || self.feed.is_read()
+        self.tracked.is_used() || self.notices().are_on() || self.feed.has_subscribers()
     }
 
     /// Subscribes to key events from now on.
     pub fn events(&self) -> KeyEvents {
-        let events = self.feed.read();
-        self.asked.notify_one();
+        let events = self.feed.subscribe();
+        self.interest_changed.notify_one();
         events
     }
 
     /// Waits until this node has a consumer of key events.
     pub async fn events_wanted(&self) {
         while !self.want_events() {
-            self.asked.notified().await;
+            self.interest_changed.notified().await;
         }
     }
 
     /// Delivers a key event to the consumers at this node.
     pub fn tell_event(&self, event: Event, db: u8, name: &[u8]) {
-        self.tracked.change(name, &|other, name| self.tell_other(other, name));
+        self.tracked.invalidate(name, &|other, name| self.send_redirected(other, name));
         for (channel, message) in self.notices().of(event, db, name) {
             self.deliver(ChannelKind::Plain, &channel, &message);
         }
         if let Some(db) = Db::new(db) {
-            self.feed.tell(event, db, name);
+            self.feed.send(event, db, name);
         }
     }
 
     /// Reports that events were missed, so any key may have changed.
     pub fn miss_events(&self) {
-        self.feed.miss();
-        self.tracked.forget(&|other, name| self.tell_other(other, name));
+        self.feed.send_missed();
+        self.tracked.invalidate_all(&|other, name| self.send_redirected(other, name));
     }
 }
 
 /// Puts a message into mailboxes, and returns the number that accepted it. The message is encoded
 /// once per protocol.
-// RENAME tell send_to_all
-fn tell(to: &Listeners, parts: &[&[u8]]) -> usize {
+fn send_to_all(to: &Subscribers, parts: &[&[u8]]) -> usize {
     let mut resp2 = None;
     let mut resp3 = None;
     let mut heard = 0;
-    for mailbox in to.values().filter(|mailbox| !mailbox.is_over()) {
+    for mailbox in to.values().filter(|mailbox| !mailbox.has_overflowed()) {
         let proto = mailbox.proto();
         let encoded = if proto == Proto::Resp2 { &mut resp2 } else { &mut resp3 };
         let message = encoded.get_or_insert_with(|| {
@@ -251,8 +245,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME who_listens_gets_messages_in_their_order subscribers_get_messages_in_order
-    fn who_listens_gets_messages_in_their_order() {
+    fn subscribers_get_messages_in_order() {
         let (channels, all) = (Channels::default(), usize::MAX);
         let [one, other] = [1, 2].map(|client| Arc::new(Mailbox::new(client, all)));
         other.set_proto(Proto::Resp3);

@@ -12,8 +12,7 @@ use super::Channels;
 
 /// The result of a pub/sub command at one node, or merged from several.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// RENAME Answers PubSubResult
-pub struct Answers {
+pub struct PubSubResult {
     /// The number of subscribers of each requested name or, for `PUBLISH`, the number of
     /// deliveries.
     pub counts: Vec<u64>,
@@ -23,31 +22,30 @@ pub struct Answers {
 
 impl Channels {
     /// Runs a pub/sub command at this node.
-    pub fn answer(&self, command: &ChannelCommand<'_, '_>) -> Answers {
+    pub fn answer(&self, command: &ChannelCommand<'_, '_>) -> PubSubResult {
         let count = |count: usize| count as u64;
         match *command {
             ChannelCommand::Publish { kind, channel, message } => {
-                // RENAME heard delivered
-                let heard = count(self.deliver(kind, channel, message));
-                Answers { counts: vec![heard], ..Answers::default() }
+                let delivered = count(self.deliver(kind, channel, message));
+                PubSubResult { counts: vec![delivered], ..PubSubResult::default() }
             }
             ChannelCommand::Listeners { kind, names } => {
                 let counts = names.iter().map(|name| count(self.listeners(kind, name)));
-                Answers { counts: counts.collect(), ..Answers::default() }
+                PubSubResult { counts: counts.collect(), ..PubSubResult::default() }
             }
             ChannelCommand::Names { kind, pattern } => {
                 let names = self.names(kind, pattern).into_iter().collect();
-                Answers { names, ..Answers::default() }
+                PubSubResult { names, ..PubSubResult::default() }
             }
             ChannelCommand::PatternCount => {
                 let names = self.names(ChannelKind::Pattern, None).into_iter().collect();
-                Answers { names, ..Answers::default() }
+                PubSubResult { names, ..PubSubResult::default() }
             }
         }
     }
 }
 
-impl Answers {
+impl PubSubResult {
     /// Writes the reply to a command.
     pub fn write(&self, command: &ChannelCommand<'_, '_>, reply: &mut Encoder<'_>) {
         let integer = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);

@@ -19,26 +19,22 @@ use crate::runtime::tasks::lock;
 pub(crate) const INVALIDATE: &[u8] = b"__redis__:invalidate";
 
 /// The memory overhead of a tracked key, and of each of its clients, in bytes.
-// RENAME BESIDE ENTRY_OVERHEAD
-const BESIDE: usize = 96;
+const ENTRY_OVERHEAD: usize = 96;
 /// The number of keys removed per lock acquisition when a client stops tracking.
-// RENAME AT_ONCE REMOVAL_BATCH
-const AT_ONCE: usize = 1_000;
+const REMOVAL_BATCH: usize = 1_000;
 
 /// The tracking clients and their keys.
 #[derive(Debug, Default)]
-// RENAME Tracked TrackingTable
-pub(super) struct Tracked {
-    state: Mutex<State>,
+pub(super) struct TrackingTable {
+    state: Mutex<TrackingState>,
     /// The numbers of clients and keys, readable without the lock.
     clients: AtomicUsize,
     keys: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
-// RENAME State TrackingState
-struct State {
-    clients: BTreeMap<u64, Keeper>,
+struct TrackingState {
+    clients: BTreeMap<u64, TrackingClient>,
     /// The clients that cache each key.
     keys: BTreeMap<Bytes, BTreeSet<u64>>,
     /// The clients of each prefix, grouped by the length of the prefix.
@@ -49,8 +45,7 @@ struct State {
 
 /// The recipient of a client's invalidations.
 #[derive(Clone, Debug)]
-// RENAME ToldTo InvalidationTarget
-pub enum ToldTo {
+pub enum InvalidationTarget {
     /// The client itself, if it uses RESP3.
     Itself(Arc<Mailbox>),
     /// Another client, as long as it uses RESP3 or subscribes to [`INVALIDATE`].
@@ -66,33 +61,31 @@ pub enum ToldTo {
 }
 
 /// A callback that sends another client the invalidation of one key, or of all keys for `None`.
-// RENAME TellOther SendRedirected
-pub(super) type TellOther<'t> = dyn Fn(u64, Option<&[u8]>) + 't;
+pub(super) type SendRedirected<'t> = dyn Fn(u64, Option<&[u8]>) + 't;
 
 /// A client that caches values.
 #[derive(Debug)]
-// RENAME Keeper TrackingClient
-struct Keeper {
-    to: ToldTo,
+struct TrackingClient {
+    to: InvalidationTarget,
     /// Prefixes whose keys are invalidated whether or not the client has read them.
     prefixes: Vec<Bytes>,
     /// The keys that it has read.
     keys: BTreeSet<Bytes>,
 }
 
-impl Tracked {
+impl TrackingTable {
     /// Starts tracking for a client. With `prefixes`, it gets invalidations for all keys that begin
     /// with one of them; without, for the keys that it reads. A client that is already tracked
     /// retains its keys, and `prefixes` must include its former ones.
-    pub(super) fn begin(&self, client: u64, to: ToldTo, prefixes: Vec<Bytes>) {
+    pub(super) fn begin(&self, client: u64, to: InvalidationTarget, prefixes: Vec<Bytes>) {
         let mut state = lock(&self.state);
         for prefix in &prefixes {
             let of_length = state.prefixes.entry(prefix.len()).or_default();
             of_length.entry(prefix.clone()).or_default().insert(client);
         }
         let keys = state.clients.remove(&client).map(|keeper| keeper.keys).unwrap_or_default();
-        state.clients.insert(client, Keeper { to, prefixes, keys });
-        self.count(&state);
+        state.clients.insert(client, TrackingClient { to, prefixes, keys });
+        self.update_counts(&state);
     }
 
     /// Stops tracking for a client.
@@ -102,18 +95,17 @@ impl Tracked {
         for prefix in &keeper.prefixes {
             state.leave_prefix(client, prefix);
         }
-        self.count(&state);
+        self.update_counts(&state);
         drop(state);
         let mut keys = keeper.keys.into_iter().peekable();
         while keys.peek().is_some() {
             let mut state = lock(&self.state);
-            keys.by_ref().take(AT_ONCE).for_each(|name| state.leave_key(client, &name));
-            self.count(&state);
+            keys.by_ref().take(REMOVAL_BATCH).for_each(|name| state.leave_key(client, &name));
+            self.update_counts(&state);
         }
     }
 
-    // RENAME count update_counts
-    fn count(&self, state: &State) {
+    fn update_counts(&self, state: &TrackingState) {
         self.clients.store(state.clients.len(), Ordering::Relaxed);
         self.keys.store(state.keys.len(), Ordering::Relaxed);
     }
@@ -135,79 +127,71 @@ impl Tracked {
 
     /// Records that a client is about to read a key. If the table exceeds its memory limit, other
     /// keys are invalidated.
-    // RENAME note record_read
-    // RENAME tell_other redirect
-    pub(super) fn note(&self, client: u64, name: &[u8], tell_other: &TellOther<'_>) {
+    pub(super) fn record_read(&self, client: u64, name: &[u8], redirect: &SendRedirected<'_>) {
         let mut state = lock(&self.state);
-        let State { clients, keys, bytes, .. } = &mut *state;
+        let TrackingState { clients, keys, bytes, .. } = &mut *state;
         let Some(keeper) = clients.get_mut(&client).filter(|it| !it.keys.contains(name)) else {
             return;
         };
         let known = keys.get_key_value(name).map(|(name, _)| name.clone());
         let key = known.unwrap_or_else(|| {
-            *bytes += name.len() + BESIDE;
+            *bytes += name.len() + ENTRY_OVERHEAD;
             Bytes::copy_from_slice(name)
         });
         keeper.keys.insert(key.clone());
         keys.entry(key).or_default().insert(client);
-        *bytes += BESIDE;
+        *bytes += ENTRY_OVERHEAD;
         while state.bytes > TRACKED_MAX {
             let last = state.keys.keys().find(|key| **key != name).cloned();
             let Some(last) = last else { break };
-            state.change(&last, tell_other);
+            state.invalidate(&last, redirect);
         }
-        self.count(&state);
+        self.update_counts(&state);
     }
 
     /// Sends the invalidation of a key to all clients that track it.
-    // RENAME change invalidate
-    // RENAME tell_other redirect
-    pub(super) fn change(&self, name: &[u8], tell_other: &TellOther<'_>) {
+    pub(super) fn invalidate(&self, name: &[u8], redirect: &SendRedirected<'_>) {
         let mut state = lock(&self.state);
-        state.change(name, tell_other);
+        state.invalidate(name, redirect);
         let of_lengths = state.prefixes.range(..=name.len());
         let matching =
             of_lengths.filter_map(|(length, prefixes)| prefixes.get(name.get(..*length)?));
         for client in matching.flatten() {
             if let Some(keeper) = state.clients.get(client) {
-                keeper.tell(Some(name), tell_other);
+                keeper.invalidate(Some(name), redirect);
             }
         }
-        self.count(&state);
+        self.update_counts(&state);
     }
 
     /// Invalidates all keys at every client that may cache any.
-    // RENAME forget invalidate_all
-    // RENAME tell_other redirect
-    pub(super) fn forget(&self, tell_other: &TellOther<'_>) {
+    pub(super) fn invalidate_all(&self, redirect: &SendRedirected<'_>) {
         let mut state = lock(&self.state);
         let mut forgotten = vec![];
         for keeper in state.clients.values_mut() {
             if !keeper.prefixes.is_empty() || !keeper.keys.is_empty() {
-                keeper.tell(None, tell_other);
+                keeper.invalidate(None, redirect);
                 forgotten.push(std::mem::take(&mut keeper.keys));
             }
         }
         let keys = std::mem::take(&mut state.keys);
         state.bytes = 0;
-        self.count(&state);
+        self.update_counts(&state);
         drop(state);
         // Freeing them takes a while, so do it outside the lock.
         drop((keys, forgotten));
     }
 }
 
-impl State {
+impl TrackingState {
     /// Stops tracking a key, and sends its invalidation to the clients that have read it.
-    // RENAME change invalidate
-    // RENAME tell_other redirect
-    fn change(&mut self, name: &[u8], tell_other: &TellOther<'_>) {
+    fn invalidate(&mut self, name: &[u8], redirect: &SendRedirected<'_>) {
         let Some(clients) = self.keys.remove(name) else { return };
-        self.bytes = self.bytes.saturating_sub(name.len() + BESIDE * (clients.len() + 1));
+        self.bytes = self.bytes.saturating_sub(name.len() + ENTRY_OVERHEAD * (clients.len() + 1));
         for client in clients {
             if let Some(keeper) = self.clients.get_mut(&client) {
                 keeper.keys.remove(name);
-                keeper.tell(Some(name), tell_other);
+                keeper.invalidate(Some(name), redirect);
             }
         }
     }
@@ -219,10 +203,10 @@ impl State {
             return;
         }
         let is_last = clients.is_empty();
-        self.bytes = self.bytes.saturating_sub(BESIDE);
+        self.bytes = self.bytes.saturating_sub(ENTRY_OVERHEAD);
         if is_last {
             self.keys.remove(name);
-            self.bytes = self.bytes.saturating_sub(name.len() + BESIDE);
+            self.bytes = self.bytes.saturating_sub(name.len() + ENTRY_OVERHEAD);
         }
     }
 
@@ -240,19 +224,19 @@ impl State {
     }
 }
 
-impl Keeper {
+impl TrackingClient {
     /// Sends the invalidation of one key, or of all keys for `None`.
-    // RENAME tell invalidate
-    // RENAME tell_other redirect
-    fn tell(&self, name: Option<&[u8]>, tell_other: &TellOther<'_>) {
+    fn invalidate(&self, name: Option<&[u8]>, redirect: &SendRedirected<'_>) {
         let speaks_resp3 = |mailbox: &Mailbox| mailbox.proto() == Proto::Resp3;
         match &self.to {
-            ToldTo::Itself(mailbox) if speaks_resp3(mailbox) => forget(mailbox, name),
+            InvalidationTarget::Itself(mailbox) if speaks_resp3(mailbox) => {
+                send_invalidation(mailbox, name)
+            }
             // RESP2 has no push messages.
-            ToldTo::Itself(_) => {}
-            ToldTo::Other { client, mailbox, own } => match mailbox.upgrade() {
-                Some(mailbox) if speaks_resp3(&mailbox) => forget(&mailbox, name),
-                Some(_) => tell_other(*client, name),
+            InvalidationTarget::Itself(_) => {}
+            InvalidationTarget::Other { client, mailbox, own } => match mailbox.upgrade() {
+                Some(mailbox) if speaks_resp3(&mailbox) => send_invalidation(&mailbox, name),
+                Some(_) => redirect(*client, name),
                 None if speaks_resp3(own) => {
                     let mut out = Vec::new();
                     let mut message = Encoder::new(&mut out, Proto::Resp3);
@@ -268,8 +252,7 @@ impl Keeper {
 }
 
 /// Puts the invalidation of one key, or of all keys for `None`, into a mailbox.
-// RENAME forget send_invalidation
-pub(super) fn forget(mailbox: &Mailbox, name: Option<&[u8]>) {
+pub(super) fn send_invalidation(mailbox: &Mailbox, name: Option<&[u8]>) {
     let mut out = Vec::new();
     let proto = mailbox.proto();
     let mut message = Encoder::new(&mut out, proto);
@@ -296,83 +279,82 @@ mod tests {
     use super::*;
     use crate::pubsub::Mail;
 
-    // RENAME told received
-    fn told(mailbox: &Mailbox) -> String {
+    fn received(mailbox: &Mailbox) -> String {
         let Mail::Messages(messages) = mailbox.take(usize::MAX) else { panic!("they were lost") };
         String::from_utf8(messages.concat()).unwrap().replace("\r\n", " ")
     }
 
-    const NOBODY: &TellOther<'_> = &|_, _| {};
+    const NOBODY: &SendRedirected<'_> = &|_, _| {};
 
-    // RENAME keeper tracking_client
-    fn keeper(tracked: &Tracked, client: u64, proto: Proto, prefixes: &[&str]) -> Arc<Mailbox> {
+    fn tracking_client(
+        tracked: &TrackingTable,
+        client: u64,
+        proto: Proto,
+        prefixes: &[&str],
+    ) -> Arc<Mailbox> {
         let mailbox = Arc::new(Mailbox::new(client, usize::MAX));
         mailbox.set_proto(proto);
         let prefixes = prefixes.iter().map(|it| Bytes::copy_from_slice(it.as_bytes())).collect();
-        tracked.begin(client, ToldTo::Itself(Arc::clone(&mailbox)), prefixes);
+        tracked.begin(client, InvalidationTarget::Itself(Arc::clone(&mailbox)), prefixes);
         mailbox
     }
 
     #[test]
-    // RENAME who_read_a_key_is_told_once_that_it_changed a_key_that_was_read_is_invalidated_once
-    fn who_read_a_key_is_told_once_that_it_changed() {
-        let tracked = Tracked::default();
-        let mailbox = keeper(&tracked, 1, Proto::Resp3, &[]);
-        tracked.note(1, b"a", NOBODY);
-        tracked.note(1, b"b", NOBODY);
-        tracked.change(b"a", NOBODY);
-        tracked.change(b"a", NOBODY);
-        tracked.change(b"c", NOBODY);
-        assert_eq!(told(&mailbox), ">2 $10 invalidate *1 $1 a ");
-        tracked.forget(NOBODY);
-        assert_eq!(told(&mailbox), ">2 $10 invalidate _ ");
-        tracked.forget(NOBODY);
-        assert_eq!((told(&mailbox), tracked.counts()), (String::new(), (1, 0)));
-        tracked.note(1, b"a", NOBODY);
+    fn a_key_that_was_read_is_invalidated_once() {
+        let tracked = TrackingTable::default();
+        let mailbox = tracking_client(&tracked, 1, Proto::Resp3, &[]);
+        tracked.record_read(1, b"a", NOBODY);
+        tracked.record_read(1, b"b", NOBODY);
+        tracked.invalidate(b"a", NOBODY);
+        tracked.invalidate(b"a", NOBODY);
+        tracked.invalidate(b"c", NOBODY);
+        assert_eq!(received(&mailbox), ">2 $10 invalidate *1 $1 a ");
+        tracked.invalidate_all(NOBODY);
+        assert_eq!(received(&mailbox), ">2 $10 invalidate _ ");
+        tracked.invalidate_all(NOBODY);
+        assert_eq!((received(&mailbox), tracked.counts()), (String::new(), (1, 0)));
+        tracked.record_read(1, b"a", NOBODY);
         tracked.end(1);
-        tracked.change(b"a", NOBODY);
-        assert_eq!((told(&mailbox), tracked.counts()), (String::new(), (0, 0)));
+        tracked.invalidate(b"a", NOBODY);
+        assert_eq!((received(&mailbox), tracked.counts()), (String::new(), (0, 0)));
     }
 
     #[test]
-    // RENAME another_client_may_be_told_instead invalidations_can_be_redirected
-    fn another_client_may_be_told_instead() {
-        let tracked = Tracked::default();
+    fn invalidations_can_be_redirected() {
+        let tracked = TrackingTable::default();
         let (own, other) = (Arc::new(Mailbox::new(1, usize::MAX)), Mailbox::new(2, usize::MAX));
         own.set_proto(Proto::Resp3);
         let alive = Arc::new(Mailbox::new(2, usize::MAX));
         let mailbox = Arc::downgrade(&alive);
-        let to = ToldTo::Other { client: 2, mailbox, own: Arc::clone(&own) };
+        let to = InvalidationTarget::Other { client: 2, mailbox, own: Arc::clone(&own) };
         tracked.begin(1, to, vec![Bytes::from_static(b"user:")]);
         assert_eq!(tracked.prefixes(), 1);
-        // RENAME tell_other redirect
-        let tell_other = |client, name: Option<&[u8]>| {
+        let redirect = |client, name: Option<&[u8]>| {
             assert_eq!(client, 2);
-            forget(&other, name);
+            send_invalidation(&other, name);
         };
-        tracked.change(b"user:7", &tell_other);
-        tracked.change(b"users", &tell_other);
-        tracked.forget(&tell_other);
+        tracked.invalidate(b"user:7", &redirect);
+        tracked.invalidate(b"users", &redirect);
+        tracked.invalidate_all(&redirect);
         let expected = "*3 $7 message $20 __redis__:invalidate *1 $6 user:7 \
                         *3 $7 message $20 __redis__:invalidate $-1 ";
-        assert_eq!((told(&other).as_str(), told(&own).as_str()), (expected, ""));
+        assert_eq!((received(&other).as_str(), received(&own).as_str()), (expected, ""));
         drop(alive);
-        tracked.change(b"user:7", &|_, _| panic!("it has gone"));
-        assert_eq!(told(&own), ">2 $21 tracking-redir-broken :2 ");
-        let own = keeper(&tracked, 3, Proto::Resp2, &[""]);
-        tracked.change(b"user:7", NOBODY);
-        assert_eq!(told(&own), "", "RESP2 has no push messages");
+        tracked.invalidate(b"user:7", &|_, _| panic!("it has gone"));
+        assert_eq!(received(&own), ">2 $21 tracking-redir-broken :2 ");
+        let own = tracking_client(&tracked, 3, Proto::Resp2, &[""]);
+        tracked.invalidate(b"user:7", NOBODY);
+        assert_eq!(received(&own), "", "RESP2 has no push messages");
     }
 
     #[test]
-    // RENAME notes_have_a_bound the_table_has_a_memory_limit
-    fn notes_have_a_bound() {
-        let tracked = Tracked::default();
-        let mailbox = keeper(&tracked, 1, Proto::Resp3, &[]);
+    fn the_table_has_a_memory_limit() {
+        let tracked = TrackingTable::default();
+        let mailbox = tracking_client(&tracked, 1, Proto::Resp3, &[]);
         let name = [b'x'; 1024];
         let many = TRACKED_MAX / name.len();
         for number in 0..many {
-            tracked.note(1, &[&number.to_le_bytes(), &name[..]].concat(), NOBODY);
+            tracked.record_read(1, &[&number.to_le_bytes(), &name[..]].concat(), NOBODY);
         }
         let (_, left) = tracked.counts();
         assert!(left < many && left > many / 2, "{left}");
@@ -384,11 +366,11 @@ mod tests {
 
     #[test]
     fn a_client_that_begins_again_retains_its_keys() {
-        let tracked = Tracked::default();
-        keeper(&tracked, 1, Proto::Resp3, &[]);
-        tracked.note(1, b"a", NOBODY);
-        let mailbox = keeper(&tracked, 1, Proto::Resp3, &[]);
-        tracked.forget(NOBODY);
-        assert_eq!(told(&mailbox), ">2 $10 invalidate _ ");
+        let tracked = TrackingTable::default();
+        tracking_client(&tracked, 1, Proto::Resp3, &[]);
+        tracked.record_read(1, b"a", NOBODY);
+        let mailbox = tracking_client(&tracked, 1, Proto::Resp3, &[]);
+        tracked.invalidate_all(NOBODY);
+        assert_eq!(received(&mailbox), ">2 $10 invalidate _ ");
     }
 }

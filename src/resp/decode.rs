@@ -136,8 +136,7 @@ impl Request {
 
 /// The result of [`RequestParser::next`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-// RENAME Parsed ParseOutcome
-pub enum Parsed {
+pub enum ParseOutcome {
     /// A request with at least one argument.
     Request(Request),
     /// An empty line or an empty array. The caller removes this many bytes and continues.
@@ -188,19 +187,18 @@ impl RequestParser {
     }
 
     /// Discards the progress in a partial request, because the buffer now starts with another one.
-    // RENAME start_over reset
-    pub fn start_over(&mut self) {
+    pub fn reset(&mut self) {
         self.partial = ParserState::Nothing;
     }
 
     /// Parses the request at the start of `buf`.
-    pub fn next(&mut self, buf: &[u8]) -> Result<Parsed, ProtocolError> {
+    pub fn next(&mut self, buf: &[u8]) -> Result<ParseOutcome, ProtocolError> {
         match buf.first() {
-            None => Ok(Parsed::Incomplete(1)),
+            None => Ok(ParseOutcome::Incomplete(1)),
             Some(b'*') => {
                 let mut request = Request::default();
-                match self.usual(buf, &mut request) {
-                    Some(()) => Ok(Parsed::Request(request)),
+                match self.parse_fast(buf, &mut request) {
+                    Some(()) => Ok(ParseOutcome::Request(request)),
                     None => self.multibulk(buf),
                 }
             }
@@ -214,8 +212,7 @@ impl RequestParser {
     /// The result is written into `request`, which must be empty, because moving a `Request` costs
     /// as much as parsing it. Returns `None` for any other input; use [`RequestParser::next`] then.
     #[inline]
-    // RENAME usual parse_fast
-    pub fn usual(&self, buf: &[u8], request: &mut Request) -> Option<()> {
+    pub fn parse_fast(&self, buf: &[u8], request: &mut Request) -> Option<()> {
         let (count, mut at) = short_number_line(buf, 0, b'*')?;
         let max = self.limits.args_max.min(request.spans.inline_size());
         if !matches!(self.partial, ParserState::Nothing) || count > max {
@@ -231,14 +228,14 @@ impl RequestParser {
         (at <= buf.len()).then_some(())
     }
 
-    fn inline(&mut self, buf: &[u8]) -> Result<Parsed, ProtocolError> {
+    fn inline(&mut self, buf: &[u8]) -> Result<ParseOutcome, ProtocolError> {
         let seen = if let ParserState::Line(seen) = self.partial { seen } else { 0 };
         let Some(end) = find(buf, seen, b'\n') else {
             if buf.len() > limits::REQUEST_LINE_MAX {
                 return Err(ProtocolError::InlineTooBig);
             }
             self.partial = ParserState::Line(buf.len());
-            return Ok(Parsed::Incomplete(buf.len().saturating_add(1)));
+            return Ok(ParseOutcome::Incomplete(buf.len().saturating_add(1)));
         };
         self.partial = ParserState::Nothing;
         // The limit also applies to a line that arrived in one piece.
@@ -250,13 +247,13 @@ impl RequestParser {
         let consumed = end.saturating_add(1);
         let words = inline::split(line).ok_or(ProtocolError::UnbalancedQuotes)?;
         if words.spans.is_empty() {
-            return Ok(Parsed::Skip(consumed));
+            return Ok(ParseOutcome::Skip(consumed));
         }
         let unquoted = Some(words.bytes.into_boxed_slice());
-        Ok(Parsed::Request(Request { spans: words.spans, unquoted, consumed }))
+        Ok(ParseOutcome::Request(Request { spans: words.spans, unquoted, consumed }))
     }
 
-    fn multibulk(&mut self, buf: &[u8]) -> Result<Parsed, ProtocolError> {
+    fn multibulk(&mut self, buf: &[u8]) -> Result<ParseOutcome, ProtocolError> {
         let seen = match std::mem::take(&mut self.partial) {
             ParserState::Multibulk(request) => return self.arguments(request, buf),
             ParserState::Line(seen) => seen,
@@ -264,7 +261,7 @@ impl RequestParser {
         };
         match self.count(buf, seen)? {
             Header::Incomplete(parsed) => Ok(parsed),
-            Header::Nothing(consumed) => Ok(Parsed::Skip(consumed)),
+            Header::Nothing(consumed) => Ok(ParseOutcome::Skip(consumed)),
             Header::Count { args: remaining, at } => {
                 let request = Multibulk { spans: SmallVec::new(), remaining, at, bulk: None };
                 self.arguments(request, buf)
@@ -272,7 +269,11 @@ impl RequestParser {
         }
     }
 
-    fn arguments(&mut self, mut request: Multibulk, buf: &[u8]) -> Result<Parsed, ProtocolError> {
+    fn arguments(
+        &mut self,
+        mut request: Multibulk,
+        buf: &[u8],
+    ) -> Result<ParseOutcome, ProtocolError> {
         while request.remaining > 0 {
             if request.bulk.is_none()
                 && let Some((length, at)) = self.bulk_length(buf, request.at)?
@@ -282,7 +283,7 @@ impl RequestParser {
             }
             let Some(length) = request.bulk else {
                 self.partial = ParserState::Multibulk(request);
-                return Ok(Parsed::Incomplete(buf.len().saturating_add(1)));
+                return Ok(ParseOutcome::Incomplete(buf.len().saturating_add(1)));
             };
             let end = request.at.saturating_add(length);
             let next = end.saturating_add(2);
@@ -291,7 +292,7 @@ impl RequestParser {
             }
             if buf.len() < next {
                 self.partial = ParserState::Multibulk(request);
-                return Ok(Parsed::Incomplete(next));
+                return Ok(ParseOutcome::Incomplete(next));
             }
             request.spans.push(span(request.at..end)?);
             request.bulk = None;
@@ -299,7 +300,7 @@ impl RequestParser {
             request.remaining = request.remaining.saturating_sub(1);
         }
         let Multibulk { spans, at, .. } = request;
-        Ok(Parsed::Request(Request { spans, unquoted: None, consumed: at }))
+        Ok(ParseOutcome::Request(Request { spans, unquoted: None, consumed: at }))
     }
 
     /// Parses the line `*<count>`, which is known not to end before `seen`.
@@ -307,7 +308,7 @@ impl RequestParser {
         let Some(end) = line_end(buf, seen.max(1), 0, ProtocolError::MultibulkLine)? else {
             // The last byte may be the `\r` whose `\n` is still to come.
             self.partial = ParserState::Line(buf.len().saturating_sub(1));
-            return Ok(Header::Incomplete(Parsed::Incomplete(buf.len().saturating_add(1))));
+            return Ok(Header::Incomplete(ParseOutcome::Incomplete(buf.len().saturating_add(1))));
         };
         let number = buf.get(1..end).and_then(parse_length);
         let at = end.saturating_add(2);
@@ -347,7 +348,7 @@ impl RequestParser {
 
 /// The first line of a multibulk request.
 enum Header {
-    Incomplete(Parsed),
+    Incomplete(ParseOutcome),
     Nothing(usize),
     Count { args: usize, at: usize },
 }
@@ -442,12 +443,12 @@ mod tests {
             buf.extend_from_slice(piece);
             loop {
                 match parser.next(&buf) {
-                    Ok(Parsed::Request(request)) => {
+                    Ok(ParseOutcome::Request(request)) => {
                         found.push(request.args(&buf).iter().map(|arg| arg.to_vec()).collect());
                         buf.drain(..request.consumed());
                     }
-                    Ok(Parsed::Skip(consumed)) => drop(buf.drain(..consumed)),
-                    Ok(Parsed::Incomplete(needed)) => {
+                    Ok(ParseOutcome::Skip(consumed)) => drop(buf.drain(..consumed)),
+                    Ok(ParseOutcome::Incomplete(needed)) => {
                         assert!(needed > buf.len(), "needs {needed} of {}", buf.len());
                         break;
                     }
@@ -525,7 +526,7 @@ mod tests {
     fn a_large_argument_is_not_read_again_with_every_piece() {
         let mut parser = RequestParser::new(TRUSTED);
         let buf = b"*2\r\n$1\r\na\r\n$1000000\r\nxyz";
-        assert_eq!(parser.next(buf), Ok(Parsed::Incomplete(21 + 1_000_002)));
+        assert_eq!(parser.next(buf), Ok(ParseOutcome::Incomplete(21 + 1_000_002)));
         let ParserState::Multibulk(request) = &parser.partial else { panic!("not partial") };
         assert_eq!((request.at, request.bulk), (21, Some(1_000_000)));
     }

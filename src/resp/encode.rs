@@ -9,7 +9,7 @@
 
 use std::mem;
 
-use crate::limits::{BUFFER_KEPT_MAX, LANE_PAYLOAD_MAX, REPLY_ROOM_MIN};
+use crate::limits::{BUFFER_KEPT_MAX, LANE_PAYLOAD_MAX, REPLY_LIMIT_MIN};
 use crate::resp::reply::Reply;
 
 /// The version of the protocol that a client speaks.
@@ -47,8 +47,7 @@ const FRAME: usize = 16;
 const NUMBER_LINE_MAX: usize = 23;
 
 /// A callback that decides whether a reply may grow by the given number of bytes.
-// RENAME Grows GrowthCheck
-pub(crate) type Grows<'a> = &'a mut (dyn FnMut(usize) -> bool + Send);
+pub(crate) type GrowthCheck<'a> = &'a mut (dyn FnMut(usize) -> bool + Send);
 
 /// A writer of replies. An aggregate is written as its header, followed by its elements.
 pub struct Encoder<'a> {
@@ -60,7 +59,7 @@ pub struct Encoder<'a> {
     end: usize,
     /// The length up to which `out` may grow without calling `grows`.
     granted: usize,
-    grows: Option<Grows<'a>>,
+    grows: Option<GrowthCheck<'a>>,
     /// Whether a value did not fit.
     is_over: bool,
 }
@@ -75,14 +74,14 @@ impl<'a> Encoder<'a> {
     /// of up to [`REPLY_ROOM_MIN`] bytes always fits.
     pub const fn within(out: &'a mut Vec<u8>, proto: Proto, room: usize) -> Self {
         let start = out.len();
-        let room = if room > REPLY_ROOM_MIN { room } else { REPLY_ROOM_MIN };
+        let room = if room > REPLY_LIMIT_MIN { room } else { REPLY_LIMIT_MIN };
         let end = start.saturating_add(room);
         Self { out, proto, start, end, granted: end, grows: None, is_over: false }
     }
 
     /// Returns this encoder, changed so that a long reply grows only with the approval of `grows`.
     #[must_use]
-    pub fn asking(mut self, grows: Grows<'a>) -> Self {
+    pub fn asking(mut self, grows: GrowthCheck<'a>) -> Self {
         self.granted = self.end.min(self.start.saturating_add(LANE_PAYLOAD_MAX));
         self.grows = Some(grows);
         self

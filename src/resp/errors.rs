@@ -108,8 +108,7 @@ pub(crate) fn needs_level(command: &str, needed: u16, level: u16) -> String {
 }
 
 /// Returns the error for a command that a subscribed RESP2 client may not send.
-// RENAME only_listens not_allowed_while_subscribed
-pub(crate) fn only_listens(command: &str) -> String {
+pub(crate) fn not_allowed_while_subscribed(command: &str) -> String {
     format!(
         "ERR Can't execute '{command}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
          are allowed in this context"
@@ -130,8 +129,7 @@ pub(crate) fn try_again(why: &str) -> String {
 
 /// The node has stalled since the connection was opened. The connection is closed with this error,
 /// because its requests may predate the stall.
-// RENAME STOOD_STILL NODE_STALLED
-pub(crate) const STOOD_STILL: &str = "TRYAGAIN this node stood still for a while: connect anew";
+pub(crate) const NODE_STALLED: &str = "TRYAGAIN this node stood still for a while: connect anew";
 
 /// Returns the error for a script or `MULTI` that fails after a part of it was committed. It is
 /// never `TRYAGAIN`, which would tell the client that nothing was executed.

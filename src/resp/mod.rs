@@ -17,8 +17,8 @@ pub(crate) mod inline;
 pub mod reply;
 
 pub(crate) use decode::Args;
-pub use decode::{Parsed, ProtocolError, Request, RequestLimits, RequestParser};
+pub use decode::{ParseOutcome, ProtocolError, Request, RequestLimits, RequestParser};
 pub use encode::{Encoder, Proto};
-pub(crate) use encode::{Grows, double_text};
+pub(crate) use encode::{GrowthCheck, double_text};
 pub use reply::{DecodeError, Reply};
 pub(crate) use reply::{elements, is_null};

@@ -213,8 +213,7 @@ impl fmt::Debug for Placement {
 }
 
 /// The number of copies and preferred primary roles that each member may still take.
-// RENAME Bound RemainingCapacity
-struct Bound {
+struct RemainingCapacity {
     copies: Vec<u32>,
     preferred: Vec<u32>,
 }
@@ -235,8 +234,7 @@ struct Walk<'a> {
     width: usize,
     /// The number of distinct zones; a member without a zone counts as its own.
     zones: usize,
-    // RENAME left remaining
-    left: Bound,
+    remaining: RemainingCapacity,
     /// The index of the token at which the walk starts.
     start: usize,
     /// The number of tokens walked.
@@ -249,7 +247,7 @@ struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     fn new(members: &'a [RingMember], tokens: &'a [Token], width: usize) -> Self {
-        let left = Bound { copies: caps(members, width), preferred: caps(members, 1) };
+        let left = RemainingCapacity { copies: caps(members, width), preferred: caps(members, 1) };
         let mut zones: Vec<_> = members.iter().map(zone_of).collect();
         zones.sort_unstable();
         zones.dedup();
@@ -259,7 +257,7 @@ impl<'a> Walk<'a> {
             tokens,
             width,
             zones: zones.len(),
-            left,
+            remaining: left,
             start: 0,
             walked: 0,
             met: Vec::new(),
@@ -276,9 +274,10 @@ impl<'a> Walk<'a> {
             let Some(index) = self.pick(&table[first..]) else { break };
             let member = usize::from(index);
             shares |= self.shares_zone(index, &table[first..]);
-            self.left.copies[member] = self.left.copies[member].saturating_sub(1);
+            self.remaining.copies[member] = self.remaining.copies[member].saturating_sub(1);
             if table.len() == first {
-                self.left.preferred[member] = self.left.preferred[member].saturating_sub(1);
+                self.remaining.preferred[member] =
+                    self.remaining.preferred[member].saturating_sub(1);
             }
             table.push(index);
         }
@@ -347,8 +346,8 @@ impl<'a> Walk<'a> {
             return false;
         }
         let member = usize::from(index);
-        let bounded =
-            self.left.copies[member] > 0 && (!chosen.is_empty() || self.left.preferred[member] > 0);
+        let bounded = self.remaining.copies[member] > 0
+            && (!chosen.is_empty() || self.remaining.preferred[member] > 0);
         match rule {
             Rule::BoundAndZones => bounded && !self.shares_zone(index, chosen),
             Rule::Bound => bounded,

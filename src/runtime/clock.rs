@@ -87,8 +87,7 @@ impl Clock for SystemClock {
 pub struct SimulatedClock {
     origin: tokio::time::Instant,
     /// The last reading, in nanoseconds.
-    // RENAME shown_nanos last_reading_nanos
-    shown_nanos: AtomicU64,
+    last_reading_nanos: AtomicU64,
     epoch: WallMillis,
     skew_millis: AtomicI64,
     /// The total time by which [`Self::skip`] has advanced the monotonic clock.
@@ -101,7 +100,7 @@ impl SimulatedClock {
     pub fn new(epoch: WallMillis) -> Self {
         Self {
             origin: tokio::time::Instant::now(),
-            shown_nanos: AtomicU64::new(0),
+            last_reading_nanos: AtomicU64::new(0),
             epoch,
             skew_millis: AtomicI64::new(0),
             skipped_millis: AtomicU64::new(0),
@@ -130,9 +129,9 @@ impl Clock for SimulatedClock {
         if tokio::runtime::Handle::try_current().is_ok() {
             let passed = tokio::time::Instant::now().duration_since(self.origin);
             let nanos = u64::try_from(passed.as_nanos()).unwrap_or(u64::MAX);
-            self.shown_nanos.store(nanos, Ordering::Relaxed);
+            self.last_reading_nanos.store(nanos, Ordering::Relaxed);
         }
-        let passed = Duration::from_nanos(self.shown_nanos.load(Ordering::Relaxed));
+        let passed = Duration::from_nanos(self.last_reading_nanos.load(Ordering::Relaxed));
         Instant::from_origin(passed + self.skipped())
     }
 
@@ -154,14 +153,13 @@ pub struct SteadyClock {
     system: SharedClock,
     /// The wall-clock time at the origin of the runtime's clock, in milliseconds since the Unix
     /// epoch.
-    // RENAME began origin_millis
-    began: AtomicI64,
+    origin_millis: AtomicI64,
 }
 
 impl SteadyClock {
     /// Creates a clock that starts at the current time of `system`.
     pub fn new(system: SharedClock) -> Self {
-        let clock = Self { system, began: AtomicI64::new(0) };
+        let clock = Self { system, origin_millis: AtomicI64::new(0) };
         clock.shift(clock.lead());
         clock
     }
@@ -173,7 +171,7 @@ impl SteadyClock {
 
     /// Adjusts the wall-clock time by `millis`.
     pub fn shift(&self, millis: i64) {
-        self.began.fetch_add(millis, Ordering::Relaxed);
+        self.origin_millis.fetch_add(millis, Ordering::Relaxed);
     }
 }
 
@@ -191,7 +189,7 @@ impl Clock for SteadyClock {
         let began = self.system.timer(Instant::ORIGIN);
         let passed = self.system.timer(self.system.now()).duration_since(began).as_millis();
         let passed = u64::try_from(passed).unwrap_or(u64::MAX);
-        WallMillis(passed.saturating_add_signed(self.began.load(Ordering::Relaxed)))
+        WallMillis(passed.saturating_add_signed(self.origin_millis.load(Ordering::Relaxed)))
     }
 
     fn timer(&self, at: Instant) -> tokio::time::Instant {

@@ -68,7 +68,7 @@ impl Net {
                 Ok(TcpListener::Os(socket.listen(BACKLOG.unsigned_abs())?))
             }
             #[cfg(feature = "simulation")]
-            Self::Simulated => simulated::at_once(turmoil::net::TcpListener::bind(address))?
+            Self::Simulated => simulated::poll_once(turmoil::net::TcpListener::bind(address))?
                 .map(TcpListener::Simulated),
         }
     }
@@ -464,8 +464,7 @@ pub mod simulated {
     }
 
     /// Polls a future once. For simulator functions that are async but never wait.
-    // RENAME at_once poll_once
-    pub(super) fn at_once<F: Future>(future: F) -> io::Result<F::Output> {
+    pub(super) fn poll_once<F: Future>(future: F) -> io::Result<F::Output> {
         match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(output) => Ok(output),
             Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
@@ -473,7 +472,7 @@ pub mod simulated {
     }
 
     pub(super) fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
-        at_once(UdpSocket::bind(address))?
+        poll_once(UdpSocket::bind(address))?
     }
 
     pub(super) fn resolve(host_port: &str) -> io::Result<Vec<SocketAddr>> {

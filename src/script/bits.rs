@@ -4,8 +4,7 @@ use crate::script::lua::{Arguments, Error, Library, Outcome, Vm};
 
 /// The bias 2^52 + 2^51. Adding it rounds a number to an integer, and leaves that integer in the
 /// lowest bits of the float.
-// RENAME INTEGERS ROUNDING_BIAS
-const INTEGERS: f64 = 6_755_399_441_055_744.0;
+const ROUNDING_BIAS: f64 = 6_755_399_441_055_744.0;
 
 /// Registers the library.
 pub(super) fn add(library: &Library) {
@@ -32,19 +31,18 @@ pub(super) fn add(library: &Library) {
 
 /// Rounds an argument to an integer and returns its lowest 32 bits.
 fn bits(vm: &Vm<'_>, arguments: Arguments<'_>, number: usize) -> Result<u32, Error> {
-    let moved = vm.number(arguments, number)? + INTEGERS;
+    let moved = vm.number(arguments, number)? + ROUNDING_BIAS;
     #[expect(clippy::cast_possible_truncation, reason = "the truncation is intended")]
     Ok(moved.to_bits() as u32)
 }
 
-// RENAME give push_bits
-fn give(vm: &mut Vm<'_>, bits: u32) {
+fn push_bits(vm: &mut Vm<'_>, bits: u32) {
     vm.push_result(f64::from(bits.cast_signed()));
 }
 
 fn change(vm: &mut Vm<'_>, arguments: Arguments<'_>, change: fn(u32) -> u32) -> Outcome {
     let bits = bits(vm, arguments, 0)?;
-    give(vm, change(bits));
+    push_bits(vm, change(bits));
     Ok(())
 }
 
@@ -53,14 +51,14 @@ fn combine(vm: &mut Vm<'_>, arguments: Arguments<'_>, combine: fn(u32, u32) -> u
     for number in 1..arguments.count {
         all = combine(all, bits(vm, arguments, number)?);
     }
-    give(vm, all);
+    push_bits(vm, all);
     Ok(())
 }
 
 fn shift(vm: &mut Vm<'_>, arguments: Arguments<'_>, shift: fn(u32, u32) -> u32) -> Outcome {
     let value = bits(vm, arguments, 0)?;
     let by = bits(vm, arguments, 1)?;
-    give(vm, shift(value, by & 31));
+    push_bits(vm, shift(value, by & 31));
     Ok(())
 }
 

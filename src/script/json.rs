@@ -53,8 +53,7 @@ fn encode(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-// RENAME refused encode_error
-fn refused(vm: &Vm<'_>, kind: &str, why: &str) -> Error {
+fn encode_error(vm: &Vm<'_>, kind: &str, why: &str) -> Error {
     vm.error(&format!("Cannot serialise {kind}: {why}"))
 }
 
@@ -63,11 +62,11 @@ fn write(vm: &mut Vm<'_>, value: &Value, depth: usize, out: &mut Vec<u8>) -> Out
         Value::Nil | Value::Null => out.extend_from_slice(b"null"),
         Value::Boolean(is) => out.extend_from_slice(if *is { b"true" } else { b"false" }),
         Value::Number(number) if !number.is_finite() => {
-            return Err(refused(vm, "number", "must not be NaN or Inf"));
+            return Err(encode_error(vm, "number", "must not be NaN or Inf"));
         }
         Value::Number(number) => out.extend_from_slice(write_with(*number, DIGITS).as_bytes()),
         Value::Text(text) => {
-            vm.room_behind(out.len(), 2 * text.len())?;
+            vm.reserve_append(out.len(), 2 * text.len())?;
             quote(text, out);
         }
         Value::Table(table) => {
@@ -75,7 +74,7 @@ fn write(vm: &mut Vm<'_>, value: &Value, depth: usize, out: &mut Vec<u8>) -> Out
                 let text = format!("Cannot serialise, excessive nesting ({})", depth + 1);
                 return Err(vm.error(&text));
             }
-            vm.work(1)?;
+            vm.charge(1)?;
             match length(vm, table)? {
                 Some(length) if length > 0 => {
                     out.push(b'[');
@@ -90,7 +89,7 @@ fn write(vm: &mut Vm<'_>, value: &Value, depth: usize, out: &mut Vec<u8>) -> Out
                 _ => write_object(vm, table, depth, out)?,
             }
         }
-        other => return Err(refused(vm, other.kind(), "type not supported")),
+        other => return Err(encode_error(vm, other.type_name(), "type not supported")),
     }
     Ok(())
 }
@@ -108,16 +107,16 @@ fn length(vm: &mut Vm<'_>, table: &Table) -> Result<Option<usize>, Error> {
             reason = "checked below"
         )]
         let index = number as usize;
-        if index == 0 || !Value::from(index).is(&next) {
+        if index == 0 || !Value::from(index).raw_equals(&next) {
             return Ok(None);
         }
         greatest = greatest.max(index);
         count += 1;
         key = next;
-        vm.work(1)?;
+        vm.charge(1)?;
     }
     if greatest > SPARSE_SAFE_LENGTH && greatest > count * SPARSE_RATIO {
-        return Err(refused(vm, "table", "excessively sparse array"));
+        return Err(encode_error(vm, "table", "excessively sparse array"));
     }
     Ok(Some(greatest))
 }
@@ -134,10 +133,16 @@ fn write_object(vm: &mut Vm<'_>, table: &Table, depth: usize, out: &mut Vec<u8>)
         match &next {
             Value::Number(number) => quote(write_with(*number, DIGITS).as_bytes(), out),
             Value::Text(name) => {
-                vm.room_behind(out.len(), 2 * name.len())?;
+                vm.reserve_append(out.len(), 2 * name.len())?;
                 quote(name, out);
             }
-            key => return Err(refused(vm, key.kind(), "table key must be a number or string")),
+            key => {
+                return Err(encode_error(
+                    vm,
+                    key.type_name(),
+                    "table key must be a number or string",
+                ));
+            }
         }
         out.push(b':');
         write(vm, &value, depth + 1, out)?;
@@ -176,7 +181,7 @@ fn decode(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if matches!(&*text, [0, _, ..] | [_, 0, ..]) {
         return Err(vm.error("JSON parser does not support UTF-16 or UTF-32"));
     }
-    vm.room(text.len())?;
+    vm.reserve(text.len())?;
     let mut reader = Reader { text: &text, at: 0, start: 0 };
     let first = reader.next();
     let value = reader.value(vm, first, 0)?;
@@ -189,16 +194,13 @@ fn decode(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 enum Token {
-    // RENAME Opens Open
-    Opens(u8),
-    // RENAME Closes Close
-    Closes(u8),
+    Open(u8),
+    Close(u8),
     Colon,
     Comma,
     Value(Value),
     End,
-    // RENAME Wrong Invalid
-    Wrong(&'static str),
+    Invalid(&'static str),
 }
 
 struct Reader<'t> {
@@ -215,10 +217,10 @@ impl Reader<'_> {
 
     fn unexpected(&self, vm: &Vm<'_>, wanted: &str, found: &Token) -> Error {
         let found = match found {
-            Token::Opens(b'{') => "T_OBJ_BEGIN",
-            Token::Opens(_) => "T_ARR_BEGIN",
-            Token::Closes(b'}') => "T_OBJ_END",
-            Token::Closes(_) => "T_ARR_END",
+            Token::Open(b'{') => "T_OBJ_BEGIN",
+            Token::Open(_) => "T_ARR_BEGIN",
+            Token::Close(b'}') => "T_OBJ_END",
+            Token::Close(_) => "T_ARR_END",
             Token::Colon => "T_COLON",
             Token::Comma => "T_COMMA",
             Token::Value(Value::Text(_)) => "T_STRING",
@@ -226,7 +228,7 @@ impl Reader<'_> {
             Token::Value(Value::Boolean(_)) => "T_BOOLEAN",
             Token::Value(_) => "T_NULL",
             Token::End => "T_END",
-            Token::Wrong(why) => why,
+            Token::Invalid(why) => why,
         };
         let place = self.start + 1;
         vm.error(&format!("Expected {wanted} but found {found} at character {place}"))
@@ -240,11 +242,11 @@ impl Reader<'_> {
         let Some(byte) = self.peek() else { return Token::End };
         self.at += 1;
         match byte {
-            b'{' | b'[' => Token::Opens(byte),
-            b'}' | b']' => Token::Closes(byte),
+            b'{' | b'[' => Token::Open(byte),
+            b'}' | b']' => Token::Close(byte),
             b':' => Token::Colon,
             b',' => Token::Comma,
-            b'"' => self.text().map_or_else(Token::Wrong, |text| Token::Value(text.into())),
+            b'"' => self.text().map_or_else(Token::Invalid, |text| Token::Value(text.into())),
             _ => {
                 self.at = self.start;
                 self.word()
@@ -280,8 +282,8 @@ impl Reader<'_> {
                 self.at += length;
                 Token::Value(Value::Number(number))
             }
-            None if rest.starts_with(b"-") => Token::Wrong("invalid number"),
-            None => Token::Wrong("invalid token"),
+            None if rest.starts_with(b"-") => Token::Invalid("invalid number"),
+            None => Token::Invalid("invalid token"),
         }
     }
 
@@ -346,8 +348,8 @@ impl Reader<'_> {
     }
 
     fn value(&mut self, vm: &mut Vm<'_>, token: Token, depth: usize) -> Result<Value, Error> {
-        vm.work(1)?;
-        if depth >= DEPTH_MAX && matches!(token, Token::Opens(_)) {
+        vm.charge(1)?;
+        if depth >= DEPTH_MAX && matches!(token, Token::Open(_)) {
             let depth = depth + 1;
             let place = self.at;
             return Err(vm.error(&format!(
@@ -356,8 +358,8 @@ impl Reader<'_> {
         }
         match token {
             Token::Value(value) => Ok(value),
-            Token::Opens(b'{') => self.object(vm, depth),
-            Token::Opens(_) => self.array(vm, depth),
+            Token::Open(b'{') => self.object(vm, depth),
+            Token::Open(_) => self.array(vm, depth),
             other => Err(self.unexpected(vm, "value", &other)),
         }
     }
@@ -365,14 +367,14 @@ impl Reader<'_> {
     fn array(&mut self, vm: &mut Vm<'_>, depth: usize) -> Result<Value, Error> {
         let table = vm.table(0);
         let mut token = self.next();
-        if matches!(token, Token::Closes(b']')) {
+        if matches!(token, Token::Close(b']')) {
             return Ok(Value::Table(table));
         }
         for index in 1.. {
             let value = self.value(vm, token, depth + 1)?;
             set(&table, Value::from(index), value);
             match self.next() {
-                Token::Closes(b']') => break,
+                Token::Close(b']') => break,
                 Token::Comma => token = self.next(),
                 other => return Err(self.unexpected(vm, "comma or array end", &other)),
             }
@@ -383,7 +385,7 @@ impl Reader<'_> {
     fn object(&mut self, vm: &mut Vm<'_>, depth: usize) -> Result<Value, Error> {
         let table = vm.table(0);
         let mut token = self.next();
-        if matches!(token, Token::Closes(b'}')) {
+        if matches!(token, Token::Close(b'}')) {
             return Ok(Value::Table(table));
         }
         loop {
@@ -398,7 +400,7 @@ impl Reader<'_> {
             let value = self.value(vm, token_of_value, depth + 1)?;
             set(&table, key, value);
             match self.next() {
-                Token::Closes(b'}') => return Ok(Value::Table(table)),
+                Token::Close(b'}') => return Ok(Value::Table(table)),
                 Token::Comma => token = self.next(),
                 other => return Err(self.unexpected(vm, "comma or object end", &other)),
             }

@@ -27,22 +27,21 @@ mod texts;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use crate::command::rights::{Denied, Rights};
+use crate::command::rights::{AclDenial, Rights};
 use crate::command::table::parse;
-use crate::command::{Flags, Row};
+use crate::command::{CommandSpec, Flags};
 use crate::resp::{Encoder, Proto};
 use crate::runtime::rng::Randomness;
 use crate::script::lua::{Error, Host, Library, Value, Vm, load};
 
 pub use crate::script::lua::Stop;
-pub(crate) use texts::{Sha, Texts};
+pub(crate) use texts::{Sha, SourceCache};
 
 /// Maximum source bytes of the compiled scripts that a thread caches. The compiled form is about
 /// twenty times as large.
 const COMPILED_MAX: usize = 512 * 1024;
 /// The overhead in bytes that is charged for each cached script.
-// RENAME HEAD ENTRY_OVERHEAD
-const HEAD: usize = 256;
+const ENTRY_OVERHEAD: usize = 256;
 /// Maximum bytes of a script.
 pub(crate) const TEXT_MAX: usize = 1024 * 1024;
 /// Maximum bytes of a script that still compiles quickly.
@@ -74,8 +73,7 @@ pub trait Commands {
     ///
     /// # Errors
     /// Returns the reason why the script must stop.
-    // RENAME look charge_work
-    fn look(&mut self, work: usize) -> Result<(), Stop>;
+    fn charge_work(&mut self, work: usize) -> Result<(), Stop>;
 
     /// Runs a command and appends its reply.
     ///
@@ -83,7 +81,7 @@ pub trait Commands {
     /// Returns the reason why the script must stop.
     fn run(
         &mut self,
-        row: &'static Row,
+        row: &'static CommandSpec,
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop>;
@@ -96,14 +94,13 @@ thread_local! {
 /// The per-thread state that is reused between scripts.
 struct Engine {
     library: Library,
-    compiled: Compiled,
+    compiled: CompileCache,
 }
 
 /// A cache of compiled scripts, keyed by source. It is a tree, because hashing a short source takes
 /// longer than comparing it with a few others.
 #[derive(Default)]
-// RENAME Compiled CompileCache
-struct Compiled {
+struct CompileCache {
     functions: BTreeMap<Box<[u8]>, Value>,
     bytes: usize,
 }
@@ -137,7 +134,7 @@ pub(crate) fn check(text: &[u8]) -> Result<(), String> {
     ENGINE.with_borrow_mut(|engine| engine.compiled.function(text).map(drop))
 }
 
-impl Compiled {
+impl CompileCache {
     fn function(&mut self, text: &[u8]) -> Result<Value, String> {
         if text.len() > TEXT_MAX {
             return Err("ERR Error compiling script (new function): it has more than 1 MiB".into());
@@ -145,11 +142,11 @@ impl Compiled {
         if let Some(function) = self.functions.get(text) {
             return Ok(function.clone());
         }
-        let function = load(shebang::behind(text), "user_script")
+        let function = load(shebang::strip(text), "user_script")
             .map_err(|error| format!("ERR Error compiling script (new function): {error}"))?;
-        self.bytes += text.len() + HEAD;
+        self.bytes += text.len() + ENTRY_OVERHEAD;
         if self.bytes > COMPILED_MAX {
-            *self = Self { bytes: text.len() + HEAD, ..Self::default() };
+            *self = Self { bytes: text.len() + ENTRY_OVERHEAD, ..Self::default() };
         }
         self.functions.insert(text.into(), function.clone());
         Ok(function)
@@ -165,7 +162,7 @@ impl Engine {
         structs::add(&library);
         redis::add(&library);
         library.protect();
-        Self { library, compiled: Compiled::default() }
+        Self { library, compiled: CompileCache::default() }
     }
 
     fn run(
@@ -233,16 +230,16 @@ impl Engine {
 
 impl Session<'_> {
     /// Returns the error for a command that the script's user may not run.
-    fn denial(&self, row: &Row, words: &[&[u8]]) -> Option<&'static str> {
+    fn denial(&self, row: &CommandSpec, words: &[&[u8]]) -> Option<&'static str> {
         Some(match self.rights.as_ref()?.check(row, words).err()? {
-            Denied::Command => {
+            AclDenial::Command => {
                 "ERR The user executing the script can't run this command or subcommand"
             }
-            Denied::Key => {
+            AclDenial::Key => {
                 "ERR The user executing the script can't access at least one of the keys mentioned \
                  in the command arguments"
             }
-            Denied::Channel => {
+            AclDenial::Channel => {
                 "ERR The user executing the script can't publish to the channel mentioned in the \
                  command"
             }
@@ -255,8 +252,8 @@ impl Host for Session<'_> {
         parse::find(words).ok().map(|row| self.denial(row, words).is_none())
     }
 
-    fn look(&mut self, work: usize) -> Result<(), Stop> {
-        self.commands.look(work)
+    fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
+        self.commands.charge_work(work)
     }
 
     fn command(&mut self, words: &[&[u8]], reply: &mut Vec<u8>) -> Result<(), Stop> {

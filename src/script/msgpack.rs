@@ -3,11 +3,9 @@
 use crate::script::lua::{Arguments, Error, Library, Outcome, Table, Value, Vm};
 
 /// The maximum depth of encoded tables. Deeper ones are encoded as `nil`.
-// RENAME WRITTEN_DEPTH ENCODE_DEPTH_MAX
-const WRITTEN_DEPTH: usize = 16;
+const ENCODE_DEPTH_MAX: usize = 16;
 /// The maximum depth of decoded arrays and maps.
-// RENAME READ_DEPTH DECODE_DEPTH_MAX
-const READ_DEPTH: usize = 500;
+const DECODE_DEPTH_MAX: usize = 500;
 
 /// The type bytes of the headers of a string, an array or a map.
 struct HeaderFormat {
@@ -80,11 +78,13 @@ fn write(vm: &mut Vm<'_>, value: &Value, depth: usize, out: &mut Vec<u8>) -> Out
         Value::Boolean(is) => out.push(if *is { 0xc3 } else { 0xc2 }),
         Value::Number(number) => write_number(*number, out),
         Value::Text(text) => {
-            vm.room_behind(out.len(), text.len())?;
+            vm.reserve_append(out.len(), text.len())?;
             write_head(out, &STRING, text.len());
             out.extend_from_slice(text);
         }
-        Value::Table(table) if depth < WRITTEN_DEPTH => return write_table(vm, table, depth, out),
+        Value::Table(table) if depth < ENCODE_DEPTH_MAX => {
+            return write_table(vm, table, depth, out);
+        }
         _ => out.push(0xc0),
     }
     Ok(())
@@ -131,10 +131,10 @@ fn write_table(vm: &mut Vm<'_>, table: &Table, depth: usize, out: &mut Vec<u8>) 
     let mut is_array = true;
     let mut key = Value::Nil;
     while let Some((next, value)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
-        is_array &= next.is(&Value::from(pairs.len() + 1));
+        is_array &= next.raw_equals(&Value::from(pairs.len() + 1));
         key = next.clone();
         pairs.push((next, value));
-        vm.work(1)?;
+        vm.charge(1)?;
     }
     if is_array {
         write_head(out, &ARRAY, pairs.len());
@@ -222,7 +222,7 @@ impl<'t> Reader<'t> {
 
     #[expect(clippy::cast_precision_loss, reason = "Lua has no other numbers")]
     fn value(&mut self, vm: &mut Vm<'_>, depth: usize) -> Result<Value, Error> {
-        vm.work(1)?;
+        vm.charge(1)?;
         let kind = self.integer(vm, 1)?;
         let number = |number: f64| Ok(Value::Number(number));
         let low = usize::try_from(kind).unwrap_or(0);
@@ -267,12 +267,12 @@ impl<'t> Reader<'t> {
 
     fn text(&mut self, vm: &mut Vm<'_>, length: usize) -> Result<Value, Error> {
         let text = self.take(vm, length)?;
-        vm.room(length)?;
+        vm.reserve(length)?;
         Ok(Value::from(text))
     }
 
     fn array(&mut self, vm: &mut Vm<'_>, length: usize, depth: usize) -> Result<Value, Error> {
-        go_deeper(vm, depth)?;
+        check_depth(vm, depth)?;
         let table = vm.table(0);
         for index in 1..=length {
             let value = self.value(vm, depth + 1)?;
@@ -282,7 +282,7 @@ impl<'t> Reader<'t> {
     }
 
     fn map(&mut self, vm: &mut Vm<'_>, length: usize, depth: usize) -> Result<Value, Error> {
-        go_deeper(vm, depth)?;
+        check_depth(vm, depth)?;
         let table = vm.table(0);
         for _ in 0..length {
             let key = self.value(vm, depth + 1)?;
@@ -293,7 +293,6 @@ impl<'t> Reader<'t> {
     }
 }
 
-// RENAME go_deeper check_depth
-fn go_deeper(vm: &Vm<'_>, depth: usize) -> Outcome {
-    if depth < READ_DEPTH { Ok(()) } else { Err(vm.error("Bad data format in input.")) }
+fn check_depth(vm: &Vm<'_>, depth: usize) -> Outcome {
+    if depth < DECODE_DEPTH_MAX { Ok(()) } else { Err(vm.error("Bad data format in input.")) }
 }

@@ -10,8 +10,7 @@ use super::replies::{error_of, field, value_of};
 use super::texts::Sha;
 
 /// The work units charged for a command.
-// RENAME COMMAND COMMAND_WORK
-const COMMAND: usize = 100;
+const COMMAND_WORK: usize = 100;
 /// Maximum bytes of a line that a script logs.
 const LINE_MAX: usize = 1_024;
 /// The significant digits of a number that is passed to a command.
@@ -23,9 +22,9 @@ pub(super) fn add(library: &Library) {
         "redis",
         &[
             ("acl_check_cmd", may_run),
-            ("breakpoint", nothing),
+            ("breakpoint", debugger_stub),
             ("call", call),
-            ("debug", nothing),
+            ("debug", debugger_stub),
             ("error_reply", error_reply),
             ("log", log),
             ("pcall", pcall),
@@ -52,7 +51,7 @@ pub(super) fn add(library: &Library) {
     }
     table.define("REDIS_VERSION", REDIS_VERSION);
     let metatable = Table::new(0);
-    metatable.define("__index", Value::Native(Native::new("__index", unknown)));
+    metatable.define("__index", Value::Native(Native::new("__index", undefined_global)));
     library.globals.set_metatable(Some(metatable));
 }
 
@@ -63,18 +62,16 @@ fn version_number() -> f64 {
 }
 
 /// Raises the error for access to an undefined global.
-// RENAME unknown undefined_global
-fn unknown(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
+fn undefined_global(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let name = vm.argument(arguments, 1);
     let name = vm.text_of(&name)?;
     let name = String::from_utf8_lossy(&name);
     let text = format!("Script attempted to access nonexistent global variable '{name}'");
-    Err(format!("{}{text}", vm.place(2)).into())
+    Err(format!("{}{text}", vm.location(2)).into())
 }
 
 /// Creates a Redis error for raising.
-// RENAME raised redis_error
-fn raised(vm: &mut Vm<'_>, text: &str) -> Error {
+fn redis_error(vm: &mut Vm<'_>, text: &str) -> Error {
     Error::Raised(error_of(vm, text.as_bytes().to_vec()))
 }
 
@@ -116,10 +113,10 @@ fn run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
         Err(text) => return Ok(error_of(vm, text.into())),
     };
     let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-    vm.work(COMMAND + words.iter().map(|word| word.len()).sum::<usize>() / 64)?;
+    vm.charge(COMMAND_WORK + words.iter().map(|word| word.len()).sum::<usize>() / 64)?;
     let mut reply = Vec::new();
     vm.host().command(&words, &mut reply).map_err(Error::Stopped)?;
-    vm.room(reply.len())?;
+    vm.reserve(reply.len())?;
     match Reply::decode(&reply) {
         Ok(Some((reply, _))) => Ok(value_of(vm, reply)),
         _ => Ok(error_of(vm, b"ERR BUG: the reply of a command is damaged".to_vec())),
@@ -176,20 +173,20 @@ fn status_reply(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn sha1hex(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if arguments.count != 1 {
-        return Err(raised(vm, "ERR wrong number of arguments"));
+        return Err(redis_error(vm, "ERR wrong number of arguments"));
     }
     let text = vm.argument(arguments, 0).to_text();
-    vm.work(text.as_ref().map_or(0, |text| text.len() / 8))?;
+    vm.charge(text.as_ref().map_or(0, |text| text.len() / 8))?;
     vm.push_result(Sha::of(text.as_deref().unwrap_or_default()).to_string());
     Ok(())
 }
 
 fn log(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if arguments.count < 2 {
-        return Err(raised(vm, "ERR redis.log() requires two arguments or more."));
+        return Err(redis_error(vm, "ERR redis.log() requires two arguments or more."));
     }
     let Value::Number(level) = vm.argument(arguments, 0) else {
-        return Err(raised(vm, "ERR First argument must be a number (log level)."));
+        return Err(redis_error(vm, "ERR First argument must be a number (log level)."));
     };
     let mut line = Vec::new();
     for word in vm.arguments(arguments, 1).iter().filter_map(Value::to_text) {
@@ -198,27 +195,27 @@ fn log(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         }
         line.extend(word.iter().take(LINE_MAX.saturating_sub(line.len())));
     }
-    vm.work(COMMAND)?;
+    vm.charge(COMMAND_WORK)?;
     let text = String::from_utf8_lossy(&line).escape_debug().to_string();
     match level {
         0.0 => tracing::trace!(text, "script logged"),
         1.0 => tracing::debug!(text, "script logged"),
         2.0 => tracing::info!(text, "script logged"),
         3.0 => tracing::warn!(text, "script logged"),
-        _ => return Err(raised(vm, "ERR Invalid debug level.")),
+        _ => return Err(redis_error(vm, "ERR Invalid debug level.")),
     }
     Ok(())
 }
 
 fn set_protocol(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if arguments.count != 1 {
-        return Err(raised(vm, "ERR redis.setresp() requires one argument."));
+        return Err(redis_error(vm, "ERR redis.setresp() requires one argument."));
     }
     let version = vm.argument(arguments, 0).to_number();
     let is_resp3 = match version {
         Some(2.0) => false,
         Some(3.0) => true,
-        _ => return Err(raised(vm, "ERR RESP version must be 2 or 3.")),
+        _ => return Err(redis_error(vm, "ERR RESP version must be 2 or 3.")),
     };
     vm.host().set_resp3(is_resp3);
     Ok(())
@@ -228,12 +225,12 @@ fn set_protocol(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 /// replicated together, as effects.
 fn set_replication(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if arguments.count != 1 {
-        return Err(raised(vm, "ERR redis.set_repl() requires two arguments."));
+        return Err(redis_error(vm, "ERR redis.set_repl() requires two arguments."));
     }
     if !matches!(vm.integer(arguments, 0)?, 0..=3) {
         let text =
             "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.";
-        return Err(raised(vm, text));
+        return Err(redis_error(vm, text));
     }
     Ok(())
 }
@@ -245,19 +242,18 @@ fn replicate_commands(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
 
 /// Implements `redis.acl_check_cmd`: returns whether the script's user may run a command.
 fn may_run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let words = words_of(vm, arguments).map_err(|text| raised(vm, text))?;
+    let words = words_of(vm, arguments).map_err(|text| redis_error(vm, text))?;
     let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-    vm.work(COMMAND + words.iter().map(|word| word.len()).sum::<usize>() / 64)?;
+    vm.charge(COMMAND_WORK + words.iter().map(|word| word.len()).sum::<usize>() / 64)?;
     let Some(may) = vm.host().may_run(&words) else {
-        return Err(raised(vm, "ERR Invalid command passed to redis.acl_check_cmd()"));
+        return Err(redis_error(vm, "ERR Invalid command passed to redis.acl_check_cmd()"));
     };
     vm.push_result(may);
     Ok(())
 }
 
 /// Stands in for the functions of the Redis debugger, which is not supported.
-// RENAME nothing debugger_stub
-fn nothing(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
+fn debugger_stub(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
     vm.push_result(false);
     Ok(())
 }

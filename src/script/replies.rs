@@ -88,7 +88,7 @@ fn write(
     reply: &mut Encoder<'_>,
     depth: usize,
 ) -> Result<(), Error> {
-    vm.work(1)?;
+    vm.charge(1)?;
     match value {
         Value::Text(text) => reply.bulk(&**text),
         Value::Boolean(is) if vm.host().is_resp3() => reply.boolean(*is),

@@ -37,8 +37,7 @@ pub(super) fn is_read_only(text: &[u8]) -> Result<bool, String> {
 }
 
 /// Returns the script without its shebang. The line break is kept, so line numbers do not change.
-// RENAME behind strip
-pub(super) fn behind(text: &[u8]) -> &[u8] {
+pub(super) fn strip(text: &[u8]) -> &[u8] {
     if !text.starts_with(b"#!") {
         return text;
     }

@@ -14,32 +14,28 @@ pub(super) fn add(library: &Library) {
 
 /// One field of a structure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Part StructField
-enum Part {
+enum StructField {
     Signed(usize),
     Unsigned(usize),
     Float,
     Double,
     /// A zero-terminated string.
-    // RENAME Ended ZeroTerminated
-    Ended,
+    ZeroTerminated,
     /// A string of this many bytes. With 0, the length comes from the data.
     Text(usize),
     Padding,
 }
 
 /// A parser that yields the fields of a format string.
-// RENAME Shape FormatParser
-struct Shape<'t> {
+struct FormatParser<'t> {
     rest: &'t [u8],
-    // RENAME is_big is_big_endian
-    is_big: bool,
+    is_big_endian: bool,
     alignment: usize,
 }
 
-impl<'t> Shape<'t> {
+impl<'t> FormatParser<'t> {
     const fn new(text: &'t [u8]) -> Self {
-        Self { rest: text, is_big: false, alignment: 1 }
+        Self { rest: text, is_big_endian: false, alignment: 1 }
     }
 
     fn number(&mut self) -> Option<usize> {
@@ -53,22 +49,22 @@ impl<'t> Shape<'t> {
     }
 
     /// Returns the next field; `None` at the end.
-    fn next(&mut self, vm: &Vm<'_>) -> Result<Option<Part>, Error> {
+    fn next(&mut self, vm: &Vm<'_>) -> Result<Option<StructField>, Error> {
         loop {
             let Some((letter, rest)) = self.rest.split_first() else { return Ok(None) };
             self.rest = rest;
             return Ok(Some(match letter {
-                b'b' => Part::Signed(1),
-                b'B' => Part::Unsigned(1),
-                b'h' => Part::Signed(2),
-                b'H' => Part::Unsigned(2),
-                b'l' => Part::Signed(8),
-                b'L' | b'T' => Part::Unsigned(8),
-                b'f' => Part::Float,
-                b'd' => Part::Double,
-                b'x' => Part::Padding,
-                b'c' => Part::Text(self.number().unwrap_or(1)),
-                b's' => Part::Ended,
+                b'b' => StructField::Signed(1),
+                b'B' => StructField::Unsigned(1),
+                b'h' => StructField::Signed(2),
+                b'H' => StructField::Unsigned(2),
+                b'l' => StructField::Signed(8),
+                b'L' | b'T' => StructField::Unsigned(8),
+                b'f' => StructField::Float,
+                b'd' => StructField::Double,
+                b'x' => StructField::Padding,
+                b'c' => StructField::Text(self.number().unwrap_or(1)),
+                b's' => StructField::ZeroTerminated,
                 b'i' | b'I' => {
                     let length = self.number().unwrap_or(4);
                     if length > INTEGER_MAX {
@@ -76,11 +72,15 @@ impl<'t> Shape<'t> {
                             "integral size {length} is larger than limit of {INTEGER_MAX}"
                         )));
                     }
-                    if *letter == b'i' { Part::Signed(length) } else { Part::Unsigned(length) }
+                    if *letter == b'i' {
+                        StructField::Signed(length)
+                    } else {
+                        StructField::Unsigned(length)
+                    }
                 }
                 b' ' => continue,
                 b'>' | b'<' => {
-                    self.is_big = *letter == b'>';
+                    self.is_big_endian = *letter == b'>';
                     continue;
                 }
                 b'!' => {
@@ -100,11 +100,15 @@ impl<'t> Shape<'t> {
     }
 
     /// Returns the padding in bytes that aligns a field at offset `at`.
-    // RENAME gap padding
-    fn gap(&self, part: Part, at: usize) -> usize {
+    fn padding(&self, part: StructField, at: usize) -> usize {
         let length = part.length();
-        let is_aligned =
-            matches!(part, Part::Signed(_) | Part::Unsigned(_) | Part::Float | Part::Double);
+        let is_aligned = matches!(
+            part,
+            StructField::Signed(_)
+                | StructField::Unsigned(_)
+                | StructField::Float
+                | StructField::Double
+        );
         let alignment = length.min(self.alignment);
         if !is_aligned || alignment <= 1 || !alignment.is_power_of_two() {
             return 0;
@@ -113,53 +117,53 @@ impl<'t> Shape<'t> {
     }
 }
 
-impl Part {
+impl StructField {
     const fn length(self) -> usize {
         match self {
             Self::Signed(length) | Self::Unsigned(length) | Self::Text(length) => length,
             Self::Float => 4,
             Self::Double => 8,
             Self::Padding => 1,
-            Self::Ended => 0,
+            Self::ZeroTerminated => 0,
         }
     }
 }
 
 fn pack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
-    let mut shape = Shape::new(&text);
+    let mut shape = FormatParser::new(&text);
     let mut out = Vec::new();
     let mut number = 1;
     while let Some(part) = shape.next(vm)? {
-        vm.room_behind(out.len(), part.length())?;
-        out.resize(out.len() + shape.gap(part, out.len()), 0);
+        vm.reserve_append(out.len(), part.length())?;
+        out.resize(out.len() + shape.padding(part, out.len()), 0);
         match part {
-            Part::Padding => {
+            StructField::Padding => {
                 out.push(0);
                 continue;
             }
-            Part::Signed(length) | Part::Unsigned(length) => {
+            StructField::Signed(length) | StructField::Unsigned(length) => {
                 let integer = vm.integer(arguments, number)?;
-                put(&mut out, &integer.to_le_bytes(), length, shape.is_big, integer < 0);
+                put(&mut out, &integer.to_le_bytes(), length, shape.is_big_endian, integer < 0);
             }
             #[expect(clippy::cast_possible_truncation, reason = "the truncation is intended")]
-            Part::Float => {
+            StructField::Float => {
                 let bytes = (vm.number(arguments, number)? as f32).to_le_bytes();
-                put(&mut out, &bytes, 4, shape.is_big, false);
+                put(&mut out, &bytes, 4, shape.is_big_endian, false);
             }
-            Part::Double => {
+            StructField::Double => {
                 let bytes = vm.number(arguments, number)?.to_le_bytes();
-                put(&mut out, &bytes, 8, shape.is_big, false);
+                put(&mut out, &bytes, 8, shape.is_big_endian, false);
             }
-            Part::Text(_) | Part::Ended => {
+            StructField::Text(_) | StructField::ZeroTerminated => {
                 let value = vm.text(arguments, number)?;
                 let length = if part.length() == 0 { value.len() } else { part.length() };
                 let Some(bytes) = value.get(..length) else {
                     return Err(vm.bad_argument(number + 1, "string too short"));
                 };
-                vm.room_behind(out.len(), length)?;
+                vm.reserve_append(out.len(), length)?;
                 out.extend_from_slice(bytes);
-                out.extend((part == Part::Ended).then_some(0));
+                out.extend((part == StructField::ZeroTerminated).then_some(0));
             }
         }
         number += 1;
@@ -180,14 +184,14 @@ fn put(out: &mut Vec<u8>, bytes: &[u8], length: usize, is_big: bool, is_negative
 
 fn size(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
-    let mut shape = Shape::new(&text);
+    let mut shape = FormatParser::new(&text);
     let mut size = 0_usize;
     while let Some(part) = shape.next(vm)? {
-        if matches!(part, Part::Ended | Part::Text(0)) {
-            let option = if part == Part::Ended { "s" } else { "c0" };
+        if matches!(part, StructField::ZeroTerminated | StructField::Text(0)) {
+            let option = if part == StructField::ZeroTerminated { "s" } else { "c0" };
             return Err(vm.bad_argument(0, &format!("option '{option}' has no fixed size")));
         }
-        size = size.saturating_add(shape.gap(part, size)).saturating_add(part.length());
+        size = size.saturating_add(shape.padding(part, size)).saturating_add(part.length());
     }
     vm.push_result(size);
     Ok(())
@@ -200,14 +204,14 @@ fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let Some(mut at) = usize::try_from(from).ok().and_then(|from| from.checked_sub(1)) else {
         return Err(vm.bad_argument(2, "offset must be 1 or greater"));
     };
-    let mut shape = Shape::new(&text);
+    let mut shape = FormatParser::new(&text);
     let mut last = Value::Nil;
     while let Some(part) = shape.next(vm)? {
-        at = at.saturating_add(shape.gap(part, at));
+        at = at.saturating_add(shape.padding(part, at));
         let length = match (part, &last) {
             // The preceding number is the length.
-            (Part::Text(0), Value::Number(length)) => {
-                vm.take_back();
+            (StructField::Text(0), Value::Number(length)) => {
+                vm.pop_result();
                 #[expect(
                     clippy::cast_possible_truncation,
                     clippy::cast_sign_loss,
@@ -216,31 +220,35 @@ fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
                 let length = *length as usize;
                 length
             }
-            (Part::Text(0), _) => return Err(vm.error("format 'c0' needs a previous size")),
+            (StructField::Text(0), _) => return Err(vm.error("format 'c0' needs a previous size")),
             _ => part.length(),
         };
         let rest = data.get(at..).unwrap_or_default();
-        vm.work(if part == Part::Ended { rest.len() / 64 } else { 1 })?;
+        vm.charge(if part == StructField::ZeroTerminated { rest.len() / 64 } else { 1 })?;
         let bytes = match part {
-            Part::Ended => rest.iter().position(|byte| *byte == 0).and_then(|end| rest.get(..end)),
+            StructField::ZeroTerminated => {
+                rest.iter().position(|byte| *byte == 0).and_then(|end| rest.get(..end))
+            }
             _ => rest.get(..length),
         };
         let Some(bytes) = bytes else {
             let text = match part {
-                Part::Ended => "unfinished string in data",
+                StructField::ZeroTerminated => "unfinished string in data",
                 _ => "data string too short",
             };
             return Err(match part {
-                Part::Ended => vm.error(text),
+                StructField::ZeroTerminated => vm.error(text),
                 _ => vm.bad_argument(1, text),
             });
         };
-        at = at.saturating_add(bytes.len()).saturating_add(usize::from(part == Part::Ended));
-        if part == Part::Padding {
+        at = at
+            .saturating_add(bytes.len())
+            .saturating_add(usize::from(part == StructField::ZeroTerminated));
+        if part == StructField::Padding {
             continue;
         }
-        vm.room(bytes.len())?;
-        last = value_of(part, bytes, shape.is_big);
+        vm.reserve(bytes.len())?;
+        last = value_of(part, bytes, shape.is_big_endian);
         vm.push_result(last.clone());
     }
     vm.push_result(at + 1);
@@ -248,7 +256,7 @@ fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "Lua has no other numbers")]
-fn value_of(part: Part, bytes: &[u8], is_big: bool) -> Value {
+fn value_of(part: StructField, bytes: &[u8], is_big: bool) -> Value {
     let order = |bytes: &[u8]| -> Vec<u8> {
         if is_big { bytes.iter().rev().copied().collect() } else { bytes.to_vec() }
     };
@@ -257,17 +265,19 @@ fn value_of(part: Part, bytes: &[u8], is_big: bool) -> Value {
         low.fold(0_u64, |number, (place, byte)| number | u64::from(byte) << (8 * place))
     };
     match part {
-        Part::Signed(length) => {
+        StructField::Signed(length) => {
             let free = u32::try_from(8_usize.saturating_sub(length) * 8).unwrap_or(0);
             let bits = if free < 64 { (bits() << free).cast_signed() >> free } else { 0 };
             Value::Number(bits as f64)
         }
-        Part::Unsigned(_) => Value::Number(bits() as f64),
-        Part::Float => {
+        StructField::Unsigned(_) => Value::Number(bits() as f64),
+        StructField::Float => {
             let bits = u32::try_from(bits()).unwrap_or(0);
             Value::Number(f64::from(f32::from_bits(bits)))
         }
-        Part::Double => Value::Number(f64::from_bits(bits())),
-        Part::Text(_) | Part::Ended | Part::Padding => Value::from(bytes),
+        StructField::Double => Value::Number(f64::from_bits(bits())),
+        StructField::Text(_) | StructField::ZeroTerminated | StructField::Padding => {
+            Value::from(bytes)
+        }
     }
 }

@@ -10,8 +10,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 /// Maximum bytes of all sources that a node caches.
 const TEXTS_MAX: usize = 16 * 1024 * 1024;
 /// The overhead in bytes that is charged for each source.
-// RENAME HEAD ENTRY_OVERHEAD
-const HEAD: usize = 128;
+const ENTRY_OVERHEAD: usize = 128;
 
 /// The SHA-1 of a script's source, by which clients call it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,8 +57,7 @@ impl fmt::Display for Sha {
 
 /// A node's cache of script sources. The least recently used one is evicted first.
 #[derive(Debug, Default)]
-// RENAME Texts SourceCache
-pub(crate) struct Texts {
+pub(crate) struct SourceCache {
     known: BTreeMap<Sha, (Bytes, u64)>,
     /// The hashes, ordered by the time of their last use.
     uses: BTreeMap<u64, Sha>,
@@ -67,12 +65,11 @@ pub(crate) struct Texts {
     bytes: usize,
 }
 
-impl Texts {
+impl SourceCache {
     /// Caches a source under its hash, unless it exceeds the size limit of a script.
-    // RENAME keep insert
-    pub(crate) fn keep(&mut self, sha: Sha, text: &[u8]) {
+    pub(crate) fn insert(&mut self, sha: Sha, text: &[u8]) {
         if text.len() <= TEXT_MAX && self.find(sha).is_none() {
-            self.bytes += text.len() + HEAD;
+            self.bytes += text.len() + ENTRY_OVERHEAD;
             self.known.insert(sha, (Bytes::copy_from_slice(text), self.now));
             self.uses.insert(self.now, sha);
             while self.bytes > TEXTS_MAX
@@ -80,7 +77,7 @@ impl Texts {
                 && let Some((_, oldest)) = self.uses.pop_first()
                 && let Some((text, _)) = self.known.remove(&oldest)
             {
-                self.bytes -= text.len() + HEAD;
+                self.bytes -= text.len() + ENTRY_OVERHEAD;
             }
         }
     }
@@ -97,8 +94,7 @@ impl Texts {
 
     /// Returns whether the source with this hash is cached.
     #[cfg(test)]
-    // RENAME has contains
-    pub(crate) fn has(&self, sha: Sha) -> bool {
+    pub(crate) fn contains(&self, sha: Sha) -> bool {
         self.known.contains_key(&sha)
     }
 
@@ -119,29 +115,29 @@ mod tests {
 
     #[test]
     fn a_text_is_found_by_its_hash() {
-        let mut texts = Texts::default();
+        let mut texts = SourceCache::default();
         let sha = Sha::of(b"return 1");
-        texts.keep(sha, b"return 1");
+        texts.insert(sha, b"return 1");
         assert_eq!(sha.to_string(), "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
         assert_eq!(Sha::parse(b"E0E1F9FABFC9D4800C877A703B823AC0578FF8DB"), Some(sha));
         assert_eq!(Sha::parse(b"e0"), None);
         assert_eq!(texts.find(sha).as_deref(), Some(&b"return 1"[..]));
         texts.clear();
-        assert!(!texts.has(sha));
+        assert!(!texts.contains(sha));
     }
 
     #[test]
     fn a_recently_used_source_survives_eviction() {
-        let mut texts = Texts::default();
+        let mut texts = SourceCache::default();
         let used = Sha::of(b"return 0");
-        texts.keep(used, b"return 0");
+        texts.insert(used, b"return 0");
         let mut last = used;
         for number in 0..40 {
             last = Sha::of(&vec![number; 1 << 20]);
-            texts.keep(last, &vec![number; 1 << 20]);
+            texts.insert(last, &vec![number; 1 << 20]);
             assert!(texts.find(used).is_some());
         }
-        assert!(texts.has(last) && texts.bytes <= TEXTS_MAX);
-        assert!(!texts.has(Sha::of(&vec![0; 1 << 20])));
+        assert!(texts.contains(last) && texts.bytes <= TEXTS_MAX);
+        assert!(!texts.contains(Sha::of(&vec![0; 1 << 20])));
     }
 }

@@ -14,18 +14,19 @@ use crate::runtime::tasks::BoxFuture;
 use crate::types::{ByteSize, Db, Instant, MemberState, NodeId, NodeName, Slot};
 
 pub(crate) use crate::cluster::{
-    Access, Awaited, Bundles, Came, InBundle, KeyPlace, Sent, Turns, acknowledgements,
+    Access, Awaited, BundlePosition, BundleReply, Bundles, CommandOrder, KeyPlace, SentBundle,
+    acknowledgements,
 };
-pub use crate::cluster::{CommandCall, Port, Queued, Started, Transaction, Watched};
+pub use crate::cluster::{CommandCall, Port, Queued, StartResult, Transaction, WatchedKey};
 
 /// The cluster, as the front end of one thread sees it.
 pub trait Backend: Send + Sync + 'static {
     /// Starts a command on one slot, on several, or on the whole keyspace. The reply is appended to
     /// `out` or delivered as [`Started`] describes. Requests to other nodes are sent in call order.
-    fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> Started;
+    fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult;
 
     /// Sends the commands that a connection has bundled, and returns the bundles in flight.
-    fn send(&self, _bundles: &Bundles) -> Vec<Sent> {
+    fn send(&self, _bundles: &Bundles) -> Vec<SentBundle> {
         Vec::new()
     }
 
@@ -42,7 +43,7 @@ pub trait Backend: Send + Sync + 'static {
         db: Db,
         proto: Proto,
         names: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<Vec<Watched>, Bytes>>;
+    ) -> BoxFuture<'static, Result<Vec<WatchedKey>, Bytes>>;
 
     /// Runs a transaction and returns its reply.
     fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes>;
@@ -54,22 +55,25 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Returns a future to await first if a command needs more transient memory than is available.
-    // RENAME has_to_wait wait_for_memory
-    fn has_to_wait(&self, _args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
+    fn wait_for_memory(&self, _args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
         None
     }
 
     /// Returns how often this node has stalled for longer than a command may take. It is called
     /// before each group of commands starts.
-    // RENAME wake stall_count
-    fn wake(&self, _now: Instant) -> u64 {
+    fn stall_count(&self, _now: Instant) -> u64 {
         0
     }
 
     /// Prefetches the entries of commands that are about to start, given the first key of each. It
     /// may store their positions in `places`, for use in [`CommandCall`].
-    // RENAME warm prefetch
-    fn warm(&self, db: Db, access: Access, keys: &[Option<&[u8]>], places: &mut Vec<Option<KeyPlace>>);
+    fn prefetch(
+        &self,
+        db: Db,
+        access: Access,
+        keys: &[Option<&[u8]>],
+        places: &mut Vec<Option<KeyPlace>>,
+    );
 
     /// Returns the pub/sub subscriptions at this node.
     fn channels(&self) -> &Arc<Channels>;
@@ -80,8 +84,7 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Returns the number of replicas that have a write by the time it is answered.
-    // RENAME other_copies acked_replicas
-    fn other_copies(&self) -> usize {
+    fn acked_replicas(&self) -> usize {
         0
     }
 
@@ -178,8 +181,7 @@ pub struct ServerFacts {
     /// The CPU time of the process since its start: user time, then system time.
     pub cpu: Option<(Duration, Duration)>,
     /// The recent rate of client commands per second.
-    // RENAME commands_a_second commands_per_second
-    pub commands_a_second: u64,
+    pub commands_per_second: u64,
     /// Reads that found a live value.
     pub hits: u64,
     /// Reads that found nothing live.

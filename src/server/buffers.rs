@@ -27,14 +27,13 @@ pub(super) struct Buffers {
 }
 
 /// One connection's share of the budget. It is released when dropped.
-// RENAME Held BufferCharge
-pub(super) struct Held<'a> {
+pub(super) struct BufferCharge<'a> {
     server: &'a Server,
     client: Arc<Client>,
     bytes: usize,
 }
 
-impl<'a> Held<'a> {
+impl<'a> BufferCharge<'a> {
     /// Creates a charge of zero bytes.
     pub(super) const fn new(server: &'a Server, client: Arc<Client>) -> Self {
         Self { server, client, bytes: 0 }
@@ -54,7 +53,7 @@ impl<'a> Held<'a> {
         let all = before.saturating_add(bytes).saturating_sub(self.bytes);
         let grows = bytes > self.bytes;
         self.bytes = bytes;
-        self.client.note_held(bytes);
+        self.client.set_buffered(bytes);
         self.server.metrics.buffers.set(level(all));
         if grows && all as u64 > self.server.live().config.buffers_limit.0 {
             self.server.close_largest();
@@ -62,7 +61,7 @@ impl<'a> Held<'a> {
     }
 }
 
-impl Drop for Held<'_> {
+impl Drop for BufferCharge<'_> {
     fn drop(&mut self) {
         self.change(0);
     }
@@ -76,8 +75,7 @@ impl Server {
 
     /// Waits until the connections that were closed for exceeding the budget have released their
     /// memory.
-    // RENAME buffers_have_room wait_for_buffer_capacity
-    pub(super) async fn buffers_have_room(&self) {
+    pub(super) async fn wait_for_buffer_capacity(&self) {
         while self.are_buffers_full() {
             tokio::task::yield_now().await;
         }
@@ -85,8 +83,7 @@ impl Server {
 
     /// Awaits a future that may allocate on each poll, and polls it only while the budget has
     /// capacity.
-    // RENAME as_buffers_allow within_buffer_budget
-    pub(super) async fn as_buffers_allow<T>(&self, future: impl Future<Output = T>) -> T {
+    pub(super) async fn within_buffer_budget<T>(&self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);
         poll_fn(|context| {
             if self.are_buffers_full() {
@@ -113,25 +110,24 @@ impl Server {
             .clients
             .all()
             .into_iter()
-            .map(|client| (client.held(), client))
+            .map(|client| (client.buffered(), client))
             .filter(|(held, _)| *held > 0)
             .collect();
         // Connections that are already closing do not count.
         let before = clients.len();
-        clients.retain(|(_, client)| !client.is_dropped());
-        // RENAME gives_back will_release
-        let mut gives_back = clients.len() < before;
+        clients.retain(|(_, client)| !client.is_aborted());
+        let mut will_release = clients.len() < before;
         let mut all: usize = clients.iter().map(|(held, _)| held).sum();
-        clients.retain(|(_, client)| !client.is_spared());
+        clients.retain(|(_, client)| !client.is_no_evict());
         clients.sort_by_key(|(held, client)| (*held, client.id()));
         while all as u64 > limit
             && let Some((held, client)) = clients.pop()
         {
-            client.drop_now();
-            gives_back = true;
+            client.abort();
+            will_release = true;
             all = all.saturating_sub(held);
             self.metrics.rejected_memory.increment(1);
-            let may = lock(&self.closed_largest).may(self.clock.now());
+            let may = lock(&self.closed_largest).try_log(self.clock.now());
             if let Some(others) = may {
                 tracing::warn!(
                     from = %client.from(), held, limit, others,
@@ -139,7 +135,7 @@ impl Server {
                 );
             }
         }
-        gives_back
+        will_release
     }
 }
 
@@ -157,7 +153,7 @@ mod tests {
     use crate::metrics::Metrics;
     use crate::runtime::clock::SystemClock;
     use crate::runtime::rng::Randomness;
-    use crate::server::{Admission, Entrance, Port};
+    use crate::server::{Admission, ListenerKind, Port};
     use crate::types::ByteSize;
 
     const REPLY: usize = 1 << 20;
@@ -165,8 +161,7 @@ mod tests {
     /// Local replies to all waiting connections are built at the same moment. Connections that are
     /// closed for the budget must release their memory before the next reply is built.
     #[tokio::test]
-    // RENAME no_reply_is_made_before_others_have_given_back_what_they_held no_reply_is_built_before_closed_connections_release_their_memory
-    async fn no_reply_is_made_before_others_have_given_back_what_they_held() {
+    async fn no_reply_is_built_before_closed_connections_release_their_memory() {
         let mut config = Config::on_loopback("n".parse().unwrap(), "unused").client;
         config.buffers_limit = ByteSize(4 * REPLY as u64);
         let clock = Arc::new(SystemClock::new());
@@ -176,18 +171,18 @@ mod tests {
         let most = AtomicUsize::new(0);
         let connection = async |_| {
             let (address, now) = ("127.0.0.1:1".parse().unwrap(), server.clock.now());
-            let entrance = Entrance::plain(Port::Client);
+            let entrance = ListenerKind::plain(Port::Client);
             let registered = server.clients.register(address, address, entrance, now, 99);
             let client = &registered.as_ref().unwrap().client;
-            let mut held = Held::new(&server, Arc::clone(client));
+            let mut held = BufferCharge::new(&server, Arc::clone(client));
             let reads_nothing = async {
-                server.as_buffers_allow(async { held.set(REPLY) }).await;
+                server.within_buffer_budget(async { held.set(REPLY) }).await;
                 most.fetch_max(server.buffered(), Ordering::Relaxed);
                 pending::<()>().await;
             };
             tokio::select! {
                 biased;
-                () = client.dropped() => {}
+                () = client.aborted() => {}
                 () = reads_nothing => {}
             }
         };

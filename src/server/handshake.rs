@@ -11,12 +11,12 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::limits;
-use crate::pending_connections::{Place, Source};
+use crate::pending_connections::{ConnectionTicket, RemoteHost};
 use crate::runtime::clock::within;
 use crate::runtime::net::TcpStream;
 use crate::runtime::tasks::lock;
 use crate::server::clients::{Client, Dismissal};
-use crate::server::connection::close_reason::Ended;
+use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::linger;
 use crate::server::connection::{Connection, Origin};
 use crate::server::{Backend, Handshakes, Server};
@@ -24,31 +24,28 @@ use crate::tls::{ClientTls, lacks_certificate};
 use crate::types::{Instant, WallMillis};
 
 /// A permit for one handshake. It is released when dropped.
-// RENAME Begun HandshakePermit
-struct Begun<'a> {
+struct HandshakePermit<'a> {
     handshakes: &'a Handshakes,
-    // RENAME place ticket
-    place: Place,
+    ticket: ConnectionTicket,
 }
 
-impl<'a> Begun<'a> {
+impl<'a> HandshakePermit<'a> {
     /// Acquires a permit. Returns `None` if the limit is reached and no handshake can be displaced.
     fn new(handshakes: &'a Handshakes, client: &Arc<Client>, now: Instant) -> Option<Self> {
-        let source = Source::from(client.from());
-        // RENAME places pending
-        let mut places = lock(handshakes);
-        if places.len() >= limits::CLIENT_HANDSHAKES_MAX {
-            places.make_way(source, now, limits::CLIENT_HANDSHAKE_GRACE)?.close();
+        let source = RemoteHost::from(client.from());
+        let mut pending = lock(handshakes);
+        if pending.len() >= limits::CLIENT_HANDSHAKES_MAX {
+            pending.displace(source, now, limits::CLIENT_HANDSHAKE_GRACE)?.close();
         }
-        let place = places.take(source, now, Arc::clone(client));
-        drop(places);
-        Some(Self { handshakes, place })
+        let place = pending.insert(source, now, Arc::clone(client));
+        drop(pending);
+        Some(Self { handshakes, ticket: place })
     }
 }
 
-impl Drop for Begun<'_> {
+impl Drop for HandshakePermit<'_> {
     fn drop(&mut self) {
-        lock(self.handshakes).give_up(self.place);
+        lock(self.handshakes).remove(self.ticket);
     }
 }
 
@@ -59,18 +56,17 @@ impl Server {
         backend: &B,
         origin: Origin,
         stream: TcpStream,
-    ) -> Option<Ended> {
+    ) -> Option<CloseReason> {
         let client = Arc::clone(&origin.client);
-        let mut stream = self.shake_hands(&client, stream).await?;
+        let mut stream = self.handshake(&client, stream).await?;
         let ended = Connection::new(self, backend, origin, &mut stream).run().await;
         // Without a `close_notify`, client libraries report a truncation attack.
-        linger::say_goodbye(&mut stream, client.dismissal().map(Dismissal::text)).await;
-        linger::let_finish(stream.get_mut().0, &client, &ended).await;
+        linger::shut_down(&mut stream, client.dismissal().map(Dismissal::text)).await;
+        linger::drain(stream.get_mut().0, &client, &ended).await;
         Some(ended)
     }
 
-    // RENAME shake_hands handshake
-    async fn shake_hands(
+    async fn handshake(
         &self,
         client: &Arc<Client>,
         stream: TcpStream,
@@ -102,7 +98,7 @@ impl Server {
         stream: TcpStream,
     ) -> io::Result<Option<TlsStream<TcpStream>>> {
         let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        let Some(_begun) = Begun::new(&self.handshakes, client, self.clock.now()) else {
+        let Some(_begun) = HandshakePermit::new(&self.handshakes, client, self.clock.now()) else {
             self.metrics.rejected_handshakes.increment(1);
             return Ok(None);
         };

@@ -9,42 +9,37 @@ use crate::resp::errors;
 use crate::runtime::clock::sleep_until;
 use crate::runtime::net::{DetachedTcp, TcpListener, TcpStream};
 use crate::runtime::tasks::{Stop, lock};
-use crate::server::clients::{Dismissal, Registered};
-use crate::server::connection::close_reason::Ended;
+use crate::server::clients::{Dismissal, Registration};
+use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::linger;
 use crate::server::connection::{Connection, Origin};
-use crate::server::listener_kind::Entrance;
+use crate::server::listener_kind::ListenerKind;
 use crate::server::{Backend, Port, Server};
 use crate::types::Instant;
 
 /// The delay after a failed accept, which usually means that file descriptors ran out.
-// RENAME PAUSE ACCEPT_RETRY_DELAY
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The time within which the runtime has polled the operating system for readiness.
-// RENAME ASKED IO_POLL_DELAY
-const ASKED: Duration = Duration::from_millis(2);
+const IO_POLL_DELAY: Duration = Duration::from_millis(2);
 
 /// A connection that is accepted and registered, and can be served on any thread.
 #[derive(Debug)]
-// RENAME Accepted AcceptedConnection
-pub struct Accepted {
+pub struct AcceptedConnection {
     stream: DetachedTcp,
-    registered: Registered,
-    entrance: Entrance,
+    registered: Registration,
+    entrance: ListenerKind,
     /// The node's stall count from before the connection was made.
-    // RENAME stops stalls
-    stops: u64,
+    stalls: u64,
 }
 
 impl Server {
     /// Refuses connections with an error until `served` completes. A client that cannot be served
     /// must try another node instead of waiting for this one.
-    // RENAME turn_away refuse_until
-    pub async fn turn_away(
+    pub async fn refuse_until(
         &self,
         listener: &TcpListener,
-        entrance: Entrance,
+        entrance: ListenerKind,
         served: impl Future<Output = ()>,
     ) {
         tokio::pin!(served);
@@ -59,7 +54,7 @@ impl Server {
                     self.metrics.rejected_early.increment(1);
                     refuse(stream, entrance, errors::LOADING).await;
                 }
-                Err(error) => self.rest_from(&error).await,
+                Err(error) => self.back_off(&error).await,
             }
         }
     }
@@ -69,10 +64,10 @@ impl Server {
     pub async fn listen(
         self: Arc<Self>,
         listener: TcpListener,
-        entrance: Entrance,
+        entrance: ListenerKind,
         mut stop: Stop,
         stall_count: impl Fn(Instant) -> u64,
-        mut hand_over: impl FnMut(Accepted),
+        mut hand_over: impl FnMut(AcceptedConnection),
     ) {
         // Connections in the backlog may predate a stall. They keep the earlier stall count until
         // the backlog has been seen empty.
@@ -93,9 +88,9 @@ impl Server {
                     biased;
                     () = stop.stopped() => return,
                     accepted = listener.accept() => accepted,
-                    () = self.stood_still.notified() => {
+                    () = self.stalled.notified() => {
                         // The backlog is visible only after the runtime has polled the system.
-                        sleep_until(&*self.clock, self.clock.now() + ASKED).await;
+                        sleep_until(&*self.clock, self.clock.now() + IO_POLL_DELAY).await;
                         continue;
                     }
                 }
@@ -106,39 +101,37 @@ impl Server {
                         hand_over(accepted);
                     }
                 }
-                Err(error) => self.rest_from(&error).await,
+                Err(error) => self.back_off(&error).await,
             }
         }
     }
 
     /// Closes all existing connections after the node has stalled. Requests in flight are answered
     /// first.
-    // RENAME close_old close_after_stall
-    pub fn close_old(&self) {
+    pub fn close_after_stall(&self) {
         tracing::warn!(
             clients = self.clients.count(),
             "process stalled: disconnecting its clients"
         );
         self.clients.close_all();
-        self.stood_still.notify_waiters();
+        self.stalled.notify_waiters();
     }
 
-    // RENAME rest_from back_off
-    async fn rest_from(&self, error: &std::io::Error) {
-        let may = lock(&self.refused_accepts).may(self.clock.now());
+    async fn back_off(&self, error: &std::io::Error) {
+        let may = lock(&self.refused_accepts).try_log(self.clock.now());
         if let Some(others) = may {
             tracing::warn!(%error, others, "accepting a client failed");
         }
-        sleep_until(&*self.clock, self.clock.now() + PAUSE).await;
+        sleep_until(&*self.clock, self.clock.now() + ACCEPT_RETRY_DELAY).await;
     }
 
     async fn admit(
         &self,
         stream: TcpStream,
         from: SocketAddr,
-        entrance: Entrance,
+        entrance: ListenerKind,
         stops: u64,
-    ) -> Option<Accepted> {
+    ) -> Option<AcceptedConnection> {
         self.metrics.connections.increment(1);
         let to = stream.local_addr().ok()?;
         let now = self.clock.now();
@@ -159,7 +152,7 @@ impl Server {
             tracing::debug!(%error, "keepalive could not be set: a client that vanishes will not be noticed");
         }
         match stream.detach() {
-            Ok(stream) => Some(Accepted { stream, registered, entrance, stops }),
+            Ok(stream) => Some(AcceptedConnection { stream, registered, entrance, stalls: stops }),
             Err(error) => {
                 tracing::debug!(%error, "client disconnected before it was served");
                 None
@@ -168,8 +161,8 @@ impl Server {
     }
 
     /// Serves a connection on this thread until it ends, for whatever reason.
-    pub async fn serve<B: Backend>(self: Arc<Self>, backend: Arc<B>, accepted: Accepted) {
-        let Accepted { stream, registered, entrance, stops } = accepted;
+    pub async fn serve<B: Backend>(self: Arc<Self>, backend: Arc<B>, accepted: AcceptedConnection) {
+        let AcceptedConnection { stream, registered, entrance, stalls: stops } = accepted;
         let mut stream = match stream.attach() {
             Ok(stream) => stream,
             Err(error) => {
@@ -178,27 +171,27 @@ impl Server {
             }
         };
         let gauge = match entrance {
-            Entrance { tls: true, .. } => &self.metrics.clients_tls,
-            Entrance { port: Port::Client, .. } => &self.metrics.clients_plain,
-            Entrance { port: Port::Cluster, .. } => &self.metrics.clients_cluster,
+            ListenerKind { tls: true, .. } => &self.metrics.clients_tls,
+            ListenerKind { port: Port::Client, .. } => &self.metrics.clients_plain,
+            ListenerKind { port: Port::Cluster, .. } => &self.metrics.clients_cluster,
         };
         gauge.increment(1.0);
         let client = Arc::clone(&registered.client);
-        let origin = Origin { client, port: entrance.port, stops };
+        let origin = Origin { client, port: entrance.port, stalls: stops };
         let ended = if entrance.tls {
             // On the heap: a plain connection must not pay for what TLS keeps.
             Box::pin(self.serve_tls(&*backend, origin, stream)).await
         } else {
             let ended = Connection::new(&self, &*backend, origin, &mut stream).run().await;
-            if ended != Ended::ByClient {
+            if ended != CloseReason::ByClient {
                 let client = &registered.client;
-                linger::say_goodbye(&mut stream, client.dismissal().map(Dismissal::text)).await;
-                linger::let_finish(&mut stream, client, &ended).await;
+                linger::shut_down(&mut stream, client.dismissal().map(Dismissal::text)).await;
+                linger::drain(&mut stream, client, &ended).await;
             }
             Some(ended)
         };
         match registered.client.dismissal() {
-            Some(Dismissal::GaveWay) => self.metrics.rejected_crowd.increment(1),
+            Some(Dismissal::Displaced) => self.metrics.rejected_crowd.increment(1),
             Some(Dismissal::NoLogin) => self.metrics.rejected_login.increment(1),
             None => {}
         }
@@ -209,9 +202,9 @@ impl Server {
 
 /// Sends the error `why` and closes the connection. A TLS client could not read the error, so it
 /// gets none.
-async fn refuse(mut stream: TcpStream, entrance: Entrance, why: &str) {
+async fn refuse(mut stream: TcpStream, entrance: ListenerKind, why: &str) {
     if !entrance.tls {
-        linger::say_goodbye(&mut stream, Some(why)).await;
-        linger::throw_away(&mut stream, Duration::ZERO).await;
+        linger::shut_down(&mut stream, Some(why)).await;
+        linger::discard_input(&mut stream, Duration::ZERO).await;
     }
 }

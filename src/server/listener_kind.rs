@@ -4,15 +4,14 @@ use crate::server::backend::Port;
 
 /// The kind of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Entrance ListenerKind
-pub struct Entrance {
+pub struct ListenerKind {
     /// The kind of clients that it serves.
     pub port: Port,
     /// Whether they use TLS.
     pub tls: bool,
 }
 
-impl Entrance {
+impl ListenerKind {
     /// Returns the kind for `port` without TLS.
     pub const fn plain(port: Port) -> Self {
         Self { port, tls: false }

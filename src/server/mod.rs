@@ -50,23 +50,25 @@ use arc_swap::{ArcSwap, Guard};
 use tokio::sync::Notify;
 
 pub use auth::password::{Passwords, PasswordsError};
-pub(crate) use backend::{Awaited, Bundles, Came, InBundle, Sent, Turns, acknowledgements};
-pub use backend::{
-    Backend, CommandCall, DatabaseFacts, Port, Queued, ServerFacts, SlotRange, Started, Topology,
-    TopologyNode, Transaction, Watched,
+pub(crate) use backend::{
+    Awaited, BundlePosition, BundleReply, Bundles, CommandOrder, SentBundle, acknowledgements,
 };
-pub use listener::Accepted;
-pub use listener_kind::Entrance;
+pub use backend::{
+    Backend, CommandCall, DatabaseFacts, Port, Queued, ServerFacts, SlotRange, StartResult,
+    Topology, TopologyNode, Transaction, WatchedKey,
+};
+pub use listener::AcceptedConnection;
+pub use listener_kind::ListenerKind;
 
 pub use auth::acl::{Users, UsersError};
 
-use crate::audit::Seldom;
+use crate::audit::LogThrottle;
 use crate::config::ClientConfig;
 use crate::metrics::{ServerMetrics, level};
-use crate::pending_connections::Places;
+use crate::pending_connections::PendingConnections;
 use crate::runtime::clock::SharedClock;
 use crate::runtime::rng::Randomness;
-use crate::server::auth::throttle::Guesses;
+use crate::server::auth::throttle::LoginThrottle;
 use crate::server::buffers::Buffers;
 use crate::server::clients::{Client, Clients};
 use crate::server::monitor::Monitors;
@@ -81,19 +83,17 @@ use crate::types::ByteSize;
 pub(crate) const CHICKADEE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The settings that a reload can change while clients are connected.
-// RENAME Live LiveSettings
-struct Live {
+struct LiveSettings {
     config: ClientConfig,
     users: Arc<Users>,
     /// A counter that increases whenever `users` is replaced.
-    // RENAME users_number users_version
-    users_number: u64,
+    users_version: u64,
     /// The TLS configuration, or `None` if no port uses TLS.
     tls: Option<ClientTls>,
 }
 
 /// The TLS handshakes in progress.
-type Handshakes = Mutex<Places<Arc<Client>>>;
+type Handshakes = Mutex<PendingConnections<Arc<Client>>>;
 
 /// Converts a size to a gauge value.
 fn size(bytes: ByteSize) -> f64 {
@@ -111,7 +111,7 @@ pub struct Admission {
 
 /// The state that is shared by the connections of all threads.
 pub struct Server {
-    live: ArcSwap<Live>,
+    live: ArcSwap<LiveSettings>,
     clock: SharedClock,
     rng: Randomness,
     metrics: ServerMetrics,
@@ -124,20 +124,18 @@ pub struct Server {
     cluster_replies: ReplyCache,
     handshakes: Handshakes,
     /// Notified when the node has stalled.
-    // RENAME stood_still stalled
-    stood_still: Notify,
+    stalled: Notify,
     /// The log throttle for connections closed because client buffers exceeded their budget.
-    closed_largest: Mutex<Seldom>,
-    // RENAME guesses login_throttle
-    guesses: Mutex<Guesses>,
+    closed_largest: Mutex<LogThrottle>,
+    login_throttle: Mutex<LoginThrottle>,
     /// The log throttle for failures to accept a connection.
-    refused_accepts: Mutex<Seldom>,
+    refused_accepts: Mutex<LogThrottle>,
     /// The log throttle for HTTP requests at client ports.
-    refused_browsers: Mutex<Seldom>,
+    refused_browsers: Mutex<LogThrottle>,
     /// The log throttle for refused logins.
-    refused_logins: Mutex<Seldom>,
+    refused_logins: Mutex<LogThrottle>,
     /// The log throttle for clients without a trusted certificate.
-    refused_certificates: Mutex<Seldom>,
+    refused_certificates: Mutex<LogThrottle>,
 }
 
 impl Server {
@@ -152,10 +150,10 @@ impl Server {
         metrics.clients_limit.set(level(config.max_clients));
         metrics.buffers_limit.set(size(config.buffers_limit));
         Arc::new(Self {
-            live: ArcSwap::from_pointee(Live {
+            live: ArcSwap::from_pointee(LiveSettings {
                 config,
                 users: Arc::new(users),
-                users_number: 0,
+                users_version: 0,
                 tls,
             }),
             clock,
@@ -169,9 +167,9 @@ impl Server {
             monitors: Arc::default(),
             cluster_replies: ReplyCache::default(),
             handshakes: Handshakes::default(),
-            stood_still: Notify::new(),
+            stalled: Notify::new(),
             closed_largest: Mutex::default(),
-            guesses: Mutex::default(),
+            login_throttle: Mutex::default(),
             refused_accepts: Mutex::default(),
             refused_browsers: Mutex::default(),
             refused_logins: Mutex::default(),
@@ -185,35 +183,34 @@ impl Server {
         self.metrics.clients_limit.set(level(config.max_clients));
         self.metrics.buffers_limit.set(size(config.buffers_limit));
         let users = Arc::new(users);
-        self.live.rcu(|live| Live {
+        self.live.rcu(|live| LiveSettings {
             config: config.clone(),
             users: Arc::clone(&users),
-            users_number: live.users_number.wrapping_add(1),
+            users_version: live.users_version.wrapping_add(1),
             tls: tls.clone(),
         });
-        self.clients.close_those_of_none(&users);
+        self.clients.close_unauthorized(&users);
     }
 
     /// Reloads the users from the files named in the settings.
     fn load_users(&self) -> Result<(), UsersError> {
         let users = Arc::new(Users::read(&self.live().config)?);
-        self.live.rcu(|live| Live {
+        self.live.rcu(|live| LiveSettings {
             config: live.config.clone(),
             users: Arc::clone(&users),
-            users_number: live.users_number.wrapping_add(1),
+            users_version: live.users_version.wrapping_add(1),
             tls: live.tls.clone(),
         });
-        self.clients.close_those_of_none(&users);
+        self.clients.close_unauthorized(&users);
         Ok(())
     }
 
-    fn live(&self) -> Guard<Arc<Live>> {
+    fn live(&self) -> Guard<Arc<LiveSettings>> {
         self.live.load()
     }
 
     /// Returns the size limit of the next reply, given `waiting` unsent bytes.
-    // RENAME reply_room reply_limit
-    fn reply_room(&self, waiting: usize) -> usize {
+    fn reply_limit(&self, waiting: usize) -> usize {
         let live = self.live();
         let limit = live.config.output_buffer_limit.0.min(live.config.buffers_limit.0);
         usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(waiting)

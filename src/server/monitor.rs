@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use crate::command::{Flags, Id, Row};
+use crate::command::{CommandSpec, Flags, Id};
 use crate::pubsub::Mailbox;
 use crate::runtime::tasks::lock;
 use crate::types::{Db, WallMillis};
@@ -21,13 +21,12 @@ pub(super) struct Monitors {
 
 /// A client's registration as a monitor. It ends when this is dropped.
 #[derive(Debug)]
-// RENAME LooksOn MonitorGuard
-pub(super) struct LooksOn {
+pub(super) struct MonitorGuard {
     monitors: Arc<Monitors>,
     client: u64,
 }
 
-impl Drop for LooksOn {
+impl Drop for MonitorGuard {
     fn drop(&mut self) {
         let mut mailboxes = lock(&self.monitors.mailboxes);
         mailboxes.retain(|mailbox| mailbox.client() != self.client);
@@ -37,12 +36,12 @@ impl Drop for LooksOn {
 
 impl Monitors {
     /// Registers the owner of `mailbox` as a monitor.
-    pub(super) fn add(self: &Arc<Self>, mailbox: Arc<Mailbox>) -> LooksOn {
+    pub(super) fn add(self: &Arc<Self>, mailbox: Arc<Mailbox>) -> MonitorGuard {
         let client = mailbox.client();
         let mut mailboxes = lock(&self.mailboxes);
         mailboxes.push(mailbox);
         self.count.store(mailboxes.len(), Ordering::Relaxed);
-        LooksOn { monitors: Arc::clone(self), client }
+        MonitorGuard { monitors: Arc::clone(self), client }
     }
 
     /// Returns whether there is any monitor.
@@ -52,7 +51,14 @@ impl Monitors {
 
     /// Sends a command to all monitors. As in Redis, admin commands and commands that may contain
     /// passwords are skipped. A monitor that does not read is closed, like any subscriber.
-    pub(super) fn show(&self, row: &Row, args: &[&[u8]], now: WallMillis, db: Db, from: &str) {
+    pub(super) fn show(
+        &self,
+        row: &CommandSpec,
+        args: &[&[u8]],
+        now: WallMillis,
+        db: Db,
+        from: &str,
+    ) {
         if has_secrets(row) || row.flags.has(Flags::ADMIN) {
             return;
         }
@@ -69,7 +75,7 @@ impl Monitors {
 }
 
 /// Returns whether the arguments of a command may contain a password.
-pub(super) fn has_secrets(row: &Row) -> bool {
+pub(super) fn has_secrets(row: &CommandSpec) -> bool {
     matches!(row.id, Id::Auth | Id::Hello) || row.name.starts_with("acl")
 }
 
@@ -104,8 +110,7 @@ mod tests {
     fn commands_are_shown_as_redis_writes_them() {
         let monitors = Arc::new(Monitors::default());
         let mailbox = Arc::new(Mailbox::new(7, 1_000));
-        // RENAME looks_on guard
-        let looks_on = monitors.add(Arc::clone(&mailbox));
+        let guard = monitors.add(Arc::clone(&mailbox));
         let show = |args: &[&[u8]]| {
             let row = lookup(args[0]).unwrap();
             monitors.show(row, args, WallMillis(1_795_000_000_123), Db::default(), "1.2.3.4:5");
@@ -115,7 +120,7 @@ mod tests {
         let Mail::Messages(shown) = mailbox.take(1_000) else { panic!("the mailbox overflowed") };
         let expected = "+1795000000.123000 [0 1.2.3.4:5] \"set\" \"a \\\"b\\\"\\\\\" \"\\r\\n\\x00\\xc3\\xa4\"\r\n";
         assert_eq!(shown, [expected.as_bytes()]);
-        drop(looks_on);
+        drop(guard);
         assert!(!monitors.any());
     }
 }

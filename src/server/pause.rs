@@ -4,20 +4,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-use crate::command::{Id, Row};
+use crate::command::{CommandSpec, Id};
 use crate::runtime::clock::{Clock, sleep_until};
 use crate::types::Instant;
 
 /// The times until which writes and all commands are paused.
 #[derive(Clone, Copy, Debug, Default)]
-// RENAME Until PauseDeadlines
-struct Until {
+struct PauseDeadlines {
     writes: Instant,
     all: Instant,
 }
 
-impl Until {
-    fn of(self, row: &Row) -> Instant {
+impl PauseDeadlines {
+    fn of(self, row: &CommandSpec) -> Instant {
         if row.is_write() { self.writes.max(self.all) } else { self.all }
     }
 }
@@ -27,7 +26,7 @@ impl Until {
 pub(super) struct Pause {
     /// Whether `until` must be checked. Usually there is no pause.
     is_on: AtomicBool,
-    until: watch::Sender<Until>,
+    until: watch::Sender<PauseDeadlines>,
 }
 
 impl Pause {
@@ -43,24 +42,22 @@ impl Pause {
     /// Lets all commands run again.
     pub(super) fn end(&self) {
         self.until.send_modify(|until| {
-            *until = Until::default();
+            *until = PauseDeadlines::default();
             self.is_on.store(false, Ordering::Release);
         });
     }
 
     /// Returns whether a command is paused. `CLIENT UNPAUSE` never is.
-    // RENAME holds applies_to
-    pub(super) fn holds(&self, row: &Row, clock: &dyn Clock) -> bool {
+    pub(super) fn applies_to(&self, row: &CommandSpec, clock: &dyn Clock) -> bool {
         self.is_on.load(Ordering::Acquire)
             && row.id != Id::ClientUnpause
             && self.until.borrow().of(row) > clock.now()
     }
 
     /// Waits until a command may run.
-    // RENAME over wait
-    pub(super) async fn over(&self, row: &Row, clock: &dyn Clock) {
+    pub(super) async fn wait(&self, row: &CommandSpec, clock: &dyn Clock) {
         let mut changes = self.until.subscribe();
-        while self.holds(row, clock) {
+        while self.applies_to(row, clock) {
             let until = changes.borrow_and_update().of(row);
             tokio::select! {
                 biased;
@@ -85,14 +82,14 @@ mod tests {
         let [get, set] = ["get", "set"].map(|name| lookup(name.as_bytes()).unwrap());
         let after = |millis| Instant::from_origin(Duration::from_millis(millis));
         pause.begin(after(300), true);
-        assert!(pause.holds(set, &clock) && !pause.holds(get, &clock));
-        pause.over(set, &clock).await;
+        assert!(pause.applies_to(set, &clock) && !pause.applies_to(get, &clock));
+        pause.wait(set, &clock).await;
         assert_eq!(clock.now(), after(300));
 
         pause.begin(after(500), false);
         pause.begin(after(400), false);
-        assert!(pause.holds(set, &clock) && pause.holds(get, &clock));
-        pause.over(get, &clock).await;
+        assert!(pause.applies_to(set, &clock) && pause.applies_to(get, &clock));
+        pause.wait(get, &clock).await;
         assert_eq!(clock.now(), after(500), "a shorter one does not shorten it");
 
         pause.begin(after(9_000), false);
@@ -100,7 +97,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(100)).await;
             pause.end();
         };
-        tokio::join!(pause.over(get, &clock), ends);
+        tokio::join!(pause.wait(get, &clock), ends);
         assert_eq!(clock.now(), after(600));
     }
 }

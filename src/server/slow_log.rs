@@ -21,8 +21,7 @@ pub(super) const ENTRIES_MAX: usize = 10_000;
 
 /// A slow command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// RENAME Entry SlowLogEntry
-pub(super) struct Entry {
+pub(super) struct SlowLogEntry {
     pub(super) id: u64,
     /// The time at which it ended.
     pub(super) at: WallMillis,
@@ -36,18 +35,17 @@ pub(super) struct Entry {
 #[derive(Debug)]
 pub(super) struct SlowLog {
     /// The threshold in microseconds. 0 logs every command, and a negative value none.
-    // RENAME above threshold
-    above: AtomicI64,
+    threshold: AtomicI64,
     /// The number of entries that are kept.
     entries_max: AtomicUsize,
     next: AtomicU64,
-    entries: Mutex<VecDeque<Entry>>,
+    entries: Mutex<VecDeque<SlowLogEntry>>,
 }
 
 impl Default for SlowLog {
     fn default() -> Self {
         Self {
-            above: AtomicI64::new(10_000),
+            threshold: AtomicI64::new(10_000),
             entries_max: AtomicUsize::new(128),
             next: AtomicU64::new(0),
             entries: Mutex::default(),
@@ -58,24 +56,21 @@ impl Default for SlowLog {
 impl SlowLog {
     /// Returns `slowlog-log-slower-than` and `slowlog-max-len`.
     pub(super) fn parameters(&self) -> (i64, usize) {
-        (self.above.load(Ordering::Relaxed), self.entries_max.load(Ordering::Relaxed))
+        (self.threshold.load(Ordering::Relaxed), self.entries_max.load(Ordering::Relaxed))
     }
 
-    // RENAME log_above set_threshold
-    pub(super) fn log_above(&self, micros: i64) {
-        self.above.store(micros, Ordering::Relaxed);
+    pub(super) fn set_threshold(&self, micros: i64) {
+        self.threshold.store(micros, Ordering::Relaxed);
     }
 
-    // RENAME keep set_max_len
-    pub(super) fn keep(&self, entries: usize) {
+    pub(super) fn set_max_len(&self, entries: usize) {
         self.entries_max.store(entries, Ordering::Relaxed);
         lock(&self.entries).truncate(entries);
     }
 
     /// Returns whether a command of this duration is logged.
-    // RENAME wants is_slow
-    pub(super) fn wants(&self, took: Duration) -> bool {
-        let above = self.above.load(Ordering::Relaxed);
+    pub(super) fn is_slow(&self, took: Duration) -> bool {
+        let above = self.threshold.load(Ordering::Relaxed);
         // By the coarse clock, nearly all commands take no time.
         above == 0
             || !took.is_zero() && u128::try_from(above).is_ok_and(|it| took.as_micros() >= it)
@@ -104,12 +99,12 @@ impl SlowLog {
         }
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let mut entries = lock(&self.entries);
-        entries.push_front(Entry { id, at, took, args: kept, client, client_name });
+        entries.push_front(SlowLogEntry { id, at, took, args: kept, client, client_name });
         entries.truncate(self.entries_max.load(Ordering::Relaxed));
     }
 
     /// Returns up to `count` entries, newest first.
-    pub(super) fn newest(&self, count: usize) -> Vec<Entry> {
+    pub(super) fn newest(&self, count: usize) -> Vec<SlowLogEntry> {
         lock(&self.entries).iter().take(count).cloned().collect()
     }
 
@@ -127,15 +122,14 @@ mod tests {
     use super::*;
 
     #[test]
-    // RENAME long_commands_are_kept_in_short long_commands_are_truncated
-    fn long_commands_are_kept_in_short() {
+    fn long_commands_are_truncated() {
         let log = SlowLog::default();
-        assert!(log.wants(Duration::from_millis(10)) && !log.wants(Duration::from_millis(9)));
-        log.log_above(-1);
-        assert!(!log.wants(Duration::from_secs(10)));
-        log.log_above(0);
-        assert!(log.wants(Duration::ZERO));
-        log.keep(2);
+        assert!(log.is_slow(Duration::from_millis(10)) && !log.is_slow(Duration::from_millis(9)));
+        log.set_threshold(-1);
+        assert!(!log.is_slow(Duration::from_secs(10)));
+        log.set_threshold(0);
+        assert!(log.is_slow(Duration::ZERO));
+        log.set_max_len(2);
         let args = [&[b'x'; 200][..]; 40];
         for _ in 0..3 {
             log.add(WallMillis(1), Duration::ZERO, &args, String::new(), Vec::new());
@@ -145,7 +139,7 @@ mod tests {
         assert_eq!(kept[0].args.len(), ARGS_MAX);
         assert!(kept[0].args[0].ends_with(b"x... (72 more bytes)"));
         assert_eq!(kept[0].args[31], b"... (9 more arguments)");
-        log.keep(1);
+        log.set_max_len(1);
         assert_eq!(log.len(), 1);
     }
 }

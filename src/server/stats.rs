@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::command::{Flags, Row, table};
+use crate::command::{CommandSpec, Flags, table};
 use crate::resp::errors;
 use crate::runtime::tasks::lock;
 
@@ -32,8 +32,7 @@ pub(crate) const REASONS: [&str; 11] = [
 
 /// The class of a command in the duration metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Class CommandClass
-pub enum Class {
+pub enum CommandClass {
     /// Reads keys.
     Read,
     /// Writes keys.
@@ -62,16 +61,16 @@ impl Route {
 }
 
 /// Every class with every route, in the order of [`CommandStats::durations`].
-pub(crate) const KINDS: [(Class, Route); 6] = [
-    (Class::Read, Route::Local),
-    (Class::Read, Route::Proxied),
-    (Class::Write, Route::Local),
-    (Class::Write, Route::Proxied),
-    (Class::Other, Route::Local),
-    (Class::Other, Route::Proxied),
+pub(crate) const KINDS: [(CommandClass, Route); 6] = [
+    (CommandClass::Read, Route::Local),
+    (CommandClass::Read, Route::Proxied),
+    (CommandClass::Write, Route::Local),
+    (CommandClass::Write, Route::Proxied),
+    (CommandClass::Other, Route::Local),
+    (CommandClass::Other, Route::Proxied),
 ];
 
-impl Class {
+impl CommandClass {
     /// Returns the label value for metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -82,7 +81,7 @@ impl Class {
     }
 
     /// Returns the class of a command.
-    pub const fn of(row: &Row) -> Self {
+    pub const fn of(row: &CommandSpec) -> Self {
         if row.flags.has(Flags::WRITE) {
             Self::Write
         } else if row.flags.has(Flags::READONLY) {
@@ -96,7 +95,7 @@ impl Class {
 /// The command counters of one node.
 #[derive(Debug)]
 pub struct CommandStats {
-    commands: Box<[OfCommand]>,
+    commands: Box<[CommandCounters]>,
     errors: [AtomicU64; REASONS.len()],
     /// The number of writes that were answered with "outcome unknown".
     unknown: AtomicU64,
@@ -106,15 +105,13 @@ pub struct CommandStats {
     /// The number of clients refused at the connection limit.
     rejected: AtomicU64,
     /// The values of external counters at the last reset.
-    // RENAME before baseline
-    before: Mutex<Before>,
+    baseline: Mutex<StatsBaseline>,
     durations: [Durations; KINDS.len()],
 }
 
 /// A snapshot of the counters of the store and the client registry, which cannot be reset.
 #[derive(Clone, Copy, Debug, Default)]
-// RENAME Before StatsBaseline
-pub(super) struct Before {
+pub(super) struct StatsBaseline {
     pub(super) hits: u64,
     pub(super) misses: u64,
     pub(super) expired: u64,
@@ -124,8 +121,7 @@ pub(super) struct Before {
 
 /// The counters of one command.
 #[derive(Debug, Default)]
-// RENAME OfCommand CommandCounters
-struct OfCommand {
+struct CommandCounters {
     buckets: [AtomicU64; BUCKETS.len() + 1],
     micros: AtomicU64,
     failed: AtomicU64,
@@ -159,13 +155,13 @@ impl Default for CommandStats {
     fn default() -> Self {
         let zero = |_| AtomicU64::new(0);
         Self {
-            commands: (0..table::COUNT).map(|_| OfCommand::default()).collect(),
+            commands: (0..table::COUNT).map(|_| CommandCounters::default()).collect(),
             errors: std::array::from_fn(zero),
             unknown: AtomicU64::new(0),
             received: AtomicU64::new(0),
             sent: AtomicU64::new(0),
             rejected: AtomicU64::new(0),
-            before: Mutex::default(),
+            baseline: Mutex::default(),
             durations: std::array::from_fn(|_| Durations {
                 buckets: std::array::from_fn(zero),
                 micros: AtomicU64::new(0),
@@ -178,7 +174,7 @@ impl Default for CommandStats {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DurationCounts {
     /// The class of the commands.
-    pub class: Class,
+    pub class: CommandClass,
     /// The route of the commands.
     pub route: Route,
     /// The number of commands in each of [`BUCKETS`], and above the last bound.
@@ -210,8 +206,7 @@ impl CommandStats {
     }
 
     /// Counts bytes received from a client and sent to it.
-    // RENAME carried count_bytes
-    pub(super) fn carried(&self, received: u64, sent: u64) {
+    pub(super) fn count_bytes(&self, received: u64, sent: u64) {
         if received > 0 {
             self.received.fetch_add(received, Ordering::Relaxed);
         }
@@ -236,8 +231,8 @@ impl CommandStats {
     }
 
     /// Resets all counters, for `CONFIG RESETSTAT`.
-    pub(super) fn reset(&self, before: Before) {
-        *lock(&self.before) = before;
+    pub(super) fn reset(&self, before: StatsBaseline) {
+        *lock(&self.baseline) = before;
         let of_commands = self
             .commands
             .iter()
@@ -250,17 +245,16 @@ impl CommandStats {
     }
 
     /// Returns the values of external counters at the last reset.
-    // RENAME before baseline
-    pub(super) fn before(&self) -> Before {
-        *lock(&self.before)
+    pub(super) fn baseline(&self) -> StatsBaseline {
+        *lock(&self.baseline)
     }
 
-    fn of(&self, row: &'static Row) -> Option<&OfCommand> {
-        self.commands.get(table::place(row)?)
+    fn of(&self, row: &'static CommandSpec) -> Option<&CommandCounters> {
+        self.commands.get(table::row_index(row)?)
     }
 
     /// Counts a command that returned an error, or was refused before it started.
-    pub(super) fn command_failed(&self, row: Option<&'static Row>, was_refused: bool) {
+    pub(super) fn command_failed(&self, row: Option<&'static CommandSpec>, was_refused: bool) {
         if let Some(of) = row.and_then(|row| self.of(row)) {
             let count = if was_refused { &of.rejected } else { &of.failed };
             count.fetch_add(1, Ordering::Relaxed);
@@ -312,8 +306,7 @@ impl CommandStats {
     }
 
     /// Counts an error reply by its first word.
-    // RENAME failed count_error
-    pub(super) fn failed(&self, reply: &[u8]) {
+    pub(super) fn count_error(&self, reply: &[u8]) {
         let word = reply.get(1..).unwrap_or_default();
         let is = |reason: &&str| word.starts_with(reason.as_bytes());
         let at = REASONS.iter().position(is).unwrap_or(REASONS.len() - 1);
@@ -355,18 +348,18 @@ impl CommandStats {
 #[derive(Debug, Default)]
 pub(super) struct BatchCounts {
     /// The commands that ran, each with its number of consecutive calls.
-    runs: Vec<(&'static Row, u64)>,
+    runs: Vec<(&'static CommandSpec, u64)>,
     kinds: [u64; KINDS.len()],
 }
 
 impl BatchCounts {
     /// Counts one command.
-    pub(super) fn count(&mut self, row: &'static Row, route: Route) {
+    pub(super) fn count(&mut self, row: &'static CommandSpec, route: Route) {
         match self.runs.last_mut() {
             Some((last, times)) if std::ptr::eq(*last, row) => *times += 1,
             _ => self.runs.push((row, 1)),
         }
-        let kind = (Class::of(row), route);
+        let kind = (CommandClass::of(row), route);
         if let Some(count) =
             KINDS.iter().position(|known| *known == kind).and_then(|at| self.kinds.get_mut(at))
         {
@@ -418,11 +411,11 @@ mod tests {
     fn a_clients_own_fault_is_no_failure() {
         let stats = CommandStats::default();
         for reply in ["-ERR syntax error", "-WRONGTYPE x", "-MOVED 1 a:1"] {
-            stats.failed(reply.as_bytes());
+            stats.count_error(reply.as_bytes());
         }
         assert_eq!(stats.failures(), 0);
         for reply in ["-TRYAGAIN x", "-ERR outcome unknown: x", "-OOM x"] {
-            stats.failed(reply.as_bytes());
+            stats.count_error(reply.as_bytes());
         }
         assert_eq!(stats.failures(), 3);
     }

@@ -10,17 +10,15 @@ use crate::server::backend::Topology;
 
 /// The encoded replies for the current topology. They are large, and every client requests them.
 #[derive(Debug, Default)]
-pub(super) struct ReplyCache(Mutex<Option<Cached>>);
+pub(super) struct ReplyCache(Mutex<Option<CachedReplies>>);
 
 /// The command, the protocol, and whether the client uses TLS.
-// RENAME Asked CacheKey
-type Asked = (Id, Proto, bool);
+type CacheKey = (Id, Proto, bool);
 
 #[derive(Debug)]
-// RENAME Cached CachedReplies
-struct Cached {
+struct CachedReplies {
     topology: Arc<Topology>,
-    replies: Vec<(Asked, Bytes)>,
+    replies: Vec<(CacheKey, Bytes)>,
 }
 
 impl ReplyCache {
@@ -29,11 +27,11 @@ impl ReplyCache {
     pub(super) fn reply(
         &self,
         topology: &Arc<Topology>,
-        key: Asked,
+        key: CacheKey,
         encode: impl FnOnce(&mut Vec<u8>),
     ) -> Bytes {
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = || Cached { topology: Arc::clone(topology), replies: Vec::new() };
+        let fresh = || CachedReplies { topology: Arc::clone(topology), replies: Vec::new() };
         let cached = cached.get_or_insert_with(fresh);
         if !Arc::ptr_eq(&cached.topology, topology) {
             *cached = fresh();

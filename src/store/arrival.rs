@@ -4,7 +4,7 @@
 //! blocks. A change based on that version is applied to the blocks received so far, and advances
 //! the version. With the last part the arrival becomes the entry.
 
-use crate::limits::PARTS_PATIENCE;
+use crate::limits::CHUNK_TIMEOUT;
 use crate::types::{
     BlocksRef, BodyRef, ChangeRef, PartRef, Slot, Splice, Splices, Version, WallMillis,
 };
@@ -12,7 +12,7 @@ use crate::types::{
 use super::blocks::Collection;
 use super::digest::db_of;
 use super::edit::apply;
-use super::large_values::Kept;
+use super::large_values::OutsideValue;
 use super::shard::Shard;
 
 /// The progress of a collection that is arriving.
@@ -24,8 +24,7 @@ pub(super) struct Arrival {
     /// The number of blocks received.
     blocks: usize,
     /// The time at which the latest part was received.
-    // RENAME heard_at last_part_at
-    heard_at: WallMillis,
+    last_part_at: WallMillis,
 }
 
 impl Shard {
@@ -54,7 +53,7 @@ impl Shard {
             }
         };
         let outside = self.log.outside_mut();
-        let mut arrival = Arrival { heard_at: now, ..outside.arrivals[at] };
+        let mut arrival = Arrival { last_part_at: now, ..outside.arrivals[at] };
         outside.change(arrival.number, &mut |built| {
             for (block, part) in (first..).zip(blocks.iter()).skip(arrival.blocks - first) {
                 built.splice(Splice { block, at: 0, removed: 0, part });
@@ -95,8 +94,9 @@ impl Shard {
 
     /// Discards the collections that have received no part within the timeout.
     pub(super) fn drop_idle_arrivals(&mut self, now: WallMillis) {
-        let is_idle =
-            |it: &Arrival| u128::from(now.0.abs_diff(it.heard_at.0)) >= PARTS_PATIENCE.as_millis();
+        let is_idle = |it: &Arrival| {
+            u128::from(now.0.abs_diff(it.last_part_at.0)) >= CHUNK_TIMEOUT.as_millis()
+        };
         while let Some(at) = self.log.outside().arrivals.iter().position(is_idle) {
             self.drop_arrival(at);
         }
@@ -107,16 +107,15 @@ impl Shard {
         outside.arrivals.iter().copied().enumerate().find(|(_, it)| outside.key(it.number) == key)
     }
 
-    // RENAME heard_at last_part_at
-    fn begin_arrival(&mut self, key: &[u8], version: Version, heard_at: WallMillis) -> usize {
+    fn begin_arrival(&mut self, key: &[u8], version: Version, last_part_at: WallMillis) -> usize {
         let empty = Collection::new(&self.budget.pool(), key, BlocksRef::One(&[]));
         let outside = self.log.outside_mut();
-        let number = outside.put(Kept::Blocks(empty.into()));
-        outside.arrivals.push(Arrival { number, version, blocks: 0, heard_at });
+        let number = outside.put(OutsideValue::Blocks(empty.into()));
+        outside.arrivals.push(Arrival { number, version, blocks: 0, last_part_at });
         outside.arrivals.len() - 1
     }
 
-    fn take_arrival(&mut self, at: usize) -> Kept {
+    fn take_arrival(&mut self, at: usize) -> OutsideValue {
         let outside = self.log.outside_mut();
         let number = outside.arrivals.swap_remove(at).number;
         outside.take(number)
@@ -124,7 +123,7 @@ impl Shard {
 
     fn drop_arrival(&mut self, at: usize) {
         let built = self.take_arrival(at);
-        self.log.give_back(built);
+        self.log.free_value(built);
         self.charge();
     }
 }

@@ -16,8 +16,7 @@ use super::shard::Shard;
 
 /// The margin is at most 1/N of the budget. It reaches that when primary slots hold twice the keys
 /// of replica slots.
-// RENAME MARGIN_PART MARGIN_DIVISOR
-const MARGIN_PART: u64 = 16;
+const MARGIN_DIVISOR: u64 = 16;
 
 /// Keys in a number of slots.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,13 +35,12 @@ struct Census {
 impl Census {
     fn add(&mut self, shard: &Shard) {
         // Cap each slot: a hash tag with many keys says nothing about which node evicts.
-        // RENAME most cap
-        let most = 2 * (shard.held / shard.slots.len()) as u64 + 2;
+        let cap = 2 * (shard.entry_count / shard.slots.len()) as u64 + 2;
         for (_, header) in shard.headers().filter(|(_, header)| header.copy.is_in_sync()) {
             let of_role =
                 if header.copy.is_primary() { &mut self.primary } else { &mut self.replica };
             of_role.slots += 1;
-            of_role.keys += u64::from(header.keys()).min(most);
+            of_role.keys += u64::from(header.keys()).min(cap);
         }
     }
 
@@ -50,7 +48,7 @@ impl Census {
         let own = u128::from(self.primary.keys * self.replica.slots);
         let theirs = u128::from(self.replica.keys * self.primary.slots);
         let surplus = own.saturating_sub(theirs).min(theirs);
-        let margin = (u128::from(limit / MARGIN_PART) * surplus).checked_div(theirs);
+        let margin = (u128::from(limit / MARGIN_DIVISOR) * surplus).checked_div(theirs);
         margin.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0)
     }
 }

@@ -29,8 +29,7 @@ struct Block {
 }
 
 /// A collection that is being changed.
-// RENAME Editing CollectionEditor
-pub(super) struct Editing<'e> {
+pub(super) struct CollectionEditor<'e> {
     pub(super) pool: &'e SlabPool,
     pub(super) collection: &'e mut Collection,
 }
@@ -49,12 +48,11 @@ fn capacity(length: usize) -> usize {
 /// Returns the bytes charged for a collection with these blocks and a key of `key` bytes.
 pub(super) fn charged(key: usize, blocks: BlocksRef<'_>) -> usize {
     let extents: usize = blocks.iter().map(|block| extent_len(capacity(block.len()))).sum();
-    charged_beside(key, blocks.count()) + extents
+    overhead(key, blocks.count()) + extents
 }
 
 /// Returns the bytes charged in addition to the extents, with a list of `blocks` blocks.
-// RENAME charged_beside overhead
-const fn charged_beside(key: usize, blocks: usize) -> usize {
+const fn overhead(key: usize, blocks: usize) -> usize {
     charged_for(size_of::<Collection>())
         + charged_for(key)
         + charged_for(blocks * size_of::<Block>())
@@ -64,12 +62,12 @@ impl Collection {
     pub(super) fn new(pool: &SlabPool, key: &[u8], blocks: BlocksRef<'_>) -> Self {
         let list = Vec::with_capacity(blocks.count());
         let bytes = blocks.bytes();
-        let charged = charged_beside(key.len(), list.capacity());
+        let charged = overhead(key.len(), list.capacity());
         let mut collection = Self { key: key.into(), blocks: list, charged, bytes };
         for block in blocks.iter() {
             let mut extent = Extent::default();
             if !block.is_empty() {
-                extent = pool.take(capacity(block.len()));
+                extent = pool.allocate(capacity(block.len()));
                 extent[..block.len()].copy_from_slice(block);
             }
             collection.charged += extent.len();
@@ -118,7 +116,7 @@ impl Blocks for Collection {
     }
 }
 
-impl BlocksMut for Editing<'_> {
+impl BlocksMut for CollectionEditor<'_> {
     fn view(&self) -> BlocksRef<'_> {
         BlocksRef::Kept(self.collection)
     }
@@ -136,7 +134,7 @@ impl BlocksMut for Editing<'_> {
     }
 }
 
-impl Editing<'_> {
+impl CollectionEditor<'_> {
     /// Applies a splice that changes the length of a block.
     #[inline(never)]
     fn resize(&mut self, splice: Splice<'_>) {
@@ -146,9 +144,9 @@ impl Editing<'_> {
         }
         if splice.block >= blocks.len() {
             if splice.block >= blocks.capacity() {
-                *charged -= charged_beside(key.len(), blocks.capacity());
+                *charged -= overhead(key.len(), blocks.capacity());
                 blocks.reserve_exact(GAP_MAX + blocks.len() / 8);
-                *charged += charged_beside(key.len(), blocks.capacity());
+                *charged += overhead(key.len(), blocks.capacity());
             }
             blocks.resize_with(splice.block + 1, Block::default);
         }
@@ -169,24 +167,22 @@ impl Block {
         let old = self.length;
         let length = splice.length(self.length);
         let tail = at.saturating_add(removed).min(old)..old;
-        // RENAME behind tail_start
-        let behind = length - tail.len();
+        let tail_start = length - tail.len();
         let wanted = extent_len(capacity(length));
         if length > self.extent.len() || self.extent.len() > 2 * wanted {
             // Without doubling, a leaf that starts with one item would move on nearly every insert.
-            // RENAME room new_capacity
-            let room =
+            let new_capacity =
                 if length > old && length <= DOUBLED_MAX { 2 * length } else { capacity(length) };
-            // RENAME place new_extent
-            let mut place = if length == 0 { Extent::default() } else { pool.take(room) };
+            let mut new_extent =
+                if length == 0 { Extent::default() } else { pool.allocate(new_capacity) };
             let kept = at.min(old);
-            place[..kept].copy_from_slice(&self.extent[..kept]);
-            place[behind..length].copy_from_slice(&self.extent[tail]);
-            pool.give_back(std::mem::replace(&mut self.extent, place));
+            new_extent[..kept].copy_from_slice(&self.extent[..kept]);
+            new_extent[tail_start..length].copy_from_slice(&self.extent[tail]);
+            pool.deallocate(std::mem::replace(&mut self.extent, new_extent));
         } else {
-            self.extent.copy_within(tail, behind);
+            self.extent.copy_within(tail, tail_start);
         }
-        self.extent[at.min(length)..behind][..part.len()].copy_from_slice(part);
+        self.extent[at.min(length)..tail_start][..part.len()].copy_from_slice(part);
         if at > old {
             self.extent[old..at].fill(0);
         }

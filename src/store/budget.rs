@@ -24,8 +24,7 @@ use super::slabs::SlabPool;
 /// before the victim is freed.
 const RESERVE_QUARTERS: u64 = 5;
 /// The reserve is at most 1/N of the limit.
-// RENAME RESERVE_PART RESERVE_DIVISOR
-const RESERVE_PART: u64 = 16;
+const RESERVE_DIVISOR: u64 = 16;
 
 /// The budget, shared by all shards.
 #[derive(Debug)]
@@ -50,7 +49,7 @@ impl Budget {
         let page_size = usize::try_from(share / STORE_SHARD_PAGES).unwrap_or(STORE_PAGE_MAX);
         let page_size = page_size.clamp(STORE_PAGE_MIN, STORE_PAGE_MAX).next_multiple_of(1024);
         let reserve = (shards * page_size) as u64 * RESERVE_QUARTERS / 4;
-        let soft = limit - reserve.min(limit / RESERVE_PART);
+        let soft = limit - reserve.min(limit / RESERVE_DIVISOR);
         Self {
             limit,
             soft,

@@ -49,8 +49,7 @@ pub struct Moment(pub u32);
 pub struct SlotCopy {
     state: CopyState,
     term: Term,
-    // RENAME above highest_seen
-    above: Term,
+    highest_seen: Term,
     successor: Option<Box<NodeId>>,
     claimed: Moment,
     /// Whether its node has promised to accept nothing more under the current term.
@@ -77,7 +76,7 @@ impl SlotCopy {
         Self {
             state,
             term: none,
-            above: none,
+            highest_seen: none,
             successor: None,
             claimed: Moment(0),
             has_promised: false,
@@ -130,7 +129,7 @@ impl SlotCopy {
 
     /// Returns the highest term seen at any node, including this one.
     pub fn highest_term(&self) -> Term {
-        self.term.max(self.above)
+        self.term.max(self.highest_seen)
     }
 
     /// Returns the node that took the primary role from this one, or is known to have it.
@@ -280,7 +279,7 @@ impl SlotCopy {
         if !self.is_fenced() {
             return false;
         }
-        self.above = self.highest_term().max(highest);
+        self.highest_seen = self.highest_term().max(highest);
         self.state = CopyState::InSync;
         if let Some(term) = overruled_by {
             self.state = CopyState::Stale;
@@ -332,13 +331,13 @@ impl SlotCopy {
 
     /// Records a term that another node knows, so that the next primary chooses a higher one.
     pub fn hear_of(&mut self, term: Term) {
-        self.above = self.above.max(term);
+        self.highest_seen = self.highest_seen.max(term);
     }
 
     /// Makes the next primary skip a term. The last primary may have handed the role to a node that
     /// took it under the next term and is now cut off.
     pub fn leave_out_a_term(&mut self) {
-        self.above = self.highest_term().next(0);
+        self.highest_seen = self.highest_term().next(0);
     }
 
     /// Moves the primary to a term above both `other` and its own.
@@ -373,12 +372,10 @@ mod tests {
     }
 
     /// Applies a transition to a copy of term 5 in each state, and returns the resulting states.
-    // RENAME ways states_after
-    // RENAME way transition
-    fn ways<T>(way: impl Fn(&mut SlotCopy) -> T) -> [CopyState; 5] {
+    fn states_after<T>(transition: impl Fn(&mut SlotCopy) -> T) -> [CopyState; 5] {
         [OutOfSync, Stale, InSync, Fenced, Primary].map(|state| {
             let mut copy = SlotCopy::at(state).under(term(5));
-            let _outcome = way(&mut copy);
+            let _outcome = transition(&mut copy);
             copy.state
         })
     }
@@ -387,28 +384,40 @@ mod tests {
     fn each_transition_applies_only_in_its_source_states() {
         let stays = [OutOfSync, Stale, InSync, Fenced, Primary];
         let becomes = [
-            (ways(|copy| copy.keep_from_before(7)), stays),
-            (ways(|copy| copy.synced(7)), [InSync, InSync, InSync, Fenced, Primary]),
-            (ways(SlotCopy::declare_in_sync), [InSync, InSync, InSync, Fenced, Primary]),
-            (ways(|copy| copy.begin_hollow(ME, NOW)), [Primary, Primary, InSync, Fenced, Primary]),
-            (ways(|copy| copy.take(ME, 0, NOW)), [OutOfSync, Stale, Primary, Fenced, Primary]),
-            (ways(|copy| copy.hand_over(OTHER)), [OutOfSync, Stale, InSync, Fenced, InSync]),
-            (ways(|copy| copy.give_way(NOW, |_| false)), stays),
-            (ways(SlotCopy::fence), [OutOfSync, Stale, Fenced, Fenced, Fenced]),
+            (states_after(|copy| copy.keep_from_before(7)), stays),
+            (states_after(|copy| copy.synced(7)), [InSync, InSync, InSync, Fenced, Primary]),
+            (states_after(SlotCopy::declare_in_sync), [InSync, InSync, InSync, Fenced, Primary]),
             (
-                ways(|copy| copy.end_fence(term(6), None)),
+                states_after(|copy| copy.begin_hollow(ME, NOW)),
+                [Primary, Primary, InSync, Fenced, Primary],
+            ),
+            (
+                states_after(|copy| copy.take(ME, 0, NOW)),
+                [OutOfSync, Stale, Primary, Fenced, Primary],
+            ),
+            (
+                states_after(|copy| copy.hand_over(OTHER)),
+                [OutOfSync, Stale, InSync, Fenced, InSync],
+            ),
+            (states_after(|copy| copy.give_way(NOW, |_| false)), stays),
+            (states_after(SlotCopy::fence), [OutOfSync, Stale, Fenced, Fenced, Fenced]),
+            (
+                states_after(|copy| copy.end_fence(term(6), None)),
                 [OutOfSync, Stale, InSync, InSync, Primary],
             ),
             (
-                ways(|copy| copy.end_fence(term(6), Some(term(6)))),
+                states_after(|copy| copy.end_fence(term(6), Some(term(6)))),
                 [OutOfSync, Stale, InSync, Stale, Primary],
             ),
-            (ways(|copy| copy.follow(term(5), None, None)), stays),
+            (states_after(|copy| copy.follow(term(5), None, None)), stays),
             (
-                ways(|copy| copy.follow(term(6), None, None)),
+                states_after(|copy| copy.follow(term(6), None, None)),
                 [OutOfSync, Stale, InSync, Stale, Stale],
             ),
-            (ways(SlotCopy::drop_copy), [OutOfSync, OutOfSync, OutOfSync, OutOfSync, Primary]),
+            (
+                states_after(SlotCopy::drop_copy),
+                [OutOfSync, OutOfSync, OutOfSync, OutOfSync, Primary],
+            ),
         ];
         for (number, (actual, expected)) in becomes.into_iter().enumerate() {
             assert_eq!(actual, expected, "transition {number}");

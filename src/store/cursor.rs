@@ -10,7 +10,7 @@ use super::digest::hashes_of;
 use super::entry::EntryRef;
 use super::handle::Handle;
 use super::shard::Shard;
-use super::table::Keys;
+use super::table::KeyReader;
 
 /// Bits of a key hash that a client's cursor holds, of the 60 below the database's.
 const HASH_BITS: u32 = 38;
@@ -42,17 +42,15 @@ impl Cursor {
     }
 
     /// Returns whether cursors with these hashes, in the same slot, have different numbers.
-    // RENAME tells_apart distinguishes
-    pub(crate) const fn tells_apart(one: u64, other: u64) -> bool {
+    pub(crate) const fn distinguishes(one: u64, other: u64) -> bool {
         one >> DROPPED_BITS != other >> DROPPED_BITS
     }
 
     /// Parses a client's cursor for a walk over `db`; `None` if no walk produces this number.
     pub(crate) fn from_number(db: Db, number: u64) -> Option<Self> {
-        // RENAME place position
-        let Some(place) = number.checked_sub(1) else { return Some(Self::start(db)) };
-        let slot = Slot::new(u16::try_from(place >> HASH_BITS).ok()?)?;
-        let prefix = place & ((1 << HASH_BITS) - 1);
+        let Some(position) = number.checked_sub(1) else { return Some(Self::start(db)) };
+        let slot = Slot::new(u16::try_from(position >> HASH_BITS).ok()?)?;
+        let prefix = position & ((1 << HASH_BITS) - 1);
         Some(Self { slot, hash: hashes_of(db).0 | prefix << DROPPED_BITS })
     }
 }
@@ -96,7 +94,7 @@ impl Shard {
         visit: &mut dyn FnMut(u64, EntryRef<'_>) -> bool,
     ) -> Option<u64> {
         let table = self.table(slot);
-        let keys = Keys { log: &self.log, seeds: self.seeds };
+        let keys = KeyReader { log: &self.log, seeds: self.seeds };
         let mut index = table.part_index(from_hash);
         let mut left = limit.max(1);
         let mut order: Vec<(u64, Handle)> = Vec::new();
@@ -104,19 +102,18 @@ impl Shard {
         let mut last = from_hash;
         while let Some(part) = table.parts().get(index) {
             let start = from_hash.max(table.start_of(index).unwrap_or_default());
-            if left == 0 && Cursor::tells_apart(last, start) {
+            if left == 0 && Cursor::distinguishes(last, start) {
                 return Some(start);
             }
             order.clear();
             order.extend(part.hashed(keys).filter(|(hash, _)| *hash >= from_hash));
             order.sort_unstable();
             for (hash, handle) in &order {
-                if left == 0 && Cursor::tells_apart(last, *hash) {
+                if left == 0 && Cursor::distinguishes(last, *hash) {
                     return Some(*hash);
                 }
-                // RENAME has_room wants_more
-                let has_room = visit(*hash, self.log.entry(*handle));
-                left = if has_room { left.saturating_sub(1) } else { 0 };
+                let wants_more = visit(*hash, self.log.entry(*handle));
+                left = if wants_more { left.saturating_sub(1) } else { 0 };
                 last = *hash;
             }
             index += 1;

@@ -41,7 +41,7 @@ impl Seeds {
 
     /// Returns a record's contribution to the sums of its slot.
     #[inline]
-    pub(super) fn share(self, key_hash: u64, record: &RecordRef<'_>) -> Share {
+    pub(super) fn share(self, key_hash: u64, record: &RecordRef<'_>) -> EntryShare {
         let value = match record.body {
             BodyRef::String(value) => Some((None, value.len())),
             BodyRef::Collection(kind, blocks) => Some((Some(kind), blocks.bytes())),
@@ -52,7 +52,7 @@ impl Seeds {
 
     /// Like [`Seeds::share`], for a stored entry.
     #[inline]
-    pub(super) fn share_of(self, key_hash: u64, entry: EntryRef<'_>) -> Share {
+    pub(super) fn share_of(self, key_hash: u64, entry: EntryRef<'_>) -> EntryShare {
         let value = (!entry.is_tombstone()).then(|| (entry.kind(), entry.value_len()));
         self.share_with(key_hash, entry.version(), entry.expires_at(), value)
     }
@@ -65,10 +65,10 @@ impl Seeds {
         version: Version,
         expires_at: Option<WallMillis>,
         value: Option<(Option<Kind>, usize)>,
-    ) -> Share {
+    ) -> EntryShare {
         let db = Db::new(key_hash.to_be_bytes()[0] >> 4).unwrap_or_default();
         let Some((kind, length)) = value else {
-            return Share {
+            return EntryShare {
                 db,
                 version,
                 digest: 0,
@@ -87,14 +87,13 @@ impl Seeds {
         bytes[29..].copy_from_slice(&(length as u64).to_le_bytes());
         let digest = xxh3_64_with_seed(&bytes, self.digest);
         let ledger = key_hash == LEDGER_HASH;
-        Share { db, version, digest, tombstone: false, expiring: expires_at.is_some(), ledger }
+        EntryShare { db, version, digest, tombstone: false, expiring: expires_at.is_some(), ledger }
     }
 }
 
 /// One entry's contribution to the sums of its slot.
 #[derive(Clone, Copy, Debug)]
-// RENAME Share EntryShare
-pub(super) struct Share {
+pub(super) struct EntryShare {
     pub(super) db: Db,
     pub(super) version: Version,
     /// 0 for a tombstone.

@@ -7,21 +7,19 @@ use crate::types::{
     Version, WallMillis,
 };
 
-use super::digest::{Share, db_of};
+use super::digest::{EntryShare, db_of};
 use super::entry::{EntryRef, Shape, head};
 use super::handle::Handle;
-use super::large_values::{self, Kept, Outer};
+use super::large_values::{self, OutsideRef, OutsideValue};
 use super::place::KeyPlace;
 use super::queue::Target;
-use super::shard::{Merged, Shard};
+use super::shard::{MergeOutcome, Shard};
 use super::slabs::Extent;
 
 /// Bytes reserved before a change to a large collection: a few blocks.
-// RENAME CHANGE_ROOM CHANGE_RESERVATION
-const CHANGE_ROOM: usize = 4 * BLOCK;
+const CHANGE_RESERVATION: usize = 4 * BLOCK;
 /// The furthest that a splice may begin past the last block, or past the end of its block.
-// RENAME BEHIND_MAX SPLICE_GAP_MAX
-const BEHIND_MAX: usize = 8;
+const SPLICE_GAP_MAX: usize = 8;
 
 /// A partial overwrite of a string.
 #[derive(Clone, Copy, Debug)]
@@ -36,8 +34,7 @@ pub struct Edit<'a> {
 
 /// The outcome of an edit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Edited EditOutcome
-pub enum Edited {
+pub enum EditOutcome {
     /// The edit succeeded. Holds the old and the new version.
     Done(Version, Version),
     /// The key has no value, or a value of another type.
@@ -89,8 +86,8 @@ impl Shard {
         edit: &Edit<'_>,
         mut reserve: impl FnMut(&mut Self, usize) -> bool,
         stamp: impl FnOnce(&mut Self, Version) -> Version,
-    ) -> Edited {
-        let Some(old) = self.find_at(place) else { return Edited::Absent };
+    ) -> EditOutcome {
+        let Some(old) = self.find_at(place) else { return EditOutcome::Absent };
         let entry = self.log.entry(old);
         let base = entry.version();
         let expires_at = edit.expires_at;
@@ -99,7 +96,7 @@ impl Shard {
             BodyRef::Collection(..) if edit.part.is_empty() => {
                 return self.change(place, expires_at, &mut |_| true, reserve, stamp);
             }
-            BodyRef::Collection(..) | BodyRef::Tombstone => return Edited::Absent,
+            BodyRef::Collection(..) | BodyRef::Tombstone => return EditOutcome::Absent,
         };
         let length = edit.length(value.len());
         if !self.log.is_outside(place.stored().len(), length) {
@@ -111,17 +108,17 @@ impl Shard {
         let (target, need) = self.plan_edit(place, old, edit, length);
         let uses = entry.uses() + 1;
         if need > 0 && !reserve(self, need) {
-            return Edited::Short(need);
+            return EditOutcome::Short(need);
         }
-        let Some(value) = self.pick_up(place, old) else { return Edited::Absent };
+        let Some(value) = self.detach_string(place, old) else { return EditOutcome::Absent };
         let version = self.stamp_at(place, base, stamp);
         let value = large_values::edit(&self.budget.pool(), value, length, edit.at, edit.part);
-        self.put_down(
+        self.insert_outside(
             place,
-            Kept::Whole(value),
+            OutsideValue::Whole(value),
             Head { kind: None, target, uses, version, expires_at },
         );
-        Edited::Done(base, version)
+        EditOutcome::Done(base, version)
     }
 
     /// Changes the blocks of a collection. `change` returns whether it changed anything; if not,
@@ -133,20 +130,20 @@ impl Shard {
         change: &mut dyn FnMut(&mut dyn BlocksMut) -> bool,
         mut reserve: impl FnMut(&mut Self, usize) -> bool,
         stamp: impl FnOnce(&mut Self, Version) -> Version,
-    ) -> Edited {
-        let Some(old) = self.find_at(place) else { return Edited::Absent };
-        let is_large = matches!(self.log.entry(old).outside(), Some(Outer::Blocks(_)));
-        if is_large && !reserve(self, CHANGE_ROOM) {
-            return Edited::Short(CHANGE_ROOM);
+    ) -> EditOutcome {
+        let Some(old) = self.find_at(place) else { return EditOutcome::Absent };
+        let is_large = matches!(self.log.entry(old).outside(), Some(OutsideRef::Blocks(_)));
+        if is_large && !reserve(self, CHANGE_RESERVATION) {
+            return EditOutcome::Short(CHANGE_RESERVATION);
         }
         let entry = self.log.entry(old);
-        let Some(kind) = entry.kind() else { return Edited::Absent };
+        let Some(kind) = entry.kind() else { return EditOutcome::Absent };
         let existing = ExistingEntry { place, handle: old };
         if !is_large {
             let base = entry.version();
             let mut draft = std::mem::take(&mut self.draft);
             draft.begin(entry.body().whole().unwrap_or_default());
-            let mut edited = Edited::Done(base, base);
+            let mut edited = EditOutcome::Done(base, base);
             if change(&mut draft) {
                 let body = BodyRef::Collection(kind, draft.view());
                 edited = self.rewrite(existing, body, expires_at, reserve, stamp);
@@ -167,14 +164,14 @@ impl Shard {
         expires_at: Option<WallMillis>,
         change: &mut dyn FnMut(&mut dyn BlocksMut) -> bool,
         stamp: impl FnOnce(&mut Self, Version) -> Version,
-    ) -> Edited {
+    ) -> EditOutcome {
         let ExistingEntry { place, handle: old } = existing;
         let (slot, hash) = place.spot();
         let entry = self.log.entry(old);
         let base = entry.version();
         let expiry = entry.expires_at();
         let uses = entry.uses() + 1;
-        let (old_share, old_bytes) = self.counted(hash, old);
+        let (old_share, old_bytes) = self.contribution(hash, old);
         let length = entry.value_len();
         let (version, expires_at) = if self.log.change_outside(old, change) {
             (self.stamp_at(place, base, stamp), expires_at)
@@ -182,7 +179,7 @@ impl Shard {
             == (length, old_bytes)
         {
             self.log.touch(old);
-            return Edited::Done(base, base);
+            return EditOutcome::Done(base, base);
         } else {
             // Invalid splices were applied only in part.
             (base, expiry)
@@ -192,39 +189,38 @@ impl Shard {
         let entry = self.log.entry(old);
         let stays = self.log.queue_of(old) == queue
             && entry.has_head(shape)
-            && matches!(entry.outside(), Some(Outer::Blocks(blocks)) if blocks.count() > 1);
+            && matches!(entry.outside(), Some(OutsideRef::Blocks(blocks)) if blocks.count() > 1);
         if stays {
             self.sweep.note(expires_at);
             self.log.overwrite(old, &head(Some(kind), version, expires_at), shape);
         }
-        let (new_share, new_bytes) = self.counted(hash, old);
+        let (new_share, new_bytes) = self.contribution(hash, old);
         let header = self.header_mut(slot);
         header.subtract(&old_share, old_bytes);
         header.add(&new_share, new_bytes);
         if stays {
             self.charge();
-            return Edited::Done(base, version);
+            return EditOutcome::Done(base, version);
         }
-        let Some(Kept::Blocks(collection)) = self.take_value(slot, hash, old) else {
-            return Edited::Absent;
+        let Some(OutsideValue::Blocks(collection)) = self.take_value(slot, hash, old) else {
+            return EditOutcome::Absent;
         };
         let target = Target::End(queue);
         if collection.count() > 1 {
             let head = Head { kind: Some(kind), target, uses, version, expires_at };
-            self.put_down(place, Kept::Blocks(collection), head);
+            self.insert_outside(place, OutsideValue::Blocks(collection), head);
         } else {
             let body = BodyRef::Collection(kind, BlocksRef::One(collection.block(0)));
             let record = RecordRef { key: place.stored(), version, expires_at, body };
             self.store(&self.plan(slot, hash, None, &record), &record);
-            self.log.give_back(Kept::Blocks(collection));
+            self.log.free_value(OutsideValue::Blocks(collection));
             self.charge();
         }
-        Edited::Done(base, version)
+        EditOutcome::Done(base, version)
     }
 
     /// Returns an entry's contribution to the sums of its slot, and its charged bytes.
-    // RENAME counted contribution
-    fn counted(&self, hash: u64, handle: Handle) -> (Share, usize) {
+    fn contribution(&self, hash: u64, handle: Handle) -> (EntryShare, usize) {
         let entry = self.log.entry(handle);
         (self.seeds.share_of(hash, entry), entry.charged())
     }
@@ -237,7 +233,7 @@ impl Shard {
         expires_at: Option<WallMillis>,
         mut reserve: impl FnMut(&mut Self, usize) -> bool,
         stamp: impl FnOnce(&mut Self, Version) -> Version,
-    ) -> Edited {
+    ) -> EditOutcome {
         let ExistingEntry { place, handle: old } = existing;
         let slot = place.slot();
         let hash = place.hash();
@@ -245,30 +241,31 @@ impl Shard {
         let version = self.stamp_at(place, base, stamp);
         let record = RecordRef { key: place.stored(), version, expires_at, body };
         let plan = self.plan(slot, hash, Some(old), &record);
-        let need = self.need(&plan);
+        let need = self.bytes_needed(&plan);
         if need > 0 && !reserve(self, need) {
-            return Edited::Short(need);
+            return EditOutcome::Short(need);
         }
         self.store(&plan, &record);
-        Edited::Done(base, version)
+        EditOutcome::Done(base, version)
     }
 
     /// Removes a string's entry and returns the string as an outside value, copying it if needed.
-    // RENAME pick_up detach_string
-    fn pick_up(&mut self, place: &KeyPlace, old: Handle) -> Option<Extent> {
+    fn detach_string(&mut self, place: &KeyPlace, old: Handle) -> Option<Extent> {
         let (slot, hash) = place.spot();
         let entry = self.log.entry(old);
         if entry.outside().is_some() {
-            let Some(Kept::Whole(value)) = self.take_value(slot, hash, old) else { return None };
+            let Some(OutsideValue::Whole(value)) = self.take_value(slot, hash, old) else {
+                return None;
+            };
             return Some(value);
         }
-        let copy = large_values::of(&self.budget.pool(), &entry.record());
-        self.take_away(slot, hash, old);
+        let copy = large_values::copy_to_extent(&self.budget.pool(), &entry.record());
+        self.remove_entry(slot, hash, old);
         Some(copy)
     }
 
     /// Stores an outside value under the key, version and expiry of `record`.
-    pub(super) fn adopt(&mut self, slot: Slot, record: &RecordRef<'_>, kept: Kept) {
+    pub(super) fn adopt(&mut self, slot: Slot, record: &RecordRef<'_>, kept: OutsideValue) {
         let RecordRef { key, version, expires_at, body } = *record;
         let place = self.place(slot, db_of(key), key.get(1..).unwrap_or_default());
         let kind = body.kind();
@@ -276,23 +273,22 @@ impl Shard {
         let old = self.find_at(&place);
         let target = Target::End(self.queue_at(&place, old, shape));
         if let Some(old) = old {
-            self.take_away(slot, place.hash(), old);
+            self.remove_entry(slot, place.hash(), old);
         }
-        self.put_down(&place, kept, Head { kind, target, uses: 0, version, expires_at });
+        self.insert_outside(&place, kept, Head { kind, target, uses: 0, version, expires_at });
     }
 
     /// Appends and indexes the entry of an outside value.
-    // RENAME put_down insert_outside
-    fn put_down(&mut self, place: &KeyPlace, kept: Kept, fields: Head) {
+    fn insert_outside(&mut self, place: &KeyPlace, kept: OutsideValue, fields: Head) {
         let slot = place.slot();
         let hash = place.hash();
         let Head { kind, target, uses, version, expires_at } = fields;
         let body = match (&kept, kind) {
-            (Kept::Blocks(blocks), Some(kind)) => {
+            (OutsideValue::Blocks(blocks), Some(kind)) => {
                 BodyRef::Collection(kind, BlocksRef::Kept(&**blocks))
             }
-            (Kept::Whole(extent), _) => BodyRef::String(large_values::parts(extent).1),
-            (Kept::Blocks(_), None) => BodyRef::Tombstone,
+            (OutsideValue::Whole(extent), _) => BodyRef::String(large_values::parts(extent).1),
+            (OutsideValue::Blocks(_), None) => BodyRef::Tombstone,
         };
         let record = RecordRef { key: place.stored(), version, expires_at, body };
         let share = self.seeds.share(hash, &record);
@@ -321,7 +317,7 @@ impl Shard {
         let head = Shape::of(&record, 0, false);
         let target = Target::End(self.queue_at(place, Some(old), head));
         // If the value moves, its old extent is freed under the same lock.
-        let freed = self.log.entry(old).outside().map_or(0, Outer::charged);
+        let freed = self.log.entry(old).outside().map_or(0, OutsideRef::charged);
         let growth = large_values::charged(record.key.len(), length).saturating_sub(freed);
         (target, growth + self.page_for(target, head.len))
     }
@@ -336,15 +332,15 @@ impl Shard {
     }
 
     /// Merges a change from elsewhere. It applies only to its exact base version.
-    pub fn merge_change(&mut self, slot: Slot, change: &ChangeRef<'_>) -> Merged {
+    pub fn merge_change(&mut self, slot: Slot, change: &ChangeRef<'_>) -> MergeOutcome {
         let ChangeRef { key, base, version, expires_at, at, part } = *change;
         if version <= self.header(slot).floor(db_of(key)) {
-            return Merged::Older;
+            return MergeOutcome::Older;
         }
         let place = self.place(slot, db_of(key), key.get(1..).unwrap_or_default());
         match self.look(&place).map(EntryRef::version) {
-            Some(stored) if stored == version => Merged::Equal,
-            Some(stored) if stored > version => Merged::Older,
+            Some(stored) if stored == version => MergeOutcome::Equal,
+            Some(stored) if stored > version => MergeOutcome::Older,
             Some(stored) if stored == base => {
                 let is_collection = self.look(&place).is_some_and(|entry| entry.kind().is_some());
                 let reserved = |_: &mut Self, _| true;
@@ -357,11 +353,13 @@ impl Shard {
                     self.edit(&place, &Edit { at, part, expires_at }, reserved, stamp)
                 };
                 match edited {
-                    Edited::Done(_, now) if now == version => Merged::Applied,
-                    Edited::Done(..) | Edited::Absent | Edited::Short(_) => Merged::Lacks,
+                    EditOutcome::Done(_, now) if now == version => MergeOutcome::Applied,
+                    EditOutcome::Done(..) | EditOutcome::Absent | EditOutcome::Short(_) => {
+                        MergeOutcome::Lacks
+                    }
                 }
             }
-            _ => Merged::Lacks,
+            _ => MergeOutcome::Lacks,
         }
     }
 }
@@ -372,8 +370,8 @@ pub(super) fn apply(blocks: &mut dyn BlocksMut, splices: Splices<'_>, end: usize
     splices.iter().filter(|splice| !splice.is_ok_and(|it| it.block >= end)).all(|splice| {
         let sound = splice.ok().filter(|splice| {
             let view = blocks.view();
-            splice.block <= view.count() + BEHIND_MAX
-                && splice.at <= view.block(splice.block).len() + BEHIND_MAX
+            splice.block <= view.count() + SPLICE_GAP_MAX
+                && splice.at <= view.block(splice.block).len() + SPLICE_GAP_MAX
         });
         sound.is_some_and(|splice| {
             blocks.splice(splice);

@@ -17,7 +17,7 @@
 
 use crate::types::{BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis};
 
-use super::large_values::{self, Outer, Outside};
+use super::large_values::{self, OutsideRef, OutsideValues};
 use super::stamps::{Stamp, Stamps};
 
 const EXPIRES: u8 = 1;
@@ -26,11 +26,9 @@ const ONE_USE: u8 = 0b010;
 const OUTSIDE: u8 = 1 << 3;
 const TOMBSTONE: u8 = 1 << 4;
 /// The expiry does not fit in six bytes: it is after the year 10,000.
-// RENAME LATE WIDE_EXPIRY
-const LATE: u8 = 1 << 5;
+const WIDE_EXPIRY: u8 = 1 << 5;
 /// The stamp is stored in full, not by number.
-// RENAME STAMPED INLINE_STAMP
-const STAMPED: u8 = 1 << 6;
+const INLINE_STAMP: u8 = 1 << 6;
 const DEAD: u8 = 1 << 7;
 
 const KEY_LENGTH_AT: usize = 1;
@@ -84,8 +82,7 @@ pub(super) struct Shape {
 
 /// An entry's indexes into the [`SideTables`].
 #[derive(Clone, Copy, Debug, Default)]
-// RENAME Numbers SideNumbers
-pub(super) struct Numbers {
+pub(super) struct SideNumbers {
     /// The number of its stamp; ignored if the stamp is inline.
     pub(super) stamp: u16,
     /// The number of its outside value, if it has one.
@@ -103,7 +100,7 @@ impl Shape {
         };
         let whole = record.body.whole();
         let value = whole.map_or(0, <[u8]>::len);
-        flags |= if numbered { 0 } else { STAMPED };
+        flags |= if numbered { 0 } else { INLINE_STAMP };
         let key = record.key.len();
         let head = head_len(flags);
         let mut len = head + key + value;
@@ -145,7 +142,7 @@ impl Shape {
     }
 
     pub(super) const fn is_numbered(self) -> bool {
-        self.flags & STAMPED == 0
+        self.flags & INLINE_STAMP == 0
     }
 
     /// Writes the record to the start of `bytes`.
@@ -154,7 +151,7 @@ impl Shape {
         bytes: &mut [u8],
         record: &RecordRef<'_>,
         uses: u8,
-        numbers: Numbers,
+        numbers: SideNumbers,
     ) {
         bytes[0] = self.flags | uses.min(USES_MAX) << USES.trailing_zeros();
         self.write_version(bytes, record.version, numbers.stamp);
@@ -203,12 +200,12 @@ fn expiry_flags(expires_at: Option<WallMillis>) -> u8 {
     match expires_at {
         None => 0,
         Some(WallMillis(expiry)) if expiry < 1 << 48 => EXPIRES,
-        Some(_) => EXPIRES | LATE,
+        Some(_) => EXPIRES | WIDE_EXPIRY,
     }
 }
 
 const fn expiry_at(flags: u8) -> usize {
-    STAMP_AT + if flags & STAMPED == 0 { STAMP_NUMBER_LEN } else { STAMP_LEN }
+    STAMP_AT + if flags & INLINE_STAMP == 0 { STAMP_NUMBER_LEN } else { STAMP_LEN }
 }
 
 /// Returns the offset of the key, or of the outside value's number.
@@ -229,7 +226,7 @@ static HEAD_LENS: [u8; 256] = {
 };
 
 const fn expiry_len(flags: u8) -> usize {
-    match (flags & EXPIRES, flags & LATE) {
+    match (flags & EXPIRES, flags & WIDE_EXPIRY) {
         (0, _) => 0,
         (_, 0) => 6,
         (_, _) => 8,
@@ -268,12 +265,11 @@ fn value_len(bytes: &[u8]) -> usize {
 /// Marks an entry as dead.
 pub(super) fn kill(bytes: &mut [u8]) {
     let length = len(bytes);
-    bury(bytes, length);
+    mark_dead(bytes, length);
 }
 
 /// Marks `length` bytes as dead. `length` must be at least [`DEAD_LEN_MIN`].
-// RENAME bury mark_dead
-pub(super) fn bury(bytes: &mut [u8], length: usize) {
+pub(super) fn mark_dead(bytes: &mut [u8], length: usize) {
     let length = u16::try_from(length).unwrap_or(u16::MAX);
     bytes[0] = DEAD;
     bytes[VALUE_LENGTH_AT..CLOCK_AT].copy_from_slice(&length.to_le_bytes());
@@ -292,7 +288,7 @@ pub(super) fn outside_number(bytes: &[u8]) -> Option<u32> {
 
 /// Returns the number of the stamp, unless the stamp is inline or the entry is dead.
 pub(super) fn stamp_number(bytes: &[u8]) -> Option<u16> {
-    let numbered = bytes[0] & (STAMPED | DEAD) == 0;
+    let numbered = bytes[0] & (INLINE_STAMP | DEAD) == 0;
     numbered.then(|| u16::from_le_bytes(array(bytes, STAMP_AT)))
 }
 
@@ -315,10 +311,9 @@ pub(super) fn set_uses(bytes: &mut [u8], uses: u8) {
 
 /// The stamps and outside values that a shard's entries refer to by [`SideNumbers`].
 #[derive(Debug)]
-// RENAME Named SideTables
-pub(super) struct Named {
+pub(super) struct SideTables {
     pub(super) stamps: Stamps,
-    pub(super) outside: Outside,
+    pub(super) outside: OutsideValues,
 }
 
 /// A stored entry, borrowed from its shard.
@@ -326,14 +321,12 @@ pub(super) struct Named {
 pub struct EntryRef<'a> {
     /// The page from the start of the entry; it may extend past the entry's end.
     bytes: &'a [u8],
-    // RENAME named side_tables
-    named: &'a Named,
+    side_tables: &'a SideTables,
 }
 
 impl<'a> EntryRef<'a> {
-    // RENAME named side_tables
-    pub(super) const fn new(bytes: &'a [u8], named: &'a Named) -> Self {
-        Self { bytes, named }
+    pub(super) const fn new(bytes: &'a [u8], side_tables: &'a SideTables) -> Self {
+        Self { bytes, side_tables }
     }
 
     fn has(self, flag: u8) -> bool {
@@ -382,7 +375,7 @@ impl<'a> EntryRef<'a> {
     #[inline]
     pub fn key(self) -> &'a [u8] {
         if let Some(number) = outside_number(self.bytes) {
-            return self.named.outside.key(number);
+            return self.side_tables.outside.key(number);
         }
         let start = head_len(self.bytes[0]);
         &self.bytes[start..start + usize::from(self.bytes[KEY_LENGTH_AT])]
@@ -429,7 +422,7 @@ impl<'a> EntryRef<'a> {
                 term: u16::from_le_bytes(array(self.bytes, STAMP_AT)),
                 origin: u32::from_le_bytes(array(self.bytes, STAMP_AT + TERM_LEN)),
             },
-            |number| self.named.stamps.get(number),
+            |number| self.side_tables.stamps.get(number),
         )
     }
 
@@ -437,7 +430,7 @@ impl<'a> EntryRef<'a> {
     #[inline]
     pub fn expires_at(self) -> Option<WallMillis> {
         let at = expiry_at(self.bytes[0]);
-        match (self.has(EXPIRES), self.has(LATE)) {
+        match (self.has(EXPIRES), self.has(WIDE_EXPIRY)) {
             (false, _) => None,
             (true, false) => Some(WallMillis(six_bytes(self.bytes, at))),
             (true, true) => Some(WallMillis(u64::from_le_bytes(array(self.bytes, at)))),
@@ -476,8 +469,8 @@ impl<'a> EntryRef<'a> {
 
     /// Returns the outside value, if there is one.
     #[inline]
-    pub(super) fn outside(self) -> Option<Outer<'a>> {
-        outside_number(self.bytes).map(|number| self.named.outside.get(number))
+    pub(super) fn outside(self) -> Option<OutsideRef<'a>> {
+        outside_number(self.bytes).map(|number| self.side_tables.outside.get(number))
     }
 
     /// Returns the length of the entry in its page.
@@ -488,7 +481,7 @@ impl<'a> EntryRef<'a> {
     /// Returns the bytes charged for the entry, excluding its table bucket.
     #[inline]
     pub fn charged(self) -> usize {
-        len(self.bytes) + self.outside().map_or(0, Outer::charged)
+        len(self.bytes) + self.outside().map_or(0, OutsideRef::charged)
     }
 }
 
@@ -498,9 +491,8 @@ mod tests {
     use crate::store::slabs::SlabPool;
     use proptest::prelude::*;
 
-    // RENAME named side_tables
-    fn named(stamps: Stamps) -> Named {
-        Named { stamps, outside: Outside::new(SlabPool::new(4096).into()) }
+    fn side_tables(stamps: Stamps) -> SideTables {
+        SideTables { stamps, outside: OutsideValues::new(SlabPool::new(4096).into()) }
     }
 
     proptest! {
@@ -533,10 +525,10 @@ mod tests {
             prop_assert!(!shape.is_outside());
             prop_assert_eq!(shape.outside_bytes(), 0);
             let mut page = vec![0xff; shape.len + 9];
-            shape.write(&mut page, &record, uses, Numbers { stamp, outside: 0 });
+            shape.write(&mut page, &record, uses, SideNumbers { stamp, outside: 0 });
             prop_assert_eq!(stamp_number(&page), numbered.then_some(stamp));
             prop_assert_eq!(len(&page), shape.len);
-            let named = named(stamps);
+            let named = side_tables(stamps);
             let entry = EntryRef::new(&page, &named);
             prop_assert_eq!(entry.record(), record);
             prop_assert_eq!(entry.key(), &key[..]);
@@ -563,7 +555,7 @@ mod tests {
             let shape = Shape::of(&record, 1 << 10, false);
             assert_eq!(shape.is_outside(), outside);
             let mut page = vec![0; shape.len];
-            shape.write(&mut page, &record, 0, Numbers { stamp: 0, outside: 77 });
+            shape.write(&mut page, &record, 0, SideNumbers { stamp: 0, outside: 77 });
             assert_eq!(outside_number(&page), outside.then_some(77));
             assert_eq!(len(&page), shape.len);
         }
@@ -579,13 +571,13 @@ mod tests {
         };
         let shape = Shape::of(&record, 1 << 10, false);
         let mut page = vec![0; shape.len];
-        shape.write(&mut page, &record, 0, Numbers::default());
+        shape.write(&mut page, &record, 0, SideNumbers::default());
         for expected in [1, 2, 3, 3] {
             touch(&mut page);
             assert_eq!(uses(&page), expected);
         }
         set_uses(&mut page, 1);
         assert_eq!(uses(&page), 1);
-        assert_eq!(EntryRef::new(&page, &named(Stamps::default())).record(), record);
+        assert_eq!(EntryRef::new(&page, &side_tables(Stamps::default())).record(), record);
     }
 }

@@ -22,19 +22,16 @@ use super::handle::Handle;
 use super::order::{Holes, Scope, Summary, Tally, Task};
 use super::pages::Segment;
 use super::queue::{Queue, Target};
-use super::removal::{Gone, OnGone, Remains};
+use super::removal::{OnRemoval, Remains, RemovedEntry};
 use super::shard::Shard;
 
 /// Cleaning takes priority over eviction while more than 1/N of a shard's bytes are dead.
-// RENAME CLEAN_PART CLEAN_DIVISOR
-const CLEAN_PART: usize = 16;
+const CLEAN_DIVISOR: usize = 16;
 /// Pages are cleaned even without memory pressure while 1/N of a shard's bytes are dead.
-// RENAME TIDY_PART TIDY_DIVISOR
-const TIDY_PART: usize = 4;
+const TIDY_DIVISOR: usize = 4;
 /// A page is worth cleaning if at most this many eighths of it are live. A filled page without dead
 /// entries is above this, because entries are smaller than an eighth.
-// RENAME HOLLOW_EIGHTHS SPARSE_EIGHTHS
-const HOLLOW_EIGHTHS: usize = 7;
+const SPARSE_EIGHTHS: usize = 7;
 /// The use count that promotes an entry from the small queue to the main queue.
 const PROMOTING_USES: u8 = 2;
 /// Steps of garbage that a write frees before it may exceed the limit.
@@ -109,8 +106,7 @@ impl Eviction {
     }
 
     /// Resets the state after all pages were discarded.
-    // RENAME start_over reset
-    pub(super) fn start_over(&mut self) {
+    pub(super) fn reset(&mut self) {
         let fresh = Self::new(self.has_replicas.len());
         *self = Self { counts: self.counts, published: self.published, ..fresh };
     }
@@ -187,17 +183,17 @@ impl Shard {
 
     /// Returns whether any removed data waits to be freed.
     fn is_freeing(&self) -> bool {
-        self.garbage.waits() || self.log.is_freeing()
+        self.garbage.is_pending() || self.log.is_freeing()
     }
 
     /// Takes a cleaning step if a quarter of the shard is dead, as after a mass expiry. Returns
     /// whether there was work to do. It evicts nothing.
     pub fn tidy(&mut self) -> bool {
-        if self.garbage.hides_entries() {
+        if self.garbage.has_detached_entries() {
             return false;
         }
-        if self.eviction.victim.is_none() && self.log.dead() * TIDY_PART >= self.log.bytes() {
-            self.eviction.victim = self.hollow();
+        if self.eviction.victim.is_none() && self.log.dead() * TIDY_DIVISOR >= self.log.bytes() {
+            self.eviction.victim = self.take_sparsest();
         }
         let Some(victim) = self.eviction.victim.filter(|victim| victim.cleans) else {
             return false;
@@ -216,7 +212,7 @@ impl Shard {
 
     /// Processes the next entries of the page that is being emptied, or begins `task` if there is
     /// no such page. Garbage is freed first.
-    pub(super) fn step(&mut self, task: Task, step: &mut Step<'_>, evicted: &mut OnGone<'_>) {
+    pub(super) fn step(&mut self, task: Task, step: &mut Step<'_>, evicted: &mut OnRemoval<'_>) {
         if self.free_garbage() {
             return;
         }
@@ -249,7 +245,7 @@ impl Shard {
     fn begin(&mut self, task: Task) -> Option<Victim> {
         match task {
             Task::Resume => None,
-            Task::Clean => self.hollow(),
+            Task::Clean => self.take_sparsest(),
             Task::Evict(queue) => {
                 let page = self.log.oldest(queue)?;
                 let segment = self.log.take_out(page);
@@ -264,10 +260,9 @@ impl Shard {
     }
 
     /// Takes the sparsest page out of its queue, if cleaning it is worth the cost.
-    // RENAME hollow take_sparsest
-    fn hollow(&mut self) -> Option<Victim> {
-        let live_max = self.budget.page_size() * HOLLOW_EIGHTHS / 8;
-        let Some((page, _)) = self.log.hollowest().filter(|(_, live)| *live <= live_max) else {
+    fn take_sparsest(&mut self) -> Option<Victim> {
+        let live_max = self.budget.page_size() * SPARSE_EIGHTHS / 8;
+        let Some((page, _)) = self.log.sparsest().filter(|(_, live)| *live <= live_max) else {
             self.eviction.scattered = self.log.dead();
             return None;
         };
@@ -283,7 +278,7 @@ impl Shard {
         mut victim: Victim,
         limit: usize,
         step: &mut Step<'_>,
-        evicted: &mut OnGone<'_>,
+        evicted: &mut OnRemoval<'_>,
     ) {
         self.eviction.victim = None;
         for _ in 0..limit {
@@ -293,7 +288,7 @@ impl Shard {
             if victim.segment.end.is_some_and(|end| handle.offset() >= end) {
                 return self.log.put_back(victim.page);
             }
-            self.pass(&victim, handle, step, evicted);
+            self.process_entry(&victim, handle, step, evicted);
             if step.tally.evicted >= self.budget.page_size() {
                 break;
             }
@@ -311,13 +306,12 @@ impl Shard {
     }
 
     /// Moves or drops one entry of the victim.
-    // RENAME pass process_entry
-    fn pass(
+    fn process_entry(
         &mut self,
         victim: &Victim,
         handle: Handle,
         step: &mut Step<'_>,
-        evicted: &mut OnGone<'_>,
+        evicted: &mut OnRemoval<'_>,
     ) {
         let entry = self.log.entry(handle);
         let key = entry.key();
@@ -329,12 +323,12 @@ impl Shard {
             Fate::Move { target, uses } => {
                 let length = entry.len();
                 // This may exceed the limit by a page, until the victim is freed.
-                if self.log.room(target) < length {
+                if self.log.remaining(target) < length {
                     self.log.open(target, Some(victim.segment.position));
                 }
                 self.note_queue(slot, target.queue());
                 let moved = self.log.relocate(handle, target, uses);
-                self.slots[self.place.local(slot)].table.replace(hash, handle, moved);
+                self.slots[self.layout.local(slot)].table.replace(hash, handle, moved);
                 self.eviction.counts.moved_bytes += length as u64;
                 self.sweep.note(expires_at);
             }
@@ -343,7 +337,7 @@ impl Shard {
                 let clock = entry.version().clock;
                 let is_forced = victim.queue == Queue::Main
                     && entry.uses() > 0
-                    && !entry.is_expired(self.present());
+                    && !entry.is_expired(self.approximate_now());
                 let is_persistent = expires_at.is_none() && self.header(slot).copy.is_primary();
                 step.tally.evicted += weight;
                 let counts = &mut self.eviction.counts;
@@ -356,7 +350,7 @@ impl Shard {
                 // Also on a replica: this node may be the slot's primary by the time another
                 // replica returns with its old data.
                 self.header_mut(slot).forget(clock);
-                self.part_with(slot, hash, handle, evicted);
+                self.remove_and_report(slot, hash, handle, evicted);
             }
         }
     }
@@ -384,7 +378,7 @@ impl Shard {
         let entry = self.log.entry(handle);
         let uses = entry.uses();
         if victim.cleans {
-            return Fate::Move { target: Target::Gathered(victim.queue), uses };
+            return Fate::Move { target: Target::Compacted(victim.queue), uses };
         }
         let move_to = |queue, uses| Fate::Move { target: Target::End(queue), uses };
         let is_primary = self.header(candidate.slot).copy.is_primary();
@@ -403,7 +397,9 @@ impl Shard {
                 step.tally.skipped += entry.charged();
                 return move_to(next, uses);
             }
-            None if entry.is_expired(self.present()) => return Fate::Drop { remembered: false },
+            None if entry.is_expired(self.approximate_now()) => {
+                return Fate::Drop { remembered: false };
+            }
             None => {}
         }
         if victim.queue != next {
@@ -422,7 +418,7 @@ impl Shard {
     #[inline]
     pub(super) fn note_queue(&mut self, slot: Slot, queue: Queue) {
         if queue == Queue::Replica {
-            self.eviction.has_replicas[self.place.local(slot)] = true;
+            self.eviction.has_replicas[self.layout.local(slot)] = true;
         }
     }
 
@@ -446,7 +442,7 @@ impl Shard {
         let dead = self.log.dead();
         if dead < self.eviction.scattered + self.budget.page_size() / 4 {
             Holes::None
-        } else if dead * CLEAN_PART > self.log.bytes() {
+        } else if dead * CLEAN_DIVISOR > self.log.bytes() {
             Holes::Many
         } else {
             Holes::Few
@@ -475,7 +471,7 @@ impl Shard {
         let order = self.budget.order();
         let eviction = &mut self.eviction;
         if revision.is_started != eviction.published.is_started {
-            order.set_started(self.place.index, revision.is_started);
+            order.set_started(self.layout.index, revision.is_started);
         }
         eviction.published = revision;
         eviction.scattered = eviction.scattered.min(self.log.dead());
@@ -489,45 +485,49 @@ impl Shard {
             holes: self.holes(),
             has_inherited: self.eviction.inherited_pages > 0,
         };
-        order.publish(self.place.index, &summary);
+        order.publish(self.layout.index, &summary);
     }
 
     /// Estimates the bytes that evicting and cleaning everything would free.
     fn reclaimable(&self) -> usize {
-        if self.garbage.hides_entries() {
+        if self.garbage.has_detached_entries() {
             return self.used();
         }
         let kept = [Queue::Retained, Queue::Tombstones];
         let weight: usize = kept.map(|queue| self.log.weight(queue)).iter().sum();
         let entries: usize = kept.map(|queue| self.log.entries(queue)).iter().sum();
-        let tables = self.table_bytes * entries / self.held.max(1);
+        let tables = self.table_bytes * entries / self.entry_count.max(1);
         self.used().saturating_sub(weight + tables + self.ghost.bytes())
     }
 
     /// Reports an entry to `on_removal` and removes it, leaving a tombstone if the callback asks
     /// for one.
-    // RENAME part_with remove_and_report
-    pub(super) fn part_with(
+    pub(super) fn remove_and_report(
         &mut self,
         slot: Slot,
         hash: u64,
         handle: Handle,
-        // RENAME told on_removal
-        told: &mut OnGone<'_>,
+        on_removal: &mut OnRemoval<'_>,
     ) {
         let record = self.log.entry(handle).record();
         let key = record.key;
         let version = record.version;
         let header = self.header(slot);
-        match told(&Gone { slot, header, key, version, expires_at: record.expires_at }) {
-            Remains::Nothing => self.take_away(slot, hash, handle),
+        match on_removal(&RemovedEntry {
+            slot,
+            header,
+            key,
+            version,
+            expires_at: record.expires_at,
+        }) {
+            Remains::Nothing => self.remove_entry(slot, hash, handle),
             Remains::Tombstone => {
                 let key = key.to_vec();
-                self.take_away(slot, hash, handle);
+                self.remove_entry(slot, hash, handle);
                 let body = BodyRef::Tombstone;
                 let record = RecordRef { key: &key, version, expires_at: None, body };
                 let shape = self.log.shape(&record);
-                let header = &mut self.slots[self.place.local(slot)].header;
+                let header = &mut self.slots[self.layout.local(slot)].header;
                 header.add(&self.seeds.share(hash, &record), shape.charged());
                 let target = Target::End(Queue::Tombstones);
                 self.open_for(target, shape.len);

@@ -11,13 +11,12 @@
 use crate::types::WallMillis;
 
 use super::handle::Handle;
-use super::removal::OnGone;
+use super::removal::OnRemoval;
 use super::shard::Shard;
 use super::table::NEVER;
 
 /// 1/N of a page's expiring bytes may expire before the page is scanned.
-// RENAME EXPIRY_LAG_PART EXPIRY_LAG_DIVISOR
-const EXPIRY_LAG_PART: usize = 32;
+const EXPIRY_LAG_DIVISOR: usize = 32;
 /// Histogram buckets (spans) for each doubling of the remaining time.
 const SPANS_PER_OCTAVE: u32 = 4;
 /// Spans of remaining time: enough for 2^48 milliseconds.
@@ -30,8 +29,7 @@ pub(super) struct Sweep {
     from: u64,
     /// Pages that are due.
     due: Vec<u16>,
-    // RENAME look scan
-    look: Option<Look>,
+    scan: Option<PageScan>,
     /// Whether a single expired entry is worth a scan.
     is_prompt: bool,
     /// Tombstones that were removed.
@@ -40,8 +38,7 @@ pub(super) struct Sweep {
 
 /// A scan of one page that is in progress.
 #[derive(Debug)]
-// RENAME Look PageScan
-struct Look {
+struct PageScan {
     page: u16,
     serial: u64,
     at: usize,
@@ -52,14 +49,13 @@ struct Look {
 
 impl Default for Sweep {
     fn default() -> Self {
-        Self { from: NEVER, due: Vec::new(), look: None, is_prompt: false, reaped: 0 }
+        Self { from: NEVER, due: Vec::new(), scan: None, is_prompt: false, reaped: 0 }
     }
 }
 
 impl Sweep {
     /// Resets the state, except for the count of removed tombstones.
-    // RENAME start_over reset
-    pub(super) fn start_over(&mut self) {
+    pub(super) fn reset(&mut self) {
         *self = Self { reaped: self.reaped, ..Self::default() };
     }
 
@@ -71,7 +67,7 @@ impl Sweep {
     }
 }
 
-impl Look {
+impl PageScan {
     fn new(page: u16, serial: u64) -> Self {
         Self { page, serial, at: 0, remaining: Box::new([0; SPANS]), bytes: 0 }
     }
@@ -91,7 +87,7 @@ impl Look {
     /// Returns the milliseconds until enough bytes have expired for a scan; `None` if none expires.
     fn next(&self) -> Option<u64> {
         let mut bytes = 0;
-        let enough = self.bytes / EXPIRY_LAG_PART;
+        let enough = self.bytes / EXPIRY_LAG_DIVISOR;
         let reaches = |count: &u32| {
             bytes += *count as usize;
             bytes > enough
@@ -120,7 +116,7 @@ impl Shard {
     /// Sets whether entries are removed as soon as they expire, however few they are.
     pub fn sweep_promptly(&mut self, is_prompt: bool) {
         if is_prompt && !self.sweep.is_prompt {
-            self.sweep.start_over();
+            self.sweep.reset();
             let (pages, _) = self.log.due(WallMillis(NEVER), self.eviction.victim());
             for page in pages {
                 self.log.set_scan_from(page, 0);
@@ -133,33 +129,33 @@ impl Shard {
     /// Removes values that have expired by `now`, resuming where the last call stopped and
     /// examining up to `limit` entries. Returns the number removed. Only pages that are due are
     /// scanned, so the call returns at once if there are none.
-    pub fn sweep(&mut self, now: WallMillis, limit: usize, expired: &mut OnGone<'_>) -> usize {
+    pub fn sweep(&mut self, now: WallMillis, limit: usize, expired: &mut OnRemoval<'_>) -> usize {
         self.drop_idle_arrivals(now);
-        if self.garbage.hides_entries() || now.0 < self.sweep.from && self.sweep.look.is_none() {
+        if self.garbage.has_detached_entries()
+            || now.0 < self.sweep.from && self.sweep.scan.is_none()
+        {
             return 0;
         }
-        // RENAME looked examined
-        let mut looked = 0;
+        let mut examined = 0;
         let mut removed = 0;
-        while looked < limit {
-            // RENAME look scan
-            let Some(mut look) = self.sweep.look.take().or_else(|| self.next_look(now)) else {
+        while examined < limit {
+            let Some(mut scan) = self.sweep.scan.take().or_else(|| self.next_scan(now)) else {
                 break;
             };
             // The page may have been freed, and its number reused.
-            if self.log.serial(look.page) != Some(look.serial) {
+            if self.log.serial(scan.page) != Some(scan.serial) {
                 continue;
             }
-            while looked < limit && self.log.serial(look.page) == Some(look.serial) {
-                let Some(handle) = self.log.next_entry(look.page, &mut look.at) else { break };
-                looked += 1;
-                removed += usize::from(self.expire(handle, &mut look, now, expired));
+            while examined < limit && self.log.serial(scan.page) == Some(scan.serial) {
+                let Some(handle) = self.log.next_entry(scan.page, &mut scan.at) else { break };
+                examined += 1;
+                removed += usize::from(self.expire(handle, &mut scan, now, expired));
             }
             self.drop_empty_victim();
-            if looked < limit {
-                self.finish(&look, now);
+            if examined < limit {
+                self.finish(&scan, now);
             } else {
-                self.sweep.look = Some(look);
+                self.sweep.scan = Some(scan);
             }
         }
         self.charge();
@@ -167,8 +163,7 @@ impl Shard {
     }
 
     /// Begins the scan of the next due page. Refills the list of due pages if it is empty.
-    // RENAME next_look next_scan
-    fn next_look(&mut self, now: WallMillis) -> Option<Look> {
+    fn next_scan(&mut self, now: WallMillis) -> Option<PageScan> {
         if self.sweep.due.is_empty() {
             (self.sweep.due, self.sweep.from) = self.log.due(now, self.eviction.victim());
         }
@@ -181,7 +176,7 @@ impl Shard {
             // Entries written during the scan lower it again.
             self.log.set_scan_from(page, NEVER);
             if let Some(serial) = self.log.serial(page) {
-                return Some(Look::new(page, serial));
+                return Some(PageScan::new(page, serial));
             }
         }
     }
@@ -190,15 +185,14 @@ impl Shard {
     fn expire(
         &mut self,
         handle: Handle,
-        // RENAME look scan
-        look: &mut Look,
+        scan: &mut PageScan,
         now: WallMillis,
-        expired: &mut OnGone<'_>,
+        expired: &mut OnRemoval<'_>,
     ) -> bool {
         let entry = self.log.entry(handle);
         let Some(expiry) = entry.expires_at() else { return false };
         if !entry.is_expired(now) {
-            look.count(expiry.saturating_since(now), entry.len());
+            scan.count(expiry.saturating_since(now), entry.len());
             return false;
         }
         let key = entry.key();
@@ -206,23 +200,22 @@ impl Shard {
         let hash = self.key_hash(key);
         if self.has_intent(slot, key) {
             // An intent may have read the value before it expired.
-            look.count(1, entry.len());
+            scan.count(1, entry.len());
             return false;
         }
-        self.part_with(slot, hash, handle, expired);
+        self.remove_and_report(slot, hash, handle, expired);
         true
     }
 
     /// Schedules the page's next scan.
-    // RENAME look scan
-    fn finish(&mut self, look: &Look, now: WallMillis) {
-        if self.log.serial(look.page) != Some(look.serial) {
+    fn finish(&mut self, scan: &PageScan, now: WallMillis) {
+        if self.log.serial(scan.page) != Some(scan.serial) {
             return;
         }
-        let remaining = if self.sweep.is_prompt { look.first() } else { look.next() };
+        let remaining = if self.sweep.is_prompt { scan.first() } else { scan.next() };
         if let Some(remaining) = remaining {
-            let next = now.0.saturating_add(remaining).min(self.log.scan_from(look.page));
-            self.log.set_scan_from(look.page, next);
+            let next = now.0.saturating_add(remaining).min(self.log.scan_from(scan.page));
+            self.log.set_scan_from(scan.page, next);
             self.sweep.from = self.sweep.from.min(next);
         }
     }
@@ -231,27 +224,26 @@ impl Shard {
     /// page. If they are `unseen` by a replica, the eviction watermarks of their slots rise.
     /// Returns the number removed.
     pub fn reap_tombstones(&mut self, bound: u64, limit: usize, unseen: bool) -> usize {
-        if self.garbage.hides_entries() {
+        if self.garbage.has_detached_entries() {
             return 0;
         }
-        // RENAME looked examined
-        let mut looked = 0;
+        let mut examined = 0;
         let mut removed = 0;
         for page in self.log.with_tombstones_below(bound) {
-            if looked >= limit {
+            if examined >= limit {
                 break;
             }
             let mut at = 0;
             let mut oldest = NEVER;
             while let Some(handle) = self.log.next_entry(page, &mut at) {
-                looked += 1;
+                examined += 1;
                 let entry = self.log.entry(handle);
                 let clock = entry.version().clock;
                 if clock < bound {
                     let key = entry.key();
                     let slot = self.slot_of(key);
                     let hash = self.key_hash(key);
-                    self.take_away(slot, hash, handle);
+                    self.remove_entry(slot, hash, handle);
                     removed += 1;
                     if unseen {
                         self.header_mut(slot).forget(clock);
@@ -293,7 +285,7 @@ mod tests {
 
     #[test]
     fn the_next_scan_is_due_when_a_fraction_has_expired() {
-        let mut look = Look::new(0, 0);
+        let mut look = PageScan::new(0, 0);
         assert_eq!(look.next(), None);
         for second in 1..=100 {
             look.count(second * 1_000, 50);

@@ -29,8 +29,7 @@ pub(super) struct Garbage {
     /// The entries of the part that is being freed.
     handles: Vec<Handle>,
     /// Tables whose pages have been discarded.
-    // RENAME husks dead_tables
-    husks: Vec<SlotTable>,
+    dead_tables: Vec<SlotTable>,
     pages: Vec<Extent>,
     /// Outside values.
     values: Vec<Extent>,
@@ -45,10 +44,9 @@ impl Garbage {
     }
 
     /// Returns whether anything waits to be freed.
-    // RENAME waits is_pending
-    pub(super) fn waits(&self) -> bool {
-        self.hides_entries()
-            || !self.husks.is_empty()
+    pub(super) fn is_pending(&self) -> bool {
+        self.has_detached_entries()
+            || !self.dead_tables.is_empty()
             || !self.pages.is_empty()
             || !self.values.is_empty()
     }
@@ -60,8 +58,7 @@ impl Garbage {
     }
 
     /// Returns whether the pages hold entries that are in no slot's table.
-    // RENAME hides_entries has_detached_entries
-    pub(super) fn hides_entries(&self) -> bool {
+    pub(super) fn has_detached_entries(&self) -> bool {
         !self.tables.is_empty() || !self.handles.is_empty()
     }
 }
@@ -69,11 +66,11 @@ impl Garbage {
 impl Shard {
     /// Queues a detached table and all its entries to be freed.
     pub(super) fn discard(&mut self, table: SlotTable) {
-        self.held -= table.len();
+        self.entry_count -= table.len();
         if !table.is_empty() {
             self.garbage.tables.push(table);
         }
-        if self.held == 0 {
+        if self.entry_count == 0 {
             self.discard_pages();
         }
         self.charge();
@@ -83,15 +80,15 @@ impl Shard {
     fn discard_pages(&mut self) {
         let fresh = Log::new(&self.budget);
         let (pages, values) = mem::replace(&mut self.log, fresh).into_parts();
-        self.eviction.start_over();
-        self.sweep.start_over();
+        self.eviction.reset();
+        self.sweep.reset();
         let garbage = &mut self.garbage;
         garbage.allocated += pages.iter().map(|page| page.len()).sum::<usize>();
         garbage.allocated +=
             values.iter().map(|value| large_values::charged_extent(value.len())).sum::<usize>();
         garbage.pages.extend(pages);
         garbage.values.extend(values);
-        garbage.husks.append(&mut garbage.tables);
+        garbage.dead_tables.append(&mut garbage.tables);
         garbage.handles = Vec::new();
     }
 
@@ -110,21 +107,21 @@ impl Shard {
             }
         } else if let Some(part) = pop_part(&mut garbage.tables, &mut self.table_bytes) {
             garbage.handles = part.into_handles();
-        } else if let Some(part) = pop_part(&mut garbage.husks, &mut self.table_bytes) {
+        } else if let Some(part) = pop_part(&mut garbage.dead_tables, &mut self.table_bytes) {
             drop(part);
         } else if !garbage.pages.is_empty() {
             let rest = garbage.pages.len().saturating_sub(FREE_STEP);
             let pool = self.budget.pool();
             for page in garbage.pages.split_off(rest) {
                 garbage.allocated -= page.len();
-                pool.give_back(page);
+                pool.deallocate(page);
             }
         } else if !garbage.values.is_empty() {
             let rest = garbage.values.len().saturating_sub(FREE_STEP);
             let pool = self.budget.pool();
             for value in garbage.values.split_off(rest) {
                 garbage.allocated -= large_values::charged_extent(value.len());
-                pool.give_back(value);
+                pool.deallocate(value);
             }
         } else {
             return false;

@@ -28,8 +28,7 @@ pub(super) struct Ghost {
 }
 
 /// Returns the number of keys to remember for a shard with `entries` entries.
-// RENAME wanted target_len
-const fn wanted(entries: usize) -> usize {
+const fn target_len(entries: usize) -> usize {
     let wanted = entries * TENTHS / 10;
     if wanted == 0 { 1 } else { wanted }
 }
@@ -81,7 +80,7 @@ impl Ghost {
 
     /// Returns the bytes by which [`Ghost::insert`] would grow the ghost, given `entries`.
     pub(super) fn growth(&self, entries: usize) -> usize {
-        let buckets = wanted(entries).div_ceil(WAYS).next_power_of_two();
+        let buckets = target_len(entries).div_ceil(WAYS).next_power_of_two();
         let grown = charged_for(buckets * size_of::<[u16; WAYS]>());
         if buckets > self.buckets.len() { grown - self.bytes() } else { 0 }
     }
@@ -89,7 +88,7 @@ impl Ghost {
     /// Resizes the ghost for `entries` entries. Growing copies the buckets to both halves. The
     /// extra copy of a fingerprint is harmless, because the key's hash selects the other half.
     fn fit(&mut self, entries: usize) {
-        let wanted = wanted(entries);
+        let wanted = target_len(entries);
         if self.buckets.is_empty() {
             self.buckets = vec![[0; WAYS]; wanted.div_ceil(WAYS).next_power_of_two()];
         }

@@ -11,7 +11,7 @@ use crate::types::{Db, NodeId, Version};
 
 use super::Totals;
 use super::copy::SlotCopy;
-use super::digest::Share;
+use super::digest::EntryShare;
 
 /// The cluster state of one slot at one node, and sums over its data.
 ///
@@ -180,7 +180,7 @@ impl SlotHeader {
 
     /// Adds an entry of `bytes` bytes to the sums.
     #[inline]
-    pub(super) fn add(&mut self, share: &Share, bytes: usize) {
+    pub(super) fn add(&mut self, share: &EntryShare, bytes: usize) {
         let sums = self.sums_mut(share.db);
         sums.digest ^= share.digest;
         sums.newest = sums.newest.max(share.version);
@@ -197,7 +197,7 @@ impl SlotHeader {
 
     /// Subtracts an entry of `bytes` bytes from the sums.
     #[inline]
-    pub(super) fn subtract(&mut self, share: &Share, bytes: usize) {
+    pub(super) fn subtract(&mut self, share: &EntryShare, bytes: usize) {
         let sums = self.sums_mut(share.db);
         sums.digest ^= share.digest;
         if share.tombstone {
@@ -242,8 +242,7 @@ impl SlotHeader {
     }
 
     /// Resets the sums of one database after all its entries were removed.
-    // RENAME forget_db reset_db
-    pub(super) fn forget_db(&mut self, db: Db) {
+    pub(super) fn reset_db(&mut self, db: Db) {
         self.sums.retain(|(of, _)| *of != db);
         if db == Db::default() {
             self.ledgers = 0;
@@ -251,8 +250,7 @@ impl SlotHeader {
     }
 
     /// Resets the sums, the floors and the eviction watermark after all entries were removed.
-    // RENAME forget_data reset_data
-    pub(super) fn forget_data(&mut self) {
+    pub(super) fn reset_data(&mut self) {
         self.forgotten = 0;
         self.ledgers = 0;
         self.sums.clear();

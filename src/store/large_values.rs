@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::types::{Blocks, BlocksMut, BlocksRef, BodyRef, RecordRef};
 
 use super::arrival::Arrival;
-use super::blocks::{self, Collection, Editing};
+use super::blocks::{self, Collection, CollectionEditor};
 use super::slabs::{Extent, SlabPool, extent_len};
 
 /// Bytes of each of the two length fields.
@@ -21,8 +21,7 @@ const HEAD_LEN: usize = 2 * LENGTH_LEN;
 
 /// A borrowed outside value with its key.
 #[derive(Clone, Copy, Debug)]
-// RENAME Outer OutsideRef
-pub(super) enum Outer<'a> {
+pub(super) enum OutsideRef<'a> {
     /// The key and the value, in one extent.
     Whole(&'a [u8], &'a [u8]),
     /// A collection of several blocks.
@@ -31,13 +30,12 @@ pub(super) enum Outer<'a> {
 
 /// The owned memory of an outside value.
 #[derive(Debug)]
-// RENAME Kept OutsideValue
-pub(super) enum Kept {
+pub(super) enum OutsideValue {
     Whole(Extent),
     Blocks(Box<Collection>),
 }
 
-impl<'a> Outer<'a> {
+impl<'a> OutsideRef<'a> {
     /// Returns the key and the value.
     pub(super) fn parts(self) -> (&'a [u8], BlocksRef<'a>) {
         match self {
@@ -58,36 +56,35 @@ impl<'a> Outer<'a> {
     pub(super) fn charged(self) -> usize {
         match self {
             Self::Whole(key, value) => charged(key.len(), value.len()),
-            Self::Blocks(collection) => collection.charged() + LISTED,
+            Self::Blocks(collection) => collection.charged() + LIST_OVERHEAD,
         }
     }
 }
 
-impl Default for Kept {
+impl Default for OutsideValue {
     fn default() -> Self {
         Self::Whole(Extent::default())
     }
 }
 
-impl Kept {
+impl OutsideValue {
     /// Returns the bytes charged for the value.
     pub(super) fn charged(&self) -> usize {
         match self {
             Self::Whole(extent) => charged_extent(extent.len()),
-            Self::Blocks(collection) => collection.charged() + LISTED,
+            Self::Blocks(collection) => collection.charged() + LIST_OVERHEAD,
         }
     }
 }
 
 /// Bytes of bookkeeping per value in [`OutsideValues`].
-// RENAME LISTED LIST_OVERHEAD
-const LISTED: usize = size_of::<Kept>() + size_of::<u32>();
+const LIST_OVERHEAD: usize = size_of::<OutsideValue>() + size_of::<u32>();
 
 /// Returns the bytes charged for storing a record outside.
 pub(super) fn charged_for(record: &RecordRef<'_>) -> usize {
     match (record.body.whole(), record.body) {
         (None, BodyRef::Collection(_, blocks)) => {
-            blocks::charged(record.key.len(), blocks) + LISTED
+            blocks::charged(record.key.len(), blocks) + LIST_OVERHEAD
         }
         (whole, _) => charged(record.key.len(), whole.map_or(0, <[u8]>::len)),
     }
@@ -100,7 +97,7 @@ pub(super) const fn charged(key: usize, value: usize) -> usize {
 
 /// Returns the bytes charged for an extent of this length.
 pub(super) const fn charged_extent(length: usize) -> usize {
-    length + LISTED
+    length + LIST_OVERHEAD
 }
 
 fn length_bytes(length: usize) -> [u8; LENGTH_LEN] {
@@ -120,11 +117,10 @@ pub(super) fn parts(extent: &Extent) -> (&[u8], &[u8]) {
 }
 
 /// Copies the key and the value of a record into a new extent.
-// RENAME of copy_to_extent
-pub(super) fn of(pool: &SlabPool, record: &RecordRef<'_>) -> Extent {
+pub(super) fn copy_to_extent(pool: &SlabPool, record: &RecordRef<'_>) -> Extent {
     let key = record.key;
     let value = record.body.whole().unwrap_or_default();
-    let mut extent = pool.take(HEAD_LEN + key.len() + value.len());
+    let mut extent = pool.allocate(HEAD_LEN + key.len() + value.len());
     let (head, rest) = extent.split_at_mut(HEAD_LEN);
     for (place, length) in head.chunks_exact_mut(LENGTH_LEN).zip([key.len(), value.len()]) {
         place.copy_from_slice(&length_bytes(length));
@@ -148,10 +144,10 @@ pub(super) fn edit(
     let end = HEAD_LEN + key.len() + value.len();
     let mut is_new = false;
     if start + length > extent.len() {
-        let mut longer = pool.take(start + length);
+        let mut longer = pool.allocate(start + length);
         is_new = longer.is_zeroed();
         longer[..end].copy_from_slice(&extent[..end]);
-        pool.give_back(std::mem::replace(&mut extent, longer));
+        pool.deallocate(std::mem::replace(&mut extent, longer));
     }
     if !part.is_empty() {
         if !is_new {
@@ -165,15 +161,13 @@ pub(super) fn edit(
 
 /// The outside values of a shard.
 #[derive(Debug)]
-// RENAME Outside OutsideValues
-pub(super) struct Outside {
+pub(super) struct OutsideValues {
     pool: Arc<SlabPool>,
-    values: Vec<Kept>,
+    values: Vec<OutsideValue>,
     /// Numbers that are not in use.
     vacant: Vec<u32>,
     /// Removed collections, whose blocks are freed a few at a time.
-    // RENAME going freeing
-    going: Vec<Collection>,
+    freeing: Vec<Collection>,
     /// The values that are still arriving in parts and have no entry yet.
     pub(super) arrivals: Vec<Arrival>,
     bytes: usize,
@@ -181,13 +175,13 @@ pub(super) struct Outside {
     largest: Option<(usize, u32)>,
 }
 
-impl Outside {
+impl OutsideValues {
     pub(super) const fn new(pool: Arc<SlabPool>) -> Self {
         Self {
             pool,
             values: Vec::new(),
             vacant: Vec::new(),
-            going: Vec::new(),
+            freeing: Vec::new(),
             arrivals: Vec::new(),
             bytes: 0,
             largest: None,
@@ -197,7 +191,7 @@ impl Outside {
     /// Returns the bytes charged for the largest value, and its key; `None` if there are no values.
     pub(super) fn largest(&mut self) -> Option<(usize, &[u8])> {
         if self.largest.is_none() {
-            let charged = self.values.iter().map(Kept::charged).zip(0..);
+            let charged = self.values.iter().map(OutsideValue::charged).zip(0..);
             self.largest = charged.max().filter(|_| self.values.len() > self.vacant.len());
         }
         let (bytes, number) = self.largest?;
@@ -213,19 +207,19 @@ impl Outside {
     pub(super) fn add(&mut self, record: &RecordRef<'_>) -> u32 {
         let kept = match (record.body.whole(), record.body) {
             (None, BodyRef::Collection(_, blocks)) => {
-                Kept::Blocks(Collection::new(&self.pool, record.key, blocks).into())
+                OutsideValue::Blocks(Collection::new(&self.pool, record.key, blocks).into())
             }
-            _ => Kept::Whole(of(&self.pool, record)),
+            _ => OutsideValue::Whole(copy_to_extent(&self.pool, record)),
         };
         self.put(kept)
     }
 
     /// Takes ownership of a value, and returns its number.
-    pub(super) fn put(&mut self, kept: Kept) -> u32 {
+    pub(super) fn put(&mut self, kept: OutsideValue) -> u32 {
         let charged = kept.charged();
         self.bytes += charged;
         let number = self.vacant.pop().unwrap_or_else(|| {
-            self.values.push(Kept::default());
+            self.values.push(OutsideValue::default());
             u32::try_from(self.values.len() - 1).unwrap_or(u32::MAX)
         });
         if self.largest.is_some_and(|(largest, _)| charged > largest) {
@@ -236,13 +230,13 @@ impl Outside {
     }
 
     /// Returns the value with this number.
-    pub(super) fn get(&self, number: u32) -> Outer<'_> {
+    pub(super) fn get(&self, number: u32) -> OutsideRef<'_> {
         match &self.values[number as usize] {
-            Kept::Whole(extent) => {
+            OutsideValue::Whole(extent) => {
                 let (key, value) = parts(extent);
-                Outer::Whole(key, value)
+                OutsideRef::Whole(key, value)
             }
-            Kept::Blocks(collection) => Outer::Blocks(collection),
+            OutsideValue::Blocks(collection) => OutsideRef::Blocks(collection),
         }
     }
 
@@ -259,10 +253,12 @@ impl Outside {
         number: u32,
         change: &mut dyn FnMut(&mut dyn BlocksMut) -> bool,
     ) -> bool {
-        let Kept::Blocks(collection) = &mut self.values[number as usize] else { return false };
-        let before = collection.charged() + LISTED;
-        let is_changed = change(&mut Editing { pool: &self.pool, collection });
-        let after = collection.charged() + LISTED;
+        let OutsideValue::Blocks(collection) = &mut self.values[number as usize] else {
+            return false;
+        };
+        let before = collection.charged() + LIST_OVERHEAD;
+        let is_changed = change(&mut CollectionEditor { pool: &self.pool, collection });
+        let after = collection.charged() + LIST_OVERHEAD;
         self.bytes = self.bytes + after - before;
         match self.largest {
             Some((largest, _)) if after >= largest => self.largest = Some((after, number)),
@@ -273,7 +269,7 @@ impl Outside {
     }
 
     /// Removes a value. The caller must free it or store it again.
-    pub(super) fn take(&mut self, number: u32) -> Kept {
+    pub(super) fn take(&mut self, number: u32) -> OutsideValue {
         let kept = std::mem::take(&mut self.values[number as usize]);
         self.bytes -= kept.charged();
         self.vacant.push(number);
@@ -283,32 +279,31 @@ impl Outside {
 
     /// Frees a removed value. The blocks of a collection are freed later, by
     /// [`OutsideValues::free`].
-    // RENAME give_back deallocate
-    pub(super) fn give_back(&mut self, kept: Kept) {
+    pub(super) fn deallocate(&mut self, kept: OutsideValue) {
         match kept {
-            Kept::Whole(extent) => self.pool.give_back(extent),
-            Kept::Blocks(collection) => {
+            OutsideValue::Whole(extent) => self.pool.deallocate(extent),
+            OutsideValue::Blocks(collection) => {
                 self.bytes += collection.charged();
-                self.going.push(*collection);
+                self.freeing.push(*collection);
             }
         }
     }
 
     /// Returns whether collections wait to be freed.
     pub(super) const fn is_freeing(&self) -> bool {
-        !self.going.is_empty()
+        !self.freeing.is_empty()
     }
 
     /// Frees up to `blocks` blocks of removed collections. Returns `false` if there are none.
     pub(super) fn free(&mut self, blocks: usize) -> bool {
-        let Some(collection) = self.going.last_mut() else { return false };
+        let Some(collection) = self.freeing.last_mut() else { return false };
         let before = collection.charged();
         let extents = std::iter::from_fn(|| collection.pop_extent()).take(blocks);
-        let freed = extents.map(|extent| self.pool.give_back(extent)).count();
+        let freed = extents.map(|extent| self.pool.deallocate(extent)).count();
         self.bytes -= before - collection.charged();
         if freed < blocks {
             self.bytes -= collection.charged();
-            self.going.pop();
+            self.freeing.pop();
         }
         true
     }
@@ -317,8 +312,8 @@ impl Outside {
     pub(super) fn extents_mut(&mut self) -> impl Iterator<Item = &mut Extent> {
         self.values.iter_mut().flat_map(|kept| {
             let (whole, collection) = match kept {
-                Kept::Whole(extent) => (Some(extent), None),
-                Kept::Blocks(collection) => (None, Some(collection.extents_mut())),
+                OutsideValue::Whole(extent) => (Some(extent), None),
+                OutsideValue::Blocks(collection) => (None, Some(collection.extents_mut())),
             };
             whole.into_iter().chain(collection.into_iter().flatten())
         })
@@ -332,11 +327,11 @@ impl Outside {
 
     /// Returns all extents, for the caller to free in steps.
     pub(super) fn into_extents(self) -> Vec<Extent> {
-        let going = self.going.into_iter().map(|gone| Kept::Blocks(gone.into()));
+        let going = self.freeing.into_iter().map(|gone| OutsideValue::Blocks(gone.into()));
         let all = self.values.into_iter().chain(going);
         let extents = all.flat_map(|kept| match kept {
-            Kept::Whole(extent) => vec![extent],
-            Kept::Blocks(mut collection) => {
+            OutsideValue::Whole(extent) => vec![extent],
+            OutsideValue::Blocks(mut collection) => {
                 std::iter::from_fn(|| collection.pop_extent()).collect()
             }
         });

@@ -68,7 +68,7 @@ use std::ops::{AddAssign, Deref, DerefMut};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::limits::{STORE_SHARD_MIN, STORE_SHARDS_MAX, TOMBSTONES_MAX_PART};
+use crate::limits::{ALL_TOMBSTONES_DIVISOR, STORE_SHARD_MIN, STORE_SHARDS_MAX};
 use crate::types::{ByteSize, Db, SLOTS, Slot, SlotSet, WallMillis};
 use budget::Budget;
 use digest::Seeds;
@@ -76,20 +76,29 @@ use digest::Seeds;
 pub use copy::{Moment, SlotCopy};
 pub(crate) use cursor::Cursor;
 pub(crate) use digest::LEDGER_HASH;
-pub use edit::{Edit, Edited};
+pub use edit::{Edit, EditOutcome};
 pub use entry::EntryRef;
 pub use evict::EvictionCounts;
 pub use exempt::Pins;
 pub use header::SlotHeader;
 pub use place::KeyPlace;
 pub use prefetch::Access;
-pub use removal::{EvictionSink, Gone, Remains};
-pub use shard::{Merged, Reads, Shard};
+pub use removal::{EvictionSink, Remains, RemovedEntry};
+pub use shard::{MergeOutcome, Reads, Shard};
+
+/// The released name of [`EditOutcome`].
+#[doc(hidden)]
+pub use edit::EditOutcome as Edited;
+/// The released name of [`RemovedEntry`].
+#[doc(hidden)]
+pub use removal::RemovedEntry as Gone;
+/// The released name of [`MergeOutcome`].
+#[doc(hidden)]
+pub use shard::MergeOutcome as Merged;
 
 /// Bytes that a shard moves out of a slab while it holds its lock once. A single value may exceed
 /// this.
-// RENAME LEAVE_STEP EVACUATION_STEP
-const LEAVE_STEP: usize = 512 * 1024;
+const EVACUATION_STEP: usize = 512 * 1024;
 
 /// The settings of a new store.
 #[derive(Clone, Copy, Debug)]
@@ -122,15 +131,14 @@ pub enum Policy {
 
 /// The mapping between a shard's slots and their indexes within the shard.
 #[derive(Clone, Copy, Debug)]
-// RENAME ShardPlace ShardLayout
-struct ShardPlace {
+struct ShardLayout {
     index: usize,
     /// Binary logarithm of the number of shards.
     shift: u32,
     slot_of: fn(&[u8]) -> Slot,
 }
 
-impl ShardPlace {
+impl ShardLayout {
     const fn slots(self) -> usize {
         SLOTS as usize >> self.shift
     }
@@ -173,9 +181,8 @@ impl Store {
         let seeds = Seeds { hash: options.hash_seed, digest: options.digest_seed };
         let shift = count.trailing_zeros();
         let shard = |index| {
-            // RENAME place layout
-            let place = ShardPlace { index, shift, slot_of: options.slot_of };
-            Mutex::new(Shard::new(place, seeds, options.policy, Arc::clone(&budget)))
+            let layout = ShardLayout { index, shift, slot_of: options.slot_of };
+            Mutex::new(Shard::new(layout, seeds, options.policy, Arc::clone(&budget)))
         };
         Self {
             shards: (0..count).map(shard).collect(),
@@ -307,9 +314,9 @@ impl Store {
     /// and without holding a lock: it may take milliseconds.
     pub fn release_memory(&self) {
         let pool = self.budget.pool();
-        if let Some(slab) = pool.leaving() {
+        if let Some(slab) = pool.slab_to_evacuate() {
             for index in 0..self.shards() {
-                self.lock_shard(index).log.leave_slab(slab, LEAVE_STEP);
+                self.lock_shard(index).log.evacuate_slab(slab, EVACUATION_STEP);
             }
         }
         pool.release();
@@ -323,7 +330,7 @@ impl Store {
     /// Returns whether deleting an absent key may leave a tombstone. Tombstones are never evicted,
     /// so they are limited to a fraction of the budget.
     pub fn has_room_for_tombstones(&self) -> bool {
-        self.budget.tombstones() < self.limit() / TOMBSTONES_MAX_PART
+        self.budget.tombstones() < self.limit() / ALL_TOMBSTONES_DIVISOR
     }
 
     /// Returns the byte budget.
@@ -384,7 +391,7 @@ impl DerefMut for ShardGuard<'_> {
 
 impl Drop for ShardGuard<'_> {
     fn drop(&mut self) {
-        self.0.give_back_reservation();
+        self.0.release_reservation();
     }
 }
 

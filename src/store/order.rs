@@ -16,11 +16,9 @@ use crate::limits::STORE_SHARDS_MAX;
 use super::queue::Queue;
 
 /// The small queue holds 1/N of the evictable bytes of primary slots.
-// RENAME SMALL_PART SMALL_DIVISOR
-const SMALL_PART: u64 = 10;
+const SMALL_DIVISOR: u64 = 10;
 /// The small queue shrinks to 1/N while the main queue yields no victim.
-// RENAME SMALL_PART_MIN SMALL_DIVISOR_IN_DEBT
-const SMALL_PART_MIN: u64 = 100;
+const SMALL_DIVISOR_IN_DEBT: u64 = 100;
 /// Bytes of used entries that may be moved for each evicted byte without running up a debt.
 const MOVES_PER_EVICTION: u64 = 32;
 /// Pages of debt from which the small queue is preferred.
@@ -95,8 +93,7 @@ pub(super) struct Summary {
 /// A [`Summary`] in a cache line of its own.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-// RENAME Published PublishedSummary
-struct Published {
+struct PublishedSummary {
     tickets: [AtomicU64; 3],
     weights: [AtomicU64; 3],
     reclaimable: AtomicU64,
@@ -188,7 +185,7 @@ impl Debt {
 #[derive(Debug)]
 pub(super) struct Order {
     clocks: [AtomicU64; Queue::COUNT],
-    shards: Box<[Published]>,
+    shards: Box<[PublishedSummary]>,
     /// One bit for each shard that is emptying a page or has garbage to free.
     started: AtomicU64,
     /// The weight of spared entries. It shifts eviction to the small queue.
@@ -203,8 +200,10 @@ pub(super) struct Order {
 
 impl Order {
     pub(super) fn new(limit: u64, shards: usize, page_size: usize) -> Self {
-        let empty =
-            |_| Published { tickets: [NO_TICKET; 3].map(AtomicU64::new), ..Published::default() };
+        let empty = |_| PublishedSummary {
+            tickets: [NO_TICKET; 3].map(AtomicU64::new),
+            ..PublishedSummary::default()
+        };
         Self {
             clocks: Default::default(),
             shards: (0..shards).map(empty).collect(),
@@ -316,7 +315,7 @@ impl Order {
         let small = survey.weight(Queue::Small);
         let all = survey.primary_weight();
         let is_in_debt = self.spared.get() > DEBT_PAGES * self.page_size;
-        let part = if is_in_debt { SMALL_PART_MIN } else { SMALL_PART };
+        let part = if is_in_debt { SMALL_DIVISOR_IN_DEBT } else { SMALL_DIVISOR };
         let small_first = small * part >= all || skipped > survey.weight(Queue::Main);
         let queues =
             if small_first { [Queue::Small, Queue::Main] } else { [Queue::Main, Queue::Small] };

@@ -10,7 +10,7 @@ use super::digest::{LEDGER_HASH, Seeds};
 pub struct KeyPlace {
     slot: Slot,
     hash: u64,
-    stored: Stored,
+    stored: StoredKey,
 }
 
 /// The maximum length of a stored key that needs no allocation.
@@ -18,8 +18,7 @@ const SHORT_MAX: usize = 62;
 
 /// The database number followed by the name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// RENAME Stored StoredKey
-enum Stored {
+enum StoredKey {
     Short { length: u8, bytes: [u8; SHORT_MAX] },
     Long(Box<[u8]>),
 }
@@ -31,11 +30,11 @@ impl KeyPlace {
             Ok(length) if name.len() < SHORT_MAX => {
                 let mut bytes = [db.get(); SHORT_MAX];
                 bytes[1..=name.len()].copy_from_slice(name);
-                (seeds.key_hash(&bytes[..=name.len()]), Stored::Short { length, bytes })
+                (seeds.key_hash(&bytes[..=name.len()]), StoredKey::Short { length, bytes })
             }
             _ => {
                 let bytes = [&[db.get()], name].concat();
-                (seeds.key_hash(&bytes), Stored::Long(bytes.into()))
+                (seeds.key_hash(&bytes), StoredKey::Long(bytes.into()))
             }
         };
         Self { slot, hash, stored }
@@ -45,7 +44,7 @@ impl KeyPlace {
     pub fn of_ledger(slot: Slot) -> Self {
         let mut bytes = [0; SHORT_MAX];
         bytes[..3].copy_from_slice(&ledger_key(slot));
-        Self { slot, hash: LEDGER_HASH, stored: Stored::Short { length: 3, bytes } }
+        Self { slot, hash: LEDGER_HASH, stored: StoredKey::Short { length: 3, bytes } }
     }
 
     /// Returns the key's slot.
@@ -67,8 +66,8 @@ impl KeyPlace {
     #[inline]
     pub fn stored(&self) -> &[u8] {
         match &self.stored {
-            Stored::Short { length, bytes } => &bytes[..usize::from(*length)],
-            Stored::Long(bytes) => bytes,
+            StoredKey::Short { length, bytes } => &bytes[..usize::from(*length)],
+            StoredKey::Long(bytes) => bytes,
         }
     }
 

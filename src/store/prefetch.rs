@@ -42,8 +42,7 @@ impl Access {
 
 /// A key whose shard is locked.
 #[derive(Clone, Copy)]
-// RENAME Wanted LockedKey
-struct Wanted<'s> {
+struct LockedKey<'s> {
     shard: &'s Shard,
     data: &'s SlotData,
     hash: u64,
@@ -58,7 +57,7 @@ impl Store {
     pub fn warm(&self, keys: impl Iterator<Item = (Slot, u64)>, access: Access) {
         let mut guards = [const { None }; READ_AHEAD_MAX];
         let mut locked: [Option<&Shard>; STORE_SHARDS_MAX] = [None; STORE_SHARDS_MAX];
-        let mut wanted: SmallVec<[Wanted<'_>; READ_AHEAD_MAX]> = SmallVec::new();
+        let mut wanted: SmallVec<[LockedKey<'_>; READ_AHEAD_MAX]> = SmallVec::new();
         for (guard, (slot, hash)) in guards.iter_mut().zip(keys) {
             let index = self.shard_index(slot);
             if locked[index].is_none() {
@@ -66,14 +65,14 @@ impl Store {
                 locked[index] = guard.as_deref();
             }
             if let Some(shard) = locked[index] {
-                wanted.push(Wanted { shard, data: shard.data(slot), hash });
+                wanted.push(LockedKey { shard, data: shard.data(slot), hash });
             }
         }
         fetch(&wanted, access);
     }
 }
 
-fn fetch(wanted: &[Wanted<'_>], access: Access) {
+fn fetch(wanted: &[LockedKey<'_>], access: Access) {
     read(wanted, |it| it.data.header.warm() ^ it.data.table.warm());
     read(wanted, |it| it.data.table.warm_bucket(it.hash));
     if access == Access::Write {

@@ -19,22 +19,17 @@ pub(super) struct Plan {
     slot: Slot,
     hash: u64,
     shape: Shape,
-    // RENAME way mode
-    way: Way,
+    mode: WriteMode,
 }
 
 #[derive(Clone, Copy)]
-// RENAME Way WriteMode
-enum Way {
+enum WriteMode {
     /// Overwrites an entry of the same shape.
-    // RENAME Over Overwrite
-    Over(Handle),
+    Overwrite(Handle),
     /// Overwrites a longer entry, whose remainder becomes dead.
-    // RENAME Shrunk Shrink
-    Shrunk(Handle),
+    Shrink(Handle),
     /// Appends to a queue. The key's previous entry, if any, becomes dead.
-    // RENAME Appended Append
-    Appended(Queue, Option<Handle>),
+    Append(Queue, Option<Handle>),
 }
 
 impl Shard {
@@ -55,18 +50,17 @@ impl Shard {
         );
         let stays = old.filter(|handle| self.log.queue_of(*handle) == queue);
         let way = match stays.map(|handle| (handle, self.log.entry(handle))) {
-            Some((handle, entry)) if entry.has_shape(shape) => Way::Over(handle),
-            Some((handle, entry)) if entry.can_shrink_to(shape) => Way::Shrunk(handle),
-            Some(_) | None => Way::Appended(queue, old),
+            Some((handle, entry)) if entry.has_shape(shape) => WriteMode::Overwrite(handle),
+            Some((handle, entry)) if entry.can_shrink_to(shape) => WriteMode::Shrink(handle),
+            Some(_) | None => WriteMode::Append(queue, old),
         };
-        Plan { slot, hash, shape, way }
+        Plan { slot, hash, shape, mode: way }
     }
 
     /// Returns an upper bound of the bytes that a plan adds.
     #[inline]
-    // RENAME need bytes_needed
-    pub(super) fn need(&self, plan: &Plan) -> usize {
-        let Way::Appended(queue, _) = plan.way else { return 0 };
+    pub(super) fn bytes_needed(&self, plan: &Plan) -> usize {
+        let WriteMode::Append(queue, _) = plan.mode else { return 0 };
         self.table(plan.slot).growth(plan.hash)
             + plan.shape.outside_bytes()
             + self.page_for(Target::End(queue), plan.shape.len)
@@ -74,18 +68,21 @@ impl Shard {
 
     /// Stores a record as planned.
     pub(super) fn store(&mut self, plan: &Plan, record: &RecordRef<'_>) {
-        let Plan { slot, hash, shape, way } = *plan;
+        let Plan { slot, hash, shape, mode: way } = *plan;
         self.sweep.note(record.expires_at);
-        let header = &mut self.slots[self.place.local(slot)].header;
+        let header = &mut self.slots[self.layout.local(slot)].header;
         header.add(&self.seeds.share(hash, record), shape.charged());
-        if let Way::Over(old) | Way::Shrunk(old) | Way::Appended(_, Some(old)) = way {
+        if let WriteMode::Overwrite(old)
+        | WriteMode::Shrink(old)
+        | WriteMode::Append(_, Some(old)) = way
+        {
             let entry = self.log.entry(old);
             header.subtract(&self.seeds.share_of(hash, entry), entry.charged());
         }
         match way {
-            Way::Over(old) => return self.log.overwrite(old, record, shape),
-            Way::Shrunk(old) => self.log.shrink(old, record, shape),
-            Way::Appended(queue, old) => self.append(plan, queue, old, record),
+            WriteMode::Overwrite(old) => return self.log.overwrite(old, record, shape),
+            WriteMode::Shrink(old) => self.log.shrink(old, record, shape),
+            WriteMode::Append(queue, old) => self.append(plan, queue, old, record),
         }
         self.charge();
     }
@@ -100,7 +97,7 @@ impl Shard {
         self.open_for(target, shape.len);
         let new = self.log.append(target, record, shape, uses);
         if let Some(old) = old {
-            self.slots[self.place.local(slot)].table.replace(hash, old, new);
+            self.slots[self.layout.local(slot)].table.replace(hash, old, new);
             self.log.kill(old);
         } else {
             self.insert(slot, hash, new);

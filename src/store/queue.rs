@@ -34,14 +34,13 @@ pub(super) enum Target {
     End(Queue),
     /// The page into which cleaning compacts the live entries of a queue's sparse pages. It takes
     /// the queue position of the first of them.
-    // RENAME Gathered Compacted
-    Gathered(Queue),
+    Compacted(Queue),
 }
 
 impl Target {
     pub(super) const fn queue(self) -> Queue {
         match self {
-            Self::End(queue) | Self::Gathered(queue) => queue,
+            Self::End(queue) | Self::Compacted(queue) => queue,
         }
     }
 }

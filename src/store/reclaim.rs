@@ -18,8 +18,7 @@ use super::{ShardGuard, Store};
 /// A write takes one more step for this many bytes: about the least that a step frees.
 const BYTES_PER_STEP: usize = 256;
 /// A store drops replicas on its own when it exceeds its soft limit by 1/N of the budget.
-// RENAME FAR_OVER_PART FAR_OVER_DIVISOR
-const FAR_OVER_PART: u64 = 20;
+const FAR_OVER_DIVISOR: u64 = 20;
 
 /// A sequence of steps on behalf of one caller.
 struct Pass<'a> {
@@ -158,7 +157,7 @@ impl Store {
 
     /// Returns whether the store is so far over its budget that it drops replicas.
     pub fn is_far_over(&self) -> bool {
-        self.excess() > self.limit() / FAR_OVER_PART
+        self.excess() > self.limit() / FAR_OVER_DIVISOR
     }
 
     /// Returns whether any entry may be evicted. It takes no lock.

@@ -7,8 +7,7 @@ use super::shard::Shard;
 
 /// An entry that is about to be removed.
 #[derive(Clone, Copy, Debug)]
-// RENAME Gone RemovedEntry
-pub struct Gone<'a> {
+pub struct RemovedEntry<'a> {
     /// Its slot.
     pub slot: Slot,
     /// The slot's header; its sums still count the entry.
@@ -32,13 +31,12 @@ pub enum Remains {
 
 /// A callback that runs under the shard lock before an entry is removed, and chooses the trace that
 /// it leaves.
-// RENAME OnGone OnRemoval
-pub(crate) type OnGone<'f> = dyn FnMut(&Gone<'_>) -> Remains + 'f;
+pub(crate) type OnRemoval<'f> = dyn FnMut(&RemovedEntry<'_>) -> Remains + 'f;
 
 /// The receiver of evicted entries. Both methods run under the lock of the entries' shard.
 pub trait EvictionSink {
     /// Records an entry that is being evicted, and returns the trace that it should leave.
-    fn evicted(&mut self, gone: &Gone<'_>) -> Remains;
+    fn evicted(&mut self, gone: &RemovedEntry<'_>) -> Remains;
 
     /// Ends a step of the eviction, before its shard is unlocked.
     fn flush(&mut self, _shard: &Shard) {}
@@ -46,7 +44,7 @@ pub trait EvictionSink {
 
 /// Ignores evictions, for a store without a cluster.
 impl EvictionSink for () {
-    fn evicted(&mut self, _: &Gone<'_>) -> Remains {
+    fn evicted(&mut self, _: &RemovedEntry<'_>) -> Remains {
         Remains::Nothing
     }
 }

@@ -20,17 +20,16 @@ use super::garbage::Garbage;
 use super::ghost::Ghost;
 use super::handle::Handle;
 use super::header::SlotHeader;
-use super::large_values::Kept;
+use super::large_values::OutsideValue;
 use super::pages::Log;
 use super::place::KeyPlace;
 use super::queue::{Queue, Target};
-use super::table::{Keys, SlotTable};
-use super::{MemoryKinds, Policy, ShardPlace};
+use super::table::{KeyReader, SlotTable};
+use super::{MemoryKinds, Policy, ShardLayout};
 
 /// The outcome of [`Shard::merge`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Merged MergeOutcome
-pub enum Merged {
+pub enum MergeOutcome {
     /// The record was newer and has been stored.
     Applied,
     /// The same version was already stored, and both or neither are tombstones.
@@ -59,8 +58,7 @@ pub(super) struct SlotData {
 
 /// One shard of the store, accessed through its lock.
 pub struct Shard {
-    // RENAME place layout
-    pub(super) place: ShardPlace,
+    pub(super) layout: ShardLayout,
     pub(super) seeds: Seeds,
     pub(super) policy: Policy,
     /// Prefixes of the names that are never evicted.
@@ -74,8 +72,7 @@ pub struct Shard {
     /// Bytes of the tables, including those that wait to be freed.
     pub(super) table_bytes: usize,
     /// The number of entries in the slots' tables.
-    // RENAME held entry_count
-    pub(super) held: usize,
+    pub(super) entry_count: usize,
     /// Bytes charged for this shard.
     used: usize,
     /// Bytes of tombstones last reported to the budget.
@@ -91,30 +88,29 @@ pub struct Shard {
 
 impl Shard {
     pub(super) fn new(
-        // RENAME place layout
-        place: ShardPlace,
+        layout: ShardLayout,
         seeds: Seeds,
         policy: Policy,
         budget: Arc<Budget>,
     ) -> Self {
         Self {
-            place,
+            layout,
             seeds,
             policy,
             protected: Arc::default(),
-            slots: (0..place.slots()).map(|_| SlotData::default()).collect(),
+            slots: (0..layout.slots()).map(|_| SlotData::default()).collect(),
             log: Log::new(&budget),
             ghost: Ghost::default(),
             clock: Hlc::default(),
             reads: Reads::default(),
             budget,
             table_bytes: 0,
-            held: 0,
+            entry_count: 0,
             used: 0,
             tombstones: 0,
             reserved: 0,
             garbage: Garbage::default(),
-            eviction: Eviction::new(place.slots()),
+            eviction: Eviction::new(layout.slots()),
             sweep: Sweep::default(),
             draft: OwnBlocks::default(),
         }
@@ -126,8 +122,7 @@ impl Shard {
     }
 
     /// Returns the approximate wall time, taken from the latest stamp.
-    // RENAME present approximate_now
-    pub(super) const fn present(&self) -> WallMillis {
+    pub(super) const fn approximate_now(&self) -> WallMillis {
         hlc::wall_of(self.clock.newest())
     }
 
@@ -138,12 +133,12 @@ impl Shard {
 
     /// Iterates over this shard's slots and their headers, in ascending order.
     pub fn headers(&self) -> impl Iterator<Item = (Slot, &SlotHeader)> + '_ {
-        (0..).zip(&self.slots).map(|(local, data)| (self.place.slot(local), &data.header))
+        (0..).zip(&self.slots).map(|(local, data)| (self.layout.slot(local), &data.header))
     }
 
     /// Like [`Shard::headers`], with mutable headers.
     pub(super) fn headers_mut(&mut self) -> impl Iterator<Item = (Slot, &mut SlotHeader)> {
-        (0..).zip(&mut self.slots).map(|(local, data)| (self.place.slot(local), &mut data.header))
+        (0..).zip(&mut self.slots).map(|(local, data)| (self.layout.slot(local), &mut data.header))
     }
 
     /// Returns the header of a slot.
@@ -222,7 +217,7 @@ impl Shard {
         let record =
             RecordRef { key, version: self.stamp_at(place, stored, stamp), expires_at, body };
         let plan = self.plan(slot, hash, old, &record);
-        let need = self.need(&plan);
+        let need = self.bytes_needed(&plan);
         if need > 0 {
             reserve(self, need);
         }
@@ -232,14 +227,15 @@ impl Shard {
 
     /// Merges a record from elsewhere. The higher version wins; at equal versions a tombstone wins.
     /// Merging records and floors is commutative, associative and idempotent.
-    pub fn merge(&mut self, slot: Slot, record: RecordRef<'_>) -> Merged {
+    pub fn merge(&mut self, slot: Slot, record: RecordRef<'_>) -> MergeOutcome {
         if record.version <= self.header(slot).floor(db_of(record.key)) {
-            return Merged::Older;
+            return MergeOutcome::Older;
         }
         let hash = self.key_hash(record.key);
         let old = self.data(slot).table.find(&self.log, hash, record.key);
-        let merged = old.map_or(Merged::Applied, |handle| compare(&record, self.log.entry(handle)));
-        if merged == Merged::Applied {
+        let merged =
+            old.map_or(MergeOutcome::Applied, |handle| compare(&record, self.log.entry(handle)));
+        if merged == MergeOutcome::Applied {
             self.store(&self.plan(slot, hash, old, &record), &record);
         }
         merged
@@ -247,39 +243,43 @@ impl Shard {
 
     /// Inserts a handle into its slot's table.
     pub(super) fn insert(&mut self, slot: Slot, hash: u64, handle: Handle) {
-        let keys = Keys { log: &self.log, seeds: self.seeds };
-        let table = &mut self.slots[self.place.local(slot)].table;
+        let keys = KeyReader { log: &self.log, seeds: self.seeds };
+        let table = &mut self.slots[self.layout.local(slot)].table;
         let before = table.bytes();
         table.insert(keys, hash, handle);
         self.table_bytes = self.table_bytes + table.bytes() - before;
-        self.held += 1;
+        self.entry_count += 1;
     }
 
     /// Removes an entry from its slot's table and sums, and marks it dead.
-    // RENAME take_away remove_entry
-    pub(super) fn take_away(&mut self, slot: Slot, hash: u64, handle: Handle) {
+    pub(super) fn remove_entry(&mut self, slot: Slot, hash: u64, handle: Handle) {
         if let Some(value) = self.take_value(slot, hash, handle) {
-            self.log.give_back(value);
+            self.log.free_value(value);
         }
     }
 
     /// Like [`Shard::remove_entry`], but returns the entry's outside value instead of freeing it.
-    pub(super) fn take_value(&mut self, slot: Slot, hash: u64, handle: Handle) -> Option<Kept> {
-        let keys = Keys { log: &self.log, seeds: self.seeds };
-        let SlotData { header, table } = &mut self.slots[self.place.local(slot)];
+    pub(super) fn take_value(
+        &mut self,
+        slot: Slot,
+        hash: u64,
+        handle: Handle,
+    ) -> Option<OutsideValue> {
+        let keys = KeyReader { log: &self.log, seeds: self.seeds };
+        let SlotData { header, table } = &mut self.slots[self.layout.local(slot)];
         let entry = self.log.entry(handle);
         header.subtract(&self.seeds.share_of(hash, entry), entry.charged());
         let before = table.bytes();
         table.remove(keys, hash, handle);
         self.table_bytes = self.table_bytes + table.bytes() - before;
-        self.held -= 1;
+        self.entry_count -= 1;
         self.log.take_value(handle)
     }
 
     /// Opens a page if the next entry does not fit the current one. The page is charged to the
     /// reservation, and directly to the budget if that is too small.
     pub(super) fn open_for(&mut self, target: Target, length: usize) {
-        if self.log.room(target) < length {
+        if self.log.remaining(target) < length {
             self.log.open(target, None);
         }
     }
@@ -289,14 +289,14 @@ impl Shard {
     pub fn room_for(&self, slot: Slot, record: &RecordRef<'_>) -> usize {
         let hash = self.key_hash(record.key);
         let old = self.data(slot).table.find(&self.log, hash, record.key);
-        self.need(&self.plan(slot, hash, old, record))
+        self.bytes_needed(&self.plan(slot, hash, old, record))
     }
 
     /// Returns an upper bound of the bytes that writing `bytes` bytes of records adds.
     pub fn room_for_bytes(&self, bytes: usize) -> usize {
         let queues = [Queue::Tombstones, Queue::Main, Queue::Small];
         let retains = self.policy != Policy::Evict || !self.protected.is_empty();
-        let fits = |queue: &Queue| self.log.room(Target::End(*queue)) >= bytes;
+        let fits = |queue: &Queue| self.log.remaining(Target::End(*queue)) >= bytes;
         if self.log.is_inside(bytes)
             && queues.iter().all(fits)
             && (!retains || fits(&Queue::Retained))
@@ -313,7 +313,7 @@ impl Shard {
     }
 
     pub(super) fn page_for(&self, target: Target, bytes: usize) -> usize {
-        if self.log.room(target) < bytes { self.log.page_cost() } else { 0 }
+        if self.log.remaining(target) < bytes { self.log.page_cost() } else { 0 }
     }
 
     /// Removes the entry of a key if its version is at most `up_to`, without leaving a tombstone.
@@ -324,7 +324,7 @@ impl Shard {
         let Some(handle) = found.filter(|it| self.log.entry(*it).version() <= up_to) else {
             return false;
         };
-        self.take_away(slot, hash, handle);
+        self.remove_entry(slot, hash, handle);
         self.charge();
         true
     }
@@ -342,7 +342,7 @@ impl Shard {
         let is_affected = |of: &Db| db.is_none_or(|db| db == *of);
         if dbs.iter().all(|of| is_affected(of) && self.header(slot).is_covered(*of, floor)) {
             let data = self.data_mut(slot);
-            dbs.iter().for_each(|of| data.header.forget_db(*of));
+            dbs.iter().for_each(|of| data.header.reset_db(*of));
             let table = mem::take(&mut data.table);
             self.discard(table);
             return true;
@@ -350,9 +350,9 @@ impl Shard {
         for of in dbs.iter().filter(|of| is_affected(of)) {
             let (first, last) = hashes_of(*of);
             if self.header(slot).is_covered(*of, floor) {
-                let keys = Keys { log: &self.log, seeds: self.seeds };
-                let data = &mut self.slots[self.place.local(slot)];
-                data.header.forget_db(*of);
+                let keys = KeyReader { log: &self.log, seeds: self.seeds };
+                let data = &mut self.slots[self.layout.local(slot)];
+                data.header.reset_db(*of);
                 self.table_bytes -= data.table.bytes();
                 let table = data.table.cut(keys, first, last);
                 self.table_bytes += data.table.bytes() + table.bytes();
@@ -368,20 +368,19 @@ impl Shard {
     /// Removes a database's entries at or below a floor, one by one.
     fn drop_below(&mut self, slot: Slot, db: Db, floor: Version) {
         let (first, last) = hashes_of(db);
-        // RENAME going covered
-        let mut going = Vec::new();
+        let mut covered = Vec::new();
         let table = &self.data(slot).table;
         let mut index = table.part_index(first);
         while table.start_of(index).is_some_and(|start| start <= last) {
-            let keys = Keys { log: &self.log, seeds: self.seeds };
-            going.extend(table.parts()[index].hashed(keys).filter(|(_, handle)| {
+            let keys = KeyReader { log: &self.log, seeds: self.seeds };
+            covered.extend(table.parts()[index].hashed(keys).filter(|(_, handle)| {
                 let record = self.log.entry(*handle).record();
                 db_of(record.key) == db && record.version <= floor
             }));
             index += 1;
         }
-        for (hash, handle) in going {
-            self.take_away(slot, hash, handle);
+        for (hash, handle) in covered {
+            self.remove_entry(slot, hash, handle);
         }
     }
 
@@ -389,13 +388,12 @@ impl Shard {
     pub fn clear_slot(&mut self, slot: Slot) {
         let data = self.data_mut(slot);
         let table = mem::take(&mut data.table);
-        data.header.forget_data();
+        data.header.reset_data();
         self.discard(table);
     }
 
     /// Returns the unused part of the reservation to the budget.
-    // RENAME give_back_reservation release_reservation
-    pub(super) fn give_back_reservation(&mut self) {
+    pub(super) fn release_reservation(&mut self) {
         let unused = mem::take(&mut self.reserved);
         if unused > 0 {
             self.budget.subtract(unused);
@@ -460,29 +458,29 @@ impl Shard {
     /// Returns the slot of a stored key, which must belong to this shard.
     pub(super) fn slot_of(&self, stored_key: &[u8]) -> Slot {
         ledger_slot(stored_key)
-            .unwrap_or_else(|| (self.place.slot_of)(stored_key.get(1..).unwrap_or_default()))
+            .unwrap_or_else(|| (self.layout.slot_of)(stored_key.get(1..).unwrap_or_default()))
     }
 
     pub(super) fn data(&self, slot: Slot) -> &SlotData {
-        debug_assert!(self.place.has(slot), "BUG: {slot} is a slot of another shard");
-        &self.slots[self.place.local(slot)]
+        debug_assert!(self.layout.has(slot), "BUG: {slot} is a slot of another shard");
+        &self.slots[self.layout.local(slot)]
     }
 
     fn data_mut(&mut self, slot: Slot) -> &mut SlotData {
-        debug_assert!(self.place.has(slot), "BUG: {slot} is a slot of another shard");
-        &mut self.slots[self.place.local(slot)]
+        debug_assert!(self.layout.has(slot), "BUG: {slot} is a slot of another shard");
+        &mut self.slots[self.layout.local(slot)]
     }
 }
 
-fn compare(record: &RecordRef<'_>, stored: EntryRef<'_>) -> Merged {
+fn compare(record: &RecordRef<'_>, stored: EntryRef<'_>) -> MergeOutcome {
     let deletes = record.body.is_tombstone();
     match record.version.cmp(&stored.version()) {
-        std::cmp::Ordering::Greater => Merged::Applied,
-        std::cmp::Ordering::Less => Merged::Older,
+        std::cmp::Ordering::Greater => MergeOutcome::Applied,
+        std::cmp::Ordering::Less => MergeOutcome::Older,
         std::cmp::Ordering::Equal => match (deletes, stored.is_tombstone()) {
-            (true, false) => Merged::Applied,
-            (false, true) => Merged::Older,
-            (true, true) | (false, false) => Merged::Equal,
+            (true, false) => MergeOutcome::Applied,
+            (false, true) => MergeOutcome::Older,
+            (true, true) | (false, false) => MergeOutcome::Equal,
         },
     }
 }

@@ -28,30 +28,25 @@ use crate::limits::STORE_SLAB;
 /// Lengths are multiples of this.
 const UNIT: usize = 32;
 /// An extent larger than 1/N of a slab gets a standalone allocation.
-// RENAME ALONE_PART STANDALONE_DIVISOR
-const ALONE_PART: usize = 16;
+const STANDALONE_DIVISOR: usize = 16;
 /// The slab number of a standalone extent.
-// RENAME ALONE STANDALONE
-const ALONE: u32 = u32::MAX;
+const STANDALONE: u32 = u32::MAX;
 /// The size of an operating system page.
 const SYSTEM_PAGE: usize = 4096;
 /// Free space that is tolerated before a slab is evacuated, in quarters of a slab.
-// RENAME LEAVING_QUARTERS SLACK_QUARTERS
-const LEAVING_QUARTERS: usize = 5;
+const SLACK_QUARTERS: usize = 5;
 /// Additional free space that is tolerated: 1/N of all slabs.
-// RENAME LEAVING_PART SLACK_DIVISOR
-const LEAVING_PART: usize = 16;
+const SLACK_DIVISOR: usize = 16;
 /// The number of slabs considered for evacuation.
 const CANDIDATES: usize = 4;
 
 /// Returns the length of the extent that is allocated for `bytes`.
 pub(super) const fn extent_len(bytes: usize) -> usize {
-    bytes.next_multiple_of(if stands_alone(bytes) { SYSTEM_PAGE } else { UNIT })
+    bytes.next_multiple_of(if is_standalone(bytes) { SYSTEM_PAGE } else { UNIT })
 }
 
-// RENAME stands_alone is_standalone
-const fn stands_alone(bytes: usize) -> bool {
-    bytes > STORE_SLAB / ALONE_PART
+const fn is_standalone(bytes: usize) -> bool {
+    bytes > STORE_SLAB / STANDALONE_DIVISOR
 }
 
 /// A range of bytes in a slab. An empty extent belongs to no slab.
@@ -71,7 +66,7 @@ impl Extent {
     /// Returns whether the extent was all zeros when it was allocated. Zeroing it again would fault
     /// in every page: 50 ms for 60 MB, under a shard lock.
     pub(super) const fn is_zeroed(&self) -> bool {
-        self.slab == ALONE
+        self.slab == STANDALONE
     }
 }
 
@@ -123,8 +118,7 @@ struct Slabs {
     /// The free blocks available for allocation, shortest first.
     blocks: BTreeSet<Block>,
     /// The slab that is being evacuated. Nothing is allocated from it.
-    // RENAME leaving evacuating
-    leaving: Option<u32>,
+    evacuating: Option<u32>,
 }
 
 impl Slabs {
@@ -142,8 +136,7 @@ impl Slabs {
         (STORE_SLAB, narrow(vacant), 0)
     }
 
-    // RENAME take allocate
-    fn take(&mut self, length: usize) -> Extent {
+    fn allocate(&mut self, length: usize) -> Extent {
         let fitting = self.blocks.range((length, 0, 0)..).next().copied();
         let block = fitting.unwrap_or_else(|| self.add());
         self.blocks.remove(&block);
@@ -161,10 +154,9 @@ impl Slabs {
         Extent { bytes, slab: index, at }
     }
 
-    // RENAME give_back deallocate
-    fn give_back(&mut self, extent: Extent) {
+    fn deallocate(&mut self, extent: Extent) {
         let Extent { mut bytes, slab: index, mut at } = extent;
-        let Self { all, blocks, leaving } = self;
+        let Self { all, blocks, evacuating: leaving } = self;
         let slab = &mut all[index as usize];
         slab.extents -= 1;
         slab.taken -= bytes.len();
@@ -192,7 +184,7 @@ impl Slabs {
     fn choose(&mut self) {
         let slabs = self.all.iter().filter(|slab| slab.has_memory()).count();
         let taken: usize = self.all.iter().map(|slab| slab.taken).sum();
-        let tolerated = STORE_SLAB * LEAVING_QUARTERS / 4 + slabs * STORE_SLAB / LEAVING_PART;
+        let tolerated = STORE_SLAB * SLACK_QUARTERS / 4 + slabs * STORE_SLAB / SLACK_DIVISOR;
         if slabs * STORE_SLAB < taken + tolerated {
             return;
         }
@@ -200,20 +192,19 @@ impl Slabs {
         let mut candidates: Vec<_> = in_use.collect();
         candidates.sort_unstable_by_key(|(_, slab)| slab.taken);
         let mut candidates = candidates.into_iter().take(CANDIDATES);
-        let Some((index, slab)) = candidates.find(|(index, slab)| self.can_leave(*index, slab))
+        let Some((index, slab)) = candidates.find(|(index, slab)| self.can_evacuate(*index, slab))
         else {
             return;
         };
         for (at, block) in &slab.free {
             self.blocks.remove(&(block.len(), index, *at));
         }
-        self.leaving = Some(index);
+        self.evacuating = Some(index);
     }
 
     /// Returns whether evacuating a slab frees memory: it is fragmented, or its contents fit into
     /// the other slabs.
-    // RENAME can_leave can_evacuate
-    fn can_leave(&self, index: u32, slab: &Slab) -> bool {
+    fn can_evacuate(&self, index: u32, slab: &Slab) -> bool {
         if slab.is_scattered() {
             return true;
         }
@@ -229,7 +220,7 @@ impl Slabs {
 
     /// Removes and returns the slabs that have no extent in use.
     fn take_empty(&mut self) -> Vec<Slab> {
-        let Self { all, blocks, leaving } = self;
+        let Self { all, blocks, evacuating: leaving } = self;
         let mut empty = Vec::new();
         for (index, slab) in (0..).zip(all) {
             if slab.extents == 0 && slab.has_memory() {
@@ -265,37 +256,33 @@ impl SlabPool {
     }
 
     /// Allocates a page with unspecified contents.
-    // RENAME take_page allocate_page
-    pub(super) fn take_page(&self) -> Extent {
-        self.take(self.page_size)
+    pub(super) fn allocate_page(&self) -> Extent {
+        self.allocate(self.page_size)
     }
 
     /// Allocates an extent of [`extent_len`] bytes with unspecified contents.
-    // RENAME take allocate
-    pub(super) fn take(&self, bytes: usize) -> Extent {
+    pub(super) fn allocate(&self, bytes: usize) -> Extent {
         let length = extent_len(bytes);
-        if stands_alone(bytes) {
+        if is_standalone(bytes) {
             let bytes = BytesMut::zeroed(length.max(STORE_SLAB)).split_to(length);
-            return Extent { bytes, slab: ALONE, at: 0 };
+            return Extent { bytes, slab: STANDALONE, at: 0 };
         }
-        self.lock().take(length)
+        self.lock().allocate(length)
     }
 
-    // RENAME give_back deallocate
-    pub(super) fn give_back(&self, extent: Extent) {
-        if extent.slab != ALONE && !extent.bytes.is_empty() {
-            self.lock().give_back(extent);
+    pub(super) fn deallocate(&self, extent: Extent) {
+        if extent.slab != STANDALONE && !extent.bytes.is_empty() {
+            self.lock().deallocate(extent);
         }
     }
 
     /// Returns the slab that shards should evacuate, choosing one if that is worthwhile.
-    // RENAME leaving slab_to_evacuate
-    pub(super) fn leaving(&self) -> Option<u32> {
+    pub(super) fn slab_to_evacuate(&self) -> Option<u32> {
         let mut slabs = self.lock();
-        if slabs.leaving.is_none() {
+        if slabs.evacuating.is_none() {
             slabs.choose();
         }
-        slabs.leaving
+        slabs.evacuating
     }
 
     /// Returns unused slabs to the system. Each takes milliseconds, so the caller must hold no
@@ -335,22 +322,21 @@ mod tests {
                 let ends = slab.free.iter().map(|(at, block)| at + narrow(block.len()));
                 assert!(ends.zip(slab.free.keys().skip(1)).all(|(end, next)| end < *next));
                 let of_slab = slab.free.iter().map(|(at, block)| (block.len(), index, *at));
-                blocks.extend(of_slab.filter(|_| slabs.leaving != Some(index)));
+                blocks.extend(of_slab.filter(|_| slabs.evacuating != Some(index)));
             }
             assert_eq!(blocks, slabs.blocks);
             slabs.all.iter().map(|slab| slab.taken).sum()
         }
 
         /// Evacuates slabs as shards do, for as long as that is worthwhile. Returns how many.
-        // RENAME leave evacuate
-        fn leave(&self, extents: &mut [Extent]) -> usize {
+        fn evacuate(&self, extents: &mut [Extent]) -> usize {
             let mut left = 0;
-            while let Some(slab) = self.leaving() {
+            while let Some(slab) = self.slab_to_evacuate() {
                 for extent in extents.iter_mut().filter(|extent| extent.is_of(slab)) {
-                    let mut place = self.take(extent.len());
+                    let mut place = self.allocate(extent.len());
                     assert!(!place.is_of(slab));
                     place.copy_from_slice(extent);
-                    self.give_back(std::mem::replace(extent, place));
+                    self.deallocate(std::mem::replace(extent, place));
                 }
                 self.check();
                 self.release();
@@ -369,7 +355,8 @@ mod tests {
     }
 
     fn a_step() -> impl Strategy<Value = Step> {
-        let length = prop_oneof![1..5_000usize, 1..500_000usize, 1..STORE_SLAB / ALONE_PART];
+        let length =
+            prop_oneof![1..5_000usize, 1..500_000usize, 1..STORE_SLAB / STANDALONE_DIVISOR];
         prop_oneof![
             20 => length.prop_map(Step::Take),
             16 => any::<usize>().prop_map(Step::GiveBack),
@@ -389,7 +376,7 @@ mod tests {
             for (number, step) in (1u64..).zip(steps) {
                 match step {
                     Step::Take(bytes) => {
-                        let mut extent = pool.take(bytes);
+                        let mut extent = pool.allocate(bytes);
                         prop_assert_eq!(extent.len(), extent_len(bytes));
                         let marks = [0, extent.len() - 8];
                         for at in marks {
@@ -399,20 +386,20 @@ mod tests {
                     }
                     Step::GiveBack(index) if !extents.is_empty() => {
                         let index = index % extents.len();
-                        pool.give_back(extents.swap_remove(index));
+                        pool.deallocate(extents.swap_remove(index));
                     }
                     Step::GiveBack(_) => {}
-                    Step::Leave => drop(pool.leave(&mut extents)),
+                    Step::Leave => drop(pool.evacuate(&mut extents)),
                 }
                 prop_assert_eq!(pool.check(), extents.iter().map(|extent| extent.len()).sum::<usize>());
             }
-            pool.leave(&mut extents);
+            pool.evacuate(&mut extents);
             let numbers: BTreeSet<_> = extents.iter().map(|extent| extent[..8].to_vec()).collect();
             prop_assert_eq!(numbers.len(), extents.len());
             prop_assert!(extents.iter().all(|extent| extent[..8] == extent[extent.len() - 8..]));
             let taken = pool.check();
             for extent in extents {
-                pool.give_back(extent);
+                pool.deallocate(extent);
             }
             prop_assert!(taken == 0 || pool.slabs() > 0);
             pool.release();
@@ -424,16 +411,16 @@ mod tests {
     fn a_slab_with_few_pages_is_evacuated() {
         let pool = SlabPool::new(PAGE);
         let in_slab = STORE_SLAB / PAGE;
-        let mut pages: Vec<_> = (0..3 * in_slab).map(|_| pool.take(PAGE)).collect();
-        assert_eq!((pool.slabs(), pool.leaving()), (3, None));
-        pages.drain(2 * in_slab + 9..).for_each(|page| pool.give_back(page));
-        assert_eq!(pool.leaving(), None, "too little is free");
-        pages.drain(in_slab / 4..in_slab).for_each(|page| pool.give_back(page));
-        assert_eq!(pool.leave(&mut pages), 1);
+        let mut pages: Vec<_> = (0..3 * in_slab).map(|_| pool.allocate(PAGE)).collect();
+        assert_eq!((pool.slabs(), pool.slab_to_evacuate()), (3, None));
+        pages.drain(2 * in_slab + 9..).for_each(|page| pool.deallocate(page));
+        assert_eq!(pool.slab_to_evacuate(), None, "too little is free");
+        pages.drain(in_slab / 4..in_slab).for_each(|page| pool.deallocate(page));
+        assert_eq!(pool.evacuate(&mut pages), 1);
         assert_eq!(pool.slabs(), 2);
         assert!(pages.iter().all(|page| !page.is_of(2)));
         for page in pages {
-            pool.give_back(page);
+            pool.deallocate(page);
         }
         pool.release();
         assert_eq!(pool.slabs(), 0);
@@ -443,15 +430,15 @@ mod tests {
     #[test]
     fn scattered_slabs_become_dense_ones() {
         let pool = SlabPool::new(PAGE);
-        let mut extents: Vec<_> = (0..10_000).map(|_| pool.take(20_000)).collect();
+        let mut extents: Vec<_> = (0..10_000).map(|_| pool.allocate(20_000)).collect();
         let before = pool.slabs();
         let mut kept = Vec::new();
         for (index, extent) in extents.drain(..).enumerate() {
-            if index % 2 == 0 { kept.push(extent) } else { pool.give_back(extent) }
+            if index % 2 == 0 { kept.push(extent) } else { pool.deallocate(extent) }
         }
-        assert!(pool.leave(&mut kept) > 0);
+        assert!(pool.evacuate(&mut kept) > 0);
         assert!(pool.slabs() <= before / 2 + 2, "{} of {before}", pool.slabs());
-        let longer: Vec<_> = (0..kept.len() / 4).map(|_| pool.take(30_000)).collect();
+        let longer: Vec<_> = (0..kept.len() / 4).map(|_| pool.allocate(30_000)).collect();
         assert!(pool.slabs() <= before * 7 / 8 + 2, "{} of {before}", pool.slabs());
         drop(longer);
     }
@@ -459,12 +446,12 @@ mod tests {
     #[test]
     fn a_large_extent_is_standalone() {
         let pool = SlabPool::new(PAGE);
-        for bytes in [STORE_SLAB / ALONE_PART + 1, STORE_SLAB, 2 * STORE_SLAB + 1] {
-            let extent = pool.take(bytes);
+        for bytes in [STORE_SLAB / STANDALONE_DIVISOR + 1, STORE_SLAB, 2 * STORE_SLAB + 1] {
+            let extent = pool.allocate(bytes);
             assert!(extent.len() >= bytes && extent.len() < bytes + SYSTEM_PAGE);
             assert!(extent.iter().step_by(SYSTEM_PAGE).all(|byte| *byte == 0));
             assert_eq!(pool.slabs(), 0);
-            pool.give_back(extent);
+            pool.deallocate(extent);
         }
     }
 }

@@ -85,8 +85,7 @@ impl Stamps {
     }
 
     /// Drops one reference to a number.
-    // RENAME give_back release
-    pub(super) fn give_back(&mut self, number: u16) {
+    pub(super) fn release(&mut self, number: u16) {
         let (stamp, entries) = &mut self.numbered[usize::from(number)];
         *entries -= 1;
         if *entries == 0 {
@@ -118,9 +117,9 @@ mod tests {
         let mut stamps = Stamps::default();
         let numbers = [7, 8, 7].map(|origin| stamps.take(stamp(origin)).unwrap());
         assert_eq!(numbers, [0, 1, 0]);
-        stamps.give_back(0);
+        stamps.release(0);
         assert_eq!(stamps.get(0), stamp(7));
-        stamps.give_back(0);
+        stamps.release(0);
         assert_eq!(stamps.take(stamp(9)), Some(0));
         assert_eq!(stamps.get(0), stamp(9));
         assert_eq!(stamps.take(stamp(7)), Some(2));
@@ -135,7 +134,7 @@ mod tests {
         assert!(!stamps.fits(stamp(most)));
         assert_eq!(stamps.take(stamp(most)), None);
         assert!(stamps.fits(stamp(5)));
-        stamps.give_back(5);
+        stamps.release(5);
         assert_eq!(stamps.take(stamp(most)), Some(5));
         assert!(!stamps.fits(stamp(5)));
     }

@@ -25,21 +25,19 @@ use super::pages::Log;
 
 /// A full hash table is rebuilt rather than grown if deletion marks take at least 1/N of its
 /// capacity.
-// RENAME MARKS_PART MARKS_DIVISOR
-const MARKS_PART: usize = 16;
+const MARKS_DIVISOR: usize = 16;
 
 /// A time or clock later than any other, meaning that nothing is due.
 pub(super) const NEVER: u64 = u64::MAX;
 
 /// Access to the keys and key hashes behind handles.
 #[derive(Clone, Copy)]
-// RENAME Keys KeyReader
-pub(super) struct Keys<'a> {
+pub(super) struct KeyReader<'a> {
     pub(super) log: &'a Log,
     pub(super) seeds: Seeds,
 }
 
-impl Keys<'_> {
+impl KeyReader<'_> {
     fn key_hash(self, handle: Handle) -> u64 {
         self.seeds.key_hash(self.log.entry(handle).key())
     }
@@ -64,7 +62,7 @@ impl Part {
         charged_for(self.handles.allocation_size())
     }
 
-    fn insert(&mut self, keys: Keys<'_>, hash: u64, handle: Handle) {
+    fn insert(&mut self, keys: KeyReader<'_>, hash: u64, handle: Handle) {
         self.handles.insert_unique(table_hash(hash), handle, |handle| keys.table_hash(*handle));
     }
 
@@ -74,32 +72,35 @@ impl Part {
 
     /// Returns the number of entries that the buckets can hold. `HashTable::capacity` is lower
     /// after removals, which leave deletion marks in the buckets.
-    // RENAME most max_entries
-    fn most(&self) -> usize {
+    fn max_entries(&self) -> usize {
         self.handles.num_buckets() * 7 / 8
     }
 
     /// Returns whether the table has enough buckets for [`STORE_PART_MAX`] entries.
     fn is_at_largest(&self) -> bool {
-        self.most() >= STORE_PART_MAX
+        self.max_entries() >= STORE_PART_MAX
     }
 
     /// Returns whether the table is full only because of deletion marks. It would then grow
     /// although it has enough buckets, and stay twice as large as needed while entries come and go.
     fn is_full_of_marks(&self) -> bool {
-        self.is_full() && self.handles.len() * MARKS_PART <= self.most() * (MARKS_PART - 1)
+        self.is_full()
+            && self.handles.len() * MARKS_DIVISOR <= self.max_entries() * (MARKS_DIVISOR - 1)
     }
 
     /// Clears the deletion marks by moving all handles to a new table of the same size.
-    fn clear_marks(&mut self, keys: Keys<'_>) {
-        let fresh = HashTable::with_capacity(self.most());
+    fn clear_marks(&mut self, keys: KeyReader<'_>) {
+        let fresh = HashTable::with_capacity(self.max_entries());
         for handle in std::mem::replace(&mut self.handles, fresh) {
             self.handles.insert_unique(keys.table_hash(handle), handle, |it| keys.table_hash(*it));
         }
     }
 
     /// Iterates over the handles with their key hashes.
-    pub(super) fn hashed<'a>(&'a self, keys: Keys<'a>) -> impl Iterator<Item = (u64, Handle)> + 'a {
+    pub(super) fn hashed<'a>(
+        &'a self,
+        keys: KeyReader<'a>,
+    ) -> impl Iterator<Item = (u64, Handle)> + 'a {
         self.handles.iter().map(move |handle| (keys.key_hash(*handle), *handle))
     }
 
@@ -175,13 +176,13 @@ impl SlotTable {
     }
 
     /// Removes a handle. Its entry remains readable.
-    pub(super) fn remove(&mut self, keys: Keys<'_>, hash: u64, handle: Handle) {
+    pub(super) fn remove(&mut self, keys: KeyReader<'_>, hash: u64, handle: Handle) {
         let index = self.part_index(hash);
         let part = self.parts.get_mut(index);
         let found = part
             .and_then(|part| part.handles.find_entry(table_hash(hash), |it| *it == handle).ok());
         found.expect("an entry of a page is in its slot's table").remove();
-        self.tidy(keys, index);
+        self.shrink_part(keys, index);
     }
 
     /// Returns an upper bound of the bytes by which a new key grows the table.
@@ -198,7 +199,7 @@ impl SlotTable {
 
     /// Removes and returns all handles whose hash is in `first..=last`. Parts entirely in the range
     /// are moved without being read; the others are filtered.
-    pub(super) fn cut(&mut self, keys: Keys<'_>, first: u64, last: u64) -> Self {
+    pub(super) fn cut(&mut self, keys: KeyReader<'_>, first: u64, last: u64) -> Self {
         let mut out = Self::default();
         let mut index = self.part_index(first);
         while let Some(part) = self.parts.get_mut(index) {
@@ -222,7 +223,7 @@ impl SlotTable {
                 if !picked.handles.is_empty() {
                     out.push(picked);
                 }
-                self.tidy(keys, index);
+                self.shrink_part(keys, index);
             }
             // If the part was removed, the next one now has the same index.
             index += usize::from(self.parts.len() == parts);
@@ -264,7 +265,7 @@ impl SlotTable {
     }
 
     /// Inserts the handle of a key that is not in the table.
-    pub(super) fn insert(&mut self, keys: Keys<'_>, hash: u64, handle: Handle) {
+    pub(super) fn insert(&mut self, keys: KeyReader<'_>, hash: u64, handle: Handle) {
         let mut index = self.part_index(hash);
         if self.parts.is_empty() {
             self.parts.push(Part::new(0, 0));
@@ -284,7 +285,7 @@ impl SlotTable {
 
     /// Splits a part at its median if it has reached the maximum size. Returns `false` if it may
     /// still grow or if all its hashes are equal.
-    fn split(&mut self, keys: Keys<'_>, index: usize) -> bool {
+    fn split(&mut self, keys: KeyReader<'_>, index: usize) -> bool {
         let part = &self.parts[index];
         if !part.is_at_largest() {
             return false;
@@ -318,8 +319,7 @@ impl SlotTable {
     }
 
     /// Drops a part that removals have emptied, or shrinks one that is nearly empty.
-    // RENAME tidy shrink_part
-    fn tidy(&mut self, keys: Keys<'_>, index: usize) {
+    fn shrink_part(&mut self, keys: KeyReader<'_>, index: usize) {
         let part = &mut self.parts[index];
         let entries = part.handles.len();
         let buckets = part.handles.num_buckets();
@@ -357,7 +357,7 @@ impl SlotTable {
 
     /// Panics if a part is empty, is out of order, or holds a hash outside its range.
     #[cfg(test)]
-    pub(super) fn check(&self, keys: Keys<'_>) {
+    pub(super) fn check(&self, keys: KeyReader<'_>) {
         let tables: usize = self.parts.iter().map(Part::bytes).sum();
         assert_eq!(self.bytes, tables + self.list_bytes());
         assert!(self.parts.first().is_none_or(|part| part.start == 0));

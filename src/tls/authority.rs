@@ -58,8 +58,7 @@ pub(crate) struct Validity {
 }
 
 impl Validity {
-    // RENAME put apply_to
-    fn put(self, params: &mut CertificateParams) {
+    fn apply_to(self, params: &mut CertificateParams) {
         let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(self.now.0);
         params.not_before = now - SKEW_ALLOWED;
         params.not_after = now + self.lasts;
@@ -77,14 +76,16 @@ impl fmt::Debug for Authority {
 
 impl Authority {
     /// Generates a new authority for a cluster.
-    // RENAME make generate
-    pub(crate) fn make(cluster: &ClusterName, validity: Validity) -> Result<Pair, AuthorityError> {
+    pub(crate) fn generate(
+        cluster: &ClusterName,
+        validity: Validity,
+    ) -> Result<Pair, AuthorityError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
-        params.distinguished_name = named(format!("chickadee {cluster} authority"));
+        params.distinguished_name = common_name(format!("chickadee {cluster} authority"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        validity.put(&mut params);
+        validity.apply_to(&mut params);
         let certificate = params.self_signed(&key)?.pem();
         Ok(Pair { certificate, key: Zeroizing::new(key.serialize_pem()) })
     }
@@ -115,19 +116,18 @@ impl Authority {
         let mut params = CertificateParams::new(hosts.to_vec())?;
         let peer = seed_server_name(cluster).try_into()?;
         params.subject_alt_names.push(SanType::DnsName(peer));
-        params.distinguished_name = named(name.to_owned());
+        params.distinguished_name = common_name(name.to_owned());
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        validity.put(&mut params);
+        validity.apply_to(&mut params);
         let certificate = params.signed_by(&key, &self.0)?.pem();
         Ok(Pair { certificate, key: Zeroizing::new(key.serialize_pem()) })
     }
 }
 
-// RENAME named common_name
-fn named(name: String) -> DistinguishedName {
+fn common_name(name: String) -> DistinguishedName {
     let mut names = DistinguishedName::new();
     names.push(DnType::CommonName, name);
     names
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn the_error_for_a_damaged_key_quotes_nothing_of_it() {
         let validity = Validity { now: WallMillis(1 << 40), lasts: Duration::from_hours(1) };
-        let pair = Authority::make(&"test".parse().unwrap(), validity).unwrap();
+        let pair = Authority::generate(&"test".parse().unwrap(), validity).unwrap();
         // The parser treats the text before an empty line as headers.
         let body = pair.key.lines().nth(1).unwrap();
         let damaged = pair.key.replace(body, &format!("{body}\n"));

@@ -20,7 +20,7 @@ use crate::runtime::clock::SharedClock;
 use crate::types::WallMillis;
 
 use super::configs::NodeTime;
-use super::pem::{PemError, PemFile, end_of};
+use super::pem::{PemError, PemFile, expiry_of};
 
 /// The configured TLS files for the client ports.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +52,7 @@ impl ClientTls {
         let certificate = PemFile { setting: keys::TLS_CERT_FILE, path: files.certificate };
         let key = PemFile { setting: keys::TLS_KEY_FILE, path: files.key };
         let chain = certificate.certificates()?;
-        let not_after = chain.first().map_or(Ok(WallMillis(0)), end_of);
+        let not_after = chain.first().map_or(Ok(WallMillis(0)), expiry_of);
         let not_after = not_after.map_err(|why| certificate.unusable(&why))?;
         let private = key.private_key()?;
         let provider = Arc::new(provider::default_provider());

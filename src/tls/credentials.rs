@@ -21,7 +21,7 @@ use crate::config::keys;
 use crate::types::{ClusterName, NodeId, WallMillis};
 
 use super::identity::{ClusterTrust, IdentityError, node_of, node_server_name, seed_server_name};
-use super::pem::{PemError, PemFile, end_of};
+use super::pem::{PemError, PemFile, expiry_of};
 use super::secret::Secret;
 
 /// The fact that a verified peer certificate proves.
@@ -81,17 +81,14 @@ pub(crate) struct PeerFiles<'a> {
 pub(crate) struct Credentials {
     pub(super) roots: Vec<CertificateDer<'static>>,
     pub(super) chain: Vec<CertificateDer<'static>>,
-    key: Key,
+    key: PrivateKey,
     proof: Proof,
     end: Option<WallMillis>,
 }
 
-// RENAME Key PrivateKey
-enum Key {
-    // RENAME Made Generated
-    Made(Zeroizing<Vec<u8>>),
-    // RENAME Read Loaded
-    Read(PrivateKeyDer<'static>),
+enum PrivateKey {
+    Generated(Zeroizing<Vec<u8>>),
+    Loaded(PrivateKeyDer<'static>),
 }
 
 impl fmt::Debug for Credentials {
@@ -114,7 +111,7 @@ impl Credentials {
         Ok(Self {
             roots: vec![trust.certificate().clone()],
             chain: own.chain(),
-            key: Key::Made(own.into_key()),
+            key: PrivateKey::Generated(own.into_key()),
             proof: Proof::Node,
             end: None,
         })
@@ -132,20 +129,26 @@ impl Credentials {
         let roots = authority.certificates()?;
         let chain = certificate.certificates()?;
         let own = chain.first().ok_or_else(|| certificate.unusable(&"no certificate"))?;
-        let end = end_of(own).map_err(|why| certificate.unusable(&why))?;
-        check(&chain, &roots, cluster, now).map_err(|why| match why {
-            Unfit::Root(why) => authority.unusable(&why),
-            Unfit::Own(why) => certificate.unusable(&why),
+        let end = expiry_of(own).map_err(|why| certificate.unusable(&why))?;
+        verify_chain(&chain, &roots, cluster, now).map_err(|why| match why {
+            ChainError::Root(why) => authority.unusable(&why),
+            ChainError::Own(why) => certificate.unusable(&why),
         })?;
         let private = key.private_key()?;
-        if !fits(&private, &chain).map_err(|error| key.unusable_key(&error))? {
+        if !key_matches(&private, &chain).map_err(|error| key.unusable_key(&error))? {
             return Err(PemError::Mismatch {
                 setting: key.setting,
                 key: key.path.to_owned(),
                 certificate: certificate.path.to_owned(),
             });
         }
-        Ok(Self { roots, chain, key: Key::Read(private), proof: Proof::Cluster, end: Some(end) })
+        Ok(Self {
+            roots,
+            chain,
+            key: PrivateKey::Loaded(private),
+            proof: Proof::Cluster,
+            end: Some(end),
+        })
     }
 
     /// Returns the kind of proof that peer certificates provide.
@@ -161,15 +164,14 @@ impl Credentials {
     /// Returns the private key in the form that rustls expects.
     pub(super) fn key(&self) -> PrivateKeyDer<'static> {
         match &self.key {
-            Key::Made(bytes) => PrivatePkcs8KeyDer::from(bytes.to_vec()).into(),
-            Key::Read(key) => key.clone_key(),
+            PrivateKey::Generated(bytes) => PrivatePkcs8KeyDer::from(bytes.to_vec()).into(),
+            PrivateKey::Loaded(key) => key.clone_key(),
         }
     }
 }
 
 /// Returns whether `key` belongs to the first certificate of `chain`.
-// RENAME fits key_matches
-fn fits(
+fn key_matches(
     key: &PrivateKeyDer<'static>,
     chain: &[CertificateDer<'static>],
 ) -> Result<bool, rustls::Error> {
@@ -179,32 +181,30 @@ fn fits(
     Ok(!matches!(matched, Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch))))
 }
 
-// RENAME Unfit ChainError
-enum Unfit {
+enum ChainError {
     Root(String),
     Own(String),
 }
 
 /// Checks that a peer with the same authorities will accept this chain, both as client and as
 /// server.
-// RENAME check verify_chain
-fn check(
+fn verify_chain(
     chain: &[CertificateDer<'static>],
     roots: &[CertificateDer<'static>],
     cluster: &ClusterName,
     now: WallMillis,
-) -> Result<(), Unfit> {
-    let own = |why: String| Unfit::Own(why);
+) -> Result<(), ChainError> {
+    let own = |why: String| ChainError::Own(why);
     let (first, intermediates) =
         chain.split_first().ok_or_else(|| own("no certificate".to_owned()))?;
     let anchors: Result<Vec<_>, _> = roots.iter().map(anchor_from_trusted_cert).collect();
-    let anchors = anchors.map_err(|error| Unfit::Root(error.to_string()))?;
+    let anchors = anchors.map_err(|error| ChainError::Root(error.to_string()))?;
     let parsed = EndEntityCert::try_from(first).map_err(|error| own(error.to_string()))?;
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
     for usage in [KeyUsage::server_auth(), KeyUsage::client_auth()] {
         parsed
             .verify_for_usage(ALGORITHMS, &anchors, intermediates, now, usage, None, None)
-            .map_err(|error| own(untrusted(&error)))?;
+            .map_err(|error| own(describe_rejection(&error)))?;
     }
     if !names_cluster(first, cluster) {
         return Err(own(format!("does not name {}", seed_server_name(cluster))));
@@ -222,8 +222,7 @@ const ALGORITHMS: &[&dyn rustls::pki_types::SignatureVerificationAlgorithm] = &[
     algorithms::RSA_PKCS1_2048_8192_SHA512,
 ];
 
-// RENAME untrusted describe_rejection
-fn untrusted(error: &webpki::Error) -> String {
+fn describe_rejection(error: &webpki::Error) -> String {
     match error {
         // An invalid signature means another authority with the same name.
         webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
@@ -271,7 +270,7 @@ mod tests {
     }
 
     fn authority(lasts: Duration) -> (Pair, Authority) {
-        let pair = Authority::make(&cluster("c"), Validity { now: NOW, lasts }).unwrap();
+        let pair = Authority::generate(&cluster("c"), Validity { now: NOW, lasts }).unwrap();
         let authority = Authority::load(&pair.certificate, &pair.key).unwrap();
         (pair, authority)
     }

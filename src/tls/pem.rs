@@ -233,15 +233,13 @@ fn wall(time: ASN1Time) -> WallMillis {
 }
 
 /// Returns the expiry of a certificate.
-// RENAME end_of expiry_of
-pub(crate) fn end_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, String> {
+pub(crate) fn expiry_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, String> {
     Ok(wall(parsed(certificate)?.validity().not_after))
 }
 
 /// A human-readable summary of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// RENAME Described CertificateSummary
-pub(crate) struct Described {
+pub(crate) struct CertificateSummary {
     /// The subject's distinguished name.
     pub subject: String,
     /// The issuer's distinguished name.
@@ -255,13 +253,13 @@ pub(crate) struct Described {
 }
 
 /// Summarizes the certificates in a file.
-pub(crate) fn describe(path: &Path) -> Result<Vec<Described>, PemError> {
+pub(crate) fn describe(path: &Path) -> Result<Vec<CertificateSummary>, PemError> {
     let file = PemFile { setting: "file", path };
     let describe = |certificate: &CertificateDer<'_>| {
         let certificate = parsed(certificate).map_err(|why| file.unusable(&why))?;
         let names = certificate.subject_alternative_name().ok().flatten();
         let names = names.map(|names| names.value.general_names.iter().map(name_text).collect());
-        Ok(Described {
+        Ok(CertificateSummary {
             subject: certificate.subject().to_string(),
             issuer: certificate.issuer().to_string(),
             names: names.unwrap_or_default(),

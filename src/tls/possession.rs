@@ -46,23 +46,20 @@ impl Possession {
     }
 
     /// Returns the code for one side of a connection whose handshake is complete.
-    // RENAME show prove
-    pub(crate) fn show(&self, connection: &Connection, side: Side) -> Code {
+    pub(crate) fn prove(&self, connection: &Connection, side: Side) -> Code {
         let mut code = Code::default();
-        let tag = ring::hmac::sign(&self.0, &session(connection, side));
+        let tag = ring::hmac::sign(&self.0, &session_material(connection, side));
         code.iter_mut().zip(tag.as_ref()).for_each(|(to, from)| *to = *from);
         code
     }
 
     /// Returns whether `code` proves that the remote side, which is `side`, has the secret.
-    // RENAME is_shown verify
-    pub(crate) fn is_shown(&self, connection: &Connection, side: Side, code: &Code) -> bool {
-        ring::hmac::verify(&self.0, &session(connection, side), code).is_ok()
+    pub(crate) fn verify(&self, connection: &Connection, side: Side, code: &Code) -> bool {
+        ring::hmac::verify(&self.0, &session_material(connection, side), code).is_ok()
     }
 }
 
-// RENAME session session_material
-fn session(connection: &Connection, side: Side) -> [u8; 32] {
+fn session_material(connection: &Connection, side: Side) -> [u8; 32] {
     let context: &[u8] = match side {
         Side::Dialler => b"dialler",
         Side::Listener => b"listener",

@@ -87,7 +87,7 @@ impl SlotSet {
     /// Creates the set of `first` and all later slots.
     pub fn onward(first: Slot) -> Self {
         let mut set = Self::full();
-        let (word, bit) = Self::place(first);
+        let (word, bit) = Self::word_and_bit(first);
         set.0[..word].fill(0);
         set.0[word] = !(bit - 1);
         set
@@ -95,7 +95,7 @@ impl SlotSet {
 
     /// Adds a slot. Returns `true` if it was not in the set.
     pub fn insert(&mut self, slot: Slot) -> bool {
-        let (word, bit) = Self::place(slot);
+        let (word, bit) = Self::word_and_bit(slot);
         let was = self.0[word] & bit;
         self.0[word] |= bit;
         was == 0
@@ -103,7 +103,7 @@ impl SlotSet {
 
     /// Removes a slot. Returns `true` if it was in the set.
     pub fn remove(&mut self, slot: Slot) -> bool {
-        let (word, bit) = Self::place(slot);
+        let (word, bit) = Self::word_and_bit(slot);
         let was = self.0[word] & bit;
         self.0[word] &= !bit;
         was != 0
@@ -111,7 +111,7 @@ impl SlotSet {
 
     /// Returns whether the slot is in the set.
     pub fn contains(&self, slot: Slot) -> bool {
-        let (word, bit) = Self::place(slot);
+        let (word, bit) = Self::word_and_bit(slot);
         self.0[word] & bit != 0
     }
 
@@ -169,8 +169,7 @@ impl SlotSet {
         }
     }
 
-    // RENAME place word_and_bit
-    const fn place(slot: Slot) -> (usize, u64) {
+    const fn word_and_bit(slot: Slot) -> (usize, u64) {
         (slot.index() / 64, 1 << (slot.0 % 64))
     }
 }

@@ -8,8 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer};
 
 /// The maximum number of characters kept of a text from another node.
-// RENAME HEARD_MAX REMOTE_TEXT_MAX
-const HEARD_MAX: usize = 300;
+const REMOTE_TEXT_MAX: usize = 300;
 
 /// Escapes control characters and bidirectional formatting characters, so that the text stays on
 /// one line and cannot control a terminal.
@@ -25,7 +24,7 @@ pub fn escaped(text: &str) -> String {
 /// Escapes and truncates a text from another node.
 pub fn heard(words: &impl fmt::Display) -> String {
     let escaped = escaped(&words.to_string());
-    match escaped.char_indices().nth(HEARD_MAX) {
+    match escaped.char_indices().nth(REMOTE_TEXT_MAX) {
         Some((end, _)) => format!("{}…", escaped.get(..end).unwrap_or_default()),
         None => escaped,
     }
@@ -44,7 +43,7 @@ mod tests {
     fn remote_text_is_escaped_and_truncated() {
         assert_eq!(heard(&"no\nready\x1b[2J\u{202e}é"), "no\\nready\\u{1b}[2J\\u{202e}é");
         let long = heard(&"é".repeat(5000));
-        assert_eq!(long.chars().count(), HEARD_MAX + 1);
+        assert_eq!(long.chars().count(), REMOTE_TEXT_MAX + 1);
         assert!(long.ends_with('…'));
     }
 }

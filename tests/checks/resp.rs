@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chickadee::config::ClientConfig;
-use chickadee::internals::limits::GUESSES_FREE;
+use chickadee::internals::limits::AUTH_FAILURES_ALLOWED;
 use chickadee::resp::Reply;
 use chickadee::server::Port;
 use chickadee::types::ByteSize;
@@ -327,7 +327,7 @@ async fn only_the_password_guesser_is_throttled() {
     let address = node.address(Port::Client);
     let mut guesser = Connection::open(address).await;
     let wrong = "-WRONGPASS invalid username-password pair or user is disabled.";
-    for _guess in 0..GUESSES_FREE {
+    for _guess in 0..AUTH_FAILURES_ALLOWED {
         assert_eq!(guesser.ask("auth guess").await, wrong);
     }
     guesser.send(b"auth guess\r\nauth secret\r\n").await;

@@ -15,21 +15,21 @@ use chickadee::command::table::lookup;
 use chickadee::config::{Acks, AcksShortfall};
 use chickadee::internals::limits::REPLICATION_QUEUE_MAX;
 use chickadee::internals::membership::service::{MemberInfo, MemberTable};
-use chickadee::metrics::Metrics;
-use chickadee::internals::peer::memory::{MemoryNetwork};
+use chickadee::internals::peer::memory::MemoryNetwork;
+use chickadee::internals::peer::wire::member::{MemberAnswer, MemberRequest};
+use chickadee::internals::peer::wire::message::{KeysAsked, NamesAsked, Request, Response, Run};
+use chickadee::internals::peer::wire::raw::{Args, Raw};
 use chickadee::internals::peer::{BulkStream, Caller, Serve, Served};
+use chickadee::internals::runtime::tasks::{BoxFuture, Executor};
+use chickadee::metrics::Metrics;
 use chickadee::resp::Reply;
 use chickadee::ring::slot_of;
-use chickadee::rng::{Randomness};
+use chickadee::rng::Randomness;
 use chickadee::store::{Moment, Policy, Store, StoreOptions};
-use chickadee::internals::runtime::tasks::{BoxFuture, Executor};
 use chickadee::types::{
     BodyRef, ByteSize, ClusterFacts, Db, Generation, Identity, MemberState, NodeId, Notices, Phase,
     RecordRef, Slot, SlotSet, Term, Version, WallMillis, Weight,
 };
-use chickadee::internals::peer::wire::member::{MemberAnswer, MemberRequest};
-use chickadee::internals::peer::wire::message::{KeysAsked, NamesAsked, Request, Response, Run};
-use chickadee::internals::peer::wire::raw::{Args, Raw};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::{LISTS, within};

@@ -7,14 +7,16 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use chickadee::types::{
-    BodyRef, ChangeRef, Db, Generation, NodeId, RecordRef, Slot, SlotSet, Term, Version, WallMillis,
-};
 use chickadee::internals::peer::wire::frame::{FrameHeader, HEADER_LEN};
 use chickadee::internals::peer::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
 use chickadee::internals::peer::wire::message::{Applied, Request, Response};
-use chickadee::internals::peer::wire::raw::{Raw};
-use chickadee::internals::peer::wire::replication::{Group, Happened, Item, groups, join, put_item, put_number};
+use chickadee::internals::peer::wire::raw::Raw;
+use chickadee::internals::peer::wire::replication::{
+    Group, Happened, Item, groups, join, put_item, put_number,
+};
+use chickadee::types::{
+    BodyRef, ChangeRef, Db, Generation, NodeId, RecordRef, Slot, SlotSet, Term, Version, WallMillis,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -1,8 +1,8 @@
 //! Fuzzes the Lua interpreter with scripts that any client could send.
 
 use chickadee::command::Row;
-use chickadee::resp::{Encoder, Proto, Reply};
 use chickadee::internals::script::{Call, Commands, Stop, run};
+use chickadee::resp::{Encoder, Proto, Reply};
 
 const LINES: &str = include_str!("../nodes/oracle/scripts.txt");
 

@@ -16,7 +16,9 @@ use chickadee::admin::status::{
     Located, Member, MemberCounts, NodeStatus, Peer, Replica, Ring, RingNode, RingStatus, Role,
     SlotFilter, SlotRow, Stamp, Status, StoreStatus,
 };
-use chickadee::admin::{Actions, Bound, Hosts, Seen, Served, Source};
+use chickadee::admin::{
+    Actions, AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot, ServeOptions,
+};
 use chickadee::config::AdminConfig;
 use chickadee::internals::runtime::tasks::{BoxFuture, Executor, TaskGroup};
 use chickadee::metrics::Metrics;
@@ -187,10 +189,9 @@ fn a_secret_is_private_and_never_overwritten() {
 }
 
 /// A node that runs until this is dropped.
-// RENAME Running NodeProcess
-struct Running(Child);
+struct NodeProcess(Child);
 
-impl Drop for Running {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         let _ended_before = self.0.kill();
         let _ended_before = self.0.wait();
@@ -206,7 +207,7 @@ fn log_of_start(folder: &Path, settings: &[&str]) -> Vec<String> {
     for setting in own.chain(settings.iter().copied()) {
         command.args(["--set", setting]);
     }
-    let mut node = Running(command.stderr(Stdio::piped()).spawn().unwrap());
+    let mut node = NodeProcess(command.stderr(Stdio::piped()).spawn().unwrap());
     let mut log = Vec::new();
     let started = |log: &[String]| log.last().is_some_and(|line| line.contains("node started"));
     let mut lines = BufReader::new(node.0.stderr.take().unwrap()).lines();
@@ -253,19 +254,17 @@ fn a_node_without_an_address_to_advertise_warns_once() {
 // --- a fake node ---------------------------------------------------------------------------
 
 /// A fake single node with one key, whose readiness the test controls.
-// RENAME MadeUp FakeNode
-struct MadeUp {
+struct FakeNode {
     client: SocketAddr,
     ready: AtomicBool,
     leaving: AtomicBool,
 }
 
 /// The timeout for which the fake node refuses to leave.
-// RENAME REFUSED REFUSED_TIMEOUT
-const REFUSED: Duration = Duration::from_secs(13);
+const REFUSED_TIMEOUT: Duration = Duration::from_secs(13);
 
-impl Source for MadeUp {
-    fn overviews(&self) -> watch::Receiver<Arc<Seen>> {
+impl AdminSource for FakeNode {
+    fn overviews(&self) -> watch::Receiver<Arc<OverviewSnapshot>> {
         watch::Sender::default().subscribe()
     }
 
@@ -393,12 +392,11 @@ impl Source for MadeUp {
     }
 
     fn facts(&self) -> Facts {
-        made_up_facts()
+        fake_facts()
     }
 }
 
-// RENAME made_up_facts fake_facts
-fn made_up_facts() -> Facts {
+fn fake_facts() -> Facts {
     Facts {
         name: "c".into(),
         replicas: 2,
@@ -410,7 +408,7 @@ fn made_up_facts() -> Facts {
     }
 }
 
-impl Actions for MadeUp {
+impl Actions for FakeNode {
     fn leave(
         &self,
         timeout: Option<Duration>,
@@ -419,7 +417,7 @@ impl Actions for MadeUp {
         let Some(timeout) = timeout else {
             return Box::pin(async { Ok(Left { slots_remaining: 0 }) });
         };
-        if timeout == REFUSED {
+        if timeout == REFUSED_TIMEOUT {
             return Box::pin(async {
                 tokio::time::sleep(Duration::from_millis(400)).await;
                 Err("not now".to_owned())
@@ -470,19 +468,19 @@ impl Actions for MadeUp {
 
     fn set_fact(&self, name: String, value: String) -> BoxFuture<'_, Result<Facts, String>> {
         let replicas = value.parse().map_err(|_| format!("{name}: not a number"));
-        Box::pin(async move { Ok(Facts { replicas: replicas?, ..made_up_facts() }) })
+        Box::pin(async move { Ok(Facts { replicas: replicas?, ..fake_facts() }) })
     }
 }
 
 /// Serves a fake node while `body` runs. `body` gets its address, its socket path and the node.
-fn with_node(client: SocketAddr, body: impl FnOnce(&str, &str, &MadeUp) + Send) {
+fn with_node(client: SocketAddr, body: impl FnOnce(&str, &str, &FakeNode) + Send) {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("admin.sock");
-    let node = Arc::new(MadeUp { client, ready: true.into(), leaving: false.into() });
+    let node = Arc::new(FakeNode { client, ready: true.into(), leaving: false.into() });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
     let config = AdminConfig { listen, socket: socket.clone(), hosts: Vec::new() };
-    let bound = runtime.block_on(Bound::bind(&config)).unwrap();
+    let bound = runtime.block_on(AdminListeners::bind(&config)).unwrap();
     let address = bound.addresses().first().unwrap().to_string();
     let group = TaskGroup::new();
     let (done, wait) = tokio::sync::oneshot::channel::<()>();
@@ -490,7 +488,11 @@ fn with_node(client: SocketAddr, body: impl FnOnce(&str, &str, &MadeUp) + Send) 
         let shared = Arc::clone(&node);
         scope.spawn(|| {
             runtime.block_on(async {
-                let served = Served { source: shared, hosts: Hosts::default(), connections: 16 };
+                let served = ServeOptions {
+                    source: shared,
+                    hosts: AllowedHosts::default(),
+                    connections: 16,
+                };
                 bound.serve(served, &group, &Executor::Caller);
                 let _either_way_it_is_done = wait.await;
                 group.stop_and_join(Duration::from_secs(5)).await;
@@ -576,7 +578,7 @@ fn actions_go_through_the_socket() {
 
 #[test]
 fn progress_is_reported_only_while_a_node_leaves() {
-    let refused = format!("{}s", REFUSED.as_secs());
+    let refused = format!("{}s", REFUSED_TIMEOUT.as_secs());
     with_node(nowhere(), |_, socket, _| {
         let (code, out, err) = run(&["leave", "--timeout", &refused, "--socket", socket]);
         assert_eq!((code, out.as_str(), err.as_str()), (1, "", "chickadee: not now\n"));
@@ -621,8 +623,11 @@ fn read_command(reader: &mut impl BufRead) -> String {
     parts.join(" ")
 }
 
-// RENAME talk assert_client_exchange
-fn talk(turns: Vec<(&'static str, &'static str)>, arguments: &[&str], expected: (i32, &str, &str)) {
+fn assert_client_exchange(
+    turns: Vec<(&'static str, &'static str)>,
+    arguments: &[&str],
+    expected: (i32, &str, &str),
+) {
     let (client, serving) = client_port(turns);
     with_node(client, |address, _, _| {
         let mut command = program(arguments);
@@ -639,17 +644,29 @@ const NO_PASSWORD: &str = "chickadee: NOAUTH Authentication required. (Put the p
 
 #[test]
 fn data_goes_through_the_client_port() {
-    talk(vec![("GET k", "$3\r\na\r\n\r\n")], &["get", "k", "--format", "plain"], (0, "a\r\n", ""));
-    talk(vec![("GET k", "$-1\r\n")], &["get", "k"], (1, "", "chickadee: no such key\n"));
-    talk(
+    assert_client_exchange(
+        vec![("GET k", "$3\r\na\r\n\r\n")],
+        &["get", "k", "--format", "plain"],
+        (0, "a\r\n", ""),
+    );
+    assert_client_exchange(
+        vec![("GET k", "$-1\r\n")],
+        &["get", "k"],
+        (1, "", "chickadee: no such key\n"),
+    );
+    assert_client_exchange(
         vec![("SELECT 3", "+OK\r\n"), ("SET k v PX 1500", "+OK\r\n")],
         &["set", "k", "v", "--ttl", "1.5s", "--db", "3"],
         (0, "OK\n", ""),
     );
-    talk(vec![("DEL a b", ":1\r\n")], &["del", "a", "b"], (0, "1\n", ""));
-    talk(vec![("PTTL k", ":-1\r\n")], &["ttl", "k"], (0, "no expiry\n", ""));
-    talk(vec![("PTTL k", ":-2\r\n")], &["ttl", "k"], (1, "", "chickadee: no such key\n"));
-    talk(
+    assert_client_exchange(vec![("DEL a b", ":1\r\n")], &["del", "a", "b"], (0, "1\n", ""));
+    assert_client_exchange(vec![("PTTL k", ":-1\r\n")], &["ttl", "k"], (0, "no expiry\n", ""));
+    assert_client_exchange(
+        vec![("PTTL k", ":-2\r\n")],
+        &["ttl", "k"],
+        (1, "", "chickadee: no such key\n"),
+    );
+    assert_client_exchange(
         vec![
             ("SCAN 0 MATCH * COUNT 1000", "*2\r\n$1\r\n9\r\n*1\r\n$1\r\na\r\n"),
             ("SCAN 9 MATCH * COUNT 1000", "*2\r\n$1\r\n0\r\n*1\r\n$2\r\n\x1bb\r\n"),
@@ -658,7 +675,11 @@ fn data_goes_through_the_client_port() {
         (0, "a\n\\u{1b}b\n", ""),
     );
     let refused = NO_PASSWORD;
-    talk(vec![("GET k", "-NOAUTH Authentication required.\r\n")], &["get", "k"], (1, "", refused));
+    assert_client_exchange(
+        vec![("GET k", "-NOAUTH Authentication required.\r\n")],
+        &["get", "k"],
+        (1, "", refused),
+    );
 }
 
 const VERBS: &[&str] = &[

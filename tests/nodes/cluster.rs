@@ -788,19 +788,17 @@ fn the_gossip_key_is_rotated_online_and_survives_restarts() {
 }
 
 /// A query of a node. The error describes a wrong reply.
-// RENAME Look Query
-type Look = fn(&mut Client) -> Result<(), String>;
+type Query = fn(&mut Client) -> Result<(), String>;
 
 /// A thread that repeats a query and collects the wrong replies.
-// RENAME Watch QueryLoop
-struct Watch {
+struct QueryLoop {
     stop: Arc<AtomicBool>,
     thread: std::thread::JoinHandle<Vec<(Duration, String)>>,
 }
 
-impl Watch {
+impl QueryLoop {
     /// Starts the thread, which records each wrong reply with its latency.
-    fn start(cluster: &Cluster, node: usize, look: Look) -> Self {
+    fn start(cluster: &Cluster, node: usize, look: Query) -> Self {
         let mut client = cluster.client(node);
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
@@ -851,7 +849,7 @@ fn a_node_that_stops_or_dies_leaves_the_map_and_no_gap_in_the_keys() {
     for number in 0..1_000 {
         assert_eq!(client.run(&["SET", &key(number), "v"]), ok());
     }
-    let looks: [Look; 3] = [
+    let looks: [Query; 3] = [
         |client| match client.run(&["DBSIZE"]) {
             Reply::Int(1_000) => Ok(()),
             other => Err(format!("{other:?}")),
@@ -870,8 +868,8 @@ fn a_node_that_stops_or_dies_leaves_the_map_and_no_gap_in_the_keys() {
         let port = cluster.nodes[2].address("cluster").port();
         let is_named = |node: &Node| is_in_slot_map(node, port);
         assert!(is_named(&cluster.nodes[0]) && is_named(&cluster.nodes[1]));
-        let watches: Vec<Watch> =
-            looks.iter().map(|look| Watch::start(&cluster, 1, *look)).collect();
+        let watches: Vec<QueryLoop> =
+            looks.iter().map(|look| QueryLoop::start(&cluster, 1, *look)).collect();
         if dies {
             cluster.nodes[2].kill();
         } else {
@@ -889,7 +887,7 @@ fn a_node_that_stops_or_dies_leaves_the_map_and_no_gap_in_the_keys() {
         }
         // Keep querying until the node is declared dead.
         wait_for_a_death(&cluster.nodes[0]);
-        let wrong: Vec<_> = watches.into_iter().flat_map(Watch::stop).collect();
+        let wrong: Vec<_> = watches.into_iter().flat_map(QueryLoop::stop).collect();
         assert!(wrong.is_empty(), "{wrong:?}");
         cluster.nodes[2].start();
         cluster.wait_settled(3);

@@ -81,17 +81,15 @@ fn commands_take_keys_of_any_slots_on_the_client_port() {
 }
 
 /// Runs a blocking command on its own thread, and returns once the client is blocked.
-// RENAME waiting spawn_blocked
-fn waiting(cluster: &Cluster, number: usize, line: &str) -> std::thread::JoinHandle<Reply> {
+fn spawn_blocked(cluster: &Cluster, number: usize, line: &str) -> std::thread::JoinHandle<Reply> {
     let (mut client, line) = (cluster.client(number), line.to_owned());
-    let before = blocked(&cluster.nodes[number]);
+    let before = blocked_clients(&cluster.nodes[number]);
     let waits = std::thread::spawn(move || client.run(&words(&line)));
-    wait_for("it waits", || (blocked(&cluster.nodes[number]) > before).then_some(()));
+    wait_for("it waits", || (blocked_clients(&cluster.nodes[number]) > before).then_some(()));
     waits
 }
 
-// RENAME blocked blocked_clients
-fn blocked(node: &Node) -> u64 {
+fn blocked_clients(node: &Node) -> u64 {
     let mut client = Client::connect(node.address("client"));
     let info = client.run(&["info", "clients"]).text().unwrap_or_default();
     let count = info.lines().find_map(|line| line.strip_prefix("blocked_clients:"));
@@ -103,13 +101,13 @@ fn clients_wait_for_elements_that_come_to_any_node() {
     let cluster = Cluster::started(3, &[]);
     let mut client = cluster.client(0);
     for number in 0..3 {
-        let lists = waiting(&cluster, number, "blpop none jobs other 0");
+        let lists = spawn_blocked(&cluster, number, "blpop none jobs other 0");
         run(&mut client, "set other text\ndel other\nrpush jobs 1");
         assert_eq!(lists.join().unwrap(), array(&["jobs", "1"]));
-        let sorted = waiting(&cluster, number, "bzpopmin scores 0");
+        let sorted = spawn_blocked(&cluster, number, "bzpopmin scores 0");
         run(&mut client, "multi\nzadd scores 2 b 1 a\nzrem scores a\nexec");
         assert_eq!(sorted.join().unwrap(), array(&["scores", "b", "2"]));
-        let moved = waiting(&cluster, number, "blmove {q}a {q}b left right 0");
+        let moved = spawn_blocked(&cluster, number, "blmove {q}a {q}b left right 0");
         run(&mut client, "rpush {q}a x");
         assert_eq!(moved.join().unwrap(), bulk("x"));
     }
@@ -120,8 +118,9 @@ fn clients_wait_for_elements_that_come_to_any_node() {
 #[test]
 fn blocked_clients_are_served_in_order_and_unblocked_ones_take_nothing() {
     let cluster = Cluster::started(2, &[]);
-    let gone = waiting(&cluster, 0, "blpop jobs 0");
-    let waits: Vec<_> = (0..4).map(|nth| waiting(&cluster, nth % 2, "blpop jobs 0")).collect();
+    let gone = spawn_blocked(&cluster, 0, "blpop jobs 0");
+    let waits: Vec<_> =
+        (0..4).map(|nth| spawn_blocked(&cluster, nth % 2, "blpop jobs 0")).collect();
     let mut client = cluster.client(1);
     let mut other = cluster.client(0);
     let all = other.run(&["client", "list"]).text().unwrap();
@@ -142,7 +141,7 @@ fn clients_go_on_waiting_when_the_primary_dies() {
     let mut cluster = Cluster::started(3, &["cluster.acks=one"]);
     let keys: Vec<String> = (0..12).map(|number| format!("jobs:{number}")).collect();
     let waits: Vec<_> =
-        keys.iter().map(|key| waiting(&cluster, 0, &format!("blpop {key} 0"))).collect();
+        keys.iter().map(|key| spawn_blocked(&cluster, 0, &format!("blpop {key} 0"))).collect();
     // Make sure that every pop has found its list empty. A pop that is still in flight when the
     // primary dies has an unknown outcome.
     let mut client = cluster.client(0);
@@ -186,13 +185,13 @@ fn stream_readers_at_any_node_receive_new_entries() {
     assert_eq!(run(&mut client, "xread streams a b 1-1 $"), Reply::Array(None));
     let last = |key| Reply::Array(Some(vec![stream(key, "2-1", &["f", "new"])]));
     let waits: Vec<_> = (0..6)
-        .map(|nth| waiting(&cluster, nth % 3, "xread block 0 streams a b none $ $ $"))
+        .map(|nth| spawn_blocked(&cluster, nth % 3, "xread block 0 streams a b none $ $ $"))
         .collect();
     run(&mut client, "xadd b 2-1 f new");
     for wait in waits {
         assert_eq!(wait.join().unwrap(), last("b"));
     }
-    let wait = waiting(&cluster, 2, "xread block 0 streams none 0");
+    let wait = spawn_blocked(&cluster, 2, "xread block 0 streams none 0");
     run(&mut client, "xadd none 2-1 f new");
     assert_eq!(wait.join().unwrap(), last("none"));
     assert_eq!(run(&mut client, "xread block 20 streams a $"), Reply::Array(None));
@@ -205,7 +204,7 @@ fn each_entry_is_delivered_to_one_consumer_of_a_group() {
     run(&mut client, "xgroup create jobs workers $ mkstream");
     let command =
         |nth: usize| format!("xreadgroup group workers w{nth} block 0 count 1 streams jobs >");
-    let waits: Vec<_> = (0..9).map(|nth| waiting(&cluster, nth % 3, &command(nth))).collect();
+    let waits: Vec<_> = (0..9).map(|nth| spawn_blocked(&cluster, nth % 3, &command(nth))).collect();
     let ids: Vec<String> = (0..9).map(|nth| format!("{nth}-1")).collect();
     for id in &ids {
         run(&mut client, &format!("xadd jobs {id} f v"));
@@ -219,7 +218,7 @@ fn each_entry_is_delivered_to_one_consumer_of_a_group() {
     for gone in ["xgroup destroy jobs workers", "del jobs", "flushall", "pexpire jobs 1"] {
         run(&mut client, "xgroup create jobs workers $ mkstream");
         let command = "xreadgroup group workers w block 0 streams jobs >";
-        let waits: Vec<_> = (0..6).map(|nth| waiting(&cluster, nth % 3, command)).collect();
+        let waits: Vec<_> = (0..6).map(|nth| spawn_blocked(&cluster, nth % 3, command)).collect();
         run(&mut client, gone);
         for wait in waits {
             assert!(format!("{:?}", wait.join().unwrap()).contains("NOGROUP"), "{gone}");

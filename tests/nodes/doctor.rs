@@ -14,8 +14,7 @@ use serde_json::Value;
 use crate::support::{Cluster, program};
 
 /// Returns the arguments for a node that is isolated from all others on this machine.
-// RENAME apart isolated_settings
-fn apart(folder: &Path) -> Vec<String> {
+fn isolated_settings(folder: &Path) -> Vec<String> {
     let settings = [
         "client.listen=127.0.0.1:0".to_owned(),
         "gossip.listen=127.0.0.1:0".to_owned(),
@@ -46,7 +45,7 @@ fn finding<'a>(found: &'a Value, check: &str) -> &'a Value {
 #[test]
 fn a_machine_without_a_node_is_checked_and_left_unchanged() {
     let folder = tempfile::tempdir().unwrap();
-    let mut settings = apart(folder.path());
+    let mut settings = isolated_settings(folder.path());
     let (code, found) = doctor(&settings);
     assert_eq!((code, &found["healthy"]), (0, &Value::Bool(true)), "{found}");
     assert_eq!(finding(&found, "node")["level"], "ok");
@@ -71,7 +70,7 @@ fn each_failure_is_a_line_with_advice() {
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "short").unwrap();
-    let mut settings = apart(folder.path());
+    let mut settings = isolated_settings(folder.path());
     settings.extend(["--secret-file".to_owned(), secret.display().to_string()]);
     let mut command = program();
     let output = command.args(["doctor", "--format", "plain"]).args(&settings).output().unwrap();
@@ -94,7 +93,7 @@ fn each_failure_is_a_line_with_advice() {
 fn a_running_node_and_its_cluster_are_checked() {
     let cluster = Cluster::started(2, &["memory.limit=32MiB"]);
     let folder = tempfile::tempdir().unwrap();
-    let mut settings = apart(folder.path());
+    let mut settings = isolated_settings(folder.path());
     let peer = cluster.nodes[0].address("peer");
     settings.extend(["--set".to_owned(), format!("peer.listen={peer}")]);
     settings.extend(["--socket".to_owned(), cluster.nodes[0].socket().display().to_string()]);
@@ -125,7 +124,7 @@ fn expiring_and_invalid_certificates_are_reported() {
     let file = |name: &str, end: &str| folder.path().join(format!("{name}.{end}"));
     for (name, valid, level, code) in [("long", "30d", "ok", 0), ("short", "2d", "warn", 0)] {
         cert(&["issue", name, "--ca", at, "--out", at, "--valid", valid]);
-        let mut settings = apart(folder.path());
+        let mut settings = isolated_settings(folder.path());
         for (setting, end) in [("tls_cert_file", "pem"), ("tls_key_file", "key")] {
             let setting = format!("client.{setting}={}", file(name, end).display());
             settings.extend(["--set".to_owned(), setting]);

@@ -12,8 +12,7 @@ fn words(line: &str) -> Vec<&str> {
 
 /// Returns a tracking client and the connection that receives its invalidations. Waits until their
 /// node receives the key events of all nodes.
-// RENAME keeper tracking_clients
-fn keeper(cluster: &Cluster, node: usize, options: &str) -> (Client, Client) {
+fn tracking_clients(cluster: &Cluster, node: usize, options: &str) -> (Client, Client) {
     let (mut reader, mut listener) = (cluster.client(node), cluster.client(node));
     let id = listener.run(&words("CLIENT ID")).int().expect("a client has a number");
     listener.run(&words("SUBSCRIBE __redis__:invalidate"));
@@ -25,8 +24,8 @@ fn keeper(cluster: &Cluster, node: usize, options: &str) -> (Client, Client) {
             reader.run(&["GET", name]);
             reader.run(&["SET", name, "v"]);
         }
-        for message in heard(&mut listener) {
-            unheard.retain(|name| !names(&message, name));
+        for message in received_messages(&mut listener) {
+            unheard.retain(|name| !invalidates(&message, name));
         }
         unheard.is_empty().then_some(())
     });
@@ -34,19 +33,16 @@ fn keeper(cluster: &Cluster, node: usize, options: &str) -> (Client, Client) {
 }
 
 /// Returns whether a message invalidates the key `name`.
-// RENAME names invalidates
-fn names(message: &Reply, name: &str) -> bool {
-    *message == forget(Reply::Array(Some(vec![bulk(name)])))
+fn invalidates(message: &Reply, name: &str) -> bool {
+    *message == invalidation(Reply::Array(Some(vec![bulk(name)])))
 }
 
-// RENAME forget invalidation
-fn forget(what: Reply) -> Reply {
+fn invalidation(what: Reply) -> Reply {
     Reply::Array(Some(vec![bulk("message"), bulk("__redis__:invalidate"), what]))
 }
 
 /// Returns the messages that a subscriber has received so far.
-// RENAME heard received_messages
-fn heard(listener: &mut Client) -> Vec<Reply> {
+fn received_messages(listener: &mut Client) -> Vec<Reply> {
     listener.send(&["PING"]).expect("the node reads");
     let pong = Reply::Array(Some(vec![bulk("pong"), bulk("")]));
     let messages = std::iter::repeat_with(|| listener.receive().expect("it answers"));
@@ -54,29 +50,32 @@ fn heard(listener: &mut Client) -> Vec<Reply> {
 }
 
 /// Reads invalidations until one names `name`, or, for `None`, until one covers all keys.
-// RENAME expect_forget expect_invalidation
-fn expect_forget(listener: &mut Client, name: Option<&str>) {
+fn expect_invalidation(listener: &mut Client, name: Option<&str>) {
     let is_wanted = |message: &Reply| match name {
-        Some(name) => names(message, name),
-        None => *message == forget(NIL),
+        Some(name) => invalidates(message, name),
+        None => *message == invalidation(NIL),
     };
     while !is_wanted(&listener.receive().expect("something is to be forgotten")) {}
 }
 
 /// Writes a key with `SET name rest` and makes the reader track it. The reader reads after the
 /// event of that write has arrived, because a late event would end the tracking of the key.
-// RENAME keep track_key
-fn keep(writer: &mut Client, reader: &mut Client, listener: &mut Client, name: &str, rest: &str) {
+fn track_key(
+    writer: &mut Client,
+    reader: &mut Client,
+    listener: &mut Client,
+    name: &str,
+    rest: &str,
+) {
     reader.run(&["GET", name]);
     assert_eq!(writer.run(&words(&format!("SET {name} {rest}"))), ok());
-    expect_forget(listener, Some(name));
+    expect_invalidation(listener, Some(name));
     assert_eq!(reader.run(&["GET", name]), bulk(words(rest)[0]));
 }
 
 /// Returns a reader at `node` that has read a key which expires soon, and its connection for
 /// invalidations. If the key expires before it is read, the next attempt doubles the TTL.
-// RENAME keep_expiring track_expiring_key
-fn keep_expiring(
+fn track_expiring_key(
     cluster: &Cluster,
     node: usize,
     writer: &mut Client,
@@ -85,10 +84,10 @@ fn keep_expiring(
     let mut ttl_millis = 300;
     wait_for("the key is read before it expires", || {
         ttl_millis *= 2;
-        let (mut reader, mut listener) = keeper(cluster, node, "");
+        let (mut reader, mut listener) = tracking_clients(cluster, node, "");
         reader.run(&["GET", name]);
         assert_eq!(writer.run(&["SET", name, "v", "PX", &ttl_millis.to_string()]), ok());
-        expect_forget(&mut listener, Some(name));
+        expect_invalidation(&mut listener, Some(name));
         (reader.run(&["GET", name]) == bulk("v")).then_some((reader, listener))
     })
 }
@@ -98,10 +97,10 @@ fn a_tracked_key_is_invalidated_by_a_change_at_any_node() {
     let cluster = Cluster::started(3, &[]);
     let mut writer = cluster.client(1);
     for node in 0..3 {
-        let (mut reader, mut listener) = keeper(&cluster, node, "");
+        let (mut reader, mut listener) = tracking_clients(&cluster, node, "");
         for number in 0..30 {
             let name = format!("of{node}:{number}");
-            keep(&mut writer, &mut reader, &mut listener, &name, "old");
+            track_key(&mut writer, &mut reader, &mut listener, &name, "old");
             match number % 4 {
                 0 => writer.run(&["SET", &name, "new"]),
                 1 => writer.run(&["DEL", &name]),
@@ -109,20 +108,21 @@ fn a_tracked_key_is_invalidated_by_a_change_at_any_node() {
                 // The only key that expires, among many that do not.
                 _ => writer.run(&["PEXPIRE", &name, "100"]),
             };
-            expect_forget(&mut listener, Some(&name));
+            expect_invalidation(&mut listener, Some(&name));
         }
         let name = format!("of{node}:short");
-        let (mut reader, mut listener) = keep_expiring(&cluster, node, &mut writer, &name);
-        expect_forget(&mut listener, Some(&name));
+        let (mut reader, mut listener) = track_expiring_key(&cluster, node, &mut writer, &name);
+        expect_invalidation(&mut listener, Some(&name));
         assert_eq!(reader.run(&["GET", &name]), NIL, "it has expired");
-        keep(&mut writer, &mut reader, &mut listener, &name, "v");
+        track_key(&mut writer, &mut reader, &mut listener, &name, "v");
         assert_eq!(writer.run(&["FLUSHALL"]), ok());
-        expect_forget(&mut listener, None);
+        expect_invalidation(&mut listener, None);
     }
-    let (mut reader, mut listener) = keeper(&cluster, 0, " BCAST PREFIX user: PREFIX first");
+    let (mut reader, mut listener) =
+        tracking_clients(&cluster, 0, " BCAST PREFIX user: PREFIX first");
     writer.run(&["SET", "users", "none"]);
     writer.run(&["SET", "user:7", "Ada"]);
-    expect_forget(&mut listener, Some("user:7"));
+    expect_invalidation(&mut listener, Some("user:7"));
     assert!(reader.run(&words("CLIENT TRACKING ON")).is_error());
     assert_eq!(reader.run(&words("CLIENT TRACKING OFF")), ok());
 }
@@ -130,7 +130,7 @@ fn a_tracked_key_is_invalidated_by_a_change_at_any_node() {
 #[test]
 fn all_keys_are_invalidated_when_a_node_dies() {
     let mut cluster = Cluster::started(3, &[]);
-    let (mut reader, mut listener) = keeper(&cluster, 0, "");
+    let (mut reader, mut listener) = tracking_clients(&cluster, 0, "");
     let mut writer = cluster.client(1);
     for number in 0..50 {
         let name = number.to_string();
@@ -138,9 +138,9 @@ fn all_keys_are_invalidated_when_a_node_dies() {
         reader.run(&["GET", &name]);
     }
     writer.run(&["SET", "0", "new"]);
-    expect_forget(&mut listener, Some("0"));
+    expect_invalidation(&mut listener, Some("0"));
     cluster.nodes[2].kill();
-    expect_forget(&mut listener, None);
+    expect_invalidation(&mut listener, None);
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
         for name in &first {
             writer.run(&["SET", name, "v"]);
         }
-        for message in heard(&mut listener) {
+        for message in received_messages(&mut listener) {
             let Reply::Array(Some(parts)) = message else { panic!("{message:?}") };
             first.retain(|name| parts[3] != bulk(name));
             known += 1;
@@ -206,7 +206,7 @@ fn every_key_of_a_mass_expiry_is_reported_once() {
     let cluster = Cluster::started(2, &["client.notify_keyspace_events=Ex"]);
     let (mut listener, mut writer) = (cluster.client(0), cluster.client(0));
     // Once this returns, the node reads both logs.
-    let _tracking = keeper(&cluster, 0, "");
+    let _tracking = tracking_clients(&cluster, 0, "");
     listener.run(&words("SUBSCRIBE __keyevent@0__:expired"));
     let mut unheard: BTreeSet<String> = (0..KEYS).map(|number| format!("{number:02000}")).collect();
     // The keys share one expiry. A slow machine only spreads them over several.
@@ -222,7 +222,7 @@ fn every_key_of_a_mass_expiry_is_reported_once() {
         }
     }
     wait_for("every expiry is reported", || {
-        for message in heard(&mut listener) {
+        for message in received_messages(&mut listener) {
             let Reply::Array(Some(parts)) = message else { panic!("{message:?}") };
             assert!(unheard.remove(&parts[2].text().unwrap()), "a key was reported twice");
         }

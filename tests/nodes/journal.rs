@@ -18,10 +18,9 @@ use crate::support::{program, wait_for};
 const JOURNAL: &str = "/run/systemd/journal/socket";
 
 /// A single node, killed when dropped.
-// RENAME Running NodeProcess
-struct Running(Child);
+struct NodeProcess(Child);
 
-impl Running {
+impl NodeProcess {
     fn start(mut command: Command, folder: &Path) -> Self {
         command.arg("serve");
         for (key, value) in [
@@ -38,7 +37,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         self.0.kill().unwrap();
         self.0.wait().unwrap();
@@ -53,7 +52,7 @@ fn logged(stream: impl FnOnce(&File) -> String) -> Vec<String> {
     let log = File::create(&path).unwrap();
     let mut command = program();
     command.env("JOURNAL_STREAM", stream(&log)).stderr(log);
-    let _node = Running::start(command, folder.path());
+    let _node = NodeProcess::start(command, folder.path());
     wait_for("the node logs that it started", || {
         let text = fs::read_to_string(&path).unwrap();
         let complete = text.rsplit_once('\n')?.0;
@@ -118,7 +117,7 @@ fn the_journal_gets_events_with_their_fields() {
     socket.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
     let Some(mut command) = with_journal(&journal) else { return };
     command.env("CHICKADEE_LOG_FORMAT", "journald");
-    let _node = Running::start(command, folder.path());
+    let _node = NodeProcess::start(command, folder.path());
     let mut events: Vec<String> = Vec::new();
     wait_for("the journal hears that the node started", || {
         let mut bytes = [0; 8_192];

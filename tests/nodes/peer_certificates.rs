@@ -15,8 +15,7 @@ fn cert(arguments: &[&str]) -> (bool, String) {
     (done.status.success(), String::from_utf8_lossy(&done.stderr).into_owned())
 }
 
-// RENAME made run_cert
-fn made(arguments: &[&str]) {
+fn run_cert(arguments: &[&str]) {
     let (done, words) = cert(arguments);
     assert!(done, "{arguments:?}: {words}");
 }
@@ -37,8 +36,7 @@ fn add(cluster: &mut Cluster, folder: &Path, name: &str) -> usize {
     cluster.add(&settings.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-// RENAME end certificate_expiry
-fn end(node: &Node) -> f64 {
+fn certificate_expiry(node: &Node) -> f64 {
     node.metric("chickadee_tls_certificate_not_after_timestamp_seconds", "use=\"peer\"")
 }
 
@@ -58,11 +56,11 @@ fn nodes_trust_an_operators_authority_and_take_renewed_certificates_while_they_r
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let at = folder.to_str().unwrap();
-    made(&["ca", "--out", at]);
+    run_cert(&["ca", "--out", at]);
     let mut cluster = Cluster::new(&[]);
     for number in 0..3 {
         let name = format!("n{number}");
-        made(&["issue", &name, "--ca", at, "--out", at, "--valid", "30d"]);
+        run_cert(&["issue", &name, "--ca", at, "--out", at, "--valid", "30d"]);
         add(&mut cluster, folder, &name);
     }
     cluster.wait_settled(3);
@@ -70,9 +68,9 @@ fn nodes_trust_an_operators_authority_and_take_renewed_certificates_while_they_r
     assert_eq!(cluster.client(1).run(&["GET", "key"]), bulk("value"));
 
     // Rotate the authority: all nodes first trust both, then each presents a new certificate.
-    let (next, before) = (folder.join("next"), end(&cluster.nodes[0]));
+    let (next, before) = (folder.join("next"), certificate_expiry(&cluster.nodes[0]));
     let next_at = next.to_str().unwrap();
-    made(&["ca", "--out", next_at]);
+    run_cert(&["ca", "--out", next_at]);
     let both = [folder.join("ca.pem"), next.join("ca.pem")].map(|file| fs::read(file).unwrap());
     fs::write(folder.join("ca.pem"), both.concat()).unwrap();
     for node in &cluster.nodes {
@@ -80,13 +78,16 @@ fn nodes_trust_an_operators_authority_and_take_renewed_certificates_while_they_r
     }
     for number in 0..3 {
         let name = format!("n{number}");
-        made(&["issue", &name, "--ca", next_at, "--out", next_at, "--valid", "60d"]);
+        run_cert(&["issue", &name, "--ca", next_at, "--out", next_at, "--valid", "60d"]);
         for end in ["key", "pem"] {
             let file = format!("{name}.{end}");
             fs::rename(next.join(&file), folder.join(&file)).unwrap();
         }
         assert!(reload(&cluster.nodes[number]) > 0.5);
-        assert!(end(&cluster.nodes[number]) > before, "the metric is that of the new one");
+        assert!(
+            certificate_expiry(&cluster.nodes[number]) > before,
+            "the metric is that of the new one"
+        );
     }
     fs::copy(next.join("ca.pem"), folder.join("ca.pem")).unwrap();
     for node in &cluster.nodes {
@@ -111,8 +112,8 @@ fn a_node_with_a_certificate_of_another_authority_is_kept_out() {
     let (ours, theirs) = (folder.path().join("ours"), folder.path().join("theirs"));
     for (place, name) in [(&ours, "n0"), (&theirs, "n1")] {
         let at = place.to_str().unwrap();
-        made(&["ca", "--out", at]);
-        made(&["issue", name, "--ca", at, "--out", at]);
+        run_cert(&["ca", "--out", at]);
+        run_cert(&["issue", name, "--ca", at, "--out", at]);
     }
     let mut cluster = Cluster::new(&[]);
     add(&mut cluster, &ours, "n0");
@@ -135,9 +136,9 @@ fn a_node_with_a_certificate_of_another_authority_is_kept_out() {
 fn a_node_with_another_secret_is_kept_out_despite_its_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().to_str().unwrap();
-    made(&["ca", "--out", at]);
+    run_cert(&["ca", "--out", at]);
     for name in ["n0", "n1"] {
-        made(&["issue", name, "--ca", at, "--out", at]);
+        run_cert(&["issue", name, "--ca", at, "--out", at]);
     }
     let (mut cluster, other) = (Cluster::new(&[]), Cluster::new(&[]));
     add(&mut cluster, folder.path(), "n0");
@@ -162,11 +163,11 @@ fn certificates_are_made_privately_never_overwritten_and_shown_with_their_end() 
     let at = folder.path().to_str().unwrap();
     let (done, words) = cert(&["issue", "n1", "--ca", at]);
     assert!(!done && words.contains("chickadee cert ca"), "{words}");
-    made(&["ca", "--out", at, "--cluster", "prod"]);
+    run_cert(&["ca", "--out", at, "--cluster", "prod"]);
     let (done, words) = cert(&["ca", "--out", at]);
     assert!(!done && words.contains("ca.key: File exists"), "{words}");
     let host = ["--host", "db1.example.com", "--host", "10.0.0.1"];
-    made(&[&["issue", "n1", "--ca", at, "--out", at, "--cluster", "prod"], &host[..]].concat());
+    run_cert(&[&["issue", "n1", "--ca", at, "--out", at, "--cluster", "prod"], &host[..]].concat());
     let mode =
         |file: &str| fs::metadata(folder.path().join(file)).unwrap().permissions().mode() & 0o777;
     assert_eq!([mode("ca.key"), mode("n1.key")], [0o600, 0o600]);
@@ -181,7 +182,7 @@ fn certificates_are_made_privately_never_overwritten_and_shown_with_their_end() 
     assert_eq!(shown[0]["issuer"], "CN=chickadee prod authority");
     let names = ["db1.example.com", "10.0.0.1", "peer.prod.chickadee"];
     assert_eq!(shown[0]["names"], serde_json::json!(names));
-    made(&["issue", "n2", "--ca", at, "--out", at, "--valid", "0s"]);
+    run_cert(&["issue", "n2", "--ca", at, "--out", at, "--valid", "0s"]);
     assert_eq!(show("n2.pem").0, Some(1), "it has ended");
     assert_eq!(show("n2.key").0, Some(1), "no certificate");
 }

@@ -16,8 +16,7 @@ use crate::support::{free_port, program, wait_for};
 struct Service {
     child: Child,
     /// The notifications received so far.
-    // RENAME told notifications
-    told: String,
+    notifications: String,
     manager: UnixDatagram,
     client_port: u16,
     folder: tempfile::TempDir,
@@ -54,24 +53,22 @@ impl Service {
         let errors = BufReader::new(child.stderr.take().unwrap());
         let errors = std::thread::spawn(move || errors.lines().map_while(Result::ok).collect());
         let (told, errors) = (String::new(), Some(errors));
-        Self { child, told, manager, client_port, folder, errors }
+        Self { child, notifications: told, manager, client_port, folder, errors }
     }
 
     /// Waits until the manager has received `line`.
-    // RENAME wait_told wait_notified
-    fn wait_told(&mut self, line: &str) {
+    fn wait_notified(&mut self, line: &str) {
         wait_for(&format!("the manager is told {line}"), || {
             let mut bytes = [0; 4096];
             if let Ok(length) = self.manager.recv(&mut bytes) {
-                self.told.push_str(std::str::from_utf8(&bytes[..length]).unwrap());
+                self.notifications.push_str(std::str::from_utf8(&bytes[..length]).unwrap());
             }
-            self.told.contains(line).then_some(())
+            self.notifications.contains(line).then_some(())
         });
     }
 
-    // RENAME forget clear_notifications
-    fn forget(&mut self) {
-        self.told.clear();
+    fn clear_notifications(&mut self) {
+        self.notifications.clear();
     }
 
     fn signal(&self, name: &str) {
@@ -116,51 +113,51 @@ fn is_socket(path: &Path) -> bool {
 #[test]
 fn the_manager_is_notified_of_readiness_health_and_stopping() {
     let mut service = Service::start("", &[]);
-    service.wait_told("READY=1\n");
-    let (_, after) = service.told.split_once("READY=1\n").unwrap();
+    service.wait_notified("READY=1\n");
+    let (_, after) = service.notifications.split_once("READY=1\n").unwrap();
     assert!(!after.contains("EXTEND_TIMEOUT_USEC"), "that would put the watchdog off: {after}");
-    service.wait_told("STATUS=serving: 1 alive, 0 suspect; preferred primary of 16384 slots");
-    service.wait_told("WATCHDOG=1\n");
+    service.wait_notified("STATUS=serving: 1 alive, 0 suspect; preferred primary of 16384 slots");
+    service.wait_notified("WATCHDOG=1\n");
     assert!(is_socket(&service.folder.path().join("admin.sock")), "in $RUNTIME_DIRECTORY");
     assert!(service.folder.path().join("state").is_dir(), "data in $STATE_DIRECTORY");
     // A stall that the manager tolerates does not end the node or its watchdog messages.
     service.signal("STOP");
     while service.manager.recv(&mut [0; 4096]).is_ok() {}
-    service.forget();
+    service.clear_notifications();
     service.signal("CONT");
-    service.wait_told("WATCHDOG=1\n");
+    service.wait_notified("WATCHDOG=1\n");
     service.signal("TERM");
-    service.wait_told("STOPPING=1\n");
-    service.wait_told("EXTEND_TIMEOUT_USEC=");
+    service.wait_notified("STOPPING=1\n");
+    service.wait_notified("EXTEND_TIMEOUT_USEC=");
     assert!(service.child.wait().unwrap().success());
 }
 
 #[test]
 fn a_node_that_waits_for_its_seeds_counts_as_started_after_a_while() {
     let mut service = Service::start("", &[free_port()]);
-    service.wait_told("STATUS=no cluster yet");
-    assert!(!service.told.contains("READY=1"), "{}", service.told);
+    service.wait_notified("STATUS=no cluster yet");
+    assert!(!service.notifications.contains("READY=1"), "{}", service.notifications);
     // A reload does not make the node ready.
     service.signal("HUP");
-    service.forget();
-    service.wait_told("EXTEND_TIMEOUT_USEC=");
-    assert!(!service.told.contains("READY=1"), "{}", service.told);
-    service.wait_told("READY=1\n");
-    assert!(!service.told.contains("RELOADING=1"), "{}", service.told);
+    service.clear_notifications();
+    service.wait_notified("EXTEND_TIMEOUT_USEC=");
+    assert!(!service.notifications.contains("READY=1"), "{}", service.notifications);
+    service.wait_notified("READY=1\n");
+    assert!(!service.notifications.contains("RELOADING=1"), "{}", service.notifications);
 }
 
 #[test]
 fn a_reload_applies_valid_settings_and_ignores_invalid_ones() {
     let mut service = Service::start("[client]\nmax_clients = 70\n", &[]);
-    service.wait_told("READY=1\n");
+    service.wait_notified("READY=1\n");
     let told = |limit: &str| Reply::Array(Some(vec![bulk("maxclients"), bulk(limit)]));
     assert_eq!(service.max_clients(), told("70"));
 
     fs::write(service.settings(), "[client]\nmax_clients = 71\n[node]\nweight = 3\n").unwrap();
-    service.forget();
+    service.clear_notifications();
     service.signal("HUP");
-    service.wait_told("RELOADING=1\nMONOTONIC_USEC=");
-    service.wait_told("READY=1\n");
+    service.wait_notified("RELOADING=1\nMONOTONIC_USEC=");
+    service.wait_notified("READY=1\n");
     assert_eq!(service.max_clients(), told("71"));
 
     // Require a password from now on. Existing connections stay authenticated.
@@ -171,15 +168,15 @@ fn a_reload_applies_valid_settings_and_ignores_invalid_ones() {
     fs::write(&password, "first\n").unwrap();
     let file = format!("[client]\nmax_clients = 71\npassword_file = {password:?}\n");
     fs::write(service.settings(), &file).unwrap();
-    service.forget();
+    service.clear_notifications();
     service.signal("HUP");
-    service.wait_told("READY=1\n");
+    service.wait_notified("READY=1\n");
     assert_eq!(before.run(&["PING"]), Reply::Simple("PONG".into()));
     assert!(service.client().run(&["PING"]).text().is_some_and(|text| text.starts_with("NOAUTH")));
     fs::write(&password, "second\n").unwrap();
-    service.forget();
+    service.clear_notifications();
     service.signal("HUP");
-    service.wait_told("READY=1\n");
+    service.wait_notified("READY=1\n");
     let mut client = service.client();
     assert!(
         client.run(&["AUTH", "first"]).text().is_some_and(|text| text.starts_with("WRONGPASS"))
@@ -187,9 +184,9 @@ fn a_reload_applies_valid_settings_and_ignores_invalid_ones() {
     assert_eq!(client.run(&["AUTH", "second"]), crate::support::resp::ok());
 
     fs::write(service.settings(), "[client]\nmax_clientz = 72\n").unwrap();
-    service.forget();
+    service.clear_notifications();
     service.signal("HUP");
-    service.wait_told("READY=1\n");
+    service.wait_notified("READY=1\n");
     let limit = client.run(&["CONFIG", "GET", "maxclients"]);
     assert_eq!(limit, told("71"));
 

@@ -20,8 +20,7 @@ fn get(admin: SocketAddr, path: &str) -> std::io::Result<String> {
     Ok(answer)
 }
 
-// RENAME is_well is_healthy
-fn is_well(admin: SocketAddr) -> bool {
+fn is_healthy(admin: SocketAddr) -> bool {
     get(admin, "/healthz").is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
 }
 
@@ -49,7 +48,7 @@ fn a_node_has_as_many_clients_as_its_open_files_allow() {
     };
     assert!(served.len() > 64, "the soft limit was raised: {}", served.len());
     assert_eq!(refused, "ERR max number of clients reached");
-    assert!(is_well(admin));
+    assert!(is_healthy(admin));
     assert!(!node.log().contains("os error 24"), "{}", node.log());
 }
 
@@ -94,7 +93,7 @@ fn admin_clients_that_do_not_read_do_not_block_health_checks() {
             stream
         })
         .collect();
-    assert!(is_well(admin));
+    assert!(is_healthy(admin));
     drop(deaf);
 }
 

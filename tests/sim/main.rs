@@ -156,14 +156,14 @@ fn a_broken_rule_is_found() {
         let spec = |seed| {
             let spec = WorldSpec::from_seed(seed).without(*rule);
             match rule {
-                Rule::Fence | Rule::Forgetting => spec.with_script(stories::cuts()),
-                Rule::OldCommands => spec.with_script(stories::stalls()),
+                Rule::Fence | Rule::InvalidateAfterGap => spec.with_script(stories::cuts()),
+                Rule::StaleCommands => spec.with_script(stories::stalls()),
                 Rule::Acks => spec.with_script(stories::isolated_crashes()),
                 Rule::FormerReplicaKeeps => spec.with_script(stories::leave_and_crash()),
                 Rule::HighestTerm => spec.with_script(stories::mute_and_leave()),
                 Rule::Groups => spec.with_script(stories::crashes_with_pairs()),
-                Rule::OwnTime => spec.with_script(stories::wrong_clocks()),
-                Rule::PartsFollowChanges | Rule::CallsAway => {
+                Rule::NodeClock => spec.with_script(stories::wrong_clocks()),
+                Rule::PartsFollowChanges | Rule::RedirectBlocked => {
                     spec.with_script(stories::crashes_and_join())
                 }
                 Rule::PausedIsAwaited | Rule::Custody => {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use chickadee::clock::SimulatedClock;
-use chickadee::cluster::{Shared, SlotFacts};
+use chickadee::cluster::{ClusterState, SlotFacts};
 use chickadee::config::{Acks, AcksShortfall, Config};
 use chickadee::internals::peer::wire::hello::Protocols;
 use chickadee::net::Net;
@@ -108,7 +108,7 @@ impl fmt::Display for Outcome {
 #[derive(Default)]
 struct WorldState {
     /// The state of each running node.
-    running: BTreeMap<usize, Arc<Shared>>,
+    running: BTreeMap<usize, Arc<ClusterState>>,
     /// The nodes that belong to the cluster.
     wanted: BTreeSet<usize>,
     /// The nodes that have completed a graceful stop.
@@ -528,7 +528,7 @@ fn millis(span: Duration) -> u64 {
 /// sync.
 fn unsettled_roles(
     wanted: &BTreeSet<usize>,
-    running: &BTreeMap<usize, Arc<Shared>>,
+    running: &BTreeMap<usize, Arc<ClusterState>>,
 ) -> Option<String> {
     if !running.keys().eq(wanted) {
         return Some(format!("nodes {:?} run, not {wanted:?}", running.keys()));
@@ -551,7 +551,7 @@ fn unsettled_roles(
 }
 
 /// Describes a few slots that lack exactly one primary or have a copy out of sync.
-fn describe_unsettled_slots(running: &BTreeMap<usize, Arc<Shared>>) -> String {
+fn describe_unsettled_slots(running: &BTreeMap<usize, Arc<ClusterState>>) -> String {
     let mut states: BTreeMap<u16, Vec<(usize, SlotFacts)>> = BTreeMap::new();
     for (node, shared) in running {
         for report in shared.slot_facts(Slot::all()) {
@@ -574,7 +574,7 @@ fn describe_unsettled_slots(running: &BTreeMap<usize, Arc<Shared>>) -> String {
 }
 
 /// Panics if two copies of a value have the same version but different contents.
-fn check_contents(running: &BTreeMap<usize, Arc<Shared>>, slots: impl Iterator<Item = Slot>) {
+fn check_contents(running: &BTreeMap<usize, Arc<ClusterState>>, slots: impl Iterator<Item = Slot>) {
     for slot in slots {
         for (node, shared) in running {
             for (other, theirs) in running.range(..node) {
@@ -603,7 +603,7 @@ fn changing_slots() -> impl Iterator<Item = Slot> {
 
 /// Describes the entries of differing slots that some copies lack.
 fn describe_missing_entries(
-    running: &BTreeMap<usize, Arc<Shared>>,
+    running: &BTreeMap<usize, Arc<ClusterState>>,
     slots: &[u16],
     wanted: usize,
 ) -> String {
@@ -622,7 +622,7 @@ fn describe_missing_entries(
 }
 
 /// Returns the slots that lack exactly one primary or `wanted` equal copies.
-fn differing_slots(running: &BTreeMap<usize, Arc<Shared>>, wanted: usize) -> DifferingSlots {
+fn differing_slots(running: &BTreeMap<usize, Arc<ClusterState>>, wanted: usize) -> DifferingSlots {
     let mut by_slot = vec![Vec::with_capacity(wanted); usize::from(SLOTS)];
     for node in running.values() {
         for report in node.slot_facts(Slot::all()).iter().filter(|it| it.place.is_some()) {
@@ -824,7 +824,7 @@ async fn trade_and_check(
     let nodes = (0..INITIAL_NODES).map(address).collect();
     let over = || locked(&state).checking;
     bank::trade(seed, nodes, stays_connected, over, settled_node(&state)).await;
-    let is_guarded = |node: &Arc<Shared>| {
+    let is_guarded = |node: &Arc<ClusterState>| {
         !node.store().slots_where(chickadee::store::SlotHeader::is_guarded).is_empty()
     };
     for _ in 0..IN_FLIGHT_MAX.as_millis() / u128::from(INSPECTION_MILLIS) {

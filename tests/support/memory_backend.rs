@@ -16,7 +16,8 @@ use chickadee::clock::{SharedClock, SystemClock};
 use chickadee::command::key::scan::{Scan, keys_reply};
 use chickadee::command::table::parse;
 use chickadee::command::{
-    ChannelCommand, HeldByKey, HeldKeyspace, KeyspaceCommand, Runs, Seen, execute, glob,
+    ChannelCommand, KeyspaceCommand, MemoryKeyspace, OwnedEntries, Runs, WatchedState, execute,
+    glob,
 };
 use chickadee::config::{ClientConfig, MemoryPolicy};
 use chickadee::internals::limits::LANE_PAYLOAD_MAX;
@@ -27,8 +28,8 @@ use chickadee::net::Net;
 use chickadee::resp::{Encoder, Proto};
 use chickadee::rng::Randomness;
 use chickadee::server::{
-    Admission, Backend, CommandCall, DatabaseFacts, Entrance, Passwords, Port, Queued, Server,
-    ServerFacts, SlotRange, Started, Topology, TopologyNode, Transaction, Users, Watched,
+    Admission, Backend, CommandCall, DatabaseFacts, ListenerKind, Passwords, Port, Queued, Server,
+    ServerFacts, SlotRange, StartResult, Topology, TopologyNode, Transaction, Users, WatchedKey,
 };
 use chickadee::store::{Access, KeyPlace};
 use chickadee::types::{
@@ -40,7 +41,7 @@ use chickadee::types::{
 pub(crate) struct Memory {
     clock: SharedClock,
     max_value_size: usize,
-    entries: Arc<Mutex<HeldByKey>>,
+    entries: Arc<Mutex<OwnedEntries>>,
     topology: Arc<Topology>,
     stops: Arc<AtomicU64>,
     channels: Arc<Channels>,
@@ -49,14 +50,14 @@ pub(crate) struct Memory {
 impl Memory {
     fn run(
         &self,
-        row: &chickadee::command::Row,
+        row: &chickadee::command::CommandSpec,
         args: &[&[u8]],
         db: Db,
         proto: Proto,
         out: &mut Vec<u8>,
     ) {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut database = HeldKeyspace {
+        let mut database = MemoryKeyspace {
             db,
             now: self.clock.wall(),
             max_value_size: self.max_value_size,
@@ -118,18 +119,18 @@ fn delay_of(key: &[u8]) -> Option<Duration> {
 }
 
 impl Backend for Memory {
-    fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> Started {
+    fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
         if call.row.runs == Runs::Nodes {
             let mut reply = Encoder::new(out, call.proto);
             match ChannelCommand::parse(call.row, call.args) {
                 Ok(command) => self.channels.answer(&command).write(&command, &mut reply),
                 Err(error) => error.encode(&mut reply),
             }
-            return Started::Done;
+            return StartResult::Done;
         }
         if call.row.runs == Runs::Keyspace {
             self.run_over_keyspace(call, &mut Encoder::new(out, call.proto));
-            return Started::Done;
+            return StartResult::Done;
         }
         let size: usize = call.args.iter().map(|arg| arg.len()).sum();
         let times = if size > LANE_PAYLOAD_MAX { 10 } else { 1 };
@@ -140,11 +141,11 @@ impl Backend for Memory {
         let late = key.and_then(delay_of);
         let Some(late) = late else {
             self.run(call.row, call.args, call.db, call.proto, out);
-            return Started::Done;
+            return StartResult::Done;
         };
         let (memory, row, db, proto) = (self.clone(), call.row, call.db, call.proto);
         let args: Vec<Vec<u8>> = call.args.iter().map(|arg| arg.to_vec()).collect();
-        Started::Waiting(Box::pin(async move {
+        StartResult::Waiting(Box::pin(async move {
             tokio::time::sleep(late * times).await;
             let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
             let mut out = Vec::new();
@@ -160,22 +161,22 @@ impl Backend for Memory {
         db: Db,
         _proto: Proto,
         names: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<Vec<Watched>, Bytes>> {
+    ) -> BoxFuture<'static, Result<Vec<WatchedKey>, Bytes>> {
         let live = self.keys(db);
         let seen = names.into_iter().map(|key| {
             let is_live = live.iter().any(|known| *known == *key);
-            Watched { db, seen: Seen { version: Version::ZERO, is_live }, key }
+            WatchedKey { db, seen: WatchedState { version: Version::ZERO, is_live }, key }
         });
         let seen = seen.collect();
         Box::pin(async move { Ok(seen) })
     }
 
     fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
-        let Transaction { commands, watched, proto, port, room, .. } = transaction;
+        let Transaction { commands, watched, proto, port, reply_limit: room, .. } = transaction;
         let memory = self.clone();
         Box::pin(async move {
             let (mut out, turns) = (Vec::new(), Arc::default());
-            let has_changed = |key: &Watched| {
+            let has_changed = |key: &WatchedKey| {
                 let is_live = memory.keys(key.db).iter().any(|known| *known == *key.key);
                 is_live != key.seen.is_live
             };
@@ -195,11 +196,11 @@ impl Backend for Memory {
                 let started = {
                     let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
                     let now = memory.clock.wall();
-                    let alone = CommandCall::alone(row, &args, &turns, now);
-                    let call = CommandCall { db, proto, port, room, ..alone };
+                    let alone = CommandCall::standalone(row, &args, &turns, now);
+                    let call = CommandCall { db, proto, port, reply_limit: room, ..alone };
                     memory.start(&call, &mut out)
                 };
-                if let Started::Waiting(reply) = started {
+                if let StartResult::Waiting(reply) = started {
                     out.extend_from_slice(&reply.await);
                 }
             }
@@ -207,11 +208,11 @@ impl Backend for Memory {
         })
     }
 
-    fn wake(&self, _now: Instant) -> u64 {
+    fn stall_count(&self, _now: Instant) -> u64 {
         self.stops.load(Ordering::Relaxed)
     }
 
-    fn warm(
+    fn prefetch(
         &self,
         _db: Db,
         _access: Access,
@@ -254,7 +255,7 @@ impl Backend for Memory {
             databases: Db::all().map(count).filter(|facts| facts.keys > 0).collect(),
             cluster_databases: Db::all().map(count).filter(|facts| facts.keys > 0).collect(),
             cpu: Some((Duration::from_secs(1), Duration::from_secs(1))),
-            commands_a_second: 0,
+            commands_per_second: 0,
             hits: 0,
             misses: 0,
             expired: 0,
@@ -374,7 +375,7 @@ impl FrontEnd {
                 let serve = Arc::clone(&serving).serve(Arc::clone(&memory), accepted);
                 group.spawn("connection", serve);
             };
-            let (entrance, stop) = (Entrance::plain(port), tasks.stop_signal());
+            let (entrance, stop) = (ListenerKind::plain(port), tasks.stop_signal());
             let accept = Arc::clone(&server).listen(listener, entrance, stop, wake, give);
             tasks.spawn("listener", accept);
             bound

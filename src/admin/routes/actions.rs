@@ -12,10 +12,10 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{Node, Query, Shared, refusal};
+use super::{Node, Query, RouterState, refusal};
 
 /// Makes the handler of an action.
-type Action = fn() -> MethodRouter<Arc<Shared>>;
+type Action = fn() -> MethodRouter<Arc<RouterState>>;
 
 /// Every action by its path.
 pub(super) const ACTIONS: [(&str, Action); 8] = [
@@ -30,17 +30,15 @@ pub(super) const ACTIONS: [(&str, Action); 8] = [
 ];
 
 /// Returns the read-only routes that are available only on the socket.
-pub(super) fn private() -> Router<Arc<Shared>> {
+pub(super) fn private() -> Router<Arc<RouterState>> {
     Router::new().route("/v1/keys", get(keys)).route("/v1/largest", get(largest))
 }
 
-// RENAME wrong bad_request
-fn wrong(why: String) -> Response {
+fn bad_request(why: String) -> Response {
     refusal(StatusCode::BAD_REQUEST, why)
 }
 
-// RENAME acted action_response
-fn acted(outcome: Result<impl Serialize, String>) -> Response {
+fn action_response(outcome: Result<impl Serialize, String>) -> Response {
     match outcome {
         Ok(done) => Json(done).into_response(),
         Err(why) => refusal(StatusCode::CONFLICT, why),
@@ -52,59 +50,59 @@ async fn leave(State(node): Node, RawQuery(query): RawQuery) -> Response {
     let force = match query.bytes("force") {
         None | Some(b"false") => false,
         Some(b"true") => true,
-        Some(_) => return wrong("force is true or false".to_owned()),
+        Some(_) => return bad_request("force is true or false".to_owned()),
     };
     match query.timeout() {
-        Ok(timeout) => acted(node.source.leave(timeout, force).await),
-        Err(why) => wrong(why),
+        Ok(timeout) => action_response(node.source.leave(timeout, force).await),
+        Err(why) => bad_request(why),
     }
 }
 
 async fn form(State(node): Node) -> Response {
-    acted(node.source.form().await.map(|()| json!({})))
+    action_response(node.source.form().await.map(|()| json!({})))
 }
 
 async fn forget(State(node): Node, RawQuery(query): RawQuery) -> Response {
     match Query::of(query).text("member") {
-        Ok(member) => acted(node.source.forget(member).await.map(|()| json!({}))),
-        Err(why) => wrong(why),
+        Ok(member) => action_response(node.source.forget(member).await.map(|()| json!({}))),
+        Err(why) => bad_request(why),
     }
 }
 
 async fn set_fact(State(node): Node, RawQuery(query): RawQuery) -> Response {
     let query = Query::of(query);
     match query.text("name").and_then(|name| Ok((name, query.text("value")?))) {
-        Ok((name, value)) => acted(node.source.set_fact(name, value).await),
-        Err(why) => wrong(why),
+        Ok((name, value)) => action_response(node.source.set_fact(name, value).await),
+        Err(why) => bad_request(why),
     }
 }
 
 async fn upgrade(State(node): Node) -> Response {
-    acted(node.source.upgrade().await)
+    action_response(node.source.upgrade().await)
 }
 
 async fn keys(State(node): Node) -> Response {
-    acted(node.source.keys().await)
+    action_response(node.source.keys().await)
 }
 
 async fn largest(State(node): Node) -> Response {
-    acted(node.source.largest().await)
+    action_response(node.source.largest().await)
 }
 
 async fn add_key(State(node): Node, contents: Bytes) -> Response {
-    acted(node.source.add_key(contents).await)
+    action_response(node.source.add_key(contents).await)
 }
 
 async fn use_key(State(node): Node, RawQuery(query): RawQuery) -> Response {
     match Query::of(query).key_id() {
-        Ok(id) => acted(node.source.use_key(id).await),
-        Err(why) => wrong(why),
+        Ok(id) => action_response(node.source.use_key(id).await),
+        Err(why) => bad_request(why),
     }
 }
 
 async fn remove_key(State(node): Node, RawQuery(query): RawQuery) -> Response {
     match Query::of(query).key_id() {
-        Ok(id) => acted(node.source.remove_key(id).await),
-        Err(why) => wrong(why),
+        Ok(id) => action_response(node.source.remove_key(id).await),
+        Err(why) => bad_request(why),
     }
 }

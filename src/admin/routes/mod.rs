@@ -31,10 +31,10 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use crate::admin::overview_stream::events;
-use crate::admin::response_cache::LargeAnswer;
+use crate::admin::response_cache::ResponseCache;
 use crate::admin::stats::Stats;
 use crate::admin::status::{Convergence, Refusal, Role, SlotFilter, Slots, sd_targets};
-use crate::admin::{Hosts, Source, exposition};
+use crate::admin::{AdminSource, AllowedHosts, exposition};
 use crate::config::keys;
 use crate::limits;
 use crate::metrics::ProcessMetrics;
@@ -43,31 +43,28 @@ use crate::types::units::parse_span;
 use crate::types::{Db, SLOTS};
 
 /// The state that the handlers share.
-// RENAME Shared RouterState
-struct Shared {
-    source: Arc<dyn Source>,
+struct RouterState {
+    source: Arc<dyn AdminSource>,
     process: ProcessMetrics,
     /// A single permit for querying all members, so that concurrent requests do not multiply the
     /// load on the cluster.
-    // RENAME asking_all convergence_permit
-    asking_all: Semaphore,
+    convergence_permit: Semaphore,
     clock: SystemClock,
-    all_metrics: LargeAnswer,
-    all_slots: LargeAnswer,
+    all_metrics: ResponseCache,
+    all_slots: ResponseCache,
 }
 
-type Node = State<Arc<Shared>>;
+type Node = State<Arc<RouterState>>;
 
 /// Returns the router. With `allow_actions`, it also has the routes that change state.
-// RENAME acts allow_actions
-pub(super) fn router(source: Arc<dyn Source>, acts: bool) -> Router {
-    let shared = Arc::new(Shared {
+pub(super) fn router(source: Arc<dyn AdminSource>, allow_actions: bool) -> Router {
+    let shared = Arc::new(RouterState {
         source,
         process: ProcessMetrics::new(),
-        asking_all: Semaphore::new(1),
+        convergence_permit: Semaphore::new(1),
         clock: SystemClock::new(),
-        all_metrics: LargeAnswer::default(),
-        all_slots: LargeAnswer::default(),
+        all_metrics: ResponseCache::default(),
+        all_slots: ResponseCache::default(),
     });
     let router = Router::new()
         .route("/", get(page::page))
@@ -89,9 +86,9 @@ pub(super) fn router(source: Arc<dyn Source>, acts: bool) -> Router {
         .route("/v1/cluster", get(async |State(node): Node| Json(node.source.facts())));
     let router = actions::ACTIONS.iter().fold(router, |router, (path, action)| {
         let refused = || post(async || refusal(StatusCode::FORBIDDEN, ACTIONS_REFUSED));
-        router.route(path, if acts { action() } else { refused() })
+        router.route(path, if allow_actions { action() } else { refused() })
     });
-    let router = if acts { router.merge(actions::private()) } else { router };
+    let router = if allow_actions { router.merge(actions::private()) } else { router };
     router
         .fallback(async || refusal(StatusCode::NOT_FOUND, "no such path"))
         .layer(DefaultBodyLimit::max(limits::ADMIN_BODY_MAX))
@@ -103,7 +100,7 @@ const FOR_ANY_HOST: [&str; 3] = ["/metrics", "/healthz", "/readyz"];
 
 /// Restricts `router` to requests for one of `hosts`. A request without a `Host` header is allowed,
 /// because browsers always send one.
-pub(super) fn for_hosts(router: Router, hosts: Hosts) -> Router {
+pub(super) fn for_hosts(router: Router, hosts: AllowedHosts) -> Router {
     let hosts = Arc::new(hosts);
     router.layer(from_fn(move |request: Request, next: Next| {
         let hosts = Arc::clone(&hosts);
@@ -111,7 +108,7 @@ pub(super) fn for_hosts(router: Router, hosts: Hosts) -> Router {
             let named = request.headers().get(header::HOST).map(HeaderValue::as_bytes);
             let named = named.map(String::from_utf8_lossy);
             let is_open = FOR_ANY_HOST.contains(&request.uri().path());
-            match named.filter(|host| !is_open && !hosts.include(host)) {
+            match named.filter(|host| !is_open && !hosts.allows(host)) {
                 Some(host) => refusal(StatusCode::FORBIDDEN, foreign(&host)),
                 None => next.run(request).await,
             }
@@ -168,7 +165,7 @@ async fn sd(State(node): Node) -> impl IntoResponse {
 }
 
 async fn converged(State(node): Node) -> Json<Convergence> {
-    let _one_at_a_time = node.asking_all.acquire().await;
+    let _one_at_a_time = node.convergence_permit.acquire().await;
     Json(node.source.converged().await)
 }
 
@@ -193,8 +190,7 @@ async fn explain(State(node): Node, RawQuery(query): RawQuery) -> Response {
 const OWNER: &[u8] = b"owner";
 
 async fn slots(State(node): Node, RawQuery(query): RawQuery) -> Response {
-    // RENAME question query_text
-    let question = query.clone().unwrap_or_default();
+    let query_text = query.clone().unwrap_or_default();
     let query = Query::of(query);
     match query.slots() {
         Ok(filter) => {
@@ -205,7 +201,7 @@ async fn slots(State(node): Node, RawQuery(query): RawQuery) -> Response {
                 }
                 serde_json::to_vec(&slots).expect("slots have names and numbers only")
             };
-            large(node.all_slots.get(&question, &node.clock, make), "application/json")
+            large(node.all_slots.get(&query_text, &node.clock, make), "application/json")
         }
         Err(why) => refusal(StatusCode::BAD_REQUEST, why),
     }

@@ -13,7 +13,7 @@ use crate::admin::status::{
     Addresses, ClusterLevel, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left, Located,
     Member, MemberCounts, NodeStatus, Peer, Ring, RingStatus, SlotRow, Stamp, Status, StoreStatus,
 };
-use crate::admin::{Actions, Seen};
+use crate::admin::{Actions, OverviewSnapshot};
 use crate::metrics::Metrics;
 use crate::overview::Verdict;
 use crate::runtime::tasks::BoxFuture;
@@ -49,7 +49,7 @@ fn address(port: u16) -> std::net::SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-impl Source for FakeNode {
+impl AdminSource for FakeNode {
     fn status(&self) -> Status {
         Status {
             stalled_intent: None,
@@ -83,7 +83,7 @@ impl Source for FakeNode {
         }
     }
 
-    fn overviews(&self) -> watch::Receiver<Arc<Seen>> {
+    fn overviews(&self) -> watch::Receiver<Arc<OverviewSnapshot>> {
         watch::Sender::default().subscribe()
     }
 
@@ -292,8 +292,7 @@ async fn a_key_is_bytes() {
 }
 
 #[tokio::test]
-// RENAME wrong_questions_are_explained invalid_requests_are_explained
-async fn wrong_questions_are_explained() {
+async fn invalid_requests_are_explained() {
     for (path, code) in [
         ("/v1/ring/locate", 400),
         ("/v1/explain?key=a&db=16", 400),

@@ -17,14 +17,14 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::coordinator::call::null_reply;
-use crate::cluster::coordinator::owned_call::Owned;
+use crate::cluster::coordinator::owned_call::OwnedCall;
 use crate::cluster::transaction::watch::are_equal;
-use crate::cluster::{Cache, CommandCall, Port, Shared, Started};
+use crate::cluster::{ClusterHandle, ClusterState, CommandCall, Port, StartResult};
 use crate::command::table::parse::{keys, streams};
-use crate::command::{Id, Row, blocking};
-use crate::limits::{WAITING_AFAR_MAX, WAITING_MAX};
-use crate::peer::Served;
-use crate::peer::wire::message::{AwaitedKeys, Request, Response, Ticket};
+use crate::command::{CommandSpec, Id, blocking};
+use crate::limits::{BLOCKED_MAX, BLOCKED_REMOTE_MAX};
+use crate::peer::ServerAnswer;
+use crate::peer::wire::message::{Request, Response, Ticket, WaitRequest};
 use crate::peer::wire::raw::Args;
 use crate::resp::{Encoder, Proto, Reply, elements, is_null};
 use crate::ring::slot_of;
@@ -32,11 +32,10 @@ use crate::runtime::clock::within;
 use crate::runtime::tasks::BoxFuture;
 use crate::types::{BodyRef, Instant, Key, Kind, NodeId, Slot};
 
-use super::queues::{Called, Waiting, Wanted};
+use super::queues::{WaitCondition, WaiterHandle, WakeReason};
 
 /// How long a primary holds a peer's wait request before it answers that there is no data.
-// RENAME AWAITED LONG_POLL_TIMEOUT
-const AWAITED: Duration = Duration::from_secs(2);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a wake-up that found no data, or after a redirect to another primary.
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
 /// The pause after `TRYAGAIN`, or when the primary is unknown or unreachable.
@@ -45,53 +44,45 @@ const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(50);
 const QUEUE_FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// A blocking command in progress.
-// RENAME Blocked BlockingCommand
-struct Blocked {
-    cache: Cache,
-    command: Owned,
+struct BlockingCommand {
+    cache: ClusterHandle,
+    command: OwnedCall,
     kind: Kind,
     ticket: Ticket,
-    // RENAME until deadline
-    until: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
 /// The result of trying to join the wait queues at this node.
-// RENAME Joined JoinResult
-enum Joined {
-    // RENAME Waits Queued
-    Waits(Waiting),
+enum JoinResult {
+    Queued(WaiterHandle),
     /// There is no need to wait.
-    // RENAME Called Ready
-    Called(Called),
+    Ready(WakeReason),
     /// Too many clients are waiting.
-    // RENAME Crowded Full
-    Crowded,
+    Full,
 }
 
 /// A guard that cancels a wait at a remote primary if it is dropped before the answer.
-// RENAME Afar RemoteWaitGuard
-struct Afar<'b> {
-    blocked: &'b Blocked,
+struct RemoteWaitGuard<'b> {
+    blocked: &'b BlockingCommand,
     node: NodeId,
     slot: Slot,
     has_answered: bool,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Starts a command that waits for a value of this type.
-    // RENAME start_waiting start_blocking
-    pub(in crate::cluster) fn start_waiting(
+    pub(in crate::cluster) fn start_blocking(
         &self,
         call: &CommandCall<'_>,
         kind: Kind,
         out: &mut Vec<u8>,
-    ) -> Started {
+    ) -> StartResult {
         let shared = &self.shared;
-        let until = match blocking::patience(call.row, call.args) {
+        let until = match blocking::timeout(call.row, call.args) {
             Ok(patience) => patience.map(|patience| shared.clock.now() + patience),
             Err(error) => {
                 error.encode(&mut Encoder::new(out, call.proto));
-                return Started::Done;
+                return StartResult::Done;
             }
         };
         let call = CommandCall { bundles: None, ..*call };
@@ -102,29 +93,30 @@ impl Cache {
         let is_about_last = !is_over && !blocking::last_ids(call.row, call.args).is_empty();
         if !is_split(&call) && !is_about_last {
             match self.resolve_slot(&call, out) {
-                Started::Waiting(reply) => first = Some(reply),
-                Started::Done if !is_over && out.get(from..).is_some_and(is_null) => {
+                StartResult::Waiting(reply) => first = Some(reply),
+                StartResult::Done if !is_over && out.get(from..).is_some_and(is_null) => {
                     out.truncate(from);
                 }
                 started => return started,
             }
         }
-        call.turns.may_wait();
+        call.order.reset_blocking();
         let number = shared.waits.next_ticket_number();
         let ticket = Ticket { since: shared.clock.wall(), node: shared.options.me, number };
-        let command = Owned::of(&call);
-        let blocked = Blocked { cache: self.clone(), command, kind, ticket, until };
-        Started::Waiting(Box::pin(blocked.run(first)))
+        let command = OwnedCall::of(&call);
+        let blocked =
+            BlockingCommand { cache: self.clone(), command, kind, ticket, deadline: until };
+        StartResult::Waiting(Box::pin(blocked.run(first)))
     }
 
     /// Serves a peer's request to start or cancel the wait of one of its clients.
-    pub(in crate::cluster) fn serve_waiting(&self, request: &Request<'_>) -> Served {
-        let unsupported = Served::Now(Response::Unsupported.encode());
+    pub(in crate::cluster) fn serve_waiting(&self, request: &Request<'_>) -> ServerAnswer {
+        let unsupported = ServerAnswer::Now(Response::Unsupported.encode());
         let asked = match request {
             Request::Await(asked) => asked,
             Request::Leave(slot, ticket) => {
                 self.shared.waits.leave(*slot, *ticket);
-                return Served::Now(Response::Present(true).encode());
+                return ServerAnswer::Now(Response::Present(true).encode());
             }
             _ => return unsupported,
         };
@@ -134,68 +126,68 @@ impl Cache {
         let joined = self.shared.join(asked.ticket, asked.slot, kind, &keys);
         let shared = Arc::clone(&self.shared);
         let slot = asked.slot;
-        Served::Later(Box::pin(async move { shared.wait(slot, joined, Some(AWAITED)).await }))
+        ServerAnswer::Later(Box::pin(async move {
+            shared.wait(slot, joined, Some(LONG_POLL_TIMEOUT)).await
+        }))
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Waits until there is data or this node is no longer the primary, and returns the response.
     /// After `timeout` it answers that there is no data yet.
-    // RENAME within_time timeout
-    async fn wait(&self, slot: Slot, joined: Joined, within_time: Option<Duration>) -> Bytes {
+    async fn wait(&self, slot: Slot, joined: JoinResult, timeout: Option<Duration>) -> Bytes {
         let called = match joined {
-            Joined::Waits(mut waiting) => match within_time {
-                Some(time) => within(time, waiting.called()).await,
-                None => Some(waiting.called().await),
+            JoinResult::Queued(mut waiting) => match timeout {
+                Some(time) => within(time, waiting.woken()).await,
+                None => Some(waiting.woken().await),
             },
-            Joined::Called(called) => Some(called),
-            Joined::Crowded => return Response::Crowded.encode(),
+            JoinResult::Ready(called) => Some(called),
+            JoinResult::Full => return Response::MemoryBusy.encode(),
         };
         let response = match called {
-            Some(Called::ToTake) => Response::Present(true),
-            Some(Called::Away) => Response::NotPrimary(self.hint(slot)),
+            Some(WakeReason::DataReady) => Response::Present(true),
+            Some(WakeReason::NotPrimary) => Response::NotPrimary(self.hint(slot)),
             None => Response::Present(false),
         };
         response.encode()
     }
 
     /// Queues a waiter, unless one of the keys already has data for its mark.
-    fn join(&self, ticket: Ticket, slot: Slot, kind: Kind, keys: &[(&[u8], &[u8])]) -> Joined {
-        let most = if ticket.node == self.options.me { WAITING_MAX } else { WAITING_AFAR_MAX };
+    fn join(&self, ticket: Ticket, slot: Slot, kind: Kind, keys: &[(&[u8], &[u8])]) -> JoinResult {
+        let most = if ticket.node == self.options.me { BLOCKED_MAX } else { BLOCKED_REMOTE_MAX };
         let now = self.clock.wall();
         let shard = self.store.lock(slot);
         if !shard.header(slot).copy.is_primary() {
-            return Joined::Called(Called::Away);
+            return JoinResult::Ready(WakeReason::NotPrimary);
         }
         let value_of = |key: &[u8]| {
             let entry = shard.find(slot, key).filter(|entry| entry.is_live(now))?;
             let BodyRef::Collection(kind, blocks) = entry.body() else { return None };
             Some((kind, blocks))
         };
-        if keys.iter().any(|(key, mark)| blocking::is_there(kind, value_of(key), mark)) {
-            return Joined::Called(Called::ToTake);
+        if keys.iter().any(|(key, mark)| blocking::is_ready(kind, value_of(key), mark)) {
+            return JoinResult::Ready(WakeReason::DataReady);
         }
-        let wanted = Wanted::new(slot, kind, keys.iter().copied());
+        let wanted = WaitCondition::new(slot, kind, keys.iter().copied());
         // The shard is still locked, so no write can come between the check and the join.
-        self.waits.join(ticket, wanted, most).map_or(Joined::Crowded, Joined::Waits)
+        self.waits.join(ticket, wanted, most).map_or(JoinResult::Full, JoinResult::Queued)
     }
 }
 
-impl Blocked {
+impl BlockingCommand {
     /// Blocks until the command has a result, and returns the reply.
     async fn run(mut self, mut first: Option<BoxFuture<'static, Bytes>>) -> Bytes {
         let mut has_waited = false;
-        if let Some(error) = self.fix_last_ids().await {
+        if let Some(error) = self.resolve_last_ids().await {
             return error;
         }
-        // RENAME is_told is_unblocked
-        let is_told = || self.command.turns.are_waits_over();
+        let is_unblocked = || self.command.order.is_unblock_requested();
         loop {
             let reply = match first.take() {
                 Some(reply) => reply.await,
-                None => self.take(has_waited).await,
+                None => self.attempt(has_waited).await,
             };
-            let is_over = self.left().is_some_and(|left| left.is_zero()) || is_told();
+            let is_over = self.time_left().is_some_and(|left| left.is_zero()) || is_unblocked();
             if is_null(&reply) {
                 if is_over {
                     return null_reply(self.command.proto);
@@ -204,8 +196,8 @@ impl Blocked {
                     // Another client was faster, or the wake-up was spurious.
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                self.command.turns.begin_wait();
-                self.called().await;
+                self.command.order.set_blocked();
+                self.wait_for_data().await;
                 has_waited = true;
             } else if reply.starts_with(b"-TRYAGAIN") && !is_over {
                 tokio::time::sleep(UNAVAILABLE_PAUSE).await;
@@ -216,28 +208,27 @@ impl Blocked {
     }
 
     /// Returns the time until the deadline, if there is one.
-    // RENAME left time_left
-    fn left(&self) -> Option<Duration> {
-        self.until.map(|until| until.saturating_since(self.cache.shared.clock.now()))
+    fn time_left(&self) -> Option<Duration> {
+        self.deadline.map(|until| until.saturating_since(self.cache.shared.clock.now()))
     }
 
     /// Runs a command on one slot, as if the client had sent it.
-    async fn reply_to(&self, row: &'static Row, args: &[&[u8]], room: usize) -> Bytes {
+    async fn reply_to(&self, row: &'static CommandSpec, args: &[&[u8]], room: usize) -> Bytes {
         let mut out = Vec::new();
-        let call = CommandCall { row, room, ..self.command.call(args, &self.cache.shared) };
+        let call =
+            CommandCall { row, reply_limit: room, ..self.command.call(args, &self.cache.shared) };
         let started = self.cache.resolve_slot(&call, &mut out);
         self.cache.finish(started, out, self.command.proto).await
     }
 
     /// Replaces each reference to a stream's last id by the current id. Returns the error reply if
     /// one cannot be read.
-    // RENAME fix_last_ids resolve_last_ids
-    async fn fix_last_ids(&mut self) -> Option<Bytes> {
+    async fn resolve_last_ids(&mut self) -> Option<Bytes> {
         let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
         let mut ids = Vec::new();
         for (at, key) in blocking::last_ids(self.command.row, &args) {
             let args: [&[u8]; 6] = [b"xrevrange", key, b"+", b"-", b"COUNT", b"1"];
-            let reply = self.reply_to(Id::XRevRange.row(), &args, self.command.room).await;
+            let reply = self.reply_to(Id::XRevRange.row(), &args, self.command.reply_limit).await;
             if reply.starts_with(b"-") {
                 return Some(reply);
             }
@@ -259,29 +250,27 @@ impl Blocked {
     }
 
     /// Runs the command once. If it `has_waited`, it skips keys that now have another type.
-    // RENAME take attempt
-    async fn take(&self, has_waited: bool) -> Bytes {
+    async fn attempt(&self, has_waited: bool) -> Bytes {
         let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
         let row = self.command.row;
         let proto = self.command.proto;
         let is_split = has_waited || is_split(&self.command.call(&args, &self.cache.shared));
         let parts: Vec<Vec<&[u8]>> = if is_split && blocking::may_split(row) {
-            blocking::of_keys(row, &args)
+            blocking::split_by_key(row, &args)
         } else {
             vec![args]
         };
         let mut of_streams = Vec::new();
-        let mut room = self.command.room;
+        let mut room = self.command.reply_limit;
         for args in parts {
             let reply = self.reply_to(row, &args, room).await;
             // A group consumer must learn that its stream is gone, and a move that its target is
             // not a list.
-            // RENAME is_passed_by is_skipped
-            let is_passed_by = has_waited
+            let is_skipped = has_waited
                 && blocking::may_split(row)
                 && row.id != Id::XReadGroup
                 && reply.starts_with(b"-WRONGTYPE");
-            if is_null(&reply) || is_passed_by {
+            if is_null(&reply) || is_skipped {
                 continue;
             }
             let is_stream = self.kind == Kind::Stream && !reply.starts_with(b"-");
@@ -296,32 +285,36 @@ impl Blocked {
             let Some(left) = left.filter(|_| is_stream) else { break };
             room = left;
         }
-        if of_streams.is_empty() { null_reply(proto) } else { together(of_streams, proto) }
+        if of_streams.is_empty() {
+            null_reply(proto)
+        } else {
+            merge_stream_replies(of_streams, proto)
+        }
     }
 
     /// Waits until there may be data, the deadline passes, or the client is unblocked.
-    // RENAME called wait_for_data
-    async fn called(&self) {
+    async fn wait_for_data(&self) {
         let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
         let row = self.command.row;
         let sources = if blocking::may_split(row) { usize::MAX } else { 1 };
         let mut of_slots: BTreeMap<Slot, Vec<(Key, Vec<u8>)>> = BTreeMap::new();
         let ids = streams(row, &args).map_or(&[][..], |(_, ids)| ids);
         for (at, key) in keys(row, &args).take(sources).enumerate() {
-            let mark = ids.get(at).map_or_else(Vec::new, |id| blocking::mark(row, &args, id));
+            let mark =
+                ids.get(at).map_or_else(Vec::new, |id| blocking::wait_marker(row, &args, id));
             let key_at = (Key::new(self.command.db, key), mark);
             of_slots.entry(slot_of(key)).or_default().push(key_at);
         }
         let mut places: FuturesUnordered<_> =
-            of_slots.into_iter().map(|(slot, keys)| self.called_at(slot, keys)).collect();
+            of_slots.into_iter().map(|(slot, keys)| self.wait_at_primary(slot, keys)).collect();
         let called = async {
             tokio::select! {
                 biased;
-                () = self.command.turns.waits_over() => {}
+                () = self.command.order.until_unblock_requested() => {}
                 _ = places.next() => {}
             }
         };
-        match self.left() {
+        match self.time_left() {
             Some(left) => {
                 let _its_time_may_be_over = within(left, called).await;
             }
@@ -330,8 +323,7 @@ impl Blocked {
     }
 
     /// Waits at the primary of a slot until one of the keys has data.
-    // RENAME called_at wait_at_primary
-    async fn called_at(&self, slot: Slot, keys: Vec<(Key, Vec<u8>)>) {
+    async fn wait_at_primary(&self, slot: Slot, keys: Vec<(Key, Vec<u8>)>) {
         let shared = &self.cache.shared;
         let keys: Vec<(&[u8], &[u8])> =
             keys.iter().map(|(key, mark)| (key.stored(), &mark[..])).collect();
@@ -343,7 +335,7 @@ impl Blocked {
             let answer = if node == shared.options.me {
                 shared.wait(slot, shared.join(self.ticket, slot, self.kind, &keys), None).await
             } else {
-                self.ask(node, slot, &keys).await
+                self.wait_remotely(node, slot, &keys).await
             };
             let pause = match Response::decode(&answer) {
                 Some(Response::Present(true)) => return,
@@ -352,7 +344,7 @@ impl Blocked {
                     shared.ownership.hints().set(slot, hint.node, hint.term);
                     RETRY_PAUSE
                 }
-                Some(Response::Crowded) => QUEUE_FULL_PAUSE,
+                Some(Response::MemoryBusy) => QUEUE_FULL_PAUSE,
                 _ => {
                     shared.ownership.hints().clear_if(slot, node);
                     UNAVAILABLE_PAUSE
@@ -364,8 +356,7 @@ impl Blocked {
 
     /// Asks another node to answer when there is data. Returns no bytes if the call fails, or if
     /// the node is no longer the believed primary.
-    // RENAME ask wait_remotely
-    async fn ask(&self, node: NodeId, slot: Slot, keys: &[(&[u8], &[u8])]) -> Bytes {
+    async fn wait_remotely(&self, node: NodeId, slot: Slot, keys: &[(&[u8], &[u8])]) -> Bytes {
         let cache = &self.cache;
         let options = &self.cache.shared.options;
         let mut views = cache.shared.view_changes();
@@ -374,10 +365,10 @@ impl Blocked {
         let kind = self.kind.number();
         let keys = Args::Own(keys);
         let marks = Args::Own(marks);
-        let request = Request::Await(AwaitedKeys { ticket, slot, kind, keys, marks }).encode();
+        let request = Request::Await(WaitRequest { ticket, slot, kind, keys, marks }).encode();
         let answers = cache.shared.replication.answers_of(node);
-        let mut afar = Afar { blocked: self, node, slot, has_answered: false };
-        let mut call = cache.peers.call(node, request, AWAITED + options.call_timeout);
+        let mut afar = RemoteWaitGuard { blocked: self, node, slot, has_answered: false };
+        let mut call = cache.peers.call(node, request, LONG_POLL_TIMEOUT + options.call_timeout);
         loop {
             tokio::select! {
                 biased;
@@ -396,10 +387,10 @@ impl Blocked {
     }
 }
 
-impl Drop for Afar<'_> {
+impl Drop for RemoteWaitGuard<'_> {
     fn drop(&mut self) {
         if !self.has_answered {
-            let Blocked { cache, ticket, .. } = self.blocked;
+            let BlockingCommand { cache, ticket, .. } = self.blocked;
             let request = Request::Leave(self.slot, *ticket).encode();
             // Starting the call sends the request. The answer is not needed.
             drop(cache.peers.call(self.node, request, cache.shared.options.call_timeout));
@@ -408,8 +399,7 @@ impl Drop for Afar<'_> {
 }
 
 /// Merges replies for one stream each into a single reply.
-// RENAME together merge_stream_replies
-fn together(replies: Vec<Bytes>, proto: Proto) -> Bytes {
+fn merge_stream_replies(replies: Vec<Bytes>, proto: Proto) -> Bytes {
     let mut out = Vec::with_capacity(replies.iter().map(Bytes::len).sum());
     let mut reply = Encoder::new(&mut out, proto);
     match proto {

@@ -27,38 +27,31 @@ use crate::runtime::tasks::lock;
 use crate::types::{Instant, Kind, NodeId, Slot};
 
 /// How long a woken waiter has to run its command before the next one is woken.
-// RENAME COMING WAKE_TIMEOUT
-const COMING: Duration = Duration::from_millis(100);
+const WAKE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The reason why a waiter is woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Called WakeReason
-pub(in crate::cluster) enum Called {
+pub(in crate::cluster) enum WakeReason {
     /// There is data to take.
-    // RENAME ToTake DataReady
-    ToTake,
+    DataReady,
     /// This node is not the primary any more.
-    // RENAME Away NotPrimary
-    Away,
+    NotPrimary,
 }
 
 /// The identity of a waiter. It includes the slot, because a command may wait at several.
-// RENAME Place WaiterId
-type Place = (Slot, Ticket);
+type WaiterId = (Slot, Ticket);
 
 /// The condition that a waiter waits for.
 #[derive(Debug)]
-// RENAME Wanted WaitCondition
-pub(in crate::cluster) struct Wanted {
+pub(in crate::cluster) struct WaitCondition {
     slot: Slot,
     kind: Kind,
-    queues: Vec<Name>,
+    queues: Vec<QueueName>,
 }
 
 /// The name of a queue. The queues of one key sort next to each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-// RENAME Name QueueName
-struct Name {
+struct QueueName {
     /// The stored key.
     key: Arc<[u8]>,
     /// The type that its waiters need.
@@ -67,14 +60,14 @@ struct Name {
     group: Arc<[u8]>,
 }
 
-impl Wanted {
+impl WaitCondition {
     /// Creates the condition that any of these stored keys has data of type `kind` for its mark.
     pub(in crate::cluster) fn new<'k>(
         slot: Slot,
         kind: Kind,
         keys: impl Iterator<Item = (&'k [u8], &'k [u8])>,
     ) -> Self {
-        let name = |(key, mark)| Name {
+        let name = |(key, mark)| QueueName {
             key: Arc::from(key),
             kind,
             group: blocking::group_of(mark).into(),
@@ -83,8 +76,7 @@ impl Wanted {
     }
 }
 
-// RENAME Waits WaitQueues
-pub(in crate::cluster) struct Waits {
+pub(in crate::cluster) struct WaitQueues {
     clock: SharedClock,
     /// The number of queues with a waiting or woken client. If it is 0, writes skip the lock.
     count: AtomicUsize,
@@ -95,14 +87,12 @@ pub(in crate::cluster) struct Waits {
 
 #[derive(Debug, Default)]
 struct Queues {
-    waiters: BTreeMap<Place, (Wanted, oneshot::Sender<Called>)>,
-    by_name: BTreeMap<Name, Queue>,
+    waiters: BTreeMap<WaiterId, (WaitCondition, oneshot::Sender<WakeReason>)>,
+    by_name: BTreeMap<QueueName, Queue>,
     /// The number of waiters from each coordinator.
-    // RENAME of_nodes per_node
-    of_nodes: BTreeMap<NodeId, usize>,
+    per_node: BTreeMap<NodeId, usize>,
     /// The woken waiters, oldest first, with their wake-up times and queues.
-    // RENAME called woken
-    called: VecDeque<(Instant, Place, Name)>,
+    woken: VecDeque<(Instant, WaiterId, QueueName)>,
 }
 
 /// The waiters for one key, which take its items in turn.
@@ -110,27 +100,21 @@ struct Queues {
 struct Queue {
     waiting: BTreeSet<Ticket>,
     /// The waiter that was woken and has not run yet.
-    // RENAME called woken
-    called: Option<Ticket>,
+    woken: Option<Ticket>,
     /// Whether the key had data for these waiters after its last change.
-    // RENAME is_filled has_data
-    is_filled: bool,
+    has_data: bool,
 }
 
 /// A waiter's handle. Dropping it before the wake-up is received leaves the queues.
-// RENAME Waiting WaiterHandle
-pub(in crate::cluster) struct Waiting {
-    waits: Arc<Waits>,
-    // RENAME place id
-    place: Place,
-    // RENAME call wakeup
-    call: oneshot::Receiver<Called>,
+pub(in crate::cluster) struct WaiterHandle {
+    waits: Arc<WaitQueues>,
+    id: WaiterId,
+    wakeup: oneshot::Receiver<WakeReason>,
     /// Whether the wake-up was received.
-    // RENAME comes is_woken
-    comes: bool,
+    is_woken: bool,
 }
 
-impl Waits {
+impl WaitQueues {
     pub(in crate::cluster) fn new(clock: SharedClock) -> Arc<Self> {
         Arc::new(Self {
             clock,
@@ -146,8 +130,7 @@ impl Waits {
     }
 
     /// Returns whether any client is waiting, or was woken and has not run yet.
-    // RENAME are_any has_waiters
-    pub(in crate::cluster) fn are_any(&self) -> bool {
+    pub(in crate::cluster) fn has_waiters(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
@@ -156,13 +139,12 @@ impl Waits {
     pub(in crate::cluster) fn join(
         self: &Arc<Self>,
         ticket: Ticket,
-        wanted: Wanted,
-        // RENAME most limit
-        most: usize,
-    ) -> Option<Waiting> {
+        wanted: WaitCondition,
+        limit: usize,
+    ) -> Option<WaiterHandle> {
         let mut queues = lock(&self.queues);
-        let of_node = queues.of_nodes.entry(ticket.node).or_default();
-        if *of_node >= most {
+        let of_node = queues.per_node.entry(ticket.node).or_default();
+        if *of_node >= limit {
             return None;
         }
         *of_node += 1;
@@ -170,104 +152,102 @@ impl Waits {
         for name in &wanted.queues {
             let queue = queues.by_name.entry(name.clone()).or_default();
             queue.waiting.insert(ticket);
-            if queue.called.take_if(|called| *called == ticket).is_some() {
+            if queue.woken.take_if(|called| *called == ticket).is_some() {
                 // It was woken, but found no data.
-                queue.is_filled = false;
+                queue.has_data = false;
             }
         }
         let place = (wanted.slot, ticket);
         queues.waiters.insert(place, (wanted, sender));
-        self.note(&queues);
+        self.update_count(&queues);
         drop(queues);
-        Some(Waiting { waits: Arc::clone(self), place, call, comes: false })
+        Some(WaiterHandle { waits: Arc::clone(self), id: place, wakeup: call, is_woken: false })
     }
 
     /// Wakes waiters after a change to a stored key. `current` is the type of its value now, and
     /// `is_taken` says that a blocking command made the change. Call this under the shard lock.
-    // RENAME happened key_changed
-    // RENAME there current
-    pub(in crate::cluster) fn happened(&self, key: &[u8], there: Option<Kind>, is_taken: bool) {
+    pub(in crate::cluster) fn key_changed(
+        &self,
+        key: &[u8],
+        current: Option<Kind>,
+        is_taken: bool,
+    ) {
         let now = self.clock.now();
         let mut queues = lock(&self.queues);
         let [kind, ..] = Kind::ALL;
-        let first = Name { key: key.into(), kind, group: Arc::default() };
+        let first = QueueName { key: key.into(), kind, group: Arc::default() };
         let about = queues.by_name.range_mut(first..).take_while(|(name, _)| *name.key == *key);
-        let mut names: SmallVec<[Name; 1]> = SmallVec::new();
-        // RENAME told orphaned
-        let mut told: SmallVec<[Ticket; 1]> = SmallVec::new();
+        let mut names: SmallVec<[QueueName; 1]> = SmallVec::new();
+        let mut orphaned: SmallVec<[Ticket; 1]> = SmallVec::new();
         for (name, queue) in about {
             if is_taken {
-                queue.called = None;
+                queue.woken = None;
             }
-            queue.is_filled = there == Some(name.kind) && !Rule::Calls.is_broken();
-            if !name.group.is_empty() && !queue.is_filled {
+            queue.has_data = current == Some(name.kind) && !Rule::WakeBlocked.is_broken();
+            if !name.group.is_empty() && !queue.has_data {
                 // All of them must learn that their group is gone.
-                told.extend(queue.waiting.iter().copied());
+                orphaned.extend(queue.waiting.iter().copied());
             }
             names.push(name.clone());
         }
         let slot = slot_of(key.get(1..).unwrap_or_default());
-        for ticket in told {
-            queues.call((slot, ticket), Called::ToTake);
+        for ticket in orphaned {
+            queues.wake((slot, ticket), WakeReason::DataReady);
         }
         for name in names {
-            queues.call_next(&name, now);
-            queues.sweep(&name);
+            queues.wake_next(&name, now);
+            queues.remove_if_empty(&name);
         }
-        self.note(&queues);
+        self.update_count(&queues);
     }
 
     /// Handles the removal of a stored key without a command. Call this under the shard lock.
-    // RENAME gone key_removed
-    pub(in crate::cluster) fn gone(&self, key: &[u8]) {
-        if self.are_any() {
-            self.happened(key, None, false);
+    pub(in crate::cluster) fn key_removed(&self, key: &[u8]) {
+        if self.has_waiters() {
+            self.key_changed(key, None, false);
         }
     }
 
     /// Wakes all stream waiters after a flush, so that they check whether their group still exists.
-    // RENAME all_gone keys_flushed
-    pub(in crate::cluster) fn all_gone(&self) {
-        if !self.are_any() {
+    pub(in crate::cluster) fn keys_flushed(&self) {
+        if !self.has_waiters() {
             return;
         }
         let mut queues = lock(&self.queues);
         let readers = queues.waiters.iter().filter(|(_, (wanted, _))| wanted.kind == Kind::Stream);
         for place in readers.map(|(place, _)| *place).collect::<Vec<_>>() {
-            queues.call(place, Called::ToTake);
+            queues.wake(place, WakeReason::DataReady);
         }
-        self.note(&queues);
+        self.update_count(&queues);
     }
 
     /// Wakes the next waiter in each queue whose woken waiter has not run in time.
-    // RENAME pass_on expire_wakeups
-    pub(in crate::cluster) fn pass_on(&self) {
-        if !self.are_any() {
+    pub(in crate::cluster) fn expire_wakeups(&self) {
+        if !self.has_waiters() {
             return;
         }
         let now = self.clock.now();
         let mut queues = lock(&self.queues);
         while let Some((_, place, name)) =
-            queues.called.pop_front_if(|(at, ..)| now.saturating_since(*at) >= COMING)
+            queues.woken.pop_front_if(|(at, ..)| now.saturating_since(*at) >= WAKE_TIMEOUT)
         {
             queues.give_up(&name, place.1, now);
         }
-        self.note(&queues);
+        self.update_count(&queues);
     }
 
     /// Wakes all waiters of these slots, because this node is no longer their primary.
-    // RENAME call_away wake_for_lost_slots
-    pub(in crate::cluster) fn call_away(&self, slots: RangeInclusive<Slot>) {
-        if !self.are_any() || Rule::CallsAway.is_broken() {
+    pub(in crate::cluster) fn wake_for_lost_slots(&self, slots: RangeInclusive<Slot>) {
+        if !self.has_waiters() || Rule::RedirectBlocked.is_broken() {
             return;
         }
         let mut queues = lock(&self.queues);
         let start = (*slots.start(), Ticket::FIRST);
         let all = queues.waiters.range(start..).take_while(|((slot, _), _)| slots.contains(slot));
         for place in all.map(|(place, _)| *place).collect::<Vec<_>>() {
-            queues.call(place, Called::Away);
+            queues.wake(place, WakeReason::NotPrimary);
         }
-        self.note(&queues);
+        self.update_count(&queues);
     }
 
     /// Removes a waiter, whether or not it was woken.
@@ -275,28 +255,27 @@ impl Waits {
         let now = self.clock.now();
         let mut queues = lock(&self.queues);
         let wanted = queues.take((slot, ticket));
-        let called = queues.called.iter().filter(|(_, called, _)| *called == (slot, ticket));
+        let called = queues.woken.iter().filter(|(_, called, _)| *called == (slot, ticket));
         let names: Vec<_> = called.map(|(_, _, name)| name.clone()).collect();
         for name in names {
             queues.give_up(&name, ticket, now);
         }
         for name in wanted.iter().flat_map(|(wanted, _)| &wanted.queues) {
-            queues.sweep(name);
+            queues.remove_if_empty(name);
         }
-        self.note(&queues);
+        self.update_count(&queues);
     }
 
-    // RENAME note update_count
-    fn note(&self, queues: &Queues) {
+    fn update_count(&self, queues: &Queues) {
         self.count.store(queues.by_name.len(), Ordering::Relaxed);
     }
 }
 
 impl Queues {
     /// Removes a waiter from all queues.
-    fn take(&mut self, place: Place) -> Option<(Wanted, oneshot::Sender<Called>)> {
+    fn take(&mut self, place: WaiterId) -> Option<(WaitCondition, oneshot::Sender<WakeReason>)> {
         let waiter = self.waiters.remove(&place)?;
-        if let Some(of_node) = self.of_nodes.get_mut(&place.1.node) {
+        if let Some(of_node) = self.per_node.get_mut(&place.1.node) {
             *of_node -= 1;
         }
         for name in &waiter.0.queues {
@@ -308,66 +287,62 @@ impl Queues {
     }
 
     /// Wakes a waiter. Returns `false` if it is gone.
-    // RENAME call wake
-    fn call(&mut self, place: Place, why: Called) -> bool {
+    fn wake(&mut self, place: WaiterId, why: WakeReason) -> bool {
         let Some((wanted, call)) = self.take(place) else { return false };
-        wanted.queues.iter().for_each(|name| self.sweep(name));
+        wanted.queues.iter().for_each(|name| self.remove_if_empty(name));
         call.send(why).is_ok()
     }
 
     /// Wakes the first waiter of a queue if there is data, unless a woken one is still pending.
     /// Wakes all waiters if they take nothing from each other.
-    // RENAME call_next wake_next
-    fn call_next(&mut self, name: &Name, now: Instant) {
+    fn wake_next(&mut self, name: &QueueName, now: Instant) {
         let slot = slot_of(name.key.get(1..).unwrap_or_default());
         let takes_turns = name.kind != Kind::Stream || !name.group.is_empty();
-        let is_due = |queue: &&Queue| queue.is_filled && queue.called.is_none();
+        let is_due = |queue: &&Queue| queue.has_data && queue.woken.is_none();
         while let Some(queue) = self.by_name.get(name).filter(is_due)
             && let Some(ticket) = queue.waiting.first().copied()
         {
-            if self.call((slot, ticket), Called::ToTake) && takes_turns {
+            if self.wake((slot, ticket), WakeReason::DataReady) && takes_turns {
                 let queue = self.by_name.entry(name.clone()).or_default();
-                (queue.called, queue.is_filled) = (Some(ticket), true);
-                self.called.push_back((now, (slot, ticket), name.clone()));
+                (queue.woken, queue.has_data) = (Some(ticket), true);
+                self.woken.push_back((now, (slot, ticket), name.clone()));
                 return;
             }
         }
     }
 
     /// Stops expecting a woken waiter, and wakes the next.
-    fn give_up(&mut self, name: &Name, ticket: Ticket, now: Instant) {
+    fn give_up(&mut self, name: &QueueName, ticket: Ticket, now: Instant) {
         let Some(queue) = self.by_name.get_mut(name) else { return };
-        if queue.called.take_if(|called| *called == ticket).is_some() {
-            self.call_next(name, now);
+        if queue.woken.take_if(|called| *called == ticket).is_some() {
+            self.wake_next(name, now);
         }
-        self.sweep(name);
+        self.remove_if_empty(name);
     }
 
     /// Removes a queue if it is empty.
-    // RENAME sweep remove_if_empty
-    fn sweep(&mut self, name: &Name) {
-        let is_over = |queue: &Queue| queue.waiting.is_empty() && queue.called.is_none();
+    fn remove_if_empty(&mut self, name: &QueueName) {
+        let is_over = |queue: &Queue| queue.waiting.is_empty() && queue.woken.is_none();
         if self.by_name.get(name).is_some_and(is_over) {
             self.by_name.remove(name);
         }
     }
 }
 
-impl Waiting {
+impl WaiterHandle {
     /// Waits for the wake-up.
-    // RENAME called woken
-    pub(in crate::cluster) async fn called(&mut self) -> Called {
-        let called = (&mut self.call).await;
-        self.comes = true;
+    pub(in crate::cluster) async fn woken(&mut self) -> WakeReason {
+        let called = (&mut self.wakeup).await;
+        self.is_woken = true;
         // The sender is dropped if the waiter was removed.
-        called.unwrap_or(Called::Away)
+        called.unwrap_or(WakeReason::NotPrimary)
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WaiterHandle {
     fn drop(&mut self) {
-        if !self.comes {
-            self.waits.leave(self.place.0, self.place.1);
+        if !self.is_woken {
+            self.waits.leave(self.id.0, self.id.1);
         }
     }
 }
@@ -388,80 +363,76 @@ mod tests {
         format!("\0{{x}}{key}").into_bytes()
     }
 
-    fn join(waits: &Arc<Waits>, since: u64, keys: &[&str]) -> Waiting {
+    fn join(waits: &Arc<WaitQueues>, since: u64, keys: &[&str]) -> WaiterHandle {
         let keys: Vec<_> = keys.iter().map(|key| stored(key)).collect();
         join_for(waits, since, Kind::List, &keys, b"")
     }
 
     fn join_for(
-        waits: &Arc<Waits>,
+        waits: &Arc<WaitQueues>,
         since: u64,
         kind: Kind,
         keys: &[Vec<u8>],
         mark: &[u8],
-    ) -> Waiting {
+    ) -> WaiterHandle {
         let keys = keys.iter().map(|key| (&key[..], mark));
-        let wanted = Wanted::new(slot_of(b"x"), kind, keys);
+        let wanted = WaitCondition::new(slot_of(b"x"), kind, keys);
         waits.join(ticket(since), wanted, 9).expect("there is room")
     }
 
-    // RENAME is_called is_woken
-    fn is_called(waiting: &mut Waiting) -> bool {
-        waiting.comes |= waiting.call.try_recv().is_ok();
-        waiting.comes
+    fn is_woken(waiting: &mut WaiterHandle) -> bool {
+        waiting.is_woken |= waiting.wakeup.try_recv().is_ok();
+        waiting.is_woken
     }
 
-    fn waits() -> Arc<Waits> {
-        Waits::new(Arc::new(SimulatedClock::new(WallMillis(1_000))))
+    fn waits() -> Arc<WaitQueues> {
+        WaitQueues::new(Arc::new(SimulatedClock::new(WallMillis(1_000))))
     }
 
     #[tokio::test(start_paused = true)]
-    // RENAME one_after_the_other_is_called_in_the_order_in_which_they_came waiters_are_woken_one_at_a_time_in_arrival_order
-    async fn one_after_the_other_is_called_in_the_order_in_which_they_came() {
+    async fn waiters_are_woken_one_at_a_time_in_arrival_order() {
         let waits = waits();
         let [mut second, mut first, mut third] = [20, 10, 30].map(|at| join(&waits, at, &["a"]));
-        waits.happened(&stored("a"), Some(Kind::Sorted), false);
-        waits.happened(&stored("b"), LIST, false);
-        assert!(!is_called(&mut first), "there is nothing that it wants");
-        waits.happened(&stored("a"), LIST, false);
-        waits.happened(&stored("a"), LIST, false);
-        assert!(is_called(&mut first) && !is_called(&mut second), "the first has not taken it yet");
-        waits.happened(&stored("a"), LIST, true);
-        assert!(is_called(&mut second) && !is_called(&mut third));
+        waits.key_changed(&stored("a"), Some(Kind::Sorted), false);
+        waits.key_changed(&stored("b"), LIST, false);
+        assert!(!is_woken(&mut first), "there is nothing that it wants");
+        waits.key_changed(&stored("a"), LIST, false);
+        waits.key_changed(&stored("a"), LIST, false);
+        assert!(is_woken(&mut first) && !is_woken(&mut second), "the first has not taken it yet");
+        waits.key_changed(&stored("a"), LIST, true);
+        assert!(is_woken(&mut second) && !is_woken(&mut third));
         // The second waiter does not run its command.
-        waits.pass_on();
-        assert!(!is_called(&mut third));
-        tokio::time::advance(COMING).await;
-        waits.pass_on();
-        assert!(is_called(&mut third));
-        waits.happened(&stored("a"), None, true);
-        assert!(!waits.are_any());
+        waits.expire_wakeups();
+        assert!(!is_woken(&mut third));
+        tokio::time::advance(WAKE_TIMEOUT).await;
+        waits.expire_wakeups();
+        assert!(is_woken(&mut third));
+        waits.key_changed(&stored("a"), None, true);
+        assert!(!waits.has_waiters());
     }
 
     #[tokio::test(start_paused = true)]
-    // RENAME who_comes_back_with_nothing_has_its_place_again a_waiter_that_finds_nothing_keeps_its_position
-    async fn who_comes_back_with_nothing_has_its_place_again() {
+    async fn a_waiter_that_finds_nothing_keeps_its_position() {
         let waits = waits();
         let (mut first, mut second) = (join(&waits, 1, &["a", "b"]), join(&waits, 2, &["a"]));
-        waits.happened(&stored("b"), LIST, false);
-        assert!(is_called(&mut first));
+        waits.key_changed(&stored("b"), LIST, false);
+        assert!(is_woken(&mut first));
         let mut first = join(&waits, 1, &["a", "b"]);
-        waits.happened(&stored("a"), LIST, false);
-        assert!(is_called(&mut first) && !is_called(&mut second));
+        waits.key_changed(&stored("a"), LIST, false);
+        assert!(is_woken(&mut first) && !is_woken(&mut second));
     }
 
     #[tokio::test(start_paused = true)]
-    // RENAME who_is_gone_is_passed_by a_dropped_waiter_is_skipped
-    async fn who_is_gone_is_passed_by() {
+    async fn a_dropped_waiter_is_skipped() {
         let waits = waits();
         let (first, mut second) = (join(&waits, 1, &["a"]), join(&waits, 2, &["a"]));
-        waits.happened(&stored("a"), LIST, false);
+        waits.key_changed(&stored("a"), LIST, false);
         drop(first);
-        assert!(is_called(&mut second), "the first was called and has gone");
+        assert!(is_woken(&mut second), "the first was called and has gone");
         let mut others = [3, 4].map(|at| join(&waits, at, &["c"]));
         let slot = slot_of(b"x");
-        waits.call_away(slot..=slot);
-        assert!(others.iter_mut().all(is_called), "they go on to another node");
+        waits.wake_for_lost_slots(slot..=slot);
+        assert!(others.iter_mut().all(is_woken), "they go on to another node");
     }
 
     #[tokio::test(start_paused = true)]
@@ -469,31 +440,31 @@ mod tests {
         let waits = waits();
         let join = |key: &str| {
             let (slot, key) = (slot_of(key.as_bytes()), [b"\0", key.as_bytes()].concat());
-            let wanted = Wanted::new(slot, Kind::List, [(&key[..], &b""[..])].into_iter());
+            let wanted = WaitCondition::new(slot, Kind::List, [(&key[..], &b""[..])].into_iter());
             waits.join(ticket(1), wanted, 9).expect("there is room")
         };
         let (mut one, mut other) = (join("a"), join("b"));
-        waits.happened(b"\0a", LIST, false);
-        assert!(is_called(&mut one) && !is_called(&mut other), "it waits there still");
+        waits.key_changed(b"\0a", LIST, false);
+        assert!(is_woken(&mut one) && !is_woken(&mut other), "it waits there still");
         drop(other);
-        waits.happened(b"\0a", None, true);
+        waits.key_changed(b"\0a", None, true);
         let queues = lock(&waits.queues);
-        assert!(!waits.are_any() && queues.waiters.is_empty() && queues.of_nodes[&NodeId(1)] == 0);
+        assert!(
+            !waits.has_waiters() && queues.waiters.is_empty() && queues.per_node[&NodeId(1)] == 0
+        );
     }
 
     #[tokio::test(start_paused = true)]
-    // RENAME who_wants_another_type_is_passed_by a_waiter_for_another_type_is_skipped
-    async fn who_wants_another_type_is_passed_by() {
+    async fn a_waiter_for_another_type_is_skipped() {
         let waits = waits();
         let (first, mut last) = (join(&waits, 1, &["a"]), join(&waits, 3, &["a"]));
         let mut sorted = join_for(&waits, 2, Kind::Sorted, &[stored("a")], b"");
-        waits.happened(&stored("a"), LIST, false);
+        waits.key_changed(&stored("a"), LIST, false);
         drop(first);
-        assert!(is_called(&mut last) && !is_called(&mut sorted));
+        assert!(is_woken(&mut last) && !is_woken(&mut sorted));
     }
     #[tokio::test(start_paused = true)]
-    // RENAME readers_of_a_stream_are_called_together_and_consumers_in_turn stream_readers_wake_together_and_consumers_in_turn
-    async fn readers_of_a_stream_are_called_together_and_consumers_in_turn() {
+    async fn stream_readers_wake_together_and_consumers_in_turn() {
         let waits = waits();
         let join = |since, mark: &[u8]| {
             join_for(&waits, since, Kind::Stream, &[stored("a"), stored("b")], mark)
@@ -501,16 +472,16 @@ mod tests {
         let mut readers = [join(1, b"5-1"), join(2, b"0-0")];
         let (mut first, mut second) = (join(3, b"gone"), join(4, b"gone"));
         let mut other = join(5, b"gother");
-        waits.happened(&stored("a"), Some(Kind::Stream), false);
-        assert!(readers.iter_mut().all(is_called) && is_called(&mut first));
-        assert!(is_called(&mut other) && !is_called(&mut second));
+        waits.key_changed(&stored("a"), Some(Kind::Stream), false);
+        assert!(readers.iter_mut().all(is_woken) && is_woken(&mut first));
+        assert!(is_woken(&mut other) && !is_woken(&mut second));
         let mut third = join(6, b"gone");
-        waits.happened(&stored("a"), Some(Kind::Stream), true);
-        assert!(is_called(&mut second) && !is_called(&mut third));
+        waits.key_changed(&stored("a"), Some(Kind::Stream), true);
+        assert!(is_woken(&mut second) && !is_woken(&mut third));
         let mut last = join(7, b"gone");
-        waits.gone(&stored("b"));
-        assert!(is_called(&mut third) && is_called(&mut last), "their group is gone");
-        waits.happened(&stored("a"), None, true);
-        assert!(!waits.are_any());
+        waits.key_removed(&stored("b"));
+        assert!(is_woken(&mut third) && is_woken(&mut last), "their group is gone");
+        waits.key_changed(&stored("a"), None, true);
+        assert!(!waits.has_waiters());
     }
 }

@@ -12,20 +12,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::{Cache, CommandCall};
-use crate::command::{Row, Runs};
+use crate::cluster::{ClusterHandle, CommandCall};
+use crate::command::{CommandSpec, Runs};
 use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use crate::peer::Answer;
 use crate::peer::wire::bundle::{parts, put};
-use crate::peer::wire::message::{HEAD_MAX, Request, Response, Run};
+use crate::peer::wire::message::{HEAD_MAX, Request, Response, SlotOperation};
 use crate::peer::wire::raw::Raw;
 use crate::resp::Proto;
 use crate::runtime::tasks::{BoxFuture, lock};
 use crate::types::NodeId;
 
-use super::ordering::{End, Route, Turn};
+use super::ordering::{CommandOutcome, OrderGuard, Route};
 use super::outcome::not_sent;
-use super::retry::Tried;
+use super::retry::AttemptResult;
 use super::route::Target;
 
 /// The first byte of each part of an answer: it says whether a reply or a response follows.
@@ -36,19 +36,17 @@ pub(in crate::cluster) const RESPONSE: u8 = 1;
 const _: () = assert!(BUNDLE_MAX + BUNDLE_PART_MAX <= LANE_PAYLOAD_MAX);
 
 /// The initial capacity of a request or an answer, in bytes: enough for a typical pipeline.
-// RENAME FIRST_ROOM INITIAL_CAPACITY
-pub(in crate::cluster) const FIRST_ROOM: usize = 2048;
+pub(in crate::cluster) const INITIAL_CAPACITY: usize = 2048;
 
 /// The bundles of one connection.
 #[derive(Default)]
-pub struct Bundles(Mutex<Gathered>);
+pub struct Bundles(Mutex<BundleList>);
 
 #[derive(Default)]
-// RENAME Gathered BundleList
-struct Gathered {
+struct BundleList {
     /// The unsent bundles: at most one for each node.
     open: Vec<Bundle>,
-    sent: Vec<Sent>,
+    sent: Vec<SentBundle>,
     /// The number of the next bundle.
     next: u32,
 }
@@ -58,66 +56,60 @@ struct Bundle {
     to: NodeId,
     /// The request, after space reserved for its header.
     request: Vec<u8>,
-    members: Vec<Member>,
+    members: Vec<BundledCommand>,
 }
 
 /// A command of a bundle.
-// RENAME Member BundledCommand
-struct Member {
-    row: &'static Row,
-    turn: Turn,
+struct BundledCommand {
+    row: &'static CommandSpec,
+    turn: OrderGuard,
 }
 
 /// A bundle in flight.
-// RENAME Sent SentBundle
-pub struct Sent {
+pub struct SentBundle {
     /// The number by which its commands refer to it.
     pub number: u32,
     /// The results of its commands.
-    pub replies: BoxFuture<'static, Vec<Came>>,
+    pub replies: BoxFuture<'static, Vec<BundleReply>>,
 }
 
 /// The result of one command of a bundle.
-// RENAME Came BundleReply
-pub enum Came {
+pub enum BundleReply {
     /// The encoded reply.
     Reply(Bytes),
     /// The command got no reply. The future retries it on its own if that is safe.
-    // RENAME GoesOn Retry
-    GoesOn(BoxFuture<'static, Bytes>),
+    Retry(BoxFuture<'static, Bytes>),
 }
 
 /// The position of a command's reply among the bundles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME InBundle BundlePosition
-pub struct InBundle {
+pub struct BundlePosition {
     /// The number of the bundle.
     pub bundle: u32,
     /// The command's index in the bundle.
-    // RENAME at index
-    pub at: usize,
+    pub index: usize,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Adds an operation to the bundle for its primary. Returns `None` if it must be sent alone.
     pub(in crate::cluster) fn add_to_bundle(
         &self,
         call: &CommandCall<'_>,
-        run: &Run<'_>,
+        run: &SlotOperation<'_>,
         route: Option<Route>,
-    ) -> Option<InBundle> {
+    ) -> Option<BundlePosition> {
         let bundles = call.bundles?;
         let route = route?;
         if call.row.runs != Runs::Slot || call.row.lengthens() || run.part_len() > BUNDLE_PART_MAX {
             return None;
         }
-        let member = Member { row: call.row, turn: call.turns.join(run.slot, Some(route)) };
+        let member = BundledCommand { row: call.row, turn: call.order.join(run.slot, Some(route)) };
         let mut gathered = lock(&bundles.0);
-        let Gathered { open, sent, next } = &mut *gathered;
+        let BundleList { open, sent, next } = &mut *gathered;
         let index = open.iter().position(|bundle| bundle.to == route.node).unwrap_or_else(|| {
             let number = *next;
             *next = next.wrapping_add(1);
-            let mut request = Vec::with_capacity(FIRST_ROOM);
+            let mut request = Vec::with_capacity(INITIAL_CAPACITY);
             request.extend_from_slice(&[0; HEAD_MAX]);
             let members = Vec::with_capacity(READ_AHEAD_MAX);
             open.push(Bundle { number, to: route.node, request, members });
@@ -126,7 +118,7 @@ impl Cache {
         let bundle = open.get_mut(index)?;
         put(&mut bundle.request, |out| run.put(out));
         bundle.members.push(member);
-        let place = InBundle { bundle: bundle.number, at: bundle.members.len() - 1 };
+        let place = BundlePosition { bundle: bundle.number, index: bundle.members.len() - 1 };
         if bundle.request.len() >= BUNDLE_MAX {
             sent.push(self.send_bundle(open.remove(index)));
         }
@@ -135,17 +127,17 @@ impl Cache {
 
     /// Sends the connection's open bundles.
     pub(in crate::cluster) fn send_open(&self, bundles: &Bundles) {
-        let Gathered { open, sent, .. } = &mut *lock(&bundles.0);
+        let BundleList { open, sent, .. } = &mut *lock(&bundles.0);
         sent.extend(open.drain(..).map(|bundle| self.send_bundle(bundle)));
     }
 
     /// Sends the connection's open bundles, and returns all bundles in flight.
-    pub fn send_bundles(&self, bundles: &Bundles) -> Vec<Sent> {
+    pub fn send_bundles(&self, bundles: &Bundles) -> Vec<SentBundle> {
         self.send_open(bundles);
         mem::take(&mut lock(&bundles.0).sent)
     }
 
-    fn send_bundle(&self, bundle: Bundle) -> Sent {
+    fn send_bundle(&self, bundle: Bundle) -> SentBundle {
         let Bundle { number, to, mut request, members } = bundle;
         let start = Request::run_all_in_place(&mut request);
         let request = Bytes::from(request).slice(start..);
@@ -155,20 +147,19 @@ impl Cache {
         let replies = Box::pin(async move {
             let answer = call.await;
             cache.note_call(to, answers, &answer);
-            cache.sort_out(to, &request, members, &answer)
+            cache.split_answer(to, &request, members, &answer)
         });
-        Sent { number, replies }
+        SentBundle { number, replies }
     }
 
     /// Splits a bundle's answer into replies, and retries for the commands that got none.
-    // RENAME sort_out split_answer
-    fn sort_out(
+    fn split_answer(
         &self,
         to: NodeId,
         request: &[u8],
-        members: Vec<Member>,
+        members: Vec<BundledCommand>,
         answer: &Answer,
-    ) -> Vec<Came> {
+    ) -> Vec<BundleReply> {
         let mut replies = Vec::with_capacity(members.len());
         let response = answer.as_ref().ok().and_then(|bytes| match Response::decode(bytes) {
             Some(Response::All(Raw(answers))) => Some(answers),
@@ -184,22 +175,26 @@ impl Cache {
             let instead = match (answer, answers.next().and_then(<[u8]>::split_first)) {
                 (Ok(bytes), Some((&REPLY, reply))) => {
                     served += 1;
-                    member.turn.ends(if member.row.is_write() { End::Served } else { End::Read });
-                    replies.push(Came::Reply(bytes.slice_ref(reply)));
+                    member.turn.set_outcome(if member.row.is_write() {
+                        CommandOutcome::Served
+                    } else {
+                        CommandOutcome::Read
+                    });
+                    replies.push(BundleReply::Reply(bytes.slice_ref(reply)));
                     continue;
                 }
                 (Ok(_), Some((&RESPONSE, response))) => Ok(Response::decode(response)),
                 (Ok(_), _) => Ok(None),
                 (Err(error), _) => Err(error.clone()),
             };
-            let tried = Tried::without_reply(instead);
-            let Some(run) = Run::read(run) else {
-                replies.push(Came::Reply(not_sent(Proto::Resp2)));
+            let tried = AttemptResult::without_reply(instead);
+            let Some(run) = SlotOperation::read(run) else {
+                replies.push(BundleReply::Reply(not_sent(Proto::Resp2)));
                 continue;
             };
             let asked = Target { node: Some(to), term: run.term, failover: false };
-            let pursuit = self.pursuit(member.row, run, |_| member.turn);
-            replies.push(Came::GoesOn(Box::pin(pursuit.go_on(Some((asked, tried))))));
+            let pursuit = self.proxied_command(member.row, run, |_| member.turn);
+            replies.push(BundleReply::Retry(Box::pin(pursuit.retry(Some((asked, tried))))));
         }
         self.shared.metrics.cluster.proxied_ok.increment(served);
         replies

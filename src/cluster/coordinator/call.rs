@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::Cache;
+use crate::cluster::ClusterHandle;
 use crate::cluster::replication::quorum::Awaited;
-use crate::command::Row;
-use crate::peer::wire::message::Run;
+use crate::command::CommandSpec;
+use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::raw::Args;
 use crate::resp::{Encoder, Proto};
 use crate::runtime::tasks::BoxFuture;
 use crate::store::KeyPlace;
 use crate::types::{Db, Slot, WallMillis};
 
-use super::bundle::{Bundles, InBundle};
-use super::ordering::Turns;
+use super::bundle::{BundlePosition, Bundles};
+use super::ordering::CommandOrder;
 
 /// The port on which a command arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Port {
 #[derive(Clone, Copy)]
 pub struct CommandCall<'a> {
     /// Its entry in the command table.
-    pub row: &'static Row,
+    pub row: &'static CommandSpec,
     /// Its name and arguments.
     pub args: &'a [&'a [u8]],
     /// The database of the connection.
@@ -41,13 +41,11 @@ pub struct CommandCall<'a> {
     pub port: Port,
     /// The size limit of the reply, in bytes, from the client's output limit. A longer reply is not
     /// built.
-    // RENAME room reply_limit
-    pub room: usize,
+    pub reply_limit: usize,
     /// The time at which it runs, if it runs immediately. Many commands share one clock reading.
     pub now: WallMillis,
     /// The in-flight commands of the connection.
-    // RENAME turns order
-    pub turns: &'a Arc<Turns>,
+    pub order: &'a Arc<CommandOrder>,
     /// The store location of its first key, if that was already computed.
     pub place: Option<&'a KeyPlace>,
     /// The connection's bundles for other nodes, if the caller sends them before it waits.
@@ -58,12 +56,10 @@ pub struct CommandCall<'a> {
 
 impl<'a> CommandCall<'a> {
     /// Creates a call that comes from no connection: RESP2, with no limit on the reply's size.
-    // RENAME alone standalone
-    pub fn alone(
-        row: &'static Row,
+    pub fn standalone(
+        row: &'static CommandSpec,
         args: &'a [&'a [u8]],
-        // RENAME turns order
-        turns: &'a Arc<Turns>,
+        order: &'a Arc<CommandOrder>,
         now: WallMillis,
     ) -> Self {
         let db = Db::default();
@@ -73,13 +69,25 @@ impl<'a> CommandCall<'a> {
         let place = None;
         let bundles = None;
         let may_redirect = false;
-        Self { row, args, db, proto, port, room, now, turns, place, bundles, may_redirect }
+        Self {
+            row,
+            args,
+            db,
+            proto,
+            port,
+            reply_limit: room,
+            now,
+            order,
+            place,
+            bundles,
+            may_redirect,
+        }
     }
 
     /// Ends the command with an error reply.
-    pub(in crate::cluster) fn refuse(&self, text: &str, out: &mut Vec<u8>) -> Started {
+    pub(in crate::cluster) fn refuse(&self, text: &str, out: &mut Vec<u8>) -> StartResult {
         Encoder::new(out, self.proto).error(text);
-        Started::Done
+        StartResult::Done
     }
 }
 
@@ -89,17 +97,15 @@ pub(in crate::cluster) struct ReplyOptions {
     pub(in crate::cluster) proto: Proto,
     pub(in crate::cluster) port: Port,
     /// The size limit of the reply, in bytes.
-    // RENAME room reply_limit
-    pub(in crate::cluster) room: usize,
+    pub(in crate::cluster) reply_limit: usize,
 }
 
 /// The function that starts a command. It is passed to multi-slot scripts, which can run any.
-// RENAME Start StartFn
-pub(in crate::cluster) type Start = fn(&Cache, &CommandCall<'_>, &mut Vec<u8>) -> Started;
+pub(in crate::cluster) type StartFn =
+    fn(&ClusterHandle, &CommandCall<'_>, &mut Vec<u8>) -> StartResult;
 
 /// The result of starting a command.
-// RENAME Started StartResult
-pub enum Started {
+pub enum StartResult {
     /// Done: the reply was appended.
     Done,
     /// The reply was appended, but may be sent only after replicas have acknowledged the write.
@@ -107,26 +113,25 @@ pub enum Started {
     /// In flight: the future returns the encoded reply.
     Waiting(BoxFuture<'static, Bytes>),
     /// Added to a bundle: [`ClusterHandle::send_bundles`] returns the future of the replies.
-    // RENAME Gathered Bundled
-    Gathered(InBundle),
+    Bundled(BundlePosition),
 }
 
 /// Builds the operation for a command whose keys are all in `slot`.
 #[inline]
-pub(in crate::cluster) fn run_of<'a>(call: &CommandCall<'a>, slot: Slot) -> Run<'a> {
-    Run {
+pub(in crate::cluster) fn run_of<'a>(call: &CommandCall<'a>, slot: Slot) -> SlotOperation<'a> {
+    SlotOperation {
         command: call.row.id.wire(),
         db: call.db,
         resp3: call.proto == Proto::Resp3,
         failover: false,
         term: 0,
         slot,
-        room: call.room as u64,
+        reply_limit: call.reply_limit as u64,
         args: Args::Borrowed(call.args),
     }
 }
 
-pub(in crate::cluster) const fn proto_of(run: &Run<'_>) -> Proto {
+pub(in crate::cluster) const fn proto_of(run: &SlotOperation<'_>) -> Proto {
     if run.resp3 { Proto::Resp3 } else { Proto::Resp2 }
 }
 

@@ -1,8 +1,8 @@
 //! Dispatches a client's command by the kind of execution that the command table specifies.
 
 use crate::cluster::primary::eviction::args_len;
-use crate::cluster::transient_memory::CROWDED;
-use crate::cluster::{Cache, CommandCall, Started};
+use crate::cluster::transient_memory::MEMORY_BUSY;
+use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::table::spec::Group;
 use crate::command::{Runs, blocking};
 use crate::limits::READ_AHEAD_MAX;
@@ -11,30 +11,30 @@ use crate::resp::errors;
 use crate::store::{Access, KeyPlace};
 use crate::types::{Db, Slot};
 
-impl Cache {
+impl ClusterHandle {
     /// Starts a command on keys. Its reply is appended to `out`, or returned by the future.
-    pub fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> Started {
+    pub fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
         if let Err(error) = call.row.check_level(|| self.shared.level()) {
             return call.refuse(&error, out);
         }
-        if !self.shared.workspace.has_room(args_len(call.args)) {
-            return call.refuse(&errors::try_again(CROWDED), out);
+        if !self.shared.workspace.has_capacity(args_len(call.args)) {
+            return call.refuse(&errors::try_again(MEMORY_BUSY), out);
         }
         if let Some(bundles) = call.bundles.filter(|_| call.row.runs != Runs::Slot) {
             // Its parts must not overtake earlier commands that are still in a bundle.
             self.send_open(bundles);
         }
-        if let Some(kind) = blocking::awaited(call.row) {
-            return self.start_waiting(call, kind, out);
+        if let Some(kind) = blocking::awaited_kind(call.row) {
+            return self.start_blocking(call, kind, out);
         }
         match call.row.runs {
             Runs::Slot => self.resolve_slot(call, out),
             Runs::FanOut(merge) => self.start_fan_out(call, merge, out),
-            Runs::Keyspace => self.start_wide(call, out),
+            Runs::Keyspace => self.start_keyspace_command(call, out),
             Runs::Nodes if call.row.group == Group::Scripting => {
-                self.start_about_scripts(call, out)
+                self.start_script_subcommand(call, out)
             }
-            Runs::Nodes => self.start_at_all(call, out),
+            Runs::Nodes => self.start_on_all_nodes(call, out),
             Runs::Script => self.start_script(call, Self::start, out),
             Runs::Connection | Runs::Node | Runs::Transaction => {
                 call.refuse("ERR BUG: command does not run on keys", out)

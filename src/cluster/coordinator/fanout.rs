@@ -10,37 +10,36 @@ use futures_util::stream::FuturesUnordered;
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::replication::quorum::{Awaited, acknowledgements};
 use crate::cluster::transaction::Program;
-use crate::cluster::{Cache, CommandCall, Started};
+use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::table::parse::keys;
-use crate::command::{Merge, Row, ledger_age};
+use crate::command::{CommandSpec, Merge, ledger_age};
 use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
 use crate::runtime::tasks::BoxFuture;
 use crate::types::Instant;
 
 use super::call::run_of;
-use super::merge::Merged;
-use super::ordering::Turn;
+use super::merge::ReplyMerger;
+use super::ordering::OrderGuard;
 use super::outcome::not_sent;
-use super::split::{Copied, Parts};
+use super::split::{CommandSplitter, OwnedArgs};
 
 /// A split command whose first parts have been started.
 struct FanOut {
     /// The remaining parts, and their positions in the connection's command order.
-    parts: Parts,
-    turns: Vec<Turn>,
-    merged: Merged,
+    parts: CommandSplitter,
+    turns: Vec<OrderGuard>,
+    merged: ReplyMerger,
     /// The parts in flight: the positions of their values, and their replies.
-    // RENAME under_way in_flight
-    under_way: FuturesUnordered<Join<Ready<Vec<usize>>, BoxFuture<'static, Bytes>>>,
+    in_flight: FuturesUnordered<Join<Ready<Vec<usize>>, BoxFuture<'static, Bytes>>>,
     /// Local writes that await acknowledgements.
     written: Vec<Awaited>,
     /// The command that the parts run.
-    row: &'static Row,
+    row: &'static CommandSpec,
     /// The start time of a read that must not see half of a transaction.
     began: Option<Instant>,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Splits a command by slot and starts its parts.
     ///
     /// At most [`FAN_OUT_MAX`] parts are in flight at a time, and the task yields after every
@@ -51,12 +50,11 @@ impl Cache {
         call: &CommandCall<'_>,
         merge: Merge,
         out: &mut Vec<u8>,
-    ) -> Started {
-        let mut parts = Parts::of(call.row, call.args);
+    ) -> StartResult {
+        let mut parts = CommandSplitter::of(call.row, call.args);
         let total = keys(call.row, call.args).count();
-        let mut merged = Merged::new(merge, total, call.proto, call.room);
-        // RENAME under_way in_flight
-        let (under_way, mut written) = (FuturesUnordered::new(), Vec::new());
+        let mut merged = ReplyMerger::new(merge, total, call.proto, call.reply_limit);
+        let (in_flight, mut written) = (FuturesUnordered::new(), Vec::new());
         let aged =
             ledger_age::row_for(call.row).filter(|_| total > 1 && self.shared.has_transactions());
         let (row, began) = (aged.unwrap_or(call.row), aged.map(|_| self.shared.clock.now()));
@@ -64,73 +62,80 @@ impl Cache {
             merged.expect_ages();
         }
         let arg = |at| call.args.get(at).copied().unwrap_or_default();
-        while under_way.len() < FAN_OUT_MAX
-            && parts.given() < FAN_OUT_STEP
-            && !is_in_vain(call.row, &merged)
+        while in_flight.len() < FAN_OUT_MAX
+            && parts.consumed() < FAN_OUT_STEP
+            && !can_skip_rest(call.row, &merged)
             && let Some(part) = parts.next(arg)
         {
-            if part.places.len() == total {
+            if part.positions.len() == total {
                 return self.route_operation(call, run_of(call, part.slot), out);
             }
-            let call =
-                CommandCall { row, args: &part.args, room: merged.room(), bundles: None, ..*call };
+            let call = CommandCall {
+                row,
+                args: &part.args,
+                reply_limit: merged.reply_limit(),
+                bundles: None,
+                ..*call
+            };
             let mut reply = Vec::new();
             match self.route_operation(&call, run_of(&call, part.slot), &mut reply) {
-                Started::Done => merged.add(&part.places, reply.into()),
-                Started::Written(awaited) => {
-                    merged.add(&part.places, reply.into());
+                StartResult::Done => merged.add(&part.positions, reply.into()),
+                StartResult::Written(awaited) => {
+                    merged.add(&part.positions, reply.into());
                     written.push(awaited);
                 }
-                Started::Waiting(reply) => under_way.push(join(ready(part.places), reply)),
-                Started::Gathered(_) => merged.add(&part.places, not_sent(call.proto)),
+                StartResult::Waiting(reply) => in_flight.push(join(ready(part.positions), reply)),
+                StartResult::Bundled(_) => merged.add(&part.positions, not_sent(call.proto)),
             }
         }
-        let slots = parts.slots().filter(|_| !is_in_vain(call.row, &merged));
-        let turns: Vec<Turn> = slots.map(|slot| call.turns.join(slot, None)).collect();
-        if under_way.is_empty()
+        let slots = parts.slots().filter(|_| !can_skip_rest(call.row, &merged));
+        let turns: Vec<OrderGuard> = slots.map(|slot| call.order.join(slot, None)).collect();
+        if in_flight.is_empty()
             && written.is_empty()
             && turns.is_empty()
             && !self.is_torn(began, &merged)
         {
             merged.encode(out);
-            return Started::Done;
+            return StartResult::Done;
         }
-        self.end_fan_out(call, FanOut { parts, turns, merged, under_way, written, row, began })
+        self.end_fan_out(call, FanOut { parts, turns, merged, in_flight, written, row, began })
     }
 
     /// Returns whether the parts of a read may have seen half of a transaction.
-    fn is_torn(&self, began: Option<Instant>, merged: &Merged) -> bool {
+    fn is_torn(&self, began: Option<Instant>, merged: &ReplyMerger) -> bool {
         began
             .zip(merged.ledger_age())
             .is_some_and(|(began, age)| self.shared.may_be_torn(began, age))
     }
 
     /// Starts the remaining parts as earlier ones finish, and waits for all.
-    fn end_fan_out(&self, call: &CommandCall<'_>, fan_out: FanOut) -> Started {
-        let FanOut { mut parts, turns, mut merged, mut under_way, written, row, began } = fan_out;
-        let (cache, CommandCall { row: whole, db, proto, port, room, .. }) = (self.clone(), *call);
-        let later = (!turns.is_empty() || began.is_some()).then(|| Copied::of(call.args));
-        let connection = Arc::clone(call.turns);
+    fn end_fan_out(&self, call: &CommandCall<'_>, fan_out: FanOut) -> StartResult {
+        let FanOut { mut parts, turns, mut merged, in_flight: mut under_way, written, row, began } =
+            fan_out;
+        let (cache, CommandCall { row: whole, db, proto, port, reply_limit: room, .. }) =
+            (self.clone(), *call);
+        let later = (!turns.is_empty() || began.is_some()).then(|| OwnedArgs::of(call.args));
+        let connection = Arc::clone(call.order);
         // Each part's arguments stay charged until the part starts.
-        // RENAME held permit
-        let mut held =
+        let mut permit =
             later.as_ref().and_then(|_| self.shared.workspace.charge(args_len(call.args)));
-        Started::Waiting(Box::pin(async move {
+        StartResult::Waiting(Box::pin(async move {
             let (mut turns, mut looked_at) = (turns.into_iter(), 0);
-            while !is_in_vain(row, &merged) {
+            while !can_skip_rest(row, &merged) {
                 if under_way.len() < FAN_OUT_MAX
                     && let Some((turn, args)) = turns.next().zip(later.as_ref())
                     && let Some(part) = parts.next(|at| args.get(at))
                 {
-                    if let Some(held) = &mut held {
-                        held.give_back(part.args.iter().map(|arg| arg.len()).sum());
+                    if let Some(held) = &mut permit {
+                        held.release(part.args.iter().map(|arg| arg.len()).sum());
                     }
-                    let (args, room, now) = (&*part.args, merged.room(), cache.shared.clock.wall());
+                    let (args, room, now) =
+                        (&*part.args, merged.reply_limit(), cache.shared.clock.wall());
                     let turns = &Arc::default();
-                    let alone = CommandCall::alone(row, args, turns, now);
-                    let call = CommandCall { db, proto, port, room, ..alone };
+                    let alone = CommandCall::standalone(row, args, turns, now);
+                    let call = CommandCall { db, proto, port, reply_limit: room, ..alone };
                     let reply = cache.run_in_turn(&call, part.slot, turn);
-                    under_way.push(join(ready(part.places), reply));
+                    under_way.push(join(ready(part.positions), reply));
                 } else if let Some((places, reply)) = under_way.next().await {
                     merged.add(&places, reply);
                     looked_at += places.len();
@@ -143,8 +148,9 @@ impl Cache {
                 }
             }
             if let Some(args) = later.filter(|_| cache.is_torn(began, &merged)) {
-                drop((merged, held));
-                let program = Program { row: whole, db, args: args.into_args(), proto, room };
+                drop((merged, permit));
+                let program =
+                    Program { row: whole, db, args: args.into_args(), proto, reply_limit: room };
                 return cache.run_transaction(program, &connection).await;
             }
             acknowledgements(&written).await;
@@ -158,7 +164,6 @@ impl Cache {
 }
 
 /// Returns whether the remaining parts can be skipped: the command is a read and has failed.
-// RENAME is_in_vain can_skip_rest
-const fn is_in_vain(row: &Row, merged: &Merged) -> bool {
+const fn can_skip_rest(row: &CommandSpec, merged: &ReplyMerger) -> bool {
     merged.has_failed() && !row.is_write()
 }

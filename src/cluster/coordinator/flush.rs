@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::cluster::replication::link::ToDrive;
 use crate::cluster::replication::quorum::Awaited;
 use crate::cluster::view::View;
-use crate::cluster::{Cache, Port, Shared};
+use crate::cluster::{ClusterHandle, ClusterState, Port};
 use crate::peer::wire::message::{Request, Response};
 use crate::resp::errors;
 use crate::types::{Db, Slot, SlotSet, Version};
@@ -20,7 +20,7 @@ const FLUSH_PAUSE: Duration = Duration::from_millis(100);
 /// the remaining time is left for the nodes that take over its slots.
 const FLUSH_TRIES: u32 = 4;
 
-impl Cache {
+impl ClusterHandle {
     /// Deletes all keys of `db`, or of all databases. Retries the slots that were not flushed: a
     /// slot briefly has no primary during a handover, or just after its primary has died.
     pub(in crate::cluster) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
@@ -32,11 +32,10 @@ impl Cache {
             Port::Cluster => self.shared.own_report().primary,
         };
         loop {
-            // RENAME patience timeout
-            let patience = deadline.saturating_since(clock.now());
+            let timeout = deadline.saturating_since(clock.now());
             let flushed = match port {
-                Port::Client => self.flush_everywhere(db, &left, patience).await,
-                Port::Cluster => self.flush_here(db, &left, patience).await,
+                Port::Client => self.flush_everywhere(db, &left, timeout).await,
+                Port::Cluster => self.flush_locally(db, &left, timeout).await,
             };
             left.subtract(&flushed);
             if left.is_empty() {
@@ -56,18 +55,16 @@ impl Cache {
         &self,
         db: Option<Db>,
         slots: &SlotSet,
-        // RENAME patience timeout
-        patience: Duration,
+        timeout: Duration,
     ) -> SlotSet {
         let shared = &self.shared;
         let view = self.view();
         // An unresponsive node must not use up the time of the nodes that take over its slots.
-        // RENAME patience timeout
-        let patience = patience.min(shared.options.op_timeout / FLUSH_TRIES);
+        let timeout = timeout.min(shared.options.op_timeout / FLUSH_TRIES);
         let request = Request::Flush { db, slots: slots.clone() }.encode();
         let answering = view.peers().filter(|node| shared.replication.is_answering(&view, *node));
-        let calls = self.call_each(answering, &request, patience);
-        let mut flushed = self.flush_here(db, slots, patience).await;
+        let calls = self.call_each(answering, &request, timeout);
+        let mut flushed = self.flush_locally(db, slots, timeout).await;
         for (node, call) in calls {
             let answer = call.await;
             shared.note_answer(node, &answer);
@@ -80,16 +77,14 @@ impl Cache {
 
     /// Flushes those of `slots` whose primary is this node, with the acknowledgements of an
     /// ordinary write. Returns the slots that were flushed within `timeout`.
-    // RENAME flush_here flush_locally
-    pub(in crate::cluster) async fn flush_here(
+    pub(in crate::cluster) async fn flush_locally(
         &self,
         db: Option<Db>,
         slots: &SlotSet,
-        // RENAME patience timeout
-        patience: Duration,
+        timeout: Duration,
     ) -> SlotSet {
         let shared = &self.shared;
-        let deadline = shared.clock.now() + patience;
+        let deadline = shared.clock.now() + timeout;
         let mut flushed = SlotSet::new();
         let mut waiting = Vec::new();
         let is_whole = shared.is_whole();
@@ -105,9 +100,8 @@ impl Cache {
             }
         }
         for (slot, awaited) in waiting {
-            // RENAME patience timeout
-            let patience = deadline.saturating_since(shared.clock.now());
-            if self.verdict(awaited.within(patience)).await.is_ok() {
+            let timeout = deadline.saturating_since(shared.clock.now());
+            if self.verdict(awaited.within(timeout)).await.is_ok() {
                 flushed.insert(slot);
             }
         }
@@ -139,7 +133,7 @@ impl Cache {
                 continue;
             }
             let is_empty = header.is_flushed(db) && !header.is_guarded();
-            if is_whole && is_empty && shared.is_copied(&view, slot) {
+            if is_whole && is_empty && shared.are_replicas_in_sync(&view, slot) {
                 flushed.insert(slot);
                 continue;
             }
@@ -150,7 +144,7 @@ impl Cache {
             let version = Version { term: term.counter.max(newest), clock, origin };
             let mut group = shared.flush_slot(&mut shard, slot, db, version);
             shared.events.note_all();
-            shared.waits.all_gone();
+            shared.waits.keys_flushed();
             group.end(shard.header_mut(slot).copy.count_write());
             match shared.queue_write(&view, &shard, slot, &group, &mut to_drive) {
                 Some(awaited) => waiting.push((slot, awaited)),
@@ -165,10 +159,9 @@ impl Cache {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns whether all other members of a slot's replica set last reported it as in sync.
-    // RENAME is_copied are_replicas_in_sync
-    fn is_copied(&self, view: &View, slot: Slot) -> bool {
+    fn are_replicas_in_sync(&self, view: &View, slot: Slot) -> bool {
         let mut others = view.replica_set(slot).filter(|placed| placed.node != view.me);
         others.all(|placed| self.ownership.reports().is_in_sync(placed.node, slot))
     }

@@ -1,6 +1,6 @@
 //! Finds the slot of a command's keys. Keys of several slots make the command a transaction.
 
-use crate::cluster::{Cache, CommandCall, Port, Started};
+use crate::cluster::{ClusterHandle, CommandCall, Port, StartResult};
 use crate::command::Id;
 use crate::command::table::parse::{keys, only_key, reads_other_keys};
 use crate::resp::errors;
@@ -9,14 +9,14 @@ use crate::store::KeyPlace;
 
 use super::call::run_of;
 
-impl Cache {
+impl ClusterHandle {
     /// Starts a command that is not split. It is a single operation if its keys share a slot, and
     /// otherwise a transaction.
     pub(in crate::cluster) fn resolve_slot(
         &self,
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
-    ) -> Started {
+    ) -> StartResult {
         if let Some(name) = only_key(call.row, call.args).filter(|_| call.row.id != Id::SortRo) {
             let place = call.place.filter(|place| place.is_of(call.db, name));
             let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);

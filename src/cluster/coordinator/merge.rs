@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::command::{Merge, ledger_age};
-use crate::limits::REPLY_ROOM_MIN;
+use crate::limits::REPLY_LIMIT_MIN;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
 
 use super::call::error_reply;
@@ -17,37 +17,44 @@ use super::call::error_reply;
 const NOT_UNDERSTOOD: &str = "ERR BUG: a part's reply was not understood";
 
 /// The replies of the parts, merged so far.
-// RENAME Merged ReplyMerger
-pub(in crate::cluster) struct Merged {
+pub(in crate::cluster) struct ReplyMerger {
     proto: Proto,
-    answer: Answer,
+    answer: MergeState,
     /// The bytes still available for the replies of further parts.
-    // RENAME room reply_limit
-    room: usize,
+    reply_limit: usize,
     /// Whether the replies begin with the age of their slot's ledger.
     has_ages: bool,
     /// The lowest of those ages, in milliseconds.
     ledger_age: Option<u64>,
 }
 
-// RENAME Answer MergeState
-enum Answer {
+enum MergeState {
     Sum(i64),
     Values(Vec<Bytes>),
     Ok,
     Failed(Bytes),
 }
 
-impl Merged {
+impl ReplyMerger {
     /// Creates a merger for a command with `total` keys, whose reply may have `reply_limit` bytes.
-    // RENAME room reply_limit
-    pub(in crate::cluster) fn new(merge: Merge, total: usize, proto: Proto, room: usize) -> Self {
+    pub(in crate::cluster) fn new(
+        merge: Merge,
+        total: usize,
+        proto: Proto,
+        reply_limit: usize,
+    ) -> Self {
         let answer = match merge {
-            Merge::Sum => Answer::Sum(0),
-            Merge::Array => Answer::Values(vec![Bytes::new(); total]),
-            Merge::Ok => Answer::Ok,
+            Merge::Sum => MergeState::Sum(0),
+            Merge::Array => MergeState::Values(vec![Bytes::new(); total]),
+            Merge::Ok => MergeState::Ok,
         };
-        Self { proto, answer, room: room.max(REPLY_ROOM_MIN), has_ages: false, ledger_age: None }
+        Self {
+            proto,
+            answer,
+            reply_limit: reply_limit.max(REPLY_LIMIT_MIN),
+            has_ages: false,
+            ledger_age: None,
+        }
     }
 
     /// Expects each reply to begin with a ledger age (see `command::ledger_age`).
@@ -61,19 +68,17 @@ impl Merged {
     }
 
     /// Returns the bytes still available for the replies of further parts.
-    // RENAME room reply_limit
-    pub(in crate::cluster) const fn room(&self) -> usize {
-        self.room
+    pub(in crate::cluster) const fn reply_limit(&self) -> usize {
+        self.reply_limit
     }
 
     /// Returns whether the reply is an error, regardless of the remaining parts.
     pub(in crate::cluster) const fn has_failed(&self) -> bool {
-        matches!(self.answer, Answer::Failed(_))
+        matches!(self.answer, MergeState::Failed(_))
     }
 
     /// Adds the reply of a part whose values belong at `positions`.
-    // RENAME places positions
-    pub(in crate::cluster) fn add(&mut self, places: &[usize], reply: Bytes) {
+    pub(in crate::cluster) fn add(&mut self, positions: &[usize], reply: Bytes) {
         if self.has_failed() {
             return;
         }
@@ -81,29 +86,29 @@ impl Merged {
             if self.has_ages { ledger_age::split_reply(reply) } else { (None, reply) };
         self.ledger_age = self.ledger_age.into_iter().chain(age).min();
         if reply.starts_with(b"-") {
-            self.answer = Answer::Failed(reply);
-        } else if let Err(text) = self.merge(places, &reply) {
-            self.answer = Answer::Failed(error_reply(self.proto, text));
+            self.answer = MergeState::Failed(reply);
+        } else if let Err(text) = self.merge(positions, &reply) {
+            self.answer = MergeState::Failed(error_reply(self.proto, text));
         }
     }
 
     /// Merges a successful reply, or returns the error to send to the client instead.
-    // RENAME places positions
-    fn merge(&mut self, places: &[usize], reply: &Bytes) -> Result<(), &'static str> {
+    fn merge(&mut self, positions: &[usize], reply: &Bytes) -> Result<(), &'static str> {
         match &mut self.answer {
-            Answer::Sum(sum) => match Reply::decode(reply) {
+            MergeState::Sum(sum) => match Reply::decode(reply) {
                 Ok(Some((Reply::Integer(count), _))) => *sum = sum.saturating_add(count),
                 _ => return Err(NOT_UNDERSTOOD),
             },
-            Answer::Values(values) => {
-                let left = self.room.checked_sub(reply.len()).ok_or(errors::REPLY_TOO_LONG)?;
-                let found = elements(reply).filter(|found| found.len() == places.len());
-                for (place, value) in places.iter().zip(found.ok_or(NOT_UNDERSTOOD)?) {
+            MergeState::Values(values) => {
+                let left =
+                    self.reply_limit.checked_sub(reply.len()).ok_or(errors::REPLY_TOO_LONG)?;
+                let found = elements(reply).filter(|found| found.len() == positions.len());
+                for (place, value) in positions.iter().zip(found.ok_or(NOT_UNDERSTOOD)?) {
                     values[*place] = value;
                 }
-                self.room = left;
+                self.reply_limit = left;
             }
-            Answer::Ok | Answer::Failed(_) => {}
+            MergeState::Ok | MergeState::Failed(_) => {}
         }
         Ok(())
     }
@@ -112,10 +117,10 @@ impl Merged {
     pub(in crate::cluster) fn encode(self, out: &mut Vec<u8>) {
         let mut reply = Encoder::new(out, self.proto);
         match self.answer {
-            Answer::Failed(error) => reply.encoded(&error),
-            Answer::Sum(sum) => reply.integer(sum),
-            Answer::Ok => reply.ok(),
-            Answer::Values(values) => {
+            MergeState::Failed(error) => reply.encoded(&error),
+            MergeState::Sum(sum) => reply.integer(sum),
+            MergeState::Ok => reply.ok(),
+            MergeState::Values(values) => {
                 reply.reserve(values.iter().map(Bytes::len).sum());
                 reply.array(values.len());
                 // Iterate by value, so that a part's reply is freed with its last value.
@@ -131,30 +136,28 @@ impl Merged {
 mod tests {
     use super::*;
 
-    fn merged(merge: Merge, total: usize) -> Merged {
-        Merged::new(merge, total, Proto::Resp2, 10_000)
+    fn merged(merge: Merge, total: usize) -> ReplyMerger {
+        ReplyMerger::new(merge, total, Proto::Resp2, 10_000)
     }
 
-    fn encoded(merged: Merged) -> String {
+    fn encoded(merged: ReplyMerger) -> String {
         let mut out = Vec::new();
         merged.encode(&mut out);
         String::from_utf8(out).unwrap()
     }
 
     #[test]
-    // RENAME values_come_in_the_places_of_their_keys values_are_merged_in_key_order
-    fn values_come_in_the_places_of_their_keys() {
+    fn values_are_merged_in_key_order() {
         let mut values = merged(Merge::Array, 4);
         values.add(&[3, 0], Bytes::from_static(b"*2\r\n$1\r\na\r\n$-1\r\n"));
-        assert_eq!(values.room(), 10_000 - 16);
+        assert_eq!(values.reply_limit(), 10_000 - 16);
         values.add(&[1, 2], Bytes::from_static(b"*2\r\n$2\r\n\r\n\r\n$1\r\nb\r\n"));
         let reply = "*4\r\n$-1\r\n$2\r\n\r\n\r\n$1\r\nb\r\n$1\r\na\r\n";
         assert_eq!(encoded(values), reply);
     }
 
     #[test]
-    // RENAME parts_that_are_too_much_together_are_an_error an_oversized_merged_reply_is_an_error
-    fn parts_that_are_too_much_together_are_an_error() {
+    fn an_oversized_merged_reply_is_an_error() {
         let mut values = merged(Merge::Array, 3);
         for place in 0..3 {
             let reply = format!("*1\r\n$4000\r\n{}\r\n", "v".repeat(4_000));
@@ -164,8 +167,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME one_failure_is_the_answer one_failed_part_fails_the_command
-    fn one_failure_is_the_answer() {
+    fn one_failed_part_fails_the_command() {
         let mut sum = merged(Merge::Sum, 2);
         sum.add(&[0], Bytes::from_static(b":2\r\n"));
         sum.add(&[1], Bytes::from_static(b"-TRYAGAIN later\r\n"));

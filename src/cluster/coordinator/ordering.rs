@@ -19,7 +19,7 @@ use std::time::Duration;
 use hashbrown::HashTable;
 use tokio::sync::Notify;
 
-use crate::command::{Id, Row};
+use crate::command::{CommandSpec, Id};
 use crate::runtime::tasks::lock;
 use crate::types::{NodeId, Slot};
 
@@ -34,21 +34,18 @@ pub(in crate::cluster) struct Route {
 
 /// The in-flight commands that precede a new command on a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Before Predecessors
-pub(in crate::cluster) enum Before {
+pub(in crate::cluster) enum Predecessors {
     /// There are none.
     Nothing,
     /// All were sent on this route.
     Sent(Route),
     /// They must finish before the new command is sent.
-    // RENAME Held MustFinish
-    Held,
+    MustFinish,
 }
 
 /// The outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME End CommandOutcome
-pub(in crate::cluster) enum End {
+pub(in crate::cluster) enum CommandOutcome {
     /// A node answered it, and it may have changed data.
     Served,
     /// A node answered it, and it changed nothing.
@@ -72,8 +69,7 @@ pub(in crate::cluster) enum Effect {
 
 /// The decision whether a command may be sent or retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME May SendDecision
-pub(in crate::cluster) enum May {
+pub(in crate::cluster) enum SendDecision {
     /// It is the command's turn.
     Go {
         /// Whether a node answered the preceding command. If not, the timeout is not restarted.
@@ -85,22 +81,17 @@ pub(in crate::cluster) enum May {
 
 /// The in-flight commands of one connection, and the state that they share with it.
 #[derive(Debug, Default)]
-// RENAME Turns CommandOrder
-pub struct Turns {
-    // RENAME places entries
-    places: Mutex<Places>,
+pub struct CommandOrder {
+    entries: Mutex<OrderEntries>,
     /// The number of unfinished entries. Written under the lock; every command reads it without.
     open: AtomicUsize,
     /// Whether the connection watches keys.
     watches: AtomicBool,
     /// Whether a blocking command has found no data and is blocked.
-    // RENAME waits is_blocked
-    waits: AtomicBool,
+    is_blocked: AtomicBool,
     /// Whether the blocked command has been asked to end.
-    // RENAME ends_wait unblock_requested
-    ends_wait: AtomicBool,
-    // RENAME told changed
-    told: Notify,
+    unblock_requested: AtomicBool,
+    changed: Notify,
     /// Commands that have waited for a lock, until the connection takes them for its slow log.
     lock_waits: Mutex<Vec<LockWait>>,
 }
@@ -122,17 +113,15 @@ const LOCK_WAIT_ARGS_MAX: usize = 16;
 const LOCK_WAIT_ARG_BYTES_MAX: usize = 128;
 
 #[derive(Debug, Default)]
-// RENAME Places OrderEntries
-struct Places {
+struct OrderEntries {
     /// The entries, in command order.
-    all: Vec<Place>,
+    all: Vec<OrderEntry>,
     /// The index of each slot's last entry.
     last: HashTable<u32>,
 }
 
 #[derive(Debug)]
-// RENAME Place OrderEntry
-struct Place {
+struct OrderEntry {
     slot: Slot,
     /// The route on which the command was sent, if later commands may follow it.
     route: Option<Route>,
@@ -141,13 +130,12 @@ struct Place {
     next: Option<u32>,
     /// Whether all earlier commands on the slot have finished.
     is_first: bool,
-    state: State,
+    state: EntryState,
     waker: Option<Waker>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME State EntryState
-enum State {
+enum EntryState {
     /// Sent, and not answered yet.
     Sent,
     /// Waiting for its turn, or in its turn. No later command is sent until it has finished.
@@ -155,20 +143,15 @@ enum State {
         /// Whether a node may have executed it already.
         perhaps_run: bool,
     },
-    // RENAME Over Finished
-    Over(End),
+    Finished(CommandOutcome),
 }
 
 /// A command's position in the [`CommandOrder`]. Dropping it marks the command as finished.
 #[derive(Debug)]
-// RENAME Turn OrderGuard
-pub(in crate::cluster) struct Turn {
-    // RENAME turns order
-    turns: Arc<Turns>,
-    // RENAME at index
-    at: u32,
-    // RENAME end outcome
-    end: End,
+pub(in crate::cluster) struct OrderGuard {
+    order: Arc<CommandOrder>,
+    index: u32,
+    outcome: CommandOutcome,
 }
 
 /// The multiplier of Fibonacci hashing: neighbouring slots are spread over the table.
@@ -178,7 +161,7 @@ fn hash(slot: Slot) -> u64 {
     u64::from(slot.get()).wrapping_mul(SPREAD)
 }
 
-impl Turns {
+impl CommandOrder {
     /// Returns the number of commands, or parts of commands, in flight.
     pub fn len(&self) -> usize {
         self.open.load(Ordering::Acquire)
@@ -196,58 +179,55 @@ impl Turns {
 
     /// Ends a blocked command as if it had timed out. An attempt that is already taking an item
     /// completes normally.
-    // RENAME end_wait unblock
-    pub fn end_wait(&self) {
-        self.ends_wait.store(true, Ordering::SeqCst);
-        self.told.notify_waiters();
+    pub fn unblock(&self) {
+        self.unblock_requested.store(true, Ordering::SeqCst);
+        self.changed.notify_waiters();
     }
 
     /// Resets the blocking state at the start of a blocking command.
-    // RENAME may_wait reset_blocking
-    pub(in crate::cluster) fn may_wait(&self) {
-        self.waits.store(false, Ordering::SeqCst);
-        self.ends_wait.store(false, Ordering::SeqCst);
+    pub(in crate::cluster) fn reset_blocking(&self) {
+        self.is_blocked.store(false, Ordering::SeqCst);
+        self.unblock_requested.store(false, Ordering::SeqCst);
     }
 
     /// Marks the command as blocked.
-    // RENAME begin_wait set_blocked
-    pub(in crate::cluster) fn begin_wait(&self) {
-        self.waits.store(true, Ordering::SeqCst);
-        self.told.notify_waiters();
+    pub(in crate::cluster) fn set_blocked(&self) {
+        self.is_blocked.store(true, Ordering::SeqCst);
+        self.changed.notify_waiters();
     }
 
     /// Waits until the command is blocked.
-    // RENAME wait_begun until_blocked
-    pub async fn wait_begun(&self) {
-        self.until(&self.waits).await;
+    pub async fn until_blocked(&self) {
+        self.until(&self.is_blocked).await;
     }
 
-    // RENAME are_waits_over is_unblock_requested
-    pub(in crate::cluster) fn are_waits_over(&self) -> bool {
-        self.ends_wait.load(Ordering::SeqCst)
+    pub(in crate::cluster) fn is_unblock_requested(&self) -> bool {
+        self.unblock_requested.load(Ordering::SeqCst)
     }
 
     /// Waits until the blocked command is asked to end.
-    // RENAME waits_over until_unblock_requested
-    pub(in crate::cluster) async fn waits_over(&self) {
-        self.until(&self.ends_wait).await;
+    pub(in crate::cluster) async fn until_unblock_requested(&self) {
+        self.until(&self.unblock_requested).await;
     }
 
-    // RENAME is_so flag
-    async fn until(&self, is_so: &AtomicBool) {
+    async fn until(&self, flag: &AtomicBool) {
         loop {
             // The future receives `notify_waiters` from now on, even before it is polled.
-            // RENAME told changed
-            let told = self.told.notified();
-            if is_so.load(Ordering::SeqCst) {
+            let changed = self.changed.notified();
+            if flag.load(Ordering::SeqCst) {
                 return;
             }
-            told.await;
+            changed.await;
         }
     }
 
     /// Records that a command has waited for a lock.
-    pub(in crate::cluster) fn note_lock_wait(&self, waited: Duration, row: &Row, args: &[&[u8]]) {
+    pub(in crate::cluster) fn note_lock_wait(
+        &self,
+        waited: Duration,
+        row: &CommandSpec,
+        args: &[&[u8]],
+    ) {
         if waited < LOCK_WAIT_MIN {
             return;
         }
@@ -272,24 +252,29 @@ impl Turns {
     }
 
     /// Returns the in-flight commands that a new command on `slot` would follow.
-    // RENAME before predecessors
-    pub(in crate::cluster) fn before(&self, slot: Slot) -> Before {
+    pub(in crate::cluster) fn predecessors(&self, slot: Slot) -> Predecessors {
         if self.is_empty() {
-            return Before::Nothing;
+            return Predecessors::Nothing;
         }
-        let places = lock(&self.places);
-        let Some(last) = places.last_of(slot) else { return Before::Nothing };
+        let places = lock(&self.entries);
+        let Some(last) = places.last_of(slot) else { return Predecessors::Nothing };
         match places.at(last) {
-            Place { is_first: true, state: State::Over(_), .. } => Before::Nothing,
-            Place { route: Some(route), .. } => Before::Sent(*route),
-            Place { route: None, .. } => Before::Held,
+            OrderEntry { is_first: true, state: EntryState::Finished(_), .. } => {
+                Predecessors::Nothing
+            }
+            OrderEntry { route: Some(route), .. } => Predecessors::Sent(*route),
+            OrderEntry { route: None, .. } => Predecessors::MustFinish,
         }
     }
 
     /// Queues a command behind all others on `slot`. With a `route`, the caller sends it
     /// immediately, which is correct only if all earlier commands took the same route.
-    pub(in crate::cluster) fn join(self: &Arc<Self>, slot: Slot, route: Option<Route>) -> Turn {
-        let mut places = lock(&self.places);
+    pub(in crate::cluster) fn join(
+        self: &Arc<Self>,
+        slot: Slot,
+        route: Option<Route>,
+    ) -> OrderGuard {
+        let mut places = lock(&self.entries);
         if self.is_empty() {
             places.all.clear();
             places.last.clear();
@@ -300,27 +285,27 @@ impl Turns {
         if let Some(previous) = previous {
             let previous = places.at_mut(previous);
             previous.next = Some(at);
-            is_first = previous.is_first && matches!(previous.state, State::Over(_));
+            is_first = previous.is_first && matches!(previous.state, EntryState::Finished(_));
         }
         let state = match route {
-            Some(_) => State::Sent,
-            None => State::Waiting { perhaps_run: false },
+            Some(_) => EntryState::Sent,
+            None => EntryState::Waiting { perhaps_run: false },
         };
-        let place = Place { slot, route, previous, next: None, is_first, state, waker: None };
+        let place = OrderEntry { slot, route, previous, next: None, is_first, state, waker: None };
         places.all.push(place);
         places.note_last(slot, at);
         self.open.store(self.len() + 1, Ordering::Release);
         drop(places);
-        Turn { turns: Arc::clone(self), at, end: End::NotRun }
+        OrderGuard { order: Arc::clone(self), index: at, outcome: CommandOutcome::NotRun }
     }
 }
 
-impl Places {
-    fn at(&self, at: u32) -> &Place {
+impl OrderEntries {
+    fn at(&self, at: u32) -> &OrderEntry {
         &self.all[at as usize]
     }
 
-    fn at_mut(&mut self, at: u32) -> &mut Place {
+    fn at_mut(&mut self, at: u32) -> &mut OrderEntry {
         &mut self.all[at as usize]
     }
 
@@ -344,10 +329,16 @@ impl Places {
     }
 
     /// Marks a command as finished, and gives the turn to the slot's next unfinished command.
-    fn leave(&mut self, at: u32, end: End) {
-        self.at_mut(at).state = State::Over(end);
+    fn leave(&mut self, at: u32, end: CommandOutcome) {
+        self.at_mut(at).state = EntryState::Finished(end);
         let mut place = self.at(at);
-        while let Place { is_first: true, state: State::Over(_), next: Some(next), .. } = *place {
+        while let OrderEntry {
+            is_first: true,
+            state: EntryState::Finished(_),
+            next: Some(next),
+            ..
+        } = *place
+        {
             self.at_mut(next).is_first = true;
             self.wake(next);
             place = self.at(next);
@@ -358,7 +349,7 @@ impl Places {
     /// Wakes the slot's first command, which may be waiting for the outcome of the one at `at`.
     fn wake_first(&mut self, at: u32) {
         let mut first = at;
-        while let Place { is_first: false, previous: Some(previous), .. } = *self.at(first) {
+        while let OrderEntry { is_first: false, previous: Some(previous), .. } = *self.at(first) {
             first = previous;
         }
         self.wake(first);
@@ -371,48 +362,56 @@ impl Places {
     }
 
     /// Decides whether the command at `at` may be sent now. Returns `None` if it must wait.
-    // RENAME may decide
-    fn may(&self, at: u32, effect: Effect) -> Option<May> {
+    fn decide(&self, at: u32, effect: Effect) -> Option<SendDecision> {
         let place = self.at(at);
         if !place.is_first {
             return None;
         }
         for behind in successors(place.next, |at| self.at(*at).next) {
             match self.at(behind).state {
-                State::Sent => return None,
-                State::Over(End::Read) if effect == Effect::Reads => {}
-                State::Waiting { perhaps_run: true } if effect == Effect::Overwrites => {}
-                State::Over(End::Served | End::Read | End::Unknown)
-                | State::Waiting { perhaps_run: true } => return Some(May::Overtaken),
-                State::Waiting { perhaps_run: false } | State::Over(End::NotRun) => {}
+                EntryState::Sent => return None,
+                EntryState::Finished(CommandOutcome::Read) if effect == Effect::Reads => {}
+                EntryState::Waiting { perhaps_run: true } if effect == Effect::Overwrites => {}
+                EntryState::Finished(
+                    CommandOutcome::Served | CommandOutcome::Read | CommandOutcome::Unknown,
+                )
+                | EntryState::Waiting { perhaps_run: true } => {
+                    return Some(SendDecision::Overtaken);
+                }
+                EntryState::Waiting { perhaps_run: false }
+                | EntryState::Finished(CommandOutcome::NotRun) => {}
             }
         }
         let before = place.previous.map(|previous| self.at(previous).state);
-        let served_before =
-            before.is_none_or(|state| matches!(state, State::Over(End::Served | End::Read)));
-        Some(May::Go { served_before })
+        let served_before = before.is_none_or(|state| {
+            matches!(state, EntryState::Finished(CommandOutcome::Served | CommandOutcome::Read))
+        });
+        Some(SendDecision::Go { served_before })
     }
 }
 
-impl Turn {
+impl OrderGuard {
     /// Waits until all earlier commands on the slot have finished and no later one is in flight.
     ///
     /// Call this before sending a command without a route, and before a retry. `perhaps_run` says
     /// that a node may already have executed the command.
-    // RENAME come wait_for_turn
-    pub(in crate::cluster) async fn come(&self, effect: Effect, perhaps_run: bool) -> May {
+    pub(in crate::cluster) async fn wait_for_turn(
+        &self,
+        effect: Effect,
+        perhaps_run: bool,
+    ) -> SendDecision {
         {
-            let mut places = lock(&self.turns.places);
-            places.at_mut(self.at).state = State::Waiting { perhaps_run };
-            places.hold_followers(self.at);
-            places.wake_first(self.at);
+            let mut places = lock(&self.order.entries);
+            places.at_mut(self.index).state = EntryState::Waiting { perhaps_run };
+            places.hold_followers(self.index);
+            places.wake_first(self.index);
         }
         poll_fn(|context| {
-            let mut places = lock(&self.turns.places);
-            if let Some(may) = places.may(self.at, effect) {
+            let mut places = lock(&self.order.entries);
+            if let Some(may) = places.decide(self.index, effect) {
                 return Poll::Ready(may);
             }
-            places.at_mut(self.at).waker = Some(context.waker().clone());
+            places.at_mut(self.index).waker = Some(context.waker().clone());
             Poll::Pending
         })
         .await
@@ -420,33 +419,31 @@ impl Turn {
 
     /// Returns whether an earlier write on the slot was answered. A read must then see that write.
     pub(in crate::cluster) fn follows_write(&self) -> bool {
-        let places = lock(&self.turns.places);
-        let mut before = successors(places.at(self.at).previous, |at| places.at(*at).previous);
-        before.any(|at| places.at(at).state == State::Over(End::Served))
+        let places = lock(&self.order.entries);
+        let mut before = successors(places.at(self.index).previous, |at| places.at(*at).previous);
+        before.any(|at| places.at(at).state == EntryState::Finished(CommandOutcome::Served))
     }
 
-    // RENAME turns order
-    pub(in crate::cluster) fn turns(&self) -> &Turns {
-        &self.turns
+    pub(in crate::cluster) fn order(&self) -> &CommandOrder {
+        &self.order
     }
 
     /// Returns whether the connection watches keys.
     pub(in crate::cluster) fn is_watching(&self) -> bool {
-        self.turns.is_watching()
+        self.order.is_watching()
     }
 
     /// Sets the command's outcome. The default is [`CommandOutcome::NotRun`].
-    // RENAME ends set_outcome
-    pub(in crate::cluster) const fn ends(&mut self, end: End) {
-        self.end = end;
+    pub(in crate::cluster) const fn set_outcome(&mut self, end: CommandOutcome) {
+        self.outcome = end;
     }
 }
 
-impl Drop for Turn {
+impl Drop for OrderGuard {
     fn drop(&mut self) {
-        let mut places = lock(&self.turns.places);
-        places.leave(self.at, self.end);
-        self.turns.open.store(self.turns.len() - 1, Ordering::Release);
+        let mut places = lock(&self.order.entries);
+        places.leave(self.index, self.outcome);
+        self.order.open.store(self.order.len() - 1, Ordering::Release);
     }
 }
 
@@ -458,22 +455,22 @@ mod tests {
     use super::*;
 
     const TO: Route = Route { node: NodeId(7), term: 3 };
-    const GO: May = May::Go { served_before: true };
+    const GO: SendDecision = SendDecision::Go { served_before: true };
 
-    fn may(turn: &Turn) -> Option<May> {
+    fn may(turn: &OrderGuard) -> Option<SendDecision> {
         may_as(turn, Effect::Changes, false)
     }
 
-    fn may_as(turn: &Turn, effect: Effect, perhaps_run: bool) -> Option<May> {
-        let coming = pin!(turn.come(effect, perhaps_run));
+    fn may_as(turn: &OrderGuard, effect: Effect, perhaps_run: bool) -> Option<SendDecision> {
+        let coming = pin!(turn.wait_for_turn(effect, perhaps_run));
         match coming.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(may) => Some(may),
             Poll::Pending => None,
         }
     }
 
-    fn over(mut turn: Turn, end: End) {
-        turn.ends(end);
+    fn over(mut turn: OrderGuard, end: CommandOutcome) {
+        turn.set_outcome(end);
     }
 
     fn slot(number: u16) -> Slot {
@@ -481,92 +478,92 @@ mod tests {
     }
 
     #[test]
-    // RENAME a_command_has_its_turn_when_all_before_it_on_the_slot_are_over a_command_waits_for_earlier_commands_on_its_slot
-    fn a_command_has_its_turn_when_all_before_it_on_the_slot_are_over() {
-        let turns = Arc::new(Turns::default());
-        assert_eq!(turns.before(slot(1)), Before::Nothing);
+    fn a_command_waits_for_earlier_commands_on_its_slot() {
+        let turns = Arc::new(CommandOrder::default());
+        assert_eq!(turns.predecessors(slot(1)), Predecessors::Nothing);
         let first = turns.join(slot(1), None);
         let other = turns.join(slot(2), None);
-        assert_eq!(turns.before(slot(1)), Before::Held);
+        assert_eq!(turns.predecessors(slot(1)), Predecessors::MustFinish);
         let second = turns.join(slot(1), None);
         let third = turns.join(slot(1), None);
         assert_eq!([&first, &second, &third, &other].map(may), [Some(GO), None, None, Some(GO)]);
         // The second is dropped before the first has finished: the third waits for both.
-        over(second, End::NotRun);
+        over(second, CommandOutcome::NotRun);
         assert_eq!(may(&third), None);
-        over(first, End::Served);
-        assert_eq!(may(&third), Some(May::Go { served_before: false }));
-        over(third, End::Served);
-        assert_eq!(turns.before(slot(1)), Before::Nothing);
-        assert_eq!(turns.before(slot(2)), Before::Held);
-        over(other, End::Served);
+        over(first, CommandOutcome::Served);
+        assert_eq!(may(&third), Some(SendDecision::Go { served_before: false }));
+        over(third, CommandOutcome::Served);
+        assert_eq!(turns.predecessors(slot(1)), Predecessors::Nothing);
+        assert_eq!(turns.predecessors(slot(2)), Predecessors::MustFinish);
+        over(other, CommandOutcome::Served);
         assert!(turns.is_empty());
     }
 
     #[test]
     fn a_read_knows_of_an_answered_write_before_it() {
-        let turns = Arc::new(Turns::default());
+        let turns = Arc::new(CommandOrder::default());
         let [write, other, read, last] =
             [1, 2, 1, 1].map(|number| turns.join(slot(number), Some(TO)));
-        over(write, End::Served);
-        over(read, End::Read);
+        over(write, CommandOutcome::Served);
+        over(read, CommandOutcome::Read);
         assert!(last.follows_write() && !other.follows_write());
     }
 
     #[test]
-    // RENAME a_command_that_was_refused_goes_again_before_those_that_followed_it a_refused_command_is_retried_before_later_ones
-    fn a_command_that_was_refused_goes_again_before_those_that_followed_it() {
-        let turns = Arc::new(Turns::default());
+    fn a_refused_command_is_retried_before_later_ones() {
+        let turns = Arc::new(CommandOrder::default());
         let first = turns.join(slot(1), Some(TO));
-        assert_eq!(turns.before(slot(1)), Before::Sent(TO));
+        assert_eq!(turns.predecessors(slot(1)), Predecessors::Sent(TO));
         let second = turns.join(slot(1), Some(TO));
         // The second is in flight, and may still be answered.
         assert_eq!(may(&first), None);
         assert_eq!(may(&second), None);
         assert_eq!(may(&first), Some(GO));
-        over(first, End::Served);
+        over(first, CommandOutcome::Served);
         assert_eq!(may(&second), Some(GO));
     }
 
     #[test]
-    // RENAME a_command_does_not_run_behind_one_that_followed_it an_overtaken_command_is_not_retried
-    fn a_command_does_not_run_behind_one_that_followed_it() {
-        for end in [End::Served, End::Read, End::Unknown] {
-            let turns = Arc::new(Turns::default());
+    fn an_overtaken_command_is_not_retried() {
+        for end in [CommandOutcome::Served, CommandOutcome::Read, CommandOutcome::Unknown] {
+            let turns = Arc::new(CommandOrder::default());
             let lost = turns.join(slot(1), Some(TO));
             let behind = turns.join(slot(1), Some(TO));
             assert_eq!(may(&lost), None);
             over(behind, end);
-            assert_eq!(may(&lost), Some(May::Overtaken));
+            assert_eq!(may(&lost), Some(SendDecision::Overtaken));
             // The order of two reads is not observable.
-            assert_eq!(may_as(&lost, Effect::Reads, false) == Some(GO), end == End::Read);
+            assert_eq!(
+                may_as(&lost, Effect::Reads, false) == Some(GO),
+                end == CommandOutcome::Read
+            );
         }
     }
 
     #[test]
     fn a_command_does_not_run_behind_one_that_waits_to_be_sent_again() {
-        let turns = Arc::new(Turns::default());
+        let turns = Arc::new(CommandOrder::default());
         let lost = turns.join(slot(1), Some(TO));
         let behind = turns.join(slot(1), Some(TO));
         assert_eq!(may(&lost), None);
         assert_eq!(may_as(&behind, Effect::Overwrites, false), None);
         assert_eq!(may_as(&lost, Effect::Reads, false), Some(GO), "nobody executed the other one");
         assert_eq!(may_as(&behind, Effect::Overwrites, true), None);
-        assert_eq!(may_as(&lost, Effect::Reads, false), Some(May::Overtaken));
-        assert_eq!(may_as(&lost, Effect::Changes, false), Some(May::Overtaken));
+        assert_eq!(may_as(&lost, Effect::Reads, false), Some(SendDecision::Overtaken));
+        assert_eq!(may_as(&lost, Effect::Changes, false), Some(SendDecision::Overtaken));
         // The later write is repeated too, so its value still wins.
         assert_eq!(may_as(&lost, Effect::Overwrites, true), Some(GO));
     }
 
     #[test]
     fn nothing_is_sent_behind_a_command_that_is_to_be_sent_again() {
-        let turns = Arc::new(Turns::default());
+        let turns = Arc::new(CommandOrder::default());
         let lost = turns.join(slot(1), Some(TO));
         let refused = turns.join(slot(1), Some(TO));
         assert_eq!(may(&lost), None);
-        assert_eq!(turns.before(slot(1)), Before::Held);
-        over(refused, End::NotRun);
+        assert_eq!(turns.predecessors(slot(1)), Predecessors::MustFinish);
+        over(refused, CommandOutcome::NotRun);
         assert_eq!(may(&lost), Some(GO));
-        assert_eq!(turns.before(slot(1)), Before::Held);
+        assert_eq!(turns.predecessors(slot(1)), Predecessors::MustFinish);
     }
 }

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 
 use crate::cluster::replication::quorum::{Awaited, Verdict, acknowledgements};
-use crate::cluster::{Cache, Started};
+use crate::cluster::{ClusterHandle, StartResult};
 use crate::config::AcksShortfall;
 use crate::resp::{Proto, errors};
 
 use super::call::error_reply;
 
-impl Cache {
+impl ClusterHandle {
     /// Waits for a write's acknowledgements. The error says why its outcome is unknown.
     pub(in crate::cluster) async fn verdict(&self, awaited: Awaited) -> Result<(), &'static str> {
         acknowledgements(std::slice::from_ref(&awaited)).await;
@@ -43,15 +43,15 @@ impl Cache {
 
     /// Waits for a started command to complete, and returns its reply. `out` is the buffer that it
     /// was started with.
-    pub async fn finish(&self, started: Started, out: Vec<u8>, proto: Proto) -> Bytes {
+    pub async fn finish(&self, started: StartResult, out: Vec<u8>, proto: Proto) -> Bytes {
         match started {
-            Started::Done => out.into(),
-            Started::Written(awaited) => {
+            StartResult::Done => out.into(),
+            StartResult::Written(awaited) => {
                 acknowledgements(std::slice::from_ref(&awaited)).await;
                 self.unknown_outcome(&awaited, proto).unwrap_or_else(|| out.into())
             }
-            Started::Waiting(reply) => reply.await,
-            Started::Gathered(_) => not_sent(proto),
+            StartResult::Waiting(reply) => reply.await,
+            StartResult::Bundled(_) => not_sent(proto),
         }
     }
 }

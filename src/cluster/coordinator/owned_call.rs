@@ -4,26 +4,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::{CommandCall, Port, Shared, Turns};
-use crate::command::Row;
+use crate::cluster::{ClusterState, CommandCall, CommandOrder, Port};
+use crate::command::CommandSpec;
 use crate::resp::Proto;
 use crate::types::Db;
 
 /// An owned copy of a [`CommandCall`].
-// RENAME Owned OwnedCall
-pub(in crate::cluster) struct Owned {
-    pub(in crate::cluster) row: &'static Row,
+pub(in crate::cluster) struct OwnedCall {
+    pub(in crate::cluster) row: &'static CommandSpec,
     pub(in crate::cluster) args: Vec<Bytes>,
     pub(in crate::cluster) db: Db,
     pub(in crate::cluster) proto: Proto,
     pub(in crate::cluster) port: Port,
-    // RENAME room reply_limit
-    pub(in crate::cluster) room: usize,
-    // RENAME turns order
-    pub(in crate::cluster) turns: Arc<Turns>,
+    pub(in crate::cluster) reply_limit: usize,
+    pub(in crate::cluster) order: Arc<CommandOrder>,
 }
 
-impl Owned {
+impl OwnedCall {
     pub(in crate::cluster) fn of(call: &CommandCall<'_>) -> Self {
         Self {
             row: call.row,
@@ -31,18 +28,18 @@ impl Owned {
             db: call.db,
             proto: call.proto,
             port: call.port,
-            room: call.room,
-            turns: Arc::clone(call.turns),
+            reply_limit: call.reply_limit,
+            order: Arc::clone(call.order),
         }
     }
 
     pub(in crate::cluster) fn call<'a>(
         &'a self,
         args: &'a [&'a [u8]],
-        shared: &Shared,
+        shared: &ClusterState,
     ) -> CommandCall<'a> {
-        let Self { db, proto, port, room, .. } = *self;
-        let alone = CommandCall::alone(self.row, args, &self.turns, shared.clock.wall());
-        CommandCall { db, proto, port, room, ..alone }
+        let Self { db, proto, port, reply_limit: room, .. } = *self;
+        let alone = CommandCall::standalone(self.row, args, &self.order, shared.clock.wall());
+        CommandCall { db, proto, port, reply_limit: room, ..alone }
     }
 }

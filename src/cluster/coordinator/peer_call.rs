@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::Cache;
-use crate::limits::FAILOVER_PATIENCE;
+use crate::cluster::ClusterHandle;
+use crate::limits::FAILOVER_TIMEOUT;
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::{Answer, Call, CallError};
 use crate::types::NodeId;
 
-impl Cache {
+impl ClusterHandle {
     pub(in crate::cluster) fn call(
         &self,
         node: NodeId,
@@ -18,9 +18,8 @@ impl Cache {
         failover: bool,
         transfer: Duration,
     ) -> Call {
-        // RENAME patience timeout
-        let patience = if failover { FAILOVER_PATIENCE } else { self.shared.options.call_timeout };
-        self.peers.call(node, request.clone(), patience + transfer)
+        let timeout = if failover { FAILOVER_TIMEOUT } else { self.shared.options.call_timeout };
+        self.peers.call(node, request.clone(), timeout + transfer)
     }
 
     /// Records whether a node answered. `answers` is its answer count when the call was made.
@@ -52,7 +51,8 @@ impl Cache {
             let answers = self.shared.replication.answers_of(node);
             let answer = self.call(node, &request, false, Duration::ZERO).await;
             self.note_call(node, answers, &answer);
-            let bytes = answer.map_err(|it| if it.is_certain() { CallError::Lost } else { it })?;
+            let bytes =
+                answer.map_err(|it| if it.is_not_executed() { CallError::Lost } else { it })?;
             if matches!(Response::decode(&bytes), Some(Response::Unsupported) | None) {
                 return Err(CallError::Lost);
             }

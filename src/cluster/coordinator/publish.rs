@@ -10,59 +10,59 @@ use bytes::Bytes;
 
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::state::transfer_time;
-use crate::cluster::{Cache, CommandCall, Port, Shared, Started};
+use crate::cluster::{ClusterHandle, ClusterState, CommandCall, Port, StartResult};
 use crate::command::ChannelCommand;
 use crate::limits::CHANNEL_NAMES_BYTES;
 use crate::peer::Call;
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::raw::{Args, Raw};
-use crate::pubsub::{Answers, Channels};
+use crate::pubsub::{Channels, PubSubResult};
 use crate::resp::{Encoder, errors};
 use crate::types::NodeId;
 use crate::types::channel::ChannelKind;
 
 use super::call::error_reply;
 
-impl Cache {
+impl ClusterHandle {
     /// Starts a command that runs at all nodes.
-    // RENAME start_at_all start_on_all_nodes
-    pub(in crate::cluster) fn start_at_all(
+    pub(in crate::cluster) fn start_on_all_nodes(
         &self,
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
-    ) -> Started {
+    ) -> StartResult {
         let (shared, proto) = (&self.shared, call.proto);
-        let mut reply = Encoder::within(out, proto, call.room);
+        let mut reply = Encoder::within(out, proto, call.reply_limit);
         let command = match ChannelCommand::parse(call.row, call.args) {
             Ok(command) => command,
             Err(error) => {
                 error.encode(&mut reply);
-                return Started::Done;
+                return StartResult::Done;
             }
         };
-        let own = shared.answer_here(&command);
+        let own = shared.answer_locally(&command);
         // A query on the cluster port covers this node only, as in Redis: cluster clients ask every
         // node themselves.
-        // RENAME is_told is_publish
-        let is_told = matches!(command, ChannelCommand::Publish { .. });
-        let calls =
-            if is_told || call.port == Port::Client { self.ask_all(&command) } else { Vec::new() };
+        let is_publish = matches!(command, ChannelCommand::Publish { .. });
+        let calls = if is_publish || call.port == Port::Client {
+            self.ask_all(&command)
+        } else {
+            Vec::new()
+        };
         if calls.is_empty() {
             own.write(&command, &mut reply);
-            return Started::Done;
+            return StartResult::Done;
         }
-        let (cache, row, room) = (self.clone(), call.row, call.room);
+        let (cache, row, room) = (self.clone(), call.row, call.reply_limit);
         // The request occupies this memory until it is answered.
-        // RENAME on_its_way permit
-        let on_its_way = shared.workspace.charge(args_len(call.args));
+        let permit = shared.workspace.charge(args_len(call.args));
         let args: Vec<Bytes> = match command {
             // The reply needs only the number of receivers, not the arguments.
             ChannelCommand::Publish { .. } => vec![Bytes::new(); 3],
             _ => call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
         };
-        Started::Waiting(Box::pin(async move {
+        StartResult::Waiting(Box::pin(async move {
             let all = cache.gather(own, calls).await;
-            drop(on_its_way);
+            drop(permit);
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             let mut out = Vec::new();
             let mut reply = Encoder::within(&mut out, proto, room);
@@ -90,7 +90,7 @@ impl Cache {
             .collect()
     }
 
-    async fn gather(&self, mut all: Answers, calls: Vec<(NodeId, Call)>) -> Answers {
+    async fn gather(&self, mut all: PubSubResult, calls: Vec<(NodeId, Call)>) -> PubSubResult {
         let shared = &self.shared;
         for (node, call) in calls {
             let answer = call.await;
@@ -111,15 +111,14 @@ impl Cache {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns this node's pub/sub subscriptions.
     pub fn channels(&self) -> &Arc<Channels> {
         &self.channels
     }
 
     /// Executes this node's part of a pub/sub command.
-    // RENAME answer_here answer_locally
-    fn answer_here(&self, command: &ChannelCommand<'_, '_>) -> Answers {
+    fn answer_locally(&self, command: &ChannelCommand<'_, '_>) -> PubSubResult {
         let answers = self.channels.answer(command);
         if let (ChannelCommand::Publish { .. }, [heard]) = (command, &*answers.counts) {
             self.metrics.cluster.messages_delivered.increment(*heard);
@@ -144,12 +143,12 @@ impl Shared {
         if !command.is_bounded() {
             return Response::Unsupported.encode();
         }
-        let Answers { counts, names } = self.answer_here(command);
+        let PubSubResult { counts, names } = self.answer_locally(command);
         if matches!(command, ChannelCommand::Publish { .. } | ChannelCommand::Listeners { .. }) {
             return Response::Listeners(counts).encode();
         }
         if names.iter().map(Bytes::len).sum::<usize>() > CHANNEL_NAMES_BYTES {
-            return Response::Crowded.encode();
+            return Response::MemoryBusy.encode();
         }
         Response::Names(Args::Own(names.iter().map(|name| &**name).collect())).encode()
     }

@@ -9,23 +9,23 @@ use bytes::Bytes;
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::primary::eviction::args_len;
-use crate::cluster::primary::execute::{Executed, Operation};
+use crate::cluster::primary::execute::{ExecutionResult, Operation};
 use crate::cluster::state::transfer_time;
-use crate::cluster::transient_memory::{CROWDED, PATIENT, Room};
+use crate::cluster::transient_memory::{MEMORY_BUSY, MEMORY_WAIT_FACTOR, MemoryPermit};
 use crate::cluster::view::Standing;
-use crate::cluster::{Cache, Started};
-use crate::command::Row;
+use crate::cluster::{ClusterHandle, StartResult};
+use crate::command::CommandSpec;
 use crate::command::table::parse::is_repeatable;
 use crate::config::Acks;
-use crate::limits::FAILOVER_PATIENCE;
-use crate::peer::wire::message::{PrimaryHint, Request, Response, Run};
+use crate::limits::FAILOVER_TIMEOUT;
+use crate::peer::wire::message::{PrimaryHint, Request, Response, SlotOperation};
 use crate::peer::wire::raw::Raw;
 use crate::peer::{Answer, Call, CallError};
 use crate::resp::{Proto, errors};
 use crate::types::{Instant, NodeId, Slot};
 
 use super::call::{error_reply, proto_of};
-use super::ordering::{Effect, End, May, Turn};
+use super::ordering::{CommandOutcome, Effect, OrderGuard, SendDecision};
 use super::route::Target;
 
 /// The pause before the first retry. It doubles with each further one.
@@ -38,46 +38,39 @@ const OVERTAKEN: &str =
     "the connection to the node was lost, and a later command may have run there";
 
 /// A command that is in flight to another node, or is waiting for its slot to have a primary.
-// RENAME Pursuit ProxiedCommand
-pub(in crate::cluster) struct Pursuit {
-    cache: Cache,
-    row: &'static Row,
+pub(in crate::cluster) struct ProxiedCommand {
+    cache: ClusterHandle,
+    row: &'static CommandSpec,
     /// An unanswered write may be sent again only if this is [`Effect::Overwrites`].
     effect: Effect,
     /// Whether a write was sent and not answered. It may then have been executed, regardless of the
     /// results of later attempts.
     perhaps_executed: bool,
     /// Whether a node, or the connection to it, had no capacity for the command.
-    // RENAME is_crowded was_busy
-    is_crowded: bool,
+    was_busy: bool,
     /// Whether it is a script that outlasts the call timeout.
     is_long: bool,
     slot: Slot,
     proto: Proto,
     pub(in crate::cluster) request: Bytes,
     /// The memory charged for the request, so that other commands wait for it.
-    // RENAME room permit
-    room: Option<Room>,
+    permit: Option<MemoryPermit>,
     /// Its position in the connection's command order.
-    turn: Turn,
+    turn: OrderGuard,
     /// The expected transfer time of its data, and the timeout of the whole command.
     pub(in crate::cluster) transfer: Duration,
-    // RENAME patience timeout
-    patience: Duration,
+    timeout: Duration,
     deadline: Instant,
     pause: Duration,
 }
 
 /// The result of one attempt.
-// RENAME Tried AttemptResult
-pub(in crate::cluster) enum Tried {
+pub(in crate::cluster) enum AttemptResult {
     Reply(Bytes),
     /// Not executed: the node is not the primary. It may name the node that is.
-    // RENAME Elsewhere NotPrimary
-    Elsewhere(Option<PrimaryHint>),
+    NotPrimary(Option<PrimaryHint>),
     /// Not executed: other commands hold the memory that it needs.
-    // RENAME Crowded MemoryBusy
-    Crowded,
+    MemoryBusy,
     /// Not executed yet: a script that outlasts the call timeout.
     Long,
     /// Waiting for a lock at the node. The response must be collected with this ticket.
@@ -85,14 +78,14 @@ pub(in crate::cluster) enum Tried {
     Failed(CallError),
 }
 
-impl Tried {
+impl AttemptResult {
     /// Classifies an attempt that brought no reply: another response, an unknown one, or an error.
     pub(in crate::cluster) fn without_reply(
         answer: Result<Option<Response<'_>>, CallError>,
     ) -> Self {
         match answer {
-            Ok(Some(Response::NotPrimary(hint))) => Self::Elsewhere(hint),
-            Ok(Some(Response::Crowded)) | Err(CallError::Busy) => Self::Crowded,
+            Ok(Some(Response::NotPrimary(hint))) => Self::NotPrimary(hint),
+            Ok(Some(Response::MemoryBusy)) | Err(CallError::Busy) => Self::MemoryBusy,
             Ok(Some(Response::Long)) => Self::Long,
             Ok(Some(Response::Parked(ticket))) => Self::Parked(ticket),
             Ok(_) => Self::Failed(CallError::not_understood()),
@@ -101,16 +94,15 @@ impl Tried {
     }
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Prepares an operation for sending and retrying. `take_turn` receives the size of the
     /// request.
-    // RENAME pursuit proxied_command
-    pub(in crate::cluster) fn pursuit(
+    pub(in crate::cluster) fn proxied_command(
         &self,
-        row: &'static Row,
-        run: Run<'_>,
-        take_turn: impl FnOnce(usize) -> Turn,
-    ) -> Pursuit {
+        row: &'static CommandSpec,
+        run: SlotOperation<'_>,
+        take_turn: impl FnOnce(usize) -> OrderGuard,
+    ) -> ProxiedCommand {
         let slot = run.slot;
         let proto = proto_of(&run);
         let repeatable = is_repeatable(row, &run.args) || Rule::RepeatOnlyHarmless.is_broken();
@@ -120,33 +112,31 @@ impl Cache {
             (true, false) => Effect::Changes,
         };
         let stored = if repeatable { 0 } else { self.shared.edited_len(row, &run) };
-        // RENAME room permit
-        let room = self.shared.workspace.charge(args_len(&run.args));
+        let permit = self.shared.workspace.charge(args_len(&run.args));
         let request = Request::Run(run).encode();
         let bytes = request.len() + stored;
-        // RENAME patience timeout
-        let patience = self.shared.patience(bytes);
-        Pursuit {
+        let timeout = self.shared.op_timeout_for(bytes);
+        ProxiedCommand {
             cache: self.clone(),
             row,
             effect,
             perhaps_executed: false,
-            is_crowded: false,
+            was_busy: false,
             is_long: false,
             slot,
             proto,
             turn: take_turn(request.len()),
             request,
-            room,
+            permit,
             transfer: transfer_time(bytes),
-            patience,
-            deadline: self.shared.clock.now() + patience,
+            timeout,
+            deadline: self.shared.clock.now() + timeout,
             pause: BACKOFF_MIN,
         }
     }
 }
 
-impl Pursuit {
+impl ProxiedCommand {
     /// Waits for the first answer, which ends most commands. The retry loop is boxed separately,
     /// because its future is much larger.
     pub(in crate::cluster) async fn run(
@@ -157,37 +147,39 @@ impl Pursuit {
     ) -> Bytes {
         let answer = call.await;
         match self.read_answer(target, answers, answer) {
-            Tried::Reply(reply) => self.served(reply),
-            tried => Box::pin(self.go_on(Some((target, tried)))).await,
+            AttemptResult::Reply(reply) => self.served(reply),
+            tried => Box::pin(self.retry(Some((target, tried)))).await,
         }
     }
 
     /// Makes attempts until the command ends. `last` is the target and result of an earlier
     /// attempt.
-    // RENAME go_on retry
-    pub(in crate::cluster) async fn go_on(mut self, mut last: Option<(Target, Tried)>) -> Bytes {
+    pub(in crate::cluster) async fn retry(
+        mut self,
+        mut last: Option<(Target, AttemptResult)>,
+    ) -> Bytes {
         let (mut has_turn, mut needs_primary) = (false, false);
         loop {
-            if let Some((asked, Tried::Parked(ticket))) = last {
+            if let Some((asked, AttemptResult::Parked(ticket))) = last {
                 last = Some((asked, self.collect(asked, ticket).await));
             }
             let was_sent = last.is_some();
             let failed_at = match &last {
-                Some((asked, Tried::Failed(_))) => asked.node,
+                Some((asked, AttemptResult::Failed(_))) => asked.node,
                 _ => None,
             };
-            let next = match last.map(|(asked, tried)| self.handle_tried(asked, tried)) {
+            let next = match last.map(|(asked, tried)| self.handle_attempt(asked, tried)) {
                 Some(ControlFlow::Break(reply)) => return reply,
                 Some(ControlFlow::Continue(elsewhere)) => elsewhere,
                 None => None,
             };
             if !has_turn {
-                match self.turn.come(self.effect, self.perhaps_executed).await {
-                    May::Go { served_before: true } if !was_sent => {
-                        self.deadline = self.cache.shared.clock.now() + self.patience;
+                match self.turn.wait_for_turn(self.effect, self.perhaps_executed).await {
+                    SendDecision::Go { served_before: true } if !was_sent => {
+                        self.deadline = self.cache.shared.clock.now() + self.timeout;
                     }
-                    May::Go { .. } => {}
-                    May::Overtaken => return self.fail(OVERTAKEN),
+                    SendDecision::Go { .. } => {}
+                    SendDecision::Overtaken => return self.fail(OVERTAKEN),
                 }
                 (has_turn, needs_primary) = (true, self.needs_primary());
             }
@@ -201,25 +193,25 @@ impl Pursuit {
             if was_sent {
                 self.cache.shared.metrics.cluster.proxied_retried.increment(1);
                 if next.is_none() {
-                    self.wait().await;
+                    self.back_off().await;
                 }
             }
-            if self.is_over() {
+            if self.has_timed_out() {
                 return self.give_up();
             }
             let mut asked = next.unwrap_or_else(|| self.cache.route(self.slot));
             asked.failover &= !needs_primary;
             if asked.node == Some(self.cache.shared.options.me) {
                 // Release the permit, or the command would compete with itself for memory.
-                self.room = None;
+                self.permit = None;
             }
             last = Some((asked, self.try_at(asked).await));
         }
     }
 
     /// Waits for the response of a command that waits for a lock at another node.
-    async fn collect(&mut self, asked: Target, ticket: u64) -> Tried {
-        let Some(node) = asked.node else { return Tried::Elsewhere(None) };
+    async fn collect(&mut self, asked: Target, ticket: u64) -> AttemptResult {
+        let Some(node) = asked.node else { return AttemptResult::NotPrimary(None) };
         let since = self.cache.shared.clock.now();
         let answers = self.cache.shared.replication.answers_of(node);
         let answer = self.cache.collect(node, ticket).await;
@@ -232,34 +224,40 @@ impl Pursuit {
         let waited = self.cache.shared.clock.now().saturating_since(since);
         self.deadline += waited;
         if let Some(Request::Run(run)) = Request::decode(&self.request) {
-            self.turn.turns().note_lock_wait(waited, self.row, &run.args);
+            self.turn.order().note_lock_wait(waited, self.row, &run.args);
         }
     }
 
     /// Handles the result of an attempt. Breaks with the client's reply, or continues, possibly
     /// with the next target.
-    // RENAME handle_tried handle_attempt
-    fn handle_tried(&mut self, asked: Target, tried: Tried) -> ControlFlow<Bytes, Option<Target>> {
+    fn handle_attempt(
+        &mut self,
+        asked: Target,
+        tried: AttemptResult,
+    ) -> ControlFlow<Bytes, Option<Target>> {
         match tried {
-            Tried::Reply(reply) => return ControlFlow::Break(self.served(reply)),
-            Tried::Elsewhere(hint) => return ControlFlow::Continue(self.follow(asked, hint)),
-            Tried::Long => {
+            AttemptResult::Reply(reply) => return ControlFlow::Break(self.served(reply)),
+            AttemptResult::NotPrimary(hint) => {
+                return ControlFlow::Continue(self.follow(asked, hint));
+            }
+            AttemptResult::Long => {
                 self.is_long = true;
                 return ControlFlow::Continue(Some(asked));
             }
-            Tried::Crowded => {
-                if !mem::replace(&mut self.is_crowded, true) {
-                    self.deadline = self.cache.shared.clock.now() + self.patience * PATIENT;
+            AttemptResult::MemoryBusy => {
+                if !mem::replace(&mut self.was_busy, true) {
+                    self.deadline =
+                        self.cache.shared.clock.now() + self.timeout * MEMORY_WAIT_FACTOR;
                 }
             }
-            Tried::Failed(error) if self.row.is_write() => {
-                self.perhaps_executed |= !error.is_certain();
-                let is_harmless = error.is_certain() || self.effect == Effect::Overwrites;
+            AttemptResult::Failed(error) if self.row.is_write() => {
+                self.perhaps_executed |= !error.is_not_executed();
+                let is_harmless = error.is_not_executed() || self.effect == Effect::Overwrites;
                 if !is_harmless || error == CallError::TooLarge {
                     return ControlFlow::Break(self.fail(&error.to_string()));
                 }
             }
-            Tried::Failed(_) | Tried::Parked(_) => {}
+            AttemptResult::Failed(_) | AttemptResult::Parked(_) => {}
         }
         ControlFlow::Continue(None)
     }
@@ -291,7 +289,11 @@ impl Pursuit {
         if self.perhaps_executed && reply.starts_with(b"-") {
             return self.fail("it was repeated, and then refused");
         }
-        self.turn.ends(if self.row.is_write() { End::Served } else { End::Read });
+        self.turn.set_outcome(if self.row.is_write() {
+            CommandOutcome::Served
+        } else {
+            CommandOutcome::Read
+        });
         self.cache.shared.metrics.cluster.proxied_ok.increment(1);
         reply
     }
@@ -303,8 +305,8 @@ impl Pursuit {
             metrics.proxied_failed.increment(1);
             return error_reply(self.proto, &errors::try_again(why));
         }
-        self.turn.ends(End::Unknown);
-        if Rule::UnknownIsTold.is_broken() {
+        self.turn.set_outcome(CommandOutcome::Unknown);
+        if Rule::UnknownIsReported.is_broken() {
             return error_reply(self.proto, &errors::try_again(why));
         }
         metrics.proxied_failed.increment(1);
@@ -319,29 +321,29 @@ impl Pursuit {
         let others: Vec<NodeId> = others.map(|it| it.node).filter(|it| *it != asked).collect();
         for node in others {
             let target = Target { node: Some(node), term: 0, failover: true };
-            if let Tried::Reply(reply) = self.try_at(target).await {
+            if let AttemptResult::Reply(reply) = self.try_at(target).await {
                 return Some(reply);
             }
         }
         None
     }
 
-    async fn try_at(&mut self, target: Target) -> Tried {
-        let Some(node) = target.node else { return Tried::Elsewhere(None) };
+    async fn try_at(&mut self, target: Target) -> AttemptResult {
+        let Some(node) = target.node else { return AttemptResult::NotPrimary(None) };
         let fails_over = target.failover && self.row.is_write();
         if node == self.cache.shared.options.me {
             if fails_over {
-                self.cache.failover(self.slot, FAILOVER_PATIENCE).await;
-                if self.is_over() {
-                    return Tried::Elsewhere(None);
+                self.cache.failover(self.slot, FAILOVER_TIMEOUT).await;
+                if self.has_timed_out() {
+                    return AttemptResult::NotPrimary(None);
                 }
             }
-            return self.try_here(target.failover).await;
+            return self.try_locally(target.failover).await;
         }
-        if fails_over && (!self.cache.answers_ping(node).await || self.is_over()) {
-            return Tried::Elsewhere(None);
+        if fails_over && (!self.cache.answers_ping(node).await || self.has_timed_out()) {
+            return AttemptResult::NotPrimary(None);
         }
-        let request = self.addressed(target);
+        let request = self.request_for(target);
         let answers = self.cache.shared.replication.answers_of(node);
         let longer =
             if self.is_long { self.cache.shared.transaction_timeout() } else { Duration::ZERO };
@@ -350,88 +352,85 @@ impl Pursuit {
     }
 
     /// Returns the request, encoded for the given target.
-    // RENAME addressed request_for
-    fn addressed(&self, Target { term, failover, .. }: Target) -> Bytes {
+    fn request_for(&self, Target { term, failover, .. }: Target) -> Bytes {
         match Request::decode(&self.request) {
             Some(Request::Run(run)) if self.is_long => {
-                Request::RunLong(Run { failover, term, ..run }).encode()
+                Request::RunLong(SlotOperation { failover, term, ..run }).encode()
             }
             Some(Request::Run(run)) if (run.failover, run.term) != (failover, term) => {
-                Request::Run(Run { failover, term, ..run }).encode()
+                Request::Run(SlotOperation { failover, term, ..run }).encode()
             }
             _ => self.request.clone(),
         }
     }
 
     /// Decodes a node's answer. `answers` is the node's answer count when the call was made.
-    fn read_answer(&self, target: Target, answers: u64, answer: Answer) -> Tried {
-        let Some(node) = target.node else { return Tried::Elsewhere(None) };
+    fn read_answer(&self, target: Target, answers: u64, answer: Answer) -> AttemptResult {
+        let Some(node) = target.node else { return AttemptResult::NotPrimary(None) };
         self.cache.note_call(node, answers, &answer);
         let bytes = match answer {
             Ok(bytes) => bytes,
-            Err(error) => return Tried::without_reply(Err(error)),
+            Err(error) => return AttemptResult::without_reply(Err(error)),
         };
         match Response::decode(&bytes) {
-            Some(Response::Reply(Raw(reply))) => Tried::Reply(bytes.slice_ref(reply)),
+            Some(Response::Reply(Raw(reply))) => AttemptResult::Reply(bytes.slice_ref(reply)),
             Some(Response::ReplyUnder(term, Raw(reply))) => {
                 self.cache.shared.ownership.hints().set(self.slot, node, term);
-                Tried::Reply(bytes.slice_ref(reply))
+                AttemptResult::Reply(bytes.slice_ref(reply))
             }
-            response => Tried::without_reply(Ok(response)),
+            response => AttemptResult::without_reply(Ok(response)),
         }
     }
 
-    // RENAME try_here try_locally
-    async fn try_here(&mut self, failover: bool) -> Tried {
+    async fn try_locally(&mut self, failover: bool) -> AttemptResult {
         let cache = self.cache.clone();
         let request = self.request.clone();
         let mut out = Vec::new();
         let Some(Request::Run(run)) = Request::decode(&request) else {
-            return Tried::Elsewhere(None);
+            return AttemptResult::NotPrimary(None);
         };
         let row = self.row;
-        let run = &Run { failover, term: 0, ..run };
+        let run = &SlotOperation { failover, term: 0, ..run };
         let now = cache.shared.wall();
-        let mut executed = Executed::Long;
+        let mut executed = ExecutionResult::Long;
         if !self.is_long {
             executed =
                 cache.execute_locally(Operation { row, run, now, place: None }, (&mut out).into());
         }
-        if matches!(executed, Executed::Long) {
+        if matches!(executed, ExecutionResult::Long) {
             (executed, out) = Box::pin(cache.run_long_script(run)).await;
         }
         let tried = match executed {
-            Executed::Done => Tried::Reply(out.into()),
-            Executed::Waiting(awaited) => {
-                Tried::Reply(cache.finish(Started::Written(awaited), out, self.proto).await)
-            }
-            Executed::NotPrimary(hint) => Tried::Elsewhere(hint),
-            Executed::Crowded => Tried::Crowded,
-            Executed::Long => Tried::Long,
-            Executed::Locked => {
+            ExecutionResult::Done => AttemptResult::Reply(out.into()),
+            ExecutionResult::Waiting(awaited) => AttemptResult::Reply(
+                cache.finish(StartResult::Written(awaited), out, self.proto).await,
+            ),
+            ExecutionResult::NotPrimary(hint) => AttemptResult::NotPrimary(hint),
+            ExecutionResult::MemoryBusy => AttemptResult::MemoryBusy,
+            ExecutionResult::Long => AttemptResult::Long,
+            ExecutionResult::Locked => {
                 let since = cache.shared.clock.now();
                 let response = cache.park_command(run).await;
                 self.note_lock_wait(since);
                 match Response::decode(&response) {
                     Some(Response::Reply(Raw(reply)) | Response::ReplyUnder(_, Raw(reply))) => {
-                        Tried::Reply(response.slice_ref(reply))
+                        AttemptResult::Reply(response.slice_ref(reply))
                     }
-                    other => Tried::without_reply(Ok(other)),
+                    other => AttemptResult::without_reply(Ok(other)),
                 }
             }
         };
         match tried {
-            Tried::Elsewhere(Some(hint)) if hint.node == cache.shared.options.me => {
-                Tried::Elsewhere(None)
+            AttemptResult::NotPrimary(Some(hint)) if hint.node == cache.shared.options.me => {
+                AttemptResult::NotPrimary(None)
             }
             other => other,
         }
     }
 
     /// Backs off before the next attempt, unless the deadline has passed.
-    // RENAME wait back_off
-    async fn wait(&mut self) {
-        if !self.is_over() {
+    async fn back_off(&mut self) {
+        if !self.has_timed_out() {
             tokio::time::sleep(self.pause).await;
             self.pause = (self.pause * 2).min(BACKOFF_MAX);
         }
@@ -439,14 +438,13 @@ impl Pursuit {
 
     /// Returns whether the deadline has passed. Checked before each attempt, because this node may
     /// have stalled.
-    // RENAME is_over has_timed_out
-    fn is_over(&self) -> bool {
+    fn has_timed_out(&self) -> bool {
         self.cache.shared.clock.now() >= self.deadline
     }
 
     fn give_up(&mut self) -> Bytes {
-        if self.is_crowded {
-            return self.fail(CROWDED);
+        if self.was_busy {
+            return self.fail(MEMORY_BUSY);
         }
         self.fail(&format!("slot {} has no primary at the moment", self.slot))
     }
@@ -461,20 +459,19 @@ mod tests {
     use crate::cluster::tests::{cache_beside, node, table};
     use crate::command::table::parse::resolve;
     use crate::peer::memory::MemoryNetwork;
-    use crate::peer::{BulkStream, Caller, Serve, Served};
+    use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
     use crate::ring::slot_of;
     use crate::store::SlotCopy;
     use crate::types::Phase;
 
     /// A peer that always returns this reply, or never answers.
-    // RENAME Says FixedReplyPeer
-    struct Says(Option<&'static [u8]>);
+    struct FixedReplyPeer(Option<&'static [u8]>);
 
-    impl Serve for Says {
-        fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> Served {
+    impl Serve for FixedReplyPeer {
+        fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> ServerAnswer {
             match self.0 {
-                Some(reply) => Served::Now(Response::Reply(Raw(reply)).encode()),
-                None => Served::Later(Box::pin(std::future::pending())),
+                Some(reply) => ServerAnswer::Now(Response::Reply(Raw(reply)).encode()),
+                None => ServerAnswer::Later(Box::pin(std::future::pending())),
             }
         }
 
@@ -489,13 +486,17 @@ mod tests {
         let cache = cache_beside(node(Arc::clone(&members)), &network);
         cache.shared.publish(members);
         cache.shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
-        network.join(primary, Arc::new(Says(None)));
+        network.join(primary, Arc::new(FixedReplyPeer(None)));
         // From the second round on, the primary is known to be unresponsive.
         for (watches, expected) in [(true, "-TRYAGAIN"), (true, "-TRYAGAIN"), (false, "$-1")] {
             cache.shared.ownership.hints().set(slot, primary, 1);
             let (args, turns, mut out) = ([&b"get"[..], b"k"], Arc::default(), Vec::new());
-            let call =
-                CommandCall::alone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
+            let call = CommandCall::standalone(
+                resolve(&args).unwrap(),
+                &args,
+                &turns,
+                cache.shared.wall(),
+            );
             turns.set_watching(watches);
             let started = cache.start(&call, &mut out);
             let reply = cache.finish(started, out, Proto::Resp2).await;
@@ -511,8 +512,8 @@ mod tests {
         let members = table(&[0, 1, 2].map(|node| (node, Phase::Active)));
         let cache = cache_beside(node(Arc::clone(&members)), &network);
         cache.shared.publish(members);
-        network.join(primary, Arc::new(Says(Some(b":1\r\n"))));
-        network.join(dead, Arc::new(Says(None)));
+        network.join(primary, Arc::new(FixedReplyPeer(Some(b":1\r\n"))));
+        network.join(dead, Arc::new(FixedReplyPeer(None)));
         cache.shared.replication.link(primary).unwrap().regard.set_unresponsive();
         let view = cache.view();
         let is_theirs =
@@ -520,9 +521,10 @@ mod tests {
         let key = (0..u8::MAX).map(|byte| [byte]).find(is_theirs).unwrap();
 
         let (args, turns, began) = ([&b"incr"[..], &key], Arc::default(), cache.shared.clock.now());
-        let call = CommandCall::alone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
+        let call =
+            CommandCall::standalone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
         let started = cache.start(&call, &mut Vec::new());
         assert_eq!(cache.finish(started, Vec::new(), Proto::Resp2).await, ":1\r\n");
-        assert!(cache.shared.clock.now() < began + FAILOVER_PATIENCE / 2);
+        assert!(cache.shared.clock.now() < began + FAILOVER_TIMEOUT / 2);
     }
 }

@@ -2,7 +2,7 @@
 //! next member of the replica set.
 
 use crate::cluster::view::View;
-use crate::cluster::{Cache, CommandCall};
+use crate::cluster::{ClusterHandle, CommandCall};
 use crate::command::table::parse::keys;
 use crate::ring::slot_of;
 use crate::types::{NodeId, Phase, Slot};
@@ -20,10 +20,9 @@ pub(in crate::cluster) struct Target {
     pub(in crate::cluster) failover: bool,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Returns a command's slot and its believed primary, if that is another node.
-    // RENAME elsewhere redirect_target
-    pub fn elsewhere(&self, call: &CommandCall<'_>) -> Option<(Slot, NodeId)> {
+    pub fn redirect_target(&self, call: &CommandCall<'_>) -> Option<(Slot, NodeId)> {
         let mut slots = keys(call.row, call.args).map(slot_of);
         let slot = slots.next().filter(|slot| slots.all(|other| other == *slot))?;
         let target = self.route(slot);
@@ -40,7 +39,7 @@ impl Cache {
         let heir = primary
             .node
             .filter(|_| !primary.failover)
-            .and_then(|node| self.heir_of(&view, node, slot));
+            .and_then(|node| self.successor_of(&view, node, slot));
         heir.map_or(primary, |node| Target { node: Some(node), ..Target::default() })
     }
 
@@ -63,8 +62,7 @@ impl Cache {
     /// That peer is tried first, because a write that reaches the stopping node just before it
     /// exits would have an unknown outcome. Until the handover, the peer answers that the other
     /// node is still the primary.
-    // RENAME heir_of successor_of
-    fn heir_of(&self, view: &View, node: NodeId, slot: Slot) -> Option<NodeId> {
+    fn successor_of(&self, view: &View, node: NodeId, slot: Slot) -> Option<NodeId> {
         if node == view.me || !matches!(view.phase_of(node)?, Phase::Paused | Phase::Leaving) {
             return None;
         }

@@ -5,21 +5,21 @@ use bytes::Bytes;
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::primary::eviction::args_len;
-use crate::cluster::primary::execute::{Executed, Operation};
-use crate::cluster::transient_memory::CROWDED;
-use crate::cluster::{Cache, CommandCall, Started};
+use crate::cluster::primary::execute::{ExecutionResult, Operation};
+use crate::cluster::transient_memory::MEMORY_BUSY;
+use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::Id;
 use crate::limits::LANE_PAYLOAD_MAX;
-use crate::peer::wire::message::Run;
+use crate::peer::wire::message::SlotOperation;
 use crate::resp::errors;
 use crate::runtime::tasks::BoxFuture;
 use crate::types::{Db, Slot};
 
 use super::call::{ReplyOptions, run_of};
-use super::ordering::{Before, Route, Turn};
+use super::ordering::{OrderGuard, Predecessors, Route};
 use super::route::Target;
 
-impl Cache {
+impl ClusterHandle {
     /// Starts an operation in one of three ways. It runs locally if this node serves the slot and
     /// it cannot overtake an in-flight command of the connection. Otherwise it is sent to the
     /// primary, behind any such commands, or waits for them.
@@ -27,25 +27,28 @@ impl Cache {
     pub(in crate::cluster) fn route_operation(
         &self,
         call: &CommandCall<'_>,
-        mut run: Run<'_>,
+        mut run: SlotOperation<'_>,
         out: &mut Vec<u8>,
-    ) -> Started {
+    ) -> StartResult {
         let me = self.shared.options.me;
         let slot = run.slot;
         let row = call.row;
-        let before =
-            if Rule::Turns.is_broken() { Before::Nothing } else { call.turns.before(slot) };
+        let before = if Rule::CommandOrder.is_broken() {
+            Predecessors::Nothing
+        } else {
+            call.order.predecessors(slot)
+        };
         let mut target = match before {
-            Before::Nothing if self.shared.ownership.hints().is_own(slot) => {
+            Predecessors::Nothing if self.shared.ownership.hints().is_own(slot) => {
                 Target { node: Some(me), ..Target::default() }
             }
-            Before::Nothing => self.route(slot),
-            Before::Sent(Route { node, term }) => {
+            Predecessors::Nothing => self.route(slot),
+            Predecessors::Sent(Route { node, term }) => {
                 Target { node: Some(node), term, failover: false }
             }
-            Before::Held => Target::default(),
+            Predecessors::MustFinish => Target::default(),
         };
-        if target.failover && !row.is_write() && call.turns.is_watching() {
+        if target.failover && !row.is_write() && call.order.is_watching() {
             target.failover = false;
         }
         if target.node == Some(me) {
@@ -54,9 +57,12 @@ impl Cache {
             let now = call.now;
             let place = call.place;
             match self.execute_locally(Operation { row, run, now, place }, out.into()) {
-                Executed::Done => return Started::Done,
-                Executed::Waiting(awaited) => return Started::Written(awaited),
-                Executed::NotPrimary(_) | Executed::Crowded | Executed::Long | Executed::Locked => {
+                ExecutionResult::Done => return StartResult::Done,
+                ExecutionResult::Waiting(awaited) => return StartResult::Written(awaited),
+                ExecutionResult::NotPrimary(_)
+                | ExecutionResult::MemoryBusy
+                | ExecutionResult::Long
+                | ExecutionResult::Locked => {
                     target = Target::default();
                 }
             }
@@ -69,36 +75,35 @@ impl Cache {
     fn send_to_primary(
         &self,
         call: &CommandCall<'_>,
-        mut run: Run<'_>,
+        mut run: SlotOperation<'_>,
         target: Target,
-        before: Before,
-    ) -> Started {
+        before: Predecessors,
+    ) -> StartResult {
         let slot = run.slot;
         let row = call.row;
         (run.failover, run.term) = (target.failover, target.term);
         if let Some(place) = self.add_to_bundle(call, &run, target.route()) {
-            return Started::Gathered(place);
+            return StartResult::Bundled(place);
         }
         if let Some(bundles) = call.bundles {
             self.send_open(bundles);
         }
-        let mut goes_now = before == Before::Nothing;
-        // RENAME pursuit command
-        let pursuit = self.pursuit(row, run, |largest| {
+        let mut goes_now = before == Predecessors::Nothing;
+        let command = self.proxied_command(row, run, |largest| {
             // A large request bypasses the lane, or may be refused for lack of capacity. So it is
             // not pipelined behind another command, and none is pipelined behind it.
             let route = target.route().filter(|_| largest <= LANE_PAYLOAD_MAX);
             goes_now |= route.is_some();
-            call.turns.join(slot, route)
+            call.order.join(slot, route)
         });
         // The retry loop pings a node before it requests a failover.
         let fails_over = target.failover && row.is_write();
         let Some(node) = target.node.filter(|_| goes_now && !fails_over) else {
-            return Started::Waiting(Box::pin(pursuit.go_on(None)));
+            return StartResult::Waiting(Box::pin(command.retry(None)));
         };
         let answers = self.shared.replication.answers_of(node);
-        let sent = self.call(node, &pursuit.request, false, pursuit.transfer);
-        Started::Waiting(Box::pin(pursuit.run(target, answers, sent)))
+        let sent = self.call(node, &command.request, false, command.transfer);
+        StartResult::Waiting(Box::pin(command.run(target, answers, sent)))
     }
 
     /// Runs a command whose position in the command order was reserved earlier.
@@ -106,9 +111,9 @@ impl Cache {
         &self,
         call: &CommandCall<'_>,
         slot: Slot,
-        turn: Turn,
+        turn: OrderGuard,
     ) -> BoxFuture<'static, Bytes> {
-        Box::pin(self.pursuit(call.row, run_of(call, slot), |_| turn).go_on(None))
+        Box::pin(self.proxied_command(call.row, run_of(call, slot), |_| turn).retry(None))
     }
 
     /// Runs an operation at the primary of `slot`. The steps of an `EXEC` name their own databases.
@@ -121,11 +126,11 @@ impl Cache {
         options: ReplyOptions,
     ) -> Bytes {
         let start = |cache: &Self, call: &CommandCall<'_>, out: &mut Vec<u8>| {
-            if !cache.shared.workspace.has_room(args_len(call.args)) {
-                return call.refuse(&errors::try_again(CROWDED), out);
+            if !cache.shared.workspace.has_capacity(args_len(call.args)) {
+                return call.refuse(&errors::try_again(MEMORY_BUSY), out);
             }
             cache.route_operation(call, run_of(call, slot), out)
         };
-        self.run_alone(id.row(), db, args, options, start).await
+        self.run_standalone(id.row(), db, args, options, start).await
     }
 }

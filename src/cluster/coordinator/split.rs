@@ -2,59 +2,53 @@
 
 use bytes::Bytes;
 
-use crate::command::Row;
+use crate::command::CommandSpec;
 use crate::command::table::parse::keys;
 use crate::limits::FAN_OUT_STEP;
 use crate::ring::slot_of;
 use crate::types::Slot;
 
 /// A part of a command.
-// RENAME Part CommandPart
-pub(in crate::cluster) struct Part<'a> {
+pub(in crate::cluster) struct CommandPart<'a> {
     pub(in crate::cluster) slot: Slot,
     /// The command's name and the part's arguments.
     pub(in crate::cluster) args: Vec<&'a [u8]>,
     /// The positions of the part's values in the reply.
-    // RENAME places positions
-    pub(in crate::cluster) places: Vec<usize>,
+    pub(in crate::cluster) positions: Vec<usize>,
 }
 
 /// Yields the parts of a command in slot order. More than [`FAN_OUT_STEP`] keys of one slot make
 /// several parts.
 #[derive(Clone)]
-// RENAME Parts CommandSplitter
-pub(in crate::cluster) struct Parts {
-    row: &'static Row,
+pub(in crate::cluster) struct CommandSplitter {
+    row: &'static CommandSpec,
     /// The slot of each key, and its position among the keys.
     keys: Vec<(Slot, usize)>,
     /// The number of keys in the parts yielded so far.
-    // RENAME given consumed
-    given: usize,
+    consumed: usize,
 }
 
 /// Arguments that outlive their request.
-// RENAME Copied OwnedArgs
-pub(in crate::cluster) struct Copied {
+pub(in crate::cluster) struct OwnedArgs {
     bytes: Vec<u8>,
     ends: Vec<usize>,
 }
 
-impl Parts {
-    pub(in crate::cluster) fn of(row: &'static Row, args: &[&[u8]]) -> Self {
+impl CommandSplitter {
+    pub(in crate::cluster) fn of(row: &'static CommandSpec, args: &[&[u8]]) -> Self {
         let mut keys: Vec<_> = keys(row, args).map(slot_of).zip(0..).collect();
         keys.sort_unstable();
-        Self { row, keys, given: 0 }
+        Self { row, keys, consumed: 0 }
     }
 
     /// Returns the number of keys in the parts yielded so far.
-    // RENAME given consumed
-    pub(in crate::cluster) const fn given(&self) -> usize {
-        self.given
+    pub(in crate::cluster) const fn consumed(&self) -> usize {
+        self.consumed
     }
 
     /// Returns the slot of each remaining part.
     pub(in crate::cluster) fn slots(&self) -> impl Iterator<Item = Slot> {
-        let rest = self.keys.get(self.given..).unwrap_or_default();
+        let rest = self.keys.get(self.consumed..).unwrap_or_default();
         let of_slots = rest.chunk_by(|(slot, _), (other, _)| slot == other);
         of_slots.flat_map(|keys| keys.chunks(FAN_OUT_STEP)).filter_map(|part| Some(part.first()?.0))
     }
@@ -63,26 +57,25 @@ impl Parts {
     pub(in crate::cluster) fn next<'a>(
         &mut self,
         arg: impl Fn(usize) -> &'a [u8],
-    ) -> Option<Part<'a>> {
-        let rest = self.keys.get(self.given..)?;
+    ) -> Option<CommandPart<'a>> {
+        let rest = self.keys.get(self.consumed..)?;
         let slot = rest.first()?.0;
         let keys = rest.iter().take(FAN_OUT_STEP).take_while(|(other, _)| *other == slot);
-        // RENAME places positions
-        let places: Vec<usize> = keys.map(|(_, place)| *place).collect();
-        self.given += places.len();
+        let positions: Vec<usize> = keys.map(|(_, place)| *place).collect();
+        self.consumed += positions.len();
         let first = usize::from(self.row.keys.first);
         let step = usize::from(self.row.keys.step);
-        let mut args = Vec::with_capacity(1 + places.len() * step);
+        let mut args = Vec::with_capacity(1 + positions.len() * step);
         args.push(arg(0));
-        for place in &places {
+        for place in &positions {
             let at = first + place * step;
             args.extend((at..at + step).map(&arg));
         }
-        Some(Part { slot, args, places })
+        Some(CommandPart { slot, args, positions })
     }
 }
 
-impl Copied {
+impl OwnedArgs {
     pub(in crate::cluster) fn of(args: &[&[u8]]) -> Self {
         let bytes = args.concat();
         let mut end = 0;
@@ -119,19 +112,25 @@ mod tests {
         let names: Vec<String> = (0..=FAN_OUT_STEP).map(|n| format!("{{a}}{n}")).collect();
         let mut args: Vec<&[u8]> = vec![b"mset", b"b", b"1"];
         args.extend(names.iter().flat_map(|name| [name.as_bytes(), b"2"]));
-        let copied = Copied::of(&args);
-        let mut parts = Parts::of(lookup(b"mset").unwrap(), &args);
+        let copied = OwnedArgs::of(&args);
+        let mut parts = CommandSplitter::of(lookup(b"mset").unwrap(), &args);
         let slots: Vec<Slot> = parts.slots().collect();
         let mut all = Vec::new();
         while let Some(part) = parts.next(|at| copied.get(at)) {
             assert_eq!(part.slot, slots[all.len()]);
             all.push(part);
         }
-        assert_eq!((all.len(), parts.given()), (slots.len(), FAN_OUT_STEP + 2));
-        all.sort_by_key(|part| part.places[0]);
-        assert_eq!((&*all[0].places, &*all[0].args), (&[0][..], &[&b"mset"[..], b"b", b"1"][..]));
-        assert_eq!((all[1].places.len(), all[1].args.len()), (FAN_OUT_STEP, 2 * FAN_OUT_STEP + 1));
+        assert_eq!((all.len(), parts.consumed()), (slots.len(), FAN_OUT_STEP + 2));
+        all.sort_by_key(|part| part.positions[0]);
+        assert_eq!(
+            (&*all[0].positions, &*all[0].args),
+            (&[0][..], &[&b"mset"[..], b"b", b"1"][..])
+        );
+        assert_eq!(
+            (all[1].positions.len(), all[1].args.len()),
+            (FAN_OUT_STEP, 2 * FAN_OUT_STEP + 1)
+        );
         assert_eq!(all[1].args[..3], [&b"mset"[..], b"{a}0", b"2"]);
-        assert_eq!(all[2].places, [FAN_OUT_STEP + 1]);
+        assert_eq!(all[2].positions, [FAN_OUT_STEP + 1]);
     }
 }

@@ -5,26 +5,26 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cluster::coordinator::call::ReplyOptions;
-use crate::cluster::{Cache, CommandCall, Started};
-use crate::command::Row;
+use crate::cluster::{ClusterHandle, CommandCall, StartResult};
+use crate::command::CommandSpec;
 use crate::types::Db;
 
-impl Cache {
+impl ClusterHandle {
     /// Starts a command with `start`, outside any command order, and waits for its reply.
-    // RENAME run_alone run_standalone
-    pub(in crate::cluster) async fn run_alone(
+    pub(in crate::cluster) async fn run_standalone(
         &self,
-        row: &'static Row,
+        row: &'static CommandSpec,
         db: Db,
         args: &[Bytes],
-        ReplyOptions { proto, port, room }: ReplyOptions,
-        start: impl FnOnce(&Self, &CommandCall<'_>, &mut Vec<u8>) -> Started,
+        ReplyOptions { proto, port, reply_limit: room }: ReplyOptions,
+        start: impl FnOnce(&Self, &CommandCall<'_>, &mut Vec<u8>) -> StartResult,
     ) -> Bytes {
         let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
         let turns = Arc::default();
         let mut out = Vec::new();
-        let alone = CommandCall::alone(row, &args, &turns, self.shared.clock.wall());
-        let started = start(self, &CommandCall { db, proto, port, room, ..alone }, &mut out);
+        let alone = CommandCall::standalone(row, &args, &turns, self.shared.clock.wall());
+        let started =
+            start(self, &CommandCall { db, proto, port, reply_limit: room, ..alone }, &mut out);
         self.finish(started, out, proto).await
     }
 }

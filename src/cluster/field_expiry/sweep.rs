@@ -4,18 +4,17 @@
 //! second, for hashes that the index lacks: those that came from another node, or did not fit.
 
 use crate::cluster::primary::execute::Operation;
-use crate::cluster::{Cache, Shared};
+use crate::cluster::{ClusterHandle, ClusterState};
 use crate::collections::HashRef;
-use crate::command::DROP_ENDED;
-use crate::peer::wire::message::Run;
+use crate::command::DROP_EXPIRED_FIELDS;
+use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::raw::Args;
 use crate::ring::slot_of;
 use crate::store::{EntryRef, Store};
 use crate::types::{BodyRef, Db, Kind, SLOTS, Slot, WallMillis};
 
 /// The maximum number of hashes checked in one round.
-// RENAME AT_ONCE HASHES_PER_ROUND
-const AT_ONCE: usize = 64;
+const HASHES_PER_ROUND: usize = 64;
 /// The number of fields visited per acquisition of a lock.
 const STEP: usize = 500;
 /// The minimum interval between two checks of a hash, in milliseconds.
@@ -28,37 +27,33 @@ const ENTRIES_PER_ROUND: usize = 5_000;
 const SLOTS_PER_ROUND: usize = 2_000;
 
 /// The result of scanning some fields of a hash.
-// RENAME Looked FieldScan
-struct Looked {
+struct FieldScan {
     cursor: u64,
     count: usize,
-    // RENAME ended expired
-    ended: Vec<Vec<u8>>,
+    expired: Vec<Vec<u8>>,
     /// The earliest future expiry among these fields.
     next: Option<WallMillis>,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Removes expired fields from hashes whose primary is this node. `walk` is the position of the
     /// background scan: a slot, and a key hash in it.
-    // RENAME drop_ended_fields remove_expired_fields
-    pub(in crate::cluster) async fn drop_ended_fields(&self, walk: &mut (u16, u64)) {
+    pub(in crate::cluster) async fn remove_expired_fields(&self, walk: &mut (u16, u64)) {
         let shared = &self.shared;
         let (slot, from) = *walk;
         *walk = shared.find_timed_hashes(slot, from);
         let now = shared.clock.wall();
-        for _ in 0..AT_ONCE {
-            let Some(key) = shared.ends.take(now) else { return };
+        for _ in 0..HASHES_PER_ROUND {
+            let Some(key) = shared.ends.pop_due(now) else { return };
             let mut cursor = 0;
             let mut next = None;
             let mut count = 0_usize;
-            // RENAME looked scan
-            while let Some(looked) = look_at_fields(&shared.store, &key, cursor, now) {
-                cursor = looked.cursor;
-                count += looked.count;
-                next = [next, looked.next].into_iter().flatten().min();
-                if !looked.ended.is_empty() {
-                    self.drop_fields(&key, &looked.ended);
+            while let Some(scan) = scan_fields(&shared.store, &key, cursor, now) {
+                cursor = scan.cursor;
+                count += scan.count;
+                next = [next, scan.next].into_iter().flatten().min();
+                if !scan.expired.is_empty() {
+                    self.drop_fields(&key, &scan.expired);
                     // Check again: the removal may have been refused.
                     next = Some(now);
                 }
@@ -69,7 +64,7 @@ impl Cache {
             }
             if let Some(next) = next {
                 let pause = PAUSE.saturating_add(count as u64 / FIELDS_PER_MILLI);
-                shared.ends.note(&key, next.max(WallMillis(now.0.saturating_add(pause))));
+                shared.ends.schedule(&key, next.max(WallMillis(now.0.saturating_add(pause))));
             }
         }
     }
@@ -77,25 +72,25 @@ impl Cache {
     fn drop_fields(&self, key: &[u8], ended: &[Vec<u8>]) {
         let Some((db, name)) = key.split_first() else { return };
         let fields = ended.iter().map(Vec::as_slice);
-        let run = Run {
-            command: DROP_ENDED.id.wire(),
+        let run = SlotOperation {
+            command: DROP_EXPIRED_FIELDS.id.wire(),
             db: Db::new(*db).unwrap_or_default(),
             resp3: false,
             failover: false,
             term: 0,
             slot: slot_of(name),
-            room: u64::MAX,
+            reply_limit: u64::MAX,
             args: Args::Own([&b"hdel"[..], name].into_iter().chain(fields).collect()),
         };
         let now = self.shared.clock.wall();
         let mut out = Vec::new();
-        let operation = Operation { row: &DROP_ENDED, run: &run, now, place: None };
+        let operation = Operation { row: &DROP_EXPIRED_FIELDS, run: &run, now, place: None };
         // The acknowledgements are not awaited.
         drop(self.execute_locally(operation, (&mut out).into()));
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Continues the background scan, and indexes hashes with expiring fields. Returns the next
     /// position.
     fn find_timed_hashes(&self, mut slot: u16, mut from: u64) -> (u16, u64) {
@@ -117,7 +112,7 @@ impl Shared {
             let next = if is_primary { shard.scan(at, from, STEP, &mut visit) } else { None };
             drop(shard);
             for key in found {
-                self.ends.note(&key, now);
+                self.ends.schedule(&key, now);
             }
             (slot, from) = next.map_or(((slot + 1) % SLOTS, 0), |next| (slot, next));
         }
@@ -126,8 +121,7 @@ impl Shared {
 }
 
 /// Scans some fields. Returns `None` if there is no such hash, or this node is not its primary.
-// RENAME look_at_fields scan_fields
-fn look_at_fields(store: &Store, key: &[u8], cursor: u64, now: WallMillis) -> Option<Looked> {
+fn scan_fields(store: &Store, key: &[u8], cursor: u64, now: WallMillis) -> Option<FieldScan> {
     let slot = slot_of(key.get(1..)?);
     let shard = store.lock(slot);
     let is_primary = shard.header(slot).copy.is_primary();
@@ -137,10 +131,10 @@ fn look_at_fields(store: &Store, key: &[u8], cursor: u64, now: WallMillis) -> Op
     let scanned = hash.scan_times(cursor, STEP);
     let times = || scanned.items.iter().filter_map(|(name, ends_at)| Some((name, (*ends_at)?)));
     let ended = times().filter(|(_, at)| *at <= now).map(|(name, _)| name.to_vec());
-    Some(Looked {
+    Some(FieldScan {
         cursor: scanned.cursor,
         count: scanned.items.len(),
-        ended: ended.collect(),
+        expired: ended.collect(),
         next: times().map(|(_, at)| at).filter(|at| *at > now).min(),
     })
 }

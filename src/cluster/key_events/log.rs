@@ -17,13 +17,12 @@ use tokio::sync::Notify;
 
 use crate::limits::{EVENTS_MAX, EVENTS_READ_MAX};
 use crate::peer::wire::bundle::put;
-use crate::peer::wire::message::EventsFrom;
+use crate::peer::wire::message::EventCursor;
 use crate::runtime::tasks::lock;
 use crate::types::{Event, Generation, Instant, NodeId, Slot, WallMillis};
 
 /// How long events are kept after a reader's last request.
-// RENAME PATIENCE IDLE_TIMEOUT
-const PATIENCE: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long after its last request a reader can still delay expiry. A healthy reader polls at least
 /// twice a second.
@@ -33,15 +32,13 @@ const READER_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKLOG_MAX: u64 = EVENTS_MAX as u64 / 2;
 
 /// The overhead of an event beyond its key, in bytes.
-// RENAME BESIDE EVENT_OVERHEAD
-const BESIDE: usize = 32;
+const EVENT_OVERHEAD: usize = 32;
 
 /// The log of events.
 #[derive(Debug)]
-// RENAME Events EventLog
-pub(in crate::cluster) struct Events {
+pub(in crate::cluster) struct EventLog {
     is_wanted: AtomicBool,
-    log: Mutex<Log>,
+    log: Mutex<LogState>,
     filled: Notify,
     /// For each slot, the wall time at which this node last became its primary.
     taken_at: Box<[AtomicU64]>,
@@ -50,27 +47,23 @@ pub(in crate::cluster) struct Events {
 }
 
 #[derive(Debug)]
-// RENAME Log LogState
-struct Log {
+struct LogState {
     /// The identity of the log. A position in another log is meaningless here.
     number: u64,
     /// The number of events dropped from the front.
-    // RENAME left dropped
-    left: u64,
-    events: VecDeque<Entry>,
+    dropped: u64,
+    events: VecDeque<LogEntry>,
     bytes: usize,
     /// The total size of all events ever appended, in bytes.
     added: u64,
     /// The time of the last read.
-    // RENAME asked last_read
-    asked: Instant,
-    readers: BTreeMap<NodeId, Reader>,
+    last_read: Instant,
+    readers: BTreeMap<NodeId, ReaderState>,
 }
 
 /// An event in the log.
 #[derive(Debug)]
-// RENAME Entry LogEntry
-struct Entry {
+struct LogEntry {
     /// The event. `None` means that any key may have changed.
     event: Option<Event>,
     /// The stored key.
@@ -81,43 +74,40 @@ struct Entry {
 
 /// The progress of a node that reads the log.
 #[derive(Debug)]
-// RENAME Reader ReaderState
-struct Reader {
+struct ReaderState {
     /// The offset of the first event that it has not been sent.
     offset: u64,
-    // RENAME asked last_read
-    asked: Instant,
+    last_read: Instant,
 }
 
-impl Log {
+impl LogState {
     /// Returns the position after the last event.
-    fn end(&self) -> EventsFrom {
-        EventsFrom { log: self.number, place: self.left + self.events.len() as u64 }
+    fn end(&self) -> EventCursor {
+        EventCursor { log: self.number, position: self.dropped + self.events.len() as u64 }
     }
 }
 
 /// The result of reading the log.
 #[derive(Debug, PartialEq, Eq)]
-// RENAME Told EventBatch
-pub(in crate::cluster) struct Told {
+pub(in crate::cluster) struct EventBatch {
     /// The position to resume at.
-    pub(in crate::cluster) next: EventsFrom,
+    pub(in crate::cluster) next: EventCursor,
     /// Whether no events are missing.
     pub(in crate::cluster) is_whole: bool,
     /// The events, encoded as in `peer::wire::bundle`.
     pub(in crate::cluster) events: Vec<u8>,
 }
 
-impl Events {
+impl EventLog {
     /// Creates an empty log without readers.
     pub(in crate::cluster) fn new(generation: Generation, now: Instant) -> Self {
-        let log = Log {
+        let log = LogState {
             number: generation.0,
-            left: 0,
+            dropped: 0,
             events: VecDeque::new(),
             bytes: 0,
             added: 0,
-            asked: now,
+            last_read: now,
             readers: BTreeMap::new(),
         };
         Self {
@@ -168,7 +158,8 @@ impl Events {
     /// Returns whether events that can wait may be added: no active reader is far behind.
     pub(in crate::cluster) fn has_capacity(&self, now: Instant) -> bool {
         let log = lock(&self.log);
-        let is_active = |reader: &&Reader| now.saturating_since(reader.asked) < READER_TIMEOUT;
+        let is_active =
+            |reader: &&ReaderState| now.saturating_since(reader.last_read) < READER_TIMEOUT;
         log.readers.values().filter(is_active).all(|it| log.added - it.offset < BACKLOG_MAX)
     }
 
@@ -181,52 +172,55 @@ impl Events {
 
     fn add(&self, event: Option<Event>, key: &[u8]) {
         let mut log = lock(&self.log);
-        log.bytes += key.len() + BESIDE;
+        log.bytes += key.len() + EVENT_OVERHEAD;
         let offset = log.added;
-        log.added += (key.len() + BESIDE) as u64;
-        log.events.push_back(Entry { event, key: key.into(), offset });
+        log.added += (key.len() + EVENT_OVERHEAD) as u64;
+        log.events.push_back(LogEntry { event, key: key.into(), offset });
         while log.bytes > EVENTS_MAX
-            && let Some(Entry { key, .. }) = log.events.pop_front()
+            && let Some(LogEntry { key, .. }) = log.events.pop_front()
         {
-            log.bytes -= key.len() + BESIDE;
-            log.left += 1;
+            log.bytes -= key.len() + EVENT_OVERHEAD;
+            log.dropped += 1;
         }
         drop(log);
         self.filled.notify_waiters();
     }
 
     /// Returns the events from position `from` on, and records the reader's progress.
-    pub(in crate::cluster) fn read(&self, reader: NodeId, from: EventsFrom, now: Instant) -> Told {
+    pub(in crate::cluster) fn read(
+        &self,
+        reader: NodeId,
+        from: EventCursor,
+        now: Instant,
+    ) -> EventBatch {
         // Set before the log is read, so that any event that was not logged is older than the
         // answer.
         self.is_wanted.store(true, Ordering::SeqCst);
         let mut log = lock(&self.log);
-        log.asked = now;
+        log.last_read = now;
         let end = log.end();
-        let is_whole = from.log == end.log && (log.left..=end.place).contains(&from.place);
+        let is_whole = from.log == end.log && (log.dropped..=end.position).contains(&from.position);
         let next = if is_whole { from } else { end };
-        // RENAME told batch
-        let mut told = Told { next, is_whole, events: Vec::new() };
-        let skipped = usize::try_from(next.place - log.left).unwrap_or(usize::MAX);
+        let mut batch = EventBatch { next, is_whole, events: Vec::new() };
+        let skipped = usize::try_from(next.position - log.dropped).unwrap_or(usize::MAX);
         let mut unread = log.added;
-        for Entry { event, key, offset } in log.events.iter().skip(skipped) {
-            if told.events.len() >= EVENTS_READ_MAX {
+        for LogEntry { event, key, offset } in log.events.iter().skip(skipped) {
+            if batch.events.len() >= EVENTS_READ_MAX {
                 unread = *offset;
                 break;
             }
-            put(&mut told.events, |out| {
+            put(&mut batch.events, |out| {
                 out.push(event.map_or(0, Event::number));
                 out.extend_from_slice(key);
             });
-            told.next.place += 1;
+            batch.next.position += 1;
         }
-        log.readers.insert(reader, Reader { offset: unread, asked: now });
-        told
+        log.readers.insert(reader, ReaderState { offset: unread, last_read: now });
+        batch
     }
 
     /// Waits until the log's end differs from `from`.
-    // RENAME grown wait_for_events
-    pub(in crate::cluster) async fn grown(&self, from: EventsFrom) {
+    pub(in crate::cluster) async fn wait_for_events(&self, from: EventCursor) {
         loop {
             // Created before the check, so that it receives every later `notify_waiters`.
             let notified = self.filled.notified();
@@ -238,18 +232,17 @@ impl Events {
     }
 
     /// Discards the log and stops logging if it has not been read for [`IDLE_TIMEOUT`].
-    // RENAME rest stop_if_idle
-    pub(in crate::cluster) fn rest(&self, now: Instant) {
+    pub(in crate::cluster) fn stop_if_idle(&self, now: Instant) {
         if !self.are_wanted() {
             return;
         }
         let mut log = lock(&self.log);
-        log.readers.retain(|_, reader| now.saturating_since(reader.asked) < PATIENCE);
-        if now.saturating_since(log.asked) >= PATIENCE {
+        log.readers.retain(|_, reader| now.saturating_since(reader.last_read) < IDLE_TIMEOUT);
+        if now.saturating_since(log.last_read) >= IDLE_TIMEOUT {
             self.is_wanted.store(false, Ordering::SeqCst);
             log.number += 1;
             log.events = VecDeque::new();
-            (log.bytes, log.left) = (0, 0);
+            (log.bytes, log.dropped) = (0, 0);
         }
     }
 }
@@ -261,17 +254,16 @@ mod tests {
 
     const READER: NodeId = NodeId(1);
 
-    fn log() -> (Events, Instant) {
+    fn log() -> (EventLog, Instant) {
         let now = Instant::default();
-        (Events::new(Generation(7), now), now)
+        (EventLog::new(Generation(7), now), now)
     }
 
     #[test]
-    // RENAME a_reader_goes_on_where_it_stopped a_reader_resumes_where_it_stopped
-    fn a_reader_goes_on_where_it_stopped() {
+    fn a_reader_resumes_where_it_stopped() {
         let (events, now) = log();
         events.note(Event::Set, b"\0early");
-        let first = events.read(READER, EventsFrom::default(), now);
+        let first = events.read(READER, EventCursor::default(), now);
         assert!(!first.is_whole && first.events.is_empty(), "it did not hear the beginning");
         events.note(Event::Set, b"\0a");
         events.note(Event::Del, b"\0b");
@@ -284,19 +276,18 @@ mod tests {
     }
 
     #[test]
-    // RENAME who_is_too_slow_is_told_that_something_is_missing a_slow_reader_learns_of_the_gap
-    fn who_is_too_slow_is_told_that_something_is_missing() {
+    fn a_slow_reader_learns_of_the_gap() {
         let (events, now) = log();
-        let first = events.read(READER, EventsFrom::default(), now);
+        let first = events.read(READER, EventCursor::default(), now);
         for _ in 0..EVENTS_MAX / 1024 {
             events.note(Event::Set, &[0; 1024]);
         }
         assert!(!events.read(READER, first.next, now).is_whole);
-        let place = events.read(READER, EventsFrom::default(), now).next;
-        events.rest(now + PATIENCE);
+        let place = events.read(READER, EventCursor::default(), now).next;
+        events.stop_if_idle(now + IDLE_TIMEOUT);
         events.note(Event::Set, b"\0unheard");
         assert!(
-            !events.read(READER, place, now + PATIENCE).is_whole,
+            !events.read(READER, place, now + IDLE_TIMEOUT).is_whole,
             "nobody was there to hear it"
         );
     }
@@ -304,8 +295,8 @@ mod tests {
     #[test]
     fn expiry_waits_for_the_slowest_reader_that_still_asks() {
         let (events, now) = log();
-        let mut place = events.read(READER, EventsFrom::default(), now).next;
-        events.read(NodeId(2), EventsFrom::default(), now);
+        let mut place = events.read(READER, EventCursor::default(), now).next;
+        events.read(NodeId(2), EventCursor::default(), now);
         while events.has_capacity(now) {
             events.note(Event::Expired, &[0; 1024]);
         }
@@ -324,7 +315,7 @@ mod tests {
         let (events, now) = log();
         let slot = Slot::from_hash(7);
         events.note_taken(slot, WallMillis(100));
-        let place = events.read(READER, EventsFrom::default(), now).next;
+        let place = events.read(READER, EventCursor::default(), now).next;
         events.note_expired(slot, b"\0before", WallMillis(99));
         events.note_expired(slot, b"\0after", WallMillis(101));
         let told = events.read(READER, place, now);

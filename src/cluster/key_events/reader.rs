@@ -12,72 +12,67 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use crate::audit::Seldom;
+use crate::audit::LogThrottle;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::view::Standing;
-use crate::cluster::{Cache, Shared};
-use crate::peer::Served;
+use crate::cluster::{ClusterHandle, ClusterState};
+use crate::peer::ServerAnswer;
 use crate::peer::wire::bundle::parts;
-use crate::peer::wire::message::{EventsFrom, Request, Response};
+use crate::peer::wire::message::{EventCursor, Request, Response};
 use crate::peer::wire::raw::Raw;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::Stop;
 use crate::types::{Event, NodeId};
 
-use super::log::Told;
+use super::log::EventBatch;
 
 /// How long a node waits for an event before it answers that there is none.
-// RENAME LISTENING LONG_POLL_TIMEOUT
-const LISTENING: Duration = Duration::from_millis(500);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The number of events delivered between yields. Each may go to many clients.
-// RENAME TOLD_AT_ONCE EVENTS_PER_YIELD
-const TOLD_AT_ONCE: usize = 16;
+const EVENTS_PER_YIELD: usize = 16;
 /// The pause before polling a node again that did not answer.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The progress in a node's log after an answer.
 #[derive(Clone, Copy)]
-// RENAME Heard ReadProgress
-struct Heard {
+struct ReadProgress {
     /// The position to resume at.
-    next: EventsFrom,
+    next: EventCursor,
     /// Whether the answer began where the last one ended.
     is_whole: bool,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Delivers key events to this node's clients until the node stops. Run this on a thread that
     /// serves clients.
-    // RENAME hear_events run_event_reader
-    pub async fn hear_events(self, mut stop: Stop) {
+    pub async fn run_event_reader(self, mut stop: Stop) {
         let channels = self.shared.channels();
         let hearing = async {
             loop {
                 channels.events_wanted().await;
-                self.hear().await;
+                self.poll_all_nodes().await;
             }
         };
         stop.until(hearing).await;
     }
 
     /// Polls all nodes for events as long as any local client needs them.
-    // RENAME hear poll_all_nodes
-    async fn hear(&self) {
+    async fn poll_all_nodes(&self) {
         let channels = self.shared.channels();
         let mut asked = BTreeSet::new();
         let mut answers = FuturesUnordered::new();
-        let mut warnings = Seldom::default();
+        let mut warnings = LogThrottle::default();
         while channels.want_events() {
             let view = self.view();
             let is_there = |node| view.standing(node) != Standing::Gone;
             for node in view.peers().chain([view.me]).filter(|node| is_there(*node)) {
                 if asked.insert(node) {
-                    answers.push(self.ask_events(node, EventsFrom::default(), Duration::ZERO));
+                    answers.push(self.poll_events(node, EventCursor::default(), Duration::ZERO));
                 }
             }
             let Some((node, from, answer)) = answers.next().await else { return };
-            let heard = self.shared.hear(&answer).await;
-            if let Some(Heard { next, is_whole: false }) = heard {
+            let heard = self.shared.deliver_events(&answer).await;
+            if let Some(ReadProgress { next, is_whole: false }) = heard {
                 self.shared.count_gap(node, from, next, &mut warnings);
             }
             if self.view().standing(node) == Standing::Gone {
@@ -85,19 +80,18 @@ impl Cache {
             } else {
                 // A request that failed is repeated: the log still has its events.
                 let (next, pause) = heard.map_or((from, PAUSE), |it| (it.next, Duration::ZERO));
-                answers.push(self.ask_events(node, next, pause));
+                answers.push(self.poll_events(node, next, pause));
             }
         }
     }
 
     /// Polls a node for events after `pause`. The returned response is empty if the call fails.
-    // RENAME ask_events poll_events
-    async fn ask_events(
+    async fn poll_events(
         &self,
         node: NodeId,
-        from: EventsFrom,
+        from: EventCursor,
         pause: Duration,
-    ) -> (NodeId, EventsFrom, Bytes) {
+    ) -> (NodeId, EventCursor, Bytes) {
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
@@ -106,38 +100,50 @@ impl Cache {
             return (node, from, shared.new_events(node, from).await);
         }
         let request = Request::Events(from).encode();
-        let answer = self.peers.call(node, request, LISTENING + shared.options.call_timeout).await;
+        let answer =
+            self.peers.call(node, request, LONG_POLL_TIMEOUT + shared.options.call_timeout).await;
         (node, from, answer.unwrap_or_default())
     }
 
     /// Answers a peer's request for events.
-    // RENAME tell_events serve_events
-    pub(in crate::cluster) fn tell_events(&self, reader: NodeId, from: EventsFrom) -> Served {
+    pub(in crate::cluster) fn serve_events(
+        &self,
+        reader: NodeId,
+        from: EventCursor,
+    ) -> ServerAnswer {
         let cache = self.clone();
-        Served::Later(Box::pin(async move { cache.shared.new_events(reader, from).await }))
+        ServerAnswer::Later(Box::pin(async move { cache.shared.new_events(reader, from).await }))
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns the events after `from` in this node's log, once there are any or the poll times
     /// out.
-    async fn new_events(&self, reader: NodeId, from: EventsFrom) -> Bytes {
-        let _nothing_may_happen = within(LISTENING, self.events.grown(from)).await;
-        let Told { next, is_whole, events } = self.events.read(reader, from, self.clock.now());
+    async fn new_events(&self, reader: NodeId, from: EventCursor) -> Bytes {
+        let _nothing_may_happen =
+            within(LONG_POLL_TIMEOUT, self.events.wait_for_events(from)).await;
+        let EventBatch { next, is_whole, events } =
+            self.events.read(reader, from, self.clock.now());
         Response::Events { next, is_whole, events: Raw(&events) }.encode()
     }
 
     /// Counts and logs the events between two positions of a node's log, which this node missed.
-    fn count_gap(&self, node: NodeId, from: EventsFrom, next: EventsFrom, warnings: &mut Seldom) {
-        if from == EventsFrom::default() {
+    fn count_gap(
+        &self,
+        node: NodeId,
+        from: EventCursor,
+        next: EventCursor,
+        warnings: &mut LogThrottle,
+    ) {
+        if from == EventCursor::default() {
             // The first request only finds the end of the log.
             return;
         }
         // The length of a log that has ended is not known.
-        let events = (from.log == next.log).then(|| next.place.saturating_sub(from.place));
+        let events = (from.log == next.log).then(|| next.position.saturating_sub(from.position));
         self.metrics.cluster.events_dropped.increment(events.unwrap_or(0));
         if self.channels.notices().are_on()
-            && let Some(earlier_gaps) = warnings.may(self.clock.now())
+            && let Some(earlier_gaps) = warnings.try_log(self.clock.now())
         {
             tracing::warn!(%node, events, earlier_gaps, "keyspace events of a node were missed");
         }
@@ -145,18 +151,16 @@ impl Shared {
 
     /// Delivers the events of a response to this node's clients. Returns `None` if it is not a
     /// valid response.
-    // RENAME hear deliver_events
-    async fn hear(&self, answer: &[u8]) -> Option<Heard> {
-        // RENAME told encoded
-        let (heard, told) = match Response::decode(answer) {
+    async fn deliver_events(&self, answer: &[u8]) -> Option<ReadProgress> {
+        let (heard, encoded) = match Response::decode(answer) {
             Some(Response::Events { next, is_whole, events }) => {
-                (Some(Heard { next, is_whole }), events.0)
+                (Some(ReadProgress { next, is_whole }), events.0)
             }
             _ => (None, &[][..]),
         };
         let mut is_missing = heard.is_none_or(|heard| !heard.is_whole);
-        for (number, event) in parts(told).enumerate() {
-            if number % TOLD_AT_ONCE == TOLD_AT_ONCE - 1 {
+        for (number, event) in parts(encoded).enumerate() {
+            if number % EVENTS_PER_YIELD == EVENTS_PER_YIELD - 1 {
                 tokio::task::yield_now().await;
             }
             if let [kind, db, name @ ..] = event
@@ -167,7 +171,7 @@ impl Shared {
                 is_missing = true;
             }
         }
-        if is_missing && !Rule::Forgetting.is_broken() {
+        if is_missing && !Rule::InvalidateAfterGap.is_broken() {
             self.metrics.cluster.events_missed.increment(1);
             self.channels.miss_events();
         }

@@ -14,45 +14,40 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::cluster::coordinator::call::{ReplyOptions, error_reply, null_reply};
-use crate::cluster::coordinator::merge::Merged;
-use crate::cluster::coordinator::split::Parts;
-use crate::cluster::script::is_wide;
+use crate::cluster::coordinator::merge::ReplyMerger;
+use crate::cluster::coordinator::split::CommandSplitter;
+use crate::cluster::script::needs_many_slots;
 use crate::cluster::transaction::multi::{Queued, Transaction, is_message, splits};
-use crate::cluster::transaction::watch::{Watched, are_equal, watches};
-use crate::cluster::{Cache, Port};
+use crate::cluster::transaction::watch::{WatchedKey, are_equal, watches};
+use crate::cluster::{ClusterHandle, Port};
 use crate::command::table::parse::keys;
-use crate::command::{Id, Row, Runs, Seen, transaction};
-use crate::limits::{MOMENT_KEYS_MAX, MOMENT_TRIES_MAX, READ_AHEAD_MAX};
+use crate::command::{CommandSpec, Id, Runs, WatchedState, transaction};
+use crate::limits::{CONSISTENT_READ_ATTEMPTS_MAX, CONSISTENT_READ_KEYS_MAX, READ_AHEAD_MAX};
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::runtime::tasks::BoxFuture;
 use crate::types::{Db, Slot};
 
 /// The state of a command's reply.
-// RENAME Answer CommandReply
-enum Answer {
+enum CommandReply {
     Missing,
-    // RENAME There Complete
-    There(Bytes),
+    Complete(Bytes),
     /// The command runs on several slots.
-    Merging(Merged),
+    Merging(ReplyMerger),
 }
 
 /// The commands of a transaction that run on one slot.
-// RENAME Part SlotPart
-struct Part {
+struct SlotPart {
     slot: Slot,
     /// The arguments of its operation.
     args: Vec<Bytes>,
     /// For each of its commands: the position in the transaction, and the positions of its values
     /// in that command's reply.
-    // RENAME places positions
-    places: Vec<(usize, Vec<usize>)>,
+    positions: Vec<(usize, Vec<usize>)>,
 }
 
 /// The outcome of an operation on one slot.
-// RENAME Ran PartOutcome
-enum Ran {
+enum PartOutcome {
     Replies(Vec<Bytes>),
     /// A watched key has changed: nothing ran.
     Changed,
@@ -64,32 +59,32 @@ type KeysBySlot = BTreeMap<Slot, Vec<(Db, Bytes)>>;
 
 /// A transaction in progress.
 struct Execution {
-    cache: Cache,
+    cache: ClusterHandle,
     proto: Proto,
     port: Port,
     room: usize,
-    watched: BTreeMap<Slot, Vec<Watched>>,
+    watched: BTreeMap<Slot, Vec<WatchedKey>>,
     /// The keys of its commands, if it must read them as one snapshot.
     read: Option<KeysBySlot>,
-    answers: Vec<Answer>,
+    answers: Vec<CommandReply>,
     /// Parts that have not run, in the order of their first commands.
-    parts: Vec<Part>,
+    parts: Vec<SlotPart>,
     /// The index of each slot's part in `parts`.
     part_of: BTreeMap<Slot, usize>,
     /// The messages to publish after those parts, with their positions in the transaction.
-    messages: Vec<(usize, &'static Row, Vec<Bytes>)>,
+    messages: Vec<(usize, &'static CommandSpec, Vec<Bytes>)>,
     /// Whether any part has run, or may have.
     has_begun: bool,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Runs a transaction slot by slot, and returns the whole reply.
     pub(in crate::cluster) fn transact_by_slot(
         &self,
         transaction: Transaction,
     ) -> BoxFuture<'static, Bytes> {
-        let Transaction { commands, watched, proto, port, room, .. } = transaction;
-        let mut of_slots: BTreeMap<Slot, Vec<Watched>> = BTreeMap::new();
+        let Transaction { commands, watched, proto, port, reply_limit: room, .. } = transaction;
+        let mut of_slots: BTreeMap<Slot, Vec<WatchedKey>> = BTreeMap::new();
         for key in watched {
             of_slots.entry(slot_of(&key.key)).or_default().push(key);
         }
@@ -127,8 +122,8 @@ impl Execution {
         loop {
             // Up to the next command over the whole keyspace.
             while let Some(command) = commands.next_if(|it| !it.row().is_some_and(splits)) {
-                self.place(command);
-                self.share_thread().await;
+                self.add_command(command);
+                self.maybe_yield().await;
             }
             let wide = commands.next();
             // A single operation compares the watched keys and runs all commands, or all before the
@@ -149,8 +144,8 @@ impl Execution {
                 // The transaction's own flush must not count as a change to watched keys.
                 self.watched.clear();
             }
-            let reply = self.run_wide(row, db, &args).await;
-            self.answers.push(Answer::There(reply));
+            let reply = self.run_keyspace_command(row, db, &args).await;
+            self.answers.push(CommandReply::Complete(reply));
         }
         self.reply()
     }
@@ -168,18 +163,18 @@ impl Execution {
         for (place, command) in commands.iter().cloned().enumerate() {
             match command {
                 Queued::Command { row, db, mut args } if row.runs == Runs::Script => {
-                    self.answers.push(Answer::Missing);
-                    match self.cache.spell_out(row, &mut args, &mut spelled).await {
+                    self.answers.push(CommandReply::Missing);
+                    match self.cache.expand_script(row, &mut args, &mut spelled).await {
                         Ok(row) => self.part(slot).put(row, db, place, Vec::new(), args),
                         Err(error) => self.answer(place, &[], error_reply(self.proto, error)),
                     }
                 }
-                other => self.place(other),
+                other => self.add_command(other),
             }
-            self.share_thread().await;
+            self.maybe_yield().await;
         }
         match self.run_parts(true).await {
-            Some(whole) if is_wide(&whole) => {
+            Some(whole) if needs_many_slots(&whole) => {
                 self.answers.clear();
                 self.messages.clear();
                 None
@@ -193,8 +188,7 @@ impl Execution {
     }
 
     /// Yields to other tasks once every [`READ_AHEAD_MAX`] commands.
-    // RENAME share_thread maybe_yield
-    async fn share_thread(&self) {
+    async fn maybe_yield(&self) {
         if self.answers.len().is_multiple_of(READ_AHEAD_MAX) {
             tokio::task::yield_now().await;
         }
@@ -203,7 +197,7 @@ impl Execution {
     /// Publishes the messages that were deferred until the surrounding parts had run.
     async fn publish(&mut self) {
         for (place, row, args) in std::mem::take(&mut self.messages) {
-            let reply = self.run_wide(row, Db::default(), &args).await;
+            let reply = self.run_keyspace_command(row, Db::default(), &args).await;
             self.answer(place, &[], reply);
         }
     }
@@ -221,14 +215,13 @@ impl Execution {
     }
 
     /// Adds a command to the parts of its slots.
-    // RENAME place add_command
-    fn place(&mut self, command: Queued) {
+    fn add_command(&mut self, command: Queued) {
         let place = self.answers.len();
         let (row, db, args) = match command {
-            Queued::Done(reply) => return self.answers.push(Answer::There(reply)),
+            Queued::Done(reply) => return self.answers.push(CommandReply::Complete(reply)),
             Queued::Command { row, args, .. } if is_message(row) => {
                 self.messages.push((place, row, args));
-                return self.answers.push(Answer::Missing);
+                return self.answers.push(CommandReply::Missing);
             }
             Queued::Command { row, db, args } => (row, db, args),
         };
@@ -237,30 +230,39 @@ impl Execution {
             keys(row, &args).map(slot_of).collect()
         };
         let Some(slot) = slots.first().copied() else {
-            return self.answers.push(Answer::There(error_reply(self.proto, errors::SYNTAX)));
+            return self
+                .answers
+                .push(CommandReply::Complete(error_reply(self.proto, errors::SYNTAX)));
         };
         if are_equal(slots.iter().copied()) {
-            self.answers.push(Answer::Missing);
+            self.answers.push(CommandReply::Missing);
             return self.part(slot).put(row, db, place, Vec::new(), args);
         }
         let Runs::FanOut(merge) = row.runs else {
-            return self.answers.push(Answer::There(error_reply(self.proto, errors::CROSSSLOT)));
+            return self
+                .answers
+                .push(CommandReply::Complete(error_reply(self.proto, errors::CROSSSLOT)));
         };
-        self.answers.push(Answer::Merging(Merged::new(merge, slots.len(), self.proto, self.room)));
+        self.answers.push(CommandReply::Merging(ReplyMerger::new(
+            merge,
+            slots.len(),
+            self.proto,
+            self.room,
+        )));
         let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-        let mut parts = Parts::of(row, &args);
+        let mut parts = CommandSplitter::of(row, &args);
         while let Some(part) = parts.next(|at| args.get(at).copied().unwrap_or_default()) {
             let own = part.args.into_iter().map(Bytes::copy_from_slice).collect();
-            self.part(part.slot).put(row, db, place, part.places, own);
+            self.part(part.slot).put(row, db, place, part.positions, own);
         }
     }
 
     /// Returns the part for a slot. A new part begins with the slot's watched keys.
-    fn part(&mut self, slot: Slot) -> &mut Part {
+    fn part(&mut self, slot: Slot) -> &mut SlotPart {
         let place = *self.part_of.entry(slot).or_insert(self.parts.len());
         if place == self.parts.len() {
             let watched = self.watched.get(&slot).map(Vec::as_slice).unwrap_or_default();
-            self.parts.push(Part { slot, args: watches(watched), places: Vec::new() });
+            self.parts.push(SlotPart { slot, args: watches(watched), positions: Vec::new() });
         }
         &mut self.parts[place]
     }
@@ -269,7 +271,7 @@ impl Execution {
     async fn has_changed(&mut self) -> bool {
         for (slot, watched) in &self.watched {
             let ran = self.run_part(*slot, &watches(watched), self.room).await;
-            if !matches!(ran, Ran::Replies(_)) {
+            if !matches!(ran, PartOutcome::Replies(_)) {
                 return true;
             }
         }
@@ -280,16 +282,16 @@ impl Execution {
     /// key has changed, or the only part has failed.
     async fn run_parts(&mut self, is_alone: bool) -> Option<Bytes> {
         self.part_of.clear();
-        let mut read = self.read_at_one_moment().await.into_iter();
+        let mut read = self.read_snapshot().await.into_iter();
         for part in std::mem::take(&mut self.parts) {
             let ran = match read.next() {
                 Some(ran) => ran,
                 None => self.run_part(part.slot, &part.args, self.room).await,
             };
             let error = match ran {
-                Ran::Replies(replies) => {
+                PartOutcome::Replies(replies) => {
                     self.has_begun = true;
-                    for ((place, values), reply) in part.places.iter().zip(replies) {
+                    for ((place, values), reply) in part.positions.iter().zip(replies) {
                         self.answer(*place, values, reply);
                     }
                     // The transaction's own writes must not count as changes to watched keys.
@@ -297,15 +299,15 @@ impl Execution {
                     continue;
                 }
                 // A read-only transaction has no effects, however far it got.
-                Ran::Changed if !self.has_begun || self.read.is_some() => {
+                PartOutcome::Changed if !self.has_begun || self.read.is_some() => {
                     return Some(null_reply(self.proto));
                 }
-                Ran::Changed => error_reply(self.proto, errors::WATCHED_CHANGED),
-                Ran::Failed(error) if is_alone => return Some(error),
-                Ran::Failed(error) => error,
+                PartOutcome::Changed => error_reply(self.proto, errors::WATCHED_CHANGED),
+                PartOutcome::Failed(error) if is_alone => return Some(error),
+                PartOutcome::Failed(error) => error,
             };
             self.has_begun |= errors::is_outcome_unknown(&error);
-            for (place, values) in &part.places {
+            for (place, values) in &part.positions {
                 self.answer(*place, values, error.clone());
             }
         }
@@ -318,15 +320,15 @@ impl Execution {
     ///
     /// Returns the outcomes up to the first part that fails, or none for other kinds of
     /// transaction.
-    // RENAME read_at_one_moment read_snapshot
-    async fn read_at_one_moment(&self) -> Vec<Ran> {
+    async fn read_snapshot(&self) -> Vec<PartOutcome> {
         let mut all = Vec::new();
         let Some(read) = self.read.as_ref().filter(|_| self.parts.len() > 1) else { return all };
-        for tries_left in (0..MOMENT_TRIES_MAX).rev() {
+        for tries_left in (0..CONSISTENT_READ_ATTEMPTS_MAX).rev() {
             all.clear();
             let mut comparisons = Vec::new();
             let mut room = self.room;
-            for (place, Part { slot, args, places }) in self.parts.iter().enumerate() {
+            for (place, SlotPart { slot, args, positions: places }) in self.parts.iter().enumerate()
+            {
                 let is_compared = tries_left > 0 && place + 1 < self.parts.len();
                 let keys = read.get(slot).filter(|_| is_compared).map_or(&[][..], Vec::as_slice);
                 let mut args = args.clone();
@@ -334,46 +336,50 @@ impl Execution {
                     transaction::put_watch(&mut args, *db, key.clone(), None);
                 }
                 let ran = self.run_part(*slot, &args, room).await;
-                let Ran::Replies(replies) = &ran else {
+                let PartOutcome::Replies(replies) = &ran else {
                     all.push(ran);
                     return all;
                 };
                 room = room.saturating_sub(replies.iter().map(Bytes::len).sum());
                 let mut comparison = transaction::begin();
                 for ((db, key), seen) in keys.iter().zip(replies.iter().skip(places.len())) {
-                    let seen = Seen::from_reply(seen).unwrap_or_default();
+                    let seen = WatchedState::from_reply(seen).unwrap_or_default();
                     transaction::put_watch(&mut comparison, *db, key.clone(), Some(seen));
                 }
                 comparisons.extend(is_compared.then_some((*slot, comparison)));
                 all.push(ran);
             }
             let compared = comparisons.iter().map(|(slot, args)| self.run_part(*slot, args, room));
-            if !join_all(compared).await.iter().any(|ran| matches!(ran, Ran::Changed)) {
+            if !join_all(compared).await.iter().any(|ran| matches!(ran, PartOutcome::Changed)) {
                 break;
             }
         }
         all
     }
 
-    async fn run_part(&self, slot: Slot, args: &[Bytes], room: usize) -> Ran {
-        let options = ReplyOptions { proto: self.proto, port: self.port, room };
+    async fn run_part(&self, slot: Slot, args: &[Bytes], room: usize) -> PartOutcome {
+        let options = ReplyOptions { proto: self.proto, port: self.port, reply_limit: room };
         let reply = self.cache.run_at(Id::Exec, slot, Db::default(), args, options).await;
         if is_null(&reply) {
-            return Ran::Changed;
+            return PartOutcome::Changed;
         }
-        elements(&reply).map_or(Ran::Failed(reply), Ran::Replies)
+        elements(&reply).map_or(PartOutcome::Failed(reply), PartOutcome::Replies)
     }
 
     /// Runs a command over the whole keyspace.
-    // RENAME run_wide run_keyspace_command
-    async fn run_wide(&self, row: &'static Row, db: Db, args: &[Bytes]) -> Bytes {
+    async fn run_keyspace_command(
+        &self,
+        row: &'static CommandSpec,
+        db: Db,
+        args: &[Bytes],
+    ) -> Bytes {
         self.cache
-            .run_alone(
+            .run_standalone(
                 row,
                 db,
                 args,
-                ReplyOptions { proto: self.proto, port: self.port, room: self.room },
-                Cache::start,
+                ReplyOptions { proto: self.proto, port: self.port, reply_limit: self.room },
+                ClusterHandle::start,
             )
             .await
     }
@@ -382,8 +388,8 @@ impl Execution {
     fn answer(&mut self, place: usize, values: &[usize], reply: Bytes) {
         self.room = self.room.saturating_sub(reply.len());
         match &mut self.answers[place] {
-            Answer::Merging(merged) => merged.add(values, reply),
-            answer => *answer = Answer::There(reply),
+            CommandReply::Merging(merged) => merged.add(values, reply),
+            answer => *answer = CommandReply::Complete(reply),
         }
     }
 
@@ -392,9 +398,9 @@ impl Execution {
         Encoder::new(&mut out, self.proto).array(self.answers.len());
         for answer in self.answers.drain(..) {
             match answer {
-                Answer::There(reply) => out.extend_from_slice(&reply),
-                Answer::Merging(merged) => merged.encode(&mut out),
-                Answer::Missing => {
+                CommandReply::Complete(reply) => out.extend_from_slice(&reply),
+                CommandReply::Merging(merged) => merged.encode(&mut out),
+                CommandReply::Missing => {
                     let text = "ERR BUG: a command of the transaction was not answered";
                     Encoder::new(&mut out, self.proto).error(text);
                 }
@@ -410,7 +416,7 @@ fn keys_read(commands: &[Queued]) -> Option<KeysBySlot> {
         return None;
     }
     let mut read = KeysBySlot::new();
-    let mut left = MOMENT_KEYS_MAX;
+    let mut left = CONSISTENT_READ_KEYS_MAX;
     for command in commands {
         let Queued::Command { row, db, args } = command else { continue };
         let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
@@ -422,10 +428,17 @@ fn keys_read(commands: &[Queued]) -> Option<KeysBySlot> {
     Some(read)
 }
 
-impl Part {
-    fn put(&mut self, row: &Row, db: Db, place: usize, values: Vec<usize>, args: Vec<Bytes>) {
+impl SlotPart {
+    fn put(
+        &mut self,
+        row: &CommandSpec,
+        db: Db,
+        place: usize,
+        values: Vec<usize>,
+        args: Vec<Bytes>,
+    ) {
         transaction::put(&mut self.args, row, db, args.into_iter());
-        self.places.push((place, values));
+        self.positions.push((place, values));
     }
 }
 
@@ -439,16 +452,16 @@ mod tests {
     use crate::peer::memory::MemoryNetwork;
     use crate::peer::wire::message::Response;
     use crate::peer::wire::raw::Raw;
-    use crate::peer::{BulkStream, Caller, Serve, Served};
+    use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
     use crate::types::{NodeId, Phase, Version};
 
     /// A primary that returns these replies in order.
     struct Primary(Mutex<Vec<&'static str>>);
 
     impl Serve for Primary {
-        fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> Served {
+        fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> ServerAnswer {
             let reply = self.0.lock().unwrap().remove(0);
-            Served::Now(Response::Reply(Raw(reply.as_bytes())).encode())
+            ServerAnswer::Now(Response::Reply(Raw(reply.as_bytes())).encode())
         }
 
         fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
@@ -467,14 +480,14 @@ mod tests {
             cache.shared.ownership.hints().set(slot_of(key.as_bytes()), other, 1);
             Queued::Command { row, db, args: vec!["incr".into(), key.into()] }
         };
-        let seen = Seen { version: Version::ZERO, is_live: false };
+        let seen = WatchedState { version: Version::ZERO, is_live: false };
         let transaction = Transaction {
             commands: vec![increment("a"), increment("b")],
-            watched: vec![Watched { db, key: "b".into(), seen }],
+            watched: vec![WatchedKey { db, key: "b".into(), seen }],
             proto: Proto::Resp2,
             port: Port::Client,
-            room: usize::MAX,
-            turns: Arc::default(),
+            reply_limit: usize::MAX,
+            order: Arc::default(),
         };
         cache.transact_by_slot(transaction).await
     }

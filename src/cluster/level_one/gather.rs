@@ -9,31 +9,29 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::cluster::coordinator::call::{error_reply, run_of};
-use crate::cluster::coordinator::owned_call::Owned;
-use crate::cluster::transient_memory::CROWDED;
-use crate::cluster::{Cache, CommandCall, Port, Started};
+use crate::cluster::coordinator::owned_call::OwnedCall;
+use crate::cluster::transient_memory::MEMORY_BUSY;
+use crate::cluster::{ClusterHandle, CommandCall, Port, StartResult};
 use crate::command::table::parse::keys;
-use crate::command::{self, HeldByKey, HeldKeyspace, Id, transaction};
+use crate::command::{self, Id, MemoryKeyspace, OwnedEntries, transaction};
 use crate::limits::FAN_OUT_STEP;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
 use crate::ring::slot_of;
 
 /// The most bytes of values to process on a client thread. More go to the script thread.
-// RENAME BRIEF INLINE_BYTES_MAX
-const BRIEF: usize = 256 * 1024;
+const INLINE_BYTES_MAX: usize = 256 * 1024;
 
 /// A value that is being fetched.
-// RENAME Asked PendingFetch
-struct Asked {
+struct PendingFetch {
     key: Bytes,
-    started: Started,
+    started: StartResult,
     out: Vec<u8>,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Starts a read-only command whose keys are in several slots. Returns `None` if the command
     /// cannot run this way.
-    pub(in crate::cluster) fn start_gathered(&self, call: &CommandCall<'_>) -> Option<Started> {
+    pub(in crate::cluster) fn start_gathered(&self, call: &CommandCall<'_>) -> Option<StartResult> {
         let names: BTreeSet<&[u8]> = keys(call.row, call.args).collect();
         if call.port != Port::Client || call.row.is_write() || names.len() > FAN_OUT_STEP {
             return None;
@@ -51,23 +49,23 @@ impl Cache {
             transaction::put(&mut args, Id::Dump.row(), call.db, words.into_iter());
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             // Ordered after the client's earlier commands.
-            let one = CommandCall::alone(Id::Exec.row(), &args, call.turns, call.now);
-            let one = CommandCall { room, ..one };
+            let one = CommandCall::standalone(Id::Exec.row(), &args, call.order, call.now);
+            let one = CommandCall { reply_limit: room, ..one };
             let mut out = Vec::new();
             let started = self.route_operation(&one, run_of(&one, slot_of(name)), &mut out);
-            Asked { key, started, out }
+            PendingFetch { key, started, out }
         };
-        let asked: Vec<Asked> = names.into_iter().map(ask).collect();
+        let asked: Vec<PendingFetch> = names.into_iter().map(ask).collect();
         let cache = self.clone();
-        let owned = Owned::of(call);
-        Some(Started::Waiting(Box::pin(async move { cache.run_gathered(owned, asked).await })))
+        let owned = OwnedCall::of(call);
+        Some(StartResult::Waiting(Box::pin(async move { cache.run_gathered(owned, asked).await })))
     }
 
     /// Waits for the values, and runs the command on them.
-    async fn run_gathered(&self, owned: Owned, asked: Vec<Asked>) -> Bytes {
+    async fn run_gathered(&self, owned: OwnedCall, asked: Vec<PendingFetch>) -> Bytes {
         let (shared, proto) = (&self.shared, owned.proto);
-        let (mut dumps, mut bytes, mut room) = (Vec::new(), 0, shared.workspace.empty_room());
-        for Asked { key, started, out } in asked {
+        let (mut dumps, mut bytes, mut room) = (Vec::new(), 0, shared.workspace.empty_permit());
+        for PendingFetch { key, started, out } in asked {
             let reply = self.finish(started, out, Proto::Resp2).await;
             let Some(dump) = elements(&reply).and_then(|replies| replies.into_iter().next()) else {
                 return reply;
@@ -77,8 +75,8 @@ impl Cache {
             }
             bytes += dump.len();
             // Counted twice: as a dump, and as the restored value.
-            if !room.grow(dump.len() * 2) && bytes > BRIEF {
-                return error_reply(proto, &errors::try_again(CROWDED));
+            if !room.grow(dump.len() * 2) && bytes > INLINE_BYTES_MAX {
+                return error_reply(proto, &errors::try_again(MEMORY_BUSY));
             }
             dumps.push((key, dump));
         }
@@ -86,9 +84,9 @@ impl Cache {
         let seed = shared.store.hash_seed();
         let run = async move {
             let _is_held = room;
-            let (db, mut entries) = (owned.db, HeldByKey::new());
+            let (db, mut entries) = (owned.db, OwnedEntries::new());
             let mut keyspace =
-                HeldKeyspace { entries: &mut entries, db, now, max_value_size, seed };
+                MemoryKeyspace { entries: &mut entries, db, now, max_value_size, seed };
             for (key, dump) in &dumps {
                 if let Ok(Some((Reply::Bulk(dump), _))) = Reply::decode(dump) {
                     let args: [&[u8]; 4] = [b"restore", key, b"0", &dump];
@@ -102,14 +100,14 @@ impl Cache {
             }
             let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
             let mut out = Vec::new();
-            let mut reply = Encoder::within(&mut out, proto, owned.room);
+            let mut reply = Encoder::within(&mut out, proto, owned.reply_limit);
             command::execute(owned.row, &args, &mut keyspace, &mut reply);
             Bytes::from(out)
         };
-        if bytes <= BRIEF {
+        if bytes <= INLINE_BYTES_MAX {
             return run.await;
         }
-        let done = shared.scripts.run_aside(run).await;
+        let done = shared.scripts.offload(run).await;
         done.unwrap_or_else(|| error_reply(proto, &errors::try_again("this node ends")))
     }
 }

@@ -17,17 +17,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::{ReplyOptions, Start, error_reply};
-use crate::cluster::coordinator::owned_call::Owned;
+use crate::cluster::coordinator::call::{ReplyOptions, StartFn, error_reply};
+use crate::cluster::coordinator::owned_call::OwnedCall;
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::script::{
-    self as scripts, Counted, ENDS, Limits, OTHERS_RUN, Parts, is_read_only,
+    self as scripts, CounterGuard, EvalArgs, NODE_STOPPING, SCRIPTS_BUSY, ScriptLimits,
+    is_read_only,
 };
-use crate::cluster::transaction::watch::{Watched, watches};
+use crate::cluster::transaction::watch::{WatchedKey, watches};
 use crate::cluster::transaction::{answer_plainly, selected};
-use crate::cluster::{Cache, CommandCall, Shared};
+use crate::cluster::{ClusterHandle, ClusterState, CommandCall};
 use crate::command::table::parse::keys;
-use crate::command::{Id, Row, Runs, Seen, restricted_script, table, transaction};
+use crate::command::{CommandSpec, Id, Runs, WatchedState, restricted_script, table, transaction};
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
@@ -35,23 +36,18 @@ use crate::script::{self, Call, Commands, Stop};
 use crate::types::{Db, Instant, Slot};
 
 /// The error for a script that had too many conflicts.
-// RENAME OTHERS_WRITE TOO_MANY_CONFLICTS
-const OTHERS_WRITE: &str = "others kept changing what the script had read";
+const TOO_MANY_CONFLICTS: &str = "others kept changing what the script had read";
 /// The maximum number of restarts after conflicts.
 const TRIES_MAX: usize = 16;
 /// The number of commands after which a script waits for replies instead of being replayed.
-// RENAME MANY REPLAYED_COMMANDS_MAX
-const MANY: usize = 32;
+const REPLAYED_COMMANDS_MAX: usize = 32;
 /// How long a script waits for one reply. A later reply is used in the next replay.
-// RENAME PATIENCE REPLY_TIMEOUT
-const PATIENCE: Duration = Duration::from_millis(20);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(20);
 /// How long a script may keep waiting for replies before it releases the thread.
-// RENAME TURN TIME_SLICE
-const TURN: Duration = Duration::from_millis(100);
+const TIME_SLICE: Duration = Duration::from_millis(100);
 
 /// Returns the error for a stopped script, whose earlier writes remain stored.
-// RENAME why stop_error
-const fn why(stop: Stop) -> &'static str {
+const fn stop_error(stop: Stop) -> &'static str {
     match stop {
         Stop::Time => {
             "ERR the script took longer than `script.time_limit` and was stopped; what it wrote before \
@@ -60,14 +56,13 @@ const fn why(stop: Stop) -> &'static str {
         Stop::Memory => {
             "ERR the script took too much memory and was stopped; what it wrote before is stored"
         }
-        Stop::Killed | Stop::Again => scripts::why(stop),
+        Stop::Killed | Stop::Restart => scripts::stop_error(stop),
     }
 }
 
 /// A command that the script has issued, and its reply.
-// RENAME Step ScriptStep
-struct Step {
-    row: &'static Row,
+struct ScriptStep {
+    row: &'static CommandSpec,
     db: Db,
     proto: Proto,
     args: Vec<Bytes>,
@@ -75,66 +70,71 @@ struct Step {
 }
 
 /// The state of one replay of a script.
-// RENAME Again Replayer
-struct Again<'s> {
-    shared: &'s Shared,
-    steps: &'s [Step],
+struct Replayer<'s> {
+    shared: &'s ClusterState,
+    steps: &'s [ScriptStep],
     next: usize,
     db: Db,
-    // RENAME line channel
-    line: Line,
+    channel: StepChannel,
     /// The time at which this run first considered waiting for a reply.
     since: Option<Instant>,
     /// Whether a requested reply has not arrived. The rest of this run is then discarded.
-    // RENAME is_owed is_reply_pending
-    is_owed: bool,
-    limits: Limits,
+    is_reply_pending: bool,
+    limits: ScriptLimits,
     work: usize,
     /// The bytes available for the arguments of the next command.
     left: usize,
 }
 
 /// The channel on which a script sends commands and receives their replies, one at a time.
-// RENAME Line StepChannel
-struct Line {
-    steps: tokio::sync::mpsc::Sender<Step>,
+struct StepChannel {
+    steps: tokio::sync::mpsc::Sender<ScriptStep>,
     replies: mpsc::Receiver<Bytes>,
 }
 
 /// Returns whether a script's source names a command over the whole keyspace.
-// RENAME may_be_wide may_scan_keyspace
-fn may_be_wide(text: &[u8]) -> bool {
+fn may_scan_keyspace(text: &[u8]) -> bool {
     let is_quote = |byte: &u8| matches!(byte, b'\'' | b'"');
     let names = || table::ROWS.iter().filter(|row| row.runs == Runs::Keyspace).map(|row| row.name);
     let mut quoted = text.split(is_quote);
     quoted.any(|word| names().any(|name| word.eq_ignore_ascii_case(name.as_bytes())))
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Runs a script command by command.
-    pub(in crate::cluster) async fn run_by_command(&self, owned: Owned, start: Start) -> Bytes {
+    pub(in crate::cluster) async fn run_by_command(
+        &self,
+        owned: OwnedCall,
+        start: StartFn,
+    ) -> Bytes {
         let shared = &self.shared;
         let (owned, mut steps) = (Arc::new(owned), Vec::new());
         // A few scripts over all keys finish in time; many concurrent ones would not.
         let [of_all, of_slots] = &shared.scripts.wide;
-        let is_of_all = owned.args.get(1).is_some_and(|text| may_be_wide(text));
+        let is_of_all = owned.args.get(1).is_some_and(|text| may_scan_keyspace(text));
         let turns = if is_of_all { of_all } else { of_slots };
         let turn = within(shared.scripts.time_limit, turns.acquire()).await;
         let Some(Ok(_turn)) = turn else {
-            return error_reply(owned.proto, OTHERS_RUN);
+            return error_reply(owned.proto, SCRIPTS_BUSY);
         };
-        let _runs = Counted::on(&shared.scripts.running);
+        let _runs = CounterGuard::on(&shared.scripts.running);
         let (limits, seed) = (shared.script_limits(), shared.scripts.next_seed());
         let mut left = shared.workspace.limit();
-        let (mut looked, mut tries) = (Looked::default(), 0);
+        let (mut looked, mut tries) = (ReadSet::default(), 0);
         loop {
             let (asks, mut asked) = tokio::sync::mpsc::channel(1);
             let (answers, replies) = mpsc::sync_channel(1);
             let (there, script) = (Arc::clone(shared), Arc::clone(&owned));
             let run = shared.scripts.thread.run("script", async move {
-                let line = Line { steps: asks, replies };
+                let line = StepChannel { steps: asks, replies };
                 (
-                    there.run_again(&script, Replay { steps: &steps, line }, limits, left, seed),
+                    there.replay_script(
+                        &script,
+                        Replay { steps: &steps, channel: line },
+                        limits,
+                        left,
+                        seed,
+                    ),
                     steps,
                 )
             });
@@ -149,18 +149,18 @@ impl Cache {
                 Some(new)
             };
             steps = match tokio::join!(biased; run, serve) {
-                (None, _) => return error_reply(owned.proto, &errors::try_again(ENDS)),
+                (None, _) => return error_reply(owned.proto, &errors::try_again(NODE_STOPPING)),
                 (Some((Some(reply), _)), _) => return reply,
                 (Some((None, mut known)), Some(new)) => {
                     known.extend(new);
                     known
                 }
                 (Some(_), None) if tries >= TRIES_MAX => {
-                    return error_reply(owned.proto, &errors::try_again(OTHERS_WRITE));
+                    return error_reply(owned.proto, &errors::try_again(TOO_MANY_CONFLICTS));
                 }
                 (Some(_), None) => {
                     (tries, looked, left) =
-                        (tries + 1, Looked::default(), shared.workspace.limit());
+                        (tries + 1, ReadSet::default(), shared.workspace.limit());
                     Vec::new()
                 }
             };
@@ -168,7 +168,7 @@ impl Cache {
     }
 }
 
-impl Step {
+impl ScriptStep {
     /// Returns the size of the arguments and the reply, in bytes.
     fn bytes(&self) -> usize {
         self.args.iter().chain([&self.reply]).map(Bytes::len).sum()
@@ -177,22 +177,20 @@ impl Step {
 
 /// The keys that a script has read before its first write, by slot.
 #[derive(Default)]
-// RENAME Looked ReadSet
-struct Looked {
-    // RENAME of_slots by_slot
-    of_slots: BTreeMap<Slot, Vec<Watched>>,
+struct ReadSet {
+    by_slot: BTreeMap<Slot, Vec<WatchedKey>>,
     has_written: bool,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Runs a command of a script. Returns `None` if a key that the script read before its first
     /// write has changed. In that case nothing was written.
     async fn run_step(
         &self,
-        script: &Owned,
-        start: Start,
-        step: &Step,
-        looked: &mut Looked,
+        script: &OwnedCall,
+        start: StartFn,
+        step: &ScriptStep,
+        looked: &mut ReadSet,
         room: usize,
     ) -> Option<Bytes> {
         let names: Vec<Bytes> = {
@@ -203,10 +201,10 @@ impl Cache {
         let slot = slots.next().filter(|slot| slots.all(|other| other == *slot));
         let is_at_slots = matches!(step.row.runs, Runs::Slot | Runs::FanOut(_));
         let slot = slot.filter(|_| is_at_slots && !looked.has_written);
-        let options = ReplyOptions { proto: step.proto, port: script.port, room };
+        let options = ReplyOptions { proto: step.proto, port: script.port, reply_limit: room };
         let mut args = transaction::begin();
         if step.row.is_write() && !looked.has_written {
-            for (other, watched) in &looked.of_slots {
+            for (other, watched) in &looked.by_slot {
                 if Some(*other) == slot {
                     args = watches(watched);
                 } else {
@@ -222,7 +220,7 @@ impl Cache {
                 // Watch before reading: a change in between then restarts the script.
                 let seen = self.watch(script.port, step.db, step.proto, names);
                 for key in within(self.shared.scripts.time_limit, seen).await?.ok()? {
-                    looked.of_slots.entry(slot_of(&key.key)).or_default().push(key);
+                    looked.by_slot.entry(slot_of(&key.key)).or_default().push(key);
                 }
             }
             return Some(self.run_anywhere(script, start, step, room).await);
@@ -239,20 +237,26 @@ impl Cache {
         let Some(replies) = elements(&reply) else { return Some(reply) };
         let (reply, seen) = replies.split_first()?;
         looked.has_written = step.row.is_write() && !reply.starts_with(b"-");
-        let watched = looked.of_slots.entry(slot).or_default();
+        let watched = looked.by_slot.entry(slot).or_default();
         for (key, seen) in names.into_iter().zip(seen) {
-            let (db, Some(seen)) = (step.db, Seen::from_reply(seen)) else { continue };
+            let (db, Some(seen)) = (step.db, WatchedState::from_reply(seen)) else { continue };
             match watched.iter().find(|known| known.db == db && known.key == key) {
                 Some(known) if known.seen != seen => return None,
                 Some(_) => {}
-                None => watched.push(Watched { db, key, seen }),
+                None => watched.push(WatchedKey { db, key, seen }),
             }
         }
         Some(reply.clone())
     }
 
     /// Runs a command of a script that accesses several slots, all keys, or none.
-    async fn run_anywhere(&self, script: &Owned, start: Start, step: &Step, room: usize) -> Bytes {
+    async fn run_anywhere(
+        &self,
+        script: &OwnedCall,
+        start: StartFn,
+        step: &ScriptStep,
+        room: usize,
+    ) -> Bytes {
         let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
         let mut out = Vec::new();
         if !matches!(step.row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes) {
@@ -262,9 +266,15 @@ impl Cache {
         }
         let now = self.shared.clock.wall();
         // The script's reads are watched, so only primaries may answer them.
-        script.turns.set_watching(true);
-        let alone = CommandCall::alone(step.row, &args, &script.turns, now);
-        let call = CommandCall { db: step.db, proto: step.proto, port: script.port, room, ..alone };
+        script.order.set_watching(true);
+        let alone = CommandCall::standalone(step.row, &args, &script.order, now);
+        let call = CommandCall {
+            db: step.db,
+            proto: step.proto,
+            port: script.port,
+            reply_limit: room,
+            ..alone
+        };
         let started = start(self, &call, &mut out);
         self.finish(started, out, step.proto).await
     }
@@ -273,79 +283,77 @@ impl Cache {
 /// The inputs with which a script runs again.
 struct Replay<'s> {
     /// The commands that it has run so far.
-    steps: &'s [Step],
+    steps: &'s [ScriptStep],
     /// The channel for its further commands.
-    // RENAME line channel
-    line: Line,
+    channel: StepChannel,
 }
 
-impl Shared {
+impl ClusterState {
     /// Replays a script and returns its reply, or `None` if it reached a command whose reply it
     /// does not wait for.
-    // RENAME run_again replay_script
-    fn run_again(
+    fn replay_script(
         &self,
-        script: &Owned,
+        script: &OwnedCall,
         replay: Replay<'_>,
-        limits: Limits,
+        limits: ScriptLimits,
         left: usize,
         random_seed: u64,
     ) -> Option<Bytes> {
-        let Replay { steps, line } = replay;
+        let Replay { steps, channel: line } = replay;
         let args: Vec<&[u8]> = script.args.iter().map(|arg| &**arg).collect();
-        let (Ok(Parts { keys, arguments }), Some(text)) = (Parts::of(&args), args.get(1)) else {
+        let (Ok(EvalArgs { keys, arguments }), Some(text)) = (EvalArgs::of(&args), args.get(1))
+        else {
             return Some(error_reply(script.proto, errors::SYNTAX));
         };
         let is_read_only = is_read_only(script.row);
         let memory = self.workspace.limit();
         let rights = restricted_script::rights(script.row, &args);
         let call = Call { text, keys, arguments, is_read_only, rights, memory, random_seed };
-        let mut again = Again {
+        let mut again = Replayer {
             shared: self,
             steps,
             next: 0,
             db: script.db,
-            line,
+            channel: line,
             since: None,
-            is_owed: false,
+            is_reply_pending: false,
             limits,
             work: 0,
             left,
         };
         let mut out = Vec::new();
-        let mut reply = Encoder::within(&mut out, script.proto, script.room);
+        let mut reply = Encoder::within(&mut out, script.proto, script.reply_limit);
         let ended = script::run(&call, &mut again, &mut reply);
         let is_too_long = reply.take_back();
         match ended {
-            _ if again.is_owed => None,
+            _ if again.is_reply_pending => None,
             Ok(()) if is_too_long => Some(error_reply(script.proto, errors::REPLY_TOO_LONG)),
             Ok(()) => Some(out.into()),
-            Err(stop) => Some(error_reply(script.proto, why(stop))),
+            Err(stop) => Some(error_reply(script.proto, stop_error(stop))),
         }
     }
 }
 
-impl Again<'_> {
+impl Replayer<'_> {
     /// Returns whether to wait for the reply to the next command. Only the script thread may wait:
     /// blocking another thread would keep the reply from arriving.
-    // RENAME waits should_wait
-    fn waits(&mut self) -> bool {
+    fn should_wait(&mut self) -> bool {
         let now = self.shared.clock.now();
-        self.next > MANY
+        self.next > REPLAYED_COMMANDS_MAX
             && self.shared.scripts.has_own_thread()
-            && now.saturating_since(*self.since.get_or_insert(now)) < TURN
+            && now.saturating_since(*self.since.get_or_insert(now)) < TIME_SLICE
     }
 }
 
-impl Commands for Again<'_> {
-    fn look(&mut self, work: usize) -> Result<(), Stop> {
+impl Commands for Replayer<'_> {
+    fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
         self.work = self.work.saturating_add(work);
-        self.shared.may_go_on(self.work, self.limits)
+        self.shared.check_script_limits(self.work, self.limits)
     }
 
     fn run(
         &mut self,
-        row: &'static Row,
+        row: &'static CommandSpec,
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
@@ -363,17 +371,19 @@ impl Commands for Again<'_> {
         if args_len(args) > self.left {
             return Err(Stop::Memory);
         }
-        self.look(0)?;
-        if std::mem::replace(&mut self.is_owed, true) {
-            return Err(Stop::Again);
+        self.charge_work(0)?;
+        if std::mem::replace(&mut self.is_reply_pending, true) {
+            return Err(Stop::Restart);
         }
         let own = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        let step = Step { row, db: self.db, proto: reply.proto(), args: own, reply: Bytes::new() };
+        let step =
+            ScriptStep { row, db: self.db, proto: reply.proto(), args: own, reply: Bytes::new() };
         // The receiver is dropped if the client has disconnected.
-        self.line.steps.try_send(step).map_err(|_| Stop::Again)?;
-        let came = self.waits().then(|| self.line.replies.recv_timeout(PATIENCE).ok());
-        let came = came.flatten().ok_or(Stop::Again)?;
-        self.is_owed = false;
+        self.channel.steps.try_send(step).map_err(|_| Stop::Restart)?;
+        let came =
+            self.should_wait().then(|| self.channel.replies.recv_timeout(REPLY_TIMEOUT).ok());
+        let came = came.flatten().ok_or(Stop::Restart)?;
+        self.is_reply_pending = false;
         self.left = self.left.saturating_sub(args_len(args) + came.len());
         self.db = selected(row, args).unwrap_or(self.db);
         reply.encoded(&came);

@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::view::View;
-use crate::peer::wire::message::{HeldCopy, Terms};
+use crate::peer::wire::message::{CopyDescription, Terms};
 use crate::store::Store;
 use crate::types::{NodeId, Slot, SlotSet, Term};
 
 use super::terms::overruling;
 
-impl Shared {
+impl ClusterState {
     /// The others have said which copies they have of the slots that were in sync here at the fence
     /// of that number. If they could be asked, the fence ends. The next round takes the slots that
     /// are free.
@@ -45,12 +45,16 @@ impl Shared {
 
 /// Judges this node's copy of a slot by the terms that the others follow. Tells whether it is
 /// stale.
-fn end_fence_of(store: &Store, slot: Slot, others: impl Iterator<Item = HeldCopy> + Clone) -> bool {
+fn end_fence_of(
+    store: &Store,
+    slot: Slot,
+    others: impl Iterator<Item = CopyDescription> + Clone,
+) -> bool {
     let mut shard = store.lock(slot);
     let copy = &mut shard.header_mut(slot).copy;
     // The same primary may have begun a new term: who has all of its writes lacks nothing.
-    let same = |other: &HeldCopy| copy.goes_on_as(other.term, other.writes);
-    let term_of = |other: HeldCopy| if same(&other) { copy.term() } else { other.term };
+    let same = |other: &CopyDescription| copy.goes_on_as(other.term, other.writes);
+    let term_of = |other: CopyDescription| if same(&other) { copy.term() } else { other.term };
     let in_sync = others.filter(|other| !other.is_stale);
     let highest = in_sync.clone().map(|other| other.term).max().unwrap_or_default();
     let known: Vec<Term> = in_sync.map(term_of).collect();
@@ -71,7 +75,7 @@ mod tests {
         let mut copy = SlotCopy::IN_SYNC.under(old);
         copy.fence();
         shared.store.lock(slot).header_mut(slot).copy = copy;
-        let other = HeldCopy { term, digest: 0, writes: 0, is_stale: false };
+        let other = CopyDescription { term, digest: 0, writes: 0, is_stale: false };
         assert!(!end_fence_of(&shared.store, slot, [other].into_iter()), "it is not stale");
         assert_eq!(shared.store.lock(slot).header(slot).copy.highest_term(), term);
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::Cache;
+use crate::cluster::ClusterHandle;
 use crate::cluster::view::{Standing, View};
 use crate::limits::REPORT_TIMEOUT;
 use crate::peer::wire::message::{Request, Response, SlotReport};
@@ -35,11 +35,11 @@ pub struct Agreement {
     pub under_replicated: usize,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Asks every member that is not gone for its slot report, this node included.
     pub async fn agreement(&self) -> Agreement {
         let (shared, view) = (&self.shared, self.view());
-        let request = Request::SlotReport { known: None, heard: view.heard_fingerprint() };
+        let request = Request::SlotReport { known: None, heard: view.live_fingerprint() };
         let calls = self.call_each(view.peers(), &request.encode(), REPORT_TIMEOUT);
         let mut words = BTreeMap::from([(view.me, Some(shared.own_report()))]);
         let mut lagging = shared.lagging(&view);

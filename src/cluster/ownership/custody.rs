@@ -10,7 +10,7 @@
 use super::Ownership;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::view::View;
 use crate::types::{FigureId, NodeId, SlotSet};
 
@@ -28,13 +28,13 @@ impl CustodyDeclined {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns whether a node has declined custody under the view's placement.
     pub(in crate::cluster) fn declines_custody(&self, view: &View, node: NodeId) -> bool {
         let declined = if node == view.me {
             Some(self.ownership.custody_declined_under())
         } else {
-            self.told.figure(node, FigureId::CUSTODY_DECLINED)
+            self.figures.figure(node, FigureId::CUSTODY_DECLINED)
         };
         declined == Some(view.placement.id().get())
     }

@@ -1,12 +1,12 @@
 //! The exchange of slot reports: each round a node asks all others for theirs.
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::view::View;
 use crate::peer::Answer;
-use crate::peer::wire::message::{Aside, Response};
+use crate::peer::wire::message::{ReportExtras, Response};
 use crate::types::{Generation, NodeId, SlotSet, WallMillis};
 
-impl Shared {
+impl ClusterState {
     /// Takes in the slot report of a peer that was asked at that time. The last report of a member
     /// that does not answer stays.
     pub(super) fn hear_report(
@@ -26,9 +26,9 @@ impl Shared {
                 return;
             }
         };
-        self.clocks.note(node, aside.wall, aside.lead, asked_at, self.clock.wall());
-        self.told.hear(node, aside.figures);
-        self.ownership.reports.heard(node, word, view.lacks(&aside.heard));
+        self.clocks.record_sample(node, aside.wall, aside.lead, asked_at, self.clock.wall());
+        self.figures.record(node, aside.figures);
+        self.ownership.reports.heard(node, word, view.lacks_any_of(&aside.heard));
     }
 
     /// The slot report for a peer, with what is told beside it.
@@ -38,11 +38,11 @@ impl Shared {
         heard: u64,
     ) -> Response<'static> {
         let view = self.view.load();
-        let is_same = view.heard_fingerprint() == heard;
-        let heard = if is_same { Vec::new() } else { view.heard() };
+        let is_same = view.live_fingerprint() == heard;
+        let heard = if is_same { Vec::new() } else { view.live_members() };
         let (wall, lead) = (self.clock.wall(), self.clocks.lead());
         let lagging = if known.is_none() { self.lagging(&view) } else { SlotSet::new() };
-        let aside = Aside { wall, lead, heard, lagging, figures: self.own_figures() };
+        let aside = ReportExtras { wall, lead, heard, lagging, figures: self.own_figures() };
         if self.ownership.reports.is_current(known) {
             return Response::Unchanged(aside);
         }

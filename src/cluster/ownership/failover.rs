@@ -12,12 +12,12 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Cache, Shared};
-use crate::limits::FAILOVER_PATIENCE;
+use crate::cluster::{ClusterHandle, ClusterState};
+use crate::limits::FAILOVER_TIMEOUT;
 use crate::runtime::clock::within;
 use crate::types::{NodeId, Slot};
 
-impl Cache {
+impl ClusterHandle {
     /// Waits until this node is the slot's primary, or it is clear that it will not be. Waits at
     /// most `patience`.
     pub(in crate::cluster) async fn failover(&self, slot: Slot, patience: Duration) {
@@ -33,11 +33,11 @@ impl Cache {
         let decided =
             async { while !shared.is_decided(slot, primary) && rounds.changed().await.is_ok() {} };
         // The result shows in the slot's header.
-        let _decided_or_late = within(patience.min(FAILOVER_PATIENCE), decided).await;
+        let _decided_or_late = within(patience.min(FAILOVER_TIMEOUT), decided).await;
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Whether there is nothing to wait for any more: this node is the primary, this node is out of
     /// sync, or the old primary answers.
     fn is_decided(&self, slot: Slot, primary: NodeId) -> bool {

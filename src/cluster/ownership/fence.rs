@@ -20,8 +20,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::timer_lag::Lateness;
-use crate::cluster::{Cache, Shared};
+use crate::cluster::timer_lag::TimerLag;
+use crate::cluster::{ClusterHandle, ClusterState};
 use crate::limits::TICK_LATE;
 use crate::runtime::tasks::lock;
 use crate::types::{Instant, Slot};
@@ -132,7 +132,7 @@ impl Fence {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Why this node is fenced; `None` if it is not.
     pub fn fenced(&self) -> Option<FenceReason> {
         self.ownership.fence.reason()
@@ -161,7 +161,7 @@ impl Shared {
             return;
         }
         self.fence_off(FenceReason::Late);
-        if late >= span(self.options.op_timeout) && !Rule::OldCommands.is_broken() {
+        if late >= span(self.options.op_timeout) && !Rule::StaleCommands.is_broken() {
             self.ownership.fence.stops.fetch_add(1, Ordering::SeqCst);
             self.ownership.fence.stopped.notify_one();
         }
@@ -178,7 +178,7 @@ impl Shared {
     pub(in crate::cluster) fn tick(&self, now: Instant) {
         let _stops_are_for_clients = self.wake(now);
         self.ownership.fence.last_tick.fetch_max(millis(now), Ordering::SeqCst);
-        self.waits.pass_on();
+        self.waits.expire_wakeups();
     }
 
     /// Drops every primary role, until the others have said who has them.
@@ -199,7 +199,7 @@ impl Shared {
         self.ownership.fence.has_dropped();
         // A write that was queued under a role is in its queue by the time the role is dropped.
         self.replication.disown_queued_writes();
-        self.waits.call_away(Slot::FIRST..=Slot::LAST);
+        self.waits.wake_for_lost_slots(Slot::FIRST..=Slot::LAST);
         self.metrics.cluster.fences.increment(1);
         self.ownership.reports.changed();
         tracing::warn!(reason = %why, slots = dropped, "fenced: primary roles dropped");
@@ -208,12 +208,12 @@ impl Shared {
 }
 
 /// Ticks until the group stops.
-pub(in crate::cluster) async fn run(cache: Cache, mut stop: crate::runtime::tasks::Stop) {
-    let mut lateness = Lateness::new(TICK, cache.shared.clock.now());
+pub(in crate::cluster) async fn run(cache: ClusterHandle, mut stop: crate::runtime::tasks::Stop) {
+    let mut lateness = TimerLag::new(TICK, cache.shared.clock.now());
     loop {
         let now = cache.shared.clock.now();
         cache.shared.tick(now);
-        let worst = lateness.note(now);
+        let worst = lateness.record(now);
         cache.shared.metrics.cluster.tick_delay.set(worst.as_secs_f64());
         if !stop.sleep(TICK).await {
             return;

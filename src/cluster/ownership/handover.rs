@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use crate::cluster::recovery::watermarks;
 use crate::cluster::view::{Standing, View};
-use crate::cluster::{Cache, Shared};
-use crate::peer::Served;
-use crate::peer::wire::message::{HandedOver, Request, Response};
+use crate::cluster::{ClusterHandle, ClusterState};
+use crate::peer::ServerAnswer;
+use crate::peer::wire::message::{Request, Response, SlotHandover};
 use crate::runtime::clock::within;
 use crate::types::{NodeId, Phase, Slot, SlotSet};
 
@@ -20,7 +20,7 @@ const HANDOVER_DRAIN: Duration = Duration::from_secs(1);
 /// primary repairs those that are late.
 const FOLLOWERS_DRAIN: Duration = Duration::from_millis(100);
 
-impl Cache {
+impl ClusterHandle {
     /// Asks `primary` for the role of `slots`. Repairs first those of which `both` are primary.
     pub(super) async fn ask_handover(&self, primary: NodeId, slots: &Arc<SlotSet>, both: &SlotSet) {
         let shared = &self.shared;
@@ -50,10 +50,14 @@ impl Cache {
     }
 
     /// Answers a node that asks for the role of `slots`.
-    pub(in crate::cluster) fn serve_handover(&self, asker: NodeId, slots: &SlotSet) -> Served {
+    pub(in crate::cluster) fn serve_handover(
+        &self,
+        asker: NodeId,
+        slots: &SlotSet,
+    ) -> ServerAnswer {
         let shared = Arc::clone(&self.shared);
         let Some(link) = shared.replication.link(asker) else {
-            return Served::Now(Response::HandedOver(Vec::new()).encode());
+            return ServerAnswer::Now(Response::HandedOver(Vec::new()).encode());
         };
         let cache = self.clone();
         let (drops, mut attempt) = (link.drops(), shared.ownership.attempt());
@@ -63,14 +67,14 @@ impl Cache {
         queues.sort_unstable();
         queues.dedup();
         let ends = link.ends(&queues);
-        Served::Later(Box::pin(async move {
+        ServerAnswer::Later(Box::pin(async move {
             let drained = within(HANDOVER_DRAIN, link.drain(&ends, drops)).await == Some(true);
             if drained {
                 shared.drain_followers(&mut handed_over, &queues).await;
             }
             // A slot of which the asker missed something since, or which is being repaired, has not
             // fully arrived.
-            let has_all = |given: &HandedOver| drained && !link.missed().contains(given.slot);
+            let has_all = |given: &SlotHandover| drained && !link.missed().contains(given.slot);
             let (mut given, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
             shared.take_back(&kept, asker, &mut attempt);
             cache.drive(attempt.to_drive);
@@ -80,7 +84,7 @@ impl Cache {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Hands the primary role of `slots` to `asker`, where all of this is true:
     ///
     /// - this node has the role;
@@ -92,7 +96,7 @@ impl Shared {
         view: &View,
         asker: NodeId,
         slots: &SlotSet,
-    ) -> Vec<HandedOver> {
+    ) -> Vec<SlotHandover> {
         let (wall, link) = (self.clock.wall(), self.replication.link(asker));
         let missed = link.map_or_else(SlotSet::new, |link| link.missed().all());
         let may_have = |slot: &Slot| comes_before(view, asker, *slot) && !missed.contains(*slot);
@@ -109,11 +113,11 @@ impl Shared {
             let followers = followers(view, slot, &header.followers, asker);
             drop(shard);
             self.ownership.hints.set(slot, asker, 0);
-            handed_over.push(HandedOver { slot, term, clock, watermarks, followers });
+            handed_over.push(SlotHandover { slot, term, clock, watermarks, followers });
         }
         if !handed_over.is_empty() {
             for given in &handed_over {
-                self.waits.call_away(given.slot..=given.slot);
+                self.waits.wake_for_lost_slots(given.slot..=given.slot);
             }
             self.ownership.reports.changed();
             self.metrics.cluster.handovers_given.increment(handed_over.len() as u64);
@@ -123,7 +127,7 @@ impl Shared {
 
     /// Whether a slot that was handed to `asker` is still the asker's. It is not if this node took
     /// it back meanwhile, because an earlier request of the same asker came to nothing.
-    pub(in crate::cluster) fn is_given(&self, given: &HandedOver, asker: NodeId) -> bool {
+    pub(in crate::cluster) fn is_given(&self, given: &SlotHandover, asker: NodeId) -> bool {
         let shard = self.store.lock(given.slot);
         let copy = &shard.header(given.slot).copy;
         !copy.is_primary() && copy.successor() == Some(asker) && copy.term() == given.term
@@ -132,7 +136,7 @@ impl Shared {
     /// Takes back slots whose handover failed, unless another node took them.
     pub(in crate::cluster) fn take_back(
         &self,
-        handed_over: &[HandedOver],
+        handed_over: &[SlotHandover],
         asker: NodeId,
         attempt: &mut Attempt,
     ) {
@@ -151,7 +155,7 @@ impl Shared {
     pub(in crate::cluster) fn accept(
         &self,
         from: NodeId,
-        handed_over: &[HandedOver],
+        handed_over: &[SlotHandover],
         attempt: &mut Attempt,
     ) -> usize {
         let (wall, link) = (self.clock.wall(), self.replication.link(from));
@@ -200,7 +204,7 @@ impl Shared {
     /// the old term, and the followers would refuse it once they hear of the next one.
     pub(in crate::cluster) async fn drain_followers(
         &self,
-        handed_over: &mut [HandedOver],
+        handed_over: &mut [SlotHandover],
         queues: &[usize],
     ) {
         let me = self.options.me;

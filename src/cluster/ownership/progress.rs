@@ -1,7 +1,7 @@
 //! How far this node is with its slots: for status, and for its phase. A joining or returning node
 //! turns active once all its slots are in sync.
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::view::View;
 use crate::metrics::level;
 use crate::runtime::tasks::lock;
@@ -29,7 +29,7 @@ impl Progress {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Shows what a round found.
     pub(super) fn show_progress(&self, progress: Progress) {
         self.metrics.view.under_replicated.set(level(progress.under_replicated));

@@ -13,13 +13,13 @@
 
 use crate::cluster::replication::link::Link;
 use crate::cluster::view::View;
-use crate::cluster::{Cache, Shared};
+use crate::cluster::{ClusterHandle, ClusterState};
 use crate::limits::{PING_TIMEOUT, PING_WITNESSES};
 use crate::peer::wire::message::{Request, Response};
-use crate::peer::{Answer, CallError, Served};
+use crate::peer::{Answer, CallError, ServerAnswer};
 use crate::types::{NodeId, Phase};
 
-impl Shared {
+impl ClusterState {
     /// Notes whether a peer answered. A refusal, or a request that never left, says nothing.
     /// But a peer of an incompatible release will never answer.
     pub(in crate::cluster) fn note_answer(&self, node: NodeId, answer: &Answer) {
@@ -66,11 +66,11 @@ impl Shared {
     }
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Pings a node on behalf of a peer.
-    pub(in crate::cluster) fn probe(&self, node: NodeId) -> Served {
+    pub(in crate::cluster) fn probe(&self, node: NodeId) -> ServerAnswer {
         let call = self.peers.call(node, Request::Present.encode(), PING_TIMEOUT);
-        Served::Later(Box::pin(async move {
+        ServerAnswer::Later(Box::pin(async move {
             let answered = call.await.is_ok();
             Response::Present(answered).encode()
         }))

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use crate::cluster::{Cache, MemberPort};
+use crate::cluster::{ClusterHandle, MemberPort};
 use crate::limits::RECONCILE_INTERVAL;
 use crate::peer::{Answer, CallError};
 use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup};
@@ -26,7 +26,7 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reconciles until the group stops.
 pub(in crate::cluster) async fn run(
-    cache: Cache,
+    cache: ClusterHandle,
     members: Arc<dyn MemberPort>,
     tasks: TaskGroup,
     mut stop: Stop,
@@ -61,7 +61,7 @@ enum Heard {
     Pulled(NodeId, SlotSet, Result<(), CallError>),
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Runs one round; tells whether nothing is left to do.
     async fn round(&self, members: &dyn MemberPort, tasks: &TaskGroup) -> bool {
         let shared = &self.shared;

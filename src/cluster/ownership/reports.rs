@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::peer::wire::message::SlotReport;
 use crate::runtime::tasks::lock;
 use crate::store::Store;
@@ -171,7 +171,7 @@ impl SlotReports {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// This node's slot report as of now.
     pub(in crate::cluster) fn own_report(&self) -> SlotReport {
         let mut own = self.ownership.reports.own(&self.store, self.recovery.kept().until() != 0);

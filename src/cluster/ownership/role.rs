@@ -5,13 +5,13 @@
 use super::Ownership;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::view::{Standing, View};
 use crate::peer::wire::message::PrimaryHint;
 use crate::store::Shard;
 use crate::types::{NodeId, Slot, Term};
 
-impl Shared {
+impl ClusterState {
     /// The node that is believed to be the primary of a slot.
     pub(in crate::cluster) fn primary_of(&self, slot: Slot) -> Option<NodeId> {
         let me = self.options.me;
@@ -74,7 +74,7 @@ impl Shared {
 
     /// A slot's primary role went to a higher term. The next round tells how many did.
     pub(in crate::cluster) fn lost_role(&self, slot: Slot) {
-        self.waits.call_away(slot..=slot);
+        self.waits.wake_for_lost_slots(slot..=slot);
         self.ownership.roles_lost.fetch_add(1, Ordering::Relaxed);
         self.ownership.reports.changed();
         self.ownership.request_round();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::replication::link::{Link, ToDrive};
 use crate::cluster::view::View;
@@ -14,7 +14,7 @@ use super::round::effect::{
 };
 
 /// Begins a round under the current view, and carries out its first effects.
-pub(super) fn begin_round(shared: &Shared) -> Round {
+pub(super) fn begin_round(shared: &ClusterState) -> Round {
     let view = shared.view();
     let fences = shared.ownership.fence.count();
     let silent_member = |link: &Arc<Link>| {
@@ -30,14 +30,14 @@ pub(super) fn begin_round(shared: &Shared) -> Round {
 }
 
 /// Carries out the effects of a round until none is left.
-pub(super) fn run_effects(shared: &Shared, round: &mut Round) {
+pub(super) fn run_effects(shared: &ClusterState, round: &mut Round) {
     while let Some(effect) = round.poll_effect() {
         run_effect(shared, round, effect);
     }
 }
 
-fn run_effect(shared: &Shared, round: &mut Round, effect: Effect) {
-    let Shared { ownership, replication, store, .. } = shared;
+fn run_effect(shared: &ClusterState, round: &mut Round, effect: Effect) {
+    let ClusterState { ownership, replication, store, .. } = shared;
     match effect {
         Effect::NoteAnswered(node) => {
             if let Some(link) = replication.link(node) {
@@ -96,13 +96,13 @@ fn run_effect(shared: &Shared, round: &mut Round, effect: Effect) {
     }
 }
 
-fn epoch(shared: &Shared) -> Epoch {
+fn epoch(shared: &ClusterState) -> Epoch {
     Epoch { fences: shared.ownership.fence.count(), table: Arc::clone(&shared.view().table) }
 }
 
 /// Follows former replicas, renews terms, drops unwanted copies and registers the handovers.
 fn start_plan(
-    shared: &Shared,
+    shared: &ClusterState,
     view: &View,
     RoundPlan { plan, peers, .. }: &RoundPlan,
 ) -> PlanStart {
@@ -134,7 +134,7 @@ fn start_plan(
 }
 
 /// Compares copies of other nodes with this node's, which learn of their terms.
-pub(super) fn compare_copies(shared: &Shared, copies: &[PeerCopy]) -> Vec<CopyComparison> {
+pub(super) fn compare_copies(shared: &ClusterState, copies: &[PeerCopy]) -> Vec<CopyComparison> {
     let me = shared.options.me.tag();
     let compare = |&copy: &PeerCopy| {
         let PeerCopy { slot, held, .. } = copy;
@@ -149,13 +149,13 @@ pub(super) fn compare_copies(shared: &Shared, copies: &[PeerCopy]) -> Vec<CopyCo
 }
 
 /// Returns the slots in which this node's digest is not the given one.
-pub(super) fn differing_slots(shared: &Shared, digests: &[(Slot, u64)]) -> Vec<Slot> {
+pub(super) fn differing_slots(shared: &ClusterState, digests: &[(Slot, u64)]) -> Vec<Slot> {
     let differs =
         |(slot, digest): &&(Slot, u64)| shared.store.lock(*slot).header(*slot).digest() != *digest;
     digests.iter().filter(differs).map(|(slot, _)| *slot).collect()
 }
 
-fn take_roles(shared: &Shared, round: &mut Round, roles: ClaimedRoles) {
+fn take_roles(shared: &ClusterState, round: &mut Round, roles: ClaimedRoles) {
     let ClaimedRoles { mut attempt, takes, promotes } = roles;
     shared.promote_all(round.view(), &promotes, &mut attempt);
     shared.take_over(&takes, round.unreachable(), &mut attempt);

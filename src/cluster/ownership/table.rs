@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use crate::cluster::replication::link::Link;
 use crate::cluster::view::{Standing, View};
-use crate::cluster::{Shared, view};
+use crate::cluster::{ClusterState, view};
 use crate::membership::service::MemberTable;
 use crate::store::Store;
 use crate::types::{NodeId, Slot};
 
 use super::fence::FenceReason;
 
-impl Shared {
+impl ClusterState {
     /// Takes in a new member table: makes and publishes the view, and lets replication follow.
     pub fn publish(&self, table: Arc<MemberTable>) {
         let _one_at_a_time = self.ownership.lock_view();
@@ -58,7 +58,7 @@ impl Shared {
                 strangers.push(node);
                 Arc::new(Link::new(node, self.store.shards()))
             });
-            let standing = view::standing(member);
+            let standing = view::liveness_of(member);
             link.set_standing(standing);
             if standing == Standing::Suspect {
                 self.note_unresponsive(&link);

@@ -8,18 +8,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::replication::group::Group;
 use crate::cluster::replication::link::ToDrive;
 use crate::cluster::view::View;
-use crate::peer::wire::replication::Happened;
+use crate::peer::wire::replication::ReplicationOp;
 use crate::runtime::tasks::lock;
 use crate::store::Shard;
 use crate::types::{MemberState, NodeId, Slot, SlotSet, Term};
 
 use super::attempt::Attempt;
 
-impl Shared {
+impl ClusterState {
     /// Makes this node the primary under a new term, if it is in sync and its attempt still counts.
     ///
     /// The replicas are told of the term at once. The next failover must go above it, even if
@@ -43,7 +43,7 @@ impl Shared {
     /// Tells the replicas of a slot, and this node's routes, the term that it has begun.
     fn announce_term(&self, shard: &Shard, slot: Slot, to_drive: &mut ToDrive) {
         debug_assert!(shard.header(slot).copy.is_primary(), "only a primary announces a term");
-        let group = Group::of_primary(slot, shard.header(slot), Happened::Primary);
+        let group = Group::of_primary(slot, shard.header(slot), ReplicationOp::Primary);
         self.queue(&self.view.load(), shard, slot, &group, to_drive);
         self.ownership.hints.set(slot, self.options.me, shard.header(slot).copy.term().counter);
     }

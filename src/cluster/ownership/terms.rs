@@ -3,11 +3,11 @@
 //! Two kinds of nodes ask for terms: a node that was fenced, and a node that claims slots without a
 //! primary.
 
-use crate::cluster::Shared;
-use crate::peer::wire::message::{HeldCopy, Terms};
+use crate::cluster::ClusterState;
+use crate::peer::wire::message::{CopyDescription, Terms};
 use crate::types::{SlotSet, Term};
 
-impl Shared {
+impl ClusterState {
     /// The copies of `slots` that this node has, and the terms that they follow.
     ///
     /// Where the asker `claims` a slot without a primary this node gives up its own attempt to get
@@ -26,8 +26,12 @@ impl Shared {
             }
             let is_stale = header.copy.is_stale();
             let term = if is_stale { header.copy.highest_term() } else { header.copy.term() };
-            let copy =
-                HeldCopy { term, digest: header.digest(), writes: header.copy.writes(), is_stale };
+            let copy = CopyDescription {
+                term,
+                digest: header.digest(),
+                writes: header.copy.writes(),
+                is_stale,
+            };
             held.push((is_stale || header.copy.is_in_sync()).then_some(copy));
         }
         Terms { held, taken }

@@ -3,32 +3,30 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::cluster::Cache;
-use crate::cluster::coordinator::bundle::{FIRST_ROOM, REPLY, RESPONSE};
+use crate::cluster::ClusterHandle;
+use crate::cluster::coordinator::bundle::{INITIAL_CAPACITY, REPLY, RESPONSE};
 use crate::cluster::coordinator::call::proto_of;
-use crate::cluster::primary::execute::{Executed, Operation};
+use crate::cluster::primary::execute::{ExecutionResult, Operation};
 use crate::cluster::replication::quorum::{Awaited, acknowledgements};
-use crate::cluster::transient_memory::Room;
+use crate::cluster::transient_memory::MemoryPermit;
 use crate::command::table::{self, parse};
-use crate::command::{Row, Runs};
+use crate::command::{CommandSpec, Runs};
 use crate::limits::READ_AHEAD_MAX;
-use crate::peer::Served;
+use crate::peer::ServerAnswer;
 use crate::peer::wire::bundle::{parts, put};
-use crate::peer::wire::message::{HEAD_MAX, Response, Run};
+use crate::peer::wire::message::{HEAD_MAX, Response, SlotOperation};
 use crate::resp::Proto;
 use crate::store::{Access, KeyPlace};
 use crate::types::{Slot, WallMillis};
 
 /// The answer to a bundle, under construction.
 #[derive(Default)]
-// RENAME Answering BundleAnswer
-struct Answering {
+struct BundleAnswer {
     /// The encoded answer, after space reserved for its header.
     out: Vec<u8>,
     /// The transient memory of long replies. Each has its own permit, because a single permit may
     /// be of any size while the others are small.
-    // RENAME rooms permits
-    rooms: Vec<Room>,
+    permits: Vec<MemoryPermit>,
     /// Writes that await acknowledgements, and the numbers of their parts.
     written: Vec<Awaited>,
     numbers: Vec<(usize, Proto)>,
@@ -36,19 +34,22 @@ struct Answering {
     refused: Vec<Slot>,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Executes the operations of a bundle.
-    pub(in crate::cluster) fn execute_bundle(&self, bundle: &[u8]) -> Served {
+    pub(in crate::cluster) fn execute_bundle(&self, bundle: &[u8]) -> ServerAnswer {
         let store = &self.shared.store;
-        let mut out = Vec::with_capacity(FIRST_ROOM.max(2 * bundle.len()));
+        let mut out = Vec::with_capacity(INITIAL_CAPACITY.max(2 * bundle.len()));
         out.resize(HEAD_MAX, 0);
-        let mut answering = Answering { out, ..Answering::default() };
+        let mut answering = BundleAnswer { out, ..BundleAnswer::default() };
         let mut runs = parts(bundle).peekable();
         let mut number = 0;
-        let mut next: SmallVec<[Option<(&Row, Run<'_>)>; READ_AHEAD_MAX]> = SmallVec::new();
+        let mut next: SmallVec<[Option<(&CommandSpec, SlotOperation<'_>)>; READ_AHEAD_MAX]> =
+            SmallVec::new();
         let mut places: SmallVec<[Option<KeyPlace>; READ_AHEAD_MAX]> = SmallVec::new();
-        let read = |part| Run::read(part).and_then(|run| Some((table::by_wire(run.command)?, run)));
-        let place = |one: &Option<(&Row, Run<'_>)>| {
+        let read = |part| {
+            SlotOperation::read(part).and_then(|run| Some((table::by_wire(run.command)?, run)))
+        };
+        let place = |one: &Option<(&CommandSpec, SlotOperation<'_>)>| {
             let (row, run) = one.as_ref()?;
             Some(store.place_in(run.slot, run.db, parse::first_key(row, &run.args)?))
         };
@@ -67,20 +68,19 @@ impl Cache {
                 number += 1;
             }
         }
-        answering.served(self)
+        answering.into_answer(self)
     }
 
     fn execute_part(
         &self,
         number: usize,
         now: WallMillis,
-        one: Option<&(&Row, Run<'_>)>,
+        one: Option<&(&CommandSpec, SlotOperation<'_>)>,
         place: Option<&KeyPlace>,
-        answering: &mut Answering,
+        answering: &mut BundleAnswer,
     ) {
-        let Answering { out, rooms, written, numbers, refused } = answering;
-        // RENAME room permit
-        let mut room = None;
+        let BundleAnswer { out, permits: rooms, written, numbers, refused } = answering;
+        let mut permit = None;
         put(out, |out| {
             let Some((row, run)) =
                 one.filter(|(row, _)| row.runs == Runs::Slot && !row.lengthens())
@@ -92,41 +92,40 @@ impl Cache {
             out.push(REPLY);
             let operation = Operation { row, run, now, place };
             let executed = if refused.contains(&run.slot) {
-                Executed::Crowded
+                ExecutionResult::MemoryBusy
             } else {
-                self.execute_proxied(operation, out, &mut room)
+                self.execute_proxied(operation, out, &mut permit)
             };
             let response = match executed {
-                Executed::Done => return,
-                Executed::Waiting(awaited) => {
+                ExecutionResult::Done => return,
+                ExecutionResult::Waiting(awaited) => {
                     written.push(awaited);
                     return numbers.push((number, proto_of(run)));
                 }
-                Executed::NotPrimary(hint) => Response::NotPrimary(hint),
-                Executed::Crowded => Response::Crowded,
-                Executed::Long => Response::Long,
-                Executed::Locked => {
+                ExecutionResult::NotPrimary(hint) => Response::NotPrimary(hint),
+                ExecutionResult::MemoryBusy => Response::MemoryBusy,
+                ExecutionResult::Long => Response::Long,
+                ExecutionResult::Locked => {
                     let ticket = self.issue_ticket(|| self.park_command(run));
                     refused.extend(ticket.is_none().then_some(run.slot));
-                    ticket.map_or(Response::Crowded, Response::Parked)
+                    ticket.map_or(Response::MemoryBusy, Response::Parked)
                 }
             };
             out.truncate(start);
             out.push(RESPONSE);
             out.extend_from_slice(&response.encode());
         });
-        rooms.extend(room);
+        rooms.extend(permit);
     }
 }
 
-impl Answering {
-    // RENAME served into_answer
-    fn served(mut self, cache: &Cache) -> Served {
+impl BundleAnswer {
+    fn into_answer(mut self, cache: &ClusterHandle) -> ServerAnswer {
         if self.written.is_empty() {
-            return Served::Now(self.finish(cache));
+            return ServerAnswer::Now(self.finish(cache));
         }
         let cache = cache.clone();
-        Served::Later(Box::pin(async move {
+        ServerAnswer::Later(Box::pin(async move {
             acknowledgements(&self.written).await;
             let unknown = |(awaited, (number, proto)): (&Awaited, &(usize, _))| {
                 Some((*number, cache.unknown_outcome(awaited, *proto)?))
@@ -156,10 +155,10 @@ impl Answering {
         self.out = out;
     }
 
-    fn finish(self, cache: &Cache) -> Bytes {
-        let Self { mut out, rooms, .. } = self;
+    fn finish(self, cache: &ClusterHandle) -> Bytes {
+        let Self { mut out, permits: rooms, .. } = self;
         let start = Response::all_in_place(&mut out);
-        let rooms = rooms.into_iter().reduce(Room::join);
+        let rooms = rooms.into_iter().reduce(MemoryPermit::join);
         let room = rooms.or_else(|| cache.shared.workspace.charge(out.len()));
         let bytes = match room {
             Some(room) => room.hold(out),

@@ -7,13 +7,13 @@
 
 use crate::cluster::replication::group::Group;
 use crate::cluster::replication::link::ToDrive;
-use crate::cluster::{Cache, Shared};
+use crate::cluster::{ClusterHandle, ClusterState};
 use crate::command::table::parse;
 use crate::command::transaction::{self, Step};
-use crate::command::{Id, Row};
-use crate::peer::wire::message::Run;
-use crate::peer::wire::replication::{Happened, Item};
-use crate::store::{EntryRef, EvictionSink, Gone, Pins, Remains, Shard, Store};
+use crate::command::{CommandSpec, Id};
+use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::replication::{Item, ReplicationOp};
+use crate::store::{EntryRef, EvictionSink, Pins, Remains, RemovedEntry, Shard, Store};
 use crate::types::{Event, Slot};
 
 /// The maximum overhead of an entry beyond its key and value, including tables.
@@ -21,15 +21,13 @@ const ENTRY_OVERHEAD: usize = 160;
 /// The write size from which the replaced value counts as free memory.
 const REPLACES_MIN: usize = 16 * 1024;
 /// The number of eviction steps that maintenance takes between yields.
-// RENAME UPKEEP_STEPS MAINTENANCE_STEPS
-const UPKEEP_STEPS: usize = 128;
+const MAINTENANCE_STEPS: usize = 128;
 /// The maximum number of such batches in one round, so that other maintenance is not delayed.
-// RENAME UPKEEP_TURNS MAINTENANCE_BATCHES
-const UPKEEP_TURNS: usize = 256;
+const MAINTENANCE_BATCHES: usize = 256;
 
 /// Notifies clients and replicas of evicted entries.
 struct Notifier<'a> {
-    shared: &'a Shared,
+    shared: &'a ClusterState,
     to_drive: &'a mut ToDrive,
     /// The replication items of the current step.
     notices: Vec<(Slot, Group)>,
@@ -38,21 +36,21 @@ struct Notifier<'a> {
 }
 
 impl EvictionSink for Notifier<'_> {
-    fn evicted(&mut self, gone: &Gone<'_>) -> Remains {
+    fn evicted(&mut self, gone: &RemovedEntry<'_>) -> Remains {
         self.count += 1;
         if !gone.header.copy.is_primary() {
             return Remains::Nothing;
         }
-        let Shared { events, waits, .. } = self.shared;
+        let ClusterState { events, waits, .. } = self.shared;
         match gone.expires_at.filter(|at| events.are_wanted() && *at <= self.shared.wall()) {
             Some(at) => events.note_expired(gone.slot, gone.key, at),
             None => events.note(Event::Evicted, gone.key),
         }
-        waits.gone(gone.key);
+        waits.key_removed(gone.key);
         let has_replicas = || self.shared.view.load().links(gone.slot).next().is_some();
         if !gone.header.followers.is_empty() || has_replicas() {
-            let happened = Happened::Evicted { key: gone.key, version: gone.version };
-            let item = Item { slot: gone.slot, term: gone.header.copy.term(), happened };
+            let happened = ReplicationOp::Evicted { key: gone.key, version: gone.version };
+            let item = Item { slot: gone.slot, term: gone.header.copy.term(), op: happened };
             self.notices.push((gone.slot, Group::of(&item)));
         }
         Remains::Nothing
@@ -78,41 +76,43 @@ pub(in crate::cluster) fn args_len(args: &[&[u8]]) -> usize {
 }
 
 /// Estimates the memory that an operation may need, by counting all its arguments as entries.
-// RENAME room_for memory_needed
-pub(in crate::cluster) fn room_for(run: &Run<'_>) -> usize {
+pub(in crate::cluster) fn memory_needed(run: &SlotOperation<'_>) -> usize {
     args_len(&run.args) + ENTRY_OVERHEAD * run.args.len().div_ceil(2)
 }
 
 /// Returns the commands of an operation.
-fn steps<'s, 'a>(row: &'s Row, run: &'s Run<'a>) -> impl Iterator<Item = Step<'s, 'a>> {
+fn steps<'s, 'a>(
+    row: &'s CommandSpec,
+    run: &'s SlotOperation<'a>,
+) -> impl Iterator<Item = Step<'s, 'a>> {
     transaction::steps(row, run.db, &run.args)
 }
 
 /// Returns whether an operation must be refused when there is no memory for it.
-pub(in crate::cluster) fn needs_memory(row: &Row, run: &Run<'_>) -> bool {
+pub(in crate::cluster) fn needs_memory(row: &CommandSpec, run: &SlotOperation<'_>) -> bool {
     row.needs_memory() || row.id == Id::Exec && steps(row, run).any(|step| step.row.needs_memory())
 }
 
 /// Returns the bytes of the value that an operation replaces whole. That value is pinned, so
 /// without this a value of half the budget could never be written again.
-fn replaced_len(shard: &Shard, row: &Row, run: &Run<'_>) -> usize {
+fn replaced_len(shard: &Shard, row: &CommandSpec, run: &SlotOperation<'_>) -> usize {
     let replaces = matches!(row.id, Id::Set | Id::SetEx | Id::PSetEx | Id::GetSet);
     let name = run.args.get(1).filter(|_| replaces);
     let stored = name.and_then(|name| shard.look(&shard.place(run.slot, run.db, name)));
     stored.map_or(0, EntryRef::charged)
 }
 
-impl Shared {
+impl ClusterState {
     /// Reserves memory in a shard for an operation's arguments and `more` bytes. If the budget
     /// lacks it, returns the bytes to pass to [`ClusterState::free_memory`].
     pub(in crate::cluster) fn prepare(
         &self,
         shard: &mut Shard,
-        row: &Row,
-        run: &Run<'_>,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
         more: usize,
     ) -> Result<(), usize> {
-        let bytes = room_for(run);
+        let bytes = memory_needed(run);
         let replaced = if bytes < REPLACES_MIN { 0 } else { replaced_len(shard, row, run) };
         let need = shard.room_for_bytes(bytes.saturating_sub(replaced) + more)
             + table_growth(&self.store, shard, row, run);
@@ -121,7 +121,12 @@ impl Shared {
 
     /// Performs an operation's share of the eviction, if the store is full. No lock may be held.
     #[inline]
-    pub(in crate::cluster) fn evict_ahead(&self, row: &Row, run: &Run<'_>, to_drive: &mut ToDrive) {
+    pub(in crate::cluster) fn evict_ahead(
+        &self,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
+        to_drive: &mut ToDrive,
+    ) {
         if self.store.pressure() > 0 {
             let pins = self.pins(row, run);
             self.store.evict_ahead(args_len(&run.args), &pins, &mut self.notifier(to_drive));
@@ -130,11 +135,10 @@ impl Shared {
 
     /// Evicts until `need` bytes fit, sparing the operation's keys. Returns `false` if they cannot
     /// fit. No lock may be held.
-    // RENAME make_room free_memory
-    pub(in crate::cluster) fn make_room(
+    pub(in crate::cluster) fn free_memory(
         &self,
-        row: &Row,
-        run: &Run<'_>,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
         need: usize,
         to_drive: &mut ToDrive,
     ) -> bool {
@@ -143,8 +147,7 @@ impl Shared {
 
     /// Evicts until `need` bytes fit, sparing these stored keys of a slot. Returns `false` if they
     /// cannot fit. No lock may be held.
-    // RENAME make_room_for_keys free_memory_for_keys
-    pub(in crate::cluster) fn make_room_for_keys<'k>(
+    pub(in crate::cluster) fn free_memory_for_keys<'k>(
         &self,
         slot: Slot,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -166,7 +169,7 @@ impl Shared {
     }
 
     /// Returns the keys of all commands of an operation, watched ones included.
-    fn pins(&self, row: &Row, run: &Run<'_>) -> Pins {
+    fn pins(&self, row: &CommandSpec, run: &SlotOperation<'_>) -> Pins {
         let hashes = steps(row, run).flat_map(|Step { row, db, args }| {
             parse::keys(row, args).map(move |name| self.store.place_in(run.slot, db, name).hash())
         });
@@ -179,7 +182,11 @@ impl Shared {
 
     /// Estimates the size of the values that an operation edits, from the local copies and the
     /// arguments. A replica may have to be sent all of those bytes.
-    pub(in crate::cluster) fn edited_len(&self, row: &Row, run: &Run<'_>) -> usize {
+    pub(in crate::cluster) fn edited_len(
+        &self,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
+    ) -> usize {
         let length = |step: Step<'_, '_>| {
             let place = self.store.place_in(run.slot, step.db, step.args.get(1)?);
             let stored = self.store.lock(run.slot).look(&place).map_or(0, EntryRef::charged);
@@ -194,8 +201,8 @@ impl Shared {
         if !self.store.evicts() || !self.store.is_far_over() {
             return;
         }
-        let bases = items.iter().filter_map(|item| match item.happened {
-            Happened::Changed(change) => Some(self.store.key_hash(change.key)),
+        let bases = items.iter().filter_map(|item| match item.op {
+            ReplicationOp::Changed(change) => Some(self.store.key_hash(change.key)),
             _ => None,
         });
         let pins = items.first().map_or_else(Pins::default, |item| Pins::new(item.slot, bases));
@@ -204,20 +211,19 @@ impl Shared {
 }
 
 /// Counts dropped replica entries, which cause no notifications.
-struct ShedCounter<'a>(&'a Shared);
+struct ShedCounter<'a>(&'a ClusterState);
 
 impl EvictionSink for ShedCounter<'_> {
-    fn evicted(&mut self, _: &Gone<'_>) -> Remains {
+    fn evicted(&mut self, _: &RemovedEntry<'_>) -> Remains {
         self.0.removals.add_evicted(1);
         self.0.metrics.store.evicted_memory.increment(1);
         Remains::Nothing
     }
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Evicts entries of this node's own slots if records from other nodes took it over its limit.
-    // RENAME make_room_for_copies evict_after_replication
-    pub(in crate::cluster) fn make_room_for_copies(&self) {
+    pub(in crate::cluster) fn evict_after_replication(&self) {
         let shared = &self.shared;
         if shared.store.is_over_limit() {
             let mut to_drive = ToDrive::new();
@@ -230,11 +236,11 @@ impl Cache {
     pub(in crate::cluster) async fn relieve(&self) {
         let shared = &self.shared;
         shared.store.balance();
-        for _ in 0..UPKEEP_TURNS {
+        for _ in 0..MAINTENANCE_BATCHES {
             let pins = Pins::default();
             let mut to_drive = ToDrive::new();
             let has_more =
-                shared.store.relieve(UPKEEP_STEPS, &pins, &mut shared.notifier(&mut to_drive));
+                shared.store.relieve(MAINTENANCE_STEPS, &pins, &mut shared.notifier(&mut to_drive));
             self.drive(to_drive);
             if !has_more {
                 break;
@@ -247,7 +253,7 @@ impl Cache {
 
 /// Returns how much the table may grow for the operation's first key. Returns 0 if eviction can
 /// free that memory later.
-fn table_growth(store: &Store, shard: &Shard, row: &Row, run: &Run<'_>) -> usize {
+fn table_growth(store: &Store, shard: &Shard, row: &CommandSpec, run: &SlotOperation<'_>) -> usize {
     if store.evicts() {
         return 0;
     }
@@ -261,7 +267,7 @@ fn table_growth(store: &Store, shard: &Shard, row: &Row, run: &Run<'_>) -> usize
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::primary::execute::{Executed, Operation};
+    use crate::cluster::primary::execute::{ExecutionResult, Operation};
     use crate::cluster::replication::link::ToDrive;
     use crate::cluster::tests::{node, table};
     use crate::command;
@@ -270,39 +276,39 @@ mod tests {
     use crate::store::SlotCopy;
     use crate::types::{BodyRef, ChangeRef, Db, NodeId, Phase, RecordRef, Term, Version};
 
-    fn operation<'a>(args: &[&'a [u8]]) -> (&'static Row, Run<'a>) {
+    fn operation<'a>(args: &[&'a [u8]]) -> (&'static CommandSpec, SlotOperation<'a>) {
         let row = parse::resolve(args).expect("it is a command");
-        let run = Run {
+        let run = SlotOperation {
             command: row.id.wire(),
             db: Db::default(),
             resp3: false,
             failover: false,
             term: 0,
             slot: crate::ring::slot_of(args[1]),
-            room: u64::MAX,
+            reply_limit: u64::MAX,
             args: Args::Own(args.iter().copied().collect()),
         };
         (row, run)
     }
 
     /// Runs a command on a slot of this node, and returns the first line of its reply.
-    fn run(shared: &Shared, args: &[&[u8]]) -> String {
+    fn run(shared: &ClusterState, args: &[&[u8]]) -> String {
         let (row, run) = operation(args);
         let mut out = Vec::new();
         let now = shared.clock.wall();
         let operation = Operation { row, run: &run, now, place: None };
         let executed = shared.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
-        assert!(!matches!(executed, Executed::NotPrimary(_)), "it is this node's");
+        assert!(!matches!(executed, ExecutionResult::NotPrimary(_)), "it is this node's");
         String::from_utf8_lossy(&out).chars().take_while(|it| *it != '\r').collect()
     }
 
-    fn one_of_two() -> std::sync::Arc<Shared> {
+    fn one_of_two() -> std::sync::Arc<ClusterState> {
         let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
         shared.publish(table(&[(0, Phase::Active), (1, Phase::Active)]));
         shared
     }
 
-    fn make_primary(shared: &Shared, name: &[u8]) {
+    fn make_primary(shared: &ClusterState, name: &[u8]) {
         let slot = crate::ring::slot_of(name);
         let mut shard = shared.store.lock(slot);
         let header = shard.header_mut(slot);
@@ -351,8 +357,8 @@ mod tests {
         let record = RecordRef { key, version: base, expires_at, body: BodyRef::String(&value) };
         let change = ChangeRef { key, base, version, expires_at, at: 0, part: b"x" };
         let mut group = Group::default();
-        for happened in [Happened::Record(record), Happened::Changed(change)] {
-            group.put(&Item { slot, term: Term::default(), happened });
+        for happened in [ReplicationOp::Record(record), ReplicationOp::Changed(change)] {
+            group.put(&Item { slot, term: Term::default(), op: happened });
         }
         let answer = shared.apply_batch(NodeId(1), group.items());
         assert!(matches!(&answer, Response::Replicated(odd) if odd.is_empty()), "{answer:?}");
@@ -374,7 +380,7 @@ mod tests {
     }
 
     /// Runs a transaction on the slot of `{k}`.
-    fn exec(shared: &Shared, commands: &[&[&[u8]]]) -> String {
+    fn exec(shared: &ClusterState, commands: &[&[&[u8]]]) -> String {
         let mut args = vec![bytes::Bytes::from_static(b"exec")];
         for command in commands {
             let row = parse::resolve(command).expect("it is a command");
@@ -385,20 +391,28 @@ mod tests {
         let (command, slot) = (Id::Exec.wire(), crate::ring::slot_of(b"k"));
         let db = Db::default();
         let room = u64::MAX;
-        let run = Run { command, db, resp3: false, failover: false, term: 0, slot, room, args };
+        let run = SlotOperation {
+            command,
+            db,
+            resp3: false,
+            failover: false,
+            term: 0,
+            slot,
+            reply_limit: room,
+            args,
+        };
         let row = command::table::by_wire(command).expect("it is a command");
         let mut out = Vec::new();
         let now = shared.clock.wall();
         let operation = Operation { row, run: &run, now, place: None };
         let executed = shared.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
-        assert!(matches!(executed, Executed::Done | Executed::Waiting(_)));
+        assert!(matches!(executed, ExecutionResult::Done | ExecutionResult::Waiting(_)));
         String::from_utf8(out).expect("it is text")
     }
 
     /// A value must not be evicted to fit its own extension while the reply still counts it.
     #[test]
-    // RENAME a_longer_value_is_there_or_the_client_is_told append_does_not_evict_its_own_value
-    fn a_longer_value_is_there_or_the_client_is_told() {
+    fn append_does_not_evict_its_own_value() {
         let shared = one_of_two();
         make_primary(&shared, b"k");
         let (value, tail) = ([b'v'; 9_000], [b'v'; 9_000]);
@@ -450,8 +464,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME deletes_of_what_is_not_there_have_a_part_of_the_budget tombstones_of_missing_keys_are_limited
-    fn deletes_of_what_is_not_there_have_a_part_of_the_budget() {
+    fn tombstones_of_missing_keys_are_limited() {
         let shared = one_of_two();
         make_primary(&shared, b"own");
         assert_eq!(run(&shared, &[b"SET", b"{own}kept", b"v"]), "+OK");

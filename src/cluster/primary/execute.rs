@@ -1,28 +1,27 @@
 //! Executes an operation at this node, under the lock of the slot's store shard. One critical
 //! section checks the primary role, and stamps, applies and queues the writes for the replicas.
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::coordinator::call::proto_of;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::primary::eviction::{needs_memory, room_for};
+use crate::cluster::primary::eviction::{memory_needed, needs_memory};
 use crate::cluster::replication::group::Group;
 use crate::cluster::replication::link::ToDrive;
 use crate::cluster::replication::quorum::Awaited;
 use crate::cluster::transaction::Access;
 use crate::cluster::view::View;
 use crate::command::table::parse;
-use crate::command::{Row, transaction};
-use crate::limits::{LANE_PAYLOAD_MAX, ROOM_TRIES_MAX};
-use crate::peer::wire::message::{PrimaryHint, Run};
-use crate::resp::{Encoder, Grows, errors};
+use crate::command::{CommandSpec, transaction};
+use crate::limits::{LANE_PAYLOAD_MAX, RESERVE_ATTEMPTS_MAX};
+use crate::peer::wire::message::{PrimaryHint, SlotOperation};
+use crate::resp::{Encoder, GrowthCheck, errors};
 use crate::store::{KeyPlace, Shard, SlotHeader};
 use crate::types::{Slot, WallMillis};
 
-use super::keyspace::{Short, SlotKeyspace};
+use super::keyspace::{MemoryShortage, SlotKeyspace};
 
 /// The result of an operation at this node.
-// RENAME Executed ExecutionResult
-pub(in crate::cluster) enum Executed {
+pub(in crate::cluster) enum ExecutionResult {
     /// Done; the reply was appended.
     Done,
     /// Applied, and the reply appended; it may be sent once the replicas have answered.
@@ -30,8 +29,7 @@ pub(in crate::cluster) enum Executed {
     /// Not executed: this node is not the slot's primary.
     NotPrimary(Option<PrimaryHint>),
     /// Not executed: other commands hold the memory that it needs.
-    // RENAME Crowded MemoryBusy
-    Crowded,
+    MemoryBusy,
     /// Not executed: a script that is too slow for a client thread, or keeps conflicting with
     /// writes.
     Long,
@@ -42,8 +40,8 @@ pub(in crate::cluster) enum Executed {
 /// An operation that this node is to execute.
 #[derive(Clone, Copy)]
 pub(in crate::cluster) struct Operation<'o, 'a> {
-    pub(in crate::cluster) row: &'o Row,
-    pub(in crate::cluster) run: &'o Run<'a>,
+    pub(in crate::cluster) row: &'o CommandSpec,
+    pub(in crate::cluster) run: &'o SlotOperation<'a>,
     /// The time at which it runs.
     pub(in crate::cluster) now: WallMillis,
     /// The store location of its first key, if that was already computed.
@@ -54,14 +52,13 @@ pub(in crate::cluster) struct Operation<'o, 'a> {
 pub(in crate::cluster) struct ReplyTo<'a> {
     pub(in crate::cluster) out: &'a mut Vec<u8>,
     /// Called for permission before a long reply grows.
-    pub(in crate::cluster) grows: Option<Grows<'a>>,
+    pub(in crate::cluster) grows: Option<GrowthCheck<'a>>,
 }
 
 impl ReplyTo<'_> {
     /// Reborrows the destination.
-    // RENAME again reborrow
-    fn again(&mut self) -> ReplyTo<'_> {
-        let grows = self.grows.as_deref_mut().map(|grows| grows as Grows<'_>);
+    fn reborrow(&mut self) -> ReplyTo<'_> {
+        let grows = self.grows.as_deref_mut().map(|grows| grows as GrowthCheck<'_>);
         ReplyTo { out: self.out, grows }
     }
 }
@@ -72,14 +69,14 @@ impl<'a> From<&'a mut Vec<u8>> for ReplyTo<'a> {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Executes an operation, if this node may, and appends the reply.
     pub(in crate::cluster) fn read_or_write(
         &self,
         operation: Operation<'_, '_>,
         reply: ReplyTo<'_>,
         to_drive: &mut ToDrive,
-    ) -> Executed {
+    ) -> ExecutionResult {
         if transaction::writes(operation.row, &operation.run.args) {
             self.execute_write(operation, reply, to_drive)
         } else {
@@ -88,14 +85,14 @@ impl Shared {
     }
 
     /// Executes a read-only operation, which needs neither store memory nor other nodes.
-    fn execute_read(&self, operation: Operation<'_, '_>, reply: ReplyTo<'_>) -> Executed {
+    fn execute_read(&self, operation: Operation<'_, '_>, reply: ReplyTo<'_>) -> ExecutionResult {
         let Operation { row, run, .. } = operation;
         let mut shard = self.store.lock(run.slot);
         if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
             return obstacle;
         }
         SlotKeyspace::new(self, &mut shard, operation).run(row, run, reply);
-        Executed::Done
+        ExecutionResult::Done
     }
 
     /// Executes an operation that may write. Its memory need beyond the arguments is known only
@@ -106,30 +103,31 @@ impl Shared {
         operation: Operation<'_, '_>,
         mut reply: ReplyTo<'_>,
         to_drive: &mut ToDrive,
-    ) -> Executed {
+    ) -> ExecutionResult {
         let Operation { row, run, .. } = operation;
         let start = reply.out.len();
         let refuse = |out: &mut Vec<u8>, text| {
             out.truncate(start);
             Encoder::new(out, proto_of(run)).error(text);
-            Executed::Done
+            ExecutionResult::Done
         };
         if let Some(refusal) = self.refusal(run.slot) {
             return refuse(reply.out, refusal);
         }
-        let bytes = room_for(run);
+        let bytes = memory_needed(run);
         let sent = if bytes > LANE_PAYLOAD_MAX && self.view.load().is_alone() { 0 } else { bytes };
-        // RENAME room permit
-        let Ok(mut room) = self.workspace.take_if_large(sent) else { return Executed::Crowded };
+        let Ok(mut permit) = self.workspace.reserve_if_large(sent) else {
+            return ExecutionResult::MemoryBusy;
+        };
         self.evict_ahead(row, run, to_drive);
         let mut more = 0;
-        for _ in 0..ROOM_TRIES_MAX {
+        for _ in 0..RESERVE_ATTEMPTS_MAX {
             let mut shard = self.store.lock(run.slot);
             let needs = more > 0 || needs_memory(row, run);
             let prepared = if needs { self.prepare(&mut shard, row, run, more) } else { Ok(()) };
             if let Err(need) = prepared {
                 drop(shard);
-                if !self.make_room(row, run, need, to_drive) {
+                if !self.free_memory(row, run, need, to_drive) {
                     break;
                 }
             } else {
@@ -140,19 +138,19 @@ impl Shared {
                     return obstacle;
                 }
                 let mut keyspace = SlotKeyspace::new(self, &mut shard, operation);
-                keyspace.room = room;
+                keyspace.permit = permit;
                 keyspace.may_repeat = more == 0;
-                keyspace.is_replicated_in(&view, bytes);
-                keyspace.run(row, run, reply.again());
-                let Some(short) = keyspace.short else {
+                keyspace.enable_replication(&view, bytes);
+                keyspace.run(row, run, reply.reborrow());
+                let Some(short) = keyspace.shortage else {
                     let written = keyspace.end();
                     return self.queue_written(&view, &shard, run.slot, written, to_drive);
                 };
-                room = keyspace.room;
+                permit = keyspace.permit;
                 reply.out.truncate(start);
                 match short {
-                    Short::Store(bytes) => more = bytes,
-                    Short::Beside => return Executed::Crowded,
+                    MemoryShortage::Store(bytes) => more = bytes,
+                    MemoryShortage::Transient => return ExecutionResult::MemoryBusy,
                 }
             }
         }
@@ -168,18 +166,23 @@ impl Shared {
         slot: Slot,
         items: Option<Group>,
         to_drive: &mut ToDrive,
-    ) -> Executed {
-        items.map_or(Executed::Done, |items| {
+    ) -> ExecutionResult {
+        items.map_or(ExecutionResult::Done, |items| {
             debug_assert!(shard.header(slot).copy.is_in_sync(), "only a copy in sync takes writes");
             self.metrics.store.writes_client.increment(1);
             let awaited = self.queue_write(view, shard, slot, &items, to_drive);
-            awaited.map_or(Executed::Done, Executed::Waiting)
+            awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)
         })
     }
 
     /// Returns why this node cannot execute an operation now, if it cannot.
     #[inline]
-    fn obstacle(&self, shard: &mut Shard, row: &Row, run: &Run<'_>) -> Option<Executed> {
+    fn obstacle(
+        &self,
+        shard: &mut Shard,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
+    ) -> Option<ExecutionResult> {
         self.obstacle_for(shard, row, run, || {
             transaction::steps(row, run.db, &run.args).flat_map(|step| {
                 let access = if step.row.is_write() { Access::Write } else { Access::Read };
@@ -193,27 +196,35 @@ impl Shared {
     pub(in crate::cluster) fn obstacle_for<'k, K: Iterator<Item = (&'k [u8], Access)>>(
         &self,
         shard: &mut Shard,
-        row: &Row,
-        run: &Run<'_>,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
         keys: impl FnOnce() -> K,
-    ) -> Option<Executed> {
+    ) -> Option<ExecutionResult> {
         let header = shard.header(run.slot);
-        let elsewhere = self.elsewhere(header, row, run);
+        let elsewhere = self.check_role(header, row, run);
         if elsewhere.is_some() || !header.is_guarded() {
             return elsewhere;
         }
         // A replica has no queue. It refuses a read, which then waits for the next primary.
         let is_primary = header.copy.is_primary();
         self.is_blocked(shard, run.slot, keys()).then(|| {
-            if is_primary { Executed::Locked } else { Executed::NotPrimary(self.hint(run.slot)) }
+            if is_primary {
+                ExecutionResult::Locked
+            } else {
+                ExecutionResult::NotPrimary(self.hint(run.slot))
+            }
         })
     }
 
     /// Returns a refusal if this node is not the primary, or if its term differs from the
     /// coordinator's. Under the coordinator's term it may have refused an earlier command.
     #[inline]
-    // RENAME elsewhere check_role
-    fn elsewhere(&self, header: &SlotHeader, row: &Row, run: &Run<'_>) -> Option<Executed> {
+    fn check_role(
+        &self,
+        header: &SlotHeader,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
+    ) -> Option<ExecutionResult> {
         let may_read = run.failover
             && !row.is_write()
             && header.copy.is_in_sync()
@@ -221,10 +232,10 @@ impl Shared {
         let is_primary =
             header.copy.is_primary() || Rule::PrimaryRole.is_broken() && header.copy.is_in_sync();
         if !is_primary && !may_read {
-            return Some(Executed::NotPrimary(self.hint(run.slot)));
+            return Some(ExecutionResult::NotPrimary(self.hint(run.slot)));
         }
         let is_other = run.term != 0 && run.term != header.copy.term().counter;
-        (header.copy.is_primary() && is_other && !Rule::Turns.is_broken())
-            .then(|| Executed::NotPrimary(Some(self.own_hint(header.copy.term()))))
+        (header.copy.is_primary() && is_other && !Rule::CommandOrder.is_broken())
+            .then(|| ExecutionResult::NotPrimary(Some(self.own_hint(header.copy.term()))))
     }
 }

@@ -1,18 +1,18 @@
 //! The entry point of the primary: every operation that this node executes passes through here.
 
-use crate::cluster::Cache;
+use crate::cluster::ClusterHandle;
 use crate::cluster::replication::link::ToDrive;
 use crate::command::transaction;
 
-use super::execute::{Executed, Operation, ReplyTo};
+use super::execute::{ExecutionResult, Operation, ReplyTo};
 
-impl Cache {
+impl ClusterHandle {
     /// Executes an operation at this node, and starts sending its writes to the replicas.
     pub(in crate::cluster) fn execute_locally(
         &self,
         operation: Operation<'_, '_>,
         reply: ReplyTo<'_>,
-    ) -> Executed {
+    ) -> ExecutionResult {
         if transaction::has_script(operation.row, &operation.run.args) {
             return self.run_script(operation, reply);
         }

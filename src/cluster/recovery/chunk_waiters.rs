@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::replication::link::Link;
 use crate::cluster::replication::quorum::Tally;
-use crate::limits::UNFINISHED_MAX;
-use crate::peer::wire::replication::{Happened, Item};
+use crate::limits::CHUNK_WAITERS_MAX;
+use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::runtime::tasks::lock;
 use crate::types::{Slot, Term};
 
@@ -44,7 +44,7 @@ impl Unfinished {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// A replica has only parts of what a write changed. If it is in sync it may be the next
     /// primary, so the write waits. One that finds no room here ends with an unknown outcome.
     pub(in crate::cluster) fn await_parts(
@@ -59,14 +59,14 @@ impl Shared {
         let Some(&Item { slot, term, .. }) = items.first().filter(counts) else {
             return tally.given_up();
         };
-        let keys = items.iter().filter_map(|item| match item.happened {
-            Happened::Part(part) => Some(part.record.key.to_vec()),
-            Happened::Changed(change) => Some(change.key.to_vec()),
+        let keys = items.iter().filter_map(|item| match item.op {
+            ReplicationOp::Part(part) => Some(part.record.key.to_vec()),
+            ReplicationOp::Changed(change) => Some(change.key.to_vec()),
             _ => None,
         });
         self.metrics.cluster.replicated_lacking.increment(1);
         let mut writes = lock(&self.recovery.unfinished.writes);
-        if writes.len() < UNFINISHED_MAX {
+        if writes.len() < CHUNK_WAITERS_MAX {
             let (link, keys) = (Arc::clone(link), keys.collect());
             writes.push_back(Write { link, slot, term, keys, tally });
             self.recovery.unfinished.came.notify_one();

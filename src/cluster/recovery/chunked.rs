@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::Cache;
+use crate::cluster::ClusterHandle;
 use crate::cluster::replication::group::{Group, is_large};
 use crate::cluster::replication::link::{Link, Outgoing};
 use crate::cluster::replication::quorum::{Awaited, Tally, Verdict, acknowledgements};
-use crate::limits::PART_BYTES;
-use crate::peer::wire::replication::{Happened, Item};
+use crate::limits::CHUNK_BYTES;
+use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::types::{BlocksRef, BodyRef, PartRef, RecordRef, Slot, put_block};
 
 use super::chunk_waiters::Write;
@@ -40,7 +40,7 @@ enum Next {
     Nothing,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Sends the values of these stored keys. Gives `false` if one has not arrived.
     pub(in crate::cluster) async fn send_large(
         &self,
@@ -74,7 +74,7 @@ impl Cache {
                 tally.disowned();
             } else if have_arrived {
                 // The answer to this tells whether the replica is in sync.
-                let group = Group::of(&Item { slot, term, happened: Happened::Primary });
+                let group = Group::of(&Item { slot, term, op: ReplicationOp::Primary });
                 self.tell_one(&link, Outgoing { slot, group: &group, tally: Some(&tally) });
             } else {
                 tally.given_up();
@@ -90,7 +90,7 @@ impl Cache {
             };
             acknowledgements(std::slice::from_ref(&awaited)).await;
             if sent_for == SentFor::Sync && next != Next::Version {
-                self.pace(PART_BYTES).await;
+                self.pace(CHUNK_BYTES).await;
             }
             next = match awaited.verdict() {
                 Some(Verdict::Enough) => behind,
@@ -116,10 +116,10 @@ impl Cache {
         let (copy, mut bytes) = (&shard.header(slot).copy, Vec::new());
         let record = shard.find(slot, key).filter(|_| copy.is_primary())?.record();
         let (happened, behind) = match (record.body, next) {
-            (body, _) if !is_large(body) => (Happened::Record(record), Next::Nothing),
+            (body, _) if !is_large(body) => (ReplicationOp::Record(record), Next::Nothing),
             (BodyRef::Collection(kind, blocks), Next::Part { first, length }) => {
                 // The parts must gain on a value that grows.
-                let most = PART_BYTES + 2 * blocks.bytes().saturating_sub(length);
+                let most = CHUNK_BYTES + 2 * blocks.bytes().saturating_sub(length);
                 let mut end = first;
                 while end < blocks.count() && bytes.len() < most {
                     put_block(&mut bytes, blocks.block(end));
@@ -129,15 +129,15 @@ impl Cache {
                 let (first, is_last) = (u32::try_from(first).ok()?, end >= blocks.count());
                 let part = PartRef { record: RecordRef { body, ..record }, first, is_last };
                 let behind = Next::Part { first: end, length: blocks.bytes() };
-                (Happened::Part(part), if is_last { Next::Nothing } else { behind })
+                (ReplicationOp::Part(part), if is_last { Next::Nothing } else { behind })
             }
-            _ => (Happened::Part(PartRef::naming(record)), Next::Nothing),
+            _ => (ReplicationOp::Part(PartRef::naming(record)), Next::Nothing),
         };
-        let mut group = Group::of(&Item { slot, term: copy.term(), happened });
+        let mut group = Group::of(&Item { slot, term: copy.term(), op: happened });
         group.travel_alone(self.shared.workspace.charge(group.bytes()));
         let tally = Tally::of_any_copy();
         self.tell_one(link, Outgoing { slot, group: &group, tally: Some(&tally) });
-        Some((Awaited::new(tally, self.shared.patience(group.bytes())), behind))
+        Some((Awaited::new(tally, self.shared.op_timeout_for(group.bytes())), behind))
     }
 
     /// Counts bytes that were sent, and waits as long as they take at `peer.sync_rate`.

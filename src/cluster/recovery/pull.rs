@@ -7,7 +7,7 @@
 
 use futures_util::{StreamExt, stream};
 
-use crate::cluster::Cache;
+use crate::cluster::ClusterHandle;
 use crate::cluster::replication::apply::drop_hash;
 use crate::peer::CallError;
 use crate::types::{NodeId, Slot, SlotSet};
@@ -17,7 +17,7 @@ use super::repair::differ;
 /// Slots that are taken in from one member at a time: as many answers to `Fetch` are in memory.
 const PULLS_UNDER_WAY: usize = 16;
 
-impl Cache {
+impl ClusterHandle {
     /// Takes in what a member has of some slots, and this node lacks or has older. Many go at a
     /// time, since others wait for them. Gives the slots for which that was done, and why the
     /// others failed. Of the `lone` slots no other node has a copy that equals this node's.

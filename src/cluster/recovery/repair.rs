@@ -26,17 +26,17 @@ use tokio::sync::Semaphore;
 use crate::cluster::replication::group::{Group, is_large};
 use crate::cluster::replication::link::{Link, Outgoing};
 use crate::cluster::view::{Standing, View};
-use crate::cluster::{Cache, Shared};
+use crate::cluster::{ClusterHandle, ClusterState};
 use crate::hlc;
 use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
 use crate::metrics::level;
 use crate::peer::CallError;
-use crate::peer::wire::message::{Listed, Request, Response};
+use crate::peer::wire::message::{ListedEntry, Request, Response};
 use crate::peer::wire::raw::Raw;
-use crate::peer::wire::replication::{Happened, Item};
+use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::peer::wire::snapshot::{Reader, put_record};
 use crate::runtime::tasks::Stop;
-use crate::store::{LEDGER_HASH, Merged, Shard, Store};
+use crate::store::{LEDGER_HASH, MergeOutcome, Shard, Store};
 use crate::types::{Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version, ledger_slot};
 
 use super::chunked::SentFor;
@@ -65,7 +65,7 @@ pub(in crate::cluster) struct Difference {
 }
 
 /// Repairs until the group stops.
-pub(in crate::cluster) async fn run(cache: Cache, stop: Stop) {
+pub(in crate::cluster) async fn run(cache: ClusterHandle, stop: Stop) {
     tokio::select! {
         biased;
         () = run_rounds(&cache, stop) => {}
@@ -73,7 +73,7 @@ pub(in crate::cluster) async fn run(cache: Cache, stop: Stop) {
     }
 }
 
-async fn run_rounds(cache: &Cache, mut stop: Stop) {
+async fn run_rounds(cache: &ClusterHandle, mut stop: Stop) {
     let interval = cache.shared.options.repair_interval;
     let mut last_full = cache.shared.clock.now();
     let mut lives = lives_in(&cache.view());
@@ -95,7 +95,7 @@ fn lives_in(view: &View) -> BTreeMap<NodeId, Generation> {
     view.others().map(|member| (member.identity.node, member.identity.generation)).collect()
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Repairs with every peer that is alive: all slots, or those that are dirty for the peer.
     /// Gives how many were not equal; `None` if a peer did not answer to the end.
     async fn repair_round(&self, full: bool) -> Option<usize> {
@@ -168,7 +168,7 @@ impl Cache {
             let header = shard.header_mut(slot);
             watermarks::raise(header, link.node, as_of);
             if dirty.remove(slot) && header.copy.is_primary() {
-                let group = Group::of_primary(slot, header, Happened::Equal);
+                let group = Group::of_primary(slot, header, ReplicationOp::Equal);
                 self.tell_one(link, Outgoing::untallied(slot, &group));
             }
         };
@@ -213,10 +213,10 @@ impl Cache {
         let is_tie = theirs.counter == own.counter && !theirs.is_hollow();
         if theirs < own && is_tie && !acts_too {
             header.copy.go_above(own, self.shared.options.me);
-            let group = Group::of_primary(slot, header, Happened::Primary);
+            let group = Group::of_primary(slot, header, ReplicationOp::Primary);
             self.tell_all(&shard, slot, &group);
         } else if theirs < own {
-            let group = Group::of_primary(slot, header, Happened::Primary);
+            let group = Group::of_primary(slot, header, ReplicationOp::Primary);
             self.tell_one(link, Outgoing::untallied(slot, &group));
         }
         Some(shard.header(slot).digest())
@@ -271,7 +271,7 @@ impl Cache {
         &self,
         node: NodeId,
         slot: Slot,
-    ) -> Result<(Vec<Listed>, u64), CallError> {
+    ) -> Result<(Vec<ListedEntry>, u64), CallError> {
         let (mut theirs, mut from) = (Vec::new(), 0);
         loop {
             let answer = self.ask(node, &Request::List { slot, from }).await?;
@@ -295,15 +295,15 @@ impl Cache {
             shard.clock_mut().observe(self.shared.clock.wall(), version.clock);
             if shard.set_floor(slot, db, version) && shard.header(slot).copy.is_primary() {
                 self.shared.events.note_all();
-                self.pass_on(&shard, slot, Happened::Floor { db, version });
+                self.pass_on(&shard, slot, ReplicationOp::Floor { db, version });
             }
         }
     }
 
     /// Tells all replicas what this primary has learned from one of them.
-    fn pass_on(&self, shard: &Shard, slot: Slot, happened: Happened<'_>) {
+    fn pass_on(&self, shard: &Shard, slot: Slot, happened: ReplicationOp<'_>) {
         let term = shard.header(slot).copy.term();
-        self.tell_all(shard, slot, &Group::of(&Item { slot, term, happened }));
+        self.tell_all(shard, slot, &Group::of(&Item { slot, term, op: happened }));
     }
 
     /// Fetches records and merges them here. If this node is the primary it sends the other
@@ -339,12 +339,12 @@ impl Cache {
             last = Some(shared.store.key_hash(record.key));
             let mut shard = shared.store.lock(slot);
             shard.clock_mut().observe(wall, record.version.clock);
-            if shard.merge(slot, record) == Merged::Applied {
+            if shard.merge(slot, record) == MergeOutcome::Applied {
                 if shard.header(slot).copy.is_primary() {
                     if ledger_slot(record.key).is_none() {
                         shared.events.note(Event::Set, record.key);
                     }
-                    self.pass_on(&shard, slot, Happened::Record(record));
+                    self.pass_on(&shard, slot, ReplicationOp::Record(record));
                 }
                 shared.metrics.cluster.repaired_pulled.increment(1);
                 shared.metrics.store.writes_repair.increment(1);
@@ -376,14 +376,15 @@ impl Cache {
             }
             let mut group = what(&shard, copy.term());
             // The slot stays dirty: the next round, in a second, goes on.
-            let Ok(room) = shared.workspace.take_if_large(group.bytes()) else { return false };
+            let Ok(room) = shared.workspace.reserve_if_large(group.bytes()) else { return false };
             group.travel_alone(room);
             if !group.is_empty() {
                 self.tell_one(link, Outgoing::untallied(slot, &group));
             }
             true
         };
-        let send_item = |happened| send(&mut |_, term| Group::of(&Item { slot, term, happened }));
+        let send_item =
+            |happened| send(&mut |_, term| Group::of(&Item { slot, term, op: happened }));
         let send_records = |hash: &u64| {
             shared.metrics.cluster.repaired_pushed.increment(1);
             send(&mut |shard, term| {
@@ -392,25 +393,27 @@ impl Cache {
                     if is_large(entry.body()) {
                         large.push(entry.record().key.to_vec());
                     } else {
-                        let happened = Happened::Record(entry.record());
-                        group.put(&Item { slot, term, happened });
+                        let happened = ReplicationOp::Record(entry.record());
+                        group.put(&Item { slot, term, op: happened });
                     }
                 });
                 group
             })
         };
         let (floors, absent) = (shared.floors(slot), &difference.absent);
-        floors.into_iter().all(|(db, version)| send_item(Happened::Floor { db, version }))
+        floors.into_iter().all(|(db, version)| send_item(ReplicationOp::Floor { db, version }))
             && difference.send.iter().all(send_records)
-            && absent.iter().all(|&(hash, version)| send_item(Happened::Absent { hash, version }))
+            && absent
+                .iter()
+                .all(|&(hash, version)| send_item(ReplicationOp::Absent { hash, version }))
     }
 }
 
 /// Where the replica's list differs from the primary's. Entries stamped after `up_to` are left
 /// alone on both sides.
 pub(in crate::cluster) fn differ(
-    ours: &[Listed],
-    theirs: &[Listed],
+    ours: &[ListedEntry],
+    theirs: &[ListedEntry],
     watermark: u64,
     up_to: u64,
 ) -> Difference {
@@ -435,7 +438,7 @@ pub(in crate::cluster) fn differ(
     difference
 }
 
-impl Shared {
+impl ClusterState {
     /// Shows how a round over all slots ended.
     fn note_round(&self, divergent: Option<usize>) {
         let metrics = &self.metrics.cluster;
@@ -474,7 +477,11 @@ impl Shared {
     }
 
     /// This node's entries of a slot, and the clock up to which it dropped what else `replica` has.
-    pub(in crate::cluster) fn list_whole(&self, slot: Slot, replica: NodeId) -> (Vec<Listed>, u64) {
+    pub(in crate::cluster) fn list_whole(
+        &self,
+        slot: Slot,
+        replica: NodeId,
+    ) -> (Vec<ListedEntry>, u64) {
         let mut ours = Vec::new();
         let mut from = Some(0);
         while let Some(hash) = from {
@@ -500,7 +507,7 @@ impl Shared {
 }
 
 /// Hashes and versions of a slot from a hash on.
-fn list(store: &Store, slot: Slot, from: u64) -> (Vec<Listed>, Option<u64>) {
+fn list(store: &Store, slot: Slot, from: u64) -> (Vec<ListedEntry>, Option<u64>) {
     let mut listed = Vec::new();
     let next = store.lock(slot).scan(slot, from, LIST_MAX, &mut |hash, entry| {
         let record = entry.record();

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::BufMut;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::view::View;
 use crate::hlc;
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
@@ -164,7 +164,7 @@ impl Loaded {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// The hybrid clock up to which a snapshot taken now goes; `None` while one is being loaded or
     /// judged.
     pub fn snapshot_clock(&self) -> Option<u64> {

@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
 use crate::limits::READ_AHEAD_MAX;
-use crate::peer::wire::message::{Applied, Response};
-use crate::peer::wire::replication::{self, Group, Happened, Item};
-use crate::store::{Access, Merged, Shard};
+use crate::peer::wire::message::{ApplyOutcome, Response};
+use crate::peer::wire::replication::{self, Group, Item, ReplicationOp};
+use crate::store::{Access, MergeOutcome, Shard};
 use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis};
 
 use super::group::is_large;
 
-impl Shared {
+impl ClusterState {
     /// Fetches the memory that these items will need, for all of them together.
     fn warm<'i, 'b: 'i>(&self, items: impl Iterator<Item = &'i Item<'b>>) {
-        let keys = items.filter_map(|item| match item.happened {
-            Happened::Record(record) => Some((item.slot, record.key)),
-            Happened::Changed(change) => Some((item.slot, change.key)),
+        let keys = items.filter_map(|item| match item.op {
+            ReplicationOp::Record(record) => Some((item.slot, record.key)),
+            ReplicationOp::Changed(change) => Some((item.slot, change.key)),
             _ => None,
         });
         self.store.warm(keys.map(|(slot, key)| (slot, self.store.key_hash(key))), Access::Write);
@@ -48,14 +48,16 @@ impl Shared {
                 };
                 let mut items = group.items.iter();
                 self.apply(from, wall, group, &mut |outcome| {
-                    let merged =
-                        matches!(outcome, Applied::InSync | Applied::Gap | Applied::OutOfSync);
+                    let merged = matches!(
+                        outcome,
+                        ApplyOutcome::InSync | ApplyOutcome::Gap | ApplyOutcome::OutOfSync
+                    );
                     let is_record = items.next().is_some_and(|item| {
-                        matches!(item.happened, Happened::Record(_) | Happened::Changed(_))
+                        matches!(item.op, ReplicationOp::Record(_) | ReplicationOp::Changed(_))
                     });
                     records += u64::from(merged && is_record);
-                    if outcome != Applied::InSync || !outcomes.is_empty() {
-                        outcomes.resize(count, Applied::InSync);
+                    if outcome != ApplyOutcome::InSync || !outcomes.is_empty() {
+                        outcomes.resize(count, ApplyOutcome::InSync);
                         outcomes.push(outcome);
                     }
                     count += 1;
@@ -73,11 +75,11 @@ impl Shared {
         from: NodeId,
         wall: WallMillis,
         group: &Group<'_>,
-        outcomes: &mut dyn FnMut(Applied),
+        outcomes: &mut dyn FnMut(ApplyOutcome),
     ) {
         let Group { items, number } = group;
         let Some(item) = items.first() else { return };
-        let mut all = |outcome: Applied| items.iter().for_each(|_| outcomes(outcome));
+        let mut all = |outcome: ApplyOutcome| items.iter().for_each(|_| outcomes(outcome));
         let slot = item.slot;
         self.shed_replicas(items);
         let mut shard = self.store.lock(slot);
@@ -87,23 +89,25 @@ impl Shared {
             drop(shard);
             let others = || self.hint(slot).filter(|hint| hint.node != from);
             let primary = if primary { Some(self.own_hint(term)) } else { others() };
-            return all(Applied::Deposed { term, primary });
+            return all(ApplyOutcome::Deposed { term, primary });
         }
         if !header.copy.is_in_sync() && !self.is_wanted(slot) {
-            return all(Applied::Unwanted);
+            return all(ApplyOutcome::Unwanted);
         }
         // Two nodes took the role under the same counter. The node's tag decides, but only once
         // something was written: the slot report of one of them may be from before its fence.
         let is_tie =
             item.term.counter == header.copy.term().counter && item.term > header.copy.term();
-        let is_write =
-            !matches!(item.happened, Happened::Primary | Happened::Equal | Happened::Dismissed);
+        let is_write = !matches!(
+            item.op,
+            ReplicationOp::Primary | ReplicationOp::Equal | ReplicationOp::Dismissed
+        );
         if is_tie && !is_write {
             let is_in_sync = header.copy.is_in_sync();
-            return all(if is_in_sync { Applied::InSync } else { Applied::OutOfSync });
+            return all(if is_in_sync { ApplyOutcome::InSync } else { ApplyOutcome::OutOfSync });
         }
         // After a sync or a repair it has what was missing.
-        let is_mended = !is_write || matches!(item.happened, Happened::Synced { .. });
+        let is_mended = !is_write || matches!(item.op, ReplicationOp::Synced { .. });
         // A write is numbered itself; other things tell how many there were.
         let before = number.map(|number| number.wrapping_sub(u32::from(!is_mended)));
         let previous = header.copy.term();
@@ -111,17 +115,17 @@ impl Shared {
         debug_assert!(header.copy.term() >= previous, "terms only grow");
         let has_gap = number.is_some_and(|number| header.copy.note_write(number)) && !is_mended;
         let applied = match (header.copy.is_in_sync(), has_gap) {
-            (true, false) => Applied::InSync,
-            (true, true) => Applied::Gap,
-            (false, _) => Applied::OutOfSync,
+            (true, false) => ApplyOutcome::InSync,
+            (true, true) => ApplyOutcome::Gap,
+            (false, _) => ApplyOutcome::OutOfSync,
         };
         if !Rule::Bases.is_broken() && lacks(&shard, slot, items) {
             // The primary sends all of it whole, but for large values.
             self.change_large(&mut shard, wall, items);
-            all(Applied::Lacks);
+            all(ApplyOutcome::MissingBase);
         } else {
             for item in items {
-                let refused = self.apply_happened(&mut shard, wall, slot, item.happened);
+                let refused = self.apply_happened(&mut shard, wall, slot, item.op);
                 outcomes(refused.unwrap_or(applied));
             }
         }
@@ -135,10 +139,10 @@ impl Shared {
     /// Makes those changes of a group that are of large values. Else two values that always change
     /// together would never both arrive.
     fn change_large(&self, shard: &mut Shard, wall: WallMillis, items: &[Item<'_>]) {
-        for Item { slot, happened, .. } in items {
+        for Item { slot, op: happened, .. } in items {
             let is_of_large = match happened {
-                Happened::Record(record) => is_large(record.body),
-                Happened::Changed(change) => {
+                ReplicationOp::Record(record) => is_large(record.body),
+                ReplicationOp::Changed(change) => {
                     shard.is_arriving(change)
                         || shard.find(*slot, change.key).is_some_and(|it| is_large(it.body()))
                 }
@@ -157,10 +161,10 @@ impl Shared {
         view.target.holds(view.me, slot) && !is_declined || self.recovery.syncs().is_under_way(slot)
     }
 
-    fn superseded(&self, shard: &Shard, slot: Slot, key: &[u8], origin: u32) -> Applied {
+    fn superseded(&self, shard: &Shard, slot: Slot, key: &[u8], origin: u32) -> ApplyOutcome {
         self.metrics.store.superseded.increment(1);
         let newer = shard.find(slot, key).map(|entry| entry.version().origin);
-        Applied::Superseded { same_origin: newer == Some(origin) }
+        ApplyOutcome::Superseded { same_origin: newer == Some(origin) }
     }
 
     fn apply_change(
@@ -169,19 +173,25 @@ impl Shared {
         wall: WallMillis,
         slot: Slot,
         mut change: ChangeRef<'_>,
-    ) -> Option<Applied> {
+    ) -> Option<ApplyOutcome> {
         if let Some(there) = shard.find(slot, change.key).filter(|_| Rule::Bases.is_broken()) {
             change.base = there.version();
         }
         shard.clock_mut().observe(wall, change.version.clock);
         match shard.merge_change(slot, &change) {
-            Merged::Applied | Merged::Equal => None,
-            Merged::Older => Some(self.superseded(shard, slot, change.key, change.version.origin)),
-            Merged::Lacks => {
+            MergeOutcome::Applied | MergeOutcome::Equal => None,
+            MergeOutcome::Older => {
+                Some(self.superseded(shard, slot, change.key, change.version.origin))
+            }
+            MergeOutcome::Lacks => {
                 if Rule::PartsFollowChanges.is_broken() {
                     change.part = &[];
                 }
-                Some(if shard.change_arrival(&change) { Applied::Partial } else { Applied::Lacks })
+                Some(if shard.change_arrival(&change) {
+                    ApplyOutcome::Partial
+                } else {
+                    ApplyOutcome::MissingBase
+                })
             }
         }
     }
@@ -192,33 +202,33 @@ impl Shared {
         shard: &mut Shard,
         wall: WallMillis,
         slot: Slot,
-        happened: Happened<'_>,
-    ) -> Option<Applied> {
+        happened: ReplicationOp<'_>,
+    ) -> Option<ApplyOutcome> {
         match happened {
-            Happened::Record(record @ RecordRef { key, version, .. }) => {
+            ReplicationOp::Record(record @ RecordRef { key, version, .. }) => {
                 shard.clock_mut().observe(wall, version.clock);
                 let is_ignored = Rule::HigherVersion.is_broken() && shard.find(slot, key).is_some();
-                if !is_ignored && shard.merge(slot, record) == Merged::Older {
+                if !is_ignored && shard.merge(slot, record) == MergeOutcome::Older {
                     return Some(self.superseded(shard, slot, key, version.origin));
                 }
             }
-            Happened::Changed(change) => return self.apply_change(shard, wall, slot, change),
-            Happened::Part(part) => {
+            ReplicationOp::Changed(change) => return self.apply_change(shard, wall, slot, change),
+            ReplicationOp::Part(part) => {
                 shard.clock_mut().observe(wall, part.record.version.clock);
-                return (!shard.merge_part(slot, &part, wall)).then_some(Applied::Partial);
+                return (!shard.merge_part(slot, &part, wall)).then_some(ApplyOutcome::Partial);
             }
-            Happened::Evicted { key, version } => {
+            ReplicationOp::Evicted { key, version } => {
                 shard.header_mut(slot).forget(version.clock);
                 if shard.remove(slot, key, version) {
                     self.metrics.store.evicted_notice.increment(1);
                 }
             }
-            Happened::Absent { hash, version } => drop_hash(shard, slot, hash, version),
-            Happened::Floor { db, version } => {
+            ReplicationOp::Absent { hash, version } => drop_hash(shard, slot, hash, version),
+            ReplicationOp::Floor { db, version } => {
                 shard.clock_mut().observe(wall, version.clock);
                 shard.set_floor(slot, db, version);
             }
-            Happened::Synced { as_of, forgotten, .. }
+            ReplicationOp::Synced { as_of, forgotten, .. }
                 if self.recovery.syncs().is_under_way(slot) =>
             {
                 let header = shard.header_mut(slot);
@@ -228,14 +238,14 @@ impl Shared {
                 self.ownership.reports().changed();
             }
             // The term was taken from the item already.
-            Happened::Synced { .. } | Happened::Declined | Happened::Primary => {}
-            Happened::Equal => {
+            ReplicationOp::Synced { .. } | ReplicationOp::Declined | ReplicationOp::Primary => {}
+            ReplicationOp::Equal => {
                 if shard.header_mut(slot).copy.confirm() {
                     self.ownership.reports().changed();
                 }
             }
-            Happened::Dismissed if self.is_wanted(slot) => {}
-            Happened::Dismissed => self.ownership.drop_copy(shard, slot),
+            ReplicationOp::Dismissed if self.is_wanted(slot) => {}
+            ReplicationOp::Dismissed => self.ownership.drop_copy(shard, slot),
         }
         None
     }
@@ -244,13 +254,13 @@ impl Shared {
 /// Whether a group changes a version of a value that is neither here nor comes before it in the
 /// group.
 fn lacks(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
-    let mut changes = group.iter().filter(|item| matches!(item.happened, Happened::Changed(_)));
+    let mut changes = group.iter().filter(|item| matches!(item.op, ReplicationOp::Changed(_)));
     let Some(last) = changes.next_back() else { return false };
     let mut left: BTreeMap<&[u8], Version> = BTreeMap::new();
     group.iter().any(|item| {
-        let (key, version) = match item.happened {
-            Happened::Record(record) => (record.key, record.version),
-            Happened::Changed(change) => {
+        let (key, version) = match item.op {
+            ReplicationOp::Record(record) => (record.key, record.version),
+            ReplicationOp::Changed(change) => {
                 let is_here = left.get(change.key).is_some_and(|left| *left == change.base);
                 if !is_here && !shard.has_base(slot, &change) {
                     return true;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::{Cache, Shared};
-use crate::limits::REPLICATION_PATIENCE;
+use crate::cluster::{ClusterHandle, ClusterState};
+use crate::limits::REPLICATION_TIMEOUT;
 use crate::peer::CallError;
-use crate::peer::wire::message::{Applied, Response};
-use crate::peer::wire::replication::{self, Happened, Item};
+use crate::peer::wire::message::{ApplyOutcome, Response};
+use crate::peer::wire::replication::{self, Item, ReplicationOp};
 use crate::runtime::tasks::{self, BoxFuture, lock};
 use crate::store::{EntryRef, Shard};
 use crate::types::{ChangeRef, PartRef, Phase, RecordRef, Slot};
@@ -24,7 +24,7 @@ use super::quorum::Lacking;
 /// The longest pause before a message is sent again.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-impl Cache {
+impl ClusterHandle {
     /// Sends one replica what happened to a slot. Called under the slot's shard lock.
     pub(in crate::cluster) fn tell_one(&self, link: &Arc<Link>, outgoing: Outgoing<'_>) {
         let mut to_drive = ToDrive::new();
@@ -46,7 +46,7 @@ impl Cache {
             return;
         }
         let is_first = {
-            let mut gathered = lock(&self.gathered);
+            let mut gathered = lock(&self.pending_queues);
             let is_first = gathered.is_empty();
             gathered.extend(queues);
             is_first
@@ -58,7 +58,7 @@ impl Cache {
     }
 
     async fn send_gathered(&self) {
-        let mut gathered = std::mem::take(&mut *lock(&self.gathered));
+        let mut gathered = std::mem::take(&mut *lock(&self.pending_queues));
         while let Some((link, index)) = gathered.pop() {
             let same = gathered.iter().filter(|(other, _)| Arc::ptr_eq(other, &link));
             let queues = std::iter::once(index).chain(same.map(|(_, index)| *index)).collect();
@@ -120,7 +120,7 @@ impl Cache {
                 }
                 Err(_) => {}
             }
-            let left = (started + REPLICATION_PATIENCE).saturating_since(shared.clock.now());
+            let left = (started + REPLICATION_TIMEOUT).saturating_since(shared.clock.now());
             if link.regard.is_gone() || left.is_zero() {
                 break;
             }
@@ -158,7 +158,7 @@ impl Cache {
                 continue;
             }
             let mut group = whole(&shard, slot, changed, &mut sent);
-            let Ok(room) = shared.workspace.take_if_large(group.bytes()) else {
+            let Ok(room) = shared.workspace.reserve_if_large(group.bytes()) else {
                 // A repair brings it.
                 link.set_dirty(slot);
                 tally.inspect(|tally| tally.given_up());
@@ -180,53 +180,53 @@ fn whole<'i>(
 ) -> Group {
     let mut group = Group::default();
     for item in items {
-        let (key, version) = match item.happened {
-            Happened::Record(record) | Happened::Part(PartRef { record, .. }) => {
+        let (key, version) = match item.op {
+            ReplicationOp::Record(record) | ReplicationOp::Part(PartRef { record, .. }) => {
                 (record.key, record.version)
             }
-            Happened::Changed(change) => (change.key, change.version),
+            ReplicationOp::Changed(change) => (change.key, change.version),
             _ => continue,
         };
         let is_new = sent.insert((slot, key));
         let happened = match shard.find(slot, key).map(EntryRef::record) {
             // It was evicted since.
-            None => Happened::Evicted { key, version },
+            None => ReplicationOp::Evicted { key, version },
             // It follows in parts, if it is this one that the replica lacks.
-            Some(record) if is_large(record.body) => Happened::Part(PartRef::naming(record)),
+            Some(record) if is_large(record.body) => ReplicationOp::Part(PartRef::naming(record)),
             Some(RecordRef { version, expires_at, body, .. })
                 if !is_new && !body.is_tombstone() =>
             {
                 let (base, at, part) = (version, 0, &[][..]);
-                Happened::Changed(ChangeRef { key, base, version, expires_at, at, part })
+                ReplicationOp::Changed(ChangeRef { key, base, version, expires_at, at, part })
             }
-            Some(record) => Happened::Record(record),
+            Some(record) => ReplicationOp::Record(record),
         };
-        group.put(&Item { slot, term: shard.header(slot).copy.term(), happened });
+        group.put(&Item { slot, term: shard.header(slot).copy.term(), op: happened });
     }
     group
 }
 
-impl Shared {
+impl ClusterState {
     /// Notes what a replica said of each item; it says nothing where all is well. `missed` is how
     /// often it had missed something, or was repaired, when it was first asked.
-    fn note_outcomes(&self, link: &Link, missed: u64, items: &[u8], outcomes: &[Applied]) {
+    fn note_outcomes(&self, link: &Link, missed: u64, items: &[u8], outcomes: &[ApplyOutcome]) {
         let (metrics, node) = (&self.metrics.cluster, link.node);
         // What a repair ends with: it may come in the same message, behind a write that was missing
         // one.
         let is_mended = |slot: Slot, behind: usize| {
             let mut rest = replication::items(items).flatten().skip(behind);
-            rest.any(|item| item.slot == slot && item.happened == Happened::Equal)
+            rest.any(|item| item.slot == slot && item.op == ReplicationOp::Equal)
         };
         for (at, (item, outcome)) in replication::items(items).flatten().zip(outcomes).enumerate() {
             match outcome {
-                Applied::Deposed { term, primary } => {
+                ApplyOutcome::Deposed { term, primary } => {
                     metrics.replicated_deposed.increment(1);
                     self.deposed(item.slot, *term, *primary);
                 }
-                Applied::Partial => link.set_dirty(item.slot),
-                Applied::Unwanted => self.forget_follower(node, item.slot),
-                Applied::Lacks => metrics.replicated_lacking.increment(1),
-                Applied::Gap if !link.missed().contains(item.slot) => {
+                ApplyOutcome::Partial => link.set_dirty(item.slot),
+                ApplyOutcome::Unwanted => self.forget_follower(node, item.slot),
+                ApplyOutcome::MissingBase => metrics.replicated_lacking.increment(1),
+                ApplyOutcome::Gap if !link.missed().contains(item.slot) => {
                     // A repair that was under way has sent it since, or will.
                     if link.missed().changes() == missed && !is_mended(item.slot, at) {
                         tracing::warn!(%node, slot = %item.slot, "a replica has not got a write");
@@ -235,10 +235,10 @@ impl Shared {
                     }
                     link.set_dirty(item.slot);
                 }
-                Applied::InSync
-                | Applied::Gap
-                | Applied::OutOfSync
-                | Applied::Superseded { .. } => {
+                ApplyOutcome::InSync
+                | ApplyOutcome::Gap
+                | ApplyOutcome::OutOfSync
+                | ApplyOutcome::Superseded { .. } => {
                     metrics.replicated_applied.increment(1);
                 }
             }
@@ -260,24 +260,24 @@ mod tests {
         Version { term: 1, clock, origin: 1 }
     }
 
-    fn record(key: &'static [u8], clock: u64, value: &'static [u8]) -> Happened<'static> {
+    fn record(key: &'static [u8], clock: u64, value: &'static [u8]) -> ReplicationOp<'static> {
         let body = BodyRef::String(value);
-        Happened::Record(RecordRef { key, version: version(clock), expires_at: None, body })
+        ReplicationOp::Record(RecordRef { key, version: version(clock), expires_at: None, body })
     }
 
-    fn append(key: &'static [u8], clock: u64, at: usize) -> Happened<'static> {
+    fn append(key: &'static [u8], clock: u64, at: usize) -> ReplicationOp<'static> {
         let (base, version) = (version(clock - 1), version(clock));
-        Happened::Changed(ChangeRef { key, base, version, expires_at: None, at, part: b"+" })
+        ReplicationOp::Changed(ChangeRef { key, base, version, expires_at: None, at, part: b"+" })
     }
 
-    fn group(slot: Slot, happened: &[Happened<'_>]) -> Vec<u8> {
+    fn group(slot: Slot, happened: &[ReplicationOp<'_>]) -> Vec<u8> {
         let (mut batch, mut last) = (Vec::new(), None);
         for happened in happened {
             if let Some(last) = last {
                 join(&mut batch, last);
             }
             last = Some(batch.len());
-            put_item(&mut batch, &Item { slot, term: TERM, happened: *happened });
+            put_item(&mut batch, &Item { slot, term: TERM, op: *happened });
         }
         batch
     }
@@ -293,12 +293,12 @@ mod tests {
             shared
         });
         let slot = Slot::from_hash(0);
-        let hear = |happened: &[Happened<'_>]| {
+        let hear = |happened: &[ReplicationOp<'_>]| {
             let response = replica.apply_batch(NodeId(1), &group(slot, happened));
             let Response::Replicated(outcomes) = response else { panic!("{response:?}") };
             outcomes
         };
-        let value = |shared: &Shared, key: &[u8]| {
+        let value = |shared: &ClusterState, key: &[u8]| {
             shared.store.lock(slot).find(slot, key).and_then(EntryRef::value).map(<[u8]>::to_vec)
         };
         assert_eq!(hear(&[record(b"\0a", 5, b"a")]), []);
@@ -307,25 +307,25 @@ mod tests {
         assert_eq!(value(&replica, b"\0a").as_deref(), Some(&b"a++"[..]));
 
         let half = [record(b"\0c", 8, b"c"), append(b"\0b", 9, 1), append(b"\0b", 10, 2)];
-        assert_eq!(hear(&half), [Applied::Lacks; 3]);
+        assert_eq!(hear(&half), [ApplyOutcome::MissingBase; 3]);
         assert_eq!(value(&replica, b"\0c"), None, "nobody sees half of a group");
 
         let items: Vec<Item<'_>> =
-            half.iter().map(|it| Item { slot, term: TERM, happened: *it }).collect();
+            half.iter().map(|it| Item { slot, term: TERM, op: *it }).collect();
         let mut shard = primary.store.lock(slot);
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY.under(TERM);
-        let Happened::Record(now) = record(b"\0b", 10, b"b++") else { unreachable!() };
+        let ReplicationOp::Record(now) = record(b"\0b", 10, b"b++") else { unreachable!() };
         shard.merge(slot, now);
         let mut done = BTreeSet::new();
         let sent = whole(&shard, slot, &items[..2], &mut done);
         let again = whole(&shard, slot, &items[1..], &mut done);
-        let evicted = Happened::Evicted { key: b"\0c", version: version(8) };
+        let evicted = ReplicationOp::Evicted { key: b"\0c", version: version(8) };
         assert_eq!(sent.items(), group(slot, &[evicted, record(b"\0b", 10, b"b++")]));
         drop(shard);
         // The value was dropped on its way: what comes behind it acknowledges nothing.
         let ask = || replica.apply_batch(NodeId(1), again.items());
-        assert_eq!(ask(), Response::Replicated(vec![Applied::Lacks; 2]));
+        assert_eq!(ask(), Response::Replicated(vec![ApplyOutcome::MissingBase; 2]));
         let response = replica.apply_batch(NodeId(1), sent.items());
         assert_eq!(response, Response::Replicated(Vec::new()));
         assert_eq!(value(&replica, b"\0b").as_deref(), Some(&b"b++"[..]));
@@ -349,16 +349,16 @@ mod tests {
         let write = |clock| record(b"\0a", clock, b"a");
         assert_eq!(hear(write(5), 7), [], "the first of a term");
         assert_eq!(hear(write(6), 8), []);
-        assert_eq!(hear(write(8), 10), [Applied::Gap]);
+        assert_eq!(hear(write(8), 10), [ApplyOutcome::Gap]);
         assert_eq!(hear(write(8), 10), [], "the same message once more");
-        assert!(!hear(write(6), 8).contains(&Applied::Gap), "a message that comes late");
-        assert_eq!(hear(Happened::Equal, u32::MAX), [], "it was repaired");
+        assert!(!hear(write(6), 8).contains(&ApplyOutcome::Gap), "a message that comes late");
+        assert_eq!(hear(ReplicationOp::Equal, u32::MAX), [], "it was repaired");
         assert_eq!(hear(write(9), 0), []);
 
         primary.publish(members);
         let link = primary.replication.link(NodeId(1)).expect("a member has a link");
         let items = group(slot, &[write(8)]);
-        let note = |missed| primary.note_outcomes(&link, missed, &items, &[Applied::Gap]);
+        let note = |missed| primary.note_outcomes(&link, missed, &items, &[ApplyOutcome::Gap]);
         let changes = || link.missed().changes();
         note(changes());
         assert!(link.missed().contains(slot), "it is to be repaired");
@@ -366,8 +366,8 @@ mod tests {
         link.missed().clear(slot);
         note(0);
         assert_eq!(primary.gaps(), 1, "that something was missing is known");
-        let repaired = [items, group(slot, &[Happened::Equal])].concat();
-        let outcomes = [Applied::Gap, Applied::InSync];
+        let repaired = [items, group(slot, &[ReplicationOp::Equal])].concat();
+        let outcomes = [ApplyOutcome::Gap, ApplyOutcome::InSync];
         link.missed().clear(slot);
         primary.note_outcomes(&link, changes(), &repaired, &outcomes);
         assert_eq!(primary.gaps(), 1, "a repair has come behind it");

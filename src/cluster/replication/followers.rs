@@ -7,17 +7,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::ownership::reports::PeerReport;
 use crate::cluster::view::{Standing, View};
-use crate::peer::wire::replication::Happened;
+use crate::peer::wire::replication::ReplicationOp;
 use crate::types::{NodeId, Slot, SlotSet};
 
 use super::group::Group;
 use super::link::{Outgoing, ToDrive};
 
-impl Shared {
+impl ClusterState {
     /// Lets the replicas of the `last` placement follow the slots that they lose by the `next` one.
     /// Called before any write can see the next one.
     pub(in crate::cluster) fn keep_former_replicas(&self, last: &View, next: &View) {
@@ -76,7 +76,7 @@ impl Shared {
         let Some(link) = self.replication.link(node) else { return };
         let shard = self.store.lock(slot);
         if shard.header(slot).copy.is_primary() {
-            let group = Group::of_primary(slot, shard.header(slot), Happened::Dismissed);
+            let group = Group::of_primary(slot, shard.header(slot), ReplicationOp::Dismissed);
             self.queue_for(&link, Outgoing::untallied(slot, &group), to_drive);
         }
     }

@@ -2,16 +2,16 @@
 
 use bytes::Bytes;
 
-use crate::cluster::transient_memory::Room;
-use crate::limits::{REPLICATION_BATCH_MAX, WHOLE_MAX};
+use crate::cluster::transient_memory::MemoryPermit;
+use crate::limits::{REPLICATION_BATCH_MAX, UNCHUNKED_MAX};
 use crate::peer::wire::message::{HEAD_MAX, Request};
-use crate::peer::wire::replication::{self, Happened, Item, put_item};
+use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
 use crate::store::SlotHeader;
 use crate::types::{BodyRef, Slot};
 
 /// Whether a copy that lacks this value gets it in parts, and not in one group.
 pub(in crate::cluster) fn is_large(body: BodyRef<'_>) -> bool {
-    body.kind().is_some() && body.len() > WHOLE_MAX
+    body.kind().is_some() && body.len() > UNCHUNKED_MAX
 }
 
 /// Encoded items about one slot.
@@ -40,9 +40,9 @@ impl Group {
     pub(in crate::cluster) fn of_primary(
         slot: Slot,
         header: &SlotHeader,
-        happened: Happened<'_>,
+        happened: ReplicationOp<'_>,
     ) -> Self {
-        let mut group = Self::of(&Item { slot, term: header.copy.term(), happened });
+        let mut group = Self::of(&Item { slot, term: header.copy.term(), op: happened });
         group.end(header.copy.writes());
         group
     }
@@ -95,7 +95,7 @@ impl Group {
 
     /// Makes a large group a batch of its own. All peers are sent the same bytes, which keep their
     /// room until the last peer has them.
-    pub(in crate::cluster) fn travel_alone(&mut self, room: Option<Room>) {
+    pub(in crate::cluster) fn travel_alone(&mut self, room: Option<MemoryPermit>) {
         if let Some(room) = room.filter(|_| self.bytes() > REPLICATION_BATCH_MAX) {
             let mut bytes = std::mem::take(&mut self.bytes);
             let start = Request::replicate_in_place(&mut bytes);

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::ownership::reports::PeerReport;
 use crate::cluster::view::{Standing, View};
 use crate::types::{MemberState, NodeId, Phase, Slot, SlotSet};
 
 use super::link::Link;
 
-impl Shared {
+impl ClusterState {
     /// Slots of which this node is the primary, and of which a node of the replica set still misses
     /// something.
     pub(in crate::cluster) fn lagging(&self, view: &View) -> SlotSet {

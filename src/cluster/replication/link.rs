@@ -14,7 +14,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::cluster::fault_injection::Rule;
 use crate::limits::{REPLICATION_BATCH_MAX, REPLICATION_QUEUE_MAX};
-use crate::peer::wire::message::{Applied, HEAD_MAX, Request};
+use crate::peer::wire::message::{ApplyOutcome, HEAD_MAX, Request};
 use crate::peer::wire::replication;
 use crate::runtime::tasks::lock;
 use crate::types::{NodeId, Slot};
@@ -341,15 +341,16 @@ impl Link {
     pub(in crate::cluster) fn end(
         &self,
         message: &Message,
-        outcomes: Option<&[Applied]>,
+        outcomes: Option<&[ApplyOutcome]>,
     ) -> (usize, Vec<Lacking>) {
         let items = replication::items(&message.items).flatten();
         // Before the groups count as ended: a task that waits for them must see the drop.
         match outcomes {
             None => self.mark_dirty(&message.items),
-            Some(all) if all.contains(&Applied::Lacks) => {
+            Some(all) if all.contains(&ApplyOutcome::MissingBase) => {
                 self.lacks.fetch_add(1, Ordering::SeqCst);
-                let lacking = items.zip(all).filter(|(_, outcome)| **outcome == Applied::Lacks);
+                let lacking =
+                    items.zip(all).filter(|(_, outcome)| **outcome == ApplyOutcome::MissingBase);
                 lacking.for_each(|(item, _)| self.missed().set_sent_again(item.slot));
             }
             Some(_) => {}
@@ -367,8 +368,8 @@ impl Link {
             items += count;
             let outcome = outcomes.map(|all| outcome(all.get(items - count..items)));
             match (outcome, tally) {
-                (Some(outcome @ (Applied::Lacks | Applied::Partial)), tally) => {
-                    let is_partial = outcome == Applied::Partial;
+                (Some(outcome @ (ApplyOutcome::MissingBase | ApplyOutcome::Partial)), tally) => {
+                    let is_partial = outcome == ApplyOutcome::Partial;
                     lacking.push(Lacking { items: items - count..items, is_partial, tally });
                 }
                 (Some(outcome), Some(tally)) => tally.answered(outcome),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::view::View;
 use crate::config::AcksShortfall;
@@ -16,7 +16,7 @@ use super::group::Group;
 use super::link::{Link, Outgoing, ToDrive};
 use super::quorum::{Awaited, Tally};
 
-impl Shared {
+impl ClusterState {
     /// Why a write is refused before it is executed: too few copies where that is an error.
     pub(in crate::cluster) fn refusal(&self, slot: Slot) -> Option<&'static str> {
         if self.options.acks_shortfall == AcksShortfall::Accept {
@@ -73,7 +73,7 @@ impl Shared {
                 self.queue_for(link, Outgoing { tally, ..outgoing }, to_drive);
             }
         }
-        Some(Awaited::new(tally, self.patience(items.most_bytes())))
+        Some(Awaited::new(tally, self.op_timeout_for(items.most_bytes())))
     }
 
     /// Queues what happened to a slot for its replicas and other followers. Nobody waits for
@@ -123,13 +123,13 @@ mod tests {
     use crate::cluster::replication::quorum::{Verdict, acknowledgements};
     use crate::cluster::tests::{cache_beside, node, table};
     use crate::peer::memory::MemoryNetwork;
-    use crate::peer::wire::message::Applied;
+    use crate::peer::wire::message::ApplyOutcome;
     use crate::store::SlotCopy;
     use crate::types::Phase::{Active, Leaving, Paused};
     use crate::types::{NodeId, Phase};
 
     /// Node 0 writes to a slot whose replica, node 1, has just come into `phase`.
-    fn write_beside(phase: Phase) -> (Arc<Shared>, Awaited) {
+    fn write_beside(phase: Phase) -> (Arc<ClusterState>, Awaited) {
         let members = |phase| table(&[(0, Active), (1, phase), (2, Active)]);
         let shared = node(members(Active));
         shared.publish(members(Active));
@@ -137,13 +137,13 @@ mod tests {
         shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
         shared.publish(members(phase));
         let shard = shared.store.lock(slot);
-        let group = Group::of_primary(slot, shard.header(slot), replication::Happened::Equal);
+        let group = Group::of_primary(slot, shard.header(slot), replication::ReplicationOp::Equal);
         let awaited = shared.queue_write(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
         drop(shard);
         (shared, awaited.unwrap())
     }
 
-    fn answer(shared: &Shared, node: u128, applied: Applied) {
+    fn answer(shared: &ClusterState, node: u128, applied: ApplyOutcome) {
         let link = shared.replication.link(NodeId(node)).unwrap();
         let message = link.take(&mut vec![0], &mut Vec::new()).expect("it was sent the write");
         link.end(&message, Some(&[applied]));
@@ -152,13 +152,13 @@ mod tests {
     #[tokio::test]
     async fn a_write_waits_for_a_former_replica_until_the_new_one_is_in_sync() {
         let (shared, awaited) = write_beside(Leaving);
-        answer(&shared, 2, Applied::OutOfSync);
+        answer(&shared, 2, ApplyOutcome::OutOfSync);
         assert_eq!(awaited.verdict(), None);
-        answer(&shared, 1, Applied::InSync);
+        answer(&shared, 1, ApplyOutcome::InSync);
         assert_eq!(awaited.verdict(), Some(Verdict::Short));
 
         let (shared, awaited) = write_beside(Leaving);
-        answer(&shared, 2, Applied::InSync);
+        answer(&shared, 2, ApplyOutcome::InSync);
         assert_eq!(awaited.verdict(), Some(Verdict::Enough));
     }
 

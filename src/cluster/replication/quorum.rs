@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use crate::peer::wire::message::Applied;
+use crate::peer::wire::message::ApplyOutcome;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::lock;
 
@@ -114,9 +114,12 @@ pub(in crate::cluster) struct Lacking {
 /// What became of a group, by that of its items. No list says that all were applied by a replica in
 /// sync. The last item speaks for the others, because a refusal of one is a refusal of those behind
 /// it; but who lacks any of it is sent all.
-pub(in crate::cluster) fn outcome(items: Option<&[Applied]>) -> Applied {
-    let Some(items @ [.., last]) = items else { return Applied::InSync };
-    [Applied::Lacks, Applied::Partial].into_iter().find(|it| items.contains(it)).unwrap_or(*last)
+pub(in crate::cluster) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcome {
+    let Some(items @ [.., last]) = items else { return ApplyOutcome::InSync };
+    [ApplyOutcome::MissingBase, ApplyOutcome::Partial]
+        .into_iter()
+        .find(|it| items.contains(it))
+        .unwrap_or(*last)
 }
 
 impl Tally {
@@ -149,20 +152,22 @@ impl Tally {
     }
 
     /// Counts a replica's answer.
-    pub(in crate::cluster) fn answered(&self, applied: Applied) {
+    pub(in crate::cluster) fn answered(&self, applied: ApplyOutcome) {
         let mut state = lock(&self.0);
         state.waiting = state.waiting.saturating_sub(1);
         match applied {
-            Applied::InSync | Applied::Gap | Applied::Superseded { same_origin: true } => {
+            ApplyOutcome::InSync
+            | ApplyOutcome::Gap
+            | ApplyOutcome::Superseded { same_origin: true } => {
                 state.needed = state.needed.saturating_sub(1);
             }
-            Applied::OutOfSync if state.is_of_any => state.needed = 0,
-            Applied::OutOfSync
-            | Applied::Partial
-            | Applied::Unwanted
-            | Applied::Lacks
-            | Applied::Superseded { same_origin: false } => {}
-            Applied::Deposed { .. } => state.decide(Verdict::Deposed),
+            ApplyOutcome::OutOfSync if state.is_of_any => state.needed = 0,
+            ApplyOutcome::OutOfSync
+            | ApplyOutcome::Partial
+            | ApplyOutcome::Unwanted
+            | ApplyOutcome::MissingBase
+            | ApplyOutcome::Superseded { same_origin: false } => {}
+            ApplyOutcome::Deposed { .. } => state.decide(Verdict::Deposed),
         }
         state.conclude();
     }
@@ -212,7 +217,7 @@ mod tests {
     use crate::runtime::clock::{Clock, SystemClock};
     use crate::types::{Instant, Term};
 
-    fn verdict(needed: u8, waiting: u8, steps: &[Option<Applied>]) -> Option<Verdict> {
+    fn verdict(needed: u8, waiting: u8, steps: &[Option<ApplyOutcome>]) -> Option<Verdict> {
         let tally = Tally::new(needed, waiting);
         for step in steps {
             match step {
@@ -226,7 +231,7 @@ mod tests {
     #[test]
     fn the_verdict_is_given_as_soon_as_there_are_enough() {
         assert_eq!(verdict(1, 2, &[]), None);
-        assert_eq!(verdict(1, 2, &[Some(Applied::InSync)]), Some(Verdict::Enough));
+        assert_eq!(verdict(1, 2, &[Some(ApplyOutcome::InSync)]), Some(Verdict::Enough));
         assert_eq!(verdict(0, 2, &[]), Some(Verdict::Enough));
     }
 
@@ -237,7 +242,7 @@ mod tests {
         let answers = async {
             for tally in [2, 0, 1, 1].map(|number: usize| &tallies[number]) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
-                tally.answered(Applied::InSync);
+                tally.answered(ApplyOutcome::InSync);
             }
         };
         let clock = SystemClock::new();
@@ -251,17 +256,17 @@ mod tests {
 
     #[test]
     fn only_replicas_in_sync_count() {
-        let steps = [Some(Applied::OutOfSync), Some(Applied::InSync)];
+        let steps = [Some(ApplyOutcome::OutOfSync), Some(ApplyOutcome::InSync)];
         assert_eq!(verdict(2, 2, &steps), Some(Verdict::Short));
-        let newer = Applied::Superseded { same_origin: false };
+        let newer = ApplyOutcome::Superseded { same_origin: false };
         assert_eq!(verdict(1, 1, &[Some(newer)]), Some(Verdict::Short));
-        let own = Applied::Superseded { same_origin: true };
+        let own = ApplyOutcome::Superseded { same_origin: true };
         assert_eq!(verdict(1, 1, &[Some(own)]), Some(Verdict::Enough));
     }
 
     #[test]
     fn a_deposed_sender_is_told_at_once() {
-        let deposed = Applied::Deposed { term: Term::default(), primary: None };
+        let deposed = ApplyOutcome::Deposed { term: Term::default(), primary: None };
         assert_eq!(verdict(1, 2, &[Some(deposed)]), Some(Verdict::Deposed));
         assert_eq!(verdict(1, 1, &[None]), Some(Verdict::Short));
     }

@@ -5,76 +5,74 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::cluster::coordinator::call::{Start, error_reply, run_of};
-use crate::cluster::coordinator::owned_call::Owned;
+use crate::cluster::coordinator::call::{StartFn, error_reply, run_of};
+use crate::cluster::coordinator::owned_call::OwnedCall;
 use crate::cluster::transaction::{Pace, Program, RunResult, Scope};
-use crate::cluster::{Cache, CommandCall, Port, Started};
-use crate::command::{Id, Row};
+use crate::cluster::{ClusterHandle, CommandCall, Port, StartResult};
+use crate::command::{CommandSpec, Id};
 use crate::resp::{Proto, errors};
 use crate::ring::slot_of;
 use crate::script::Sha;
 use crate::types::Slot;
 
-use super::{IS_WIDE, Parts, is_by_hash, is_wide};
+use super::{EvalArgs, NEEDS_MANY_SLOTS, is_by_hash, needs_many_slots};
 
-impl Cache {
+impl ClusterHandle {
     /// Starts `EVAL`, `EVALSHA`, or one of their read-only variants.
     ///
     /// At cluster level 1, a script over several slots starts each of its commands with `start`.
     pub(in crate::cluster) fn start_script(
         &self,
         call: &CommandCall<'_>,
-        start: Start,
+        start: StartFn,
         out: &mut Vec<u8>,
-    ) -> Started {
+    ) -> StartResult {
         let text = call.args.get(1).copied().unwrap_or_default();
-        if let Err(error) = Parts::of(call.args) {
+        if let Err(error) = EvalArgs::of(call.args) {
             return call.refuse(error, out);
         }
         if !is_by_hash(call.row) {
             self.shared.scripts.keep_text(text);
-            return self.start_text(call, text, start, out);
+            return self.start_with_source(call, text, start, out);
         }
         let Some(sha) = Sha::parse(text) else {
             return call.refuse(errors::NOSCRIPT, out);
         };
         if let Some(text) = self.shared.scripts.known_text(sha) {
-            return self.start_text(call, &text, start, out);
+            return self.start_with_source(call, &text, start, out);
         }
         // The script may have been loaded before this node joined.
         let cache = self.clone();
-        let owned = Owned::of(call);
-        Started::Waiting(Box::pin(async move {
+        let owned = OwnedCall::of(call);
+        StartResult::Waiting(Box::pin(async move {
             let Some(text) = cache.find_text(sha).await else {
                 return error_reply(owned.proto, errors::NOSCRIPT);
             };
             let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
             let mut out = Vec::new();
             let started =
-                cache.start_text(&owned.call(&args, &cache.shared), &text, start, &mut out);
+                cache.start_with_source(&owned.call(&args, &cache.shared), &text, start, &mut out);
             cache.finish(started, out, owned.proto).await
         }))
     }
 
     /// Replaces a script's hash by its source, unless the hash is already in `expanded`. Returns
     /// the command that runs the resulting arguments.
-    // RENAME spell_out expand_script
-    pub(in crate::cluster) async fn spell_out(
+    pub(in crate::cluster) async fn expand_script(
         &self,
-        row: &'static Row,
+        row: &'static CommandSpec,
         args: &mut [Bytes],
-        // RENAME spelled expanded
-        spelled: &mut BTreeSet<Sha>,
-    ) -> Result<&'static Row, &'static str> {
-        Parts::of(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;
+        expanded: &mut BTreeSet<Sha>,
+    ) -> Result<&'static CommandSpec, &'static str> {
+        EvalArgs::of(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;
         let text = args.get_mut(1).ok_or(errors::SYNTAX)?;
         if is_by_hash(row) {
             let sha = Sha::parse(text).ok_or(errors::NOSCRIPT)?;
-            if spelled.contains(&sha) {
+            if expanded.contains(&sha) {
                 return Ok(row);
             }
             *text = self.find_text(sha).await.ok_or(errors::NOSCRIPT)?;
-            spelled.insert(sha);
+            expanded.insert(sha);
         } else {
             self.shared.scripts.keep_text(text);
         }
@@ -82,55 +80,58 @@ impl Cache {
     }
 
     /// Starts a script whose source is known, at the primary of its keys.
-    // RENAME start_text start_with_source
-    fn start_text(
+    fn start_with_source(
         &self,
         call: &CommandCall<'_>,
         text: &[u8],
-        start: Start,
+        start: StartFn,
         out: &mut Vec<u8>,
-    ) -> Started {
+    ) -> StartResult {
         let from = out.len();
-        let started = self.start_narrow(call, text, out);
+        let started = self.start_single_slot(call, text, out);
         let is_settled = match &started {
-            Started::Done => out.get(from..).is_none_or(|reply| !is_wide(reply)),
-            Started::Waiting(_) => false,
-            Started::Written(_) | Started::Gathered(_) => true,
+            StartResult::Done => out.get(from..).is_none_or(|reply| !needs_many_slots(reply)),
+            StartResult::Waiting(_) => false,
+            StartResult::Written(_) | StartResult::Bundled(_) => true,
         };
         if call.port != Port::Client || is_settled {
             return started;
         }
         let cache = self.clone();
-        let mut owned = Owned::of(call);
+        let mut owned = OwnedCall::of(call);
         if let Some(place) = owned.args.get_mut(1) {
             *place = Bytes::copy_from_slice(text);
         }
-        let first = if let Started::Waiting(reply) = started {
+        let first = if let StartResult::Waiting(reply) = started {
             Some(reply)
         } else {
             out.truncate(from);
             None
         };
-        Started::Waiting(Box::pin(async move {
+        StartResult::Waiting(Box::pin(async move {
             if let Some(reply) = first {
                 let reply = reply.await;
-                if !is_wide(&reply) {
+                if !needs_many_slots(&reply) {
                     return reply;
                 }
             }
             if !cache.shared.has_transactions() {
                 return Box::pin(cache.run_by_command(owned, start)).await;
             }
-            let Owned { row, db, args, proto, room, turns, .. } = owned;
-            let program = Program { row: row_with_text(row), db, args, proto, room };
+            let OwnedCall { row, db, args, proto, reply_limit: room, order: turns, .. } = owned;
+            let program = Program { row: row_with_text(row), db, args, proto, reply_limit: room };
             cache.run_transaction(program, &turns).await
         }))
     }
 
     /// Starts a script on a single slot. Every script is tried this way first.
-    // RENAME start_narrow start_single_slot
-    fn start_narrow(&self, call: &CommandCall<'_>, text: &[u8], out: &mut Vec<u8>) -> Started {
-        let Ok(parts) = Parts::of(call.args) else {
+    fn start_single_slot(
+        &self,
+        call: &CommandCall<'_>,
+        text: &[u8],
+        out: &mut Vec<u8>,
+    ) -> StartResult {
+        let Ok(parts) = EvalArgs::of(call.args) else {
             return call.refuse(errors::SYNTAX, out);
         };
         let mut args: SmallVec<[&[u8]; 8]> = call.args.iter().copied().collect();
@@ -142,7 +143,8 @@ impl Cache {
         let slot = match slots.next() {
             Some(slot) if slots.all(|other| other == slot) => slot,
             Some(_) => {
-                let error = if call.port == Port::Client { IS_WIDE } else { errors::CROSSSLOT };
+                let error =
+                    if call.port == Port::Client { NEEDS_MANY_SLOTS } else { errors::CROSSSLOT };
                 return call.refuse(error, out);
             }
             None => {
@@ -152,12 +154,12 @@ impl Cache {
                     Ok(Some(Ok(slot))) => slot,
                     Ok(Some(Err(reply))) => {
                         out.extend_from_slice(&reply);
-                        return Started::Done;
+                        return StartResult::Done;
                     }
                     Ok(None) | Err(_) => {
                         let cache = self.clone();
-                        let owned = Owned::of(&call);
-                        return Started::Waiting(Box::pin(async move {
+                        let owned = OwnedCall::of(&call);
+                        return StartResult::Waiting(Box::pin(async move {
                             cache.run_without_keys(owned).await
                         }));
                     }
@@ -169,7 +171,7 @@ impl Cache {
 
     /// Runs a long script that declares no keys. If it touches a key, it restarts at that key's
     /// slot.
-    async fn run_without_keys(&self, owned: Owned) -> Bytes {
+    async fn run_without_keys(&self, owned: OwnedCall) -> Bytes {
         let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
         let call = owned.call(&args, &self.shared);
         let run = run_of(&call, slot_of(b""));
@@ -182,7 +184,7 @@ impl Cache {
                 self.finish(started, out, call.proto).await
             }
             Some(Err(reply)) => reply,
-            None => error_reply(call.proto, super::OTHERS_RUN),
+            None => error_reply(call.proto, super::SCRIPTS_BUSY),
         }
     }
 
@@ -196,7 +198,7 @@ impl Cache {
             }
             RunResult::OutOfScope(Some(slot)) => Ok(slot),
             RunResult::OutOfScope(None) | RunResult::NeedsHistory => {
-                Err(error_reply(proto, IS_WIDE))
+                Err(error_reply(proto, NEEDS_MANY_SLOTS))
             }
             RunResult::Failed(error) => Err(error_reply(proto, error)),
             RunResult::Long | RunResult::Incomplete(_) => return None,
@@ -205,7 +207,7 @@ impl Cache {
 }
 
 /// Returns the variant of a script command that carries the source instead of the hash.
-fn row_with_text(row: &Row) -> &'static Row {
+fn row_with_text(row: &CommandSpec) -> &'static CommandSpec {
     let id = match row.id {
         Id::EvalSha => Id::Eval,
         Id::EvalShaRo => Id::EvalRo,

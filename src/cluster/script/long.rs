@@ -2,64 +2,67 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::cluster::Cache;
+use crate::cluster::ClusterHandle;
 use crate::cluster::coordinator::call::proto_of;
-use crate::cluster::primary::execute::Executed;
+use crate::cluster::primary::execute::ExecutionResult;
 use crate::cluster::transaction::{Failure, Pace, Program, RunResult, Scope};
-use crate::command::{Row, table};
+use crate::command::{CommandSpec, table};
 use crate::limits::SCRIPTS_WAITING_MAX;
-use crate::peer::wire::message::Run;
+use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::raw::Args;
 use crate::runtime::clock::within;
 
-use super::{Counted, OTHERS_RUN};
+use super::{CounterGuard, SCRIPTS_BUSY};
 
-impl Cache {
+impl ClusterHandle {
     /// Runs a slow or conflicting script. It ends within [`ClusterState::transaction_timeout`].
-    pub(in crate::cluster) async fn run_long_script(&self, run: &Run<'_>) -> (Executed, Vec<u8>) {
+    pub(in crate::cluster) async fn run_long_script(
+        &self,
+        run: &SlotOperation<'_>,
+    ) -> (ExecutionResult, Vec<u8>) {
         let shared = &self.shared;
         let mut out = Vec::new();
         let Some(row) = table::by_wire(run.command) else {
-            return (Executed::NotPrimary(None), out);
+            return (ExecutionResult::NotPrimary(None), out);
         };
-        let _running = Counted::on(shared.transactions.running());
+        let _running = CounterGuard::on(shared.transactions.running());
         let deadline = shared.clock.now() + 2 * shared.scripts.time_limit;
         let result = self.run_on_thread(row, run, Scope::Slot(run.slot)).await;
         match self.conclude(row, run, result, &mut out) {
-            None | Some(Executed::Locked) => {}
+            None | Some(ExecutionResult::Locked) => {}
             Some(executed) => return (executed, out),
         }
         match self.run_locked(Program::of(row, run), run.slot, deadline).await {
-            Ok(reply) => (Executed::Done, reply.into()),
-            Err(Failure::NotPrimary) => (Executed::NotPrimary(shared.hint(run.slot)), out),
-            Err(failure) => (Executed::Done, failure.reply(proto_of(run)).into()),
+            Ok(reply) => (ExecutionResult::Done, reply.into()),
+            Err(Failure::NotPrimary) => (ExecutionResult::NotPrimary(shared.hint(run.slot)), out),
+            Err(failure) => (ExecutionResult::Done, failure.reply(proto_of(run)).into()),
         }
     }
 
     /// Calls [`ClusterState::run_unlocked`] on the script thread.
     pub(super) async fn run_on_thread(
         &self,
-        row: &'static Row,
-        run: &Run<'_>,
+        row: &'static CommandSpec,
+        run: &SlotOperation<'_>,
         scope: Scope,
-    ) -> Result<RunResult, Executed> {
+    ) -> Result<RunResult, ExecutionResult> {
         let shared = &self.shared;
         let scripts = &self.shared.scripts;
         if scripts.waiting.load(Ordering::Relaxed) >= SCRIPTS_WAITING_MAX {
-            return Err(Executed::Crowded);
+            return Err(ExecutionResult::MemoryBusy);
         }
-        let _waits = Counted::on(&scripts.waiting);
+        let _waits = CounterGuard::on(&scripts.waiting);
         let Some(thread) = within(scripts.time_limit, scripts.wait_for_thread()).await else {
-            return Ok(RunResult::Failed(OTHERS_RUN));
+            return Ok(RunResult::Failed(SCRIPTS_BUSY));
         };
         let program = Program::of(row, run);
-        let head = Run { args: Args::Borrowed(&[]), ..*run };
+        let head = SlotOperation { args: Args::Borrowed(&[]), ..*run };
         let result = thread.run(shared, move |shared| {
             program.with_step(|step| {
-                let run = Run { args: Args::Borrowed(step.args), ..head };
+                let run = SlotOperation { args: Args::Borrowed(step.args), ..head };
                 shared.run_unlocked(row, &run, scope, Pace::Long(shared.script_limits()))
             })
         });
-        result.await.unwrap_or(Err(Executed::NotPrimary(None)))
+        result.await.unwrap_or(Err(ExecutionResult::NotPrimary(None)))
     }
 }

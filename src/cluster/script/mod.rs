@@ -22,32 +22,28 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::command::number::parse_integer;
-use crate::command::{Id, Row};
+use crate::command::{CommandSpec, Id};
 use crate::resp::errors;
 use crate::runtime::tasks::Executor;
-use crate::script::{Stop, Texts};
+use crate::script::{SourceCache, Stop};
 use crate::types::Instant;
 
 /// The error for a script that timed out while it waited for other scripts.
-// RENAME OTHERS_RUN SCRIPTS_BUSY
-pub(super) const OTHERS_RUN: &str = "TRYAGAIN other scripts took all its time (script.time_limit)";
-// RENAME ENDS NODE_STOPPING
-pub(super) const ENDS: &str = "this node ends";
+pub(super) const SCRIPTS_BUSY: &str =
+    "TRYAGAIN other scripts took all its time (script.time_limit)";
+pub(super) const NODE_STOPPING: &str = "this node ends";
 /// The error for a script that needs more than one slot. On the client port the coordinator
 /// intercepts it, and runs the script again over several slots.
-// RENAME IS_WIDE NEEDS_MANY_SLOTS
-pub(super) const IS_WIDE: &str = "ERR Script attempted to access keys that do not hash to the same \
+pub(super) const NEEDS_MANY_SLOTS: &str = "ERR Script attempted to access keys that do not hash to the same \
 slot, or all keys: that is for the client port";
 /// The concurrency limits at cluster level 1: for scripts over the whole keyspace, and for scripts
 /// over several slots.
-// RENAME WIDE_AT_ONCE MULTI_SLOT_CONCURRENCY
-const WIDE_AT_ONCE: [usize; 2] = [2, 64];
+const MULTI_SLOT_CONCURRENCY: [usize; 2] = [2, 64];
 
 /// An upper bound on the work that any machine does in a microsecond.
-// RENAME MOST_A_MICROSECOND WORK_PER_MICROSECOND_MAX
-const MOST_A_MICROSECOND: u128 = 1_000;
+const WORK_PER_MICROSECOND_MAX: u128 = 1_000;
 
 /// A node's state for running scripts.
 #[derive(Debug)]
@@ -56,7 +52,7 @@ pub(super) struct Scripts {
     pub(super) thread: Executor,
     /// The time limit of one script.
     pub(super) time_limit: Duration,
-    texts: std::sync::Mutex<Texts>,
+    texts: std::sync::Mutex<SourceCache>,
     /// The source of the seeds of `math.random`.
     seeds: AtomicU64,
     /// Admits one script at a time to the script thread.
@@ -78,7 +74,7 @@ impl Scripts {
             texts: std::sync::Mutex::default(),
             seeds: AtomicU64::new(seed),
             turn: Semaphore::new(1),
-            wide: WIDE_AT_ONCE.map(Semaphore::new),
+            wide: MULTI_SLOT_CONCURRENCY.map(Semaphore::new),
             waiting: AtomicUsize::new(0),
             running: AtomicUsize::new(0),
             kills: AtomicU64::new(0),
@@ -86,8 +82,7 @@ impl Scripts {
     }
 
     /// Runs `work` on the script thread. Returns `None` if the node is stopping.
-    // RENAME run_aside offload
-    pub(super) async fn run_aside<T: Send + 'static>(
+    pub(super) async fn offload<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
@@ -105,27 +100,26 @@ impl Scripts {
     }
 
     /// Waits until the script thread is free.
-    pub(super) async fn wait_for_thread(&self) -> ThreadTurn<'_> {
-        ThreadTurn { _permit: self.turn.acquire().await.ok() }
+    pub(super) async fn wait_for_thread(&self) -> ThreadPermit<'_> {
+        ThreadPermit { _permit: self.turn.acquire().await.ok() }
     }
 }
 
 /// The right to use the script thread for one run.
-// RENAME ThreadTurn ThreadPermit
-pub(super) struct ThreadTurn<'s> {
+pub(super) struct ThreadPermit<'s> {
     _permit: Option<SemaphorePermit<'s>>,
 }
 
-impl ThreadTurn<'_> {
+impl ThreadPermit<'_> {
     /// Runs a script on the script thread. Returns `None` if the node is stopping.
     pub(super) async fn run<T: Send + 'static>(
         self,
-        shared: &Arc<Shared>,
-        script: impl FnOnce(&Shared) -> T + Send + 'static,
+        shared: &Arc<ClusterState>,
+        script: impl FnOnce(&ClusterState) -> T + Send + 'static,
     ) -> Option<T> {
         let there = Arc::clone(shared);
         let run = async move {
-            let _runs = Counted::on(&there.scripts.running);
+            let _runs = CounterGuard::on(&there.scripts.running);
             script(&there)
         };
         shared.scripts.thread.run("script", run).await
@@ -133,20 +127,18 @@ impl ThreadTurn<'_> {
 }
 
 /// Returns whether a reply is that of a script which needs more than one slot.
-// RENAME is_wide needs_many_slots
-pub(super) fn is_wide(reply: &[u8]) -> bool {
+pub(super) fn needs_many_slots(reply: &[u8]) -> bool {
     let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
-    text == Some(IS_WIDE.as_bytes())
+    text == Some(NEEDS_MANY_SLOTS.as_bytes())
 }
 
 /// The arguments of `EVAL`.
-// RENAME Parts EvalArgs
-pub(super) struct Parts<'a> {
+pub(super) struct EvalArgs<'a> {
     pub(super) keys: &'a [&'a [u8]],
     pub(super) arguments: &'a [&'a [u8]],
 }
 
-impl<'a> Parts<'a> {
+impl<'a> EvalArgs<'a> {
     pub(super) fn of(args: &'a [&'a [u8]]) -> Result<Self, &'static str> {
         let [_, _, count, rest @ ..] = args else { return Err(errors::SYNTAX) };
         let count = parse_integer(count).map_err(|_| errors::NOT_AN_INTEGER)?;
@@ -160,69 +152,64 @@ impl<'a> Parts<'a> {
 
 /// The conditions that stop a long script.
 #[derive(Clone, Copy, Debug)]
-// RENAME Limits ScriptLimits
-pub(super) struct Limits {
+pub(super) struct ScriptLimits {
     /// The value of the kill counter when the script began.
     kills: u64,
     /// The script's deadline.
-    // RENAME until deadline
-    pub(super) until: Instant,
+    pub(super) deadline: Instant,
 }
 
-pub(super) const fn is_by_hash(row: &Row) -> bool {
+pub(super) const fn is_by_hash(row: &CommandSpec) -> bool {
     matches!(row.id, Id::EvalSha | Id::EvalShaRo | Id::EvalShaLimited | Id::EvalShaRoLimited)
 }
 
-pub(super) const fn is_read_only(row: &Row) -> bool {
+pub(super) const fn is_read_only(row: &CommandSpec) -> bool {
     matches!(row.id, Id::EvalRo | Id::EvalShaRo | Id::EvalRoLimited | Id::EvalShaRoLimited)
 }
 
-// RENAME why stop_error
-pub(super) const fn why(stop: Stop) -> &'static str {
+pub(super) const fn stop_error(stop: Stop) -> &'static str {
     match stop {
         Stop::Time => errors::SCRIPT_TOOK_TOO_LONG,
         Stop::Memory => errors::SCRIPT_TOO_LARGE,
         Stop::Killed => errors::SCRIPT_KILLED,
-        Stop::Again => "ERR BUG: a script was to begin anew",
+        Stop::Restart => "ERR BUG: a script was to begin anew",
     }
 }
 
 /// A guard that increments a counter for as long as it lives.
-// RENAME Counted CounterGuard
-pub(super) struct Counted<'c>(&'c AtomicUsize);
+pub(super) struct CounterGuard<'c>(&'c AtomicUsize);
 
-impl<'c> Counted<'c> {
+impl<'c> CounterGuard<'c> {
     pub(super) fn on(counter: &'c AtomicUsize) -> Self {
         counter.fetch_add(1, Ordering::Relaxed);
         Self(counter)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for CounterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns the limits of a script that starts now.
-    pub(super) fn script_limits(&self) -> Limits {
+    pub(super) fn script_limits(&self) -> ScriptLimits {
         let kills = self.scripts.kills.load(Ordering::Relaxed);
-        Limits { kills, until: self.clock.now() + self.scripts.time_limit }
+        ScriptLimits { kills, deadline: self.clock.now() + self.scripts.time_limit }
     }
 
     /// Checks whether a script that has done `work` may continue.
-    // RENAME may_go_on check_script_limits
-    pub(super) fn may_go_on(
+    pub(super) fn check_script_limits(
         &self,
         work: usize,
-        Limits { kills, until }: Limits,
+        ScriptLimits { kills, deadline: until }: ScriptLimits,
     ) -> Result<(), Stop> {
         if self.scripts.kills.load(Ordering::Relaxed) != kills {
             return Err(Stop::Killed);
         }
         // Bound the work as well as the time, because a simulated clock does not advance.
-        let most = self.scripts.time_limit.as_micros().saturating_mul(MOST_A_MICROSECOND);
+        let most = self.scripts.time_limit.as_micros().saturating_mul(WORK_PER_MICROSECOND_MAX);
         let is_over = self.clock.now() >= until || work as u128 > most;
         if is_over { Err(Stop::Time) } else { Ok(()) }
     }

@@ -3,30 +3,30 @@
 use std::sync::Arc;
 
 use crate::cluster::coordinator::call::{error_reply, proto_of};
-use crate::cluster::primary::execute::{Executed, Operation, ReplyTo};
+use crate::cluster::primary::execute::{ExecutionResult, Operation, ReplyTo};
 use crate::cluster::transaction::{
     Access, BaseValue, Completion, History, Message, Pace, RunOptions, RunResult, Scope, Source,
 };
-use crate::cluster::{Cache, CommandCall, Shared, Started};
-use crate::command::Row;
+use crate::cluster::{ClusterHandle, ClusterState, CommandCall, StartResult};
+use crate::command::CommandSpec;
 use crate::command::transaction::Step;
-use crate::peer::wire::message::Run;
+use crate::peer::wire::message::SlotOperation;
 use crate::runtime::tasks;
 use crate::types::{Key, WallMillis};
 
-use super::IS_WIDE;
+use super::NEEDS_MANY_SLOTS;
 
 /// The number of conflicts after which a brief script is treated as a long one.
 const CONFLICTS_MAX: usize = 4;
 
 /// The store of a slot's primary, as the source of a draft without locks.
 struct StoreSource<'s, 'a> {
-    shared: &'s Shared,
-    row: &'s Row,
-    run: &'s Run<'a>,
+    shared: &'s ClusterState,
+    row: &'s CommandSpec,
+    run: &'s SlotOperation<'a>,
     now: WallMillis,
     /// The reason why the operation cannot continue here.
-    obstacle: Option<Executed>,
+    obstacle: Option<ExecutionResult>,
 }
 
 impl Source for StoreSource<'_, '_> {
@@ -43,16 +43,16 @@ impl Source for StoreSource<'_, '_> {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Runs a script on a draft of this node's store, without locks. The error says why it cannot
     /// run here now.
     pub(super) fn run_unlocked(
         &self,
-        row: &Row,
-        run: &Run<'_>,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
         scope: Scope,
         pace: Pace,
-    ) -> Result<RunResult, Executed> {
+    ) -> Result<RunResult, ExecutionResult> {
         let now = self.clock.wall();
         let mut source = StoreSource { shared: self, row, run, now, obstacle: None };
         let options = RunOptions {
@@ -63,7 +63,7 @@ impl Shared {
             speculates: false,
             history: &History::default(),
             proto: proto_of(run),
-            room: usize::try_from(run.room).unwrap_or(usize::MAX),
+            reply_limit: usize::try_from(run.reply_limit).unwrap_or(usize::MAX),
         };
         let result =
             self.run_program(Step { row, db: run.db, args: &run.args }, &mut source, options);
@@ -71,54 +71,56 @@ impl Shared {
     }
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Runs a script on a slot whose primary is this node, if it finishes quickly.
     pub(in crate::cluster) fn run_script(
         &self,
         Operation { row, run, .. }: Operation<'_, '_>,
         ReplyTo { out, .. }: ReplyTo<'_>,
-    ) -> Executed {
+    ) -> ExecutionResult {
         for _ in 0..CONFLICTS_MAX {
             let result = self.shared.run_unlocked(row, run, Scope::Slot(run.slot), Pace::Brief);
             if let Some(executed) = self.conclude(row, run, result, out) {
                 return executed;
             }
         }
-        Executed::Long
+        ExecutionResult::Long
     }
 
     /// Commits a run without locks, and appends the reply. Returns `None` after a conflict.
     pub(super) fn conclude(
         &self,
-        row: &Row,
-        run: &Run<'_>,
-        result: Result<RunResult, Executed>,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
+        result: Result<RunResult, ExecutionResult>,
         out: &mut Vec<u8>,
-    ) -> Option<Executed> {
+    ) -> Option<ExecutionResult> {
         let mut fail = |error: &str| {
             out.extend_from_slice(&error_reply(proto_of(run), error));
-            Some(Executed::Done)
+            Some(ExecutionResult::Done)
         };
         let Completion { now, reply, reads, writes, messages, .. } = match result {
             Ok(RunResult::Complete(completion)) => completion,
             // A large value has changed while the script was reading it.
             Ok(RunResult::Incomplete(_)) => return None,
-            Ok(RunResult::Long) => return Some(Executed::Long),
-            Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => return fail(IS_WIDE),
+            Ok(RunResult::Long) => return Some(ExecutionResult::Long),
+            Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => {
+                return fail(NEEDS_MANY_SLOTS);
+            }
             Ok(RunResult::Failed(error)) => return fail(error),
             Err(obstacle) => return Some(obstacle),
         };
         let writes = writes.get(&run.slot).map(|writes| writes.view(now));
         // A single read is consistent by itself.
         let executed = if writes.is_none() && reads.len() <= 1 {
-            Executed::Done
+            ExecutionResult::Done
         } else {
             match self.commit_unlocked(row, run, &reads, writes.as_ref(), now)? {
                 Ok(executed) => executed,
                 Err(error) => return fail(error),
             }
         };
-        if matches!(executed, Executed::Done | Executed::Waiting(_)) {
+        if matches!(executed, ExecutionResult::Done | ExecutionResult::Waiting(_)) {
             out.extend_from_slice(&reply);
             self.publish(messages);
         }
@@ -131,9 +133,9 @@ impl Cache {
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             let turns = &Arc::default();
             let now = self.shared.clock.wall();
-            let alone = CommandCall::alone(row, &args, turns, now);
-            let call = CommandCall { room: 64, ..alone };
-            if let Started::Waiting(answers) = self.start_at_all(&call, &mut Vec::new()) {
+            let alone = CommandCall::standalone(row, &args, turns, now);
+            let call = CommandCall { reply_limit: 64, ..alone };
+            if let StartResult::Waiting(answers) = self.start_on_all_nodes(&call, &mut Vec::new()) {
                 tasks::spawn("publish", async move { drop(answers.await) });
             }
         }

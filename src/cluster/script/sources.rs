@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::cluster::coordinator::call::error_reply;
-use crate::cluster::{Cache, CommandCall, Shared, Started};
+use crate::cluster::{ClusterHandle, ClusterState, CommandCall, StartResult};
 use crate::command::Id;
 use crate::limits::REPORT_TIMEOUT;
 use crate::peer::wire::message::{Request, Response};
@@ -18,25 +18,24 @@ use crate::resp::{Encoder, Proto, errors};
 use crate::runtime::tasks::lock;
 use crate::script::{self, Sha};
 
-use super::{ENDS, Scripts};
+use super::{NODE_STOPPING, Scripts};
 
-impl Cache {
+impl ClusterHandle {
     /// Starts a subcommand of `SCRIPT`.
-    // RENAME start_about_scripts start_script_subcommand
-    pub(in crate::cluster) fn start_about_scripts(
+    pub(in crate::cluster) fn start_script_subcommand(
         &self,
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
-    ) -> Started {
+    ) -> StartResult {
         let (cache, proto) = (self.clone(), call.proto);
         match (call.row.id, call.args) {
             (Id::ScriptLoad, [_, _, text]) => {
                 let text = Bytes::copy_from_slice(text);
-                Started::Waiting(Box::pin(async move { cache.load_text(text, proto).await }))
+                StartResult::Waiting(Box::pin(async move { cache.load_text(text, proto).await }))
             }
             (Id::ScriptExists, [_, _, hashes @ ..]) => {
                 let hashes: Vec<Option<Sha>> = hashes.iter().map(|hash| Sha::parse(hash)).collect();
-                Started::Waiting(Box::pin(async move {
+                StartResult::Waiting(Box::pin(async move {
                     let found = join_all(hashes.into_iter().map(async |sha| match sha {
                         Some(sha) => cache.find_text(sha).await.is_some(),
                         None => false,
@@ -59,19 +58,17 @@ impl Cache {
                     return call.refuse("ERR SCRIPT FLUSH only support SYNC|ASYNC option", out);
                 }
                 lock(&self.shared.scripts.texts).clear();
-                // RENAME told answers
-                let told = self.ask_members(&Request::FlushScripts);
-                Started::Waiting(Box::pin(async move {
-                    told.await;
+                let answers = self.ask_members(&Request::FlushScripts);
+                StartResult::Waiting(Box::pin(async move {
+                    answers.await;
                     Bytes::from_static(b"+OK\r\n")
                 }))
             }
             _ => {
                 let stopped = self.shared.scripts.kill();
-                // RENAME told answers
-                let told = self.ask_members(&Request::KillScripts);
-                Started::Waiting(Box::pin(async move {
-                    let others = told.await;
+                let answers = self.ask_members(&Request::KillScripts);
+                StartResult::Waiting(Box::pin(async move {
+                    let others = answers.await;
                     let stopped = stopped || others.contains(&Response::Present(true).encode());
                     if stopped {
                         Bytes::from_static(b"+OK\r\n")
@@ -95,7 +92,7 @@ impl Cache {
         match checked {
             Some(Ok(())) => {}
             Some(Err(error)) => return error_reply(proto, &error),
-            None => return error_reply(proto, &errors::try_again(ENDS)),
+            None => return error_reply(proto, &errors::try_again(NODE_STOPPING)),
         }
         let sha = self.shared.scripts.keep_text(&text);
         self.ask_members(&Request::KeepScript { text: Raw(&text) }).await;
@@ -133,7 +130,7 @@ impl Cache {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Answers a peer's request about scripts.
     pub(in crate::cluster) fn serve_scripts(&self, request: &Request<'_>) -> Bytes {
         let answer = match request {
@@ -156,8 +153,7 @@ impl Shared {
     }
 
     /// Returns the number of script sources that this node caches, and their size in bytes.
-    // RENAME kept_texts cached_scripts
-    pub fn kept_texts(&self) -> (usize, usize) {
+    pub fn cached_scripts(&self) -> (usize, usize) {
         lock(&self.scripts.texts).size()
     }
 }
@@ -166,7 +162,7 @@ impl Scripts {
     /// Caches a source at this node, and returns its hash.
     pub(super) fn keep_text(&self, text: &[u8]) -> Sha {
         let sha = Sha::of(text);
-        lock(&self.texts).keep(sha, text);
+        lock(&self.texts).insert(sha, text);
         sha
     }
 

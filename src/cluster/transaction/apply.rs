@@ -1,13 +1,13 @@
 //! Applies the writes of a draft at the primary of their slot.
 
-use crate::cluster::field_expiry::index::is_there;
-use crate::cluster::primary::execute::Executed;
+use crate::cluster::field_expiry::index::is_visible;
+use crate::cluster::primary::execute::ExecutionResult;
 use crate::cluster::primary::keyspace::SlotKeyspace;
 use crate::cluster::replication::link::ToDrive;
 use crate::cluster::replication::quorum::Awaited;
-use crate::cluster::{Cache, Shared};
-use crate::command::{CommandError, Keyspace, Row, Seen, table};
-use crate::peer::wire::message::Run;
+use crate::cluster::{ClusterHandle, ClusterState};
+use crate::command::{CommandError, CommandSpec, Keyspace, WatchedState, table};
+use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
 use crate::resp::errors;
@@ -106,7 +106,7 @@ fn splice(blocks: &mut dyn BlocksMut, splices: &[u8]) -> bool {
         })
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns the error for writes that this node does not accept now. Evicts entries to make
     /// space for them, so the caller must hold no shard lock.
     pub(super) fn admit(
@@ -119,7 +119,8 @@ impl Shared {
             return Err(refusal);
         }
         let keys = writes.keys.iter().map(|written| written.key.0);
-        if writes.needs_memory && !self.make_room_for_keys(slot, keys, room_for(writes), to_drive) {
+        if writes.needs_memory && !self.free_memory_for_keys(slot, keys, room_for(writes), to_drive)
+        {
             self.metrics.store.refused.increment(1);
             return Err(errors::OOM);
         }
@@ -144,8 +145,8 @@ impl Shared {
         }
         let now = writes.map_or(wall, |(writes, _)| writes.now);
         let mut keyspace = SlotKeyspace::for_transaction(self, shard, slot, now);
-        keyspace.is_replicated_in(&view, bytes);
-        keyspace.room = self.workspace.charge(bytes);
+        keyspace.enable_replication(&view, bytes);
+        keyspace.permit = self.workspace.charge(bytes);
         if let Some((writes, is_included)) = writes {
             apply(&mut keyspace, writes, is_included);
         }
@@ -158,17 +159,17 @@ impl Shared {
     }
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Commits a draft of one slot that was made without locks, if nothing that it read has
     /// changed. Returns `None` otherwise, and the error for the client if the writes are refused.
     pub(in crate::cluster) fn commit_unlocked(
         &self,
-        row: &Row,
-        run: &Run<'_>,
-        reads: &[(Key, Seen)],
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
+        reads: &[(Key, WatchedState)],
         writes: Option<&Writes<'_>>,
         now: WallMillis,
-    ) -> Option<Result<Executed, &'static str>> {
+    ) -> Option<Result<ExecutionResult, &'static str>> {
         let mut to_drive = ToDrive::new();
         let mut commit = || {
             let (shared, slot) = (&self.shared, run.slot);
@@ -182,10 +183,10 @@ impl Cache {
             if let Some(obstacle) = shared.obstacle_for(&mut shard, row, run, || keys) {
                 return Some(Ok(obstacle));
             }
-            let is_unchanged = |(key, seen): &(Key, Seen)| {
+            let is_unchanged = |(key, seen): &(Key, WatchedState)| {
                 let entry = shard.find(slot, key.stored());
                 entry.map_or(Version::ZERO, EntryRef::version) == seen.version
-                    && entry.is_some_and(|entry| is_there(entry, now)) == seen.is_live
+                    && entry.is_some_and(|entry| is_visible(entry, now)) == seen.is_live
             };
             if !reads.iter().all(is_unchanged) {
                 return None;
@@ -195,7 +196,7 @@ impl Cache {
                 let writes = Some((writes, all.as_slice()));
                 shared.write_group(&mut shard, slot, LedgerUpdate::Keep, writes, &mut to_drive)
             });
-            Some(Ok(awaited.map_or(Executed::Done, Executed::Waiting)))
+            Some(Ok(awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)))
         };
         let executed = commit();
         if !to_drive.is_empty() {

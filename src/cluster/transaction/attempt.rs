@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::Cache;
+use crate::cluster::ClusterHandle;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::transient_memory::{CROWDED, Room};
+use crate::cluster::transient_memory::{MEMORY_BUSY, MemoryPermit};
 use crate::peer::wire::transaction::{
     FetchRequest, KeyRequest, LockMode, LockRequest, SlotRequest, SlotResponse, StoredValue,
     TransactionId,
@@ -55,7 +55,7 @@ pub(super) struct Leases(Mutex<BTreeMap<Slot, NodeId>>);
 
 /// One attempt.
 pub(super) struct Attempt<'a, 'c> {
-    pub(super) cache: &'c Cache,
+    pub(super) cache: &'c ClusterHandle,
     pub(super) messenger: &'a mut Messenger<'c>,
     pub(super) id: TransactionId,
     leases: &'a Leases,
@@ -64,8 +64,7 @@ pub(super) struct Attempt<'a, 'c> {
     is_local: bool,
     values: Arc<LockedValues>,
     /// The memory of the fetched blocks.
-    // RENAME room permit
-    room: Room,
+    permit: MemoryPermit,
     /// The time spent in queues.
     pub(super) waited: Duration,
 }
@@ -86,7 +85,7 @@ impl Leases {
     }
 
     /// Renews the leases for as long as it is polled. A lost lease shows at the next step.
-    pub(super) async fn keep(&self, cache: &Cache, id: TransactionId) -> Infallible {
+    pub(super) async fn keep(&self, cache: &ClusterHandle, id: TransactionId) -> Infallible {
         loop {
             tokio::time::sleep(LEASE / 4).await;
             drop(cache.send_round(id, self.envelopes(&SlotRequest::Renew), Duration::ZERO));
@@ -105,7 +104,7 @@ impl From<SlotResponse> for Interruption {
 
 impl<'a, 'c> Attempt<'a, 'c> {
     pub(super) fn new(
-        cache: &'c Cache,
+        cache: &'c ClusterHandle,
         messenger: &'a mut Messenger<'c>,
         leases: &'a Leases,
         mode: LockMode,
@@ -119,7 +118,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
             mode,
             is_local,
             values: Arc::default(),
-            room: cache.shared.workspace.empty_room(),
+            permit: cache.shared.workspace.empty_permit(),
             waited: Duration::ZERO,
         }
     }
@@ -323,8 +322,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
             envelopes.push(Envelope { slot, node, request: SlotRequest::Fetch(request) });
             bases.push(base);
         }
-        if !self.room.grow(bytes) {
-            return Err(Interruption::Retry(CROWDED));
+        if !self.permit.grow(bytes) {
+            return Err(Interruption::Retry(MEMORY_BUSY));
         }
         // A traced command may read the whole value.
         let most = bases.iter().map(|base| base.bytes()).sum();

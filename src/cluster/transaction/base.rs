@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 
-use crate::cluster::field_expiry::index::is_there;
-use crate::command::Seen;
+use crate::cluster::field_expiry::index::is_visible;
+use crate::command::WatchedState;
 use crate::peer::wire::transaction::{StoredValue, ValueHead};
 use crate::runtime::tasks::lock;
 use crate::store::{EntryRef, Shard, Store};
@@ -84,7 +84,7 @@ pub(super) fn read(
         shard.get(&place, now);
     }
     let Some(entry) = shard.look(&place) else { return StoredValue::default() };
-    let value = is_there(entry, now).then(|| {
+    let value = is_visible(entry, now).then(|| {
         let blocks = blocks_of(entry);
         let bytes = entry.value_len();
         let (count, mut room) = match prefetch {
@@ -143,8 +143,8 @@ impl BaseValue {
     }
 
     /// Returns the state that `WATCH` compares.
-    pub(in crate::cluster) const fn seen(&self) -> Seen {
-        Seen { version: self.version, is_live: self.head.is_some() }
+    pub(in crate::cluster) const fn seen(&self) -> WatchedState {
+        WatchedState { version: self.version, is_live: self.head.is_some() }
     }
 
     /// Returns the description of the value; `None` if the key had no live value.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::state::transfer_time;
-use crate::limits::FAILOVER_PATIENCE;
+use crate::limits::FAILOVER_TIMEOUT;
 use crate::peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
 use crate::types::{NodeId, Slot, WallMillis};
 
@@ -146,7 +146,7 @@ impl Attempt<'_, '_> {
         let Some(home_node) = home_node else { return };
         let mut responses = round.responses().await;
         let clock = &self.cache.shared.clock;
-        let deadline = clock.now() + FAILOVER_PATIENCE;
+        let deadline = clock.now() + FAILOVER_TIMEOUT;
         for retry in 0.. {
             let mut done = responses.iter().map(|response| *response == SlotResponse::Done);
             slots.retain(|_| done.next() != Some(true));

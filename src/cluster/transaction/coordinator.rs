@@ -7,8 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cluster::coordinator::call::{ReplyOptions, error_reply};
-use crate::cluster::script::{Counted, ENDS, IS_WIDE, Limits, why};
-use crate::cluster::{Cache, Port, Turns};
+use crate::cluster::script::{
+    CounterGuard, NEEDS_MANY_SLOTS, NODE_STOPPING, ScriptLimits, stop_error,
+};
+use crate::cluster::{ClusterHandle, CommandOrder, Port};
 use crate::command::transaction::has_script;
 use crate::peer::wire::transaction::LockMode;
 use crate::resp::{Encoder, Proto, errors};
@@ -47,12 +49,12 @@ pub(in crate::cluster) enum Failure {
 
 /// One program in flight.
 struct Coordinator<'c> {
-    cache: &'c Cache,
+    cache: &'c ClusterHandle,
     program: Arc<Program>,
     scope: Scope,
     mode: LockMode,
     pace: Pace,
-    limits: Limits,
+    limits: ScriptLimits,
     /// No commit begins after this time.
     deadline: Instant,
     random_seed: u64,
@@ -73,12 +75,11 @@ struct Coordinator<'c> {
 struct LockedSource {
     values: Arc<LockedValues>,
     /// Set while the run waits for each further key, instead of going on without it.
-    line: Option<KeyLine>,
+    line: Option<KeyChannel>,
 }
 
 /// The channels by which the thread of scripts asks for a key and gets it.
-// RENAME KeyLine KeyChannel
-struct KeyLine {
+struct KeyChannel {
     requests: tokio::sync::mpsc::Sender<(Key, bool)>,
     values: mpsc::Receiver<Option<Arc<BaseValue>>>,
 }
@@ -116,12 +117,12 @@ impl Failure {
     }
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Runs a program over any keys as a transaction, and returns its reply.
     pub(in crate::cluster) async fn run_transaction(
         &self,
         program: Program,
-        turns: &Turns,
+        turns: &CommandOrder,
     ) -> Bytes {
         let deadline = self.shared.clock.now() + self.shared.transaction_timeout();
         let mut coordinator = Box::new(Coordinator::new(self, program, Scope::Cluster, deadline));
@@ -143,7 +144,7 @@ impl Cache {
 }
 
 impl<'c> Coordinator<'c> {
-    fn new(cache: &'c Cache, program: Program, scope: Scope, deadline: Instant) -> Self {
+    fn new(cache: &'c ClusterHandle, program: Program, scope: Scope, deadline: Instant) -> Self {
         let shared = &cache.shared;
         let (wanted, mode) = program.with_step(declared_keys);
         let is_script = program.with_step(|step| has_script(step.row, step.args));
@@ -169,7 +170,7 @@ impl<'c> Coordinator<'c> {
 
     async fn run(&mut self) -> Result<Bytes, Failure> {
         let shared = &self.cache.shared;
-        let _running = Counted::on(shared.transactions.running());
+        let _running = CounterGuard::on(shared.transactions.running());
         let metrics = &shared.metrics.transactions;
         let permit = within(self.time_left(), shared.transactions.permits.acquire()).await;
         let result = match permit {
@@ -241,7 +242,7 @@ impl<'c> Coordinator<'c> {
             let is_local = self.scope != Scope::Cluster;
             let mut attempt = Attempt::new(cache, messenger, &leases, self.mode, is_local);
             let id = attempt.id;
-            let until = self.limits.until;
+            let until = self.limits.deadline;
             let result = tokio::select! {
                 biased;
                 result = self.run_attempt(&mut attempt) => result,
@@ -263,7 +264,7 @@ impl<'c> Coordinator<'c> {
             }
             pause = (pause * 2).clamp(PAUSES.0, PAUSES.1);
             // An attempt that was interrupted does not use up the time of the script.
-            self.limits.until = until + shared.clock.now().saturating_since(began);
+            self.limits.deadline = until + shared.clock.now().saturating_since(began);
         }
     }
 
@@ -291,11 +292,19 @@ impl<'c> Coordinator<'c> {
         let shared = &self.cache.shared;
         let now = self.cache.shared.clock.wall();
         let Self { random_seed, pace, scope, .. } = *self;
-        let (Program { proto, room, .. }, history) = (&*self.program, &*self.history);
+        let (Program { proto, reply_limit: room, .. }, history) = (&*self.program, &*self.history);
         let proto = *proto;
         let room = *room;
-        let options =
-            RunOptions { now, random_seed, pace, scope, speculates: false, history, proto, room };
+        let options = RunOptions {
+            now,
+            random_seed,
+            pace,
+            scope,
+            speculates: false,
+            history,
+            proto,
+            reply_limit: room,
+        };
         let mut source = BlindSource(Arc::new(BaseValue::unknown()));
         let result = self.program.with_step(|step| shared.run_program(step, &mut source, options));
         let RunResult::Complete(completion) = result else { return None };
@@ -314,9 +323,9 @@ impl<'c> Coordinator<'c> {
         loop {
             let waited = attempt.waited;
             attempt.acquire(&self.wanted).await?;
-            self.limits.until += attempt.waited.saturating_sub(waited);
-            if !matches!(self.pace, Pace::Plain) && shared.clock.now() >= self.limits.until {
-                return refused(why(Stop::Time));
+            self.limits.deadline += attempt.waited.saturating_sub(waited);
+            if !matches!(self.pace, Pace::Plain) && shared.clock.now() >= self.limits.deadline {
+                return refused(stop_error(Stop::Time));
             }
             let wall = shared.clock.wall();
             if wall.saturating_since(self.now) > TIME_KEPT_MILLIS {
@@ -336,7 +345,7 @@ impl<'c> Coordinator<'c> {
                 }
                 RunResult::Long => self.pace = Pace::Long(self.limits),
                 RunResult::NeedsHistory => Arc::make_mut(&mut self.history).start_recording(),
-                RunResult::OutOfScope(_) => return refused(IS_WIDE),
+                RunResult::OutOfScope(_) => return refused(NEEDS_MANY_SLOTS),
                 RunResult::Failed(error) => return refused(error),
             }
             // Local rounds never wait, so yield to the other clients of this thread.
@@ -355,7 +364,7 @@ impl<'c> Coordinator<'c> {
         if matches!(self.pace, Pace::Long(_)) || self.is_heavy {
             let since = shared.clock.now();
             thread = Some(shared.scripts.wait_for_thread().await);
-            self.limits.until += shared.clock.now().saturating_since(since);
+            self.limits.deadline += shared.clock.now().saturating_since(since);
         }
         if let Pace::Long(limits) = &mut self.pace {
             *limits = self.limits;
@@ -363,8 +372,8 @@ impl<'c> Coordinator<'c> {
         let (program, history) = (Arc::clone(&self.program), Arc::clone(&self.history));
         let Self { now, random_seed, pace, scope, .. } = *self;
         let mut source = LockedSource { values: Arc::clone(attempt.values()), line: None };
-        let run = move |shared: &crate::cluster::Shared, source: &mut LockedSource| {
-            let Program { proto, room, .. } = *program;
+        let run = move |shared: &crate::cluster::ClusterState, source: &mut LockedSource| {
+            let Program { proto, reply_limit: room, .. } = *program;
             let history = &history;
             let options = RunOptions {
                 now,
@@ -374,7 +383,7 @@ impl<'c> Coordinator<'c> {
                 speculates: true,
                 history,
                 proto,
-                room,
+                reply_limit: room,
             };
             program.with_step(|step| shared.run_program(step, source, options))
         };
@@ -391,7 +400,7 @@ impl<'c> Coordinator<'c> {
         let (requests, mut asked) = tokio::sync::mpsc::channel(1);
         let (answers, values) = mpsc::sync_channel(1);
         let waits = self.short_runs >= SHORT_RUNS_MAX && shared.scripts.has_own_thread();
-        source.line = waits.then_some(KeyLine { requests, values });
+        source.line = waits.then_some(KeyChannel { requests, values });
         let serve_keys = async {
             let answers = answers;
             while let Some((key, wants_value)) = asked.recv().await {
@@ -401,19 +410,22 @@ impl<'c> Coordinator<'c> {
             }
         };
         let run = thread.run(shared, move |shared| run(shared, &mut source));
-        tokio::join!(biased; run, serve_keys).0.ok_or(Interruption::Retry(ENDS))
+        tokio::join!(biased; run, serve_keys).0.ok_or(Interruption::Retry(NODE_STOPPING))
     }
 
     /// Runs a script's command over the whole keyspace, and returns its record.
     async fn run_on_keyspace(&mut self, command: Program) -> Result<Record, Interruption> {
-        let Program { row, db, args, proto, room } = command;
+        let Program { row, db, args, proto, reply_limit: room } = command;
         let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
         let (scan, mut sent) = (as_scan(row, &borrowed), args.clone());
         if let Some(scan) = &scan {
             sent.extend(["count".into(), self.history.page_count(scan).to_string().into()]);
         }
-        let options = ReplyOptions { proto, port: Port::Client, room };
-        let mut reply = self.cache.run_alone(row, db, &sent, options, Cache::start_wide).await;
+        let options = ReplyOptions { proto, port: Port::Client, reply_limit: room };
+        let mut reply = self
+            .cache
+            .run_standalone(row, db, &sent, options, ClusterHandle::start_keyspace_command)
+            .await;
         // The script cannot handle these errors: it may have written, or not.
         if errors::is_outcome_unknown(&reply) {
             return Err(Interruption::Unknown("a flush of the script was not acknowledged"));

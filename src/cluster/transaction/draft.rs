@@ -17,7 +17,8 @@ use smallvec::SmallVec;
 use crate::cluster::primary::keyspace::SpliceRecorder;
 use crate::collections;
 use crate::command::{
-    CommandError, EntryView, Held, Id, Kept, Keyspace, Row, Seen, Value, transaction,
+    CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, OwnedEntry, Value,
+    WatchedState, transaction,
 };
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
@@ -92,7 +93,7 @@ enum Content {
     Unread,
     Absent,
     /// A value that is held whole.
-    Own(Held),
+    Own(OwnedEntry),
     /// The base value, with the blocks that commands have changed.
     Base {
         kind: Option<Kind>,
@@ -163,7 +164,7 @@ impl Entry {
     fn has_only_expired_fields(&self, now: WallMillis) -> bool {
         let is_hash = matches!(
             self.content,
-            Content::Own(Held { kind: Some(Kind::Hash), .. })
+            Content::Own(OwnedEntry { kind: Some(Kind::Hash), .. })
                 | Content::Base { kind: Some(Kind::Hash), .. }
         );
         is_hash
@@ -224,7 +225,7 @@ impl<'d> Draft<'d> {
     }
 
     /// Returns the state that `WATCH` compares; `None` if the key is missing.
-    pub(super) fn watched(&mut self, name: &[u8]) -> Option<Seen> {
+    pub(super) fn watched(&mut self, name: &[u8]) -> Option<WatchedState> {
         let position = self.position(name, false);
         let entry = &mut self.entries[position];
         entry.is_read = true;
@@ -232,7 +233,7 @@ impl<'d> Draft<'d> {
     }
 
     /// Notes the blocks that a command has missed. It must be called after each command.
-    pub(super) fn end_command(&mut self, row: &Row, args: &[&[u8]]) {
+    pub(super) fn end_command(&mut self, row: &CommandSpec, args: &[&[u8]]) {
         for position in std::mem::take(&mut self.partial) {
             let entry = &mut self.entries[position];
             if !entry.base.as_deref().is_some_and(BaseValue::take_miss) {
@@ -266,7 +267,7 @@ impl<'d> Draft<'d> {
     }
 
     /// Returns the reads and the writes of a complete draft.
-    pub(super) fn into_parts(self) -> (Vec<(Key, Seen)>, BTreeMap<Slot, SlotWrites>) {
+    pub(super) fn into_parts(self) -> (Vec<(Key, WatchedState)>, BTreeMap<Slot, SlotWrites>) {
         debug_assert_eq!(self.misses, 0, "BUG: an incomplete draft is committed");
         let read = self.entries.into_iter().filter(|entry| entry.is_read);
         (read.filter_map(|entry| Some((entry.key, entry.base?.seen()))).collect(), self.writes)
@@ -342,7 +343,7 @@ impl<'d> Draft<'d> {
     }
 
     /// Replaces the value of an entry.
-    fn replace(&mut self, position: usize, held: Held) {
+    fn replace(&mut self, position: usize, held: OwnedEntry) {
         let expires_at = held.expires_at;
         let mut blocks = Vec::new();
         let change = match held.view().value {
@@ -382,9 +383,9 @@ impl Keyspace for Draft<'_> {
         self.db
     }
 
-    fn seen(&self, _name: &[u8]) -> Seen {
+    fn seen(&self, _name: &[u8]) -> WatchedState {
         // Only `WATCH` and `EXEC` ask, and no program runs them as commands.
-        Seen::default()
+        WatchedState::default()
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
@@ -396,7 +397,7 @@ impl Keyspace for Draft<'_> {
         self.get(name)
     }
 
-    fn kept(&mut self, name: &[u8]) -> Option<Kept> {
+    fn kept(&mut self, name: &[u8]) -> Option<EntryStats> {
         let position = self.read(name);
         let entry = &self.entries[position];
         let bytes = match &entry.content {
@@ -404,12 +405,12 @@ impl Keyspace for Draft<'_> {
             Content::Own(held) => held.len(),
             Content::Base { .. } => entry.base.as_deref()?.bytes(),
         };
-        Some(Kept { uses: 0, bytes: name.len() + bytes })
+        Some(EntryStats { uses: 0, bytes: name.len() + bytes })
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {
         let position = self.position(name, false);
-        self.replace(position, Held::string(value, expires_at));
+        self.replace(position, OwnedEntry::string(value, expires_at));
     }
 
     fn put(
@@ -419,7 +420,7 @@ impl Keyspace for Draft<'_> {
         expires_at: Option<WallMillis>,
     ) -> Result<(), CommandError> {
         let position = self.position(name, false);
-        self.replace(position, Held::collection(kind, blocks, expires_at));
+        self.replace(position, OwnedEntry::collection(kind, blocks, expires_at));
         Ok(())
     }
 
@@ -443,7 +444,7 @@ impl Keyspace for Draft<'_> {
             }
             (Content::Own(_) | Content::Base { .. }, _) => return Err(CommandError::WrongType),
             (Content::Unread | Content::Absent, _) => {
-                let mut held = Held::none(kind);
+                let mut held = OwnedEntry::empty_collection(kind);
                 held.change(kind, change)?;
                 if !held.is_empty() {
                     self.replace(position, held);
@@ -486,10 +487,11 @@ impl Keyspace for Draft<'_> {
         let entry = &mut self.entries[position];
         let (mut held, exists) = match std::mem::replace(&mut entry.content, Content::Absent) {
             Content::Own(held) if held.kind.is_none() => (held, true),
-            Content::Base { kind: None, .. } => {
-                (Held::string(entry.base.as_deref().map_or(&[], |base| base.block(0)), None), true)
-            }
-            Content::Unread | Content::Absent => (Held::string(&[], None), false),
+            Content::Base { kind: None, .. } => (
+                OwnedEntry::string(entry.base.as_deref().map_or(&[], |base| base.block(0)), None),
+                true,
+            ),
+            Content::Unread | Content::Absent => (OwnedEntry::string(&[], None), false),
             collection => {
                 entry.content = collection;
                 return Err(CommandError::WrongType);
@@ -512,7 +514,7 @@ impl Keyspace for Draft<'_> {
         let position = self.read(name);
         match &mut self.entries[position].content {
             Content::Unread | Content::Absent => return Ok(false),
-            Content::Own(Held { expires_at, .. }) | Content::Base { expires_at, .. } => {
+            Content::Own(OwnedEntry { expires_at, .. }) | Content::Base { expires_at, .. } => {
                 *expires_at = expiry;
             }
         }

@@ -13,12 +13,12 @@ use bytes::Bytes;
 
 use crate::cluster::coordinator::call::{ReplyOptions, error_reply, run_of};
 use crate::cluster::primary::eviction::args_len;
-use crate::cluster::script::is_wide;
+use crate::cluster::script::needs_many_slots;
 use crate::cluster::transaction::Program;
-use crate::cluster::transient_memory::CROWDED;
-use crate::cluster::{Cache, CommandCall, Port, Turns};
+use crate::cluster::transient_memory::MEMORY_BUSY;
+use crate::cluster::{ClusterHandle, CommandCall, CommandOrder, Port};
 use crate::command::table::parse::{keys, reads_other_keys};
-use crate::command::{Id, Row, Runs, transaction};
+use crate::command::{CommandSpec, Id, Runs, transaction};
 use crate::limits::{ATOMIC_KEYS_MAX, READ_AHEAD_MAX};
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
@@ -27,7 +27,7 @@ use crate::script::Sha;
 use crate::types::{Db, Slot};
 
 use super::multi::{Queued, Transaction, is_message, splits};
-use super::watch::{Watched, are_equal, watches};
+use super::watch::{WatchedKey, are_equal, watches};
 
 /// The arguments of one piece may take this part of the workspace.
 const WORKSPACE_PART: usize = 4;
@@ -47,33 +47,39 @@ struct Piece {
     /// The scripts whose texts are among the arguments.
     spelled: BTreeSet<Sha>,
     /// The commands that publish, with their positions. They run after the piece.
-    messages: Vec<(usize, &'static Row, Vec<Bytes>)>,
+    messages: Vec<(usize, &'static CommandSpec, Vec<Bytes>)>,
 }
 
 /// One `EXEC` in flight.
 struct Execution {
-    cache: Cache,
+    cache: ClusterHandle,
     proto: Proto,
     port: Port,
-    // RENAME room reply_limit
-    room: usize,
-    // RENAME turns order
-    turns: Arc<Turns>,
+    reply_limit: usize,
+    order: Arc<CommandOrder>,
     replies: Vec<Bytes>,
     /// Whether an earlier piece has run. A failure then affects only the commands of its own piece.
     has_begun: bool,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Runs a transaction, and returns the whole reply.
     pub fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
         if !self.shared.has_transactions() {
             return self.transact_by_slot(transaction);
         }
-        let Transaction { commands, watched, proto, port, room, turns } = transaction;
+        let Transaction { commands, watched, proto, port, reply_limit: room, order: turns } =
+            transaction;
         let replies = vec![Bytes::new(); commands.len()];
-        let mut execution =
-            Execution { cache: self.clone(), proto, port, room, turns, replies, has_begun: false };
+        let mut execution = Execution {
+            cache: self.clone(),
+            proto,
+            port,
+            reply_limit: room,
+            order: turns,
+            replies,
+            has_begun: false,
+        };
         Box::pin(async move {
             match execution.run(commands, &watched).await {
                 Ok(()) => execution.reply(),
@@ -84,7 +90,7 @@ impl Cache {
 }
 
 impl Piece {
-    fn new(watched: &[Watched]) -> Self {
+    fn new(watched: &[WatchedKey]) -> Self {
         let mut piece = Self {
             args: watches(watched),
             positions: Vec::new(),
@@ -107,7 +113,7 @@ impl Piece {
         self.keys += 1;
     }
 
-    fn push(&mut self, position: usize, row: &Row, db: Db, args: Vec<Bytes>, port: Port) {
+    fn push(&mut self, position: usize, row: &CommandSpec, db: Db, args: Vec<Bytes>, port: Port) {
         let borrowed: smallvec::SmallVec<[&[u8]; 8]> = args.iter().map(|arg| &**arg).collect();
         keys(row, &borrowed).for_each(|name| self.add_key(name));
         self.is_spread |= port == Port::Client && reads_other_keys(row, &borrowed);
@@ -120,7 +126,7 @@ impl Piece {
 
 impl Execution {
     /// Runs all commands. The error is the whole reply: nothing has run.
-    async fn run(&mut self, commands: Vec<Queued>, watched: &[Watched]) -> Result<(), Bytes> {
+    async fn run(&mut self, commands: Vec<Queued>, watched: &[WatchedKey]) -> Result<(), Bytes> {
         if self.port == Port::Cluster && !are_equal(slots(&commands, watched)) {
             return Err(error_reply(self.proto, errors::CROSSSLOT));
         }
@@ -143,7 +149,7 @@ impl Execution {
                 Queued::Command { row, db, mut args }
                     if row.runs == Runs::Script && !scripts_split =>
                 {
-                    match self.cache.spell_out(row, &mut args, &mut piece.spelled).await {
+                    match self.cache.expand_script(row, &mut args, &mut piece.spelled).await {
                         Ok(row) => piece.push(position, row, db, args, self.port),
                         Err(error) => self.replies[position] = error_reply(self.proto, error),
                     }
@@ -167,7 +173,7 @@ impl Execution {
             let reply = self.reply_of(&mut piece).await;
             match elements(&reply).filter(|_| !is_null(&reply)) {
                 Some(replies) => {
-                    self.room = self.room.saturating_sub(reply.len());
+                    self.reply_limit = self.reply_limit.saturating_sub(reply.len());
                     for (position, reply) in piece.positions.iter().zip(replies) {
                         self.replies[*position] = reply;
                     }
@@ -192,33 +198,40 @@ impl Execution {
 
     /// Runs the commands of a piece, and returns their replies as an array.
     async fn reply_of(&self, piece: &mut Piece) -> Bytes {
-        let Self { cache, proto, port, room, turns, .. } = self;
+        let Self { cache, proto, port, reply_limit: room, order: turns, .. } = self;
         let (row, proto, port, room) = (Id::Exec.row(), *proto, *port, *room);
-        if !cache.shared.workspace.has_room(piece.bytes) {
-            return error_reply(proto, &errors::try_again(CROWDED));
+        if !cache.shared.workspace.has_capacity(piece.bytes) {
+            return error_reply(proto, &errors::try_again(MEMORY_BUSY));
         }
         if let Some(slot) = piece.slot.filter(|_| !piece.is_spread) {
             let args: Vec<&[u8]> = piece.args.iter().map(|arg| &**arg).collect();
-            let alone = CommandCall::alone(row, &args, turns, cache.shared.wall());
-            let call = CommandCall { proto, port, room, ..alone };
+            let alone = CommandCall::standalone(row, &args, turns, cache.shared.wall());
+            let call = CommandCall { proto, port, reply_limit: room, ..alone };
             let mut out = Vec::new();
             let started = cache.route_operation(&call, run_of(&call, slot), &mut out);
             let reply = cache.finish(started, out, proto).await;
             // A script may turn out to need other slots.
-            if !is_wide(&reply) || port == Port::Cluster {
+            if !needs_many_slots(&reply) || port == Port::Cluster {
                 return reply;
             }
         }
         let db = Db::default();
         let args = std::mem::take(&mut piece.args);
-        cache.run_transaction(Program { row, db, args, proto, room }, turns).await
+        cache.run_transaction(Program { row, db, args, proto, reply_limit: room }, turns).await
     }
 
     /// Runs a command that is part of no piece.
-    async fn run_alone(&mut self, position: usize, row: &'static Row, db: Db, args: &[Bytes]) {
-        let options = ReplyOptions { proto: self.proto, port: self.port, room: self.room };
-        let reply = self.cache.run_alone(row, db, args, options, Cache::start).await;
-        self.room = self.room.saturating_sub(reply.len());
+    async fn run_alone(
+        &mut self,
+        position: usize,
+        row: &'static CommandSpec,
+        db: Db,
+        args: &[Bytes],
+    ) {
+        let options =
+            ReplyOptions { proto: self.proto, port: self.port, reply_limit: self.reply_limit };
+        let reply = self.cache.run_standalone(row, db, args, options, ClusterHandle::start).await;
+        self.reply_limit = self.reply_limit.saturating_sub(reply.len());
         self.replies[position] = self.error_of_part(reply);
     }
 
@@ -240,7 +253,7 @@ impl Execution {
 }
 
 /// Returns the slots of the watched keys, and of the keys of all commands.
-fn slots(commands: &[Queued], watched: &[Watched]) -> impl Iterator<Item = Slot> {
+fn slots(commands: &[Queued], watched: &[WatchedKey]) -> impl Iterator<Item = Slot> {
     let of_commands = commands.iter().flat_map(|command| match command {
         Queued::Done(_) => Vec::new(),
         Queued::Command { row, args, .. } => {

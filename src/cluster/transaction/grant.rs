@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
 use crate::types::Slot;
 
@@ -12,7 +12,7 @@ use super::locks::KeyHashes;
 /// Bytes of values in one answer to `Lock` after which no more are included.
 const PREFETCH_MAX: usize = 4 * 1024 * 1024;
 
-impl Shared {
+impl ClusterState {
     /// Grants locks if they are free.
     pub(super) fn try_lock(
         &self,

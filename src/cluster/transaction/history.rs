@@ -8,7 +8,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::command::key::scan::Scan;
-use crate::command::{KeyspaceCommand, Row};
+use crate::command::{CommandSpec, KeyspaceCommand};
 use crate::limits::SCAN_COUNT_MAX;
 use crate::resp::{Encoder, Reply};
 use crate::store::{Cursor, Store};
@@ -61,7 +61,7 @@ fn digest(args: &[&[u8]]) -> u64 {
 }
 
 /// Returns the arguments of a command if it is a valid `SCAN`.
-pub(super) fn as_scan<'a>(row: &Row, args: &[&'a [u8]]) -> Option<Scan<'a>> {
+pub(super) fn as_scan<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<Scan<'a>> {
     match KeyspaceCommand::parse(row, args) {
         Ok(KeyspaceCommand::Scan(scan)) => Some(scan),
         _ => None,

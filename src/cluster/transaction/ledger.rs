@@ -3,9 +3,9 @@
 //! The ledger is one entry of the slot, under a key that no client can name. Replication, sync,
 //! repair and snapshots treat it like any other entry. Eviction and flushes spare it.
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::replication::group::Group;
-use crate::peer::wire::replication::{Happened, Item};
+use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::peer::wire::transaction::{LedgerRecord, Writes, decode_ledger};
 use crate::store::{EntryRef, Shard};
 use crate::types::{BodyRef, Db, RecordRef, Slot, Version, ledger_key};
@@ -33,7 +33,7 @@ pub(super) fn each_intent_key(shard: &Shard, slot: Slot, mut visit: impl FnMut(&
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Flushes a database of a slot, or all of them, up to `floor`, and returns the group for the
     /// replicas. The ledger survives. Locks do not: their transactions must not write values that
     /// they read before the flush.
@@ -47,8 +47,8 @@ impl Shared {
         let term = shard.header(slot).copy.term();
         let ledger = value(shard, slot).map(<[u8]>::to_vec);
         shard.set_floor(slot, db, floor);
-        let happened = Happened::Floor { db, version: floor };
-        let mut group = Group::of(&Item { slot, term, happened });
+        let happened = ReplicationOp::Floor { db, version: floor };
+        let mut group = Group::of(&Item { slot, term, op: happened });
         if let Some(ledger) = ledger.filter(|_| !shard.header(slot).has_ledger()) {
             let clock = shard.clock_mut().tick(self.clock.wall(), floor.clock);
             let record = RecordRef {
@@ -58,7 +58,7 @@ impl Shared {
                 body: BodyRef::String(&ledger),
             };
             shard.merge(slot, record);
-            group.put(&Item { slot, term, happened: Happened::Record(record) });
+            group.put(&Item { slot, term, op: ReplicationOp::Record(record) });
         }
         if shard.header(slot).has_locks {
             self.with_locks(shard, slot, super::locks::SlotLocks::release_all);

@@ -11,7 +11,7 @@ use std::thread::ThreadId;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
 use crate::peer::wire::transaction::{LockMode, TransactionId};
 use crate::runtime::tasks::lock;
@@ -214,7 +214,7 @@ impl<W> SlotLocks<W> {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns the hash by which a key is locked.
     pub(super) fn lock_hash(&self, name: &[u8]) -> u64 {
         xxh3_64_with_seed(name, self.store.hash_seed())

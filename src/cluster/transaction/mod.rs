@@ -119,7 +119,7 @@ impl Transactions {
     }
 }
 
-impl super::Shared {
+impl super::ClusterState {
     /// Returns whether all members support transactions over several slots.
     pub(super) fn has_transactions(&self) -> bool {
         self.view.load().table.level.current >= LEVEL

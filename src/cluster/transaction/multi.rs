@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::{Port, Turns};
-use crate::command::{Id, Row, Runs};
+use crate::cluster::{CommandOrder, Port};
+use crate::command::{CommandSpec, Id, Runs};
 use crate::resp::Proto;
 use crate::types::Db;
 
-use super::watch::Watched;
+use super::watch::WatchedKey;
 
 /// A command of a transaction, as `EXEC` finds it.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub enum Queued {
     /// A command on keys.
     Command {
         /// Its entry in the command table.
-        row: &'static Row,
+        row: &'static CommandSpec,
         /// The database that was selected when it was queued.
         db: Db,
         /// Its name and arguments.
@@ -28,7 +28,7 @@ pub enum Queued {
 }
 
 impl Queued {
-    pub(in crate::cluster) const fn row(&self) -> Option<&'static Row> {
+    pub(in crate::cluster) const fn row(&self) -> Option<&'static CommandSpec> {
         match self {
             Self::Done(_) => None,
             Self::Command { row, .. } => Some(row),
@@ -42,25 +42,23 @@ pub struct Transaction {
     /// The commands, in their order.
     pub commands: Vec<Queued>,
     /// The keys that must not have changed.
-    pub watched: Vec<Watched>,
+    pub watched: Vec<WatchedKey>,
     /// The protocol of the connection.
     pub proto: Proto,
     /// The port of the connection.
     pub port: Port,
     /// Bytes that the reply may have.
-    // RENAME room reply_limit
-    pub room: usize,
+    pub reply_limit: usize,
     /// The commands of the connection that are in flight.
-    // RENAME turns order
-    pub turns: Arc<Turns>,
+    pub order: Arc<CommandOrder>,
 }
 
 /// Returns whether a command publishes. It waits until the commands around it have run.
-pub(in crate::cluster) const fn is_message(row: &Row) -> bool {
+pub(in crate::cluster) const fn is_message(row: &CommandSpec) -> bool {
     matches!(row.id, Id::Publish | Id::SPublish)
 }
 
 /// Returns whether everything before a command must have run before it does.
-pub(in crate::cluster) const fn splits(row: &Row) -> bool {
+pub(in crate::cluster) const fn splits(row: &CommandSpec) -> bool {
     matches!(row.runs, Runs::Keyspace | Runs::Nodes | Runs::Script) && !is_message(row)
 }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::replication::link::ToDrive;
 use crate::cluster::replication::quorum::{Awaited, Verdict, acknowledgements};
-use crate::cluster::{Cache, Shared};
-use crate::peer::Served;
+use crate::cluster::{ClusterHandle, ClusterState};
+use crate::peer::ServerAnswer;
 use crate::peer::wire::message::Response;
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{
@@ -36,7 +36,7 @@ pub(super) struct PendingRound {
 
 /// One request that is being executed.
 struct Participant<'p> {
-    shared: &'p Shared,
+    shared: &'p ClusterState,
     id: TransactionId,
     slot: Slot,
     to_drive: &'p mut ToDrive,
@@ -45,7 +45,7 @@ struct Participant<'p> {
     wakes_waiters: bool,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Executes the requests of a round. After a lock was refused, no further one is granted: the
     /// coordinator would have to release it.
     pub(super) fn execute_round(&self, Round { id, requests }: &Round) -> PendingRound {
@@ -90,13 +90,13 @@ impl Cache {
     }
 
     /// Answers the round of another node.
-    pub(in crate::cluster) fn serve_round(&self, round: &Round) -> Served {
+    pub(in crate::cluster) fn serve_round(&self, round: &Round) -> ServerAnswer {
         let pending = self.execute_round(round);
         if pending.awaited.is_empty() {
-            return Served::Now(Response::Round(pending.responses).encode());
+            return ServerAnswer::Now(Response::Round(pending.responses).encode());
         }
         let cache = self.clone();
-        Served::Later(Box::pin(async move {
+        ServerAnswer::Later(Box::pin(async move {
             Response::Round(cache.confirm_round(pending).await).encode()
         }))
     }
@@ -125,7 +125,7 @@ fn is_due(shard: &Shard, slot: Slot, written: &WrittenKey<'_>, clock: u64) -> bo
 
 impl<'p> Participant<'p> {
     const fn new(
-        shared: &'p Shared,
+        shared: &'p ClusterState,
         id: TransactionId,
         slot: Slot,
         to_drive: &'p mut ToDrive,

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::cluster::script::{Parts, is_by_hash, is_read_only};
+use crate::cluster::script::{EvalArgs, is_by_hash, is_read_only};
 use crate::command::table::parse;
 use crate::command::transaction::{Step, steps};
-use crate::command::{Flags, Id, Row, Runs, Seen, restricted_script};
-use crate::peer::wire::message::Run;
+use crate::command::{CommandSpec, Flags, Id, Runs, WatchedState, restricted_script};
+use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::transaction::LockMode;
 use crate::resp::{Encoder, Proto, errors};
 use crate::script::{self, Call, Commands, Sha, Stop};
@@ -24,18 +24,17 @@ const STEP_WORK: usize = 200;
 /// texts of its scripts spelled out.
 #[derive(Debug)]
 pub(in crate::cluster) struct Program {
-    pub(in crate::cluster) row: &'static Row,
+    pub(in crate::cluster) row: &'static CommandSpec,
     pub(in crate::cluster) db: Db,
     pub(in crate::cluster) args: Vec<Bytes>,
     pub(in crate::cluster) proto: Proto,
     /// Bytes that the reply may have.
-    // RENAME room reply_limit
-    pub(in crate::cluster) room: usize,
+    pub(in crate::cluster) reply_limit: usize,
 }
 
 impl Program {
     /// Copies the program of an operation.
-    pub(in crate::cluster) fn of(row: &'static Row, run: &Run<'_>) -> Self {
+    pub(in crate::cluster) fn of(row: &'static CommandSpec, run: &SlotOperation<'_>) -> Self {
         let joined = Bytes::from(run.args.concat());
         let mut end = 0;
         let slice = |arg: &&[u8]| {
@@ -47,7 +46,7 @@ impl Program {
             db: run.db,
             args: run.args.iter().map(slice).collect(),
             proto: crate::cluster::coordinator::call::proto_of(run),
-            room: usize::try_from(run.room).unwrap_or(usize::MAX),
+            reply_limit: usize::try_from(run.reply_limit).unwrap_or(usize::MAX),
         }
     }
 
@@ -108,7 +107,7 @@ pub(super) fn run(
     for step in all() {
         let Some((name, seen)) = step.compared() else { continue };
         runner.select(step.db);
-        if runner.has_changed(name, Seen::from_bytes(seen))? {
+        if runner.has_changed(name, WatchedState::from_bytes(seen))? {
             reply.null_array();
             return Ok(());
         }
@@ -123,7 +122,7 @@ pub(super) fn run(
             break;
         }
         runner.select(step.db);
-        runner.look(STEP_WORK)?;
+        runner.charge_work(STEP_WORK)?;
         reply.part(|reply| {
             if row.runs != Runs::Script {
                 return runner.run(row, step.args, reply);
@@ -156,8 +155,8 @@ fn run_script(
     reply: &mut Encoder<'_>,
 ) -> Result<(), Stop> {
     let (memory, random_seed) = runner.begin_script(text)?;
-    match Parts::of(args) {
-        Ok(Parts { keys, arguments }) => {
+    match EvalArgs::of(args) {
+        Ok(EvalArgs { keys, arguments }) => {
             let is_read_only = is_read_only(row);
             let rights = restricted_script::rights(row, args);
             let call = Call { text, keys, arguments, is_read_only, rights, memory, random_seed };

@@ -12,14 +12,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::cluster::Cache;
+use crate::cluster::ClusterHandle;
 use crate::cluster::coordinator::call::{error_reply, proto_of};
-use crate::cluster::primary::execute::Executed;
-use crate::cluster::transient_memory::Room;
-use crate::command::{Row, table};
-use crate::metrics::UnderWay;
-use crate::peer::Served;
-use crate::peer::wire::message::{Request, Response, Run};
+use crate::cluster::primary::execute::ExecutionResult;
+use crate::cluster::transient_memory::MemoryPermit;
+use crate::command::{CommandSpec, table};
+use crate::metrics::GaugeGuard;
+use crate::peer::ServerAnswer;
+use crate::peer::wire::message::{Request, Response, SlotOperation};
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
 use crate::resp::errors;
@@ -42,9 +42,9 @@ pub(super) const LOCKED: &str = "another transaction holds the keys";
 pub(super) struct Waiter {
     work: Work,
     since: Instant,
-    result: oneshot::Sender<Served>,
-    _room: Room,
-    _counted: UnderWay,
+    result: oneshot::Sender<ServerAnswer>,
+    _room: MemoryPermit,
+    _counted: GaugeGuard,
 }
 
 enum Work {
@@ -59,30 +59,33 @@ impl std::fmt::Debug for Waiter {
     }
 }
 
-fn decode_run(request: &[u8]) -> Option<(&'static Row, Run<'_>)> {
+fn decode_run(request: &[u8]) -> Option<(&'static CommandSpec, SlotOperation<'_>)> {
     let Request::Run(run) = Request::decode(request)? else { return None };
     Some((table::by_wire(run.command)?, run))
 }
 
-fn lock_response(response: SlotResponse) -> Served {
-    Served::Now(Response::Round(vec![response]).encode())
+fn lock_response(response: SlotResponse) -> ServerAnswer {
+    ServerAnswer::Now(Response::Round(vec![response]).encode())
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Returns the response to a peer's operation. An operation that found its keys locked is
     /// queued, and answered when it has run.
     pub(in crate::cluster) fn respond(
         &self,
-        executed: Executed,
+        executed: ExecutionResult,
         reply: Bytes,
-        run: &Run<'_>,
-    ) -> Served {
+        run: &SlotOperation<'_>,
+    ) -> ServerAnswer {
         self.try_respond(executed, reply, run)
             .unwrap_or_else(|| self.serve_parked(|| self.park_command(run)))
     }
 
     /// Queues a command that found its keys locked. The future returns the encoded response.
-    pub(in crate::cluster) fn park_command(&self, run: &Run<'_>) -> BoxFuture<'static, Bytes> {
+    pub(in crate::cluster) fn park_command(
+        &self,
+        run: &SlotOperation<'_>,
+    ) -> BoxFuture<'static, Bytes> {
         let request = Request::Run(run.clone()).encode();
         self.park(run.slot, request.len(), Work::Command(request))
     }
@@ -100,11 +103,11 @@ impl Cache {
 
     fn park(&self, slot: Slot, bytes: usize, work: Work) -> BoxFuture<'static, Bytes> {
         let shared = &self.shared;
-        let Some(room) = shared.workspace.take(bytes + WAITER_OVERHEAD) else {
-            return Box::pin(std::future::ready(Response::Crowded.encode()));
+        let Some(room) = shared.workspace.try_reserve(bytes + WAITER_OVERHEAD) else {
+            return Box::pin(std::future::ready(Response::MemoryBusy.encode()));
         };
         let (result, receiver) = oneshot::channel();
-        let counted = UnderWay::on(&shared.metrics.transactions.waiting);
+        let counted = GaugeGuard::new(&shared.metrics.transactions.waiting);
         let since = shared.clock.now();
         let waiter = Waiter { work, since, result, _room: room, _counted: counted };
         shared.with_locks(&mut shared.store.lock(slot), slot, |locks| {
@@ -190,7 +193,7 @@ impl Cache {
                 Work::Command(request) => {
                     let Some((_, run)) = decode_run(request) else { continue };
                     let error = error_reply(proto_of(&run), &errors::try_again(LOCKED));
-                    Served::Now(Response::Reply(Raw(&error)).encode())
+                    ServerAnswer::Now(Response::Reply(Raw(&error)).encode())
                 }
             };
             drop(result.send(served));
@@ -216,21 +219,21 @@ impl Cache {
     pub(in crate::cluster) fn serve_parked(
         &self,
         park: impl FnOnce() -> BoxFuture<'static, Bytes>,
-    ) -> Served {
+    ) -> ServerAnswer {
         match self.issue_ticket(park) {
             Some(number) => self.serve_ticket(number),
-            None => Served::Now(Response::Crowded.encode()),
+            None => ServerAnswer::Now(Response::MemoryBusy.encode()),
         }
     }
 
     /// Answers with the response of a ticket, or with the ticket again after a part of the call's
     /// timeout.
-    pub(in crate::cluster) fn serve_ticket(&self, number: u64) -> Served {
+    pub(in crate::cluster) fn serve_ticket(&self, number: u64) -> ServerAnswer {
         let shared = std::sync::Arc::clone(&self.shared);
         let Some(mut response) = shared.transactions.tickets.remove(number) else {
-            return Served::Now(Response::Unsupported.encode());
+            return ServerAnswer::Now(Response::Unsupported.encode());
         };
-        Served::Later(Box::pin(async move {
+        ServerAnswer::Later(Box::pin(async move {
             within(shared.options.call_timeout / 4, &mut response).await.unwrap_or_else(|| {
                 shared.transactions.tickets.insert(number, response, shared.clock.now());
                 Response::Parked(number).encode()

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::{Cache, Shared};
+use crate::cluster::{ClusterHandle, ClusterState};
 use crate::hlc;
 use crate::metrics::level;
 use crate::peer::wire::transaction::{SlotRequest, SlotResponse, TransactionId};
@@ -68,7 +68,7 @@ struct Survey {
     intents: usize,
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns the oldest record of this node's ledgers that should have been resolved by now.
     pub fn stalled_intent(&self) -> Option<StalledIntent> {
         lock(&self.transactions.intent_recovery.0)
@@ -112,7 +112,7 @@ impl Shared {
     }
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Ends expired leases, waits and tickets, and starts to resolve orphans. Ledgers that came
     /// with a new role are found at once; with `searches_all` also those that a repair brought.
     pub(in crate::cluster) fn maintain_transactions(&self, searches_all: bool) {

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::Cache;
+use crate::cluster::ClusterHandle;
 use crate::cluster::coordinator::peer_call::ticket_of;
 use crate::cluster::state::transfer_time;
-use crate::limits::{BUNDLE_MAX, FAILOVER_PATIENCE};
+use crate::limits::{BUNDLE_MAX, FAILOVER_TIMEOUT};
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::transaction::{
     LockRequest, Round, SlotRequest, SlotResponse, TransactionId,
@@ -44,14 +44,14 @@ enum BatchCall {
 
 /// A round that was sent. Dropping it gives up the responses, not the requests.
 pub(super) struct RoundInFlight {
-    cache: Cache,
+    cache: ClusterHandle,
     count: usize,
     calls: Vec<(NodeId, Vec<usize>, BatchCall)>,
 }
 
 /// Finds the primaries of slots for one transaction.
 pub(super) struct Messenger<'c> {
-    cache: &'c Cache,
+    cache: &'c ClusterHandle,
     /// The nodes that a `NotPrimary` has named. Each is asked once, even if it seems unresponsive.
     redirects: BTreeMap<Slot, NodeId>,
 }
@@ -99,14 +99,14 @@ fn batches(envelopes: Vec<Envelope>) -> Vec<Batch> {
 fn responses_of(answer: &Answer, count: usize) -> Vec<SlotResponse> {
     let failure = match answer.as_deref().map(Response::decode) {
         Ok(Some(Response::Round(responses))) if responses.len() == count => return responses,
-        Ok(Some(Response::Crowded | Response::Unsupported)) => SlotResponse::NotPrimary(None),
-        Err(error) if error.is_certain() => SlotResponse::NotPrimary(None),
+        Ok(Some(Response::MemoryBusy | Response::Unsupported)) => SlotResponse::NotPrimary(None),
+        Err(error) if error.is_not_executed() => SlotResponse::NotPrimary(None),
         Ok(_) | Err(_) => SlotResponse::Unconfirmed,
     };
     vec![failure; count]
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Sends a round. Each call may take `extra_time` longer than calls usually do.
     pub(super) fn send_round(
         &self,
@@ -166,10 +166,10 @@ impl Cache {
         id: TransactionId,
         slot: Slot,
         request: LockRequest,
-    ) -> crate::peer::Served {
+    ) -> crate::peer::ServerAnswer {
         match self.shared.try_lock(id, slot, &request) {
             SlotResponse::Busy => self.serve_parked(|| self.park_lock(id, slot, request)),
-            response => crate::peer::Served::Now(Response::Round(vec![response]).encode()),
+            response => crate::peer::ServerAnswer::Now(Response::Round(vec![response]).encode()),
         }
     }
 }
@@ -196,7 +196,7 @@ impl RoundInFlight {
 }
 
 impl<'c> Messenger<'c> {
-    pub(super) const fn new(cache: &'c Cache) -> Self {
+    pub(super) const fn new(cache: &'c ClusterHandle) -> Self {
         Self { cache, redirects: BTreeMap::new() }
     }
 
@@ -218,7 +218,7 @@ impl<'c> Messenger<'c> {
             if target.failover && !asked.contains(&node) {
                 asked.push(node);
                 if node == view.me {
-                    cache.failover(*slot, FAILOVER_PATIENCE).await;
+                    cache.failover(*slot, FAILOVER_TIMEOUT).await;
                 } else if cache.answers_ping(node).await {
                     let request = Request::Failover(*slot).encode();
                     // The result shows in the answer to the next request.

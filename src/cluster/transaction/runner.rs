@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::primary::eviction::args_len;
-use crate::cluster::script::{Limits, why};
+use crate::cluster::script::{ScriptLimits, stop_error};
 use crate::command::pubsub::check_name;
 use crate::command::table::parse;
 use crate::command::transaction::{Step, steps};
-use crate::command::{self, Id, Keyspace, Row, Runs, Seen};
+use crate::command::{self, CommandSpec, Id, Keyspace, Runs, WatchedState};
 use crate::limits::{
-    ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, REPLY_ROOM_MIN, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
+    ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, REPLY_LIMIT_MIN, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
     SLOT_REPLY_MAX,
 };
 use crate::peer::Directory as _;
@@ -45,7 +45,7 @@ pub(in crate::cluster) enum Pace {
     /// A script on a thread that serves clients.
     Brief,
     /// A script on the thread of scripts.
-    Long(Limits),
+    Long(ScriptLimits),
     /// A program without scripts. It takes as long as its commands do.
     Plain,
 }
@@ -71,8 +71,7 @@ pub(in crate::cluster) struct RunOptions<'o> {
     pub(in crate::cluster) history: &'o History,
     pub(in crate::cluster) proto: Proto,
     /// Bytes that the reply may have.
-    // RENAME room reply_limit
-    pub(in crate::cluster) room: usize,
+    pub(in crate::cluster) reply_limit: usize,
 }
 
 /// How a run has ended.
@@ -96,7 +95,7 @@ pub(in crate::cluster) enum RunResult {
 pub(in crate::cluster) struct Completion {
     pub(in crate::cluster) now: WallMillis,
     pub(in crate::cluster) reply: Vec<u8>,
-    pub(in crate::cluster) reads: Vec<(Key, Seen)>,
+    pub(in crate::cluster) reads: Vec<(Key, WatchedState)>,
     pub(in crate::cluster) writes: BTreeMap<Slot, SlotWrites>,
     pub(in crate::cluster) messages: Vec<Message>,
     /// Set if the script goes on after the commit; `reply` is void then.
@@ -113,13 +112,13 @@ pub(super) struct Checkpoint {
 
 /// A message that a script has published: `PUBLISH` or `SPUBLISH`.
 pub(in crate::cluster) struct Message {
-    pub(in crate::cluster) row: &'static Row,
+    pub(in crate::cluster) row: &'static CommandSpec,
     pub(in crate::cluster) args: Vec<Bytes>,
 }
 
 /// Executes the commands of a program on a draft.
 pub(super) struct Runner<'r> {
-    shared: &'r Shared,
+    shared: &'r ClusterState,
     options: RunOptions<'r>,
     draft: Draft<'r>,
     memory: usize,
@@ -142,7 +141,7 @@ enum Interruption {
     Checkpoint(Option<program::Program>),
 }
 
-impl Shared {
+impl ClusterState {
     fn draft_options(&self, now: WallMillis, random_seed: u64, scope: Scope) -> DraftOptions {
         DraftOptions {
             now,
@@ -180,9 +179,10 @@ impl Shared {
             records: Vec::new(),
             interruption: None,
         };
-        let longest = self.options.max_value().saturating_add(REPLY_ROOM_MIN).max(SLOT_REPLY_MAX);
+        let longest = self.options.max_value().saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
         let mut reply = Vec::new();
-        let mut encoder = Encoder::within(&mut reply, options.proto, options.room.min(longest));
+        let mut encoder =
+            Encoder::within(&mut reply, options.proto, options.reply_limit.min(longest));
         let ended = program::run(&mut runner, whole, &mut encoder);
         let is_too_long = encoder.take_back();
         runner.end(ended, (!is_too_long).then_some(reply))
@@ -224,7 +224,11 @@ impl Runner<'_> {
     }
 
     /// Returns whether a watched key has changed since the client's `WATCH`.
-    pub(super) fn has_changed(&mut self, name: &[u8], seen: Option<Seen>) -> Result<bool, Stop> {
+    pub(super) fn has_changed(
+        &mut self,
+        name: &[u8],
+        seen: Option<WatchedState>,
+    ) -> Result<bool, Stop> {
         // A script with a history has passed this test in its first transaction.
         if !self.options.history.is_empty() {
             return Ok(false);
@@ -245,12 +249,12 @@ impl Runner<'_> {
 
     fn interrupt<T>(&mut self, result: RunResult) -> Result<T, Stop> {
         self.interruption.get_or_insert(Interruption::Result(result));
-        Err(Stop::Again)
+        Err(Stop::Restart)
     }
 
     fn checkpoint(&mut self, next: Option<program::Program>) -> Result<(), Stop> {
         self.interruption.get_or_insert(Interruption::Checkpoint(next));
-        Err(Stop::Again)
+        Err(Stop::Restart)
     }
 
     /// Ends an incomplete run, unless it speculates.
@@ -258,7 +262,11 @@ impl Runner<'_> {
         if self.draft.misses() > self.last_miss.1 {
             self.last_miss = (self.work, self.draft.misses());
         }
-        if self.draft.misses() > 0 && !self.options.speculates { Err(Stop::Again) } else { Ok(()) }
+        if self.draft.misses() > 0 && !self.options.speculates {
+            Err(Stop::Restart)
+        } else {
+            Ok(())
+        }
     }
 
     fn check_memory(&self, more: usize) -> Result<(), Stop> {
@@ -283,11 +291,11 @@ impl Runner<'_> {
             (Err(Stop::Memory), None, _) => {
                 return match self.options.pace {
                     Pace::Brief => RunResult::Long,
-                    Pace::Long(_) => RunResult::Failed(why(Stop::Memory)),
+                    Pace::Long(_) => RunResult::Failed(stop_error(Stop::Memory)),
                     Pace::Plain => RunResult::Failed(errors::TRANSACTION_NEEDS_MEMORY),
                 };
             }
-            (Err(stop), None, _) => return RunResult::Failed(why(stop)),
+            (Err(stop), None, _) => return RunResult::Failed(stop_error(stop)),
         };
         if self.draft.misses() > 0 {
             return RunResult::Incomplete(self.draft.into_missing());
@@ -301,7 +309,7 @@ impl Runner<'_> {
     /// Runs a command that is not part of the history.
     fn execute(
         &mut self,
-        row: &'static Row,
+        row: &'static CommandSpec,
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
@@ -337,7 +345,7 @@ impl Runner<'_> {
 
     fn run_on_keyspace(
         &mut self,
-        row: &'static Row,
+        row: &'static CommandSpec,
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
@@ -354,11 +362,16 @@ impl Runner<'_> {
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let proto = reply.proto();
         let room = self.shared.workspace.limit();
-        self.checkpoint(Some(program::Program { row, db, args, proto, room }))
+        self.checkpoint(Some(program::Program { row, db, args, proto, reply_limit: room }))
     }
 
     /// Runs one of the few commands without keys.
-    fn run_without_keys(&mut self, row: &'static Row, args: &[&[u8]], reply: &mut Encoder<'_>) {
+    fn run_without_keys(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) {
         let (Id::Publish | Id::SPublish, [_, channel, message]) = (row.id, args) else {
             return answer_plainly(self.shared, row, args, reply);
         };
@@ -375,23 +388,23 @@ impl Runner<'_> {
 }
 
 impl Commands for Runner<'_> {
-    fn look(&mut self, work: usize) -> Result<(), Stop> {
+    fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
         self.work = self.work.saturating_add(work);
         let is_plain = matches!(self.options.pace, Pace::Plain);
         // On wrong values a script may never end. It goes on only while it finds more misses.
         if self.draft.misses() > 0 && !is_plain && self.work - self.last_miss.0 > BRIEF_WORK {
-            return Err(Stop::Again);
+            return Err(Stop::Restart);
         }
         match self.options.pace {
             Pace::Brief if self.work > BRIEF_WORK => self.interrupt(RunResult::Long),
             Pace::Brief | Pace::Plain => Ok(()),
-            Pace::Long(limits) => self.shared.may_go_on(self.work, limits),
+            Pace::Long(limits) => self.shared.check_script_limits(self.work, limits),
         }
     }
 
     fn run(
         &mut self,
-        row: &'static Row,
+        row: &'static CommandSpec,
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
@@ -439,15 +452,15 @@ impl Commands for Runner<'_> {
 }
 
 /// Returns the database that a command selects.
-pub(in crate::cluster) fn selected(row: &Row, args: &[&[u8]]) -> Option<Db> {
+pub(in crate::cluster) fn selected(row: &CommandSpec, args: &[&[u8]]) -> Option<Db> {
     let (Id::Select, [_, number]) = (row.id, args) else { return None };
     str::from_utf8(number).ok()?.parse().ok().and_then(Db::new)
 }
 
 /// Answers or refuses a script's command that has no keys.
 pub(in crate::cluster) fn answer_plainly(
-    shared: &Shared,
-    row: &Row,
+    shared: &ClusterState,
+    row: &CommandSpec,
     args: &[&[u8]],
     reply: &mut Encoder<'_>,
 ) {

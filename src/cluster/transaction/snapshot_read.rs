@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
 use crate::hlc;
 use crate::store::Shard;
@@ -18,7 +18,7 @@ const CLOCK_MARGIN: Duration = Duration::from_millis(20);
 /// The same if another node has stamped the ledger, in milliseconds.
 const FOREIGN_MARGIN_MILLIS: u64 = 2_000;
 
-impl Shared {
+impl ClusterState {
     /// Returns the milliseconds since the ledger of a slot changed; `None` if it never did, or long
     /// ago.
     pub(in crate::cluster) fn ledger_age(

@@ -3,36 +3,36 @@
 use std::sync::Arc;
 
 use crate::cluster::coordinator::call::run_of;
-use crate::cluster::coordinator::ordering::{Effect, End};
-use crate::cluster::{Cache, CommandCall, Started};
+use crate::cluster::coordinator::ordering::{CommandOutcome, Effect};
+use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::table::parse::keys;
 use crate::ring::slot_of;
 use crate::types::Slot;
 
 use super::program::Program;
 
-impl Cache {
+impl ClusterHandle {
     /// Starts a command as a transaction. It runs after the earlier commands of its connection on
     /// the same slots, and before the later ones.
-    pub(in crate::cluster) fn start_transaction(&self, call: &CommandCall<'_>) -> Started {
+    pub(in crate::cluster) fn start_transaction(&self, call: &CommandCall<'_>) -> StartResult {
         if let Some(bundles) = call.bundles {
             self.send_open(bundles);
         }
         let mut slots: Vec<Slot> = keys(call.row, call.args).map(slot_of).collect();
         slots.sort_unstable();
         slots.dedup();
-        let mut places: Vec<_> = slots.iter().map(|slot| call.turns.join(*slot, None)).collect();
+        let mut places: Vec<_> = slots.iter().map(|slot| call.order.join(*slot, None)).collect();
         let program = Program::of(call.row, &run_of(call, Slot::from_hash(0)));
         let cache = self.clone();
-        let turns = Arc::clone(call.turns);
-        Started::Waiting(Box::pin(async move {
+        let turns = Arc::clone(call.order);
+        StartResult::Waiting(Box::pin(async move {
             for place in &places {
                 // Nothing is sent behind these positions, so nothing can overtake them.
-                place.come(Effect::Changes, false).await;
+                place.wait_for_turn(Effect::Changes, false).await;
             }
             let reply = cache.run_transaction(program, &turns).await;
             for place in &mut places {
-                place.ends(End::Served);
+                place.set_outcome(CommandOutcome::Served);
             }
             reply
         }))

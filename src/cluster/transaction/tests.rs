@@ -11,7 +11,9 @@ use bytes::Bytes;
 use crate::cluster::coordinator::call::run_of;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::tests::{clock, node_by, table_of};
-use crate::cluster::{Cache, CommandCall, MemberPort, PeerService, Port, Queued, Transaction};
+use crate::cluster::{
+    ClusterHandle, CommandCall, MemberPort, PeerService, Port, Queued, Transaction,
+};
 use crate::command::Id;
 use crate::command::table::parse::resolve;
 use crate::config::AcksShortfall;
@@ -19,7 +21,7 @@ use crate::peer::memory::MemoryNetwork;
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::{Request, SlotReport};
 use crate::peer::wire::transaction::SlotRequest;
-use crate::peer::{BulkStream, Caller, Serve, Served};
+use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::resp::Proto;
 use crate::ring::slot_of;
 use crate::runtime::tasks::{self, BoxFuture, lock};
@@ -54,7 +56,7 @@ struct Wire {
 }
 
 impl Serve for Wire {
-    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> Served {
+    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
         let service = lock(&self.service).clone().unwrap();
         let sender = usize::try_from(from.node.0).unwrap();
         let fate = lock(&self.filter)(sender, self.to, &Request::decode(request).unwrap());
@@ -71,7 +73,7 @@ impl Serve for Wire {
                 drop(late);
             }
         }
-        Served::Later(Box::pin(std::future::pending()))
+        ServerAnswer::Later(Box::pin(std::future::pending()))
     }
 
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
@@ -90,7 +92,7 @@ impl MemberPort for NoMembers {
 }
 
 struct Cluster {
-    nodes: Vec<Cache>,
+    nodes: Vec<ClusterHandle>,
     filter: Arc<Mutex<Filter>>,
     /// The key at the home, and the one at the other participant.
     keys: [String; 2],
@@ -126,7 +128,8 @@ impl Cluster {
             }
             let wire =
                 Arc::new(Wire { to, service: Mutex::default(), filter: Arc::clone(&filter) });
-            let cache = Cache::new(shared, network.join(NodeId(*node), Arc::clone(&wire) as _));
+            let cache =
+                ClusterHandle::new(shared, network.join(NodeId(*node), Arc::clone(&wire) as _));
             *lock(&wire.service) =
                 Some(PeerService::new(cache.clone(), Arc::new(NoMembers)).into());
             let maintained = cache.clone();
@@ -138,7 +141,7 @@ impl Cluster {
             });
             cache
         };
-        let nodes: Vec<Cache> = members.iter().enumerate().map(start).collect();
+        let nodes: Vec<ClusterHandle> = members.iter().enumerate().map(start).collect();
         let view = nodes[0].view();
         let key_at = |primary: usize, below: Slot| {
             let set = [primary, primary + TO_REPLICA].map(|node| NodeId(node as u128));
@@ -207,7 +210,8 @@ impl Cluster {
         let cache = self.nodes[node].clone();
         let turns = Arc::default();
         let mut out = Vec::new();
-        let call = CommandCall::alone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
+        let call =
+            CommandCall::standalone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
         let started = cache.start(&call, &mut out);
         async move { cache.finish(started, out, Proto::Resp2).await }
     }
@@ -235,7 +239,7 @@ impl Cluster {
             "" => "$-1\r\n".to_owned(),
             value => format!("${}\r\n{value}\r\n", value.len()),
         };
-        let is_clean = |cache: &Cache| {
+        let is_clean = |cache: &ClusterHandle| {
             let is_guarded =
                 |it: &crate::store::SlotHeader| it.is_guarded() && it.copy.is_primary();
             cache.shared.store.slots_where(is_guarded).is_empty()
@@ -397,7 +401,7 @@ async fn flush_beside_an_intent(db: u8, key_db: u8) -> Bytes {
     crate::runtime::clock::within(MOMENT, cluster.run(0, &["eval", &write, "2", "A", "B"])).await;
     let slots = [cluster.slot(PARTICIPANT)].into_iter().collect();
     let db = Db::new(db);
-    assert_eq!(cluster.nodes[PARTICIPANT].flush_here(db, &slots, LONG).await, slots);
+    assert_eq!(cluster.nodes[PARTICIPANT].flush_locally(db, &slots, LONG).await, slots);
     // The replica has kept the ledger too.
     cluster.fail_over(PARTICIPANT);
     cluster.values().await;
@@ -430,8 +434,12 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
         let key = format!("{{{}}}{number}", cluster.keys[1]);
         let turns = Arc::default();
         let args = ["set", &key, &value].map(str::as_bytes);
-        let call =
-            CommandCall::alone(resolve(&args).unwrap(), &args, &turns, participant.shared.wall());
+        let call = CommandCall::standalone(
+            resolve(&args).unwrap(),
+            &args,
+            &turns,
+            participant.shared.wall(),
+        );
         drop(participant.execute_for_peer(call.row, &run_of(&call, slot)));
     }
     let last = format!("\0{{{}}}999", cluster.keys[1]);
@@ -485,8 +493,8 @@ async fn a_transaction_that_only_replaces_values_waits_for_an_intent_too() {
             watched: Vec::new(),
             proto: Proto::Resp2,
             port: Port::Client,
-            room: usize::MAX,
-            turns: Arc::default(),
+            reply_limit: usize::MAX,
+            order: Arc::default(),
         };
         assert_eq!(cluster.nodes[0].transact(transaction).await, "*2\r\n+OK\r\n+OK\r\n");
         assert!(cluster.has_values(["7", "7"]).await);

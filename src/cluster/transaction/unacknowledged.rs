@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::view::View;
 use crate::runtime::tasks::lock;
 use crate::store::Shard;
@@ -25,7 +25,7 @@ impl UnacknowledgedSlots {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns whether a replica that could take over has missed a write of a transaction, and
     /// has not been repaired since.
     pub(super) fn awaits_repair(&self, shard: &Shard, slot: Slot) -> bool {

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::cluster::coordinator::call::{ReplyOptions, error_reply};
-use crate::cluster::{Cache, Port};
-use crate::command::{Id, Seen, transaction};
+use crate::cluster::{ClusterHandle, Port};
+use crate::command::{Id, WatchedState, transaction};
 use crate::limits::READ_AHEAD_MAX;
 use crate::resp::{Proto, errors};
 use crate::ring::slot_of;
@@ -13,17 +13,16 @@ use crate::types::{Db, Slot};
 
 /// A key that a client watches.
 #[derive(Clone, Debug)]
-// RENAME Watched WatchedKey
-pub struct Watched {
+pub struct WatchedKey {
     /// Its database.
     pub db: Db,
     /// Its name.
     pub key: Bytes,
     /// Its state at the time of `WATCH`.
-    pub seen: Seen,
+    pub seen: WatchedState,
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Reads the current state of keys for `WATCH`. The error is the whole reply.
     pub fn watch(
         &self,
@@ -31,7 +30,7 @@ impl Cache {
         db: Db,
         proto: Proto,
         names: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<Vec<Watched>, Bytes>> {
+    ) -> BoxFuture<'static, Result<Vec<WatchedKey>, Bytes>> {
         let cache = self.clone();
         Box::pin(async move {
             let slots = names.iter().map(|name| slot_of(name));
@@ -47,10 +46,14 @@ impl Cache {
                         slot_of(&key),
                         db,
                         &args,
-                        ReplyOptions { proto, port, room: 0 },
+                        ReplyOptions { proto, port, reply_limit: 0 },
                     )
                     .await;
-                watched.push(Watched { db, seen: Seen::from_reply(&reply).ok_or(reply)?, key });
+                watched.push(WatchedKey {
+                    db,
+                    seen: WatchedState::from_reply(&reply).ok_or(reply)?,
+                    key,
+                });
                 if watched.len().is_multiple_of(READ_AHEAD_MAX) {
                     // Local keys are answered at once, so yield to the other tasks of this thread.
                     tokio::task::yield_now().await;
@@ -62,9 +65,9 @@ impl Cache {
 }
 
 /// Returns the start of a slot's operation: the comparison of its watched keys.
-pub(in crate::cluster) fn watches(watched: &[Watched]) -> Vec<Bytes> {
+pub(in crate::cluster) fn watches(watched: &[WatchedKey]) -> Vec<Bytes> {
     let mut args = transaction::begin();
-    for Watched { db, key, seen } in watched {
+    for WatchedKey { db, key, seen } in watched {
         transaction::put_watch(&mut args, *db, key.clone(), Some(*seen));
     }
     args

@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use crate::collections::HashRef;
-use crate::command::call::{Args, Call, Done};
+use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::expiry::Expiry;
 use crate::command::number::parse_integer;
 use crate::command::table::Id;
-use crate::command::table::spec::{Flags, Group, Keys, Row, Runs};
+use crate::command::table::spec::{CommandSpec, Flags, Group, Keys, Runs};
 use crate::types::WallMillis;
 use crate::types::level::FIRST_LEVEL;
 
@@ -90,7 +90,7 @@ const fn unit_of(id: Id) -> Expiry {
 }
 
 /// HEXPIRE, HPEXPIRE, HEXPIREAT and HPEXPIREAT.
-pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, time], rest) = call.first()?;
     call.keyspace.hash(key)?;
     let time = parse_integer(time)?;
@@ -163,8 +163,7 @@ fn answer(call: &mut Call<'_, '_>, numbers: &[i64]) {
 
 /// The internal command that removes expired fields from the blocks that hold the given fields.
 /// Clients cannot send it.
-// RENAME DROP_ENDED DROP_EXPIRED_FIELDS
-pub(crate) static DROP_ENDED: Row = Row {
+pub(crate) static DROP_EXPIRED_FIELDS: CommandSpec = CommandSpec {
     id: Id::HDel,
     name: "hdel",
     arity: -3,
@@ -180,7 +179,7 @@ pub(crate) static DROP_ENDED: Row = Row {
     subcommands: &[],
 };
 
-fn drop_ended(call: &mut Call<'_, '_>) -> Done {
+fn drop_ended(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], fields) = call.first()?;
     if call.keyspace.peek(key).is_none() {
         // All fields have expired.
@@ -194,7 +193,7 @@ fn drop_ended(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME.
-pub(in crate::command) fn time(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn time(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], rest) = call.first()?;
     let id = call.row.id;
     let now = call.keyspace.now();
@@ -219,7 +218,7 @@ pub(in crate::command) fn time(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn persist(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn persist(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], rest) = call.first()?;
     let hash = call.keyspace.hash(key)?;
     let fields = fields(rest, "ERR Number of fields must be a positive integer")?;

@@ -4,7 +4,7 @@
 
 pub(super) mod field_expiry;
 
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::items::{self, RandomSelection};
 use crate::command::number::{parse_cursor, parse_integer};
@@ -15,7 +15,7 @@ const NOT_AN_INTEGER: CommandError = CommandError::Refused("ERR hash value is no
 const NOT_A_FLOAT: CommandError = CommandError::Refused("ERR hash value is not a float");
 
 /// HSET and HMSET.
-pub(super) fn set(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], pairs) = call.first()?;
     let (pairs, []) = pairs.as_chunks::<2>() else {
         return Err(CommandError::WrongArity(call.row.name));
@@ -31,7 +31,7 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn set_nx(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn set_nx(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, field, value] = call.all()?;
     let is_new = call.keyspace.change_hash(key, |hash| {
         let is_new = hash.view().get(field).is_none();
@@ -41,13 +41,13 @@ pub(super) fn set_nx(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn get(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn get(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, field] = call.all()?;
     call.reply.optional(call.keyspace.hash(key)?.get(field));
     Ok(())
 }
 
-pub(super) fn mget(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn mget(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], fields) = call.first()?;
     let hash = call.keyspace.hash(key)?;
     call.reply.array(fields.len());
@@ -57,7 +57,7 @@ pub(super) fn mget(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn get_all(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn get_all(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     let hash = call.keyspace.hash(key)?;
     call.reply.map(hash.len());
@@ -68,7 +68,7 @@ pub(super) fn get_all(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn keys(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn keys(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     let hash = call.keyspace.hash(key)?;
     call.reply.array(hash.len());
@@ -76,7 +76,7 @@ pub(super) fn keys(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn values(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn values(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     let hash = call.keyspace.hash(key)?;
     call.reply.array(hash.len());
@@ -84,7 +84,7 @@ pub(super) fn values(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn del(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn del(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], fields) = call.first()?;
     let deleted = call
         .keyspace
@@ -93,25 +93,25 @@ pub(super) fn del(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn len(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn len(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.reply.count(call.keyspace.hash(key)?.len());
     Ok(())
 }
 
-pub(super) fn str_len(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn str_len(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, field] = call.all()?;
     call.reply.count(call.keyspace.hash(key)?.get(field).map_or(0, <[u8]>::len));
     Ok(())
 }
 
-pub(super) fn exists(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn exists(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, field] = call.all()?;
     call.reply.integer(i64::from(call.keyspace.hash(key)?.get(field).is_some()));
     Ok(())
 }
 
-pub(super) fn incr_by(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn incr_by(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, field, by] = call.all()?;
     let by = parse_integer(by)?;
     let old = match call.keyspace.hash(key)?.get(field) {
@@ -125,7 +125,7 @@ pub(super) fn incr_by(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn incr_by_float(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn incr_by_float(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, field, by] = call.all()?;
     let by = Number::parse(by)?;
     if by == Number::Infinite {
@@ -141,7 +141,7 @@ pub(super) fn incr_by_float(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn rand_field(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn rand_field(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let selection = RandomSelection::parse(options, Some("WITHVALUES"))?;
     let random = call.keyspace.random();
@@ -149,7 +149,7 @@ pub(super) fn rand_field(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn scan(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn scan(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, cursor], options) = call.first()?;
     let cursor = parse_cursor(cursor)?;
     items::scan(call.keyspace.hash(key)?, cursor, options, true, call.reply)

@@ -11,14 +11,14 @@ pub mod scan;
 pub(super) mod sort;
 pub(super) mod transfer;
 
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::expiry::Expiry;
 use crate::command::number::parse_integer;
 use crate::types::WallMillis;
 
 /// DEL and UNLINK.
-pub(super) fn del(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn del(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
     // Deleting a missing key can fail, so do that before any existing key is deleted.
     for key in keys.iter().filter(|_| keys.len() > 1) {
@@ -35,38 +35,38 @@ pub(super) fn del(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn exists(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn exists(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
     call.reply.count(keys.iter().filter(|key| call.keyspace.peek(key).is_some()).count());
     Ok(())
 }
 
-pub(super) fn touch(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn touch(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
     call.reply.count(keys.iter().filter(|key| call.keyspace.get(key).is_some()).count());
     Ok(())
 }
 
 /// TYPE.
-pub(super) fn kind(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn kind(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.reply.simple(call.keyspace.peek(key).map_or("none", |entry| entry.value.kind()));
     Ok(())
 }
 
-pub(super) fn ttl(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn ttl(call: &mut Call<'_, '_>) -> CommandResult {
     answer_expiry(call, |at, now| seconds(at.saturating_since(now)))
 }
 
-pub(super) fn pttl(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn pttl(call: &mut Call<'_, '_>) -> CommandResult {
     answer_expiry(call, WallMillis::saturating_since)
 }
 
-pub(super) fn expire_time(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn expire_time(call: &mut Call<'_, '_>) -> CommandResult {
     answer_expiry(call, |at, _| seconds(at.0))
 }
 
-pub(super) fn pexpire_time(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn pexpire_time(call: &mut Call<'_, '_>) -> CommandResult {
     answer_expiry(call, |at, _| at.0)
 }
 
@@ -76,7 +76,10 @@ const fn seconds(millis: u64) -> u64 {
 }
 
 /// Replies with the expiry of a key. `convert` receives the expiry time and the current time.
-fn answer_expiry(call: &mut Call<'_, '_>, convert: fn(WallMillis, WallMillis) -> u64) -> Done {
+fn answer_expiry(
+    call: &mut Call<'_, '_>,
+    convert: fn(WallMillis, WallMillis) -> u64,
+) -> CommandResult {
     let [key] = call.all()?;
     let now = call.keyspace.now();
     call.reply.integer(match call.keyspace.peek(key).map(|entry| entry.expires_at) {
@@ -134,24 +137,24 @@ impl Conditions {
     }
 }
 
-pub(super) fn expire(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn expire(call: &mut Call<'_, '_>) -> CommandResult {
     change_expiry(call, Expiry::Seconds)
 }
 
-pub(super) fn pexpire(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn pexpire(call: &mut Call<'_, '_>) -> CommandResult {
     change_expiry(call, Expiry::Millis)
 }
 
-pub(super) fn expire_at(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn expire_at(call: &mut Call<'_, '_>) -> CommandResult {
     change_expiry(call, Expiry::SecondsAt)
 }
 
-pub(super) fn pexpire_at(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn pexpire_at(call: &mut Call<'_, '_>) -> CommandResult {
     change_expiry(call, Expiry::MillisAt)
 }
 
 /// Sets the expiry of a key. A time that is not in the future deletes the key.
-fn change_expiry(call: &mut Call<'_, '_>, unit: Expiry) -> Done {
+fn change_expiry(call: &mut Call<'_, '_>, unit: Expiry) -> CommandResult {
     let ([key, number], options) = call.first()?;
     let conditions = Conditions::parse(options)?;
     let now = call.keyspace.now();
@@ -172,7 +175,7 @@ fn change_expiry(call: &mut Call<'_, '_>, unit: Expiry) -> Done {
     Ok(())
 }
 
-pub(super) fn persist(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn persist(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     let expires = call.keyspace.peek(key).is_some_and(|entry| entry.expires_at.is_some());
     let changed = expires && call.keyspace.expire(key, None)?;

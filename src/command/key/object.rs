@@ -3,9 +3,9 @@
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 use crate::collections::{HashRef, SetRef, SortedRef};
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
-use crate::command::keyspace::{Kept, Value};
+use crate::command::keyspace::{EntryStats, Value};
 use crate::command::number::parse_integer;
 use crate::types::{BlocksRef, Kind, WallMillis};
 
@@ -57,7 +57,7 @@ fn encoding_of(kind: Kind, blocks: BlocksRef<'_>, seed: u64, now: WallMillis) ->
 
 /// Runs `OBJECT ENCODING`: reports the encoding that Redis would choose for a newly created value
 /// with the same contents.
-pub(in crate::command) fn encoding(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn encoding(call: &mut Call<'_, '_>) -> CommandResult {
     let [_subcommand, key] = call.all()?;
     let seed = call.keyspace.seed();
     let now = call.keyspace.now();
@@ -71,19 +71,22 @@ pub(in crate::command) fn encoding(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn freq(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn freq(call: &mut Call<'_, '_>) -> CommandResult {
     answer_stats(call, |kept| Ok(i64::from(kept.uses)))
 }
 
-pub(in crate::command) fn ref_count(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn ref_count(call: &mut Call<'_, '_>) -> CommandResult {
     answer_stats(call, |_| Ok(1))
 }
 
-pub(in crate::command) fn idle_time(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn idle_time(call: &mut Call<'_, '_>) -> CommandResult {
     answer_stats(call, |_| Err(CommandError::NoIdleTimes))
 }
 
-fn answer_stats(call: &mut Call<'_, '_>, select: fn(Kept) -> Result<i64, CommandError>) -> Done {
+fn answer_stats(
+    call: &mut Call<'_, '_>,
+    select: fn(EntryStats) -> Result<i64, CommandError>,
+) -> CommandResult {
     let [_subcommand, key] = call.all()?;
     match call.keyspace.kept(key) {
         Some(kept) => call.reply.integer(select(kept)?),
@@ -93,7 +96,7 @@ fn answer_stats(call: &mut Call<'_, '_>, select: fn(Kept) -> Result<i64, Command
 }
 
 /// Runs `MEMORY USAGE key [SAMPLES count]`. `SAMPLES` is validated and ignored.
-pub(in crate::command) fn memory_usage(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn memory_usage(call: &mut Call<'_, '_>) -> CommandResult {
     let ([_subcommand, key], options) = call.first()?;
     match options {
         [] => {}

@@ -9,7 +9,7 @@ use crate::command::error::CommandError;
 use crate::command::glob;
 use crate::command::number::{parse_cursor, parse_integer};
 use crate::command::table::Id;
-use crate::command::table::spec::Row;
+use crate::command::table::spec::CommandSpec;
 use crate::resp::Encoder;
 use crate::types::Kind;
 
@@ -49,7 +49,7 @@ const COUNT_DEFAULT: u64 = 10;
 
 impl<'a> KeyspaceCommand<'a> {
     /// Parses the arguments of a command that runs over the keyspace.
-    pub fn parse(row: &Row, args: &[&'a [u8]]) -> Result<Self, CommandError> {
+    pub fn parse(row: &CommandSpec, args: &[&'a [u8]]) -> Result<Self, CommandError> {
         match (row.id, args) {
             (Id::Scan, [_, cursor, options @ ..]) => Scan::parse(cursor, options).map(Self::Scan),
             (Id::Keys, [_, pattern]) => {

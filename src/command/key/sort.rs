@@ -6,7 +6,7 @@
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 use crate::collections::{HashRef, ListMut, ListRef, SetRef, SortedRef};
-use crate::command::call::{Args, Call, Done};
+use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::keyspace::{Keyspace, Value};
 use crate::command::number::parse_integer;
@@ -193,7 +193,7 @@ fn read_elements(
     Ok(elements)
 }
 
-pub(in crate::command) fn sort(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn sort(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let mut options = SortOptions::parse(call.row.id, options, call.keyspace.spans_slots())?;
     let mut elements = read_elements(call.keyspace, key, &mut options)?;

@@ -14,10 +14,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::collections::{
     HashMut, HashRef, ListMut, ListRef, SetMut, SetRef, SortedMut, SortedRef,
 };
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::keyspace::{Keyspace, Value};
-use crate::command::memory_keyspace::Held;
+use crate::command::memory_keyspace::OwnedEntry;
 use crate::command::number::parse_integer;
 use crate::command::table::Id;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, OwnBlocks, WallMillis, put_block};
@@ -35,7 +35,7 @@ const VERSION: u8 = 1;
 const TIMED: u8 = 0x80;
 
 /// Stores a value of any type.
-fn store(keyspace: &mut dyn Keyspace, name: &[u8], owned: &Held) -> Done {
+fn store(keyspace: &mut dyn Keyspace, name: &[u8], owned: &OwnedEntry) -> CommandResult {
     match owned.view().value {
         Value::String(value) => {
             keyspace.set(name, value, owned.expires_at);
@@ -54,9 +54,9 @@ fn store(keyspace: &mut dyn Keyspace, name: &[u8], owned: &Held) -> Done {
 }
 
 /// RENAME and RENAMENX.
-pub(in crate::command) fn rename(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn rename(call: &mut Call<'_, '_>) -> CommandResult {
     let [old, new] = call.all()?;
-    let owned = call.keyspace.peek(old).map(Held::from).ok_or(NO_SUCH_KEY)?;
+    let owned = call.keyspace.peek(old).map(OwnedEntry::from).ok_or(NO_SUCH_KEY)?;
     let only_new = call.row.id == Id::RenameNx;
     let renames = old != new && !(only_new && call.keyspace.peek(new).is_some());
     if renames {
@@ -77,14 +77,14 @@ fn parse_db(text: &[u8]) -> Result<Db, CommandError> {
 }
 
 /// MOVE.
-pub(in crate::command) fn move_to_db(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn move_to_db(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, db] = call.all()?;
     let source = call.keyspace.db();
     let target = parse_db(db)?;
     if source == target {
         return Err(SAME_OBJECT);
     }
-    let owned = call.keyspace.peek(key).map(Held::from);
+    let owned = call.keyspace.peek(key).map(OwnedEntry::from);
     call.keyspace.select(target);
     let stored = match owned {
         Some(owned) if call.keyspace.peek(key).is_none() => {
@@ -101,7 +101,7 @@ pub(in crate::command) fn move_to_db(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn copy(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn copy(call: &mut Call<'_, '_>) -> CommandResult {
     let ([source, target], options) = call.first()?;
     let mut db = None;
     let mut replaces = false;
@@ -120,7 +120,7 @@ pub(in crate::command) fn copy(call: &mut Call<'_, '_>) -> Done {
     if source == target && db.is_none_or(|db| db == call.keyspace.db()) {
         return Err(SAME_OBJECT);
     }
-    let owned = call.keyspace.peek(source).map(Held::from);
+    let owned = call.keyspace.peek(source).map(OwnedEntry::from);
     let own = call.keyspace.db();
     call.keyspace.select(db.unwrap_or(own));
     let copied = match owned {
@@ -195,7 +195,7 @@ fn value_of(
     (!crate::collections::is_empty(blocks.view())).then_some(blocks)
 }
 
-pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     let seed = call.keyspace.seed();
     let now = call.keyspace.now();
@@ -221,7 +221,7 @@ pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Decodes the output of `DUMP`.
-fn read(dump: &[u8], seed: u64, now: WallMillis) -> Option<Held> {
+fn read(dump: &[u8], seed: u64, now: WallMillis) -> Option<OwnedEntry> {
     let (body, sum) = dump.split_last_chunk()?;
     let [VERSION, kind, items @ ..] = body else { return None };
     if u64::from_le_bytes(*sum) != xxh3_64(body) {
@@ -229,15 +229,15 @@ fn read(dump: &[u8], seed: u64, now: WallMillis) -> Option<Held> {
     }
     let expires_at = None;
     if *kind == 0 {
-        return Some(Held::string(BlocksRef::Encoded(items).block(0), expires_at));
+        return Some(OwnedEntry::string(BlocksRef::Encoded(items).block(0), expires_at));
     }
     let is_timed = kind & TIMED != 0;
     let kind = Kind::numbered(kind & !TIMED)?;
     let blocks = value_of(kind, is_timed, items, seed, now)?;
-    Some(Held { kind: Some(kind), blocks, expires_at })
+    Some(OwnedEntry { kind: Some(kind), blocks, expires_at })
 }
 
-pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, ttl, dump], options) = call.first()?;
     let mut replaces = false;
     let mut is_instant = false;
@@ -272,7 +272,7 @@ pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> Done {
             call.keyspace.remove(key)?;
         }
     } else {
-        store(call.keyspace, key, &Held { expires_at, ..owned })?;
+        store(call.keyspace, key, &OwnedEntry { expires_at, ..owned })?;
     }
     call.reply.ok();
     Ok(())

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::collections::{SetRef, SortedRef};
-use crate::command::call::{Args, Call, Done};
+use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::keyspace::Value;
 use crate::command::number::{counted_keys, parse_integer, refuse_repeats};
@@ -166,7 +166,7 @@ fn combined(
 }
 
 /// ZUNION, ZINTER and ZDIFF.
-pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     let query = CombineQuery::parse(call.row.id, args)?;
     let members = combined(call, &query, SetOperation::of(call.row.id))?;
@@ -185,7 +185,7 @@ pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Runs `ZUNIONSTORE`, `ZINTERSTORE` and `ZDIFFSTORE`.
-pub(in crate::command) fn combine_store(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn combine_store(call: &mut Call<'_, '_>) -> CommandResult {
     let ([target], args) = call.first()?;
     let query = CombineQuery::parse(call.row.id, args)?;
     let members = combined(call, &query, SetOperation::of(call.row.id))?;
@@ -195,7 +195,7 @@ pub(in crate::command) fn combine_store(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn inter_card(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn inter_card(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     let (keys, options) = counted_keys(args)?;
     let limit = limit_of(options)?;

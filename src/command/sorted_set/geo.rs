@@ -5,7 +5,7 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::sorted_set;
 use crate::command::sorted_set::score::parse_score;
@@ -152,7 +152,7 @@ pub(in crate::command) fn unit(name: &[u8]) -> Result<f64, CommandError> {
 }
 
 /// Runs `GEOADD` as a `ZADD` with geohashes as scores.
-pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], args) = call.first()?;
     let is_option = |arg: &&&[u8]| {
         [&b"nx"[..], b"xx", b"ch"].iter().any(|option| arg.eq_ignore_ascii_case(option))
@@ -175,7 +175,7 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> Done {
     sorted_set::add(&mut Call { row, args: &args, keyspace: call.keyspace, reply: call.reply })
 }
 
-pub(in crate::command) fn distance(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn distance(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, from, to], options) = call.first()?;
     let metres = match options {
         [] => 1.0,
@@ -193,7 +193,7 @@ pub(in crate::command) fn distance(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn positions(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn positions(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], members) = call.first()?;
     let sorted = call.keyspace.sorted(key)?;
     call.reply.array(members.len());
@@ -207,7 +207,7 @@ pub(in crate::command) fn positions(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Runs `GEOHASH`: replies with standard geohash strings, whose latitudes extend to the poles.
-pub(in crate::command) fn hashes(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn hashes(call: &mut Call<'_, '_>) -> CommandResult {
     const LETTERS: &[u8] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     let ([key], members) = call.first()?;
     let sorted = call.keyspace.sorted(key)?;

@@ -3,7 +3,7 @@
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 use crate::collections::{Bound, SortedRef};
-use crate::command::call::{Args, Call, Done};
+use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 use crate::command::sorted_set::geo::{Point, STEPS, hash_of, interleave, unit};
@@ -102,7 +102,7 @@ impl<'a> GeoQuery<'a> {
         }
     }
 
-    fn radius(&mut self, text: &[u8], name: &[u8]) -> Done {
+    fn radius(&mut self, text: &[u8], name: &[u8]) -> CommandResult {
         self.unit = unit(name)?;
         self.area = Some(Area::Circle(length(text, "ERR need numeric radius")? * self.unit));
         Ok(())
@@ -177,7 +177,7 @@ impl<'a> GeoQuery<'a> {
         }
     }
 
-    fn check(&mut self, id: Id) -> Done {
+    fn check(&mut self, id: Id) -> CommandResult {
         let refused = |text: String| Err(CommandError::Quoting(text.into_bytes()));
         let name = if id == Id::GeoSearchStore { "geosearchstore" } else { "geosearch" };
         if self.center.is_none() {
@@ -291,7 +291,7 @@ impl Area {
 }
 
 /// Runs `GEOSEARCH`, `GEOSEARCHSTORE`, `GEORADIUS`, `GEORADIUSBYMEMBER` and their `_RO` variants.
-pub(in crate::command) fn search(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn search(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     let (key, query) = GeoQuery::parse(call.row.id, args)?;
     let sorted = call.keyspace.sorted(key)?;

@@ -14,7 +14,7 @@ pub(super) mod score;
 
 use crate::collections::SortedRef;
 use crate::command::blocking::parse_timeout;
-use crate::command::call::{Args, Call, Done};
+use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::items::{self, RandomSelection};
 use crate::command::number::{counted_keys, parse_count, parse_cursor, parse_integer};
@@ -79,7 +79,7 @@ impl Options {
 }
 
 /// ZADD and ZINCRBY.
-pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], args) = call.first()?;
     let (options, pairs) = match (call.row.id, args) {
         (Id::ZIncrBy, [_, _]) => (Options { increments: true, ..Options::default() }, args),
@@ -118,7 +118,7 @@ fn increment(
     options: Options,
     by: f64,
     member: &[u8],
-) -> Done {
+) -> CommandResult {
     let old = call.keyspace.sorted(key)?.score(member);
     let score = old.unwrap_or(0.0) + by;
     if score.is_nan() {
@@ -133,7 +133,7 @@ fn increment(
     Ok(())
 }
 
-pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn rem(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], members) = call.first()?;
     let removed = call.keyspace.change_sorted(key, |sorted| {
         members.iter().filter(|member| sorted.remove(member).is_some()).count()
@@ -142,7 +142,7 @@ pub(super) fn rem(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn card(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn card(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.reply.count(call.keyspace.sorted(key)?.len());
     Ok(())
@@ -155,13 +155,13 @@ fn answer_score(score: Option<f64>, reply: &mut Encoder<'_>) {
     }
 }
 
-pub(super) fn score(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn score(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, member] = call.all()?;
     answer_score(call.keyspace.sorted(key)?.score(member), call.reply);
     Ok(())
 }
 
-pub(super) fn scores(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn scores(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], members) = call.first()?;
     let sorted = call.keyspace.sorted(key)?;
     call.reply.array(members.len());
@@ -172,7 +172,7 @@ pub(super) fn scores(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// ZRANK and ZREVRANK.
-pub(super) fn rank(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn rank(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, member], options) = call.first()?;
     let with_score = match options {
         [] => false,
@@ -224,7 +224,7 @@ fn ends(sorted: SortedRef<'_>, count: usize, highest: bool) -> Vec<(Vec<u8>, f64
     }
 }
 
-fn take(call: &mut Call<'_, '_>, key: &[u8], removed: &[(Vec<u8>, f64)]) -> Done {
+fn take(call: &mut Call<'_, '_>, key: &[u8], removed: &[(Vec<u8>, f64)]) -> CommandResult {
     call.ensure_reply_fits()?;
     if !removed.is_empty() {
         call.keyspace.change_sorted(key, |sorted| {
@@ -241,7 +241,7 @@ fn borrowed(pairs: &[(Vec<u8>, f64)]) -> impl Iterator<Item = (&[u8], f64)> {
 }
 
 /// ZPOPMIN and ZPOPMAX.
-pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn pop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let count = match options {
         [] => None,
@@ -257,7 +257,7 @@ pub(super) fn pop(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// ZMPOP and BZMPOP.
-fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> Done {
+fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> CommandResult {
     let (keys, options) = counted_keys(args)?;
     let Some((end, options)) = options.split_first() else { return Err(CommandError::Syntax) };
     let highest = match end.to_ascii_lowercase().as_slice() {
@@ -288,12 +288,12 @@ fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> Done {
     Ok(())
 }
 
-pub(super) fn mpop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn mpop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     pop_first(call, args)
 }
 
-pub(super) fn blocking_mpop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn blocking_mpop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([timeout], args) = call.first()?;
     parse_timeout(timeout)?;
     pop_first(call, args)
@@ -301,7 +301,7 @@ pub(super) fn blocking_mpop(call: &mut Call<'_, '_>) -> Done {
 
 /// Runs `BZPOPMIN` and `BZPOPMAX`: pops from the first non-empty sorted set. If all are empty, the
 /// reply is null, and the cluster makes the client wait.
-pub(super) fn blocking_pop(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn blocking_pop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     let Some((timeout, keys)) = args.split_last() else {
         return Err(CommandError::WrongArity(call.row.name));
@@ -320,7 +320,7 @@ pub(super) fn blocking_pop(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn rand_member(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn rand_member(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let selection = RandomSelection::parse(options, Some("WITHSCORES"))?;
     let random = call.keyspace.random();
@@ -328,7 +328,7 @@ pub(super) fn rand_member(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn scan(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn scan(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, cursor], options) = call.first()?;
     let cursor = parse_cursor(cursor)?;
     items::scan(call.keyspace.sorted(key)?, cursor, options, false, call.reply)

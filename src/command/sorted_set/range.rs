@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use crate::collections::{Bound, SortedMut, SortedRef};
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::list;
 use crate::command::number::parse_integer;
@@ -135,7 +135,7 @@ impl<'a> RangeQuery<'a> {
 }
 
 /// ZRANGE and the older commands for ranges.
-pub(in crate::command) fn get(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn get(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], arguments) = call.first()?;
     let query = RangeQuery::parse(call.row.id, arguments)?;
     let members = query.choose(call.keyspace.sorted(key)?);
@@ -173,7 +173,7 @@ pub(in crate::command) fn store<'m>(
     Ok(count)
 }
 
-pub(in crate::command) fn get_store(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn get_store(call: &mut Call<'_, '_>) -> CommandResult {
     let ([target, source], arguments) = call.first()?;
     let query = RangeQuery::parse(call.row.id, arguments)?;
     let members = query.choose(call.keyspace.sorted(source)?);
@@ -186,7 +186,7 @@ pub(in crate::command) fn get_store(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// ZCOUNT and ZLEXCOUNT.
-pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, lower, upper] = call.all()?;
     let by = if call.row.id == Id::ZCount { RangeKind::Score } else { RangeKind::Member };
     let ends = RangeEnds::parse(by, lower, upper)?;
@@ -195,7 +195,7 @@ pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
-pub(in crate::command) fn rem(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn rem(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, lower, upper] = call.all()?;
     let by = match call.row.id {
         Id::ZRemRangeByRank => RangeKind::Rank,

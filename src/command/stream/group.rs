@@ -3,7 +3,7 @@
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 use crate::collections::{EntryId, Group, Pending, StreamRef};
-use crate::command::call::{Args, Call, Done};
+use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 use crate::command::stream::read::DELIVERED_MAX;
@@ -45,7 +45,7 @@ fn parse_read(text: &[u8]) -> Result<Option<u64>, CommandError> {
 }
 
 /// XGROUP CREATE and XGROUP SETID.
-pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> CommandResult {
     let ([_, key, name, id], mut options) = call.first()?;
     let creates = call.row.id == Id::XGroupCreate;
     let mut makes_stream = false;
@@ -93,7 +93,7 @@ pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Fails if the key does not exist.
-fn require_key(call: &mut Call<'_, '_>, key: &[u8]) -> Done {
+fn require_key(call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
     if call.keyspace.peek(key).is_some() {
         return Ok(());
     }
@@ -102,7 +102,7 @@ fn require_key(call: &mut Call<'_, '_>, key: &[u8]) -> Done {
     Err(CommandError::Refused(text))
 }
 
-pub(in crate::command) fn destroy(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn destroy(call: &mut Call<'_, '_>) -> CommandResult {
     let [_, key, name] = call.all()?;
     let is_group = call.keyspace.stream(key)?.group(name).is_some();
     require_key(call, key)?;
@@ -114,7 +114,7 @@ pub(in crate::command) fn destroy(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// XGROUP CREATECONSUMER and XGROUP DELCONSUMER.
-pub(in crate::command) fn consumer(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn consumer(call: &mut Call<'_, '_>) -> CommandResult {
     let [_, key, name, consumer] = call.all()?;
     let group = call.keyspace.stream(key)?.group(name);
     require_key(call, key)?;
@@ -138,7 +138,7 @@ pub(in crate::command) fn consumer(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn ack(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn ack(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, name], ids) = call.first()?;
     let Some(group) = call.keyspace.stream(key)?.group(name) else {
         call.reply.integer(0);
@@ -187,7 +187,7 @@ fn names(stream: StreamRef<'_>, group: u32) -> std::collections::BTreeMap<u32, &
     stream.consumers(group).map(|(name, consumer)| (consumer.number, name)).collect()
 }
 
-pub(in crate::command) fn pending(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn pending(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, name], options) = call.first()?;
     let filter = Filter::parse(options)?;
     let now = call.keyspace.now().0;
@@ -346,7 +346,7 @@ impl Claim {
     }
 
     /// Replies with the claimed entries.
-    fn answer(&self, call: &mut Call<'_, '_>, key: &[u8], claimed: &ClaimResult) -> Done {
+    fn answer(&self, call: &mut Call<'_, '_>, key: &[u8], claimed: &ClaimResult) -> CommandResult {
         let stream = call.keyspace.stream(key)?;
         call.reply.array(claimed.ids.len());
         for (id, _) in &claimed.ids {
@@ -365,7 +365,7 @@ impl Claim {
         call: &mut Call<'_, '_>,
         claimant: Claimant<'_>,
         claimed: &ClaimResult,
-    ) -> Done {
+    ) -> CommandResult {
         let Claimant { key, group_name: name, mut group, consumer } = claimant;
         let now = call.keyspace.now().0;
         call.keyspace.change_stream(key, |stream| {
@@ -388,7 +388,7 @@ impl Claim {
     }
 }
 
-pub(in crate::command) fn claim(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn claim(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, name, consumer, idle], rest) = call.first()?;
     let now = call.keyspace.now().0;
     let group = call.keyspace.stream(key)?.group(name).ok_or_else(|| no_key_or_group(key, name))?;
@@ -406,7 +406,7 @@ pub(in crate::command) fn claim(call: &mut Call<'_, '_>) -> Done {
     claim.record(call, Claimant { key, group_name: name, group, consumer }, &claimed)
 }
 
-pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, name, consumer, idle, start], mut options) = call.first()?;
     let idle = Claim::parse_idle(idle, "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
     let start = parse_end(start, true)?;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::collections::{EntryId, Group, Pending, Progress, StreamRef};
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 use crate::command::stream::group::{no_group, wrong_arguments};
@@ -51,7 +51,7 @@ fn progress_of(group: &Group, progress: &Progress, reply: &mut Encoder<'_>) {
     optional_number(progress.lag(group), reply);
 }
 
-pub(in crate::command) fn stream(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn stream(call: &mut Call<'_, '_>) -> CommandResult {
     let ([_, key], options) = call.first()?;
     let shown = match options {
         [] => None,
@@ -162,7 +162,7 @@ fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
     }
 }
 
-pub(in crate::command) fn all_groups(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn all_groups(call: &mut Call<'_, '_>) -> CommandResult {
     let [_, key] = call.all()?;
     if call.keyspace.peek(key).is_none() {
         return Err(NO_KEY);
@@ -184,7 +184,7 @@ pub(in crate::command) fn all_groups(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn consumers(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn consumers(call: &mut Call<'_, '_>) -> CommandResult {
     let [_, key, name] = call.all()?;
     if call.keyspace.peek(key).is_none() {
         return Err(NO_KEY);
@@ -215,7 +215,7 @@ pub(in crate::command) fn consumers(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn set_id(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn set_id(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, id], mut options) = call.first()?;
     let id = parse_id(id, 0)?;
     let mut added = None;

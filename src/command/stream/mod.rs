@@ -10,7 +10,7 @@ pub(super) mod info;
 pub(super) mod read;
 
 use crate::collections::{EntryId, StreamHead, StreamRef, texts};
-use crate::command::call::{Args, Call, Done};
+use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 use crate::command::table::Id;
@@ -170,7 +170,7 @@ fn is_trim(name: &[u8]) -> bool {
     [&b"MAXLEN"[..], b"MINID"].iter().any(|option| name.eq_ignore_ascii_case(option))
 }
 
-pub(super) fn add(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], mut rest) = call.first()?;
     let mut must_exist = false;
     let mut trim = None;
@@ -213,7 +213,7 @@ pub(super) fn text_of(id: EntryId) -> String {
     format!("{}-{}", id.millis, id.number)
 }
 
-pub(super) fn len(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn len(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.reply.count(call.keyspace.stream(key)?.len());
     Ok(())
@@ -263,7 +263,7 @@ pub(super) fn answer_one(id: EntryId, entry: Option<&[u8]>, reply: &mut Encoder<
 }
 
 /// XRANGE and XREVRANGE.
-pub(super) fn range(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn range(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, first, second], options) = call.first()?;
     let is_reversed = call.row.id == Id::XRevRange;
     let (start, end) = if is_reversed { (second, first) } else { (first, second) };
@@ -292,7 +292,7 @@ pub(super) fn range(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn del(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn del(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], ids) = call.first()?;
     let ids = ids.iter().map(|id| parse_id(id, 0)).collect::<Result<Vec<_>, _>>()?;
     let mut removed = 0;
@@ -305,7 +305,7 @@ pub(super) fn del(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn trim(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn trim(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, name], args) = call.first()?;
     if !is_trim(name) {
         return Err(CommandError::Syntax);

@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use crate::collections::{EntryId, Group, Pending, StreamRef};
-use crate::command::call::{Args, Call, Done};
+use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 use crate::command::stream::{answer, answer_one, parse_id};
 use crate::command::table::Id;
 use crate::command::table::parse::streams;
-use crate::command::table::spec::Row;
+use crate::command::table::spec::CommandSpec;
 use crate::resp::Proto;
 
 /// The maximum number of entries that one command delivers to a consumer from each stream. It
@@ -50,7 +50,10 @@ enum EntrySelection {
 }
 
 impl<'a> ReadOptions<'a> {
-    pub(in crate::command) fn parse(row: &Row, args: Args<'a>) -> Result<Self, CommandError> {
+    pub(in crate::command) fn parse(
+        row: &CommandSpec,
+        args: Args<'a>,
+    ) -> Result<Self, CommandError> {
         let is_group = row.id == Id::XReadGroup;
         let mut reads = Self {
             timeout: Some(Duration::ZERO),
@@ -245,7 +248,7 @@ fn no_group(key: &[u8], group: &[u8]) -> CommandError {
 }
 
 /// XREAD and XREADGROUP.
-pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> CommandResult {
     let reads = ReadOptions::parse(call.row, call.args)?;
     let mut stream_reads = Vec::new();
     for (key, id) in reads.keys.iter().zip(reads.ids) {
@@ -293,7 +296,7 @@ struct Delivery<'a> {
 
 impl Delivery<'_> {
     /// Records the delivery in the group's state and pending list.
-    fn record(&self, call: &mut Call<'_, '_>, no_ack: bool) -> Done {
+    fn record(&self, call: &mut Call<'_, '_>, no_ack: bool) -> CommandResult {
         let now = call.keyspace.now().0;
         let Self { key, member, new, redelivered, .. } = self;
         let mut group = self.group;

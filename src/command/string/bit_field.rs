@@ -2,7 +2,7 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::call::{Args, Call, Done};
+use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 use crate::command::string::bits::bit_offset;
@@ -196,7 +196,7 @@ pub(in crate::command) fn only_reads(args: &[&[u8]]) -> bool {
 }
 
 /// Runs `BITFIELD` and `BITFIELD_RO`.
-pub(in crate::command) fn run(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn run(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], args) = call.first()?;
     let operations = parse(args, call.keyspace.max_value_size())?;
     let is_get = |(_, operation): &(Field, Operation)| matches!(operation, Operation::Get);
@@ -244,7 +244,11 @@ fn reply(call: &mut Call<'_, '_>, answer: Option<i128>) {
 }
 
 /// Runs operations that lie far apart, one after the other.
-fn run_scattered(call: &mut Call<'_, '_>, key: &[u8], operations: Vec<(Field, Operation)>) -> Done {
+fn run_scattered(
+    call: &mut Call<'_, '_>,
+    key: &[u8],
+    operations: Vec<(Field, Operation)>,
+) -> CommandResult {
     if operations.len() > SCATTERED_MAX {
         return Err(CommandError::Refused("ERR too many fields that lie far apart"));
     }

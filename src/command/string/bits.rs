@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::{parse_integer, refuse_repeats};
 
@@ -18,7 +18,7 @@ pub(in crate::command) fn bit_offset(text: &[u8], max: usize) -> Result<usize, C
     offset.filter(|offset| offset / 8 < max).ok_or(NOT_AN_OFFSET)
 }
 
-pub(in crate::command) fn set_bit(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn set_bit(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, offset, bit] = call.all()?;
     let offset = bit_offset(offset, call.keyspace.max_value_size())?;
     let bit = match bit {
@@ -37,7 +37,7 @@ pub(in crate::command) fn set_bit(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn get_bit(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn get_bit(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, offset] = call.all()?;
     let offset = bit_offset(offset, call.keyspace.max_value_size())?;
     let value = call.keyspace.string(key)?.map_or(&[][..], |string| string.value);
@@ -109,7 +109,7 @@ fn find(value: &[u8], bits: &Range<usize>, is_set: bool) -> Option<usize> {
     })
 }
 
-pub(in crate::command) fn bit_count(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn bit_count(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], range) = call.first()?;
     let value = call.keyspace.string(key)?.map(|string| string.value);
     let Some(value) = value else {
@@ -137,7 +137,7 @@ pub(in crate::command) fn bit_count(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn bit_pos(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn bit_pos(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, bit], range) = call.first()?;
     let is_set = match parse_integer(bit)? {
         0 => false,
@@ -172,7 +172,7 @@ pub(in crate::command) fn bit_pos(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Runs `BITOP`. Shorter strings are padded with zeros.
-pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
     let ([operation, target], sources) = call.first()?;
     refuse_repeats(sources)?;
     let operation = operation.to_ascii_lowercase();
@@ -207,7 +207,7 @@ pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> Done {
 }
 
 /// Replaces the value of a key with a string, or removes the key if the string is empty.
-fn replace(call: &mut Call<'_, '_>, key: &[u8], value: &[u8]) -> Done {
+fn replace(call: &mut Call<'_, '_>, key: &[u8], value: &[u8]) -> CommandResult {
     if value.is_empty() {
         if call.keyspace.peek(key).is_some() {
             call.keyspace.remove(key)?;

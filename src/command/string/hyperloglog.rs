@@ -7,7 +7,7 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::refuse_repeats;
 
@@ -235,7 +235,7 @@ fn dense_offset(index: usize) -> (usize, u32) {
     (HEADER_LEN.saturating_add(bit / 8), u32::try_from(bit % 8).unwrap_or(0))
 }
 
-pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], elements) = call.first()?;
     let Some(string) = call.keyspace.string(key)? else {
         let mut registers = Registers::new();
@@ -283,7 +283,7 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
     refuse_repeats(keys)?;
     let mut all = Registers::new();
@@ -296,7 +296,7 @@ pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(in crate::command) fn merge(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn merge(call: &mut Call<'_, '_>) -> CommandResult {
     let ([target], sources) = call.first()?;
     refuse_repeats(sources)?;
     let expires_at = call.keyspace.peek(target).and_then(|entry| entry.expires_at);

@@ -2,7 +2,7 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 
@@ -102,7 +102,7 @@ impl Table {
     }
 }
 
-pub(in crate::command) fn lcs(call: &mut Call<'_, '_>) -> Done {
+pub(in crate::command) fn lcs(call: &mut Call<'_, '_>) -> CommandResult {
     let ([first, second], options) = call.first()?;
     let not_strings =
         |_| CommandError::Refused("ERR The specified keys must contain string values");

@@ -11,7 +11,7 @@ pub(crate) mod float;
 pub(super) mod hyperloglog;
 pub(super) mod lcs;
 
-use crate::command::call::{Call, Done};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::expiry::{Expiry, ExpiryArgument};
 use crate::command::number::parse_integer;
@@ -79,13 +79,13 @@ impl<'a> SetOptions<'a> {
 
 impl Call<'_, '_> {
     /// Replies with the string at a key. Counts as an access.
-    fn answer(&mut self, key: &[u8]) -> Done {
+    fn answer(&mut self, key: &[u8]) -> CommandResult {
         self.reply.optional(self.keyspace.string(key)?.map(|string| string.value));
         Ok(())
     }
 
     /// Stores a string, or removes the key if the expiry has already passed.
-    fn store(&mut self, key: &[u8], value: &[u8], expires_at: Option<WallMillis>) -> Done {
+    fn store(&mut self, key: &[u8], value: &[u8], expires_at: Option<WallMillis>) -> CommandResult {
         if expires_at.is_some_and(|at| at <= self.keyspace.now()) {
             self.keyspace.remove(key)?;
         } else {
@@ -95,12 +95,12 @@ impl Call<'_, '_> {
     }
 }
 
-pub(super) fn get(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn get(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.answer(key)
 }
 
-pub(super) fn set(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, value], _) = call.first()?;
     let options = SetOptions::parse(call.args)?;
     let now = call.keyspace.now();
@@ -136,15 +136,15 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn set_ex(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn set_ex(call: &mut Call<'_, '_>) -> CommandResult {
     set_with_expiry(call, Expiry::Seconds)
 }
 
-pub(super) fn pset_ex(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn pset_ex(call: &mut Call<'_, '_>) -> CommandResult {
     set_with_expiry(call, Expiry::Millis)
 }
 
-fn set_with_expiry(call: &mut Call<'_, '_>, unit: Expiry) -> Done {
+fn set_with_expiry(call: &mut Call<'_, '_>, unit: Expiry) -> CommandResult {
     let [key, text, value] = call.all()?;
     let expires_at = ExpiryArgument { unit, text }.instant(call.row.name, call.keyspace.now())?;
     call.store(key, value, Some(expires_at))?;
@@ -152,7 +152,7 @@ fn set_with_expiry(call: &mut Call<'_, '_>, unit: Expiry) -> Done {
     Ok(())
 }
 
-pub(super) fn set_nx(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn set_nx(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, value] = call.all()?;
     let absent = call.keyspace.peek(key).is_none();
     if absent {
@@ -162,7 +162,7 @@ pub(super) fn set_nx(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn get_set(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn get_set(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, value] = call.all()?;
     call.answer(key)?;
     call.ensure_reply_fits()?;
@@ -170,7 +170,7 @@ pub(super) fn get_set(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn get_del(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn get_del(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.answer(key)?;
     call.ensure_reply_fits()?;
@@ -178,7 +178,7 @@ pub(super) fn get_del(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn get_ex(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn get_ex(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let mut persist = false;
     let mut expiry = None::<ExpiryArgument<'_>>;
@@ -216,7 +216,7 @@ pub(super) fn get_ex(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn mget(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn mget(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
     call.reply.array(keys.len());
     for key in keys {
@@ -227,14 +227,14 @@ pub(super) fn mget(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn mset(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn mset(call: &mut Call<'_, '_>) -> CommandResult {
     set_pairs(call)?;
     call.reply.ok();
     Ok(())
 }
 
 /// Runs `MSETNX`. It is atomic, because the keyspace holds the locks of all its keys.
-pub(super) fn mset_nx(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn mset_nx(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], pairs) = call.first()?;
     let absent = pairs.iter().step_by(2).all(|key| call.keyspace.peek(key).is_none());
     if absent {
@@ -244,7 +244,7 @@ pub(super) fn mset_nx(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-fn set_pairs(call: &mut Call<'_, '_>) -> Done {
+fn set_pairs(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], pairs) = call.first()?;
     for [key, value] in pairs.as_chunks().0 {
         call.keyspace.set(key, value, None);
@@ -252,7 +252,7 @@ fn set_pairs(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn append(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn append(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, tail] = call.all()?;
     let max = call.keyspace.max_value_size();
     let (before, expires_at) = match call.keyspace.peek_string(key)? {
@@ -268,14 +268,14 @@ pub(super) fn append(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn strlen(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn strlen(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.reply.count(call.keyspace.string(key)?.map_or(0, |string| string.value.len()));
     Ok(())
 }
 
 /// GETRANGE and SUBSTR.
-pub(super) fn get_range(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn get_range(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, start, end] = call.all()?;
     let start = parse_integer(start)?;
     let end = parse_integer(end)?;
@@ -296,7 +296,7 @@ fn part(value: &[u8], start: i64, end: i64) -> Option<&[u8]> {
     value.get(first..=last)
 }
 
-pub(super) fn set_range(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn set_range(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, offset, part] = call.all()?;
     let offset = usize::try_from(parse_integer(offset)?).map_err(|_| CommandError::Offset)?;
     let max = call.keyspace.max_value_size();
@@ -315,28 +315,28 @@ pub(super) fn set_range(call: &mut Call<'_, '_>) -> Done {
     Ok(())
 }
 
-pub(super) fn incr(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn incr(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     increment(call, key, 1)
 }
 
-pub(super) fn decr(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn decr(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     increment(call, key, -1)
 }
 
-pub(super) fn incr_by(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn incr_by(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, by] = call.all()?;
     increment(call, key, parse_integer(by)?)
 }
 
-pub(super) fn decr_by(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn decr_by(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, by] = call.all()?;
     let by = parse_integer(by)?.checked_neg().ok_or(CommandError::DecrementOverflow)?;
     increment(call, key, by)
 }
 
-fn increment(call: &mut Call<'_, '_>, key: &[u8], by: i64) -> Done {
+fn increment(call: &mut Call<'_, '_>, key: &[u8], by: i64) -> CommandResult {
     let (value, expires_at) = match call.keyspace.peek_string(key)? {
         Some(string) => (parse_integer(string.value)?, string.expires_at),
         None => (0, None),
@@ -347,7 +347,7 @@ fn increment(call: &mut Call<'_, '_>, key: &[u8], by: i64) -> Done {
     Ok(())
 }
 
-pub(super) fn incr_by_float(call: &mut Call<'_, '_>) -> Done {
+pub(super) fn incr_by_float(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, by] = call.all()?;
     let (old, expires_at) = match call.keyspace.peek_string(key)? {
         Some(string) => (Number::parse(string.value)?, string.expires_at),

@@ -1,6 +1,6 @@
 //! Lookup of commands by name and by number.
 
-use crate::command::table::spec::{Row, Runs};
+use crate::command::table::spec::{CommandSpec, Runs};
 use crate::command::table::{Id, ROWS, TABLE};
 use crate::command::{ledger_age, restricted_script};
 use crate::types::Event;
@@ -60,7 +60,7 @@ const _: () = assert!(TABLE.len() < BUCKETS / 4 && TABLE.len() < 255);
 const NAME_MAX: usize = 20;
 
 /// Returns the spec of the command with this name, ignoring case.
-pub(crate) fn lookup(name: &[u8]) -> Option<&'static Row> {
+pub(crate) fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     if name.len() > NAME_MAX {
         return None;
     }
@@ -104,32 +104,31 @@ static ROW_BY_NUMBER: [u8; NUMBERS] = {
 };
 
 /// Returns the index of a spec in [`ROWS`]. A subcommand has the index of its container.
-// RENAME place row_index
-pub(crate) fn place(row: &Row) -> Option<usize> {
+pub(crate) fn row_index(row: &CommandSpec) -> Option<usize> {
     usize::from(*ROW_BY_NUMBER.get(usize::from(row.id.wire()))?).checked_sub(1)
 }
 
 /// Returns the spec for a command number from a peer. Subcommands that never travel between nodes
 /// are not found.
-pub(crate) fn by_wire(wire: u16) -> Option<&'static Row> {
+pub(crate) fn by_wire(wire: u16) -> Option<&'static CommandSpec> {
     by_number(wire).filter(|row| row.runs == Runs::Slot || !row.name.contains('|'))
 }
 
 /// Returns the spec of the command or subcommand with this number.
-pub(crate) fn by_number(number: u16) -> Option<&'static Row> {
+pub(crate) fn by_number(number: u16) -> Option<&'static CommandSpec> {
     let index =
         ROW_BY_NUMBER.get(usize::from(number)).and_then(|index| usize::from(*index).checked_sub(1));
     let Some(index) = index else {
         return restricted_script::by_number(number).or_else(|| ledger_age::by_number(number));
     };
     let row = ROWS.get(index)?;
-    let is_it = |row: &&Row| row.id.wire() == number;
+    let is_it = |row: &&CommandSpec| row.id.wire() == number;
     Some(row).filter(is_it).or_else(|| row.subcommands.iter().find(is_it))
 }
 
 impl Id {
     /// Returns the command's spec. The table generates the id and the spec from the same row.
-    pub(crate) fn row(self) -> &'static Row {
+    pub(crate) fn row(self) -> &'static CommandSpec {
         by_number(self.wire()).expect("BUG: a command without a row")
     }
 
@@ -141,7 +140,10 @@ impl Id {
 }
 
 /// Returns the spec of the subcommand with this name, ignoring case.
-pub(crate) fn lookup_subcommand(container: &'static Row, name: &[u8]) -> Option<&'static Row> {
+pub(crate) fn lookup_subcommand(
+    container: &'static CommandSpec,
+    name: &[u8],
+) -> Option<&'static CommandSpec> {
     container.subcommands.iter().find(|row| row.last_name().as_bytes().eq_ignore_ascii_case(name))
 }
 

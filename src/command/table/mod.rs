@@ -37,11 +37,11 @@ use crate::command::key::{self, object, sort, transfer};
 use crate::command::sorted_set::{self, combine, geo, geo_search, range};
 use crate::command::stream::{self, group, info, read};
 use crate::command::string::{self, bit_field, bits, hyperloglog, lcs};
-use crate::command::table::spec::{Flags, Group, Keys, Merge, Row, Runs, level_of};
+use crate::command::table::spec::{CommandSpec, Flags, Group, Keys, Merge, Runs, level_of};
 use crate::command::{list, set, transaction};
 
 pub(crate) use crate::command::table::lookup::{
-    COUNT, by_number, by_wire, lookup, lookup_subcommand, place,
+    COUNT, by_number, by_wire, lookup, lookup_subcommand, row_index,
 };
 
 const RO: &[&str] = &["RO"];
@@ -941,7 +941,7 @@ commands! {
 }
 
 /// The specs of all commands, in table order. Subcommands are nested in their container.
-pub static ROWS: &[Row] = TABLE;
+pub static ROWS: &[CommandSpec] = TABLE;
 
 impl Id {
     /// Returns the number that identifies the command between nodes.
@@ -960,13 +960,13 @@ mod tests {
     #[test]
     fn no_command_that_involves_other_nodes_is_added_to_level_one() {
         let rows = ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
-        let travels = |row: &&Row| !matches!(row.runs, Runs::Connection | Runs::Node);
+        let travels = |row: &&CommandSpec| !matches!(row.runs, Runs::Connection | Runs::Node);
         assert_eq!(rows.filter(travels).filter(|row| row.level == 1).count(), 214);
     }
 
     #[test]
     fn a_command_of_a_higher_level_says_so() {
-        let row = Row { level: level_of(1000, Runs::Slot), ..*Id::Get.row() };
+        let row = CommandSpec { level: level_of(1000, Runs::Slot), ..*Id::Get.row() };
         assert_eq!(row.check_level(|| 2), Ok(()));
         let error = row.check_level(|| 1).unwrap_err();
         assert!(
@@ -986,7 +986,7 @@ mod tests {
                 assert_eq!(lookup_subcommand(row, sub.last_name().as_bytes()), Some(sub));
                 assert_eq!(sub.id.row(), sub);
                 assert_eq!(by_wire(sub.id.wire()), (sub.runs == Runs::Slot).then_some(sub));
-                assert_eq!(place(sub), place(row));
+                assert_eq!(row_index(sub), row_index(row));
             }
         }
         for name in [&b""[..], b"gets", b"nope", b"a name that is far too long to be one"] {
@@ -1007,7 +1007,7 @@ mod tests {
     /// one.
     #[test]
     fn the_numbers_of_commands_that_travel_stay() {
-        let travels = |row: &&Row| match row.runs {
+        let travels = |row: &&CommandSpec| match row.runs {
             Runs::Connection | Runs::Node | Runs::Nodes => false,
             Runs::Transaction => matches!(row.id, Id::Watch | Id::Exec),
             Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Script => true,

@@ -8,20 +8,24 @@ use crate::command::key::sort;
 use crate::command::number::parse_integer;
 use crate::command::string::SetOptions;
 use crate::command::string::bit_field;
-use crate::command::table::spec::{Flags, Keys, Row};
+use crate::command::table::spec::{CommandSpec, Flags, Keys};
 use crate::command::table::{self, Id, OW_UPDATE, RO_ACCESS};
 use crate::command::transaction;
 use crate::resp::errors;
 
 /// Returns the spec of a request, after checking its arity. `args` begins with the name.
-pub(crate) fn resolve(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
+pub(crate) fn resolve(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     let row = find(args)?;
     if takes(row, args.len()) { Ok(row) } else { Err(CommandError::WrongArity(row.name)) }
 }
 
 /// Returns the spec for a request's first two arguments and its argument count. Returns `None` if
 /// the command is unknown or the arity is wrong.
-pub(crate) fn look_up(name: &[u8], second: Option<&[u8]>, args: usize) -> Option<&'static Row> {
+pub(crate) fn look_up(
+    name: &[u8],
+    second: Option<&[u8]>,
+    args: usize,
+) -> Option<&'static CommandSpec> {
     let row = table::lookup(name)?;
     let row = match second.filter(|_| !row.subcommands.is_empty()) {
         Some(sub) => table::lookup_subcommand(row, sub)?,
@@ -31,7 +35,7 @@ pub(crate) fn look_up(name: &[u8], second: Option<&[u8]>, args: usize) -> Option
 }
 
 /// Returns the spec that the first one or two arguments name, without checking the arity.
-pub(crate) fn find(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
+pub(crate) fn find(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     let name = args.first().copied().unwrap_or_default();
     let row =
         table::lookup(name).ok_or_else(|| CommandError::Unknown(errors::unknown_command(args)))?;
@@ -44,7 +48,7 @@ pub(crate) fn find(args: &[&[u8]]) -> Result<&'static Row, CommandError> {
 
 /// Returns whether `row` accepts this many arguments, including its name. Also checks that keys and
 /// values come in pairs.
-pub(crate) fn takes(row: &Row, args: usize) -> bool {
+pub(crate) fn takes(row: &CommandSpec, args: usize) -> bool {
     let step = usize::from(row.keys.step).max(1);
     let first = usize::from(row.keys.first);
     let paired = row.keys.last != -1 || args.saturating_sub(first).is_multiple_of(step);
@@ -55,7 +59,7 @@ pub(crate) fn takes(row: &Row, args: usize) -> bool {
 ///
 /// Each part of a fan-out consists of the command name and the groups of one slot.
 pub(crate) fn key_groups<'s, 'a>(
-    row: &Row,
+    row: &CommandSpec,
     args: &'s [&'a [u8]],
 ) -> impl Iterator<Item = &'s [&'a [u8]]> + use<'s, 'a> {
     if row.keys.streams_from > 0 {
@@ -73,7 +77,7 @@ pub(crate) fn key_groups<'s, 'a>(
 }
 
 /// Returns the keys of a request that has a `numkeys` argument.
-fn counted<'s, 'a>(row: &Row, args: &'s [&'a [u8]]) -> &'s [&'a [u8]] {
+fn counted<'s, 'a>(row: &CommandSpec, args: &'s [&'a [u8]]) -> &'s [&'a [u8]] {
     let tail = args.get(usize::from(row.keys.counted_at)..).unwrap_or_default();
     let Some((count, rest)) = tail.split_first() else { return &[] };
     let count = parse_integer(count).ok().and_then(|count| usize::try_from(count).ok());
@@ -85,7 +89,7 @@ type Part<'s, 'a> = &'s [&'a [u8]];
 
 /// Returns the stream keys that follow the word `STREAMS`, and their ids.
 pub(crate) fn streams<'s, 'a>(
-    row: &Row,
+    row: &CommandSpec,
     args: Part<'s, 'a>,
 ) -> Option<(Part<'s, 'a>, Part<'s, 'a>)> {
     let mut options = args.get(1..).filter(|_| row.keys.streams_from > 0)?;
@@ -106,7 +110,7 @@ pub(crate) fn streams<'s, 'a>(
 }
 
 /// Returns the position of the first option, for commands with a `STORE` option.
-const fn store_options_at(row: &Row) -> Option<usize> {
+const fn store_options_at(row: &CommandSpec) -> Option<usize> {
     match row.id {
         Id::Sort => Some(2),
         Id::GeoRadius => Some(6),
@@ -116,7 +120,7 @@ const fn store_options_at(row: &Row) -> Option<usize> {
 }
 
 /// Returns the destination key of `SORT` or `GEORADIUS`, if the request has one.
-fn stored_at<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+fn stored_at<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     let mut options = args.get(store_options_at(row)?..)?;
     let mut target = None;
     // The value of an option may be the name of another one.
@@ -133,13 +137,13 @@ fn stored_at<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
 }
 
 /// Returns whether a request reads keys that it does not name: `SORT` with a pattern.
-pub(crate) fn reads_other_keys(row: &Row, args: &[&[u8]]) -> bool {
+pub(crate) fn reads_other_keys(row: &CommandSpec, args: &[&[u8]]) -> bool {
     matches!(row.id, Id::Sort | Id::SortRo) && sort::has_patterns(row.id, args)
 }
 
 /// Returns the keys of a request, in order.
 pub(crate) fn keys<'s, 'a>(
-    row: &Row,
+    row: &CommandSpec,
     args: &'s [&'a [u8]],
 ) -> impl Iterator<Item = &'a [u8]> + use<'s, 'a> {
     let named = key_groups(row, args).filter_map(|group| group.first().copied());
@@ -150,13 +154,13 @@ pub(crate) fn keys<'s, 'a>(
 }
 
 /// Returns the key of a request whose command always has exactly one, as its first argument.
-pub(crate) fn only_key<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+pub(crate) fn only_key<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     let Keys { first: 1, last: 1, counted_at: 0, .. } = row.keys else { return None };
     args.get(1).copied().filter(|_| store_options_at(row).is_none())
 }
 
 /// Returns the first key of a request, if the command has it at a fixed position.
-pub fn first_key<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+pub fn first_key<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     let first = usize::from(row.keys.first);
     if first == 0 { None } else { args.get(first).copied() }
 }
@@ -164,7 +168,7 @@ pub fn first_key<'a>(row: &Row, args: &[&'a [u8]]) -> Option<&'a [u8]> {
 /// Returns the spec and the keys of the request inside a `COMMAND GETKEYS`.
 pub(crate) fn quoted_keys<'a>(
     args: &[&'a [u8]],
-) -> Result<(&'static Row, Vec<&'a [u8]>), CommandError> {
+) -> Result<(&'static CommandSpec, Vec<&'a [u8]>), CommandError> {
     let row = find(args).map_err(|_| CommandError::InvalidCommand)?;
     if row.keys.are_none() {
         return Err(CommandError::NoKeys);
@@ -178,7 +182,7 @@ pub(crate) fn quoted_keys<'a>(
 /// Returns the access flags for each of the [`keys`] of a request, as `COMMAND` names them. The
 /// iterator is infinite.
 pub(crate) fn accesses(
-    row: &Row,
+    row: &CommandSpec,
     args: &[&[u8]],
 ) -> impl Iterator<Item = &'static [&'static str]> + use<> {
     let first = match row.id {
@@ -196,7 +200,7 @@ pub(crate) fn accesses(
 ///
 /// A `SET` with a condition or with `GET` is not repeatable: the second run would see the effect of
 /// the first.
-pub(crate) fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
+pub(crate) fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
     match row.id {
         Id::Set => return SetOptions::parse(args).is_ok_and(|options| options.is_plain()),
         Id::Exec => return transaction::is_repeatable(row, args),
@@ -207,14 +211,14 @@ pub(crate) fn is_repeatable(row: &Row, args: &[&[u8]]) -> bool {
 
 /// Returns the offset of a `SETRANGE`, which is a lower bound for the length of the resulting
 /// value. Returns 0 for other commands, and for an invalid offset.
-pub(crate) fn offset(row: &Row, args: &[&[u8]]) -> usize {
+pub(crate) fn offset(row: &CommandSpec, args: &[&[u8]]) -> usize {
     let offset = args.get(2).filter(|_| row.id == Id::SetRange);
     offset.and_then(|offset| usize::try_from(parse_integer(offset).ok()?).ok()).unwrap_or(0)
 }
 
 /// Returns whether a command replaces the values of its keys regardless of their previous state,
 /// unless it is refused for lack of memory.
-pub(in crate::command) fn overwrites(row: &Row, args: &[&[u8]]) -> bool {
+pub(in crate::command) fn overwrites(row: &CommandSpec, args: &[&[u8]]) -> bool {
     match (row.id, args) {
         (Id::MSet, _) => true,
         (Id::Set, _) => SetOptions::parse(args).is_ok_and(|options| options.overwrites()),

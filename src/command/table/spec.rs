@@ -5,10 +5,13 @@ use crate::command::table::Id;
 use crate::resp::errors;
 use crate::types::level::FIRST_LEVEL;
 
+/// The released name of [`CommandSpec`].
+#[doc(hidden)]
+pub use self::CommandSpec as Row;
+
 /// The description of a command or subcommand: one row of the command table.
 #[derive(Debug)]
-// RENAME Row CommandSpec
-pub struct Row {
+pub struct CommandSpec {
     /// The command's identifier.
     pub id: Id,
     /// The name in lower case. A subcommand is named `container|subcommand`.
@@ -50,7 +53,7 @@ pub(in crate::command) const fn level_of(number: u16, runs: Runs) -> u16 {
     }
 }
 
-impl Row {
+impl CommandSpec {
     /// Returns the error for a client if the cluster's level is too low for the command.
     pub fn check_level(&self, cluster: impl FnOnce() -> u16) -> Result<(), String> {
         if self.level == FIRST_LEVEL {
@@ -142,13 +145,13 @@ impl Row {
     }
 }
 
-impl PartialEq for Row {
+impl PartialEq for CommandSpec {
     fn eq(&self, other: &Self) -> bool {
         self.id == other.id
     }
 }
 
-impl Eq for Row {}
+impl Eq for CommandSpec {}
 
 /// The properties of a command, as a bit set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

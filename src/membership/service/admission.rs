@@ -1,10 +1,10 @@
 //! The checks that decide whether a node may join.
 
 use crate::membership::service::level::LevelState;
-use crate::membership::service::push_pull::Metas;
+use crate::membership::service::push_pull::MetadataTable;
 use crate::membership::service::upgrade::levels_of_join;
 use crate::membership::swim::{Member, Membership};
-use crate::peer::wire::member::{Join, Levels, Refusal};
+use crate::peer::wire::member::{Join, JoinRefusal, Levels};
 use crate::types::{ClusterFacts, Identity, MemberState, NodeId, NodeMeta, Phase};
 
 /// Checks that both sides name the same cluster, at a level that all nodes support. A starter can
@@ -13,9 +13,9 @@ pub(super) fn same_cluster(
     join: &Join,
     facts: &ClusterFacts,
     ours: &Levels,
-) -> Result<(), Refusal> {
+) -> Result<(), JoinRefusal> {
     if join.cluster != facts.name {
-        return Err(Refusal::OtherCluster {
+        return Err(JoinRefusal::OtherCluster {
             theirs: facts.name.clone(),
             yours: join.cluster.clone(),
         });
@@ -24,7 +24,7 @@ pub(super) fn same_cluster(
         // A release that sends no levels cannot decode the newer refusals.
         Err(_) if join.levels.0.is_none() => {
             let oldest = ours.supports.iter().map(|support| support.levels.oldest);
-            Err(Refusal::OtherProtocol {
+            Err(JoinRefusal::OtherProtocol {
                 theirs: oldest.fold(ours.level, u16::max),
                 yours: join.protocol,
             })
@@ -39,8 +39,8 @@ pub(super) fn admit(
     join: &Join,
     core: &Membership,
     own: &NodeMeta,
-    metas: &Metas,
-) -> Result<Option<NodeId>, Refusal> {
+    metas: &MetadataTable,
+) -> Result<Option<NodeId>, JoinRefusal> {
     let joiner = &join.identity;
     // A paused member has announced that it stops. A node with its id and a later generation is
     // that member after a restart, even at another address.
@@ -50,7 +50,7 @@ pub(super) fn admit(
         core.member(joiner.node).filter(|member| !member.is_gone() && !restarted(&member.identity));
     let holder = same_id.map(|member| member.identity.gossip);
     if let Some(holder) = holder.filter(|holder| *holder != joiner.gossip) {
-        return Err(Refusal::IdInUse { node: joiner.node, holder, yours: joiner.gossip });
+        return Err(JoinRefusal::IdInUse { node: joiner.node, holder, yours: joiner.gossip });
     }
     let mut replaced = None;
     let others = core.members().filter_map(|member| {
@@ -61,7 +61,7 @@ pub(super) fn admit(
         let gone = member.is_some_and(Member::is_gone);
         if meta.name == join.meta.name && meta.node != joiner.node {
             if !gone {
-                return Err(Refusal::NameTaken {
+                return Err(JoinRefusal::NameTaken {
                     name: meta.name.clone(),
                     holder: meta.peer,
                     yours: join.meta.peer,
@@ -76,7 +76,7 @@ pub(super) fn admit(
             && theirs != yours
             && theirs.tag() == yours.tag()
         {
-            return Err(Refusal::ZoneClash { theirs: theirs.clone(), yours: yours.clone() });
+            return Err(JoinRefusal::ZoneClash { theirs: theirs.clone(), yours: yours.clone() });
         }
     }
     Ok(replaced)

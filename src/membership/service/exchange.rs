@@ -5,11 +5,13 @@ use std::time::Duration;
 use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX, PUSH_PULL_FANOUT};
 use crate::membership::service::peer_calls::{CALL_BUDGET, Outcome, PING_BUDGET, Target};
 use crate::membership::service::push_pull::{fingerprint, state_of};
-use crate::membership::service::task::{ABSENT, LOST, PUSH_PULL, Task};
+use crate::membership::service::task::{
+    DEAD_RETRY_INTERVAL, MembershipTask, PUSH_PULL_INTERVAL, SEED_RETRY_INTERVAL,
+};
 use crate::membership::service::upgrade::levels_of_state;
 use crate::membership::service::{FactsChange, FactsError};
 use crate::membership::swim::{Member, Pong};
-use crate::peer::wire::member::{ClusterState, MemberAnswer, MemberRequest};
+use crate::peer::wire::member::{MemberAnswer, MemberRequest, MembershipState};
 use crate::types::{ClusterFacts, Instant, MemberState, NodeId};
 
 /// The first delay before missing metadata is fetched. It doubles on each try, up to
@@ -17,12 +19,12 @@ use crate::types::{ClusterFacts, Instant, MemberState, NodeId};
 pub(super) const FETCH_FIRST: Duration = Duration::from_millis(50);
 const FETCH_LAST: Duration = Duration::from_secs(5);
 
-impl Task {
-    pub(super) fn state(&self) -> ClusterState {
+impl MembershipTask {
+    pub(super) fn state(&self) -> MembershipState {
         state_of(&self.core, &self.metas, &self.facts, self.levels())
     }
 
-    pub(super) fn merge(&mut self, now: Instant, state: ClusterState) {
+    pub(super) fn merge(&mut self, now: Instant, state: MembershipState) {
         if state.facts.name != self.facts.name || state.records.len() > MEMBERS_MAX {
             return;
         }
@@ -81,15 +83,14 @@ impl Task {
         self.metas.get(node).map(|meta| Target::At(node, meta.peer))
     }
 
-    // RENAME tell notify
-    pub(super) fn tell(&mut self, node: NodeId, request: MemberRequest) {
+    pub(super) fn notify(&mut self, node: NodeId, request: MemberRequest) {
         if let Some(target) = self.target(node).filter(|_| self.in_flight < MEMBER_CALLS_MAX) {
             let call = self.client.clone().call(target, request, CALL_BUDGET);
             self.spawn(async move {
                 if let Err(error) = call.await {
                     tracing::debug!(%node, %error, "peer was not notified");
                 }
-                Outcome::Told
+                Outcome::Done
             });
         }
     }
@@ -144,17 +145,16 @@ impl Task {
     pub(super) fn next_wake(&self) -> Instant {
         let rounds = &self.rounds;
         let round = if self.is_formed() {
-            let soonest = rounds.push_pull.min(rounds.lost).min(rounds.absent);
+            let soonest = rounds.push_pull.min(rounds.dead_retry).min(rounds.seed_retry);
             [rounds.fetch, rounds.level].into_iter().flatten().fold(soonest, Instant::min)
         } else {
-            rounds.look
+            rounds.search
         };
         let core = self.core.poll_timeout().unwrap_or(round);
         round.min(core).min(self.socket_pause.unwrap_or(round))
     }
 
-    // RENAME keep_time handle_timers
-    pub(super) fn keep_time(&mut self) {
+    pub(super) fn handle_timers(&mut self) {
         let now = self.now();
         if self.socket_pause.is_some_and(|until| until <= now) {
             self.socket_pause = None;
@@ -163,34 +163,34 @@ impl Task {
             self.core.handle_timeout(now);
         }
         if self.has_left || !self.leaving.is_empty() {
-            self.rounds.look = now + ABSENT;
-            self.rounds.push_pull = now + ABSENT;
-            self.rounds.lost = now + ABSENT;
-            self.rounds.absent = now + ABSENT;
+            self.rounds.search = now + SEED_RETRY_INTERVAL;
+            self.rounds.push_pull = now + SEED_RETRY_INTERVAL;
+            self.rounds.dead_retry = now + SEED_RETRY_INTERVAL;
+            self.rounds.seed_retry = now + SEED_RETRY_INTERVAL;
             self.rounds.fetch = None;
             self.rounds.level = None;
         } else if self.is_formed() {
             self.member_rounds(now);
         } else {
-            self.look(now);
+            self.search_for_cluster(now);
         }
     }
 
     pub(super) fn member_rounds(&mut self, now: Instant) {
         if self.rounds.push_pull <= now {
-            self.rounds.push_pull = now + PUSH_PULL;
+            self.rounds.push_pull = now + PUSH_PULL_INTERVAL;
             if let Some(node) = self.shuffled(|member| !member.is_gone()).first() {
                 self.push_pull(*node);
             }
         }
-        if self.rounds.lost <= now {
-            self.rounds.lost = now + LOST;
+        if self.rounds.dead_retry <= now {
+            self.rounds.dead_retry = now + DEAD_RETRY_INTERVAL;
             if let Some(node) = self.shuffled(|member| member.state == MemberState::Dead).first() {
                 self.push_pull(*node);
             }
         }
-        if self.rounds.absent <= now {
-            self.rounds.absent = now + ABSENT;
+        if self.rounds.seed_retry <= now {
+            self.rounds.seed_retry = now + SEED_RETRY_INTERVAL;
             self.ask_seeds();
         }
         if self.rounds.fetch.is_some_and(|at| at <= now) {

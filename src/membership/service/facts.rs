@@ -102,8 +102,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME a_change_supersedes_what_it_changed a_change_supersedes_the_previous_facts
-    fn a_change_supersedes_what_it_changed() {
+    fn a_change_supersedes_the_previous_facts() {
         let before = founding(&facts(), NodeId(1));
         let change = FactsChange { replicas: Some(3), ..FactsChange::default() };
         let after = change.apply(&before, NodeId(2)).unwrap();

@@ -29,12 +29,10 @@ use crate::types::{Instant, NodeId};
 
 /// The time for which a node looks for a member before it may form a cluster. It also waits this
 /// long for a responder that may or may not be a member.
-// RENAME PATIENCE FORM_DELAY
-const PATIENCE: Duration = Duration::from_secs(5);
+const FORM_DELAY: Duration = Duration::from_secs(5);
 
 /// The time after which a silent starter is forgotten. A starter asks its seeds twice a second.
-// RENAME FRESH STARTER_TIMEOUT
-const FRESH: Duration = Duration::from_secs(3);
+const STARTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of the last request to a seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,8 +49,7 @@ pub(super) enum SeedState {
 
 /// The kind of node that answered without admitting this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Sign RefuserKind
-pub(super) enum Sign {
+pub(super) enum RefuserKind {
     /// A member. Its cluster is assumed to exist until it reports itself as a starter.
     Member,
     /// Possibly a member: it is leaving, or was too busy to answer.
@@ -74,26 +71,22 @@ pub(super) enum Decision {
 #[derive(Clone, Copy, Debug)]
 struct Starter {
     first: bool,
-    // RENAME heard last_seen
-    heard: Instant,
+    last_seen: Instant,
 }
 
 /// An answer that did not admit this node.
 #[derive(Clone, Debug)]
-// RENAME Closed Rejection
-struct Closed {
+struct Rejection {
     /// The responder, if it was authenticated.
     node: Option<NodeId>,
-    kind: Sign,
+    kind: RefuserKind,
     why: String,
-    // RENAME heard last_seen
-    heard: Instant,
+    last_seen: Instant,
 }
 
 /// The state of a node that is looking for a cluster.
 #[derive(Debug)]
-// RENAME Forming ClusterSearch
-pub(super) struct Forming {
+pub(super) struct ClusterSearch {
     me: NodeId,
     since: Instant,
     /// Whether the operator asked to form a cluster once all seeds were asked and none is a member.
@@ -101,10 +94,10 @@ pub(super) struct Forming {
     seeds: Vec<(String, SeedState)>,
     starters: BTreeMap<NodeId, Starter>,
     /// The rejections, by the responder's address.
-    rejections: BTreeMap<SocketAddr, Closed>,
+    rejections: BTreeMap<SocketAddr, Rejection>,
 }
 
-impl Forming {
+impl ClusterSearch {
     /// Starts the search.
     pub(super) fn new(me: NodeId, seeds: Vec<String>, form_when_asked: bool, now: Instant) -> Self {
         let seeds = seeds.into_iter().map(|seed| (seed, SeedState::Unasked)).collect();
@@ -130,21 +123,20 @@ impl Forming {
         if self.starters.len() >= STARTERS_MAX && !self.starters.contains_key(&node) {
             return;
         }
-        self.starters.insert(node, Starter { first, heard: now });
+        self.starters.insert(node, Starter { first, last_seen: now });
     }
 
     /// Records that the node at `at` answered without admitting this node.
-    // RENAME note_closed note_rejection
-    pub(super) fn note_closed(
+    pub(super) fn note_rejection(
         &mut self,
         now: Instant,
         at: SocketAddr,
         node: Option<NodeId>,
-        kind: Sign,
+        kind: RefuserKind,
         why: String,
     ) {
         if self.rejections.len() < STARTERS_MAX || self.rejections.contains_key(&at) {
-            self.rejections.insert(at, Closed { node, kind, why, heard: now });
+            self.rejections.insert(at, Rejection { node, kind, why, last_seen: now });
         }
     }
 
@@ -152,8 +144,9 @@ impl Forming {
     /// operator can make this node form a cluster.
     pub(super) fn refused_by(&self, now: Instant) -> Option<String> {
         let mut members =
-            self.rejections.iter().filter(|(_, rejection)| rejection.kind == Sign::Member);
-        let is_recent = |rejection: &Closed| now.saturating_since(rejection.heard) < PATIENCE;
+            self.rejections.iter().filter(|(_, rejection)| rejection.kind == RefuserKind::Member);
+        let is_recent =
+            |rejection: &Rejection| now.saturating_since(rejection.last_seen) < FORM_DELAY;
         members
             .find(|(_, rejection)| is_recent(rejection))
             .map(|(at, rejection)| rejection.describe(*at))
@@ -174,13 +167,15 @@ impl Forming {
         if self.seeds.is_empty() {
             return Decision::Form;
         }
-        self.starters.retain(|_, starter| now.saturating_since(starter.heard) < FRESH);
+        self.starters
+            .retain(|_, starter| now.saturating_since(starter.last_seen) < STARTER_TIMEOUT);
         self.rejections.retain(|_, rejection| {
-            rejection.kind == Sign::Member || now.saturating_since(rejection.heard) < PATIENCE
+            rejection.kind == RefuserKind::Member
+                || now.saturating_since(rejection.last_seen) < FORM_DELAY
         });
         let trusted = !self.starters.is_empty();
         let blocking =
-            self.rejections.iter().filter(|(_, it)| it.kind != Sign::Stranger || !trusted);
+            self.rejections.iter().filter(|(_, it)| it.kind != RefuserKind::Stranger || !trusted);
         let blocking: Vec<String> =
             blocking.map(|(at, rejection)| rejection.describe(*at)).collect();
         if !blocking.is_empty() {
@@ -190,7 +185,7 @@ impl Forming {
         if self.form_when_asked && asked {
             return Decision::Form;
         }
-        if self.waited(now) < PATIENCE {
+        if self.waited(now) < FORM_DELAY {
             return Decision::Wait(format!("looking for members: {}", self.summary()));
         }
         let other_first = self.starters.iter().find(|(_, starter)| starter.first);
@@ -234,7 +229,7 @@ impl Forming {
     }
 }
 
-impl Closed {
+impl Rejection {
     fn describe(&self, at: SocketAddr) -> String {
         format!("{at} ({})", self.why)
     }
@@ -248,9 +243,9 @@ mod tests {
         Instant::from_origin(Duration::from_secs(seconds))
     }
 
-    fn forming(me: u128, states: &[SeedState]) -> Forming {
+    fn forming(me: u128, states: &[SeedState]) -> ClusterSearch {
         let seeds = (0..states.len()).map(|seed| format!("s{seed}:7401")).collect();
-        let mut forming = Forming::new(NodeId(me), seeds, false, at(0));
+        let mut forming = ClusterSearch::new(NodeId(me), seeds, false, at(0));
         for (index, state) in states.iter().enumerate() {
             forming.note_seed(index, state.clone());
         }
@@ -265,9 +260,9 @@ mod tests {
         SocketAddr::from(([10, 0, 0, 1], port))
     }
 
-    fn refused(forming: &mut Forming, seconds: u64, kind: Sign) {
+    fn refused(forming: &mut ClusterSearch, seconds: u64, kind: RefuserKind) {
         let why = "the name is taken".to_owned();
-        forming.note_closed(at(seconds), peer(1), Some(NodeId(7)), kind, why);
+        forming.note_rejection(at(seconds), peer(1), Some(NodeId(7)), kind, why);
     }
 
     #[test]
@@ -322,7 +317,7 @@ mod tests {
     #[test]
     fn a_node_told_to_form_asks_every_seed_before() {
         let seeds = vec!["a:1".to_owned(), "b:1".to_owned()];
-        let mut forced = Forming::new(NodeId(1), seeds, true, at(0));
+        let mut forced = ClusterSearch::new(NodeId(1), seeds, true, at(0));
         forced.note_seed(0, failed());
         assert!(matches!(forced.decide(at(9)), Decision::Wait(_)));
         forced.note_seed(1, failed());
@@ -335,10 +330,10 @@ mod tests {
     fn a_node_refused_by_a_member_forms_no_cluster() {
         for forced in [false, true] {
             let seeds = vec!["me:1".to_owned(), "b:1".to_owned()];
-            let mut first = Forming::new(NodeId(1), seeds, forced, at(0));
+            let mut first = ClusterSearch::new(NodeId(1), seeds, forced, at(0));
             first.note_seed(0, SeedState::Myself);
             first.note_seed(1, failed());
-            refused(&mut first, 1, Sign::Member);
+            refused(&mut first, 1, RefuserKind::Member);
             let Decision::Wait(why) = first.decide(at(9999)) else { panic!("formed") };
             assert_eq!(why, "not admitted by 10.0.0.1:1 (the name is taken)");
             assert!(first.refused_by(at(2)).is_some(), "it answers");
@@ -352,17 +347,16 @@ mod tests {
     #[test]
     fn a_node_that_may_be_a_member_is_waited_for_a_while() {
         let mut first = forming(1, &[SeedState::Myself, failed()]);
-        refused(&mut first, 8, Sign::Unclear);
+        refused(&mut first, 8, RefuserKind::Unclear);
         first.note_starter(at(8), peer(2), NodeId(9), false);
         assert!(matches!(first.decide(at(12)), Decision::Wait(_)));
         assert_eq!(first.decide(at(13)), Decision::Form);
     }
 
     #[test]
-    // RENAME a_stranger_holds_up_only_those_whom_nobody_trusts a_stranger_blocks_only_nodes_that_no_starter_trusts
-    fn a_stranger_holds_up_only_those_whom_nobody_trusts() {
+    fn a_stranger_blocks_only_nodes_that_no_starter_trusts() {
         let mut first = forming(1, &[SeedState::Myself, failed(), SeedState::Starter]);
-        refused(&mut first, 8, Sign::Stranger);
+        refused(&mut first, 8, RefuserKind::Stranger);
         assert!(matches!(first.decide(at(8)), Decision::Wait(_)), "it may be the stranger itself");
         first.note_starter(at(8), peer(2), NodeId(9), false);
         assert_eq!(first.decide(at(8)), Decision::Form);

@@ -9,27 +9,24 @@ use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
 use crate::membership::service::FormError;
 use crate::membership::service::admission::{admit, same_cluster};
 use crate::membership::service::facts::founding;
-use crate::membership::service::forming::{Decision, Forming, SeedState, Sign};
-use crate::membership::service::peer_calls::{Asked, Outcome};
-use crate::membership::service::task::Task;
+use crate::membership::service::forming::{ClusterSearch, Decision, RefuserKind, SeedState};
+use crate::membership::service::peer_calls::{Outcome, SeedReport};
+use crate::membership::service::task::MembershipTask;
 use crate::membership::service::upgrade::levels_of_join;
 use crate::peer::Caller;
-use crate::peer::wire::member::{ClusterState, Join, MemberAnswer, MemberRequest, Refusal};
+use crate::peer::wire::member::{Join, JoinRefusal, MemberAnswer, MemberRequest, MembershipState};
 use crate::types::{Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
 
 /// The interval at which a starter asks its seeds.
-// RENAME LOOKING SEARCH_INTERVAL
-const LOOKING: Duration = Duration::from_millis(500);
+const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The delay before a starter logs that it is waiting. Running seeds have answered by then.
-// RENAME QUIET WAITING_LOG_DELAY
-const QUIET: Duration = Duration::from_secs(2);
+const WAITING_LOG_DELAY: Duration = Duration::from_secs(2);
 
-impl Task {
-    // RENAME look search_for_cluster
-    pub(super) fn look(&mut self, now: Instant) {
-        if self.rounds.look <= now {
-            self.rounds.look = now + LOOKING;
+impl MembershipTask {
+    pub(super) fn search_for_cluster(&mut self, now: Instant) {
+        if self.rounds.search <= now {
+            self.rounds.search = now + SEARCH_INTERVAL;
             self.ask_seeds();
         }
         match self.forming.as_mut().map(|forming| forming.decide(now)) {
@@ -39,27 +36,26 @@ impl Task {
                     self.waiting_for = why;
                     self.changed = true;
                 }
-                self.say_waiting(now);
+                self.log_waiting(now);
             }
             None => {}
         }
     }
 
     /// Logs which nodes this node waits for, once its seeds had time to answer.
-    // RENAME say_waiting log_waiting
-    fn say_waiting(&mut self, now: Instant) {
-        let settled = self.forming.as_ref().is_some_and(|forming| forming.waited(now) >= QUIET);
+    fn log_waiting(&mut self, now: Instant) {
+        let settled =
+            self.forming.as_ref().is_some_and(|forming| forming.waited(now) >= WAITING_LOG_DELAY);
         if settled
-            && self.lines.waiting_said != self.waiting_for
-            && self.lines.waiting.may(now).is_some()
+            && self.throttles.last_waiting_reason != self.waiting_for
+            && self.throttles.waiting.try_log(now).is_some()
         {
-            self.lines.waiting_said.clone_from(&self.waiting_for);
+            self.throttles.last_waiting_reason.clone_from(&self.waiting_for);
             tracing::warn!(waiting_for = %self.waiting_for, "no cluster yet");
         }
     }
 
-    // RENAME ask send_join
-    pub(super) fn ask(&mut self, seed: Option<usize>, address: String) {
+    pub(super) fn send_join(&mut self, seed: Option<usize>, address: String) {
         if self.in_flight >= MEMBER_CALLS_MAX {
             return;
         }
@@ -67,20 +63,20 @@ impl Task {
             seed.asking = true;
         }
         let join = Join {
-            protocol: self.level.spoken(),
+            protocol: self.level.join_level(),
             cluster: self.facts.name.clone(),
             identity: self.core.identity().clone(),
             incarnation: 0,
             meta: self.own.clone(),
             formed: self.is_formed(),
-            first: self.forming.as_ref().is_some_and(Forming::is_first),
+            first: self.forming.as_ref().is_some_and(ClusterSearch::is_first),
             levels: Trailer(Some(self.levels())),
         };
         let request = (self.client.codec.encode)(MemberRequest::Join(Box::new(join)));
         // A member skips the addresses of known live members. A starter asks all addresses.
         let alive = if self.is_formed() { self.alive_addresses() } else { Arc::default() };
         let asking = self.client.clone().ask_seed(address, request, alive);
-        self.spawn(async move { Outcome::Asked { seed, report: asking.await } });
+        self.spawn(async move { Outcome::Join { seed, report: asking.await } });
     }
 
     pub(super) fn alive_addresses(&self) -> Arc<[SocketAddr]> {
@@ -88,17 +84,21 @@ impl Task {
         alive.filter_map(|m| self.metas.get(m.identity.node).map(|meta| meta.peer)).collect()
     }
 
-    // RENAME handle_asked handle_seed_report
-    pub(super) fn handle_asked(&mut self, now: Instant, index: Option<usize>, report: Asked) {
-        let Asked { myself, answers, strangers, incompatible, failure } = report;
+    pub(super) fn handle_seed_report(
+        &mut self,
+        now: Instant,
+        index: Option<usize>,
+        report: SeedReport,
+    ) {
+        let SeedReport { myself, answers, strangers, incompatible, failure } = report;
         let mut state = SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
         for (at, why) in strangers {
-            self.note_closed(now, at, None, Sign::Stranger, why);
+            self.note_closed(now, at, None, RefuserKind::Stranger, why);
         }
         for (at, why) in incompatible {
             // It may be a member that cannot say so.
             self.note_mismatch(now, at, &why);
-            self.note_closed(now, at, None, Sign::Member, why);
+            self.note_closed(now, at, None, RefuserKind::Member, why);
         }
         for (at, node, answer) in answers {
             state = self.handle_answer(now, at, node, answer);
@@ -126,7 +126,7 @@ impl Task {
         let (kind, why) = match answer {
             MemberAnswer::Joined(cluster) => match self.handle_joined(now, node, *cluster) {
                 Ok(()) => return SeedState::Starter,
-                Err(why) => (Sign::Member, why.to_owned()),
+                Err(why) => (RefuserKind::Member, why.to_owned()),
             },
             MemberAnswer::Starter { node, first } => {
                 if let Some(forming) = &mut self.forming {
@@ -136,21 +136,24 @@ impl Task {
             }
             MemberAnswer::Refused(refusal) => {
                 self.parts.metrics.joins_failed.increment(1);
-                if self.lines.refused.may(now).is_some() {
+                if self.throttles.refused.try_log(now).is_some() {
                     tracing::warn!(seed = %node, %refusal, "seed refused this node");
                 }
                 if refusal.is_version_mismatch() {
                     self.note_mismatch(now, at, &refusal.to_string());
                 }
-                let leaving = refusal == Refusal::Leaving;
-                (if leaving { Sign::Unclear } else { Sign::Member }, refusal.to_string())
+                let leaving = refusal == JoinRefusal::Leaving;
+                (
+                    if leaving { RefuserKind::Unclear } else { RefuserKind::Member },
+                    refusal.to_string(),
+                )
             }
             MemberAnswer::Same
             | MemberAnswer::State(_)
             | MemberAnswer::Pong { .. }
             | MemberAnswer::Done
             | MemberAnswer::Keys(_)
-            | MemberAnswer::Busy => (Sign::Unclear, "busy".to_owned()),
+            | MemberAnswer::Busy => (RefuserKind::Unclear, "busy".to_owned()),
         };
         self.note_closed(now, at, Some(node), kind, why.clone());
         SeedState::Failed(why)
@@ -161,11 +164,11 @@ impl Task {
         now: Instant,
         at: SocketAddr,
         node: Option<NodeId>,
-        kind: Sign,
+        kind: RefuserKind,
         why: String,
     ) {
         if let Some(forming) = &mut self.forming {
-            forming.note_closed(now, at, node, kind, why);
+            forming.note_rejection(now, at, node, kind, why);
         }
     }
 
@@ -175,7 +178,7 @@ impl Task {
         &mut self,
         now: Instant,
         seed: NodeId,
-        cluster: ClusterState,
+        cluster: MembershipState,
     ) -> Result<(), &'static str> {
         if cluster.facts.name != self.facts.name || cluster.records.len() > MEMBERS_MAX {
             tracing::warn!(%seed, "answer of a seed is not usable");
@@ -184,18 +187,17 @@ impl Task {
         if self.is_formed() {
             self.merge(now, cluster);
             let state = self.state();
-            self.tell(seed, MemberRequest::Push(Box::new(state)));
+            self.notify(seed, MemberRequest::Push(Box::new(state)));
             return Ok(());
         }
         self.enter_cluster(now);
         self.parts.metrics.joins.increment(1);
         let me = self.own.node;
         let before = cluster.records.iter().find(|record| record.identity.node == me);
-        // RENAME keeps_place stays_on_ring
-        let keeps_place = before.is_some_and(|record| {
+        let stays_on_ring = before.is_some_and(|record| {
             record.identity.phase.on_ring() && record.state != MemberState::Left && !record.removed
         });
-        let phase = if keeps_place { Phase::Returning } else { Phase::Joining };
+        let phase = if stays_on_ring { Phase::Returning } else { Phase::Joining };
         let members = cluster.records.len();
         self.facts = cluster.facts.clone();
         self.core.set_ring_grace(now, self.facts.ring_grace);
@@ -224,8 +226,7 @@ impl Task {
     }
 
     /// Forms a cluster on the operator's command, unless members of an existing one answer.
-    // RENAME form_as_told form_on_command
-    pub(super) fn form_as_told(&mut self, now: Instant) -> Result<(), FormError> {
+    pub(super) fn form_on_command(&mut self, now: Instant) -> Result<(), FormError> {
         let forming = self.forming.as_ref().ok_or(FormError::Formed)?;
         if let Some(by) = forming.refused_by(now) {
             return Err(FormError::Refused(by));
@@ -250,7 +251,7 @@ impl Task {
         for index in 0..self.seeds.len() {
             if let Some(seed) = self.seeds.get(index).filter(|seed| !seed.asking) {
                 let address = seed.address.clone();
-                self.ask(Some(index), address);
+                self.send_join(Some(index), address);
             }
         }
     }
@@ -258,7 +259,7 @@ impl Task {
     pub(super) fn serve_join(&mut self, now: Instant, from: Caller, join: Join) -> MemberAnswer {
         let node = join.identity.node;
         if from.node != node || join.meta.node != node {
-            if let Some(others) = self.lines.refusing.may(now) {
+            if let Some(others) = self.throttles.refusing.try_log(now) {
                 let caller = from.node;
                 let text = "join under another node id refused";
                 tracing::warn!(target: audit::TARGET, %caller, %node, others, text);
@@ -270,10 +271,10 @@ impl Task {
             return self.refuse(now, &join, refusal);
         }
         if node == self.own.node {
-            return self.serve_namesake(now, from, &join);
+            return self.serve_own_id(now, from, &join);
         }
         if !self.leaving.is_empty() || self.has_left {
-            return MemberAnswer::Refused(Refusal::Leaving);
+            return MemberAnswer::Refused(JoinRefusal::Leaving);
         }
         if let Some(forming) = &mut self.forming {
             let me = self.own.node;
@@ -281,8 +282,8 @@ impl Task {
             if join.formed {
                 // A member is looking for its absent seed, which is this node. Ask it back at once.
                 let why = "a member that is looking for this node".to_owned();
-                forming.note_closed(now, join.meta.peer, Some(node), Sign::Member, why);
-                self.ask(None, join.meta.peer.to_string());
+                forming.note_rejection(now, join.meta.peer, Some(node), RefuserKind::Member, why);
+                self.send_join(None, join.meta.peer.to_string());
             } else {
                 forming.note_starter(now, join.meta.peer, node, join.first);
                 self.level.note_starter(&levels_of_join(&join));
@@ -318,8 +319,7 @@ impl Task {
 
     /// Answers a join under this node's own id. It comes from this node itself, or from a node with
     /// a copy of its data folder.
-    // RENAME serve_namesake serve_own_id
-    fn serve_namesake(&mut self, now: Instant, from: Caller, join: &Join) -> MemberAnswer {
+    fn serve_own_id(&mut self, now: Instant, from: Caller, join: &Join) -> MemberAnswer {
         let holder = self.core.identity().gossip;
         let yours = join.identity.gossip;
         if from.generation == self.first_generation && holder == yours {
@@ -329,7 +329,7 @@ impl Task {
             // The joiner is this node, restarted elsewhere.
             return MemberAnswer::Busy;
         }
-        self.refuse(now, join, Refusal::IdInUse { node: self.own.node, holder, yours })
+        self.refuse(now, join, JoinRefusal::IdInUse { node: self.own.node, holder, yours })
     }
 
     /// Checks whether the joiner has taken over the address of a live member, which would then be
@@ -339,10 +339,10 @@ impl Task {
         let node = join.identity.node;
         let at = join.meta.peer;
         if self.in_flight < MEMBER_CALLS_MAX && self.others_at(at, node).next().is_some() {
-            let asking = self.client.clone().who_answers(at);
+            let asking = self.client.clone().node_at(at);
             self.spawn(async move {
                 let is_there = asking.await == Some(node);
-                if is_there { Outcome::Successor { at, node } } else { Outcome::Told }
+                if is_there { Outcome::Successor { at, node } } else { Outcome::Done }
             });
         }
     }
@@ -363,8 +363,8 @@ impl Task {
         }
     }
 
-    fn refuse(&mut self, now: Instant, join: &Join, refusal: Refusal) -> MemberAnswer {
-        if let Some(others) = self.lines.refusing.may(now) {
+    fn refuse(&mut self, now: Instant, join: &Join, refusal: JoinRefusal) -> MemberAnswer {
+        if let Some(others) = self.throttles.refusing.try_log(now) {
             let node = join.identity.node;
             let peer = join.meta.peer;
             tracing::warn!(target: audit::TARGET, %node, %peer, %refusal, others, "join refused");
@@ -376,7 +376,7 @@ impl Task {
                 join.meta.version,
                 join.protocol,
                 self.own.version,
-                self.level.spoken()
+                self.level.join_level()
             );
             self.note_mismatch(now, join.meta.peer, &reason);
         }

@@ -7,8 +7,8 @@
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-use crate::membership::service::peer_calls::{CALL_BUDGET, Line, Outcome};
-use crate::membership::service::task::Task;
+use crate::membership::service::peer_calls::{CALL_BUDGET, MemberClient, Outcome};
+use crate::membership::service::task::MembershipTask;
 use crate::membership::swim::{GossipKey, KeyRing, KeyRingError};
 use crate::peer::Call;
 use crate::peer::wire::keys::{KeyBytes, KeyRingRecord};
@@ -98,8 +98,7 @@ impl VersionedKeys {
 
 /// The result of a key ring change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// RENAME KeysChanged KeyChangeOutcome
-pub(crate) struct KeysChanged {
+pub(crate) struct KeyChangeOutcome {
     /// The id of the affected key.
     pub id: u8,
     /// The live members that did not confirm the change. They get it with a later push-pull.
@@ -107,14 +106,13 @@ pub(crate) struct KeysChanged {
 }
 
 /// The calls in flight that send a key ring to the members.
-// RENAME Telling KeyBroadcast
-pub(super) struct Telling {
+pub(super) struct KeyBroadcast {
     ring: KeyRingRecord,
     calls: Vec<(NodeId, Call)>,
-    client: Line,
+    client: MemberClient,
 }
 
-impl Telling {
+impl KeyBroadcast {
     /// Waits for the answers, and returns the members that did not confirm the ring.
     pub(super) async fn unconfirmed(self) -> Vec<NodeId> {
         let mut late = Vec::new();
@@ -129,10 +127,9 @@ impl Telling {
     }
 }
 
-impl Task {
+impl MembershipTask {
     /// Sends the ring to every live member. The calls are in flight when this returns.
-    // RENAME tell_keys broadcast_keys
-    pub(super) fn tell_keys(&self) -> Telling {
+    pub(super) fn broadcast_keys(&self) -> KeyBroadcast {
         let ring = self.keys.to_record();
         let request = (self.client.codec.encode)(MemberRequest::Keys(Box::new(ring.clone())));
         let living = self.core.members().filter(|member| !member.is_gone());
@@ -140,7 +137,7 @@ impl Task {
             let node = member.identity.node;
             (node, self.client.peers.call(node, request.clone(), CALL_BUDGET))
         });
-        Telling { ring, calls: calls.collect(), client: self.client.clone() }
+        KeyBroadcast { ring, calls: calls.collect(), client: self.client.clone() }
     }
 
     /// Exchanges rings with a member.
@@ -184,8 +181,11 @@ impl Task {
     }
 
     /// Sends an answer that confirms the key ring, once the ring is on disk.
-    // RENAME answer_when_kept answer_when_persisted
-    pub(super) fn answer_when_kept<T: Send + 'static>(&self, to: oneshot::Sender<T>, answer: T) {
+    pub(super) fn answer_when_persisted<T: Send + 'static>(
+        &self,
+        to: oneshot::Sender<T>,
+        answer: T,
+    ) {
         if self.keys_persisted.is_open() {
             let _caller_may_have_gone = to.send(answer);
             return;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::limits::MEMBERS_MAX;
 use crate::peer::wire::hello::Protocols;
-use crate::peer::wire::member::{Levels, Refusal, Support};
+use crate::peer::wire::member::{JoinRefusal, LevelSupport, Levels};
 use crate::types::level::FIRST_LEVEL;
 use crate::types::{Generation, Identity, Instant, NodeId};
 
@@ -29,7 +29,7 @@ pub(super) struct LevelState {
     current: u16,
     own: Protocols,
     grace: Duration,
-    supports: BTreeMap<NodeId, Support>,
+    supports: BTreeMap<NodeId, LevelSupport>,
     /// The lowest level that a node asked for while this node looked for a cluster.
     founding: u16,
     /// The time at which this node formed a new cluster, if it did.
@@ -41,7 +41,7 @@ pub(super) struct LevelState {
 /// Returns the levels of a sender that names none: it supports `level` alone.
 pub(super) fn levels_of_first_release(sender: &Identity, level: u16) -> Levels {
     let levels = Protocols { oldest: level, newest: level };
-    let support = Support { node: sender.node, generation: sender.generation, levels };
+    let support = LevelSupport { node: sender.node, generation: sender.generation, levels };
     Levels { level, supports: vec![support] }
 }
 
@@ -71,8 +71,7 @@ impl LevelState {
     }
 
     /// Returns the level at which this node asks to join.
-    // RENAME spoken join_level
-    pub(super) fn spoken(&self) -> u16 {
+    pub(super) fn join_level(&self) -> u16 {
         self.current.max(self.own.oldest)
     }
 
@@ -96,15 +95,14 @@ impl LevelState {
 
     /// Records this node's own range under a generation.
     pub(super) fn note_own(&mut self, node: NodeId, generation: Generation) {
-        self.supports.insert(node, Support { node, generation, levels: self.own });
+        self.supports.insert(node, LevelSupport { node, generation, levels: self.own });
     }
 
     /// Records the range of a node. Returns whether it was new.
-    pub(super) fn note(&mut self, support: Support) -> bool {
-        // RENAME has_room has_capacity
-        let has_room = self.supports.len() < MEMBERS_MAX;
+    pub(super) fn note(&mut self, support: LevelSupport) -> bool {
+        let has_capacity = self.supports.len() < MEMBERS_MAX;
         let known = self.supports.get(&support.node);
-        let is_news = known.map_or(has_room, |known| support.generation > known.generation);
+        let is_news = known.map_or(has_capacity, |known| support.generation > known.generation);
         if is_news {
             self.supports.insert(support.node, support);
         }
@@ -159,18 +157,18 @@ impl LevelState {
 
     /// Checks that all nodes of both sides can work at the level that a join would result in.
     /// `ours` and `theirs` name the nodes that count on each side.
-    pub(super) fn check_join(ours: &Levels, theirs: &Levels) -> Result<(), Refusal> {
+    pub(super) fn check_join(ours: &Levels, theirs: &Levels) -> Result<(), JoinRefusal> {
         let level = ours.level.max(theirs.level);
         // A side that has this level already loses no member by the join.
         let rising = [ours, theirs].into_iter().filter(|side| side.level < level);
         let mut supports = rising.flat_map(|side| &side.supports);
         match supports.find(|support| !support.levels.speak(level)) {
             None => Ok(()),
-            Some(&Support { node, levels, .. }) if levels.newest < level => {
-                Err(Refusal::ReleaseTooOld { level, node, newest: levels.newest })
+            Some(&LevelSupport { node, levels, .. }) if levels.newest < level => {
+                Err(JoinRefusal::ReleaseTooOld { level, node, newest: levels.newest })
             }
-            Some(&Support { node, levels, .. }) => {
-                Err(Refusal::ReleaseTooNew { level, node, oldest: levels.oldest })
+            Some(&LevelSupport { node, levels, .. }) => {
+                Err(JoinRefusal::ReleaseTooNew { level, node, oldest: levels.oldest })
             }
         }
     }
@@ -235,8 +233,8 @@ mod tests {
         }
     }
 
-    fn support(node: u128, generation: u64, levels: Protocols) -> Support {
-        Support { node: NodeId(node), generation: Generation(generation), levels }
+    fn support(node: u128, generation: u64, levels: Protocols) -> LevelSupport {
+        LevelSupport { node: NodeId(node), generation: Generation(generation), levels }
     }
 
     fn side(level: u16, ranges: &[Protocols]) -> Levels {
@@ -307,7 +305,7 @@ mod tests {
     fn a_join_is_refused_if_it_would_exclude_a_node() {
         let check = |ours, theirs| LevelState::check_join(&ours, &theirs);
         let too_old =
-            |node| Err(Refusal::ReleaseTooOld { level: 2, node: NodeId(node), newest: 1 });
+            |node| Err(JoinRefusal::ReleaseTooOld { level: 2, node: NodeId(node), newest: 1 });
         assert_eq!(check(side(1, &[BOTH]), side(1, &[OLD])), Ok(()));
         assert_eq!(check(side(2, &[BOTH]), side(1, &[BOTH])), Ok(()));
         assert_eq!(check(side(2, &[BOTH]), side(0, &[NEW])), Ok(()));
@@ -315,7 +313,7 @@ mod tests {
         assert_eq!(check(side(1, &[BOTH, OLD]), side(2, &[BOTH])), too_old(2));
         assert_eq!(
             check(side(1, &[BOTH]), side(0, &[NEW])),
-            Err(Refusal::ReleaseTooNew { level: 1, node: NodeId(1), oldest: 2 })
+            Err(JoinRefusal::ReleaseTooNew { level: 1, node: NodeId(1), oldest: 2 })
         );
     }
 }

@@ -64,7 +64,7 @@ use crate::types::{
 };
 
 pub(crate) use facts::{FactsChange, FactsError};
-pub(crate) use key_ring::{KeyChange, KeysChanged, KeysError, VersionedKeys};
+pub(crate) use key_ring::{KeyChange, KeyChangeOutcome, KeysError, VersionedKeys};
 pub(crate) use task::MemberService;
 pub(crate) use upgrade::UpgradeError;
 
@@ -100,8 +100,7 @@ pub(crate) struct MemberCodec {
 }
 
 /// A callback that writes a value to disk. The value is durable when the future completes.
-// RENAME Keep PersistFn
-pub(crate) type Keep<T> = Box<dyn Fn(T) -> BoxFuture<'static, ()> + Send + Sync>;
+pub(crate) type PersistFn<T> = Box<dyn Fn(T) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The options of the membership service.
 pub(crate) struct MembersOptions {
@@ -133,9 +132,9 @@ pub(crate) struct MembersOptions {
     /// The message codec.
     pub codec: MemberCodec,
     /// Persists a new generation of this node. No datagram is sent under it until that is done.
-    pub on_generation: Keep<Generation>,
+    pub on_generation: PersistFn<Generation>,
     /// Persists a new key ring. This node does not confirm the ring until that is done.
-    pub on_keys: Keep<KeyRingRecord>,
+    pub on_keys: PersistFn<KeyRingRecord>,
 }
 
 /// The dependencies of the membership service.
@@ -259,8 +258,7 @@ enum Command {
     Leave(oneshot::Sender<()>),
     Form(oneshot::Sender<Result<(), FormError>>),
     Forget(NodeId, oneshot::Sender<bool>),
-    // RENAME Pulse CheckLiveness
-    Pulse(oneshot::Sender<()>),
+    CheckLiveness(oneshot::Sender<()>),
 }
 
 /// A handle to the membership service. Clones share the same service.
@@ -324,20 +322,19 @@ impl Members {
         })
     }
 
-    // RENAME tell send
-    async fn tell(&self, command: Command) {
+    async fn send(&self, command: Command) {
         let _a_stopped_service_does_nothing = self.commands.send(command).await;
     }
 
     async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
         let (answer, receiver) = oneshot::channel();
-        self.tell(command(answer)).await;
+        self.send(command(answer)).await;
         receiver.await.ok()
     }
 
     /// Announces a new phase of this node.
     pub(crate) async fn set_phase(&self, phase: Phase) {
-        self.tell(Command::SetPhase(phase)).await;
+        self.send(Command::SetPhase(phase)).await;
     }
 
     /// Changes the cluster facts, and returns the new ones.
@@ -362,7 +359,10 @@ impl Members {
     }
 
     /// Changes the key ring of the whole cluster.
-    pub(crate) async fn change_keys(&self, change: KeyChange) -> Result<KeysChanged, KeysError> {
+    pub(crate) async fn change_keys(
+        &self,
+        change: KeyChange,
+    ) -> Result<KeyChangeOutcome, KeysError> {
         let before = self.keys().await.ok_or(KeysError::Stopping)?;
         // Adding a key needs no confirmation, because no node seals with it yet.
         if !matches!(change, KeyChange::Add(_)) {
@@ -374,7 +374,7 @@ impl Members {
         let change = |answer| Command::ChangeKeys(before.revision, change, answer);
         let id = self.ask(change).await.unwrap_or(Err(KeysError::Stopping))?;
         let late = self.ask(Command::ConfirmKeys).await.ok_or(KeysError::Stopping)?;
-        Ok(KeysChanged { id, late })
+        Ok(KeyChangeOutcome { id, late })
     }
 
     /// Leaves the cluster permanently. Returns when the announcement has been sent, within a
@@ -389,9 +389,8 @@ impl Members {
     }
 
     /// Waits for one iteration of the service's loop. Returns `false` if the service has stopped.
-    // RENAME pulse check_liveness
-    pub(crate) async fn pulse(&self) -> bool {
-        self.ask(Command::Pulse).await.is_some()
+    pub(crate) async fn check_liveness(&self) -> bool {
+        self.ask(Command::CheckLiveness).await.is_some()
     }
 
     /// Marks a dead member as left, cluster-wide. Returns `false` if it is unknown or not dead.

@@ -24,8 +24,7 @@ pub(super) const PING_BUDGET: Duration = Duration::from_millis(450);
 /// The result of a call task.
 pub(super) enum Outcome {
     /// A join request. `seed` is `None` for an address that is not in the seed list.
-    // RENAME Asked Join
-    Asked { seed: Option<usize>, report: Asked },
+    Join { seed: Option<usize>, report: SeedReport },
     /// A push-pull with a member.
     PushPull { with: NodeId, answer: Result<MemberAnswer, CallError> },
     /// A fallback ping.
@@ -35,14 +34,12 @@ pub(super) enum Outcome {
     /// A key ring exchange with a member.
     Keys(Result<MemberAnswer, CallError>),
     /// A call that needs no follow-up.
-    // RENAME Told Done
-    Told,
+    Done,
 }
 
 /// The results of sending a join request to all addresses of a seed.
 #[derive(Default)]
-// RENAME Asked SeedReport
-pub(super) struct Asked {
+pub(super) struct SeedReport {
     /// Whether one of the addresses is this node's.
     pub(super) myself: bool,
     /// The answers, each with the responder's address and id.
@@ -66,8 +63,7 @@ pub(super) enum Target {
 
 /// The client for membership calls.
 #[derive(Clone)]
-// RENAME Line MemberClient
-pub(super) struct Line {
+pub(super) struct MemberClient {
     pub(super) peers: Arc<dyn Peers>,
     pub(super) resolver: Arc<dyn Resolve>,
     pub(super) randomness: Randomness,
@@ -76,7 +72,7 @@ pub(super) struct Line {
     pub(super) own_peer: SocketAddr,
 }
 
-impl Line {
+impl MemberClient {
     /// Calls one node.
     pub(super) async fn call(
         self,
@@ -106,8 +102,8 @@ impl Line {
         seed: String,
         request: Bytes,
         alive: Arc<[SocketAddr]>,
-    ) -> Asked {
-        let mut report = Asked::default();
+    ) -> SeedReport {
+        let mut report = SeedReport::default();
         let addresses = match self.resolver.resolve(seed).await {
             Ok(addresses) => addresses,
             Err(error) => {
@@ -137,7 +133,7 @@ impl Line {
         &self,
         address: SocketAddr,
         answer: Result<(Caller, Bytes), CallError>,
-        report: &mut Asked,
+        report: &mut SeedReport,
     ) {
         match answer {
             Ok((who, bytes)) => match (self.codec.decode)(&bytes) {
@@ -180,8 +176,7 @@ impl Line {
     }
 
     /// Returns the node that answers at an address, if any.
-    // RENAME who_answers node_at
-    pub(super) async fn who_answers(self, at: SocketAddr) -> Option<NodeId> {
+    pub(super) async fn node_at(self, at: SocketAddr) -> Option<NodeId> {
         let ping = (self.codec.encode)(MemberRequest::Ping { suspected: None });
         let answered = self.peers.call_address(at, ping, CALL_BUDGET).await;
         answered.ok().map(|(who, _)| who.node)

@@ -11,17 +11,16 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::limits::MEMBERS_MAX;
 use crate::membership::swim::Membership;
-use crate::peer::wire::member::{ClusterState, Levels};
+use crate::peer::wire::member::{Levels, MembershipState};
 use crate::types::{ClusterFacts, MemberRecord, MemberState, NodeId, NodeMeta, Trailer};
 
 /// The metadata of nodes, last writer wins.
 #[derive(Debug, Default)]
-// RENAME Metas MetadataTable
-pub(super) struct Metas {
+pub(super) struct MetadataTable {
     by_node: BTreeMap<NodeId, Arc<NodeMeta>>,
 }
 
-impl Metas {
+impl MetadataTable {
     /// Adopts metadata if it is newer. Returns whether it was.
     pub(super) fn merge(&mut self, meta: NodeMeta) -> bool {
         let order = |meta: &NodeMeta| (meta.generation, meta.revision);
@@ -48,19 +47,19 @@ impl Metas {
 /// Builds the state to send to a peer.
 pub(super) fn state_of(
     core: &Membership,
-    metas: &Metas,
+    metas: &MetadataTable,
     facts: &ClusterFacts,
     levels: Levels,
-) -> ClusterState {
+) -> MembershipState {
     let mut records = core.records();
     for record in &mut records {
         record.meta = metas.get(record.identity.node).map(|meta| NodeMeta::clone(meta));
     }
-    ClusterState { records, facts: facts.clone(), levels: Trailer(Some(levels)) }
+    MembershipState { records, facts: facts.clone(), levels: Trailer(Some(levels)) }
 }
 
 /// Returns a hash that is equal for equal states.
-pub(super) fn fingerprint(state: &ClusterState) -> u64 {
+pub(super) fn fingerprint(state: &MembershipState) -> u64 {
     let mut records: Vec<&MemberRecord> = state.records.iter().collect();
     records.sort_unstable_by_key(|record| record.identity.node);
     let mut hash = Xxh3Default::new();

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::audit::Seldom;
+use crate::audit::LogThrottle;
 use crate::limits::{DATAGRAM_BATCH, GOSSIP_DATAGRAM_MAX, MEMBER_CALLS_MAX};
 use crate::membership::service::exchange::FETCH_FIRST;
-use crate::membership::service::forming::Forming;
+use crate::membership::service::forming::ClusterSearch;
 use crate::membership::service::level::LevelState;
-use crate::membership::service::peer_calls::{Line, Outcome};
-use crate::membership::service::push_pull::{Metas, fingerprint};
+use crate::membership::service::peer_calls::{MemberClient, Outcome};
+use crate::membership::service::push_pull::{MetadataTable, fingerprint};
 use crate::membership::service::upgrade::{FormerMembers, Mismatch};
 use crate::membership::service::{
-    Command, Keep, MemberInfo, MemberTable, MembersOptions, MembersParts, VersionedKeys,
+    Command, MemberInfo, MemberTable, MembersOptions, MembersParts, PersistFn, VersionedKeys,
 };
 use crate::membership::swim::{Event, Membership, MembershipOptions, Pong};
 use crate::peer::wire::keys::KeyRingRecord;
@@ -29,17 +29,14 @@ use crate::types::{
 };
 
 /// The interval of push-pulls with a random live member.
-// RENAME PUSH_PULL PUSH_PULL_INTERVAL
-pub(super) const PUSH_PULL: Duration = Duration::from_secs(30);
+pub(super) const PUSH_PULL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The interval of push-pulls with a random dead member.
-// RENAME LOST DEAD_RETRY_INTERVAL
-pub(super) const LOST: Duration = Duration::from_secs(10);
+pub(super) const DEAD_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The interval at which a member resolves its seeds again, and asks the addresses of no live
 /// member.
-// RENAME ABSENT SEED_RETRY_INTERVAL
-pub(super) const ABSENT: Duration = Duration::from_secs(15);
+pub(super) const SEED_RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The pause in receiving after an error of the gossip socket.
 const SOCKET_PAUSE: Duration = Duration::from_millis(100);
@@ -60,7 +57,7 @@ impl MemberService {
         let Self { options, commands, publisher } = self;
         let (sender, outcomes) = mpsc::channel(MEMBER_CALLS_MAX);
         let tasks = parts.tasks.clone();
-        let task = Task::new(options, parts, publisher, sender);
+        let task = MembershipTask::new(options, parts, publisher, sender);
         tasks.spawn("members", task.run(commands, outcomes));
     }
 }
@@ -73,13 +70,10 @@ pub(super) struct Seed {
 
 /// The times at which the periodic rounds are next due.
 pub(super) struct Rounds {
-    // RENAME look search
-    pub(super) look: Instant,
+    pub(super) search: Instant,
     pub(super) push_pull: Instant,
-    // RENAME lost dead_retry
-    pub(super) lost: Instant,
-    // RENAME absent seed_retry
-    pub(super) absent: Instant,
+    pub(super) dead_retry: Instant,
+    pub(super) seed_retry: Instant,
     pub(super) fetch: Option<Instant>,
     pub(super) fetch_pause: Duration,
     pub(super) level: Option<Instant>,
@@ -91,10 +85,10 @@ impl Rounds {
         let jitter =
             |span: Duration| span + Duration::from_millis(parts.randomness.below(millis(span)));
         Self {
-            look: now,
-            push_pull: now + jitter(PUSH_PULL / 2),
-            lost: now + jitter(LOST / 2),
-            absent: now + jitter(ABSENT / 2),
+            search: now,
+            push_pull: now + jitter(PUSH_PULL_INTERVAL / 2),
+            dead_retry: now + jitter(DEAD_RETRY_INTERVAL / 2),
+            seed_retry: now + jitter(SEED_RETRY_INTERVAL / 2),
             fetch: None,
             fetch_pause: FETCH_FIRST,
             level: Some(now),
@@ -104,24 +98,21 @@ impl Rounds {
 
 /// The throttles of log lines that repeated join requests would cause.
 #[derive(Default)]
-// RENAME Lines LogThrottles
-pub(super) struct Lines {
-    pub(super) waiting: Seldom,
+pub(super) struct LogThrottles {
+    pub(super) waiting: LogThrottle,
     /// The reason for waiting that was logged last.
-    // RENAME waiting_said last_waiting_reason
-    pub(super) waiting_said: String,
+    pub(super) last_waiting_reason: String,
     /// For refusals of this node.
-    pub(super) refused: Seldom,
+    pub(super) refused: LogThrottle,
     /// For this node's refusals of others.
-    pub(super) refusing: Seldom,
+    pub(super) refusing: LogThrottle,
     /// For version mismatches.
-    pub(super) mismatch: Seldom,
+    pub(super) mismatch: LogThrottle,
 }
 
-// RENAME Task MembershipTask
-pub(super) struct Task {
+pub(super) struct MembershipTask {
     pub(super) core: Membership,
-    pub(super) metas: Metas,
+    pub(super) metas: MetadataTable,
     pub(super) own: NodeMeta,
     pub(super) facts: ClusterFacts,
     pub(super) level: LevelState,
@@ -129,19 +120,18 @@ pub(super) struct Task {
     pub(super) mismatch: Option<Mismatch>,
     pub(super) keys: VersionedKeys,
     /// `None` once this node is in a cluster.
-    pub(super) forming: Option<Forming>,
+    pub(super) forming: Option<ClusterSearch>,
     pub(super) waiting_for: String,
-    // RENAME lines throttles
-    pub(super) lines: Lines,
+    pub(super) throttles: LogThrottles,
     pub(super) seeds: Vec<Seed>,
     pub(super) rounds: Rounds,
-    pub(super) client: Line,
+    pub(super) client: MemberClient,
     pub(super) in_flight: usize,
     pub(super) outcomes: mpsc::Sender<Outcome>,
     pub(super) leaving: Vec<oneshot::Sender<()>>,
     pub(super) has_left: bool,
-    on_generation: Keep<Generation>,
-    pub(super) on_keys: Keep<KeyRingRecord>,
+    on_generation: PersistFn<Generation>,
+    pub(super) on_keys: PersistFn<KeyRingRecord>,
     /// Open once the key ring is on disk.
     pub(super) keys_persisted: Latch,
     pub(super) publisher: watch::Sender<Arc<MemberTable>>,
@@ -187,7 +177,7 @@ fn membership(options: &MembersOptions, parts: &MembersParts, now: Instant) -> M
     )
 }
 
-impl Task {
+impl MembershipTask {
     pub(super) fn new(
         options: MembersOptions,
         parts: MembersParts,
@@ -202,9 +192,9 @@ impl Task {
         let mut level = LevelState::new(options.level, options.levels, options.upgrade_grace);
         level.note_own(me, core.identity().generation);
         let nodes = options.last_known.iter().map(|(node, _)| *node).collect();
-        let forming = Forming::new(me, addresses.clone(), options.form, now);
+        let forming = ClusterSearch::new(me, addresses.clone(), options.form, now);
         let seeds = addresses.into_iter().map(|address| Seed { address, asking: false }).collect();
-        let client = Line {
+        let client = MemberClient {
             peers: Arc::clone(&parts.peers),
             resolver: Arc::clone(&parts.resolver),
             randomness: parts.randomness.clone(),
@@ -213,7 +203,7 @@ impl Task {
             own_peer: options.meta.peer,
         };
         let own = NodeMeta { generation: core.identity().generation, ..options.meta };
-        let mut metas = Metas::default();
+        let mut metas = MetadataTable::default();
         metas.merge(own.clone());
         let wall = parts.clock.wall().0;
         let keys_persisted = Latch::new();
@@ -229,7 +219,7 @@ impl Task {
             keys: options.keys,
             forming: Some(forming),
             waiting_for: String::new(),
-            lines: Lines::default(),
+            throttles: LogThrottles::default(),
             seeds,
             rounds: Rounds::first(&parts, now),
             client,
@@ -260,7 +250,7 @@ impl Task {
         let datagrams = Arc::clone(&self.parts.datagrams);
         let mut buffer = vec![0; GOSSIP_DATAGRAM_MAX + 1];
         loop {
-            self.keep_time();
+            self.handle_timers();
             self.drain_core().await;
             let wake = self.next_wake();
             let listening = self.socket_pause.is_none();
@@ -323,7 +313,7 @@ impl Task {
         self.in_flight = self.in_flight.saturating_sub(1);
         let now = self.now();
         match outcome {
-            Outcome::Asked { seed, report } => self.handle_asked(now, seed, report),
+            Outcome::Join { seed, report } => self.handle_seed_report(now, seed, report),
             Outcome::PushPull { with, answer } => match answer {
                 Ok(MemberAnswer::Same) => self.parts.metrics.push_pulls.increment(1),
                 Ok(MemberAnswer::State(state)) => {
@@ -332,7 +322,7 @@ impl Task {
                     self.merge(now, *state);
                     let ours = self.state();
                     if fingerprint(&ours) != theirs {
-                        self.tell(with, MemberRequest::Push(Box::new(ours)));
+                        self.notify(with, MemberRequest::Push(Box::new(ours)));
                     }
                 }
                 Err(CallError::Incompatible(why)) => {
@@ -351,7 +341,7 @@ impl Task {
             Outcome::Successor { at, node } => self.handle_successor(now, at, node),
             Outcome::Keys(Ok(MemberAnswer::Keys(theirs))) => self.merge_keys(&theirs),
             // An older release does not know the request. The next push-pull tries again.
-            Outcome::Keys(Ok(_) | Err(_)) | Outcome::Told => {}
+            Outcome::Keys(Ok(_) | Err(_)) | Outcome::Done => {}
         }
     }
 
@@ -361,7 +351,7 @@ impl Task {
             Command::Serve(from, request, answer) => {
                 let answered = self.serve(now, from, request);
                 if matches!(answered, MemberAnswer::Keys(_)) {
-                    self.answer_when_kept(answer, answered);
+                    self.answer_when_persisted(answer, answered);
                 } else {
                     let _caller_may_have_gone = answer.send(answered);
                 }
@@ -377,16 +367,15 @@ impl Task {
                 let _caller_may_have_gone = answer.send(self.keys.clone());
             }
             Command::ConfirmKeys(answer) => {
-                // RENAME telling broadcast
-                let telling = self.tell_keys();
+                let broadcast = self.broadcast_keys();
                 self.spawn(async move {
-                    let _caller_may_have_gone = answer.send(telling.unconfirmed().await);
-                    Outcome::Told
+                    let _caller_may_have_gone = answer.send(broadcast.unconfirmed().await);
+                    Outcome::Done
                 });
             }
             Command::ChangeKeys(revision, change, answer) => {
                 let changed = self.change_keys(revision, change);
-                self.answer_when_kept(answer, changed);
+                self.answer_when_persisted(answer, changed);
             }
             Command::Leave(done) => {
                 if self.has_left {
@@ -397,12 +386,12 @@ impl Task {
                 }
             }
             Command::Form(answer) => {
-                let _caller_may_have_gone = answer.send(self.form_as_told(now));
+                let _caller_may_have_gone = answer.send(self.form_on_command(now));
             }
             Command::Forget(node, answer) => {
                 let _caller_may_have_gone = answer.send(self.core.forget(now, node));
             }
-            Command::Pulse(answer) => {
+            Command::CheckLiveness(answer) => {
                 let _caller_may_have_gone = answer.send(());
             }
         }
@@ -490,9 +479,9 @@ impl Task {
             }
             Event::Accuse { node, generation, incarnation } => {
                 let suspected = Some((generation, incarnation));
-                self.tell(node, MemberRequest::Ping { suspected });
+                self.notify(node, MemberRequest::Ping { suspected });
             }
-            Event::RenewNotice { node, above } => self.tell(node, MemberRequest::Renew { above }),
+            Event::RenewNotice { node, above } => self.notify(node, MemberRequest::Renew { above }),
             Event::Left => {
                 self.has_left = true;
                 for done in self.leaving.drain(..) {

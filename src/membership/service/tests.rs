@@ -6,8 +6,8 @@ use std::sync::{Mutex, OnceLock};
 
 use crate::membership::swim::{GossipKey, KeyRing, KeyRingError};
 use crate::peer::memory::MemoryNetwork;
-use crate::peer::wire::member::{Join, Levels, Refusal};
-use crate::peer::{BulkStream, Serve, Served};
+use crate::peer::wire::member::{Join, JoinRefusal, Levels};
+use crate::peer::{BulkStream, Serve, ServerAnswer};
 use crate::runtime::clock::SimulatedClock;
 use crate::types::{ClusterName, Generation, NodeName, Trailer, Weight};
 
@@ -22,8 +22,7 @@ struct Ether(Arc<Mutex<EtherState>>);
 #[derive(Default)]
 struct EtherState {
     sockets: BTreeMap<SocketAddr, mpsc::Sender<Datagram>>,
-    // RENAME parted partitioned
-    parted: Vec<SocketAddr>,
+    partitioned: Vec<SocketAddr>,
 }
 
 struct EtherSocket {
@@ -39,9 +38,8 @@ impl Ether {
         EtherSocket { own, ether: self.clone(), inbox: Mutex::new(inbox) }
     }
 
-    // RENAME part partition
-    fn part(&self, sockets: &[SocketAddr]) {
-        self.0.lock().unwrap().parted = sockets.to_vec();
+    fn partition(&self, sockets: &[SocketAddr]) {
+        self.0.lock().unwrap().partitioned = sockets.to_vec();
     }
 }
 
@@ -55,7 +53,7 @@ fn put(buffer: &mut [u8], datagram: &Datagram) -> (usize, SocketAddr) {
 impl Datagrams for EtherSocket {
     fn send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
         let state = self.ether.0.lock().unwrap();
-        let together = state.parted.contains(&self.own) == state.parted.contains(&to);
+        let together = state.partitioned.contains(&self.own) == state.partitioned.contains(&to);
         if let Some(socket) = state.sockets.get(&to).filter(|_| together) {
             let _full_is_lost = socket.try_send((self.own, bytes.to_vec()));
         }
@@ -85,10 +83,10 @@ impl Datagrams for EtherSocket {
 struct Front(OnceLock<Members>);
 
 impl Serve for Front {
-    fn serve(&self, from: Caller, request: &[u8], _budget: Duration) -> Served {
+    fn serve(&self, from: Caller, request: &[u8], _budget: Duration) -> ServerAnswer {
         let request = postcard::from_bytes(request).unwrap();
         let answer = self.0.get().unwrap().serve(from, request);
-        Served::Later(Box::pin(async { postcard::to_stdvec(&answer.await).unwrap().into() }))
+        ServerAnswer::Later(Box::pin(async { postcard::to_stdvec(&answer.await).unwrap().into() }))
     }
 
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
@@ -273,7 +271,7 @@ impl World {
     /// Starts three nodes, and waits until they are one cluster.
     async fn three(&self) -> [Node; 3] {
         let nodes = [1, 2, 3].map(|id| self.start(Setup::new(id, &SEEDS)));
-        self.until(20, "three nodes are one cluster", || whole(&nodes)).await;
+        self.until(20, "three nodes are one cluster", || converged(&nodes)).await;
         nodes
     }
 }
@@ -283,8 +281,7 @@ fn state(at: &Node, of: &Node) -> Option<MemberState> {
 }
 
 /// Returns whether all nodes see each other alive, with metadata, in one cluster with equal facts.
-// RENAME whole converged
-fn whole(nodes: &[Node]) -> bool {
+fn converged(nodes: &[Node]) -> bool {
     let facts = nodes[0].members.table().facts.clone();
     nodes.iter().all(|node| {
         let table = node.members.table();
@@ -316,7 +313,7 @@ async fn three_nodes_with_the_same_seeds_form_one_cluster_in_any_order() {
                     nodes.push(world.start(setup));
                     tokio::time::sleep(Duration::from_secs(pause)).await;
                 }
-                world.until(20, "one cluster", || whole(&nodes)).await;
+                world.until(20, "one cluster", || converged(&nodes)).await;
                 let founders = nodes.iter().filter(|node| phase(node) == Phase::Active).count();
                 assert_eq!(founders, 1, "{ids:?} rotate {rotate} pause {pause}");
                 for node in &nodes {
@@ -337,14 +334,13 @@ async fn a_node_without_seeds_forms_at_once_and_others_join_it() {
     let first = world.start(Setup::new(5, &[]));
     world.until(1, "formed", || first.members.table().formed).await;
     let nodes = [first, world.start(Setup::new(1, &SEEDS[..1]))];
-    let joined = world.until(2, "joined", || whole(&nodes)).await;
+    let joined = world.until(2, "joined", || converged(&nodes)).await;
     println!("a joiner and the cluster know each other after {joined:?}");
     assert_eq!(phase(&nodes[1]), Phase::Joining);
 }
 
 #[tokio::test(start_paused = true)]
-// RENAME a_node_alone_among_three_seeds_waits_and_says_for_whom a_node_alone_among_three_seeds_waits_and_reports_the_reason
-async fn a_node_alone_among_three_seeds_waits_and_says_for_whom() {
+async fn a_node_alone_among_three_seeds_waits_and_reports_the_reason() {
     let world = World::new();
     let node = world.start(Setup::new(1, &[SEEDS[1], SEEDS[0], SEEDS[2]]));
     let waits = || node.members.table().waiting_for.clone();
@@ -407,7 +403,7 @@ async fn a_first_seed_with_an_empty_folder_takes_its_old_name_over_and_forms_not
         let world = World::new();
         let start = |id, seeds: &[&str]| world.start(Setup { profile, ..Setup::new(id, seeds) });
         let nodes = [1, 2, 3].map(|id| start(id, &SEEDS));
-        world.until(20, "one cluster", || whole(&nodes)).await;
+        world.until(20, "one cluster", || converged(&nodes)).await;
         world.crash(&nodes[0]);
         let mut seeds = SEEDS;
         if in_place {
@@ -415,10 +411,9 @@ async fn a_first_seed_with_an_empty_folder_takes_its_old_name_over_and_forms_not
         } else {
             seeds[0] = "127.0.0.1:7404";
         }
-        // RENAME anew replacement
-        let anew = Setup { name: "n1".to_owned(), profile, ..Setup::new(9, &seeds) };
+        let replacement = Setup { name: "n1".to_owned(), profile, ..Setup::new(9, &seeds) };
         let [_, second, third] = nodes;
-        let nodes = [world.start(anew), second, third];
+        let nodes = [world.start(replacement), second, third];
         let waits = || nodes[0].members.table().waiting_for.clone();
         if !in_place {
             let holder = "the name `n1` belongs to the member at 127.0.0.1:7401";
@@ -426,20 +421,18 @@ async fn a_first_seed_with_an_empty_folder_takes_its_old_name_over_and_forms_not
             let result = nodes[0].members.form().await;
             assert!(matches!(result, Err(FormError::Refused(_))), "{result:?}");
         }
-        // RENAME patience timeout
-        let patience = if in_place { 2 } else { 120 };
+        let timeout = if in_place { 2 } else { 120 };
         let formed = || nodes[0].members.table().formed;
-        let after = world.until(patience, "it is in a cluster", formed).await;
+        let after = world.until(timeout, "it is in a cluster", formed).await;
         println!("{profile:?}, at its old address: {in_place}: let in after {after:?}");
         assert_eq!(phase(&nodes[0]), Phase::Joining, "it is not its own");
-        world.until(5, "one cluster again", || whole(&nodes)).await;
+        world.until(5, "one cluster again", || converged(&nodes)).await;
     }
 }
 
 /// Nodes that start from copies of one data folder must not mistake each other for themselves.
 #[tokio::test(start_paused = true)]
-// RENAME a_copy_of_a_node_is_told_so_by_one_that_looks_for_a_cluster_too a_starter_refuses_a_copy_of_itself
-async fn a_copy_of_a_node_is_told_so_by_one_that_looks_for_a_cluster_too() {
+async fn a_starter_refuses_a_copy_of_itself() {
     let world = World::new();
     let node = world.start(Setup::new(1, &SEEDS));
     let table = node.members.table();
@@ -460,7 +453,7 @@ async fn a_copy_of_a_node_is_told_so_by_one_that_looks_for_a_cluster_too() {
     assert_eq!(ask(caller, node.gossip).await, MemberAnswer::Done, "it asked itself");
     let later = Caller { generation: Generation(caller.generation.0 + 1), ..caller };
     for copy in [ask(later, node.gossip).await, ask(caller, "127.0.0.1:9".parse().unwrap()).await] {
-        assert!(matches!(copy, MemberAnswer::Refused(Refusal::IdInUse { .. })), "{copy:?}");
+        assert!(matches!(copy, MemberAnswer::Refused(JoinRefusal::IdInUse { .. })), "{copy:?}");
     }
 }
 
@@ -486,15 +479,14 @@ async fn a_node_id_at_a_second_address_is_refused() {
     };
     let caller = Caller { node: nodes[1].id, generation: Generation(1) };
     let answer = nodes[0].members.serve(caller, MemberRequest::Join(Box::new(join.clone()))).await;
-    assert!(matches!(answer, MemberAnswer::Refused(Refusal::IdInUse { .. })), "{answer:?}");
+    assert!(matches!(answer, MemberAnswer::Refused(JoinRefusal::IdInUse { .. })), "{answer:?}");
     let impostor = Caller { node: nodes[2].id, ..caller };
     let answer = nodes[0].members.serve(impostor, MemberRequest::Join(Box::new(join))).await;
     assert_eq!(answer, MemberAnswer::Busy, "nobody joins for another");
 }
 
 #[tokio::test(start_paused = true)]
-// RENAME changed_facts_are_everybodys_facts changed_facts_reach_every_node
-async fn changed_facts_are_everybodys_facts() {
+async fn changed_facts_reach_every_node() {
     let world = World::new();
     let nodes = world.three().await;
     let change = FactsChange { replicas: Some(3), ..FactsChange::default() };
@@ -508,8 +500,7 @@ async fn changed_facts_are_everybodys_facts() {
 }
 
 #[tokio::test(start_paused = true)]
-// RENAME a_death_is_published_and_a_restart_keeps_the_place a_death_is_published_and_a_restarted_node_stays_on_the_ring
-async fn a_death_is_published_and_a_restart_keeps_the_place() {
+async fn a_death_is_published_and_a_restarted_node_stays_on_the_ring() {
     let world = World::new();
     let [a, b, c] = world.three().await;
     for node in [&a, &b, &c] {
@@ -528,14 +519,13 @@ async fn a_death_is_published_and_a_restart_keeps_the_place() {
     let back = world.start(Setup::new(3, &SEEDS));
     world.until(5, "back", || phase(&back) == Phase::Returning).await;
     let nodes = [a, b, back];
-    world.until(5, "whole", || whole(&nodes)).await;
+    world.until(5, "whole", || converged(&nodes)).await;
     world.crash(&nodes[2]);
     world.until(60, "removed", || nodes[0].members.table().get(nodes[2].id).unwrap().removed).await;
-    // RENAME anew rejoined
-    let anew = world.start(Setup { phase: Phase::Returning, ..Setup::new(3, &SEEDS) });
+    let rejoined = world.start(Setup { phase: Phase::Returning, ..Setup::new(3, &SEEDS) });
     world
         .until(5, "a removed node joins as a new one", || {
-            anew.members.table().formed && phase(&anew) == Phase::Joining
+            rejoined.members.table().formed && phase(&rejoined) == Phase::Joining
         })
         .await;
 }
@@ -567,11 +557,10 @@ async fn a_forgotten_member_has_left_for_all() {
 }
 
 #[tokio::test(start_paused = true)]
-// RENAME a_parted_node_is_found_again a_partitioned_node_is_found_again
-async fn a_parted_node_is_found_again() {
+async fn a_partitioned_node_is_found_again() {
     let world = World::new();
     let nodes = world.three().await;
-    world.ether.part(&[nodes[2].gossip]);
+    world.ether.partition(&[nodes[2].gossip]);
     for other in [&nodes[0], &nodes[1]] {
         world.peers.cut(nodes[2].id, other.id);
     }
@@ -583,11 +572,11 @@ async fn a_parted_node_is_found_again() {
         })
         .await;
     tokio::time::sleep(Duration::from_mins(1)).await;
-    world.ether.part(&[]);
+    world.ether.partition(&[]);
     for other in [&nodes[0], &nodes[1]] {
         world.peers.heal(nodes[2].id, other.id);
     }
-    let healed = world.until(15, "one cluster again", || whole(&nodes)).await;
+    let healed = world.until(15, "one cluster again", || converged(&nodes)).await;
     println!("three nodes healed after {healed:?}");
 }
 
@@ -595,7 +584,7 @@ async fn a_parted_node_is_found_again() {
 async fn a_node_without_udp_is_kept_alive_by_the_fallback_ping() {
     let world = World::new();
     let nodes = world.three().await;
-    world.ether.part(&[nodes[2].gossip]);
+    world.ether.partition(&[nodes[2].gossip]);
     for tenth in 0..600 {
         let dead = state(&nodes[0], &nodes[2]) == Some(MemberState::Dead);
         assert!(!dead, "after {tenth} tenths of a second");
@@ -613,7 +602,7 @@ async fn two_clusters_of_one_name_merge_when_they_meet() {
     let change = FactsChange { replicas: Some(3), ..FactsChange::default() };
     b.members.set_facts(change).await.unwrap();
     let nodes = [a, b];
-    let merged = world.until(60, "one cluster", || whole(&nodes)).await;
+    let merged = world.until(60, "one cluster", || converged(&nodes)).await;
     println!("two clusters merged after {merged:?}");
     assert_eq!(nodes[0].members.table().facts.replicas, 3);
 }
@@ -624,7 +613,7 @@ async fn keys(node: &Node) -> (Vec<u8>, u8) {
     (keys.keys().map(|(id, _)| id).collect(), keys.primary())
 }
 
-async fn change(node: &Node, change: KeyChange) -> Result<KeysChanged, KeysError> {
+async fn change(node: &Node, change: KeyChange) -> Result<KeyChangeOutcome, KeysError> {
     node.members.change_keys(change).await
 }
 
@@ -633,7 +622,7 @@ async fn a_key_is_added_used_and_removed_at_any_nodes_and_joiners_get_the_ring()
     let world = World::new();
     let nodes = world.three().await;
     let added = change(&nodes[0], KeyChange::Add(GossipKey::new([9; 32]))).await.unwrap();
-    assert_eq!(added, KeysChanged { id: 2, late: Vec::new() });
+    assert_eq!(added, KeyChangeOutcome { id: 2, late: Vec::new() });
     let again = change(&nodes[1], KeyChange::Add(GossipKey::new([9; 32]))).await.unwrap();
     assert_eq!(again.id, 2, "the same key is not there twice");
     let seals = change(&nodes[1], KeyChange::Remove(1)).await;
@@ -647,7 +636,7 @@ async fn a_key_is_added_used_and_removed_at_any_nodes_and_joiners_get_the_ring()
     // The joiner's own key, derived from the secret, cannot open the others' packets.
     let [a, b, c] = nodes;
     let all = [a, b, c, world.start(Setup::new(4, &SEEDS))];
-    world.until(5, "a joiner hears and is heard", || whole(&all)).await;
+    world.until(5, "a joiner hears and is heard", || converged(&all)).await;
     assert_eq!(keys(&all[3]).await, (vec![2], 2));
 }
 
@@ -690,7 +679,7 @@ async fn at_first_level(world: &World, third: Protocols) -> [Node; 3] {
     let setup = |id, levels| Setup { level: 1, levels, ..Setup::new(id, &SEEDS) };
     let setups = [setup(1, Protocols::OWN), setup(2, Protocols::OWN), setup(3, third)];
     let nodes = setups.map(|setup| world.start(setup));
-    world.until(20, "three nodes are one cluster", || whole(&nodes)).await;
+    world.until(20, "three nodes are one cluster", || converged(&nodes)).await;
     nodes
 }
 
@@ -760,13 +749,13 @@ async fn a_seed_that_is_replaced_by_a_newer_release_rejoins_at_the_level_of_its_
     let world = World::new();
     let old = |id| world.start(Setup { levels: FIRST_RELEASE, ..Setup::new(id, &SEEDS) });
     let pair = [old(1), old(2)];
-    world.until(20, "two nodes are one cluster", || whole(&pair)).await;
+    world.until(20, "two nodes are one cluster", || converged(&pair)).await;
     // It has the third address of their list, no seeds, and no files.
     let seed = world.start(Setup::new(3, &[]));
     world.until(1, "it forms at the newest level", || level(&seed) == 2).await;
     let [first, second] = pair;
     let nodes = [first, second, seed];
-    world.until(60, "they merge", || whole(&nodes)).await;
+    world.until(60, "they merge", || converged(&nodes)).await;
     assert_eq!(nodes.each_ref().map(level), [1, 1, 1]);
 }
 
@@ -785,5 +774,5 @@ async fn clusters_that_formed_under_one_seed_name_merge_when_it_lists_them_all()
     for names in &names {
         *names.0.lock().unwrap() = dead.clone().chain(addresses).collect();
     }
-    world.until(60, "they merge", || whole(&nodes)).await;
+    world.until(60, "they merge", || converged(&nodes)).await;
 }

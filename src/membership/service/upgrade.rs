@@ -9,9 +9,9 @@ use thiserror::Error;
 
 use crate::limits::PUSH_PULL_FANOUT;
 use crate::membership::service::level::levels_of_first_release;
-use crate::membership::service::task::Task;
+use crate::membership::service::task::MembershipTask;
 use crate::membership::swim::Membership;
-use crate::peer::wire::member::{ClusterState, Join, Levels};
+use crate::peer::wire::member::{Join, Levels, MembershipState};
 use crate::types::level::FIRST_LEVEL;
 use crate::types::{Identity, Instant, LevelReport, MemberState, NodeId};
 
@@ -70,12 +70,12 @@ pub(super) fn levels_of_join(join: &Join) -> Levels {
 }
 
 /// Returns the levels that a state names, or implies if it comes from the first release.
-pub(super) fn levels_of_state(state: &ClusterState) -> Option<Levels> {
+pub(super) fn levels_of_state(state: &MembershipState) -> Option<Levels> {
     let implied = || Some(levels_of_first_release(&state.records.first()?.identity, FIRST_LEVEL));
     state.levels.0.clone().or_else(implied)
 }
 
-impl Task {
+impl MembershipTask {
     /// Returns the level, and the ranges of this node and of all members that have not left.
     pub(super) fn levels(&self) -> Levels {
         self.level.to_levels(|node| {
@@ -112,7 +112,7 @@ impl Task {
 
     /// Records a refusal between this node and one of an incompatible release.
     pub(super) fn note_mismatch(&mut self, now: Instant, peer: SocketAddr, reason: &str) {
-        if let Some(others) = self.lines.mismatch.may(now) {
+        if let Some(others) = self.throttles.mismatch.try_log(now) {
             tracing::warn!(%peer, reason, others, "version mismatch with another node");
         }
         // Several nodes that ask in turn must not change the published table each time.

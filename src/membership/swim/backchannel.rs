@@ -14,8 +14,7 @@ use crate::types::{Generation, Identity, NodeId};
 
 /// The way in which a probe was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Answered ProbeAnswer
-pub(super) enum Answered {
+pub(super) enum ProbeAnswer {
     /// By gossip, directly or through another member.
     Gossip,
     /// Over QUIC.
@@ -32,7 +31,7 @@ pub(super) struct Probe {
     pub(super) target: Identity,
     /// foca's number of the probe.
     pub(super) number: u8,
-    pub(super) answered: Answered,
+    pub(super) answered: ProbeAnswer,
 }
 
 /// The shared record.
@@ -45,7 +44,7 @@ pub(super) struct Backchannel {
     dirty: bool,
     probe: Option<Probe>,
     probes: u64,
-    finished: Option<Answered>,
+    finished: Option<ProbeAnswer>,
     /// The highest generation of each node that is known to be removed from the ring.
     removed: BTreeMap<NodeId, Generation>,
     heard: Vec<(NodeId, Generation)>,
@@ -68,7 +67,7 @@ impl Backchannel {
                 serial: self.probes,
                 target: header.dst.clone(),
                 number,
-                answered: Answered::Never,
+                answered: ProbeAnswer::Never,
             };
             if let Some(last) = self.probe.replace(probe) {
                 self.finished = Some(last.answered);
@@ -93,8 +92,8 @@ impl Backchannel {
             | Message::Broadcast
             | Message::TurnUndead => false,
         };
-        if answers && probe.answered == Answered::Never {
-            probe.answered = Answered::Gossip;
+        if answers && probe.answered == ProbeAnswer::Never {
+            probe.answered = ProbeAnswer::Gossip;
         }
     }
 
@@ -115,7 +114,7 @@ impl Backchannel {
     }
 
     /// Takes the result of the last finished probe.
-    pub(super) fn take_finished(&mut self) -> Option<Answered> {
+    pub(super) fn take_finished(&mut self) -> Option<ProbeAnswer> {
         self.finished.take()
     }
 
@@ -127,9 +126,9 @@ impl Backchannel {
     /// Records that the probe in flight was answered over QUIC.
     pub(super) fn answer_by_fallback(&mut self) {
         if let Some(probe) = &mut self.probe
-            && probe.answered == Answered::Never
+            && probe.answered == ProbeAnswer::Never
         {
-            probe.answered = Answered::Fallback;
+            probe.answered = ProbeAnswer::Fallback;
         }
     }
 

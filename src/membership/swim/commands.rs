@@ -5,14 +5,14 @@ use std::time::Duration;
 use foca::{Header, Message, State};
 
 use crate::limits::MEMBERS_MAX;
-use crate::membership::swim::backchannel::{Answered, Backchannel};
+use crate::membership::swim::backchannel::{Backchannel, ProbeAnswer};
 use crate::membership::swim::codec::header_bytes;
 use crate::membership::swim::engine::{Event, Life, Membership, Pong};
 use crate::membership::swim::identity::{renewed, with_phase};
 use crate::membership::swim::member::Member;
 use crate::membership::swim::merge::{Verdict, compare};
 use crate::membership::swim::seal::KeyRing;
-use crate::membership::swim::timers::Due;
+use crate::membership::swim::timers::TimerAction;
 use crate::metrics::level;
 use crate::types::{Generation, Identity, Instant, MemberRecord, MemberState, NodeId, Phase};
 
@@ -25,12 +25,10 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The number of times a leave is announced.
-// RENAME GOODBYES LEAVE_REPEATS
-const GOODBYES: u8 = 5;
+const LEAVE_REPEATS: u8 = 5;
 
 /// The interval between leave announcements.
-// RENAME GOODBYE_INTERVAL LEAVE_INTERVAL
-const GOODBYE_INTERVAL: Duration = Duration::from_millis(200);
+const LEAVE_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Membership {
     /// Announces this node to another, which answers with members.
@@ -52,8 +50,7 @@ impl Membership {
         let own = self.swim.identity().clone();
         let mut updates = Vec::new();
         let mut own_above = None;
-        // RENAME room capacity
-        let mut room = MEMBERS_MAX.saturating_sub(self.table.iter().count());
+        let mut capacity = MEMBERS_MAX.saturating_sub(self.table.iter().count());
         for record in records {
             let node = record.identity.node;
             let generation = record.identity.generation;
@@ -65,10 +62,10 @@ impl Membership {
                 continue;
             }
             match compare(self.table.get(node), record) {
-                Verdict::Apply if self.table.get(node).is_none() && room == 0 => {}
+                Verdict::Apply if self.table.get(node).is_none() && capacity == 0 => {}
                 Verdict::Apply => {
                     if self.table.get(node).is_none() {
-                        room = room.saturating_sub(1);
+                        capacity = capacity.saturating_sub(1);
                     }
                     let state = match record.state {
                         MemberState::Alive => State::Alive,
@@ -93,7 +90,7 @@ impl Membership {
             });
         }
         for record in records.iter().filter(|record| record.removed) {
-            self.give_up_place(record.identity.node, record.identity.generation);
+            self.remove_from_ring(record.identity.node, record.identity.generation);
         }
         if let Some(above) = own_above {
             self.renew(now, above);
@@ -102,11 +99,10 @@ impl Membership {
 
     /// Asks a member to renew, because nodes disagree on whether it is dead.
     pub(super) fn dispute(&mut self, now: Instant, node: NodeId, generation: Generation) {
-        // RENAME told recently_notified
-        let told = self.notices.get(&node).is_some_and(|(last, at)| {
+        let recently_notified = self.notices.get(&node).is_some_and(|(last, at)| {
             *last == generation && now.saturating_since(*at) < NOTICE_INTERVAL
         });
-        if !told {
+        if !recently_notified {
             self.notices.insert(node, (generation, now));
             self.events.push_back(Event::RenewNotice { node, above: generation });
         }
@@ -155,7 +151,7 @@ impl Membership {
         match self.last_renewal.map(|last| last + RENEWAL_INTERVAL) {
             Some(turn) if now < turn => {
                 if !waiting {
-                    self.timers.arm(turn, Due::Renew);
+                    self.timers.arm(turn, TimerAction::Renew);
                 }
             }
             Some(_) | None => self.renew_if_wanted(now),
@@ -178,7 +174,7 @@ impl Membership {
         let next = renewed(own, generation);
         self.note_refuted();
         self.become_identity(now, next);
-        self.announce_to_lost(now);
+        self.announce_to_dead(now);
     }
 
     pub(super) fn note_refuted(&mut self) {
@@ -209,13 +205,12 @@ impl Membership {
             return;
         }
         self.set_phase(now, Phase::Leaving);
-        self.life = Life::Leaving(GOODBYES);
+        self.life = Life::Leaving(LEAVE_REPEATS);
         self.timers.clear();
-        self.say_goodbye(now);
+        self.announce_leave(now);
     }
 
-    // RENAME say_goodbye announce_leave
-    pub(super) fn say_goodbye(&mut self, now: Instant) {
+    pub(super) fn announce_leave(&mut self, now: Instant) {
         let Life::Leaving(left) = self.life else { return };
         let left = left.saturating_sub(1);
         self.drive(now, |swim, outbox| swim.leave_cluster(outbox));
@@ -225,7 +220,7 @@ impl Membership {
             self.events.push_back(Event::Left);
         } else {
             self.life = Life::Leaving(left);
-            self.timers.arm(now + GOODBYE_INTERVAL, Due::Leave);
+            self.timers.arm(now + LEAVE_INTERVAL, TimerAction::Leave);
         }
     }
 
@@ -248,7 +243,7 @@ impl Membership {
     pub fn handle_ping_answer(&mut self, now: Instant, token: u64, pong: Pong) {
         let probe = self.back.with(|back| {
             back.probe()
-                .filter(|probe| probe.serial == token && probe.answered == Answered::Never)
+                .filter(|probe| probe.serial == token && probe.answered == ProbeAnswer::Never)
                 .cloned()
         });
         let Some(probe) = probe else { return };
@@ -298,7 +293,7 @@ impl Membership {
             })
             .collect();
         for (at, node, generation) in dead {
-            self.timers.arm(at.max(now), Due::Remove(node, generation));
+            self.timers.arm(at.max(now), TimerAction::Remove(node, generation));
         }
     }
 

@@ -10,17 +10,17 @@ use rand::{Rng, RngExt, SeedableRng};
 
 use crate::config::GossipProfile;
 use crate::limits::{ANNOUNCE_FANOUT, GOSSIP_DATAGRAM_MAX};
-use crate::membership::swim::backchannel::{Answered, SharedBackchannel};
+use crate::membership::swim::backchannel::{ProbeAnswer, SharedBackchannel};
 use crate::membership::swim::codec::PacketCodec;
 use crate::membership::swim::health::{Health, LATE};
 use crate::membership::swim::identity::order;
 use crate::membership::swim::member::{Change, Member, Table};
 use crate::membership::swim::notice::{NoticeHandler, removed_bytes};
 use crate::membership::swim::profile::config_for;
-use crate::membership::swim::rejected_packets::Refused;
+use crate::membership::swim::rejected_packets::RejectedPackets;
 use crate::membership::swim::seal::{KeyRing, Sealer};
-use crate::membership::swim::suspicion::HELD_UP;
-use crate::membership::swim::timers::{Due, Timers};
+use crate::membership::swim::suspicion::STALL_THRESHOLD;
+use crate::membership::swim::timers::{TimerAction, Timers};
 use crate::metrics::{GossipMetrics, level};
 use crate::types::{Generation, Identity, Instant, MemberState, NodeId};
 
@@ -37,8 +37,7 @@ const REMOVAL_SPREAD: Duration = Duration::from_secs(2);
 
 /// The multiple of the suspicion timeout after which a node decides a suspicion that it learned by
 /// gossip. This leaves time for the accuser's verdict or the refutation to arrive.
-// RENAME SECOND_JUDGE SECONDHAND_SUSPICION_FACTOR
-const SECOND_JUDGE: u32 = 2;
+const SECONDHAND_SUSPICION_FACTOR: u32 = 2;
 
 /// The options of a [`Membership`].
 #[derive(Clone, Debug)]
@@ -195,15 +194,12 @@ pub struct Membership {
     health: Health,
     incarnation: u16,
     pub(super) refutations: u64,
-    // RENAME refused rejected
-    refused: Refused,
+    rejected: RejectedPackets,
     /// The number of packets that opened.
-    // RENAME heard packets_opened
-    heard: u64,
+    packets_opened: u64,
     /// The time at which each suspect was last notified.
     pub(super) accused: BTreeMap<NodeId, Instant>,
-    // RENAME heard_at_probe packets_opened_at_probe
-    heard_at_probe: u64,
+    packets_opened_at_probe: u64,
     pub(super) sized_for: usize,
     pub(super) profile: GossipProfile,
     pub(super) probe_interval: Option<Duration>,
@@ -235,7 +231,7 @@ impl Membership {
         let mut timers = Timers::default();
         // Random phase, so that two nodes that lost each other do not announce at the same instant.
         let phase = Duration::from_millis(rng.random_range(0..1000));
-        timers.arm(now + HOUSEKEEPING + phase, Due::Housekeeping);
+        timers.arm(now + HOUSEKEEPING + phase, TimerAction::Housekeeping);
         Self {
             swim,
             back,
@@ -254,10 +250,10 @@ impl Membership {
             health: Health::default(),
             incarnation: 0,
             refutations: 0,
-            refused: Refused::default(),
-            heard: 0,
+            rejected: RejectedPackets::default(),
+            packets_opened: 0,
             accused: BTreeMap::new(),
-            heard_at_probe: 0,
+            packets_opened_at_probe: 0,
             sized_for: 1,
             profile: options.profile,
             probe_interval: options.probe_interval,
@@ -279,7 +275,7 @@ impl Membership {
         }
         match self.sealer.open(datagram) {
             Ok(packet) => self.handle_opened(now, from, packet),
-            Err(rejected) => self.refused.note(now, from, rejected, &self.metrics),
+            Err(rejected) => self.rejected.note(now, from, rejected, &self.metrics),
         }
     }
 
@@ -287,7 +283,7 @@ impl Membership {
     fn handle_opened(&mut self, now: Instant, from: SocketAddr, packet: &[u8]) {
         let mut outbox = Outbox::default();
         let understood = self.swim.handle_data(packet, &mut outbox);
-        self.heard = self.heard.saturating_add(1);
+        self.packets_opened = self.packets_opened.saturating_add(1);
         if let Err(error) = understood {
             self.metrics.rejected_malformed.increment(1);
             tracing::debug!(%from, %error, "gossip packet was not understood");
@@ -316,14 +312,16 @@ impl Membership {
         }
         while let Some(due) = self.timers.take_due(now) {
             match due {
-                Due::Foca(timer) => self.fire(now, late, timer),
-                Due::Housekeeping => self.keep_house(now),
-                Due::Judge(suspect, incarnation) => {
+                TimerAction::Foca(timer) => self.fire(now, late, timer),
+                TimerAction::Housekeeping => self.run_housekeeping(now),
+                TimerAction::DecideSuspicion(suspect, incarnation) => {
                     self.decide_suspicion(now, late, suspect, incarnation);
                 }
-                Due::Remove(node, generation) => self.remove_if_due(now, late, node, generation),
-                Due::Renew => self.renew_if_wanted(now),
-                Due::Leave => self.say_goodbye(now),
+                TimerAction::Remove(node, generation) => {
+                    self.remove_if_due(now, late, node, generation)
+                }
+                TimerAction::Renew => self.renew_if_wanted(now),
+                TimerAction::Leave => self.announce_leave(now),
             }
         }
     }
@@ -375,7 +373,7 @@ impl Membership {
                 | Timer::PeriodicGossip(_)
                 | Timer::RemoveDown(_) => after,
             };
-            self.timers.arm(now + after, Due::Foca(timer));
+            self.timers.arm(now + after, TimerAction::Foca(timer));
         }
         self.metrics.health_score.set(self.health.score());
         let news = self.swim.updates_backlog().saturating_add(self.swim.custom_broadcast_backlog());
@@ -385,7 +383,7 @@ impl Membership {
             self.scan(now);
         }
         for (node, generation) in heard {
-            self.give_up_place(node, generation);
+            self.remove_from_ring(node, generation);
         }
         if outbox.defunct && self.life == Life::Member {
             let own = self.swim.identity().generation;
@@ -398,24 +396,24 @@ impl Membership {
         let (finished, incarnation) =
             self.back.with(|back| (back.take_finished(), back.incarnation()));
         match finished {
-            Some(Answered::Gossip) => {
+            Some(ProbeAnswer::Gossip) => {
                 self.metrics.probe_ack.increment(1);
                 self.health.better();
             }
-            Some(Answered::Fallback) => {
+            Some(ProbeAnswer::Fallback) => {
                 self.metrics.probe_fallback.increment(1);
                 self.health.better();
             }
-            Some(Answered::Never) => {
+            Some(ProbeAnswer::Never) => {
                 self.metrics.probe_fail.increment(1);
-                if self.heard == self.heard_at_probe {
+                if self.packets_opened == self.packets_opened_at_probe {
                     self.health.worse();
                 }
             }
             None => {}
         }
         if finished.is_some() {
-            self.heard_at_probe = self.heard;
+            self.packets_opened_at_probe = self.packets_opened;
         }
         if incarnation > self.incarnation {
             self.metrics.refutations.increment(1);
@@ -462,15 +460,16 @@ impl Membership {
             self.metrics.transitions(member.state).increment(1);
         }
         if member.state == MemberState::Suspect {
-            let at = now + self.suspicion_span().saturating_mul(SECOND_JUDGE);
-            self.timers.arm(at, Due::Judge(member.identity.clone(), member.incarnation));
+            let at = now + self.suspicion_timeout().saturating_mul(SECONDHAND_SUSPICION_FACTOR);
+            self.timers
+                .arm(at, TimerAction::DecideSuspicion(member.identity.clone(), member.incarnation));
         }
         if member.state == MemberState::Dead {
             if self.back.with(|back| back.is_removed(node, generation)) {
-                self.give_up_place(node, generation);
+                self.remove_from_ring(node, generation);
             } else {
                 let at = now + self.grace_of(node);
-                self.timers.arm(at, Due::Remove(node, generation));
+                self.timers.arm(at, TimerAction::Remove(node, generation));
             }
         }
         if revived {
@@ -510,10 +509,10 @@ impl Membership {
         if !same || member.removed {
             return;
         }
-        let since = if late > HELD_UP { now } else { member.since };
+        let since = if late > STALL_THRESHOLD { now } else { member.since };
         let due = since + self.grace_of(node);
         if now < due {
-            self.timers.arm(due, Due::Remove(node, generation));
+            self.timers.arm(due, TimerAction::Remove(node, generation));
         } else {
             self.note_removed(node, generation);
         }
@@ -526,11 +525,10 @@ impl Membership {
                 .add_broadcast(&removed_bytes(node, generation))
                 .expect("a notice is small and of a known kind");
         }
-        self.give_up_place(node, generation);
+        self.remove_from_ring(node, generation);
     }
 
-    // RENAME give_up_place remove_from_ring
-    pub(super) fn give_up_place(&mut self, node: NodeId, generation: Generation) {
+    pub(super) fn remove_from_ring(&mut self, node: NodeId, generation: Generation) {
         let concerns = |member: &Member| {
             member.state == MemberState::Dead && member.identity.generation <= generation
         };
@@ -539,10 +537,9 @@ impl Membership {
         }
     }
 
-    // RENAME keep_house run_housekeeping
-    fn keep_house(&mut self, now: Instant) {
-        self.timers.arm(now + HOUSEKEEPING, Due::Housekeeping);
-        self.refused.tell(now);
+    fn run_housekeeping(&mut self, now: Instant) {
+        self.timers.arm(now + HOUSEKEEPING, TimerAction::Housekeeping);
+        self.rejected.log_suppressed(now);
         let old: Vec<Identity> = self
             .table
             .iter()
@@ -550,14 +547,13 @@ impl Membership {
             .map(|member| member.identity.clone())
             .collect();
         // These members are alive but off the ring, and have not acted on their renew notice.
-        // RENAME homeless off_ring
-        let homeless: Vec<_> = self
+        let off_ring: Vec<_> = self
             .table
             .iter()
             .filter(|member| member.removed && !member.is_gone())
             .map(|member| (member.identity.node, member.identity.generation))
             .collect();
-        for (node, generation) in homeless {
+        for (node, generation) in off_ring {
             self.dispute(now, node, generation);
         }
         for identity in old {
@@ -568,13 +564,12 @@ impl Membership {
         }
         // foca stops all its timers when no member is left, and would stay alone forever.
         if self.swim.num_members() == 0 {
-            self.announce_to_lost(now);
+            self.announce_to_dead(now);
         }
     }
 
     /// Announces this node to some of the members that it considers dead.
-    // RENAME announce_to_lost announce_to_dead
-    pub(super) fn announce_to_lost(&mut self, now: Instant) {
+    pub(super) fn announce_to_dead(&mut self, now: Instant) {
         let mut lost: Vec<Identity> = self
             .table
             .iter()

@@ -82,8 +82,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME what_is_known_already_is_no_news only_a_newer_state_of_the_same_identity_is_applied
-    fn what_is_known_already_is_no_news() {
+    fn only_a_newer_state_of_the_same_identity_is_applied() {
         let ours = member(identity(1, 5), Alive);
         let theirs = record(identity(1, 5), Alive);
         assert_eq!(compare(Some(&ours), &theirs), Verdict::Ignore);
@@ -94,8 +93,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME left_is_the_members_own_word left_overrides_alive
-    fn left_is_the_members_own_word() {
+    fn left_overrides_alive() {
         let leaving = Identity { phase: Phase::Leaving, ..identity(1, 5) };
         let ours = member(leaving.clone(), Alive);
         assert_eq!(compare(Some(&ours), &record(leaving.clone(), Left)), Verdict::Apply);

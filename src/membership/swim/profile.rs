@@ -65,8 +65,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME a_probe_interval_scales_what_depends_on_it a_probe_interval_scales_the_dependent_timings
-    fn a_probe_interval_scales_what_depends_on_it() {
+    fn a_probe_interval_scales_the_dependent_timings() {
         let half = Some(Duration::from_millis(500));
         let config = config_for(GossipProfile::Lan, half, 10);
         assert_eq!(config.probe_rtt, Duration::from_millis(250));

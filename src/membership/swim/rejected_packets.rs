@@ -2,24 +2,21 @@
 
 use std::net::SocketAddr;
 
-use crate::audit::{self, Seldom};
-use crate::membership::swim::seal::Rejected;
+use crate::audit::{self, LogThrottle};
+use crate::membership::swim::seal::RejectReason;
 use crate::metrics::GossipMetrics;
 use crate::types::Instant;
 
 /// The log state for packets that no key of the ring opens.
 #[derive(Debug, Default)]
-// RENAME Refused RejectedPackets
-pub(super) struct Refused {
-    // RENAME line throttle
-    line: Seldom,
+pub(super) struct RejectedPackets {
+    throttle: LogThrottle,
 }
 
-impl Refused {
+impl RejectedPackets {
     /// Logs the number of suppressed rejections, if no later line has reported it.
-    // RENAME tell log_suppressed
-    pub(super) fn tell(&mut self, now: Instant) {
-        if let Some(count) = self.line.left_out(now) {
+    pub(super) fn log_suppressed(&mut self, now: Instant) {
+        if let Some(count) = self.throttle.take_suppressed(now) {
             tracing::warn!(target: audit::TARGET, count, "more gossip packets were refused");
         }
     }
@@ -29,15 +26,15 @@ impl Refused {
         &mut self,
         now: Instant,
         from: SocketAddr,
-        why: Rejected,
+        why: RejectReason,
         metrics: &GossipMetrics,
     ) {
         match why {
-            Rejected::Version => metrics.rejected_version.increment(1),
-            Rejected::Replay => metrics.rejected_replay.increment(1),
-            Rejected::Sealed => {
+            RejectReason::Version => metrics.rejected_version.increment(1),
+            RejectReason::Replay => metrics.rejected_replay.increment(1),
+            RejectReason::Sealed => {
                 metrics.rejected_sealed.increment(1);
-                if let Some(others) = self.line.may(now) {
+                if let Some(others) = self.throttle.try_log(now) {
                     tracing::warn!(
                         target: audit::TARGET,
                         %from,

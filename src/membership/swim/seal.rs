@@ -187,8 +187,7 @@ impl KeyRing {
 
 /// The reason for dropping a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Rejected RejectReason
-pub(super) enum Rejected {
+pub(super) enum RejectReason {
     /// It has an unknown version, or is too short for a header.
     Version,
     /// No key of the ring opens it.
@@ -213,7 +212,7 @@ impl Window {
                 self.seen = [0; WINDOW_WORDS];
             } else {
                 for passed in self.highest.saturating_add(1)..=counter {
-                    let (word, bit) = Self::place(passed);
+                    let (word, bit) = Self::bit_position(passed);
                     if let Some(word) = self.seen.get_mut(word) {
                         *word &= !bit;
                     }
@@ -223,15 +222,14 @@ impl Window {
         } else if self.highest.saturating_sub(counter) >= WINDOW {
             return false;
         }
-        let (word, bit) = Self::place(counter);
+        let (word, bit) = Self::bit_position(counter);
         let Some(word) = self.seen.get_mut(word) else { return false };
         let fresh = *word & bit == 0;
         *word |= bit;
         fresh
     }
 
-    // RENAME place bit_position
-    fn place(counter: u64) -> (usize, u64) {
+    fn bit_position(counter: u64) -> (usize, u64) {
         let at = counter % WINDOW;
         (usize::try_from(at / 64).unwrap_or(0), 1 << (at % 64))
     }
@@ -314,19 +312,19 @@ impl Sealer {
     }
 
     /// Opens a datagram in place, and returns the packet within it.
-    pub(super) fn open<'a>(&mut self, datagram: &'a mut [u8]) -> Result<&'a [u8], Rejected> {
-        let (header, body) = datagram.split_at_mut_checked(HEADER).ok_or(Rejected::Version)?;
+    pub(super) fn open<'a>(&mut self, datagram: &'a mut [u8]) -> Result<&'a [u8], RejectReason> {
+        let (header, body) = datagram.split_at_mut_checked(HEADER).ok_or(RejectReason::Version)?;
         let (&[version, key_id], rest) =
-            header.split_first_chunk::<2>().ok_or(Rejected::Version)?;
-        let (salt, counter) = rest.split_first_chunk::<SALT>().ok_or(Rejected::Version)?;
-        let counter = u64::from_le_bytes(counter.try_into().map_err(|_| Rejected::Version)?);
+            header.split_first_chunk::<2>().ok_or(RejectReason::Version)?;
+        let (salt, counter) = rest.split_first_chunk::<SALT>().ok_or(RejectReason::Version)?;
+        let counter = u64::from_le_bytes(counter.try_into().map_err(|_| RejectReason::Version)?);
         if version != VERSION {
-            return Err(Rejected::Version);
+            return Err(RejectReason::Version);
         }
         if *salt == self.salt {
-            return Err(Rejected::Replay);
+            return Err(RejectReason::Replay);
         }
-        let key = self.ring.keys.get(&key_id).ok_or(Rejected::Sealed)?;
+        let key = self.ring.keys.get(&key_id).ok_or(RejectReason::Sealed)?;
         let aad = associated(header, &self.ring.cluster);
         let derived;
         let known = self.senders.get(salt).and_then(|sender| {
@@ -340,8 +338,8 @@ impl Sealer {
         };
         let opened = sender_key
             .open_in_place(nonce(counter), Aad::from(&aad), body)
-            .map_err(|_| Rejected::Sealed)?;
-        if self.admit(*salt, key_id, counter) { Ok(opened) } else { Err(Rejected::Replay) }
+            .map_err(|_| RejectReason::Sealed)?;
+        if self.admit(*salt, key_id, counter) { Ok(opened) } else { Err(RejectReason::Replay) }
     }
 
     /// Records a packet that opened, and returns whether it is new. A sender gets an entry only
@@ -389,8 +387,8 @@ mod tests {
         let sealed = a.seal(b"hello");
         assert_eq!(sealed.len(), 5 + SEAL_OVERHEAD);
         assert_eq!(b.open(&mut sealed.clone()), Ok(&b"hello"[..]));
-        assert_eq!(b.open(&mut sealed.clone()), Err(Rejected::Replay));
-        assert_eq!(a.open(&mut sealed.clone()), Err(Rejected::Replay), "one's own, reflected");
+        assert_eq!(b.open(&mut sealed.clone()), Err(RejectReason::Replay));
+        assert_eq!(a.open(&mut sealed.clone()), Err(RejectReason::Replay), "one's own, reflected");
     }
 
     #[test]
@@ -398,9 +396,12 @@ mod tests {
         let mut a = Sealer::new(ring("c", 1), 11);
         let sealed = a.seal(b"hello");
         let mut stranger = Sealer::new(ring("d", 1), 22);
-        assert_eq!(stranger.open(&mut sealed.clone()), Err(Rejected::Sealed));
+        assert_eq!(stranger.open(&mut sealed.clone()), Err(RejectReason::Sealed));
         let mut other = KeyRing::new("c".parse().unwrap(), 1, GossipKey::new([9; 32]));
-        assert_eq!(Sealer::new(other.clone(), 22).open(&mut sealed.clone()), Err(Rejected::Sealed));
+        assert_eq!(
+            Sealer::new(other.clone(), 22).open(&mut sealed.clone()),
+            Err(RejectReason::Sealed)
+        );
         assert_eq!(other.add(1, GossipKey::new([1; 32])), Err(KeyRingError::Taken(1)));
     }
 
@@ -419,7 +420,7 @@ mod tests {
         assert_eq!(next.remove(2), Err(KeyRingError::InUse(2)));
         next.remove(1).unwrap();
         b.set_ring(next);
-        assert_eq!(b.open(&mut first.clone()), Err(Rejected::Sealed));
+        assert_eq!(b.open(&mut first.clone()), Err(RejectReason::Sealed));
     }
 
     #[test]
@@ -428,16 +429,15 @@ mod tests {
         let sealed: Vec<_> = (0..WINDOW + 2).map(|_| a.seal(b"x")).collect();
         assert!(b.open(&mut sealed.last().unwrap().clone()).is_ok());
         assert!(b.open(&mut sealed[2].clone()).is_ok());
-        assert_eq!(b.open(&mut sealed[1].clone()), Err(Rejected::Replay), "behind the window");
+        assert_eq!(b.open(&mut sealed[1].clone()), Err(RejectReason::Replay), "behind the window");
     }
 
     #[test]
-    // RENAME made_up_packets_take_no_place forged_packets_create_no_sender_entry
-    fn made_up_packets_take_no_place() {
+    fn forged_packets_create_no_sender_entry() {
         let (mut a, mut b) = pair();
         let mut sealed = a.seal(b"hello");
         *sealed.last_mut().unwrap() ^= 1;
-        assert_eq!(b.open(&mut sealed), Err(Rejected::Sealed));
+        assert_eq!(b.open(&mut sealed), Err(RejectReason::Sealed));
         assert!(b.senders.is_empty());
     }
 

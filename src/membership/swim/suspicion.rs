@@ -4,20 +4,18 @@ use std::time::Duration;
 
 use foca::{State, Timer};
 
-use crate::membership::swim::backchannel::{Answered, Backchannel};
+use crate::membership::swim::backchannel::{Backchannel, ProbeAnswer};
 use crate::membership::swim::engine::{Event, Membership};
 use crate::membership::swim::profile::config_for;
-use crate::membership::swim::timers::Due;
+use crate::membership::swim::timers::TimerAction;
 use crate::types::{Identity, Instant, MemberState};
 
 /// The minimum interval between notifications to a suspect that sends packets.
-// RENAME ACCUSE_AGAIN ACCUSE_INTERVAL
-const ACCUSE_AGAIN: Duration = Duration::from_secs(1);
+const ACCUSE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timer delay from which this node counts as stalled. It then postpones deaths and removals,
 /// because its knowledge is out of date.
-// RENAME HELD_UP STALL_THRESHOLD
-pub(super) const HELD_UP: Duration = Duration::from_secs(1);
+pub(super) const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 impl Membership {
     /// Passes one of foca's timers to foca, unless it is out of date.
@@ -30,8 +28,8 @@ impl Membership {
                 if !self.suspicion_stands(member_id, *incarnation) {
                     return;
                 }
-                if late > HELD_UP {
-                    self.timers.arm(now + self.suspicion_span(), Due::Foca(timer));
+                if late > STALL_THRESHOLD {
+                    self.timers.arm(now + self.suspicion_timeout(), TimerAction::Foca(timer));
                     return;
                 }
             }
@@ -53,8 +51,7 @@ impl Membership {
         })
     }
 
-    // RENAME suspicion_span suspicion_timeout
-    pub(super) fn suspicion_span(&self) -> Duration {
+    pub(super) fn suspicion_timeout(&self) -> Duration {
         config_for(self.profile, self.probe_interval, self.sized_for).suspect_to_down_after
     }
 
@@ -71,9 +68,9 @@ impl Membership {
         if !self.suspicion_stands(&suspect, incarnation) {
             return;
         }
-        if late > HELD_UP {
-            let at = now + self.suspicion_span();
-            self.timers.arm(at, Due::Judge(suspect, incarnation));
+        if late > STALL_THRESHOLD {
+            let at = now + self.suspicion_timeout();
+            self.timers.arm(at, TimerAction::DecideSuspicion(suspect, incarnation));
             return;
         }
         let dead = foca::Member::new(suspect, incarnation, State::Down);
@@ -83,7 +80,7 @@ impl Membership {
     pub(super) fn ask_for_fallback(&mut self, probed: &Identity) {
         let waiting = self.back.with(|back| {
             back.probe()
-                .filter(|probe| probe.answered == Answered::Never && &probe.target == probed)
+                .filter(|probe| probe.answered == ProbeAnswer::Never && &probe.target == probed)
                 .map(|probe| probe.serial)
         });
         if let Some(token) = waiting {
@@ -107,9 +104,8 @@ impl Membership {
             member.state == MemberState::Suspect && member.identity.generation == generation
         });
         let Some(incarnation) = suspect.map(|member| member.incarnation) else { return };
-        // RENAME told last_notified
-        let told = self.accused.get(&node).copied();
-        if told.is_none_or(|at| now.saturating_since(at) >= ACCUSE_AGAIN) {
+        let last_notified = self.accused.get(&node).copied();
+        if last_notified.is_none_or(|at| now.saturating_since(at) >= ACCUSE_INTERVAL) {
             self.accused.insert(node, now);
             self.events.push_back(Event::Accuse { node, generation, incarnation });
         }

@@ -114,8 +114,7 @@ fn a_forgotten_member_has_left() {
 
 /// The suspicions of a partitioned node reached no other node, and are no longer gossiped.
 #[test]
-// RENAME a_suspect_that_is_heard_of_is_told_so a_suspect_that_sends_a_packet_is_notified
-fn a_suspect_that_is_heard_of_is_told_so() {
+fn a_suspect_that_sends_a_packet_is_notified() {
     let mut node = core(identity(1, 5), 1, Instant::ORIGIN);
     let now = Instant::ORIGIN;
     let mut suspect = core(identity(2, 5), 2, now);
@@ -174,8 +173,7 @@ fn a_dead_member_is_told_to_renew_when_it_comes_back_under_a_later_revision() {
 /// A node that resumes after a partition and a stall has overdue timers. If it acted on them before
 /// hearing from the others, it would spread false deaths and removals.
 #[test]
-// RENAME a_node_that_stood_still_hears_the_others_before_it_gives_them_up a_stalled_node_waits_again_before_it_declares_deaths_and_removals
-fn a_node_that_stood_still_hears_the_others_before_it_gives_them_up() {
+fn a_stalled_node_waits_again_before_it_declares_deaths_and_removals() {
     let dead = identity(2, 5);
     let suspect = identity(3, 5);
     let moment = Duration::from_millis(10);
@@ -188,7 +186,7 @@ fn a_node_that_stood_still_hears_the_others_before_it_gives_them_up() {
         node.apply_records(Instant::ORIGIN, &records);
         node
     };
-    let span = started().suspicion_span();
+    let span = started().suspicion_timeout();
     let grace = started().grace_of(dead.node);
     for (due, timeout) in [(span * 2, span), (grace, grace)] {
         let mut node = started();

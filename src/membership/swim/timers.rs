@@ -11,15 +11,13 @@ use crate::types::{Generation, Identity, Instant, NodeId};
 
 /// The action of a timer.
 #[derive(Clone, Debug)]
-// RENAME Due TimerAction
-pub(super) enum Due {
+pub(super) enum TimerAction {
     /// One of foca's own timers.
     Foca(Timer<Identity>),
     /// Announce to dead members while this node is alone, and forget those that are long gone.
     Housekeeping,
     /// Decide a suspicion that was learned by gossip and is still open.
-    // RENAME Judge DecideSuspicion
-    Judge(Identity, u16),
+    DecideSuspicion(Identity, u16),
     /// Remove a dead member from the ring.
     Remove(NodeId, Generation),
     /// Perform a postponed renewal.
@@ -28,15 +26,17 @@ pub(super) enum Due {
     Leave,
 }
 
-impl Due {
+impl TimerAction {
     const fn rank(&self) -> u8 {
         match self {
             Self::Foca(Timer::SendIndirectProbe { .. }) => 0,
             Self::Foca(Timer::ProbeRandomMember(_)) => 1,
             Self::Foca(_) => 2,
-            Self::Housekeeping | Self::Judge(..) | Self::Remove(..) | Self::Renew | Self::Leave => {
-                3
-            }
+            Self::Housekeeping
+            | Self::DecideSuspicion(..)
+            | Self::Remove(..)
+            | Self::Renew
+            | Self::Leave => 3,
         }
     }
 }
@@ -44,13 +44,13 @@ impl Due {
 /// Timers by due time.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
-    queue: BTreeMap<(Instant, u8, u64), Due>,
+    queue: BTreeMap<(Instant, u8, u64), TimerAction>,
     armed: u64,
 }
 
 impl Timers {
     /// Arms a timer.
-    pub(super) fn arm(&mut self, at: Instant, due: Due) {
+    pub(super) fn arm(&mut self, at: Instant, due: TimerAction) {
         self.armed = self.armed.wrapping_add(1);
         self.queue.insert((at, due.rank(), self.armed), due);
     }
@@ -61,7 +61,7 @@ impl Timers {
     }
 
     /// Removes and returns the next timer that is due at `now`.
-    pub(super) fn take_due(&mut self, now: Instant) -> Option<Due> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<TimerAction> {
         let entry = self.queue.first_entry()?;
         let (at, ..) = *entry.key();
         (at <= now).then(|| entry.remove())
@@ -83,11 +83,11 @@ mod tests {
     fn indirect_probes_come_before_the_next_probe_of_the_same_instant() {
         let at = Instant::from_origin(Duration::from_secs(1));
         let mut timers = Timers::default();
-        timers.arm(at, Due::Housekeeping);
-        timers.arm(at, Due::Foca(Timer::ProbeRandomMember(0)));
-        timers.arm(at + Duration::from_secs(1), Due::Renew);
+        timers.arm(at, TimerAction::Housekeeping);
+        timers.arm(at, TimerAction::Foca(Timer::ProbeRandomMember(0)));
+        timers.arm(at + Duration::from_secs(1), TimerAction::Renew);
         let probed_id = crate::membership::swim::tests::identity(1, 1);
-        timers.arm(at, Due::Foca(Timer::SendIndirectProbe { probed_id, token: 0 }));
+        timers.arm(at, TimerAction::Foca(Timer::SendIndirectProbe { probed_id, token: 0 }));
         let ranks: Vec<u8> =
             std::iter::from_fn(|| timers.take_due(at)).map(|due| due.rank()).collect();
         assert_eq!(ranks, [0, 1, 3]);

@@ -14,17 +14,17 @@ use quinn::{Connection, Incoming, RecvStream, SendStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::audit::{self, Seldom};
+use crate::audit::{self, LogThrottle};
 use crate::limits::{
     ACCEPT_QUEUE_MAX, HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, PEER_CONNECTIONS_MAX, REQUEST_STALE,
 };
-use crate::peer::wire::hello::{self, Hello, HelloAck, Purpose, Refusal};
+use crate::peer::wire::hello::{self, Hello, HelloAck, HelloRefusal, Purpose};
 use crate::peer::{Caller, Serve};
 use crate::tls::Side;
 use crate::types::Instant;
 use crate::types::text::heard;
 
-use super::connections::{Direction, Registered};
+use super::connections::{Direction, RegisteredConnection};
 use super::endpoint::{close, refusal};
 use super::freshness::Freshness;
 use super::stream::{self, ReadError};
@@ -41,11 +41,10 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The distributor of incoming connections to the threads.
 #[derive(Default)]
-// RENAME Intake AcceptQueues
-pub(super) struct Intake {
+pub(super) struct AcceptQueues {
     threads: Mutex<Threads>,
     handshakes: AtomicUsize,
-    refusals: Mutex<Seldom>,
+    refusals: Mutex<LogThrottle>,
 }
 
 #[derive(Default)]
@@ -54,7 +53,7 @@ struct Threads {
     next: usize,
 }
 
-impl Intake {
+impl AcceptQueues {
     /// Registers a thread and returns its acceptor.
     pub(super) fn acceptor(self: &Arc<Self>, context: Arc<Context>) -> Acceptor {
         let (sender, queue) = mpsc::channel(ACCEPT_QUEUE_MAX);
@@ -90,16 +89,16 @@ impl Intake {
     /// line.
     fn warn(&self, context: &Context, address: SocketAddr, reason: &str) {
         let now = context.clock.now();
-        let may = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).may(now);
+        let may = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).try_log(now);
         if let Some(others) = may {
             tracing::warn!(target: audit::TARGET, %address, reason, others, "peer was not accepted");
         }
     }
 
     /// Logs the number of suppressed refusals, if no later line has reported it.
-    // RENAME tell_refused log_suppressed_refusals
-    pub(super) fn tell_refused(&self, now: Instant) {
-        let refused = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).left_out(now);
+    pub(super) fn log_suppressed_refusals(&self, now: Instant) {
+        let refused =
+            self.refusals.lock().unwrap_or_else(PoisonError::into_inner).take_suppressed(now);
         if let Some(count) = refused {
             tracing::warn!(target: audit::TARGET, count, "more peers were not accepted");
         }
@@ -121,7 +120,7 @@ impl Intake {
 /// One thread's share of the incoming connections.
 pub(crate) struct Acceptor {
     queue: mpsc::Receiver<Incoming>,
-    intake: Arc<Intake>,
+    intake: Arc<AcceptQueues>,
     context: Arc<Context>,
 }
 
@@ -130,18 +129,18 @@ impl Acceptor {
     /// requests on this thread.
     pub(crate) async fn run(mut self, serve: Arc<dyn Serve>) {
         while let Some(incoming) = self.queue.recv().await {
-            let handshake = Counted::new(&self.intake);
+            let guard = HandshakeGuard::new(&self.intake);
             let context = Arc::clone(&self.context);
             let serve = Arc::clone(&serve);
             let intake = Arc::clone(&self.intake);
             self.context.tasks.spawn("peer connection", async move {
                 let address = incoming.remote_address();
-                let accepted = timeout(HANDSHAKE_TIMEOUT, arrive(&context, incoming)).await;
-                drop(handshake);
+                let accepted = timeout(HANDSHAKE_TIMEOUT, handshake(&context, incoming)).await;
+                drop(guard);
                 match accepted {
                     Ok(Ok(accepted)) => {
                         context.metrics.handshakes_ok.increment(1);
-                        serve_arrived(context, accepted, serve).await;
+                        serve_connection(context, accepted, serve).await;
                     }
                     Ok(Err(reason)) => {
                         context.metrics.handshakes_refused.increment(1);
@@ -158,26 +157,24 @@ impl Acceptor {
 }
 
 /// A guard that counts one handshake in progress.
-// RENAME Counted HandshakeGuard
-struct Counted(Arc<Intake>);
+struct HandshakeGuard(Arc<AcceptQueues>);
 
-impl Counted {
-    fn new(intake: &Arc<Intake>) -> Self {
+impl HandshakeGuard {
+    fn new(intake: &Arc<AcceptQueues>) -> Self {
         intake.handshakes.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(intake))
     }
 }
 
-impl Drop for Counted {
+impl Drop for HandshakeGuard {
     fn drop(&mut self) {
         self.0.handshakes.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// A peer whose hello was accepted.
-// RENAME Arrived AcceptedPeer
-struct Arrived {
-    registered: Registered,
+struct AcceptedPeer {
+    registered: RegisteredConnection,
     send: SendStream,
     recv: RecvStream,
     from: Caller,
@@ -185,8 +182,7 @@ struct Arrived {
 }
 
 /// Performs the handshake. The error is the reason for the log.
-// RENAME arrive handshake
-async fn arrive(context: &Arc<Context>, incoming: Incoming) -> Result<Arrived, String> {
+async fn handshake(context: &Arc<Context>, incoming: Incoming) -> Result<AcceptedPeer, String> {
     let connecting = incoming.accept().map_err(|error| heard(&error))?;
     let reason = |error: quinn::ConnectionError| refusal(&error).unwrap_or_else(|| heard(&error));
     let connection = connecting.await.map_err(reason)?;
@@ -194,7 +190,7 @@ async fn arrive(context: &Arc<Context>, incoming: Incoming) -> Result<Arrived, S
     let checked = match stream::read_hello(&mut recv).await {
         Ok(bytes) => check_hello(context, &connection, &bytes),
         Err(ReadError::Connection(error)) => return Err(reason(error)),
-        Err(_) => Err(Refusal::Malformed),
+        Err(_) => Err(HelloRefusal::Malformed),
     };
     let (hello, protocol) = match checked {
         Ok(agreed) => agreed,
@@ -206,33 +202,32 @@ async fn arrive(context: &Arc<Context>, incoming: Incoming) -> Result<Arrived, S
     };
     let from = Caller { node: hello.node, generation: hello.generation };
     let registered = context.connections.register(from, Direction::In, connection);
-    let code = context.possession.show(registered.connection(), Side::Listener);
+    let code = context.possession.prove(registered.connection(), Side::Listener);
     let Caller { node, generation } = context.own;
     let ack = HelloAck { protocol, node, generation, code };
     stream::write(&mut send, hello::encode(&ack).into())
         .await
         .map_err(|error| error.to_string())?;
-    Ok(Arrived { registered, send, recv, from, purpose: hello.purpose })
+    Ok(AcceptedPeer { registered, send, recv, from, purpose: hello.purpose })
 }
 
 fn check_hello(
     context: &Context,
     connection: &Connection,
     bytes: &[u8],
-) -> Result<(Hello, u16), Refusal> {
+) -> Result<(Hello, u16), HelloRefusal> {
     let hello: Hello = hello::decode(bytes)?;
-    let proved = context.proved_node(connection, hello.node).ok_or(Refusal::Malformed)?;
+    let proved = context.proved_node(connection, hello.node).ok_or(HelloRefusal::Malformed)?;
     let protocol =
         hello.negotiate(context.protocols_for(hello.purpose), &context.cluster, proved)?;
-    if !context.possession.is_shown(connection, Side::Dialler, &hello.code) {
-        return Err(Refusal::Secret);
+    if !context.possession.verify(connection, Side::Dialler, &hello.code) {
+        return Err(HelloRefusal::Secret);
     }
     Ok((hello, protocol))
 }
 
-// RENAME serve_arrived serve_connection
-async fn serve_arrived(context: Arc<Context>, accepted: Arrived, serve: Arc<dyn Serve>) {
-    let Arrived { registered, send, recv, from, purpose } = accepted;
+async fn serve_connection(context: Arc<Context>, accepted: AcceptedPeer, serve: Arc<dyn Serve>) {
+    let AcceptedPeer { registered, send, recv, from, purpose } = accepted;
     match purpose {
         Purpose::Lane => {
             let connection = registered.connection();

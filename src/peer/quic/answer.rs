@@ -17,11 +17,11 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
 
 use crate::limits::{
-    BATCH_TIME, LANE_ANSWERS_MAX, LANE_PAYLOAD_MAX, LANE_READ_BUFFER, READ_AHEAD_MAX,
-    REQUEST_STALE, SERVED_LATER_MAX,
+    BATCH_TIME, DEFERRED_REQUESTS_MAX, LANE_ANSWERS_MAX, LANE_PAYLOAD_MAX, LANE_READ_BUFFER,
+    READ_AHEAD_MAX, REQUEST_STALE,
 };
 use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame};
-use crate::peer::{Caller, Serve, Served};
+use crate::peer::{Caller, Serve, ServerAnswer};
 use crate::runtime::clock::{Clock, within};
 use crate::runtime::tasks::{self, BoxFuture};
 
@@ -31,19 +31,16 @@ use super::freshness::Freshness;
 use super::stream::{self, ReadError};
 
 /// The minimum free space in the read buffer, so that few reads split a frame.
-// RENAME READ_ROOM READ_SPACE_MIN
-const READ_ROOM: usize = 16 * 1024;
+const READ_SPACE_MIN: usize = 16 * 1024;
 
 /// The number of requests between two clock reads within one batch.
 const CLOCK_EVERY: usize = 4;
 
 /// The number of deferred answers that share a task. Each wake-up polls all of them.
-// RENAME LATER_TOGETHER DEFERRED_PER_TASK
-const LATER_TOGETHER: usize = 64;
+const DEFERRED_PER_TASK: usize = 64;
 
 /// The interval at which deferred answers are polled without a wake-up.
-// RENAME LATER_LOOK DEFERRED_POLL_INTERVAL
-const LATER_LOOK: Duration = Duration::from_secs(1);
+const DEFERRED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Serves a lane until its connection ends.
 pub(super) async fn serve_lane(
@@ -54,7 +51,7 @@ pub(super) async fn serve_lane(
     from: Caller,
     serve: Arc<dyn Serve>,
 ) {
-    let lane = Answering::new(context, connection, from, serve);
+    let lane = LaneServer::new(context, connection, from, serve);
     let error = tokio::select! {
         biased;
         error = lane.read_requests(recv) => error,
@@ -92,9 +89,9 @@ pub(super) async fn serve_stream(
         return Err(ReadError::Stale);
     }
     let answer = match serve.serve(from, &request, header.budget) {
-        Served::Now(answer) => answer,
-        Served::Later(mut answer) => loop {
-            if let Some(answer) = within(LATER_LOOK, &mut answer).await {
+        ServerAnswer::Now(answer) => answer,
+        ServerAnswer::Later(mut answer) => loop {
+            if let Some(answer) = within(DEFERRED_POLL_INTERVAL, &mut answer).await {
                 break answer;
             }
         },
@@ -105,8 +102,7 @@ pub(super) async fn serve_stream(
 }
 
 /// The server side of one lane.
-// RENAME Answering LaneServer
-struct Answering {
+struct LaneServer {
     context: Arc<Context>,
     connection: Connection,
     from: Caller,
@@ -116,13 +112,11 @@ struct Answering {
 }
 
 /// The content of the read buffer after a batch.
-// RENAME Rest BufferRemainder
-enum Rest {
+enum BufferRemainder {
     /// At most an incomplete request.
     Incomplete,
     /// Complete requests.
-    // RENAME Waits MoreRequests
-    Waits,
+    MoreRequests,
 }
 
 /// The unsent answers. Outlives the lane while deferred answers are pending.
@@ -132,14 +126,12 @@ struct Outbox {
     /// Notified when there are answers to write.
     filled: Notify,
     /// Notified when capacity is freed: answers were written, or a deferred one completed.
-    // RENAME eased drained
-    eased: Notify,
+    drained: Notify,
     /// The number of pending deferred answers and of large answers being sent.
-    // RENAME later pending
-    later: AtomicUsize,
+    pending: AtomicUsize,
 }
 
-impl Answering {
+impl LaneServer {
     fn new(
         context: &Arc<Context>,
         connection: &Connection,
@@ -160,7 +152,7 @@ impl Answering {
         let mut buffer = BytesMut::with_capacity(LANE_READ_BUFFER);
         let mut answers = BytesMut::new();
         loop {
-            if buffer.capacity() - buffer.len() < READ_ROOM {
+            if buffer.capacity() - buffer.len() < READ_SPACE_MIN {
                 buffer.reserve(LANE_READ_BUFFER);
             }
             match recv.read_buf(&mut buffer).await {
@@ -173,13 +165,13 @@ impl Answering {
                 self.answer_later(later);
                 self.outbox.put(&mut answers);
                 match served {
-                    Ok(Rest::Incomplete) => break,
+                    Ok(BufferRemainder::Incomplete) => break,
                     // Let the other tasks of this thread run.
-                    Ok(Rest::Waits) => tokio::task::yield_now().await,
+                    Ok(BufferRemainder::MoreRequests) => tokio::task::yield_now().await,
                     Err(error) => return error,
                 }
             }
-            self.outbox.wait_for_room().await;
+            self.outbox.wait_for_capacity().await;
         }
     }
 
@@ -188,8 +180,8 @@ impl Answering {
         &self,
         buffer: &mut BytesMut,
         answers: &mut BytesMut,
-        later: &mut Vec<Later>,
-    ) -> Result<Rest, ReadError> {
+        later: &mut Vec<DeferredAnswer>,
+    ) -> Result<BufferRemainder, ReadError> {
         let received = self.context.clock.now();
         let mut now = received;
         self.serve.wake(received);
@@ -201,7 +193,7 @@ impl Answering {
             if count % CLOCK_EVERY == 0 {
                 now = self.context.clock.now();
                 if now.saturating_since(received) >= BATCH_TIME {
-                    return Ok(Rest::Waits);
+                    return Ok(BufferRemainder::MoreRequests);
                 }
             }
             if count % READ_AHEAD_MAX == 1 && buffer.len() > header.frame_len() {
@@ -227,28 +219,34 @@ impl Answering {
             }
             buffer.advance(header.frame_len());
         }
-        Ok(Rest::Incomplete)
+        Ok(BufferRemainder::Incomplete)
     }
 
-    fn answer(&self, id: u64, served: Served, answers: &mut BytesMut, later: &mut Vec<Later>) {
+    fn answer(
+        &self,
+        id: u64,
+        served: ServerAnswer,
+        answers: &mut BytesMut,
+        later: &mut Vec<DeferredAnswer>,
+    ) {
         match served {
-            Served::Now(answer) if answer.len() <= LANE_PAYLOAD_MAX => {
+            ServerAnswer::Now(answer) if answer.len() <= LANE_PAYLOAD_MAX => {
                 encode_frame(FrameHeader::answer(id, answer.len()), &answer, answers);
             }
-            Served::Now(answer) => {
-                send_large(self.connection.clone(), id, answer, UnderWay::new(&self.outbox));
+            ServerAnswer::Now(answer) => {
+                send_large(self.connection.clone(), id, answer, PendingGuard::new(&self.outbox));
             }
-            Served::Later(answer) => {
-                later.push(Later { id, answer, guard: UnderWay::new(&self.outbox) });
+            ServerAnswer::Later(answer) => {
+                later.push(DeferredAnswer { id, answer, guard: PendingGuard::new(&self.outbox) });
             }
         }
     }
 
     /// Sends each deferred answer when it is ready. Requests that arrived together usually complete
     /// together, so one task waits for many.
-    fn answer_later(&self, mut later: Vec<Later>) {
+    fn answer_later(&self, mut later: Vec<DeferredAnswer>) {
         while !later.is_empty() {
-            let mut together = later.split_off(later.len().saturating_sub(LATER_TOGETHER));
+            let mut together = later.split_off(later.len().saturating_sub(DEFERRED_PER_TASK));
             let connection = self.connection.clone();
             tasks::spawn("later answers", async move {
                 while !together.is_empty() {
@@ -257,7 +255,7 @@ impl Answering {
                         if together.is_empty() { Poll::Ready(()) } else { Poll::Pending }
                     });
                     // Answers with a deadline have no timer of their own, and rely on this polling.
-                    let _polled_again_on_timeout = within(LATER_LOOK, all).await;
+                    let _polled_again_on_timeout = within(DEFERRED_POLL_INTERVAL, all).await;
                 }
             });
         }
@@ -277,7 +275,7 @@ impl Answering {
                 return error.into();
             }
             out.clear();
-            self.outbox.eased.notify_one();
+            self.outbox.drained.notify_one();
         }
     }
 
@@ -314,14 +312,13 @@ fn payloads(buffer: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// An answer that is not ready yet.
-// RENAME Later DeferredAnswer
-struct Later {
+struct DeferredAnswer {
     id: u64,
     answer: BoxFuture<'static, Bytes>,
-    guard: UnderWay,
+    guard: PendingGuard,
 }
 
-impl Later {
+impl DeferredAnswer {
     /// Sends the answer if it is ready.
     fn poll(&mut self, connection: &Connection, context: &mut Polling<'_>) -> Poll<()> {
         let answer = ready!(self.answer.as_mut().poll(context));
@@ -329,7 +326,7 @@ impl Later {
         if answer.len() <= LANE_PAYLOAD_MAX {
             outbox.put_one(FrameHeader::answer(self.id, answer.len()), &answer);
         } else {
-            send_large(connection.clone(), self.id, answer, UnderWay::new(outbox));
+            send_large(connection.clone(), self.id, answer, PendingGuard::new(outbox));
         }
         Poll::Ready(())
     }
@@ -337,7 +334,7 @@ impl Later {
 
 /// Sends an answer on a dedicated stream. If that fails, the connection is lost or the caller times
 /// out.
-fn send_large(connection: Connection, id: u64, answer: Bytes, guard: UnderWay) {
+fn send_large(connection: Connection, id: u64, answer: Bytes, guard: PendingGuard) {
     tasks::spawn("large answer", async move {
         if let Ok(mut send) = connection.open_uni().await {
             let header = FrameHeader::answer(id, answer.len());
@@ -382,32 +379,30 @@ impl Outbox {
     }
 
     /// Waits until both the unsent and the pending answers are below their limits.
-    // RENAME wait_for_room wait_for_capacity
-    async fn wait_for_room(&self) {
+    async fn wait_for_capacity(&self) {
         while self.lock().len() > LANE_ANSWERS_MAX
-            || self.later.load(Ordering::Relaxed) >= SERVED_LATER_MAX
+            || self.pending.load(Ordering::Relaxed) >= DEFERRED_REQUESTS_MAX
         {
-            self.eased.notified().await;
+            self.drained.notified().await;
         }
     }
 }
 
 /// A guard that counts one deferred answer, or one large answer being sent.
-// RENAME UnderWay PendingGuard
-struct UnderWay(Arc<Outbox>);
+struct PendingGuard(Arc<Outbox>);
 
-impl UnderWay {
+impl PendingGuard {
     fn new(outbox: &Arc<Outbox>) -> Self {
-        outbox.later.fetch_add(1, Ordering::Relaxed);
+        outbox.pending.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(outbox))
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for PendingGuard {
     fn drop(&mut self) {
-        let before = self.0.later.fetch_sub(1, Ordering::Relaxed);
-        if before >= SERVED_LATER_MAX {
-            self.0.eased.notify_one();
+        let before = self.0.pending.fetch_sub(1, Ordering::Relaxed);
+        if before >= DEFERRED_REQUESTS_MAX {
+            self.0.drained.notify_one();
         }
     }
 }

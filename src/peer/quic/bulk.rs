@@ -21,14 +21,13 @@ use crate::types::NodeId;
 
 use super::Context;
 use super::accept::LINGER;
-use super::connections::{Direction, Registered};
+use super::connections::{Direction, RegisteredConnection};
 use super::endpoint::{Dialer, Target, close};
 use super::freshness::{Freshness, stamp};
 use super::stream::{self, ReadError};
 
 /// The error code for aborting a half of a stream.
-// RENAME GIVEN_UP ABORTED
-const GIVEN_UP: VarInt = VarInt::from_u32(1);
+const ABORTED: VarInt = VarInt::from_u32(1);
 
 /// The size of a message's length and clock.
 const HEAD_LEN: usize = 8;
@@ -52,7 +51,7 @@ pub(super) async fn open(
 /// Returns a bulk stream, and the future that transfers its messages.
 pub(super) fn pump(
     context: &Arc<Context>,
-    registered: Registered,
+    registered: RegisteredConnection,
     send: SendStream,
     recv: RecvStream,
     direction: Direction,
@@ -92,7 +91,7 @@ async fn send_all(
         let BulkMessage { read_at, bytes } = message;
         if bytes.len() > BULK_MESSAGE_MAX {
             tracing::error!(bytes = bytes.len(), "BUG: bulk message is too large");
-            let _already_closed = send.reset(GIVEN_UP);
+            let _already_closed = send.reset(ABORTED);
             return;
         }
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes();
@@ -114,7 +113,7 @@ async fn receive_all(context: &Context, mut recv: RecvStream, sink: mpsc::Sender
         let message = tokio::select! {
             biased;
             () = sink.closed() => {
-                let _already_closed = recv.stop(GIVEN_UP);
+                let _already_closed = recv.stop(ABORTED);
                 return;
             }
             message = read_message(&mut recv) => message,
@@ -122,7 +121,7 @@ async fn receive_all(context: &Context, mut recv: RecvStream, sink: mpsc::Sender
         let message = match message {
             Ok(Some((sent, _))) if !freshness.is_fresh(context.clock.now(), sent) => {
                 context.metrics.stale.increment(1);
-                let _already_closed = recv.stop(GIVEN_UP);
+                let _already_closed = recv.stop(ABORTED);
                 Err(CallError::Lost)
             }
             Ok(Some((_, message))) => Ok(message),

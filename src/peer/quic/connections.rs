@@ -23,14 +23,13 @@ pub(super) enum Direction {
 /// All connections that have completed the hello.
 #[derive(Default)]
 pub(super) struct Connections {
-    registry: Arc<Mutex<Listed>>,
+    registry: Arc<Mutex<Registry>>,
     /// Notified when an incoming connection is registered.
     arrived: Notify,
 }
 
 #[derive(Default)]
-// RENAME Listed Registry
-struct Listed {
+struct Registry {
     next: u64,
     open: BTreeMap<u64, Entry>,
     /// The traffic of closed connections that has not been collected yet.
@@ -84,14 +83,13 @@ pub(super) struct Summary {
 }
 
 /// A registered connection. Dropping it removes the connection from the registry.
-// RENAME Registered RegisteredConnection
-pub(super) struct Registered {
+pub(super) struct RegisteredConnection {
     number: u64,
     connection: Connection,
-    registry: Arc<Mutex<Listed>>,
+    registry: Arc<Mutex<Registry>>,
 }
 
-fn lock(registry: &Mutex<Listed>) -> MutexGuard<'_, Listed> {
+fn lock(registry: &Mutex<Registry>) -> MutexGuard<'_, Registry> {
     registry.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -101,7 +99,7 @@ impl Connections {
         Caller { node, generation }: Caller,
         direction: Direction,
         connection: Connection,
-    ) -> Registered {
+    ) -> RegisteredConnection {
         let mut registry = lock(&self.registry);
         let number = registry.next;
         registry.next += 1;
@@ -116,7 +114,7 @@ impl Connections {
         if direction == Direction::In {
             self.arrived.notify_waiters();
         }
-        Registered { number, connection, registry: Arc::clone(&self.registry) }
+        RegisteredConnection { number, connection, registry: Arc::clone(&self.registry) }
     }
 
     /// Returns the number that the next connection will get.
@@ -188,13 +186,13 @@ impl Connections {
     }
 }
 
-impl Registered {
+impl RegisteredConnection {
     pub(super) const fn connection(&self) -> &Connection {
         &self.connection
     }
 }
 
-impl Drop for Registered {
+impl Drop for RegisteredConnection {
     fn drop(&mut self) {
         let mut registry = lock(&self.registry);
         if let Some(entry) = registry.open.remove(&self.number) {

@@ -24,7 +24,7 @@ use crate::tls::{self, Credentials, Side, describe_alert, seed_server_name};
 use crate::types::NodeId;
 use crate::types::text::heard;
 
-use super::connections::{Direction, Registered};
+use super::connections::{Direction, RegisteredConnection};
 use super::stream::{self, ReadError};
 use super::{Context, TransportError, TransportOptions};
 
@@ -125,8 +125,7 @@ fn endpoint_config(
 }
 
 /// An endpoint and the size of its socket's receive buffer.
-// RENAME Bound BoundEndpoint
-pub(super) struct Bound {
+pub(super) struct BoundEndpoint {
     pub(super) endpoint: Endpoint,
     pub(super) receive_buffer: usize,
 }
@@ -170,7 +169,7 @@ pub(super) fn server_config(
 pub(super) fn bind_server(
     options: &TransportOptions,
     server: ServerConfig,
-) -> Result<Bound, TransportError> {
+) -> Result<BoundEndpoint, TransportError> {
     let failed = |source| TransportError::Bind { address: options.listen, source };
     let config = endpoint_config(
         options.secret.reset_key(options.own.node).as_slice(),
@@ -182,7 +181,7 @@ pub(super) fn bind_server(
     let runtime = Arc::new(TokioRuntime);
     let endpoint = Endpoint::new_with_abstract_socket(config, Some(server), socket.socket, runtime)
         .map_err(failed)?;
-    Ok(Bound { endpoint, receive_buffer })
+    Ok(BoundEndpoint { endpoint, receive_buffer })
 }
 
 /// The node to expect at an address.
@@ -195,17 +194,16 @@ pub(super) enum Target {
 }
 
 /// A connection that is up: the hello is acknowledged.
-// RENAME Dialled OutgoingConnection
-pub(super) struct Dialled {
+pub(super) struct OutgoingConnection {
     /// The connection's entry in the registry.
-    pub(super) registered: Registered,
+    pub(super) registered: RegisteredConnection,
     pub(super) send: SendStream,
     pub(super) recv: RecvStream,
     /// The authenticated peer.
     pub(super) peer: Caller,
 }
 
-impl Dialled {
+impl OutgoingConnection {
     pub(super) fn connection(&self) -> &Connection {
         self.registered.connection()
     }
@@ -246,7 +244,7 @@ impl Dialer {
         target: Target,
         purpose: Purpose,
         timeout: Duration,
-    ) -> Result<Dialled, CallError> {
+    ) -> Result<OutgoingConnection, CallError> {
         let metrics = &self.context.metrics;
         let timeout = timeout.min(DIAL_TIMEOUT);
         match tokio::time::timeout(timeout, self.handshake(address, target, purpose)).await {
@@ -275,7 +273,7 @@ impl Dialer {
         address: SocketAddr,
         target: Target,
         purpose: Purpose,
-    ) -> Result<Dialled, CallError> {
+    ) -> Result<OutgoingConnection, CallError> {
         let own = self.context.own;
         let cluster = &self.context.cluster;
         let name = match target {
@@ -297,7 +295,7 @@ impl Dialer {
             node: own.node,
             generation: own.generation,
             purpose,
-            code: self.context.possession.show(&connection, Side::Dialler),
+            code: self.context.possession.prove(&connection, Side::Dialler),
         };
         let lost = |error| match error {
             ReadError::Connection(error) => unconnected(&error),
@@ -310,8 +308,8 @@ impl Dialer {
             let error = format!("peer answers in protocol {} that was not offered", ack.protocol);
             return Err(CallError::Incompatible(error));
         }
-        if !self.context.possession.is_shown(&connection, Side::Listener, &ack.code) {
-            return Err(CallError::Refused(hello::Refusal::Secret.to_string()));
+        if !self.context.possession.verify(&connection, Side::Listener, &ack.code) {
+            return Err(CallError::Refused(hello::HelloRefusal::Secret.to_string()));
         }
         if self.context.proved_node(&connection, ack.node) != Some(ack.node) {
             return Err(CallError::Refused("peer is not the node of its certificate".to_owned()));
@@ -322,7 +320,7 @@ impl Dialer {
         }
         let peer = Caller { node: ack.node, generation: ack.generation };
         let registered = self.context.connections.register(peer, Direction::Out, connection);
-        Ok(Dialled { registered, send, recv, peer })
+        Ok(OutgoingConnection { registered, send, recv, peer })
     }
 }
 

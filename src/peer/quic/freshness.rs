@@ -15,11 +15,9 @@ use crate::types::Instant;
 const RENEWED_EVERY: Duration = Duration::from_mins(1);
 
 /// The age from which a message counts as delayed.
-// RENAME LAIN DELAYED_AFTER
-const LAIN: Duration = Duration::from_millis(200);
+const DELAYED_AFTER: Duration = Duration::from_millis(200);
 /// The time after which the baseline counts as wrong, if all messages were delayed.
-// RENAME UNMEASURED BASELINE_TIMEOUT
-const UNMEASURED: Duration = Duration::from_secs(3);
+const BASELINE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the timestamp for frames, in milliseconds. It wraps around after seven weeks.
 pub(super) fn stamp(now: Instant) -> u32 {
@@ -30,13 +28,12 @@ pub(super) fn stamp(now: Instant) -> u32 {
 #[derive(Debug)]
 pub(super) struct Freshness {
     stale: Duration,
-    baseline: Mutex<Option<Measure>>,
+    baseline: Mutex<Option<Baseline>>,
 }
 
 /// The smallest recent delays, as wrapping differences between two clocks.
 #[derive(Clone, Copy, Debug)]
-// RENAME Measure Baseline
-struct Measure {
+struct Baseline {
     last_minute: u32,
     this_minute: u32,
     renewed: Instant,
@@ -45,13 +42,12 @@ struct Measure {
 }
 
 /// Returns the signed difference between two wrapping delays.
-// RENAME longer delay_difference
-const fn longer(delay: u32, than: u32) -> i32 {
+const fn delay_difference(delay: u32, than: u32) -> i32 {
     delay.wrapping_sub(than).cast_signed()
 }
 
 fn shorter_of(one: u32, other: u32) -> u32 {
-    if longer(one, other) < 0 { one } else { other }
+    if delay_difference(one, other) < 0 { one } else { other }
 }
 
 impl Freshness {
@@ -72,18 +68,19 @@ impl Freshness {
     pub(super) fn age(&self, now: Instant, sent: u32) -> Option<Duration> {
         let delay = stamp(now).wrapping_sub(sent);
         let mut known = self.baseline.lock().unwrap_or_else(PoisonError::into_inner);
-        let baseline = known.get_or_insert(Measure {
+        let baseline = known.get_or_insert(Baseline {
             last_minute: delay,
             this_minute: delay,
             renewed: now,
             fresh: now,
         });
         let shortest = shorter_of(baseline.last_minute, baseline.this_minute);
-        let age = Duration::from_millis(u64::try_from(longer(delay, shortest)).unwrap_or(0));
-        if age < LAIN {
+        let age =
+            Duration::from_millis(u64::try_from(delay_difference(delay, shortest)).unwrap_or(0));
+        if age < DELAYED_AFTER {
             baseline.fresh = now;
         }
-        if age >= self.stale || now.saturating_since(baseline.fresh) >= UNMEASURED {
+        if age >= self.stale || now.saturating_since(baseline.fresh) >= BASELINE_TIMEOUT {
             return None;
         }
         if now.saturating_since(baseline.renewed) >= RENEWED_EVERY {
@@ -106,8 +103,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME what_lay_for_ten_seconds_is_refused_and_what_follows_is_not a_request_delayed_ten_seconds_is_stale_and_later_ones_are_fresh
-    fn what_lay_for_ten_seconds_is_refused_and_what_follows_is_not() {
+    fn a_request_delayed_ten_seconds_is_stale_and_later_ones_are_fresh() {
         let lane = Freshness::new(REQUEST_STALE);
         for (now, sent, fresh) in [
             (1_000, 500_000, true),
@@ -126,8 +122,7 @@ mod tests {
     /// A request older than its budget has timed out. It must not overwrite later acknowledged
     /// writes.
     #[test]
-    // RENAME the_age_of_a_request_is_that_beyond_the_shortest_way the_age_of_a_request_is_its_delay_above_the_baseline
-    fn the_age_of_a_request_is_that_beyond_the_shortest_way() {
+    fn the_age_of_a_request_is_its_delay_above_the_baseline() {
         let lane = Freshness::new(REQUEST_STALE);
         assert_eq!(lane.age(at(1_000), 500_000), Some(Duration::ZERO));
         assert_eq!(lane.age(at(2_300), 501_000), Some(Duration::from_millis(300)));
@@ -137,8 +132,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME clocks_may_drift_and_run_over clocks_may_drift_and_wrap_around
-    fn clocks_may_drift_and_run_over() {
+    fn clocks_may_drift_and_wrap_around() {
         let lane = Freshness::new(REQUEST_STALE);
         let start = u64::from(u32::MAX) - 100_000;
         for minute in 0..2_000u64 {

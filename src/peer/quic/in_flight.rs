@@ -15,14 +15,12 @@ pub(super) type Waiter = oneshot::Sender<Answer>;
 /// The table of calls. The owner limits its size by checking [`InFlight::len`].
 #[derive(Default)]
 pub(super) struct InFlight {
-    // RENAME places entries
-    places: Vec<Place>,
+    entries: Vec<CallEntry>,
     free: Vec<u32>,
 }
 
 #[derive(Default)]
-// RENAME Place CallEntry
-struct Place {
+struct CallEntry {
     uses: u32,
     call: Option<(Instant, Waiter)>,
 }
@@ -30,31 +28,29 @@ struct Place {
 impl InFlight {
     /// Returns the number of calls in flight.
     pub(super) const fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.entries.len() - self.free.len()
     }
 
     /// Adds a call and returns its id. An id repeats only after 2³² uses of its entry.
     pub(super) fn insert(&mut self, deadline: Instant, waiter: Waiter) -> u64 {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.places.push(Place::default());
-            u32::try_from(self.places.len() - 1).expect("far fewer calls than 2^32 are in flight")
+            self.entries.push(CallEntry::default());
+            u32::try_from(self.entries.len() - 1).expect("far fewer calls than 2^32 are in flight")
         });
-        // RENAME place entry
-        let place = &mut self.places[index as usize];
-        place.uses = place.uses.wrapping_add(1);
-        place.call = Some((deadline, waiter));
-        u64::from(place.uses) << 32 | u64::from(index)
+        let entry = &mut self.entries[index as usize];
+        entry.uses = entry.uses.wrapping_add(1);
+        entry.call = Some((deadline, waiter));
+        u64::from(entry.uses) << 32 | u64::from(index)
     }
 
     /// Removes a call; `None` if it was already answered or abandoned.
     pub(super) fn remove(&mut self, id: u64) -> Option<Waiter> {
         let index = u32::try_from(id & u64::from(u32::MAX)).ok()?;
-        // RENAME place entry
-        let place = self.places.get_mut(index as usize)?;
-        if u64::from(place.uses) != id >> 32 {
+        let entry = self.entries.get_mut(index as usize)?;
+        if u64::from(entry.uses) != id >> 32 {
             return None;
         }
-        let (_, waiter) = place.call.take()?;
+        let (_, waiter) = entry.call.take()?;
         self.free.push(index);
         Some(waiter)
     }
@@ -62,11 +58,10 @@ impl InFlight {
     /// Moves the calls that are due at `now` to `expired`. Returns the earliest remaining deadline.
     pub(super) fn expire(&mut self, now: Instant, expired: &mut Vec<Waiter>) -> Option<Instant> {
         let mut earliest: Option<Instant> = None;
-        // RENAME place entry
-        for (index, place) in (0u32..).zip(&mut self.places) {
-            match &place.call {
+        for (index, entry) in (0u32..).zip(&mut self.entries) {
+            match &entry.call {
                 Some((deadline, _)) if *deadline <= now => {
-                    expired.extend(place.call.take().map(|(_, waiter)| waiter));
+                    expired.extend(entry.call.take().map(|(_, waiter)| waiter));
                     self.free.push(index);
                 }
                 Some((deadline, _)) => {
@@ -81,9 +76,8 @@ impl InFlight {
     /// Removes all calls.
     pub(super) fn drain(&mut self) -> Vec<Waiter> {
         let mut all = Vec::new();
-        // RENAME place entry
-        for (index, place) in (0u32..).zip(&mut self.places) {
-            if let Some((_, waiter)) = place.call.take() {
+        for (index, entry) in (0u32..).zip(&mut self.entries) {
+            if let Some((_, waiter)) = entry.call.take() {
                 all.push(waiter);
                 self.free.push(index);
             }
@@ -103,8 +97,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME a_late_answer_finds_nobody_though_its_place_is_used_again a_late_answer_does_not_match_a_reused_entry
-    fn a_late_answer_finds_nobody_though_its_place_is_used_again() {
+    fn a_late_answer_does_not_match_a_reused_entry() {
         let mut calls = InFlight::default();
         let first = calls.insert(at(1), oneshot::channel().0);
         let mut expired = Vec::new();

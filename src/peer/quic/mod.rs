@@ -54,8 +54,8 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
+use accept::AcceptQueues;
 pub(crate) use accept::Acceptor;
-use accept::Intake;
 use connections::Connections;
 use endpoint::close;
 use pool::Pool;
@@ -178,7 +178,7 @@ pub(crate) struct Transport {
     server_config: quinn::ServerConfig,
     certificate_end: Mutex<Option<WallMillis>>,
     local_address: SocketAddr,
-    intake: Arc<Intake>,
+    intake: Arc<AcceptQueues>,
     lanes: usize,
     /// Notified each time [`Transport::run`] has collected metrics.
     observed: Notify,
@@ -304,8 +304,7 @@ impl Transport {
     }
 
     /// Returns once the accept loop has completed an iteration, normally within about a second.
-    // RENAME pulse check_liveness
-    pub(crate) async fn pulse(&self) {
+    pub(crate) async fn check_liveness(&self) {
         self.observed.notified().await;
     }
 
@@ -319,8 +318,7 @@ impl Transport {
     }
 
     /// Closes the connections to the generations of `node` before `generation`.
-    // RENAME started_again disconnect_older
-    pub(crate) fn started_again(&self, node: NodeId, generation: crate::types::Generation) {
+    pub(crate) fn disconnect_older(&self, node: NodeId, generation: crate::types::Generation) {
         self.context.connections.close_older(node, generation, close::DEAD);
     }
 
@@ -359,7 +357,7 @@ impl Transport {
 
     /// Updates the metrics.
     fn observe(&self) {
-        self.intake.tell_refused(self.context.clock.now());
+        self.intake.log_suppressed_refusals(self.context.clock.now());
         let metrics = &self.context.metrics;
         let mut in_flight = 0;
         let mut queued = 0;

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::limits::{CALL_PAYLOAD_MAX, TRANSFER_STALL};
 use crate::peer::CallError;
 use crate::peer::wire::frame::{FrameError, FrameHeader, HEADER_LEN};
-use crate::peer::wire::hello::{self, Refusal};
+use crate::peer::wire::hello::{self, HelloRefusal};
 use crate::types::text::heard;
 
 /// The maximum size of one read from a stream.
@@ -42,7 +42,7 @@ pub(super) enum ReadError {
     Frame(#[from] FrameError),
     /// The peer sent an invalid hello.
     #[error(transparent)]
-    Hello(#[from] Refusal),
+    Hello(#[from] HelloRefusal),
 }
 
 impl From<quinn::ReadError> for ReadError {

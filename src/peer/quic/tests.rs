@@ -13,7 +13,9 @@ use crate::limits::{CALL_PAYLOAD_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX, LANE
 use crate::metrics::TransportMetrics;
 use crate::peer::memory::MemoryNetwork;
 use crate::peer::wire::hello::Protocols;
-use crate::peer::{BulkMessage, BulkStream, CallError, Caller, Directory, Peers, Serve, Served};
+use crate::peer::{
+    BulkMessage, BulkStream, CallError, Caller, Directory, Peers, Serve, ServerAnswer,
+};
 use crate::runtime::clock::{Clock, SystemClock};
 use crate::runtime::net::Net;
 use crate::runtime::rng::Randomness;
@@ -29,8 +31,7 @@ const PEER: NodeId = NodeId(2);
 const STRANGER: NodeId = NodeId(99);
 
 /// A budget so long that a call exceeds it only if something is broken.
-// RENAME PATIENCE LONG_BUDGET
-const PATIENCE: Duration = Duration::from_secs(20);
+const LONG_BUDGET: Duration = Duration::from_secs(20);
 
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
@@ -40,25 +41,28 @@ const PEER_LOOPBACK: SocketAddr =
 
 /// A server that chooses its answer by the first byte of the request, and records the requests.
 #[derive(Default)]
-// RENAME Scripted ScriptedServer
-struct Scripted {
+struct ScriptedServer {
     seen: Mutex<Vec<Vec<u8>>>,
 }
 
-impl Serve for Scripted {
-    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> Served {
+impl Serve for ScriptedServer {
+    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
         assert_eq!(from.node, CALLER);
-        assert!(budget <= PATIENCE + lane::TURN * u32::try_from(LANE_IN_FLIGHT_MAX).unwrap());
+        assert!(
+            budget
+                <= LONG_BUDGET
+                    + lane::BUDGET_PER_PENDING_CALL * u32::try_from(LANE_IN_FLIGHT_MAX).unwrap()
+        );
         self.seen.lock().unwrap().push(request[..request.len().min(16)].to_vec());
         let echo = Bytes::copy_from_slice(request);
         match request.first() {
-            Some(b'l') => Served::Later(Box::pin(async move {
+            Some(b'l') => ServerAnswer::Later(Box::pin(async move {
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 echo
             })),
-            Some(b'n') => Served::Later(Box::pin(std::future::pending())),
-            Some(b'b') => Served::Now(vec![b'B'; LANE_PAYLOAD_MAX * 30].into()),
-            _ => Served::Now(echo),
+            Some(b'n') => ServerAnswer::Later(Box::pin(std::future::pending())),
+            Some(b'b') => ServerAnswer::Now(vec![b'B'; LANE_PAYLOAD_MAX * 30].into()),
+            _ => ServerAnswer::Now(echo),
         }
     }
 
@@ -97,7 +101,7 @@ struct MemoryFlock {
 impl MemoryFlock {
     fn new() -> Self {
         let network = MemoryNetwork::new();
-        let caller = network.join(CALLER, Arc::new(Scripted::default()));
+        let caller = network.join(CALLER, Arc::new(ScriptedServer::default()));
         Self { network, caller }
     }
 }
@@ -164,12 +168,11 @@ fn options(node: NodeId, generation: u64, directory: &Arc<Addresses>) -> Transpo
 struct QuicFlock {
     directory: Arc<Addresses>,
     caller: Transport,
-    peer: Option<Running>,
+    peer: Option<PeerThread>,
     generation: u64,
 }
 
-// RENAME Running PeerThread
-struct Running {
+struct PeerThread {
     stop: oneshot::Sender<()>,
     thread: std::thread::JoinHandle<()>,
 }
@@ -183,7 +186,7 @@ impl QuicFlock {
 }
 
 /// Runs a transport on a new thread until it is stopped. Returns its handle and address.
-fn run_on_thread(options: TransportOptions, serve: Arc<dyn Serve>) -> (Running, SocketAddr) {
+fn run_on_thread(options: TransportOptions, serve: Arc<dyn Serve>) -> (PeerThread, SocketAddr) {
     let (stop, stopped) = oneshot::channel();
     let (sender, receiver) = std::sync::mpsc::channel();
     let thread = std::thread::spawn(move || {
@@ -206,7 +209,7 @@ fn run_on_thread(options: TransportOptions, serve: Arc<dyn Serve>) -> (Running, 
         });
         runtime.shutdown_background();
     });
-    (Running { stop, thread }, receiver.recv().unwrap())
+    (PeerThread { stop, thread }, receiver.recv().unwrap())
 }
 
 impl Flock for QuicFlock {
@@ -271,12 +274,12 @@ contract! {
 }
 
 async fn calls_arrive_in_the_order_in_which_they_were_started(flock: &mut dyn Flock) {
-    let serve = Arc::new(Scripted::default());
+    let serve = Arc::new(ScriptedServer::default());
     flock.start(Arc::clone(&serve) as Arc<dyn Serve>);
     let caller = flock.caller();
     let requests: Vec<Bytes> = (0..2000).map(|i| Bytes::from(format!("e{i}"))).collect();
     let calls: Vec<_> =
-        requests.iter().map(|request| caller.call(PEER, request.clone(), PATIENCE)).collect();
+        requests.iter().map(|request| caller.call(PEER, request.clone(), LONG_BUDGET)).collect();
     for (request, call) in requests.iter().zip(calls) {
         assert_eq!(call.await.as_ref(), Ok(request));
     }
@@ -284,10 +287,10 @@ async fn calls_arrive_in_the_order_in_which_they_were_started(flock: &mut dyn Fl
 }
 
 async fn a_deferred_answer_does_not_block_the_lane(flock: &mut dyn Flock) {
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let caller = flock.caller();
-    let later = caller.call(PEER, Bytes::from_static(b"later"), PATIENCE);
-    let now = caller.call(PEER, Bytes::from_static(b"echo"), PATIENCE);
+    let later = caller.call(PEER, Bytes::from_static(b"later"), LONG_BUDGET);
+    let now = caller.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET);
     tokio::select! {
         biased;
         _ = later => panic!("the later answer came first"),
@@ -296,81 +299,82 @@ async fn a_deferred_answer_does_not_block_the_lane(flock: &mut dyn Flock) {
 }
 
 async fn a_call_ends_at_its_budget(flock: &mut dyn Flock) {
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let caller = flock.caller();
-    caller.call(PEER, Bytes::from_static(b"echo"), PATIENCE).await.unwrap();
+    caller.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await.unwrap();
     let clock = SystemClock::new();
     let never = caller.call(PEER, Bytes::from_static(b"never"), Duration::from_millis(80));
-    let patient = caller.call(PEER, Bytes::from_static(b"later"), PATIENCE);
+    let patient = caller.call(PEER, Bytes::from_static(b"later"), LONG_BUDGET);
     let error = never.await.unwrap_err();
     assert_eq!(error, CallError::TimedOut);
-    assert!(!error.is_certain());
+    assert!(!error.is_not_executed());
     assert!(clock.now().since_origin() >= Duration::from_millis(80));
     assert!(clock.now().since_origin() < Duration::from_secs(5));
     assert_eq!(patient.await.unwrap(), "later");
 }
 
 async fn a_full_lane_is_busy_at_once_and_recovers(flock: &mut dyn Flock) {
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let caller = flock.caller();
-    caller.call(PEER, Bytes::from_static(b"echo"), PATIENCE).await.unwrap();
+    caller.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await.unwrap();
     let budget = Duration::from_millis(1500);
     let never = || caller.call(PEER, Bytes::from_static(b"never"), budget);
     let calls: Vec<_> = (0..LANE_IN_FLIGHT_MAX).map(|_| never()).collect();
     let busy = never().await.unwrap_err();
     assert_eq!(busy, CallError::Busy);
-    assert!(busy.is_certain());
+    assert!(busy.is_not_executed());
     for call in calls {
         assert_eq!(call.await, Err(CallError::TimedOut));
     }
-    let after = caller.call(PEER, Bytes::from(vec![b'e'; LANE_PAYLOAD_MAX + 1]), PATIENCE);
+    let after = caller.call(PEER, Bytes::from(vec![b'e'; LANE_PAYLOAD_MAX + 1]), LONG_BUDGET);
     assert_eq!(after.await.unwrap().len(), LANE_PAYLOAD_MAX + 1);
 }
 
 async fn large_payloads_pass_both_ways(flock: &mut dyn Flock) {
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let caller = flock.caller();
     for length in [0, 1, LANE_PAYLOAD_MAX, LANE_PAYLOAD_MAX + 1, 3_000_000] {
         let request: Bytes = vec![b'e'; length].into();
-        let answer = caller.call(PEER, request.clone(), PATIENCE).await;
+        let answer = caller.call(PEER, request.clone(), LONG_BUDGET).await;
         assert!(answer.as_ref() == Ok(&request), "{length}: {:?}", answer.map(|a| a.len()));
     }
-    let big = caller.call(PEER, Bytes::from_static(b"big"), PATIENCE).await.unwrap();
+    let big = caller.call(PEER, Bytes::from_static(b"big"), LONG_BUDGET).await.unwrap();
     assert!(big.len() == LANE_PAYLOAD_MAX * 30 && big.iter().all(|byte| *byte == b'B'));
-    let too_large = caller.call(PEER, vec![0; CALL_PAYLOAD_MAX + 1].into(), PATIENCE).await;
+    let too_large = caller.call(PEER, vec![0; CALL_PAYLOAD_MAX + 1].into(), LONG_BUDGET).await;
     assert_eq!(too_large, Err(CallError::TooLarge));
 }
 
 async fn an_unknown_node_is_unreachable_at_once(flock: &mut dyn Flock) {
     let caller = flock.caller();
-    let call = caller.call(STRANGER, Bytes::from_static(b"echo"), PATIENCE);
+    let call = caller.call(STRANGER, Bytes::from_static(b"echo"), LONG_BUDGET);
     let error = tokio::time::timeout(Duration::from_secs(1), call).await.unwrap().unwrap_err();
-    assert!(matches!(error, CallError::Unreachable(_)) && error.is_certain());
-    assert!(caller.open_bulk(STRANGER, PATIENCE).await.is_err());
+    assert!(matches!(error, CallError::Unreachable(_)) && error.is_not_executed());
+    assert!(caller.open_bulk(STRANGER, LONG_BUDGET).await.is_err());
 }
 
 async fn a_crashed_peer_fails_calls_and_is_found_again_at_its_port(flock: &mut dyn Flock) {
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let caller = flock.caller();
-    caller.call(PEER, Bytes::from_static(b"echo"), PATIENCE).await.unwrap();
-    let pending = caller.call(PEER, Bytes::from_static(b"never"), PATIENCE);
+    caller.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await.unwrap();
+    let pending = caller.call(PEER, Bytes::from_static(b"never"), LONG_BUDGET);
     flock.crash();
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let clock = SystemClock::new();
     let error = pending.await.unwrap_err();
     assert_eq!(error, CallError::Lost);
-    let found =
-        async { while caller.call(PEER, Bytes::from_static(b"echo"), PATIENCE).await.is_err() {} };
-    tokio::time::timeout(PATIENCE, found).await.unwrap();
+    let found = async {
+        while caller.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await.is_err() {}
+    };
+    tokio::time::timeout(LONG_BUDGET, found).await.unwrap();
     // The idle timeout alone would take five seconds.
     let took = clock.now().since_origin();
     assert!(took < Duration::from_secs(2), "{took:?}");
 }
 
 async fn bulk_messages_keep_their_order_and_end(flock: &mut dyn Flock) {
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let BulkStream { outgoing, mut incoming } =
-        flock.caller().open_bulk(PEER, PATIENCE).await.unwrap();
+        flock.caller().open_bulk(PEER, LONG_BUDGET).await.unwrap();
     let lengths = [0, 1, 70_000, 5, 2_000_000];
     let sending = async move {
         for length in lengths {
@@ -383,67 +387,65 @@ async fn bulk_messages_keep_their_order_and_end(flock: &mut dyn Flock) {
         }
         assert_eq!(incoming.recv().await, None);
     };
-    tokio::time::timeout(PATIENCE, async { tokio::join!(sending, receiving) }).await.unwrap();
+    tokio::time::timeout(LONG_BUDGET, async { tokio::join!(sending, receiving) }).await.unwrap();
 }
 
 async fn an_aborted_bulk_stream_ends_with_an_error(flock: &mut dyn Flock) {
-    flock.start(Arc::new(Scripted::default()));
-    let mut stream = flock.caller().open_bulk(PEER, PATIENCE).await.unwrap();
+    flock.start(Arc::new(ScriptedServer::default()));
+    let mut stream = flock.caller().open_bulk(PEER, LONG_BUDGET).await.unwrap();
     stream.outgoing.send(read_at(0, Bytes::from_static(b"one"))).await.unwrap();
     assert_eq!(stream.incoming.recv().await.unwrap().unwrap(), "one");
     flock.crash();
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let _may_be_cut_before = stream.outgoing.send(read_at(0, Bytes::from_static(b"two"))).await;
-    let cut = tokio::time::timeout(PATIENCE, stream.incoming.recv()).await.unwrap();
+    let cut = tokio::time::timeout(LONG_BUDGET, stream.incoming.recv()).await.unwrap();
     assert_eq!(cut, Some(Err(CallError::Lost)));
 }
 
 /// Runs on QUIC only: staleness needs clocks, and the memory network has none.
 #[tokio::test]
-// RENAME a_bulk_message_from_a_paused_past_cuts_the_stream_off a_stale_bulk_message_aborts_the_stream
-async fn a_bulk_message_from_a_paused_past_cuts_the_stream_off() {
+async fn a_stale_bulk_message_aborts_the_stream() {
     let mut flock = QuicFlock::new();
-    flock.start(Arc::new(Scripted::default()));
-    let mut stream = flock.caller().open_bulk(PEER, PATIENCE).await.unwrap();
+    flock.start(Arc::new(ScriptedServer::default()));
+    let mut stream = flock.caller().open_bulk(PEER, LONG_BUDGET).await.unwrap();
     for seconds in [100, 75] {
         stream.outgoing.send(read_at(seconds, Bytes::from_static(b"fresh"))).await.unwrap();
         assert_eq!(stream.incoming.recv().await.unwrap().unwrap(), "fresh");
     }
     let _may_be_cut_before = stream.outgoing.send(read_at(69, Bytes::from_static(b"stale"))).await;
-    let cut = tokio::time::timeout(PATIENCE, stream.incoming.recv()).await.unwrap();
+    let cut = tokio::time::timeout(LONG_BUDGET, stream.incoming.recv()).await.unwrap();
     assert!(matches!(cut, None | Some(Err(_))), "{cut:?}");
 }
 
 async fn a_seed_is_called_by_its_address(flock: &mut dyn Flock) {
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let request: Bytes = vec![b'e'; 100_000].into();
-    let call = flock.caller().call_address(flock.address(), request.clone(), PATIENCE);
+    let call = flock.caller().call_address(flock.address(), request.clone(), LONG_BUDGET);
     let (who, answer) = call.await.unwrap();
     assert_eq!(who, Caller { node: PEER, generation: Generation(1) });
     assert!(answer == request);
-    assert!(flock.caller().call_address(flock.address(), Bytes::new(), PATIENCE).await.is_ok());
+    assert!(flock.caller().call_address(flock.address(), Bytes::new(), LONG_BUDGET).await.is_ok());
 }
 
 /// Returns the errors of a lane call and an address call from a caller with changed options.
 async fn refusal_of(change: impl FnOnce(&mut TransportOptions)) -> (CallError, CallError) {
     let mut flock = QuicFlock::new();
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let mut options = options(CALLER, 1, &flock.directory);
     change(&mut options);
     let stranger = Transport::bind(options).unwrap();
     let peers = stranger.peers(0).unwrap();
-    let lane = peers.call(PEER, Bytes::from_static(b"echo"), PATIENCE).await.unwrap_err();
-    let seed = peers.call_address(flock.address(), Bytes::new(), PATIENCE).await.unwrap_err();
+    let lane = peers.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await.unwrap_err();
+    let seed = peers.call_address(flock.address(), Bytes::new(), LONG_BUDGET).await.unwrap_err();
     stranger.close().await;
     (lane, seed)
 }
 
 #[tokio::test]
-// RENAME another_secret_is_refused_with_words_that_name_it another_secret_is_refused_with_a_clear_message
-async fn another_secret_is_refused_with_words_that_name_it() {
+async fn another_secret_is_refused_with_a_clear_message() {
     let (lane, seed) = refusal_of(|o| o.secret = Secret::from_random([4; 32])).await;
     for error in [lane, seed] {
-        assert!(error.is_certain());
+        assert!(error.is_not_executed());
         assert!(error.to_string().contains("another cluster secret"), "{error}");
     }
 }
@@ -464,8 +466,7 @@ async fn another_secret_is_refused_although_the_certificate_is_right() {
 }
 
 #[tokio::test]
-// RENAME another_cluster_is_refused_with_words_that_name_it another_cluster_is_refused_with_a_clear_message
-async fn another_cluster_is_refused_with_words_that_name_it() {
+async fn another_cluster_is_refused_with_a_clear_message() {
     let (lane, seed) = refusal_of(|o| o.cluster = "colony".parse().unwrap()).await;
     for error in [lane, seed] {
         assert!(error.to_string().contains("another cluster secret or cluster name"), "{error}");
@@ -475,23 +476,22 @@ async fn another_cluster_is_refused_with_words_that_name_it() {
 #[tokio::test]
 async fn another_node_at_the_address_is_refused() {
     let mut flock = QuicFlock::new();
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     flock.directory.set(STRANGER, flock.address());
-    let call = flock.caller().call(STRANGER, Bytes::from_static(b"echo"), PATIENCE);
+    let call = flock.caller().call(STRANGER, Bytes::from_static(b"echo"), LONG_BUDGET);
     let error = call.await.unwrap_err();
     assert!(error.to_string().contains("not the node that was expected"), "{error}");
 }
 
 #[tokio::test]
-// RENAME a_dead_peer_is_disconnected_at_once_and_figures_show_it a_dead_peer_is_disconnected_at_once_and_stats_show_it
-async fn a_dead_peer_is_disconnected_at_once_and_figures_show_it() {
+async fn a_dead_peer_is_disconnected_at_once_and_stats_show_it() {
     let mut flock = QuicFlock::new();
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let peers = flock.caller();
     let traffic = || flock.caller.context.connections.collect();
     assert_eq!(traffic(), Traffic::default());
-    let pending = peers.call(PEER, Bytes::from_static(b"never"), PATIENCE);
-    peers.call(PEER, Bytes::from_static(b"echo"), PATIENCE).await.unwrap();
+    let pending = peers.call(PEER, Bytes::from_static(b"never"), LONG_BUDGET);
+    peers.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await.unwrap();
     let stats = flock.caller.peer_stats();
     assert_eq!(stats.len(), 1);
     assert!(stats[0].node == PEER && stats[0].up && stats[0].rtt.is_some());
@@ -502,17 +502,16 @@ async fn a_dead_peer_is_disconnected_at_once_and_figures_show_it() {
     assert!(again.bytes_sent < 1_200, "only what is new is counted: {again:?}");
     flock.caller.disconnect(PEER);
     assert_eq!(pending.await, Err(CallError::Lost));
-    peers.call(PEER, Bytes::from_static(b"echo"), PATIENCE).await.unwrap();
+    peers.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await.unwrap();
     flock.caller.close().await;
-    let call = peers.call(PEER, Bytes::from_static(b"echo"), PATIENCE).await;
+    let call = peers.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await;
     assert!(matches!(call, Err(CallError::Unreachable(_))));
 }
 
 #[tokio::test]
-// RENAME a_peer_that_is_away_fails_calls_by_their_budget_and_certainly calls_to_an_absent_peer_fail_as_not_executed_within_their_budget
-async fn a_peer_that_is_away_fails_calls_by_their_budget_and_certainly() {
+async fn calls_to_an_absent_peer_fail_as_not_executed_within_their_budget() {
     let mut flock = QuicFlock::new();
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     flock.crash();
     let budget = Duration::from_millis(200);
     let calls: Vec<_> =
@@ -523,14 +522,14 @@ async fn a_peer_that_is_away_fails_calls_by_their_budget_and_certainly() {
         assert!(matches!(error, CallError::Unreachable(_)), "{error}");
     }
     assert!(clock.now().since_origin() < Duration::from_secs(1));
-    flock.start(Arc::new(Scripted::default()));
-    let call = flock.caller().call(PEER, Bytes::from_static(b"echo"), PATIENCE);
+    flock.start(Arc::new(ScriptedServer::default()));
+    let call = flock.caller().call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET);
     let found = async {
         if call.await.is_err() {
-            while flock.caller().call(PEER, Bytes::new(), PATIENCE).await.is_err() {}
+            while flock.caller().call(PEER, Bytes::new(), LONG_BUDGET).await.is_err() {}
         }
     };
-    tokio::time::timeout(PATIENCE, found).await.unwrap();
+    tokio::time::timeout(LONG_BUDGET, found).await.unwrap();
 }
 
 #[tokio::test]
@@ -551,8 +550,7 @@ async fn a_port_that_is_taken_and_an_mtu_out_of_range_are_named() {
 }
 
 #[tokio::test]
-// RENAME what_waits_for_a_connection_is_bounded_in_bytes calls_queued_for_a_connection_are_bounded_in_bytes
-async fn what_waits_for_a_connection_is_bounded_in_bytes() {
+async fn calls_queued_for_a_connection_are_bounded_in_bytes() {
     let flock = QuicFlock::new();
     let nobody = Net::Os.bind_udp(PEER_LOOPBACK, 1 << 16).unwrap();
     flock.directory.set(PEER, nobody.local_addr().unwrap());
@@ -561,18 +559,17 @@ async fn what_waits_for_a_connection_is_bounded_in_bytes() {
     let fits = LANE_QUEUED_MAX / LANE_PAYLOAD_MAX;
     let calls: Vec<_> =
         (0..fits).map(|_| flock.caller().call(PEER, payload.clone(), budget)).collect();
-    let busy = flock.caller().call(PEER, payload.clone(), PATIENCE).await;
+    let busy = flock.caller().call(PEER, payload.clone(), LONG_BUDGET).await;
     assert_eq!(busy, Err(CallError::Busy));
     for call in calls {
-        assert!(call.await.unwrap_err().is_certain());
+        assert!(call.await.unwrap_err().is_not_executed());
     }
 }
 
 #[tokio::test]
-// RENAME garbage_on_the_port_harms_nobody garbage_on_the_port_is_harmless
-async fn garbage_on_the_port_harms_nobody() {
+async fn garbage_on_the_port_is_harmless() {
     let mut flock = QuicFlock::new();
-    flock.start(Arc::new(Scripted::default()));
+    flock.start(Arc::new(ScriptedServer::default()));
     let noise = Net::Os.bind_udp(LOOPBACK, 1 << 16).unwrap();
     let rng = Randomness::from_seed(7);
     for _ in 0..2000 {
@@ -580,7 +577,7 @@ async fn garbage_on_the_port_harms_nobody() {
         let bytes: Vec<u8> = (0..length).map(|_| rng.next_u64().to_le_bytes()[0]).collect();
         noise.send_to(&bytes, flock.address()).await.unwrap();
     }
-    let call = flock.caller().call(PEER, Bytes::from_static(b"echo"), PATIENCE);
+    let call = flock.caller().call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET);
     assert_eq!(call.await.unwrap(), "echo");
 }
 
@@ -591,7 +588,7 @@ async fn connections_are_handed_to_the_threads_in_turn() {
     directory.set(PEER, peer.local_addr());
     let running = Arc::clone(&peer);
     tasks::spawn("accept loop", async move { running.run().await });
-    let threads = [Arc::new(Scripted::default()), Arc::new(Scripted::default())];
+    let threads = [Arc::new(ScriptedServer::default()), Arc::new(ScriptedServer::default())];
     for serve in &threads {
         let serve = Arc::clone(serve) as Arc<dyn Serve>;
         tasks::spawn("acceptor", peer.acceptor().run(serve));
@@ -600,7 +597,7 @@ async fn connections_are_handed_to_the_threads_in_turn() {
     options.lanes = 2;
     let caller = Transport::bind(options).unwrap();
     for thread in [0, 1, 0, 2, 3] {
-        let call = caller.peers(thread).unwrap().call(PEER, Bytes::from_static(b"e"), PATIENCE);
+        let call = caller.peers(thread).unwrap().call(PEER, Bytes::from_static(b"e"), LONG_BUDGET);
         call.await.unwrap();
     }
     // The third and fourth thread share the lanes of the first and second.
@@ -618,7 +615,7 @@ async fn a_peer_that_dials_is_noticed() {
     directory.set(PEER, peer.local_addr());
     let running = Arc::clone(&peer);
     tasks::spawn("accept loop", async move { running.run().await });
-    tasks::spawn("acceptor", peer.acceptor().run(Arc::new(Scripted::default())));
+    tasks::spawn("acceptor", peer.acceptor().run(Arc::new(ScriptedServer::default())));
     let caller = Transport::bind(options(CALLER, 1, &directory)).unwrap();
     let moment = Duration::from_millis(50);
     let arrivals = &peer.context.connections;
@@ -626,9 +623,9 @@ async fn a_peer_that_dials_is_noticed() {
     let mut another = std::pin::pin!(arrivals.arrival(STRANGER, 0));
     assert!(tokio::time::timeout(moment, arrival.as_mut()).await.is_err(), "nobody has dialled");
     assert!(tokio::time::timeout(moment, another.as_mut()).await.is_err());
-    let call = caller.peers(0).unwrap().call(PEER, Bytes::from_static(b"echo"), PATIENCE);
+    let call = caller.peers(0).unwrap().call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET);
     call.await.unwrap();
-    tokio::time::timeout(PATIENCE, arrival).await.unwrap();
+    tokio::time::timeout(LONG_BUDGET, arrival).await.unwrap();
     assert!(tokio::time::timeout(moment, another).await.is_err(), "it was another that dialled");
     let next = tokio::time::timeout(moment, arrivals.arrival(CALLER, arrivals.next())).await;
     assert!(next.is_err(), "a connection of before says nothing new");
@@ -663,7 +660,7 @@ mod simulated {
 
     async fn serve(generation: u64) -> Result<(), Error> {
         let transport = bind(PEER, generation)?;
-        tasks::spawn("acceptor", transport.acceptor().run(Arc::new(Scripted::default())));
+        tasks::spawn("acceptor", transport.acceptor().run(Arc::new(ScriptedServer::default())));
         transport.run().await;
         Ok(())
     }
@@ -752,15 +749,22 @@ mod simulated {
             sim.host("peer", move || async move {
                 tokio::time::sleep(away).await;
                 let transport = bind(PEER, 1)?;
-                tasks::spawn("acceptor", transport.acceptor().run(Arc::new(Scripted::default())));
-                let _dials = transport.peers(0)?.call(CALLER, Bytes::from_static(b"e"), PATIENCE);
+                tasks::spawn(
+                    "acceptor",
+                    transport.acceptor().run(Arc::new(ScriptedServer::default())),
+                );
+                let _dials =
+                    transport.peers(0)?.call(CALLER, Bytes::from_static(b"e"), LONG_BUDGET);
                 transport.run().await;
                 Ok(())
             });
             sim.client("caller", async move {
                 let transport = bind(CALLER, 1)?;
-                let call = transport.peers(0)?.call(PEER, Bytes::from_static(b"e"), PATIENCE);
-                tasks::spawn("acceptor", transport.acceptor().run(Arc::new(Scripted::default())));
+                let call = transport.peers(0)?.call(PEER, Bytes::from_static(b"e"), LONG_BUDGET);
+                tasks::spawn(
+                    "acceptor",
+                    transport.acceptor().run(Arc::new(ScriptedServer::default())),
+                );
                 tasks::spawn("accept loop", async move { transport.run().await });
                 call.await?;
                 let late = turmoil::elapsed().saturating_sub(away);
@@ -824,8 +828,7 @@ mod simulated {
     }
 
     #[test]
-    // RENAME lanes_survive_crashes_and_bad_networks_and_repeat_themselves lanes_survive_crashes_and_bad_networks_deterministically
-    fn lanes_survive_crashes_and_bad_networks_and_repeat_themselves() {
+    fn lanes_survive_crashes_and_bad_networks_deterministically() {
         for seed in 1..=3 {
             let first = run(seed);
             let second = run(seed);

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use crate::types::{Db, Slot};
 
-use super::message::{RUN_ALL, Run};
+use super::message::{RUN_ALL, SlotOperation};
 use super::raw::{Args, Raw};
 
 /// The size of a part's length prefix.
@@ -28,7 +28,7 @@ pub(crate) fn put<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -
     made
 }
 
-impl<'a> Run<'a> {
+impl<'a> SlotOperation<'a> {
     /// Appends the operation as the content of a part: `command u16 | db u8 | flags u8 | term u16 |
     /// slot u16 | reply_limit u64`, then each argument as a part.
     pub fn put(&self, out: &mut Vec<u8>) {
@@ -36,7 +36,7 @@ impl<'a> Run<'a> {
         out.put_slice(&[self.db.get(), u8::from(self.resp3) | u8::from(self.failover) << 1]);
         out.put_u16_le(self.term);
         out.put_u16_le(self.slot.get());
-        out.put_u64_le(self.room);
+        out.put_u64_le(self.reply_limit);
         for arg in self.args.iter() {
             put(out, |out| out.extend_from_slice(arg));
         }
@@ -67,16 +67,7 @@ impl<'a> Run<'a> {
             args.push(arg);
         }
         let args = Args::Own(args);
-        (left == 0).then_some(Self {
-            command,
-            db,
-            resp3,
-            failover,
-            term,
-            slot,
-            room: reply_limit,
-            args,
-        })
+        (left == 0).then_some(Self { command, db, resp3, failover, term, slot, reply_limit, args })
     }
 }
 
@@ -84,7 +75,7 @@ impl<'a> Run<'a> {
 pub(crate) fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
     let ((RUN_ALL, Raw(bundle)), _) = postcard::take_from_bytes(request).ok()? else { return None };
     let mut parts = parts(bundle);
-    let run = Run::read(parts.next().filter(|_| parts.next().is_none())?)?;
+    let run = SlotOperation::read(parts.next().filter(|_| parts.next().is_none())?)?;
     Some((run.slot, run.db, run.args.get(1)?))
 }
 
@@ -105,24 +96,30 @@ mod tests {
     use super::*;
 
     #[test]
-    // RENAME an_operation_comes_back_and_a_cut_argument_is_seen an_operation_round_trips_and_a_truncated_argument_is_rejected
-    fn an_operation_comes_back_and_a_cut_argument_is_seen() {
+    fn an_operation_round_trips_and_a_truncated_argument_is_rejected() {
         let db = Db::new(3).unwrap();
         let slot = Slot::new(16_000).unwrap();
         let mut part = Vec::new();
         let args = Args::Borrowed(&[b"set", b"", b"value"]);
-        let run =
-            Run { command: 300, db, resp3: true, failover: false, term: 7, slot, room: 9, args };
+        let run = SlotOperation {
+            command: 300,
+            db,
+            resp3: true,
+            failover: false,
+            term: 7,
+            slot,
+            reply_limit: 9,
+            args,
+        };
         run.put(&mut part);
         assert_eq!(run.part_len(), HEAD + part.len());
-        assert_eq!(Run::read(&part), Some(run));
-        assert_eq!(Run::read(part.split_last().unwrap().1), None);
-        assert_eq!(Run::read(&[0; RUN_HEAD - 1]), None);
+        assert_eq!(SlotOperation::read(&part), Some(run));
+        assert_eq!(SlotOperation::read(part.split_last().unwrap().1), None);
+        assert_eq!(SlotOperation::read(&[0; RUN_HEAD - 1]), None);
     }
 
     #[test]
-    // RENAME parts_come_back_as_they_were_put parts_round_trip
-    fn parts_come_back_as_they_were_put() {
+    fn parts_round_trip() {
         let mut bytes = Vec::new();
         for part in [&b"one"[..], b"", b"three"] {
             put(&mut bytes, |out| out.extend_from_slice(part));

@@ -159,8 +159,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME lengths_are_judged_before_the_rest_is_there the_length_is_checked_before_the_header_is_complete
-    fn lengths_are_judged_before_the_rest_is_there() {
+    fn the_length_is_checked_before_the_header_is_complete() {
         let long = 100u32.to_le_bytes();
         assert_eq!(
             FrameHeader::decode(&long, 82),

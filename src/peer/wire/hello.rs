@@ -109,8 +109,7 @@ pub struct HelloAck {
 /// The reason for refusing a connection. Its text is sent to the dialler, which logs it.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
-// RENAME Refusal HelloRefusal
-pub enum Refusal {
+pub enum HelloRefusal {
     /// The nodes have no version in common. Upgrade the older node.
     #[error(
         "{NO_COMMON_VERSION}: the dialling node speaks {theirs}, the answering node {ours}; upgrade \
@@ -181,16 +180,16 @@ impl Hello {
         ours: Protocols,
         cluster: &ClusterName,
         proved: NodeId,
-    ) -> Result<u16, Refusal> {
+    ) -> Result<u16, HelloRefusal> {
         let theirs = self.protocols;
-        let protocol = ours.common(theirs).ok_or(Refusal::Protocol { theirs, ours })?;
+        let protocol = ours.common(theirs).ok_or(HelloRefusal::Protocol { theirs, ours })?;
         if self.cluster != *cluster {
             let theirs = self.cluster.to_string();
             let ours = cluster.to_string();
-            return Err(Refusal::Cluster { theirs, ours });
+            return Err(HelloRefusal::Cluster { theirs, ours });
         }
         if self.node != proved {
-            return Err(Refusal::Node { claimed: self.node, proved });
+            return Err(HelloRefusal::Node { claimed: self.node, proved });
         }
         Ok(protocol)
     }
@@ -209,17 +208,17 @@ pub fn encode(message: &impl Serialize) -> Vec<u8> {
 }
 
 /// Decodes a length prefix. A length above [`HELLO_MAX`] is malformed in every format.
-pub fn decode_length(length: [u8; LENGTH_LEN]) -> Result<usize, Refusal> {
+pub fn decode_length(length: [u8; LENGTH_LEN]) -> Result<usize, HelloRefusal> {
     let length = usize::from(u16::from_le_bytes(length));
-    if length > HELLO_MAX { Err(Refusal::Malformed) } else { Ok(length) }
+    if length > HELLO_MAX { Err(HelloRefusal::Malformed) } else { Ok(length) }
 }
 
 /// Decodes the output of [`encode`], without its length prefix.
-pub fn decode<'a, M: Deserialize<'a>>(bytes: &'a [u8]) -> Result<M, Refusal> {
+pub fn decode<'a, M: Deserialize<'a>>(bytes: &'a [u8]) -> Result<M, HelloRefusal> {
     match bytes.split_first() {
-        Some((&FORMAT, rest)) => postcard::from_bytes(rest).map_err(|_| Refusal::Malformed),
-        Some((&theirs, _)) => Err(Refusal::Format { theirs }),
-        None => Err(Refusal::Malformed),
+        Some((&FORMAT, rest)) => postcard::from_bytes(rest).map_err(|_| HelloRefusal::Malformed),
+        Some((&theirs, _)) => Err(HelloRefusal::Format { theirs }),
+        None => Err(HelloRefusal::Malformed),
     }
 }
 
@@ -262,12 +261,11 @@ mod tests {
             code: [u8::MAX; 32],
         };
         assert!(encode(&longest).len() <= HELLO_MAX);
-        assert_eq!(decode_length([1, 1]), Err(Refusal::Malformed));
+        assert_eq!(decode_length([1, 1]), Err(HelloRefusal::Malformed));
     }
 
     #[test]
-    // RENAME a_stranger_is_told_why a_refusal_states_its_reason
-    fn a_stranger_is_told_why() {
+    fn a_refusal_states_its_reason() {
         let own = FIRST;
         let ours = "flock".parse().unwrap();
         assert_eq!(hello().negotiate(own, &ours, NodeId(5)), Ok(1));
@@ -291,7 +289,7 @@ mod tests {
         assert!(older.contains("an older release"), "{older}");
         let damaged = decode::<Hello>(b"\x02\x01").unwrap_err().to_string();
         assert_eq!(version_mismatch(&damaged), None);
-        assert_eq!(version_mismatch(&Refusal::Secret.to_string()), None);
+        assert_eq!(version_mismatch(&HelloRefusal::Secret.to_string()), None);
     }
 
     #[test]

@@ -29,8 +29,7 @@ use super::keys::KeyRingRecord;
 
 /// The cluster levels that one generation of a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME Support LevelSupport
-pub struct Support {
+pub struct LevelSupport {
     /// The node.
     pub node: NodeId,
     /// The node's generation.
@@ -45,7 +44,7 @@ pub struct Levels {
     /// The level; 0 if the sender has never been in a cluster.
     pub level: u16,
     /// The ranges of the sender and of its members, ascending by node id.
-    pub supports: Vec<Support>,
+    pub supports: Vec<LevelSupport>,
 }
 
 /// A node's request to join the cluster of a seed.
@@ -71,8 +70,7 @@ pub struct Join {
 
 /// One node's full view of the membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME ClusterState MembershipState
-pub struct ClusterState {
+pub struct MembershipState {
     /// The members, the sender first.
     pub records: Vec<MemberRecord>,
     /// The cluster-wide settings.
@@ -85,8 +83,7 @@ pub struct ClusterState {
 /// fix it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[non_exhaustive]
-// RENAME Refusal JoinRefusal
-pub enum Refusal {
+pub enum JoinRefusal {
     /// The seed belongs to another cluster.
     #[error("the seed belongs to cluster `{theirs}`, not `{yours}`: check cluster.name")]
     OtherCluster {
@@ -168,7 +165,7 @@ pub enum Refusal {
     },
 }
 
-impl Refusal {
+impl JoinRefusal {
     /// Returns whether the releases of two nodes cannot work together.
     pub const fn is_version_mismatch(&self) -> bool {
         matches!(
@@ -190,7 +187,7 @@ pub enum MemberRequest {
         fingerprint: u64,
     },
     /// Delivers the sender's state.
-    Push(Box<ClusterState>),
+    Push(Box<MembershipState>),
     /// Checks that the receiver is alive.
     Ping {
         /// The generation and incarnation under which the sender suspects the receiver.
@@ -209,7 +206,7 @@ pub enum MemberRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberAnswer {
     /// The join was accepted. Carries the state from before the join.
-    Joined(Box<ClusterState>),
+    Joined(Box<MembershipState>),
     /// The responder is also looking for a cluster.
     Starter {
         /// The responder.
@@ -218,11 +215,11 @@ pub enum MemberAnswer {
         first: bool,
     },
     /// The join was refused.
-    Refused(Refusal),
+    Refused(JoinRefusal),
     /// The responder's state has the same fingerprint.
     Same,
     /// The responder's state.
-    State(Box<ClusterState>),
+    State(Box<MembershipState>),
     /// The responder is alive.
     Pong {
         /// The responder's generation.
@@ -278,7 +275,7 @@ mod tests {
         }
     }
 
-    fn state() -> ClusterState {
+    fn state() -> MembershipState {
         let record = MemberRecord {
             identity: identity(),
             incarnation: 3,
@@ -295,7 +292,7 @@ mod tests {
             revision: 1,
             origin: 9,
         };
-        ClusterState { records: vec![record], facts, levels: Trailer(None) }
+        MembershipState { records: vec![record], facts, levels: Trailer(None) }
     }
 
     fn ring() -> KeyRingRecord {
@@ -317,14 +314,14 @@ mod tests {
 
     #[test]
     fn levels_follow_the_bytes_of_the_first_release() {
-        let support = Support {
+        let support = LevelSupport {
             node: NodeId(5),
             generation: Generation(1000),
             levels: Protocols { oldest: 1, newest: 3 },
         };
         let levels = Trailer(Some(Levels { level: 2, supports: vec![support] }));
         let join = MemberRequest::Join(Box::new(Join { levels: levels.clone(), ..join() }));
-        let push = MemberRequest::Push(Box::new(ClusterState { levels, ..state() }));
+        let push = MemberRequest::Push(Box::new(MembershipState { levels, ..state() }));
         for (request, released) in [(join, JOIN), (push, PUSH)] {
             let bytes = postcard::to_stdvec(&request).unwrap();
             assert_eq!(hex(&bytes), format!("{released}e1020105e8070103"));
@@ -351,7 +348,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_answers_are_pinned() {
-        let refusal = Refusal::OtherProtocol { theirs: 2, yours: 1 };
+        let refusal = JoinRefusal::OtherProtocol { theirs: 2, yours: 1 };
         let answers = [
             (MemberAnswer::Joined(Box::new(state())), format!("00{}", &PUSH[2..])),
             (MemberAnswer::Starter { node: NodeId(5), first: true }, "010501".to_owned()),

@@ -45,8 +45,7 @@ use super::transaction::{LockRequest, Round, SlotResponse, TransactionId};
 
 /// An operation on one slot: a command as the client sent it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME Run SlotOperation
-pub struct Run<'a> {
+pub struct SlotOperation<'a> {
     /// The command's stable number in the command table.
     pub command: u16,
     /// The database of the client's connection.
@@ -62,14 +61,13 @@ pub struct Run<'a> {
     /// The slot of all the command's keys.
     pub slot: Slot,
     /// The size limit of the reply: the bytes that may still be queued for the client.
-    // RENAME room reply_limit
-    pub room: u64,
+    pub reply_limit: u64,
     /// The command's name and arguments.
     #[serde(borrow)]
     pub args: Args<'a>,
 }
 
-impl Run<'_> {
+impl SlotOperation<'_> {
     /// Extracts the slot, the database and the first argument from an encoded [`Request::Run`]. For
     /// most commands that argument is a key. Returns `None` for any other request.
     pub fn first_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
@@ -88,7 +86,7 @@ pub(super) const RUN_ALL: u8 = 2;
 pub enum Request<'a> {
     /// Executes an operation.
     #[serde(borrow)]
-    Run(Run<'a>),
+    Run(SlotOperation<'a>),
     /// Applies the primary's writes: items of `wire::replication`.
     Replicate(Raw<'a>),
     /// Executes several operations in order: a `wire::bundle`.
@@ -106,7 +104,7 @@ pub enum Request<'a> {
         slots: SlotSet,
     },
     /// Lists the keys of some slots in hash order, or counts them.
-    Keys(KeysAsked<'a>),
+    Keys(KeysRequest<'a>),
     /// Flushes those of the slots for which the receiver is the primary.
     Flush {
         /// One database; `None` for all.
@@ -181,7 +179,7 @@ pub enum Request<'a> {
         names: Args<'a>,
     },
     /// Executes a script that takes longer than the budget of a normal call.
-    RunLong(Run<'a>),
+    RunLong(SlotOperation<'a>),
     /// Adds a script to the script cache.
     KeepScript {
         /// The script's source.
@@ -197,10 +195,10 @@ pub enum Request<'a> {
     /// Stops the running script.
     KillScripts,
     /// Reads the receiver's key event log from a position on.
-    Events(EventsFrom),
+    Events(EventCursor),
     /// Waits until a blocked command can proceed on one of these keys.
     #[serde(borrow)]
-    Await(AwaitedKeys<'a>),
+    Await(WaitRequest<'a>),
     /// Removes the blocked command with this ticket from the slot's wait queues.
     Leave(Slot, Ticket),
     /// Executes requests of a transaction. This and all later variants need cluster level 2.
@@ -239,8 +237,7 @@ impl Ticket {
 
 /// The keys on which a command is blocked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME AwaitedKeys WaitRequest
-pub struct AwaitedKeys<'a> {
+pub struct WaitRequest<'a> {
     /// The command's position in the wait queues.
     pub ticket: Ticket,
     /// The slot of the keys.
@@ -257,40 +254,34 @@ pub struct AwaitedKeys<'a> {
 
 /// A position in a node's key event log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME EventsFrom EventCursor
-pub struct EventsFrom {
+pub struct EventCursor {
     /// The id of the log; 0 for none.
     pub log: u64,
     /// The number of events before this position.
-    // RENAME place position
-    pub place: u64,
+    pub position: u64,
 }
 
 /// One node's share of a scan over the keys of a database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME KeysAsked KeysRequest
-pub struct KeysAsked<'a> {
+pub struct KeysRequest<'a> {
     /// The database.
     pub db: Db,
     /// The slots to scan.
     pub slots: SlotSet,
     /// The key hash at which to resume, for each partly scanned slot.
-    // RENAME begun resume_at
-    pub begun: BTreeMap<Slot, u64>,
+    pub resume_at: BTreeMap<Slot, u64>,
     /// Whether the primary is unresponsive, so that an in-sync replica may answer.
     pub failover: bool,
     /// The filter for the key names to return; `None` to count the keys only.
     #[serde(borrow)]
-    pub names: Option<NamesAsked<'a>>,
+    pub names: Option<KeyNameFilter<'a>>,
 }
 
 /// The filter and the limit of a key scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME NamesAsked KeyNameFilter
-pub struct NamesAsked<'a> {
+pub struct KeyNameFilter<'a> {
     /// The approximate number of keys to visit, whether they match or not.
-    // RENAME look_at visit_limit
-    pub look_at: u32,
+    pub visit_limit: u32,
     /// The pattern that the names must match.
     #[serde(borrow)]
     pub pattern: Raw<'a>,
@@ -300,8 +291,7 @@ pub struct NamesAsked<'a> {
 
 /// The node status that accompanies every answer to a slot report request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME Aside ReportExtras
-pub struct Aside {
+pub struct ReportExtras {
     /// The responder's wall time.
     pub wall: WallMillis,
     /// The milliseconds by which the responder's system clock is ahead of `wall`.
@@ -321,7 +311,7 @@ pub struct Aside {
 pub struct Terms {
     /// The copy of each requested slot, in order. `None` if the responder has no copy, or one that
     /// is neither in sync nor stale.
-    pub held: Vec<Option<HeldCopy>>,
+    pub held: Vec<Option<CopyDescription>>,
     /// The requested slots for which the responder is the primary, or that are being handed over to
     /// it.
     pub taken: SlotSet,
@@ -329,8 +319,7 @@ pub struct Terms {
 
 /// The description of a slot copy that is in sync or stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME HeldCopy CopyDescription
-pub struct HeldCopy {
+pub struct CopyDescription {
     /// The term that the copy follows. For a stale copy, the highest term that its node knows.
     pub term: Term,
     /// The digest of the slot.
@@ -354,8 +343,7 @@ pub struct PrimaryHint {
 
 /// The result of applying a replication item at a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME Applied ApplyOutcome
-pub enum Applied {
+pub enum ApplyOutcome {
     /// Applied, or already present, at an in-sync replica.
     InSync,
     /// Applied by a replica that is still syncing the slot. Does not count as an acknowledgement.
@@ -375,8 +363,7 @@ pub enum Applied {
     /// Not applied: the node dropped the slot, or never had it, and is not syncing it.
     Unwanted,
     /// Not applied: the replica lacks the base version of the change.
-    // RENAME Lacks MissingBase
-    Lacks,
+    MissingBase,
     /// Applied by an in-sync replica that has missed the preceding write.
     Gap,
     /// The replica has at most some parts of a large collection. Does not count as an
@@ -414,8 +401,7 @@ pub struct SlotReport {
 
 /// The state that passes to the next primary of a slot in a handover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME HandedOver SlotHandover
-pub struct HandedOver {
+pub struct SlotHandover {
     /// The slot.
     pub slot: Slot,
     /// The term that ended.
@@ -457,8 +443,7 @@ pub struct KeysPage<'a> {
 }
 
 /// A key hash, its version, and whether it is a tombstone.
-// RENAME Listed ListedEntry
-pub(crate) type Listed = (u64, Version, bool);
+pub(crate) type ListedEntry = (u64, Version, bool);
 
 /// The answer to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -473,16 +458,15 @@ pub enum Response<'a> {
     /// Not executed: another node is the primary, or none is known.
     NotPrimary(Option<PrimaryHint>),
     /// Not executed: other commands hold the memory that it needs on this node. Retry later.
-    // RENAME Crowded MemoryBusy
-    Crowded,
+    MemoryBusy,
     /// The outcome of each item; empty if an in-sync replica applied all of them.
-    Replicated(Vec<Applied>),
+    Replicated(Vec<ApplyOutcome>),
     /// The node's slot report.
-    SlotReport(SlotReport, Aside),
+    SlotReport(SlotReport, ReportExtras),
     /// The requester's revision of the slot report is current.
-    Unchanged(Aside),
+    Unchanged(ReportExtras),
     /// The slots that were handed over. The responder was not the primary of the others.
-    HandedOver(Vec<HandedOver>),
+    HandedOver(Vec<SlotHandover>),
     /// A page of keys.
     Keys(KeysPage<'a>),
     /// The flushed slots: those for which the responder is certain to be the primary.
@@ -493,7 +477,7 @@ pub enum Response<'a> {
     Digests(Vec<(Slot, u64, Term)>),
     /// The entries of a slot, the hash at which to resume, the slot's floors, and its eviction
     /// watermark.
-    Listed(Vec<Listed>, Option<u64>, Vec<(Option<Db>, Version)>, u64),
+    Listed(Vec<ListedEntry>, Option<u64>, Vec<(Option<Db>, Version)>, u64),
     /// Records in the encoding of `wire::snapshot`.
     Fetched(Raw<'a>),
     /// A membership answer.
@@ -515,7 +499,7 @@ pub enum Response<'a> {
     /// A page of the key event log.
     Events {
         /// The position at which to resume.
-        next: EventsFrom,
+        next: EventCursor,
         /// Whether no event is missing since the requested position.
         is_whole: bool,
         /// A `wire::bundle` with the number and the stored key of each event. The number 0 means
@@ -617,21 +601,20 @@ mod tests {
     use proptest::prelude::*;
 
     fn run<'a>(args: &[&'a [u8]]) -> Request<'a> {
-        Request::Run(Run {
+        Request::Run(SlotOperation {
             command: 7,
             db: Db::default(),
             resp3: true,
             failover: false,
             term: 3,
             slot: Slot::new(12_182).unwrap(),
-            room: 1024,
+            reply_limit: 1024,
             args: Args::Own(args.iter().copied().collect()),
         })
     }
 
     #[test]
-    // RENAME a_run_comes_back_borrowed a_run_round_trips
-    fn a_run_comes_back_borrowed() {
+    fn a_run_round_trips() {
         let bytes = run(&[b"SET", b"foo", b"bar"]).encode();
         let back = Request::decode(&bytes).unwrap();
         assert_eq!(back, run(&[b"SET", b"foo", b"bar"]));
@@ -640,8 +623,7 @@ mod tests {
 
     /// Its keys would collide with those of another database in the store.
     #[test]
-    // RENAME a_run_in_a_database_that_there_is_not_is_not_understood a_run_in_a_nonexistent_database_is_rejected
-    fn a_run_in_a_database_that_there_is_not_is_not_understood() {
+    fn a_run_in_a_nonexistent_database_is_rejected() {
         let mut bytes = run(&[b"SET", b"foo", b"bar"]).encode().to_vec();
         let db = bytes.get_mut(2).unwrap();
         assert_eq!(*db, Db::default().get());
@@ -653,9 +635,9 @@ mod tests {
     fn the_first_key_of_a_run_is_read_without_the_rest() {
         let slot = Slot::new(12_182).unwrap();
         let db = Db::default();
-        let read = |request: Request<'_>| Run::first_key(&request.encode()).is_some();
+        let read = |request: Request<'_>| SlotOperation::first_key(&request.encode()).is_some();
         let set = run(&[b"SET", b"foo", b"bar"]).encode();
-        assert_eq!(Run::first_key(&set), Some((slot, db, &b"foo"[..])));
+        assert_eq!(SlotOperation::first_key(&set), Some((slot, db, &b"foo"[..])));
         assert!(!read(run(&[b"SET"])) && !read(Request::Present));
         assert!(!read(Request::Replicate(Raw(&set))));
     }

@@ -31,8 +31,7 @@ const EQUAL: u8 = 10;
 const DISMISSED: u8 = 11;
 const PART: u8 = 12;
 /// A flag in `kind`: the next item belongs to the same group.
-// RENAME GOES_ON CONTINUED
-const GOES_ON: u8 = 0x80;
+const CONTINUED: u8 = 0x80;
 /// A flag in `kind`: the group's number follows the item.
 const NUMBERED: u8 = 0x40;
 
@@ -47,8 +46,7 @@ pub struct Group<'a> {
 
 /// A change or a notice that a primary sends for one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Happened ReplicationOp
-pub enum Happened<'a> {
+pub enum ReplicationOp<'a> {
     /// A record was written.
     Record(RecordRef<'a>),
     /// A part of a value, or its expiry, was changed. Applies only on top of the base version.
@@ -103,66 +101,68 @@ pub struct Item<'a> {
     /// The sender's term as the slot's primary.
     pub term: Term,
     /// The operation.
-    // RENAME happened op
-    pub happened: Happened<'a>,
+    pub op: ReplicationOp<'a>,
 }
 
 /// Appends an item.
 pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
-    let kind = match item.happened {
-        Happened::Record(_) => RECORD,
-        Happened::Changed(_) => CHANGED,
-        Happened::Evicted { .. } => EVICTED,
-        Happened::Floor { .. } => FLOOR,
-        Happened::Synced { .. } => SYNCED,
-        Happened::Absent { .. } => ABSENT,
-        Happened::Part(_) => PART,
-        Happened::Declined => DECLINED,
-        Happened::Primary => PRIMARY,
-        Happened::Equal => EQUAL,
-        Happened::Dismissed => DISMISSED,
+    let kind = match item.op {
+        ReplicationOp::Record(_) => RECORD,
+        ReplicationOp::Changed(_) => CHANGED,
+        ReplicationOp::Evicted { .. } => EVICTED,
+        ReplicationOp::Floor { .. } => FLOOR,
+        ReplicationOp::Synced { .. } => SYNCED,
+        ReplicationOp::Absent { .. } => ABSENT,
+        ReplicationOp::Part(_) => PART,
+        ReplicationOp::Declined => DECLINED,
+        ReplicationOp::Primary => PRIMARY,
+        ReplicationOp::Equal => EQUAL,
+        ReplicationOp::Dismissed => DISMISSED,
     };
     out.put_u8(kind);
     out.put_u16_le(item.slot.get());
     out.put_u16_le(item.term.counter);
     out.put_u32_le(item.term.node);
-    match item.happened {
-        Happened::Record(record) => put_record(out, record),
-        Happened::Changed(ChangeRef { key, base, version, expires_at, at, part }) => {
+    match item.op {
+        ReplicationOp::Record(record) => put_record(out, record),
+        ReplicationOp::Changed(ChangeRef { key, base, version, expires_at, at, part }) => {
             out.put_slice(&base.to_bytes());
             out.put_u32_le(u32::try_from(at).unwrap_or(u32::MAX));
             put_record(out, RecordRef { key, version, expires_at, body: BodyRef::String(part) });
         }
-        Happened::Part(PartRef { record, first, is_last }) => {
+        ReplicationOp::Part(PartRef { record, first, is_last }) => {
             out.put_u32_le(first);
             out.put_u8(is_last.into());
             put_record(out, record);
         }
-        Happened::Evicted { key, version } => {
+        ReplicationOp::Evicted { key, version } => {
             out.put_slice(&version.to_bytes());
             put_bytes(out, key);
         }
-        Happened::Absent { hash, version } => {
+        ReplicationOp::Absent { hash, version } => {
             out.put_slice(&version.to_bytes());
             out.put_u64_le(hash);
         }
-        Happened::Floor { db, version } => {
+        ReplicationOp::Floor { db, version } => {
             out.put_u8(db.map_or(u8::MAX, Db::get));
             out.put_slice(&version.to_bytes());
         }
         // Compact encoding: a restart transfers little besides one of these per slot.
-        Happened::Synced { as_of, forgotten, writes } => {
+        ReplicationOp::Synced { as_of, forgotten, writes } => {
             *out = postcard::to_extend(&(as_of, forgotten, writes), std::mem::take(out))
                 .expect("a vector takes any number");
         }
-        Happened::Declined | Happened::Primary | Happened::Equal | Happened::Dismissed => {}
+        ReplicationOp::Declined
+        | ReplicationOp::Primary
+        | ReplicationOp::Equal
+        | ReplicationOp::Dismissed => {}
     }
 }
 
 /// Marks the item at offset `at` as followed by another item of its group.
 pub fn join(batch: &mut [u8], at: usize) {
     if let Some(kind) = batch.get_mut(at) {
-        *kind |= GOES_ON;
+        *kind |= CONTINUED;
     }
 }
 
@@ -185,7 +185,7 @@ pub fn groups(batch: &[u8]) -> impl Iterator<Item = Result<Group<'_>, DecodeErro
     read(batch, |reader| {
         let (first, mut after) = read_item(reader)?;
         let mut items = SmallVec::from_buf([first]);
-        while after == After::Item {
+        while after == ItemSuffix::Item {
             let next;
             (next, after) = read_item(reader)?;
             if (next.slot, next.term) != (first.slot, first.term) {
@@ -193,8 +193,8 @@ pub fn groups(batch: &[u8]) -> impl Iterator<Item = Result<Group<'_>, DecodeErro
             }
             items.push(next);
         }
-        let number = match (after, first.happened) {
-            (After::Number(number), _) | (_, Happened::Synced { writes: number, .. }) => {
+        let number = match (after, first.op) {
+            (ItemSuffix::Number(number), _) | (_, ReplicationOp::Synced { writes: number, .. }) => {
                 Some(number)
             }
             _ => None,
@@ -231,8 +231,7 @@ fn read_change<'a>(reader: &mut Reader<'a>) -> Result<ChangeRef<'a>, DecodeError
 
 /// The data that follows an item.
 #[derive(Clone, Copy, PartialEq, Eq)]
-// RENAME After ItemSuffix
-enum After {
+enum ItemSuffix {
     /// Another item of the same group.
     Item,
     /// The number of the group.
@@ -242,46 +241,46 @@ enum After {
 }
 
 #[inline]
-fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, After), DecodeError> {
+fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, ItemSuffix), DecodeError> {
     let kind = reader.u8()?;
-    let marks = kind & (GOES_ON | NUMBERED);
-    let kind = kind & !(GOES_ON | NUMBERED);
+    let marks = kind & (CONTINUED | NUMBERED);
+    let kind = kind & !(CONTINUED | NUMBERED);
     let slot = Slot::new(reader.u16()?).ok_or(DecodeError::Range)?;
     let term = Term { counter: reader.u16()?, node: reader.u32()? };
     let op = match kind {
-        RECORD => Happened::Record(reader.record()?),
-        CHANGED => Happened::Changed(read_change(reader)?),
-        PART => Happened::Part(PartRef {
+        RECORD => ReplicationOp::Record(reader.record()?),
+        CHANGED => ReplicationOp::Changed(read_change(reader)?),
+        PART => ReplicationOp::Part(PartRef {
             first: reader.u32()?,
             is_last: reader.u8()? != 0,
             record: reader.record()?,
         }),
-        EVICTED => Happened::Evicted { version: reader.version()?, key: reader.bytes()? },
-        ABSENT => Happened::Absent { version: reader.version()?, hash: reader.u64()? },
+        EVICTED => ReplicationOp::Evicted { version: reader.version()?, key: reader.bytes()? },
+        ABSENT => ReplicationOp::Absent { version: reader.version()?, hash: reader.u64()? },
         FLOOR => {
             let db = match reader.u8()? {
                 u8::MAX => None,
                 number => Some(Db::new(number).ok_or(DecodeError::Range)?),
             };
-            Happened::Floor { db, version: reader.version()? }
+            ReplicationOp::Floor { db, version: reader.version()? }
         }
         SYNCED => {
             let (as_of, forgotten, writes) = reader.compact()?;
-            Happened::Synced { as_of, forgotten, writes }
+            ReplicationOp::Synced { as_of, forgotten, writes }
         }
-        DECLINED => Happened::Declined,
-        PRIMARY => Happened::Primary,
-        EQUAL => Happened::Equal,
-        DISMISSED => Happened::Dismissed,
+        DECLINED => ReplicationOp::Declined,
+        PRIMARY => ReplicationOp::Primary,
+        EQUAL => ReplicationOp::Equal,
+        DISMISSED => ReplicationOp::Dismissed,
         other => return Err(DecodeError::Kind(other)),
     };
     let after = match marks {
-        0 => After::Nothing,
-        GOES_ON => After::Item,
-        NUMBERED => After::Number(reader.u32()?),
+        0 => ItemSuffix::Nothing,
+        CONTINUED => ItemSuffix::Item,
+        NUMBERED => ItemSuffix::Number(reader.u32()?),
         _ => return Err(DecodeError::Kind(marks)),
     };
-    Ok((Item { slot, term, happened: op }, after))
+    Ok((Item { slot, term, op }, after))
 }
 
 #[cfg(test)]
@@ -296,13 +295,13 @@ mod tests {
         let term = Term { counter: 3, node: 9 };
         let version = Version { term: 3, clock: 1000, origin: 9 };
         [
-            Happened::Record(RecordRef {
+            ReplicationOp::Record(RecordRef {
                 key: b"\0key",
                 version,
                 expires_at: None,
                 body: BodyRef::String(b"value"),
             }),
-            Happened::Changed(ChangeRef {
+            ReplicationOp::Changed(ChangeRef {
                 key: b"\0key",
                 base: version,
                 version: Version { clock: 1001, ..version },
@@ -310,29 +309,28 @@ mod tests {
                 at: 3,
                 part: b"part",
             }),
-            Happened::Evicted { key: b"\0other", version },
-            Happened::Part(PartRef::naming(RecordRef {
+            ReplicationOp::Evicted { key: b"\0other", version },
+            ReplicationOp::Part(PartRef::naming(RecordRef {
                 key: b"\0key",
                 version,
                 expires_at: None,
                 body: BodyRef::Tombstone,
             })),
-            Happened::Absent { hash: 12, version },
-            Happened::Floor { db: None, version },
-            Happened::Floor { db: Db::new(4), version },
-            Happened::Synced { as_of: 6, forgotten: 7, writes: 8 },
-            Happened::Declined,
-            Happened::Primary,
-            Happened::Equal,
-            Happened::Dismissed,
+            ReplicationOp::Absent { hash: 12, version },
+            ReplicationOp::Floor { db: None, version },
+            ReplicationOp::Floor { db: Db::new(4), version },
+            ReplicationOp::Synced { as_of: 6, forgotten: 7, writes: 8 },
+            ReplicationOp::Declined,
+            ReplicationOp::Primary,
+            ReplicationOp::Equal,
+            ReplicationOp::Dismissed,
         ]
-        .map(|op| Item { slot, term, happened: op })
+        .map(|op| Item { slot, term, op })
         .to_vec()
     }
 
     #[test]
-    // RENAME items_come_back_in_order items_round_trip_in_order
-    fn items_come_back_in_order() {
+    fn items_round_trip_in_order() {
         let mut batch = Vec::new();
         for item in samples() {
             put_item(&mut batch, &item);

@@ -13,7 +13,7 @@ impl Vm<'_> {
     pub(crate) fn bad_argument(&self, number: usize, why: &str) -> Error {
         let called = self.calls.frames.last().filter(|_| self.is_direct());
         let called =
-            called.and_then(|frame| frame.function.code.called(frame.next.wrapping_sub(1)));
+            called.and_then(|frame| frame.function.code.callee_name(frame.next.wrapping_sub(1)));
         let is_method = called.is_some_and(|called| called.kind == "method");
         let name = called.map_or(&b"?"[..], |called| &called.text);
         let name = String::from_utf8_lossy(name);
@@ -33,7 +33,7 @@ impl Vm<'_> {
         wanted: &str,
     ) -> Error {
         let value = self.argument(arguments, number);
-        let kind = if number < arguments.count { value.kind() } else { "no value" };
+        let kind = if number < arguments.count { value.type_name() } else { "no value" };
         self.bad_argument(number, &format!("{wanted} expected, got {kind}"))
     }
 

@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use super::error::Error;
 use super::heap;
-use super::library::{Event, Library};
+use super::library::{Library, MetaEvent};
 use super::table::Table;
-use super::value::{Native, Run, Value};
+use super::value::{Native, NativeFn, Value};
 use super::vm::{self, Arguments, Outcome, Vm};
 
 /// Maximum values that `unpack` returns.
@@ -16,7 +16,7 @@ const NAME_MAX: usize = 60;
 
 /// Registers the functions in the global table.
 pub(super) fn add(library: &Library) {
-    let functions: [(&'static str, Run); 19] = [
+    let functions: [(&'static str, NativeFn); 19] = [
         ("assert", assert),
         ("collectgarbage", collect_garbage),
         ("error", error),
@@ -42,9 +42,9 @@ pub(super) fn add(library: &Library) {
         globals.define(name, Value::Native(Native::new(name, run)));
     }
     let next = globals.get(&Value::from("next"));
-    globals.define("pairs", Value::Native(Native::keeping("pairs", pairs, vec![next])));
+    globals.define("pairs", Value::Native(Native::with_upvalues("pairs", pairs, vec![next])));
     let each = Value::Native(Native::new("ipairs", next_of_array));
-    globals.define("ipairs", Value::Native(Native::keeping("ipairs", ipairs, vec![each])));
+    globals.define("ipairs", Value::Native(Native::with_upvalues("ipairs", ipairs, vec![each])));
     globals.define("_VERSION", "Lua 5.1");
     globals.define("_G", Value::Table(Rc::clone(globals)));
 }
@@ -52,7 +52,7 @@ pub(super) fn add(library: &Library) {
 fn assert(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if vm.any(arguments, 0)?.is_true() {
         let all = vm.arguments(arguments, 0);
-        vm.given.extend(all);
+        vm.results.extend(all);
         return Ok(());
     }
     match vm.argument(arguments, 1) {
@@ -97,7 +97,7 @@ fn error(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let value = vm.argument(arguments, 0);
     Err(match value.to_text().filter(|_| level > 0) {
         Some(text) => {
-            let place = vm.place(level);
+            let place = vm.location(level);
             Error::Raised(Value::from([place.as_bytes(), &text].concat()))
         }
         None => Error::Raised(value),
@@ -106,11 +106,11 @@ fn error(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn get_metatable(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let value = vm.any(arguments, 0)?;
-    let shown = vm.event(&value, Event::Metatable);
+    let shown = vm.metamethod(&value, MetaEvent::Metatable);
     let metatable = match &value {
         _ if !shown.is_nil() => shown,
         Value::Table(table) => table.metatable().map_or(Value::Nil, Value::Table),
-        Value::Text(_) => Value::Table(Rc::clone(&vm.library.of_text)),
+        Value::Text(_) => Value::Table(Rc::clone(&vm.library.string_metatable)),
         _ => Value::Nil,
     };
     vm.push_result(metatable);
@@ -124,11 +124,11 @@ fn set_metatable(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         Value::Table(metatable) => Some(metatable),
         _ => return Err(vm.bad_argument(1, "nil or table expected")),
     };
-    if !vm.event(&Value::Table(Rc::clone(&table)), Event::Metatable).is_nil() {
+    if !vm.metamethod(&Value::Table(Rc::clone(&table)), MetaEvent::Metatable).is_nil() {
         return Err(vm.error("cannot change a protected metatable"));
     }
     if table.is_read_only() {
-        return Err(vm.failure("Attempt to modify a readonly table"));
+        return Err(vm.runtime_error("Attempt to modify a readonly table"));
     }
     table.set_metatable(metatable);
     vm.push_result(Value::Table(table));
@@ -151,7 +151,7 @@ fn name_of_script(name: &[u8]) -> String {
 }
 
 fn load_text(vm: &mut Vm<'_>, source: &[u8], name: &[u8]) -> Outcome {
-    vm.room(source.len().saturating_mul(8))?;
+    vm.reserve(source.len().saturating_mul(8))?;
     match vm::load(source, &name_of_script(name)) {
         Ok(function) => vm.push_result(function),
         Err(text) => {
@@ -183,7 +183,7 @@ fn load(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
             Value::Nil => break,
             Value::Text(part) if part.is_empty() => break,
             Value::Text(part) => {
-                vm.room(source.len() + part.len())?;
+                vm.reserve(source.len() + part.len())?;
                 source.extend_from_slice(&part);
             }
             _ => {
@@ -198,9 +198,9 @@ fn load(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn next(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
-    vm.work(table.gaps() / 64)?;
+    vm.charge(table.gaps() / 64)?;
     let Some((key, value)) = table.next(&vm.argument(arguments, 1)) else {
-        return Err(vm.failure("invalid key to 'next'"));
+        return Err(vm.runtime_error("invalid key to 'next'"));
     };
     if key.is_nil() {
         vm.push_result(Value::Nil);
@@ -212,14 +212,13 @@ fn next(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 /// Returns the first upvalue of the called function.
-// RENAME kept first_upvalue
-fn kept(arguments: Arguments<'_>) -> Value {
-    arguments.native.kept.borrow().first().cloned().unwrap_or_default()
+fn first_upvalue(arguments: Arguments<'_>) -> Value {
+    arguments.native.upvalues.borrow().first().cloned().unwrap_or_default()
 }
 
 fn pairs(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
-    vm.push_result(kept(arguments));
+    vm.push_result(first_upvalue(arguments));
     vm.push_result(Value::Table(table));
     vm.push_result(Value::Nil);
     Ok(())
@@ -227,7 +226,7 @@ fn pairs(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn ipairs(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
-    vm.push_result(kept(arguments));
+    vm.push_result(first_upvalue(arguments));
     vm.push_result(Value::Table(table));
     vm.push_result(0.0);
     Ok(())
@@ -250,7 +249,7 @@ fn pcall(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     match vm.call(&function, &call_arguments) {
         Ok(results) => {
             vm.push_result(true);
-            vm.given.extend(results);
+            vm.results.extend(results);
         }
         Err(Error::Raised(value)) => {
             vm.failed_at = None;
@@ -273,7 +272,7 @@ fn xpcall(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     match vm.call(&function, &[]) {
         Ok(results) => {
             vm.push_result(true);
-            vm.given.extend(results);
+            vm.results.extend(results);
         }
         Err(Error::Raised(value)) => {
             vm.failed_at = None;
@@ -282,7 +281,7 @@ fn xpcall(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
                 other => other?,
             };
             vm.push_result(false);
-            vm.given.extend(handled);
+            vm.results.extend(handled);
         }
         Err(stopped) => return Err(stopped),
     }
@@ -292,7 +291,7 @@ fn xpcall(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 fn raw_equal(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let one = vm.any(arguments, 0)?;
     let other = vm.any(arguments, 1)?;
-    vm.push_result(one.is(&other));
+    vm.push_result(one.raw_equals(&other));
     Ok(())
 }
 
@@ -307,7 +306,7 @@ fn raw_set(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
     let key = vm.any(arguments, 1)?;
     let value = vm.any(arguments, 2)?;
-    table.set(key, value).map_err(|refused| vm.failure(refused.text()))?;
+    table.set(key, value).map_err(|refused| vm.runtime_error(refused.text()))?;
     vm.push_result(Value::Table(table));
     Ok(())
 }
@@ -326,7 +325,7 @@ fn select(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     };
     let Some(from) = from else { return Err(vm.bad_argument(0, "index out of range")) };
     let all = vm.arguments(arguments, from);
-    vm.given.extend(all);
+    vm.results.extend(all);
     Ok(())
 }
 
@@ -373,7 +372,7 @@ fn to_string(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 fn kind(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let kind = vm.any(arguments, 0)?.kind();
+    let kind = vm.any(arguments, 0)?.type_name();
     vm.push_result(kind);
     Ok(())
 }
@@ -389,9 +388,9 @@ fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if to.checked_sub(from).is_none_or(|count| count >= UNPACKED_MAX) {
         return Err(vm.error("too many results to unpack"));
     }
-    vm.work(usize::try_from(to - from).unwrap_or(0))?;
+    vm.charge(usize::try_from(to - from).unwrap_or(0))?;
     let values = (from..=to).map(|index| value_at(&table, index));
-    vm.given.extend(values);
+    vm.results.extend(values);
     Ok(())
 }
 

@@ -17,8 +17,7 @@ pub(super) const OPEN: u8 = u8::MAX;
 pub(super) struct Operand(pub(super) u16);
 
 /// The lowest operand that refers to a constant. Lower ones are registers.
-// RENAME CONSTANTS FIRST_CONSTANT
-pub(super) const CONSTANTS: u16 = 256;
+pub(super) const FIRST_CONSTANT: u16 = 256;
 
 /// The destination and the operands of an arithmetic instruction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,22 +75,18 @@ pub(super) enum Op {
     TailCall(Register, u8),
     Return(Register, u8),
     /// Prepares a numeric `for`. The registers hold the counter, limit, step and loop variable.
-    // RENAME CountStart NumericForStart
-    CountStart(Register, i32),
-    // RENAME CountNext NumericForNext
-    CountNext(Register, i32),
+    NumericForStart(Register, i32),
+    NumericForNext(Register, i32),
     /// Advances a generic `for`. The registers hold the iterator, its two arguments, and this many
     /// loop variables. The following jump continues the loop.
-    // RENAME EachNext GenericForNext
-    EachNext(Register, u8),
+    GenericForNext(Register, u8),
     Table(Register, u16),
     /// Stores this many values from the following registers in the table, after the given number of
     /// items.
     List(Register, u8, u32),
     Function(Register, u32),
     /// Loads the variable arguments.
-    // RENAME Rest Varargs
-    Rest(Register, u8),
+    Varargs(Register, u8),
 }
 
 /// A compiled function.
@@ -111,15 +106,14 @@ pub(super) struct Code {
     /// The register of the variable `arg`.
     pub(super) arg: Option<Register>,
     /// The source names of operands, for error messages.
-    pub(super) names: Vec<Name>,
+    pub(super) names: Vec<OperandName>,
     /// The name of the script.
     pub(super) script: Rc<str>,
 }
 
 /// The source name of an instruction's operand.
 #[derive(Clone, Debug)]
-// RENAME Name OperandName
-pub(super) struct Name {
+pub(super) struct OperandName {
     /// The index of the instruction.
     pub(super) at: usize,
     /// The index of the operand, in source order.
@@ -130,8 +124,7 @@ pub(super) struct Name {
 
 impl Code {
     /// Parses and compiles a script.
-    // RENAME of compile
-    pub(super) fn of(source: &[u8], script: &str) -> Result<Rc<Self>, String> {
+    pub(super) fn compile(source: &[u8], script: &str) -> Result<Rc<Self>, String> {
         let tree = parser::parse(source);
         let code = tree.and_then(|tree| compiler::compile(&tree, &script.into()));
         code.map(Rc::new).map_err(|error| format!("{script}:{}: {}", error.line, error.text))
@@ -143,8 +136,7 @@ impl Code {
     }
 
     /// Returns the location of the instruction before `next`, as `script:line: `.
-    // RENAME place location
-    pub(super) fn place(&self, next: usize) -> String {
+    pub(super) fn location(&self, next: usize) -> String {
         format!("{}:{}: ", self.script, self.line(next))
     }
 
@@ -157,12 +149,11 @@ impl Code {
     }
 
     /// Returns the name of the function that the instruction at `at` calls.
-    // RENAME called callee_name
-    pub(super) fn called(&self, at: usize) -> Option<&Name> {
+    pub(super) fn callee_name(&self, at: usize) -> Option<&OperandName> {
         self.names_at(at).next()
     }
 
-    fn names_at(&self, at: usize) -> impl Iterator<Item = &Name> {
+    fn names_at(&self, at: usize) -> impl Iterator<Item = &OperandName> {
         let first = self.names.partition_point(|name| name.at < at);
         self.names.iter().skip(first).take_while(move |name| name.at == at)
     }

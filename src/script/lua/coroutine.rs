@@ -7,19 +7,16 @@ use super::heap;
 use super::value::{Function, Value};
 
 /// The overhead in bytes that is charged for a coroutine, in addition to its values.
-// RENAME HEAD COROUTINE_OVERHEAD
-const HEAD: usize = 256;
+const COROUTINE_OVERHEAD: usize = 256;
 
 /// The call frames and registers of a coroutine, or of the main script.
 #[derive(Debug, Default)]
-// RENAME Calls CallStack
-pub(super) struct Calls {
+pub(super) struct CallStack {
     /// The registers of all active functions, in call order.
     pub(super) stack: Vec<Value>,
     pub(super) frames: Vec<Frame>,
     /// The stack index and the wanted number of results of the pending `yield`.
-    // RENAME waits pending_yield
-    pub(super) waits: Option<(usize, u8)>,
+    pub(super) pending_yield: Option<(usize, u8)>,
 }
 
 /// The state of an active function call.
@@ -33,21 +30,18 @@ pub(super) struct Frame {
     /// The stack index for the results, and the number that the caller wants.
     pub(super) results: (usize, u8),
     /// The variable arguments.
-    // RENAME rest varargs
-    pub(super) rest: Rest,
+    pub(super) varargs: Varargs,
     /// Whether native code made this call, and so waits for it to return.
-    // RENAME is_first is_entry
-    pub(super) is_first: bool,
+    pub(super) is_entry: bool,
 }
 
 /// The variable arguments of a call. They are charged as memory.
 #[derive(Debug, Default)]
-// RENAME Rest Varargs
-pub(super) struct Rest(Vec<Value>);
+pub(super) struct Varargs(Vec<Value>);
 
-impl Rest {
+impl Varargs {
     pub(super) fn new(values: Vec<Value>) -> Self {
-        heap::take(values.capacity() * size_of::<Value>());
+        heap::charge(values.capacity() * size_of::<Value>());
         Self(values)
     }
 
@@ -56,10 +50,10 @@ impl Rest {
     }
 }
 
-impl Drop for Rest {
+impl Drop for Varargs {
     fn drop(&mut self) {
         let values = std::mem::take(&mut self.0);
-        heap::give_back(values.capacity() * size_of::<Value>());
+        heap::release(values.capacity() * size_of::<Value>());
         heap::free(values.into_iter());
     }
 }
@@ -79,7 +73,7 @@ pub(super) enum Status {
 #[derive(Debug)]
 pub(crate) struct Coroutine {
     /// The call stack, while the coroutine is not running.
-    pub(super) calls: RefCell<Calls>,
+    pub(super) calls: RefCell<CallStack>,
     pub(super) status: Cell<Status>,
     /// The body, until the coroutine has started.
     pub(super) function: RefCell<Value>,
@@ -87,15 +81,14 @@ pub(crate) struct Coroutine {
 
 impl Coroutine {
     pub(super) fn new(function: Value) -> Rc<Self> {
-        heap::take(HEAD);
+        heap::charge(COROUTINE_OVERHEAD);
         let calls = RefCell::default();
         let status = Cell::default();
         Rc::new(Self { calls, status, function: RefCell::new(function) })
     }
 
     /// Drops all contents, which breaks any reference cycle through this coroutine.
-    // RENAME cut_open break_cycles
-    pub(super) fn cut_open(&self) {
+    pub(super) fn break_cycles(&self) {
         let _calls = self.calls.take();
         let function = self.function.take();
         heap::free(std::iter::once(function));
@@ -104,25 +97,24 @@ impl Coroutine {
 
 impl Drop for Coroutine {
     fn drop(&mut self) {
-        heap::give_back(HEAD);
-        self.cut_open();
+        heap::release(COROUTINE_OVERHEAD);
+        self.break_cycles();
     }
 }
 
-impl Calls {
+impl CallStack {
     /// Extends the stack to `length`, and charges the memory.
-    // RENAME reach grow
-    pub(super) fn reach(&mut self, length: usize) {
+    pub(super) fn grow(&mut self, length: usize) {
         let before = self.stack.capacity();
         self.stack.resize(length, Value::Nil);
-        heap::take((self.stack.capacity() - before) * size_of::<Value>());
+        heap::charge((self.stack.capacity() - before) * size_of::<Value>());
     }
 }
 
-impl Drop for Calls {
+impl Drop for CallStack {
     fn drop(&mut self) {
         let stack = std::mem::take(&mut self.stack);
-        heap::give_back(stack.capacity() * size_of::<Value>());
+        heap::release(stack.capacity() * size_of::<Value>());
         heap::free(stack.into_iter());
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn add(library: &Library) {
             ("running", running),
             ("status", status),
             ("wrap", wrap),
-            ("yield", leave),
+            ("yield", yield_values),
         ],
     );
 }
@@ -39,8 +39,8 @@ fn create(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn wrap(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     create(vm, arguments)?;
-    let coroutine = vm.given.pop().unwrap_or_default();
-    vm.push_result(Value::Native(Native::keeping("wrap", go_on_wrapped, vec![coroutine])));
+    let coroutine = vm.results.pop().unwrap_or_default();
+    vm.push_result(Value::Native(Native::with_upvalues("wrap", resume_wrapped, vec![coroutine])));
     Ok(())
 }
 
@@ -57,7 +57,7 @@ fn resume(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     match vm.resume(&coroutine, passed) {
         Ok(results) => {
             vm.push_result(true);
-            vm.given.extend(results);
+            vm.results.extend(results);
         }
         Err(Error::Raised(value)) => {
             vm.failed_at = None;
@@ -69,18 +69,17 @@ fn resume(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-// RENAME go_on_wrapped resume_wrapped
-fn go_on_wrapped(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let kept = arguments.native.kept.borrow().first().cloned();
+fn resume_wrapped(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
+    let kept = arguments.native.upvalues.borrow().first().cloned();
     let Some(Value::Coroutine(coroutine)) = kept else { return Ok(()) };
     let passed = vm.arguments(arguments, 0);
     match vm.resume(&coroutine, passed) {
         Ok(results) => {
-            vm.given.extend(results);
+            vm.results.extend(results);
             Ok(())
         }
         Err(Error::Raised(Value::Text(text))) => {
-            let place = vm.place(1);
+            let place = vm.location(1);
             Err(Error::Raised(Value::from([place.as_bytes(), &text].concat())))
         }
         Err(error) => Err(error),
@@ -104,9 +103,8 @@ fn status(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-// RENAME leave yield_values
-fn leave(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    if vm.running.is_empty() || vm.depth != vm.floor || !vm.is_direct() {
+fn yield_values(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
+    if vm.running.is_empty() || vm.depth != vm.resume_depth || !vm.is_direct() {
         return Err("attempt to yield across metamethod/C-call boundary".into());
     }
     vm.yielded = vm.arguments(arguments, 0);
@@ -135,19 +133,19 @@ impl Vm<'_> {
         coroutine.status.set(Status::Running);
         let outer = mem::replace(&mut self.calls, coroutine.calls.take());
         let top = self.top;
-        let floor = self.floor;
+        let floor = self.resume_depth;
         let is_direct = self.is_direct();
         self.running.push(Rc::clone(coroutine));
         self.depth += 1;
-        self.floor = self.depth;
-        let outcome = self.go_on(coroutine, passed);
+        self.resume_depth = self.depth;
+        let outcome = self.run_coroutine(coroutine, passed);
         let line = self.calls.frames.last().map(|frame| frame.function.code.line(frame.next));
         coroutine.status.set(match outcome {
             Err(Error::Yielded) => Status::Suspended,
             _ => Status::Dead,
         });
         self.depth -= 1;
-        (self.top, self.floor) = (top, floor);
+        (self.top, self.resume_depth) = (top, floor);
         self.set_direct(is_direct);
         self.running.pop();
         coroutine.calls.replace(mem::replace(&mut self.calls, outer));
@@ -158,22 +156,25 @@ impl Vm<'_> {
             Err(Error::Yielded) => Ok(mem::take(&mut self.yielded)),
             Err(error) => {
                 self.failed_at = self.failed_at.or(line);
-                coroutine.cut_open();
+                coroutine.break_cycles();
                 Err(error)
             }
             outcome => outcome,
         }
     }
 
-    // RENAME go_on run_coroutine
-    fn go_on(&mut self, coroutine: &Coroutine, passed: Vec<Value>) -> Result<Vec<Value>, Error> {
+    fn run_coroutine(
+        &mut self,
+        coroutine: &Coroutine,
+        passed: Vec<Value>,
+    ) -> Result<Vec<Value>, Error> {
         let function = coroutine.function.take();
-        if let Some((at, wanted)) = self.calls.waits.take() {
-            let since = self.given.len();
-            self.given.extend(passed);
+        if let Some((at, wanted)) = self.calls.pending_yield.take() {
+            let since = self.results.len();
+            self.results.extend(passed);
             self.place_results(at, wanted, since)?;
         } else {
-            self.reach(passed.len() + 1)?;
+            self.ensure_stack(passed.len() + 1)?;
             self.put(0, function);
             let count = passed.len();
             for (place, value) in (1..).zip(passed) {
@@ -181,7 +182,7 @@ impl Vm<'_> {
             }
             self.call_at(0, count, OPEN)?;
             if let Some(frame) = self.calls.frames.last_mut() {
-                frame.is_first = true;
+                frame.is_entry = true;
             }
         }
         let (at, count) = self.run()?;

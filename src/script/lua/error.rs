@@ -23,8 +23,7 @@ pub enum Stop {
     /// It was killed on request.
     Killed,
     /// It must be restarted from the beginning.
-    // RENAME Again Restart
-    Again,
+    Restart,
 }
 
 impl<T: Into<super::text::Text>> From<T> for Error {

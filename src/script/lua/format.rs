@@ -4,13 +4,11 @@ use super::number::{Notation, c_text};
 use super::vm::{Arguments, Outcome, Vm};
 
 /// The work units charged for formatting a number with hundreds of digits.
-// RENAME LONG_NUMBER LONG_NUMBER_WORK
-const LONG_NUMBER: usize = 7_000;
+const LONG_NUMBER_WORK: usize = 7_000;
 
 /// The flags, width and precision of one conversion.
 #[derive(Clone, Copy, Debug, Default)]
-// RENAME Shape FormatSpec
-struct Shape {
+struct FormatSpec {
     is_left: bool,
     has_plus: bool,
     has_space: bool,
@@ -37,7 +35,7 @@ pub(super) fn format(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
             out.push(b'%');
             continue;
         }
-        let shape = shape(vm, &mut rest)?;
+        let shape = parse_spec(vm, &mut rest)?;
         number += 1;
         if number >= arguments.count {
             return Err(vm.bad_argument(number, "no value"));
@@ -48,15 +46,14 @@ pub(super) fn format(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         rest = tail;
         write(vm, arguments, number, *letter, shape, &mut out)?;
     }
-    vm.room(out.len())?;
+    vm.reserve(out.len())?;
     vm.push_result(out);
     Ok(())
 }
 
 /// Reads flags, width and precision.
-// RENAME shape parse_spec
-fn shape(vm: &Vm<'_>, rest: &mut &[u8]) -> Result<Shape, super::error::Error> {
-    let mut shape = Shape::default();
+fn parse_spec(vm: &Vm<'_>, rest: &mut &[u8]) -> Result<FormatSpec, super::error::Error> {
+    let mut shape = FormatSpec::default();
     let mut flags = 0;
     while let Some((flag, tail)) = rest.split_first() {
         match flag {
@@ -100,7 +97,7 @@ fn shape(vm: &Vm<'_>, rest: &mut &[u8]) -> Result<Shape, super::error::Error> {
 }
 
 /// Appends an unsigned integer in the base that `letter` selects.
-fn unsigned(integer: u64, letter: u8, shape: Shape, out: &mut Vec<u8>) {
+fn unsigned(integer: u64, letter: u8, shape: FormatSpec, out: &mut Vec<u8>) {
     let digits = match letter {
         b'u' => integer.to_string(),
         b'o' => format!("{integer:o}"),
@@ -113,7 +110,7 @@ fn unsigned(integer: u64, letter: u8, shape: Shape, out: &mut Vec<u8>) {
         b'o' if shape.is_alternate && integer != 0 => "0",
         _ => "",
     };
-    whole(prefix, digits, shape, out);
+    write_digits(prefix, digits, shape, out);
 }
 
 /// Appends one value.
@@ -122,7 +119,7 @@ fn write(
     arguments: Arguments<'_>,
     number: usize,
     letter: u8,
-    shape: Shape,
+    shape: FormatSpec,
     out: &mut Vec<u8>,
 ) -> Outcome {
     let precision = shape.precision.unwrap_or(6);
@@ -143,7 +140,7 @@ fn write(
         b'e' | b'E' | b'f' | b'g' | b'G' => {
             let value = vm.number(arguments, number)?;
             // The digits of such a number are generated one by one, which is slow.
-            vm.work(if value.abs() > 1e18 || precision > 20 { LONG_NUMBER } else { 20 })?;
+            vm.charge(if value.abs() > 1e18 || precision > 20 { LONG_NUMBER_WORK } else { 20 })?;
             let notation = match letter {
                 b'f' => Notation::Fixed,
                 b'e' | b'E' => Notation::Scientific,
@@ -151,8 +148,11 @@ fn write(
             };
             let text = c_text(value, notation, precision, shape.is_alternate);
             let text = if letter.is_ascii_uppercase() { text.to_uppercase() } else { text };
-            let shape =
-                Shape { has_zeros: shape.has_zeros && value.is_finite(), precision: None, ..shape };
+            let shape = FormatSpec {
+                has_zeros: shape.has_zeros && value.is_finite(),
+                precision: None,
+                ..shape
+            };
             match text.strip_prefix('-') {
                 Some(digits) => signed(true, digits.to_owned(), shape, out),
                 None => signed(false, text, shape, out),
@@ -160,12 +160,12 @@ fn write(
         }
         b'q' => {
             let text = vm.text(arguments, number)?;
-            vm.room_behind(out.len(), 2 * text.len())?;
+            vm.reserve_append(out.len(), 2 * text.len())?;
             quote(&text, out);
         }
         b's' => {
             let text = vm.text(arguments, number)?;
-            vm.room_behind(out.len(), text.len())?;
+            vm.reserve_append(out.len(), text.len())?;
             let length = shape.precision.unwrap_or(usize::MAX).min(text.len());
             pad(text.get(..length).unwrap_or_default(), shape, out);
         }
@@ -177,19 +177,18 @@ fn write(
     Ok(())
 }
 
-fn signed(is_negative: bool, digits: String, shape: Shape, out: &mut Vec<u8>) {
+fn signed(is_negative: bool, digits: String, shape: FormatSpec, out: &mut Vec<u8>) {
     let sign = match (is_negative, shape.has_plus, shape.has_space) {
         (true, ..) => "-",
         (_, true, _) => "+",
         (_, _, true) => " ",
         _ => "",
     };
-    whole(sign, digits, shape, out);
+    write_digits(sign, digits, shape, out);
 }
 
 /// Appends the prefix and the digits, with zero padding between them.
-// RENAME whole write_digits
-fn whole(prefix: &str, mut digits: String, shape: Shape, out: &mut Vec<u8>) {
+fn write_digits(prefix: &str, mut digits: String, shape: FormatSpec, out: &mut Vec<u8>) {
     if shape.precision == Some(0) && digits == "0" {
         digits.clear();
     }
@@ -202,7 +201,7 @@ fn whole(prefix: &str, mut digits: String, shape: Shape, out: &mut Vec<u8>) {
     pad([prefix, &zeros, &digits].concat().as_bytes(), shape, out);
 }
 
-fn pad(text: &[u8], shape: Shape, out: &mut Vec<u8>) {
+fn pad(text: &[u8], shape: FormatSpec, out: &mut Vec<u8>) {
     let spaces = shape.width.saturating_sub(text.len());
     if !shape.is_left {
         out.resize(out.len() + spaces, b' ');

@@ -15,8 +15,7 @@ use super::value::Value;
 thread_local! {
     static USED: Cell<usize> = const { Cell::new(0) };
     static SEED: Cell<u64> = const { Cell::new(0) };
-    // RENAME LEFT PENDING
-    static LEFT: RefCell<Vec<Value>> = const { RefCell::new(Vec::new()) };
+    static PENDING: RefCell<Vec<Value>> = const { RefCell::new(Vec::new()) };
     static IS_FREEING: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -25,13 +24,11 @@ pub(super) fn used() -> usize {
     USED.get()
 }
 
-// RENAME take charge
-pub(super) fn take(bytes: usize) {
+pub(super) fn charge(bytes: usize) {
     USED.set(USED.get().wrapping_add(bytes));
 }
 
-// RENAME give_back release
-pub(super) fn give_back(bytes: usize) {
+pub(super) fn release(bytes: usize) {
     // The counter may already be destroyed when the thread exits.
     let _is_gone = USED.try_with(|used| used.set(used.get().wrapping_sub(bytes)));
 }
@@ -58,11 +55,11 @@ pub(super) fn free(values: impl Iterator<Item = Value>) {
     if values.peek().is_none() {
         return;
     }
-    let is_listed = LEFT.try_with(|left| left.borrow_mut().extend(values));
+    let is_listed = PENDING.try_with(|left| left.borrow_mut().extend(values));
     if is_listed.is_err() || IS_FREEING.replace(true) {
         return;
     }
-    while let Some(value) = LEFT.with(|left| left.borrow_mut().pop()) {
+    while let Some(value) = PENDING.with(|left| left.borrow_mut().pop()) {
         drop(value);
     }
     IS_FREEING.set(false);

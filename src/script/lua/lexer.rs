@@ -11,24 +11,20 @@ pub(super) enum Token {
     Text(Text),
     Number(f64),
     /// A keyword.
-    // RENAME Word Keyword
-    Word(&'static str),
+    Keyword(&'static str),
     /// An operator or punctuation of one to three characters.
-    // RENAME Sign Symbol
-    Sign(&'static str),
+    Symbol(&'static str),
     /// An invalid character.
     Other(u8),
 }
 
-// RENAME WORDS KEYWORDS
-const WORDS: [&str; 21] = [
+const KEYWORDS: [&str; 21] = [
     "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in", "local",
     "nil", "not", "or", "repeat", "return", "then", "true", "until", "while",
 ];
 
 /// All symbols, longest first.
-// RENAME SIGNS SYMBOLS
-const SIGNS: [&str; 26] = [
+const SYMBOLS: [&str; 26] = [
     "...", "..", "==", "~=", "<=", ">=", "+", "-", "*", "/", "%", "^", "#", "<", ">", "=", "(",
     ")", "{", "}", "[", "]", ";", ":", ",", ".",
 ];
@@ -87,7 +83,7 @@ impl<'s> Lexer<'s> {
                 self.at += 2;
                 Err(self.error("invalid long string delimiter"))
             }
-            _ => Ok(self.sign(byte)),
+            _ => Ok(self.symbol(byte)),
         }
     }
 
@@ -130,8 +126,8 @@ impl<'s> Lexer<'s> {
         let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
         let name = rest.split(|byte| !is_part(byte)).next().unwrap_or_default();
         self.at += name.len();
-        let word = WORDS.iter().find(|word| word.as_bytes() == name);
-        word.map_or_else(|| Token::Name(name.into()), |word| Token::Word(word))
+        let word = KEYWORDS.iter().find(|word| word.as_bytes() == name);
+        word.map_or_else(|| Token::Name(name.into()), |word| Token::Keyword(word))
     }
 
     fn number(&mut self) -> Result<Token> {
@@ -150,12 +146,11 @@ impl<'s> Lexer<'s> {
         number::parse(text).map(Token::Number).ok_or_else(|| self.error("malformed number"))
     }
 
-    // RENAME sign symbol
-    fn sign(&mut self, byte: u8) -> Token {
+    fn symbol(&mut self, byte: u8) -> Token {
         let rest = self.source.get(self.at..).unwrap_or_default();
-        let sign = SIGNS.iter().find(|sign| rest.starts_with(sign.as_bytes()));
+        let sign = SYMBOLS.iter().find(|sign| rest.starts_with(sign.as_bytes()));
         self.at += sign.map_or(1, |sign| sign.len());
-        sign.map_or(Token::Other(byte), |sign| Token::Sign(sign))
+        sign.map_or(Token::Other(byte), |sign| Token::Symbol(sign))
     }
 
     /// Returns the number of `=` in the long bracket that opens here, if there is one.

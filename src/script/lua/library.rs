@@ -5,12 +5,11 @@ use std::rc::Rc;
 use super::heap;
 use super::table::Table;
 use super::text::Text;
-use super::value::{Native, Run, Value};
+use super::value::{Native, NativeFn, Value};
 
 /// An event that a metatable can handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Event MetaEvent
-pub(crate) enum Event {
+pub(crate) enum MetaEvent {
     /// A read of a missing key.
     Index,
     /// An assignment to a missing key.
@@ -71,8 +70,7 @@ pub(crate) struct Library {
     /// The global table.
     pub globals: Rc<Table>,
     /// The metatable of strings.
-    // RENAME of_text string_metatable
-    pub of_text: Rc<Table>,
+    pub string_metatable: Rc<Table>,
     events: [Text; EVENTS.len()],
     /// `math.random`, which keeps the state of its generator.
     random: Option<Rc<Native>>,
@@ -85,7 +83,12 @@ impl Library {
         heap::seed(seed);
         let globals = Table::new(0);
         let of_text = Table::new(0);
-        let mut library = Self { globals, of_text, events: EVENTS.map(Text::from), random: None };
+        let mut library = Self {
+            globals,
+            string_metatable: of_text,
+            events: EVENTS.map(Text::from),
+            random: None,
+        };
         super::base::add(&library);
         library.random = Some(super::maths::add(&library));
         super::tables::add(&library);
@@ -100,7 +103,7 @@ impl Library {
     }
 
     /// Adds a global table of functions.
-    pub(crate) fn add(&self, name: &str, functions: &[(&'static str, Run)]) -> Rc<Table> {
+    pub(crate) fn add(&self, name: &str, functions: &[(&'static str, NativeFn)]) -> Rc<Table> {
         let table = Table::new(0);
         for (name, run) in functions {
             table.define(name, Value::Native(Native::new(name, *run)));
@@ -119,12 +122,12 @@ impl Library {
             }
             key = next;
         }
-        self.of_text.protect();
+        self.string_metatable.protect();
         globals.metatable().iter().for_each(|metatable| metatable.protect());
     }
 
     /// Returns the metatable key for an event.
-    pub(super) fn name_of(&self, event: Event) -> &Text {
+    pub(super) fn name_of(&self, event: MetaEvent) -> &Text {
         let [first, ..] = &self.events;
         self.events.get(event as usize).unwrap_or(first)
     }

@@ -5,7 +5,7 @@ use std::f64::consts::PI;
 use std::rc::Rc;
 
 use super::library::Library;
-use super::value::{Native, Run, Value};
+use super::value::{Native, NativeFn, Value};
 use super::vm::{Arguments, Outcome, Vm};
 
 /// The constants of the linear congruential generator (Knuth's MMIX).
@@ -21,7 +21,7 @@ macro_rules! of_one {
                 vm.push_result(function(number));
                 Ok(())
             }
-            run as Run
+            run as NativeFn
         })),+]
     };
 }
@@ -49,7 +49,7 @@ pub(super) fn add(library: &Library) -> Rc<Native> {
         ("tanh", f64::tanh)
     ];
     let table = library.add("math", &functions);
-    let others: [(&'static str, Run); 9] = [
+    let others: [(&'static str, NativeFn); 9] = [
         ("atan2", atan2),
         ("fmod", remainder),
         ("mod", remainder),
@@ -63,10 +63,13 @@ pub(super) fn add(library: &Library) -> Rc<Native> {
     for (name, run) in others {
         table.define(name, Value::Native(Native::new(name, run)));
     }
-    let generator = Native::keeping("random", random, vec![Value::Number(0.0)]);
+    let generator = Native::with_upvalues("random", random, vec![Value::Number(0.0)]);
     let state = Value::Native(Rc::clone(&generator));
     table.define("random", state.clone());
-    table.define("randomseed", Value::Native(Native::keeping("randomseed", seed, vec![state])));
+    table.define(
+        "randomseed",
+        Value::Native(Native::with_upvalues("randomseed", seed, vec![state])),
+    );
     table.define("pi", PI);
     table.define("huge", f64::INFINITY);
     generator
@@ -149,14 +152,14 @@ fn modf(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 /// Sets the state of `math.random`.
 pub(super) fn seed_random(generator: &Native, seed: u64) {
-    if let Some(state) = generator.kept.borrow_mut().first_mut() {
+    if let Some(state) = generator.upvalues.borrow_mut().first_mut() {
         *state = Value::Number(f64::from_bits(seed));
     }
 }
 
 /// Returns the next random number in `[0, 1)`. The state is the generator's only upvalue.
 fn draw(generator: &Native) -> f64 {
-    let mut kept = generator.kept.borrow_mut();
+    let mut kept = generator.upvalues.borrow_mut();
     let Some(Value::Number(state)) = kept.first_mut() else { return 0.0 };
     let next = state.to_bits().wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT);
     *state = f64::from_bits(next);
@@ -186,8 +189,8 @@ fn random(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn seed(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let seed = vm.number(arguments, 0)?;
-    if let Some(Value::Native(generator)) = arguments.native.kept.borrow().first() {
-        if let Some(state) = generator.kept.borrow_mut().first_mut() {
+    if let Some(Value::Native(generator)) = arguments.native.upvalues.borrow().first() {
+        if let Some(state) = generator.upvalues.borrow_mut().first_mut() {
             *state = Value::Number(seed);
         }
         draw(generator);

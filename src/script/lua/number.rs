@@ -7,8 +7,7 @@ const DIGITS: usize = 14;
 /// The longest string that is parsed as a number, in bytes. This bounds the parsing time.
 const TEXT_MAX: usize = 1_000;
 /// The magnitude below which integers are formatted with all their digits.
-// RENAME WHOLE_MAX PLAIN_INTEGER_MAX
-const WHOLE_MAX: f64 = 1e14;
+const PLAIN_INTEGER_MAX: f64 = 1e14;
 
 /// A floating-point conversion of `printf`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +30,10 @@ pub(crate) fn write_with(number: f64, digits: usize) -> String {
     #[expect(clippy::float_cmp, reason = "an exact test for an integer")]
     #[expect(clippy::cast_possible_truncation, reason = "a saturated value fails the comparison")]
     #[expect(clippy::cast_precision_loss, reason = "integers below 2^53 are exact")]
-    if number.abs() < WHOLE_MAX && number == number as i64 as f64 && !is_negative_zero(number) {
+    if number.abs() < PLAIN_INTEGER_MAX
+        && number == number as i64 as f64
+        && !is_negative_zero(number)
+    {
         return (number as i64).to_string();
     }
     c_text(number, Notation::General, digits, false)

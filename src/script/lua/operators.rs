@@ -2,9 +2,9 @@
 
 use super::error::Error;
 use super::heap;
-use super::library::Event;
+use super::library::MetaEvent;
 use super::run::modulo;
-use super::table::Refused;
+use super::table::TableSetError;
 use super::text::Text;
 use super::value::Value;
 use super::vm::{Outcome, Vm};
@@ -26,36 +26,33 @@ impl Value {
 
 impl Vm<'_> {
     /// Returns a value's metamethod for `event`, or `nil`.
-    // RENAME event metamethod
-    pub(super) fn event(&self, value: &Value, event: Event) -> Value {
+    pub(super) fn metamethod(&self, value: &Value, event: MetaEvent) -> Value {
         let name = self.library.name_of(event);
         match value {
             Value::Table(table) => {
                 table.metatable().map_or(Value::Nil, |metatable| metatable.get_text(name))
             }
-            Value::Text(_) => self.library.of_text.get_text(name),
+            Value::Text(_) => self.library.string_metatable.get_text(name),
             _ => Value::Nil,
         }
     }
 
     /// Creates a runtime error. It includes the source location, unless a native function is
     /// running.
-    // RENAME failure runtime_error
-    pub(super) fn failure(&self, text: &str) -> Error {
+    pub(super) fn runtime_error(&self, text: &str) -> Error {
         if self.is_native() { text.into() } else { self.error(text) }
     }
 
     /// Creates the error for an operation that the type of `value` does not support.
-    // RENAME fault type_error
-    pub(super) fn fault(&self, action: &str, value: &Value, operand: u8) -> Error {
+    pub(super) fn type_error(&self, action: &str, value: &Value, operand: u8) -> Error {
         let name = match self.calls.frames.last() {
             Some(frame) if !self.is_native() => {
                 frame.function.code.name_of(frame.next.wrapping_sub(1), operand)
             }
             _ => String::new(),
         };
-        let kind = value.kind();
-        self.failure(&if name.is_empty() {
+        let kind = value.type_name();
+        self.runtime_error(&if name.is_empty() {
             format!("attempt to {action} a {kind} value")
         } else {
             format!("attempt to {action}{name} (a {kind} value)")
@@ -72,17 +69,17 @@ impl Vm<'_> {
             if let Some(value) = of.field(key) {
                 return Ok(value);
             }
-            let next = self.event(&of, Event::Index);
+            let next = self.metamethod(&of, MetaEvent::Index);
             match next {
                 Value::Nil if matches!(of, Value::Table(_)) => return Ok(Value::Nil),
-                Value::Nil => return Err(self.fault("index", &of, 0)),
+                Value::Nil => return Err(self.type_error("index", &of, 0)),
                 Value::Function(_) | Value::Native(_) => {
                     return self.call_for_one(&next, &[of, key.clone()]);
                 }
                 next => of = next,
             }
         }
-        Err(self.failure("loop in gettable"))
+        Err(self.runtime_error("loop in gettable"))
     }
 
     /// Sets a field of a value.
@@ -96,65 +93,65 @@ impl Vm<'_> {
             let next = match &of {
                 Value::Table(table) => {
                     let is_new = table.has_metatable() && table.get(&key).is_nil();
-                    let next = if is_new { self.event(&of, Event::NewIndex) } else { Value::Nil };
+                    let next =
+                        if is_new { self.metamethod(&of, MetaEvent::NewIndex) } else { Value::Nil };
                     if next.is_nil() {
                         return table
                             .set(key, value)
-                            .map_err(|refused| self.failure(refused.text()));
+                            .map_err(|refused| self.runtime_error(refused.text()));
                     }
                     next
                 }
-                _ => self.event(&of, Event::NewIndex),
+                _ => self.metamethod(&of, MetaEvent::NewIndex),
             };
             match next {
-                Value::Nil => return Err(self.fault("index", &of, 0)),
+                Value::Nil => return Err(self.type_error("index", &of, 0)),
                 Value::Function(_) | Value::Native(_) => {
                     return self.call_for_one(&next, &[of, key, value]).map(drop);
                 }
                 next => of = next,
             }
         }
-        Err(self.failure("loop in settable"))
+        Err(self.runtime_error("loop in settable"))
     }
 
     /// Applies an arithmetic operator to two values.
     pub(super) fn arithmetic(
         &mut self,
-        event: Event,
+        event: MetaEvent,
         one: &Value,
         other: &Value,
     ) -> Result<Value, Error> {
         if let (Some(one), Some(other)) = (one.to_number(), other.to_number()) {
             return Ok(Value::Number(match event {
-                Event::Add => one + other,
-                Event::Subtract => one - other,
-                Event::Multiply => one * other,
-                Event::Divide => one / other,
-                Event::Modulo => modulo(one, other),
+                MetaEvent::Add => one + other,
+                MetaEvent::Subtract => one - other,
+                MetaEvent::Multiply => one * other,
+                MetaEvent::Divide => one / other,
+                MetaEvent::Modulo => modulo(one, other),
                 _ => one.powf(other),
             }));
         }
-        let operator = self.event_of_both(event, one, other);
+        let operator = self.binary_metamethod(event, one, other);
         if operator.is_nil() {
             let (wrong, operand) = if one.to_number().is_none() { (one, 0) } else { (other, 1) };
-            return Err(self.fault("perform arithmetic on", wrong, operand));
+            return Err(self.type_error("perform arithmetic on", wrong, operand));
         }
         self.call_for_one(&operator, &[one.clone(), other.clone()])
     }
 
-    // RENAME event_of_both binary_metamethod
-    fn event_of_both(&self, event: Event, one: &Value, other: &Value) -> Value {
-        let first = self.event(one, event);
-        if first.is_nil() { self.event(other, event) } else { first }
+    fn binary_metamethod(&self, event: MetaEvent, one: &Value, other: &Value) -> Value {
+        let first = self.metamethod(one, event);
+        if first.is_nil() { self.metamethod(other, event) } else { first }
     }
 
     pub(super) fn minus(&mut self, value: &Value) -> Result<Value, Error> {
         if let Some(number) = value.to_number() {
             return Ok(Value::Number(-number));
         }
-        let operator = self.event(value, Event::Minus);
+        let operator = self.metamethod(value, MetaEvent::Minus);
         if operator.is_nil() {
-            return Err(self.fault("perform arithmetic on", value, 0));
+            return Err(self.type_error("perform arithmetic on", value, 0));
         }
         self.call_for_one(&operator, &[value.clone(), value.clone()])
     }
@@ -163,7 +160,7 @@ impl Vm<'_> {
         match value {
             Value::Table(table) => Ok(table.len().into()),
             Value::Text(text) => Ok(text.len().into()),
-            _ => Err(self.fault("get length of", value, 0)),
+            _ => Err(self.type_error("get length of", value, 0)),
         }
     }
 
@@ -172,7 +169,7 @@ impl Vm<'_> {
         let values = self.calls.stack.get(first..first + count).unwrap_or_default();
         let texts: Option<Vec<Text>> = values.iter().map(Value::to_text).collect();
         if let Some(texts) = texts {
-            self.room(texts.iter().map(|text| text.len()).sum())?;
+            self.reserve(texts.iter().map(|text| text.len()).sum())?;
             let texts: Vec<&[u8]> = texts.iter().map(|text| &**text).collect();
             return Ok(Value::from(texts.concat()));
         }
@@ -182,16 +179,16 @@ impl Vm<'_> {
             let one = self.at(first + number).clone();
             joined = match (one.to_text(), joined.to_text()) {
                 (Some(one), Some(other)) => {
-                    self.room(one.len() + other.len())?;
+                    self.reserve(one.len() + other.len())?;
                     Value::from([&*one, &*other].concat())
                 }
                 (text, _) => {
-                    let operator = self.event_of_both(Event::Concat, &one, &joined);
+                    let operator = self.binary_metamethod(MetaEvent::Concat, &one, &joined);
                     if operator.is_nil() {
                         let place = if text.is_none() { number } else { number + 1 };
                         let wrong = if text.is_none() { &one } else { &joined };
                         let operand = u8::try_from(place).unwrap_or(u8::MAX);
-                        return Err(self.fault("concatenate", wrong, operand));
+                        return Err(self.type_error("concatenate", wrong, operand));
                     }
                     self.call_for_one(&operator, &[one, joined])?
                 }
@@ -202,25 +199,24 @@ impl Vm<'_> {
 
     /// Returns whether two values are equal. Uses `__eq` if both have the same metamethod.
     pub(super) fn equals(&mut self, one: &Value, other: &Value) -> Result<bool, Error> {
-        if one.is(other) {
+        if one.raw_equals(other) {
             return Ok(true);
         }
         if !matches!((one, other), (Value::Table(_), Value::Table(_))) {
             return Ok(false);
         }
-        self.ask_both(Event::Equal, one, other).map(|answer| answer.unwrap_or(false))
+        self.call_comparison(MetaEvent::Equal, one, other).map(|answer| answer.unwrap_or(false))
     }
 
     /// Calls the comparison metamethod if both values have the same one.
-    // RENAME ask_both call_comparison
-    fn ask_both(
+    fn call_comparison(
         &mut self,
-        event: Event,
+        event: MetaEvent,
         one: &Value,
         other: &Value,
     ) -> Result<Option<bool>, Error> {
-        let operator = self.event(one, event);
-        if operator.is_nil() || !operator.is(&self.event(other, event)) {
+        let operator = self.metamethod(one, event);
+        if operator.is_nil() || !operator.raw_equals(&self.metamethod(other, event)) {
             return Ok(None);
         }
         let answer = self.call_for_one(&operator, &[one.clone(), other.clone()])?;
@@ -235,7 +231,7 @@ impl Vm<'_> {
         match (one, other) {
             (Value::Number(one), Value::Number(other)) => Ok(one < other),
             (Value::Text(one), Value::Text(other)) => Ok(**one < **other),
-            _ => match self.ask_both(Event::Less, one, other)? {
+            _ => match self.call_comparison(MetaEvent::Less, one, other)? {
                 Some(answer) => Ok(answer),
                 None => Err(self.incomparable(one, other)),
             },
@@ -246,9 +242,9 @@ impl Vm<'_> {
         match (one, other) {
             (Value::Number(one), Value::Number(other)) => Ok(one <= other),
             (Value::Text(one), Value::Text(other)) => Ok(**one <= **other),
-            _ => match self.ask_both(Event::LessEqual, one, other)? {
+            _ => match self.call_comparison(MetaEvent::LessEqual, one, other)? {
                 Some(answer) => Ok(answer),
-                None => match self.ask_both(Event::Less, other, one)? {
+                None => match self.call_comparison(MetaEvent::Less, other, one)? {
                     Some(answer) => Ok(!answer),
                     None => Err(self.incomparable(one, other)),
                 },
@@ -257,9 +253,9 @@ impl Vm<'_> {
     }
 
     fn incomparable(&self, one: &Value, other: &Value) -> Error {
-        let one = one.kind();
-        let other = other.kind();
-        self.failure(&if one == other {
+        let one = one.type_name();
+        let other = other.type_name();
+        self.runtime_error(&if one == other {
             format!("attempt to compare two {one} values")
         } else {
             format!("attempt to compare {one} with {other}")
@@ -271,7 +267,7 @@ impl Vm<'_> {
     /// # Errors
     /// The `__tostring` metamethod raised an error, or returned no string.
     pub(crate) fn text_of(&mut self, value: &Value) -> Result<Text, Error> {
-        let writer = self.event(value, Event::Text);
+        let writer = self.metamethod(value, MetaEvent::Text);
         if !writer.is_nil() {
             let text = self.call_for_one(&writer, std::slice::from_ref(value))?;
             return text
@@ -285,13 +281,13 @@ impl Vm<'_> {
             _ => value.to_text().unwrap_or_else(|| {
                 // A hash that looks like an address. Real addresses must not leak to scripts.
                 let number = heap::hash_number(value.address().unwrap_or_default() as u64) >> 16;
-                format!("{}: {number:#x}", value.kind()).into()
+                format!("{}: {number:#x}", value.type_name()).into()
             }),
         })
     }
 }
 
-impl Refused {
+impl TableSetError {
     /// Returns Lua's message for this error.
     pub(crate) const fn text(self) -> &'static str {
         match self {

@@ -13,13 +13,11 @@ const DEPTH_MAX: usize = 200;
 
 /// A capture of a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Taken PatternCapture
-pub(super) enum Taken {
+pub(super) enum PatternCapture {
     /// An unfinished capture that starts at this offset.
     Open(usize),
     /// The bytes between two offsets.
-    // RENAME Part Range
-    Part(usize, usize),
+    Range(usize, usize),
     /// A position capture, `()`.
     Position(usize),
 }
@@ -32,72 +30,67 @@ pub(super) struct Matcher<'t, 'v, 'h> {
     vm: &'v mut Vm<'h>,
     text: &'t [u8],
     pattern: &'t [u8],
-    // RENAME taken capture_stack
-    pub(super) taken: Vec<Taken>,
+    pub(super) capture_stack: Vec<PatternCapture>,
     depth: usize,
 }
 
 impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
     pub(super) const fn new(vm: &'v mut Vm<'h>, text: &'t [u8], pattern: &'t [u8]) -> Self {
-        Self { vm, text, pattern, taken: Vec::new(), depth: 0 }
+        Self { vm, text, pattern, capture_stack: Vec::new(), depth: 0 }
     }
 
-    // RENAME wrong fail
-    fn wrong<T>(&self, text: &str) -> Result<T> {
+    fn fail<T>(&self, text: &str) -> Result<T> {
         Err(self.vm.error(text))
     }
 
     /// Returns the end of the match that starts at `at`, if there is one.
     pub(super) fn matches(&mut self, at: usize) -> Result<Option<usize>> {
-        self.taken.clear();
+        self.capture_stack.clear();
         self.depth = 0;
-        self.go(at, 0)
+        self.match_from(at, 0)
     }
 
     /// Returns the captures, or the whole match if the pattern has none.
-    pub(super) fn captures(&self, whole: &Range<usize>) -> Result<Vec<Taken>> {
-        if self.taken.is_empty() {
-            return Ok(vec![Taken::Part(whole.start, whole.end)]);
+    pub(super) fn captures(&self, whole: &Range<usize>) -> Result<Vec<PatternCapture>> {
+        if self.capture_stack.is_empty() {
+            return Ok(vec![PatternCapture::Range(whole.start, whole.end)]);
         }
-        if self.taken.iter().any(|taken| matches!(taken, Taken::Open(_))) {
-            return self.wrong("unfinished capture");
+        if self.capture_stack.iter().any(|taken| matches!(taken, PatternCapture::Open(_))) {
+            return self.fail("unfinished capture");
         }
-        Ok(self.taken.clone())
+        Ok(self.capture_stack.clone())
     }
 
     fn step(&mut self) -> Result<()> {
-        self.vm.work(1)
+        self.vm.charge(1)
     }
 
     fn byte(&self, at: usize) -> Option<u8> {
         self.text.get(at).copied()
     }
 
-    // RENAME sign pattern_byte
-    fn sign(&self, at: usize) -> Option<u8> {
+    fn pattern_byte(&self, at: usize) -> Option<u8> {
         self.pattern.get(at).copied()
     }
 
     /// Matches the pattern from `part` on against the text from `at` on.
-    // RENAME go match_from
-    fn go(&mut self, at: usize, part: usize) -> Result<Option<usize>> {
+    fn match_from(&mut self, at: usize, part: usize) -> Result<Option<usize>> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return self.wrong("pattern too complex");
+            return self.fail("pattern too complex");
         }
-        let end = self.go_on(at, part);
+        let end = self.match_items(at, part);
         self.depth -= 1;
         end
     }
 
-    // RENAME go_on match_items
-    fn go_on(&mut self, mut at: usize, mut part: usize) -> Result<Option<usize>> {
+    fn match_items(&mut self, mut at: usize, mut part: usize) -> Result<Option<usize>> {
         loop {
             self.step()?;
-            let Some(sign) = self.sign(part) else { return Ok(Some(at)) };
-            match (sign, self.sign(part + 1)) {
-                (b'(', Some(b')')) => return self.open(at, part + 2, Taken::Position(at)),
-                (b'(', _) => return self.open(at, part + 1, Taken::Open(at)),
+            let Some(sign) = self.pattern_byte(part) else { return Ok(Some(at)) };
+            match (sign, self.pattern_byte(part + 1)) {
+                (b'(', Some(b')')) => return self.open(at, part + 2, PatternCapture::Position(at)),
+                (b'(', _) => return self.open(at, part + 1, PatternCapture::Open(at)),
                 (b')', _) => return self.close(at, part + 1),
                 (b'%', Some(b'b')) => {
                     let Some(end) = self.balance(at, part + 2)? else { return Ok(None) };
@@ -110,7 +103,7 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
                     continue;
                 }
                 (b'%', Some(digit @ b'0'..=b'9')) => {
-                    let Some(end) = self.again(at, digit)? else { return Ok(None) };
+                    let Some(end) = self.back_reference(at, digit)? else { return Ok(None) };
                     (at, part) = (end, part + 2);
                     continue;
                 }
@@ -118,41 +111,40 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
                 _ => {}
             }
             let end = self.end_of_class(part)?;
-            self.vm.work((end - part) / 8)?;
-            match self.sign(end) {
+            self.vm.charge((end - part) / 8)?;
+            match self.pattern_byte(end) {
                 Some(b'?') => {
-                    if self.is_one(at, part, end)
-                        && let Some(found) = self.go(at + 1, end + 1)?
+                    if self.matches_single(at, part, end)
+                        && let Some(found) = self.match_from(at + 1, end + 1)?
                     {
                         return Ok(Some(found));
                     }
                     part = end + 1;
                 }
-                Some(b'*') => return self.many(at, part, end),
+                Some(b'*') => return self.match_greedy(at, part, end),
                 Some(b'+') => {
-                    return if self.is_one(at, part, end) {
-                        self.many(at + 1, part, end)
+                    return if self.matches_single(at, part, end) {
+                        self.match_greedy(at + 1, part, end)
                     } else {
                         Ok(None)
                     };
                 }
-                Some(b'-') => return self.few(at, part, end),
-                _ if !self.is_one(at, part, end) => return Ok(None),
+                Some(b'-') => return self.match_lazy(at, part, end),
+                _ if !self.matches_single(at, part, end) => return Ok(None),
                 _ => (at, part) = (at + 1, end),
             }
         }
     }
 
     /// Matches as many repetitions as possible, then backtracks until the rest matches.
-    // RENAME many match_greedy
-    fn many(&mut self, at: usize, part: usize, end: usize) -> Result<Option<usize>> {
+    fn match_greedy(&mut self, at: usize, part: usize, end: usize) -> Result<Option<usize>> {
         let mut count = 0;
-        while self.is_one(at + count, part, end) {
-            self.vm.work(1 + (end - part) / 8)?;
+        while self.matches_single(at + count, part, end) {
+            self.vm.charge(1 + (end - part) / 8)?;
             count += 1;
         }
         loop {
-            if let Some(found) = self.go(at + count, end + 1)? {
+            if let Some(found) = self.match_from(at + count, end + 1)? {
                 return Ok(Some(found));
             }
             let Some(fewer) = count.checked_sub(1) else { return Ok(None) };
@@ -161,42 +153,42 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
     }
 
     /// Matches as few repetitions as possible.
-    // RENAME few match_lazy
-    fn few(&mut self, mut at: usize, part: usize, end: usize) -> Result<Option<usize>> {
+    fn match_lazy(&mut self, mut at: usize, part: usize, end: usize) -> Result<Option<usize>> {
         loop {
-            if let Some(found) = self.go(at, end + 1)? {
+            if let Some(found) = self.match_from(at, end + 1)? {
                 return Ok(Some(found));
             }
-            if !self.is_one(at, part, end) {
+            if !self.matches_single(at, part, end) {
                 return Ok(None);
             }
             at += 1;
         }
     }
 
-    fn open(&mut self, at: usize, part: usize, taken: Taken) -> Result<Option<usize>> {
-        if self.taken.len() >= CAPTURES_MAX {
-            return self.wrong("too many captures");
+    fn open(&mut self, at: usize, part: usize, taken: PatternCapture) -> Result<Option<usize>> {
+        if self.capture_stack.len() >= CAPTURES_MAX {
+            return self.fail("too many captures");
         }
-        self.taken.push(taken);
-        let found = self.go(at, part)?;
+        self.capture_stack.push(taken);
+        let found = self.match_from(at, part)?;
         if found.is_none() {
-            self.taken.pop();
+            self.capture_stack.pop();
         }
         Ok(found)
     }
 
     fn close(&mut self, at: usize, part: usize) -> Result<Option<usize>> {
-        let open = self.taken.iter().rposition(|taken| matches!(taken, Taken::Open(_)));
-        let Some(open) = open else { return self.wrong("invalid pattern capture") };
-        let Some(taken) = self.taken.get_mut(open) else { return Ok(None) };
+        let open =
+            self.capture_stack.iter().rposition(|taken| matches!(taken, PatternCapture::Open(_)));
+        let Some(open) = open else { return self.fail("invalid pattern capture") };
+        let Some(taken) = self.capture_stack.get_mut(open) else { return Ok(None) };
         let before = *taken;
-        if let Taken::Open(start) = before {
-            *taken = Taken::Part(start, at);
+        if let PatternCapture::Open(start) = before {
+            *taken = PatternCapture::Range(start, at);
         }
-        let found = self.go(at, part)?;
+        let found = self.match_from(at, part)?;
         if found.is_none()
-            && let Some(taken) = self.taken.get_mut(open)
+            && let Some(taken) = self.capture_stack.get_mut(open)
         {
             *taken = before;
         }
@@ -204,23 +196,24 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
     }
 
     /// Matches a back reference to an earlier capture.
-    // RENAME again back_reference
-    fn again(&mut self, at: usize, digit: u8) -> Result<Option<usize>> {
+    fn back_reference(&mut self, at: usize, digit: u8) -> Result<Option<usize>> {
         let number = usize::from(digit).wrapping_sub(usize::from(b'1'));
-        let Some(Taken::Part(start, end)) = self.taken.get(number).copied() else {
-            return self.wrong("invalid capture index");
+        let Some(PatternCapture::Range(start, end)) = self.capture_stack.get(number).copied()
+        else {
+            return self.fail("invalid capture index");
         };
         let earlier = self.text.get(start..end);
         let rest = self.text.get(at..);
-        self.vm.work((end - start) / 16)?;
+        self.vm.charge((end - start) / 16)?;
         let is_same = earlier.zip(rest).is_some_and(|(earlier, rest)| rest.starts_with(earlier));
         Ok(is_same.then_some(at + end - start))
     }
 
     /// Matches `%bxy`: a balanced string from `x` to the corresponding `y`.
     fn balance(&mut self, at: usize, part: usize) -> Result<Option<usize>> {
-        let (Some(opens), Some(closes)) = (self.sign(part), self.sign(part + 1)) else {
-            return self.wrong("unbalanced pattern");
+        let (Some(opens), Some(closes)) = (self.pattern_byte(part), self.pattern_byte(part + 1))
+        else {
+            return self.fail("unbalanced pattern");
         };
         if self.byte(at) != Some(opens) {
             return Ok(None);
@@ -244,8 +237,8 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
 
     /// Matches `%f[set]`: a transition into the set. Returns the next offset in the pattern.
     fn frontier(&mut self, at: usize, part: usize) -> Result<Option<usize>> {
-        if self.sign(part) != Some(b'[') {
-            return self.wrong("missing '[' after '%f' in pattern");
+        if self.pattern_byte(part) != Some(b'[') {
+            return self.fail("missing '[' after '%f' in pattern");
         }
         let end = self.end_of_class(part)?;
         let before = at.checked_sub(1).and_then(|before| self.byte(before)).unwrap_or(0);
@@ -256,24 +249,24 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
 
     /// Returns the end of the character class that starts at `part`.
     fn end_of_class(&self, part: usize) -> Result<usize> {
-        match self.sign(part) {
-            Some(b'%') if self.sign(part + 1).is_none() => {
-                self.wrong("malformed pattern (ends with '%')")
+        match self.pattern_byte(part) {
+            Some(b'%') if self.pattern_byte(part + 1).is_none() => {
+                self.fail("malformed pattern (ends with '%')")
             }
             Some(b'%') => Ok(part + 2),
             Some(b'[') => {
                 let mut at = part + 1;
-                if self.sign(at) == Some(b'^') {
+                if self.pattern_byte(at) == Some(b'^') {
                     at += 1;
                 }
                 loop {
                     // The first character always belongs to the set, even if it is `]`.
-                    match self.sign(at) {
-                        None => return self.wrong("malformed pattern (missing ']')"),
+                    match self.pattern_byte(at) {
+                        None => return self.fail("malformed pattern (missing ']')"),
                         Some(b'%') => at += 2,
                         Some(_) => at += 1,
                     }
-                    if self.sign(at) == Some(b']') {
+                    if self.pattern_byte(at) == Some(b']') {
                         return Ok(at + 1);
                     }
                 }
@@ -282,12 +275,11 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
         }
     }
 
-    // RENAME is_one matches_single
-    fn is_one(&self, at: usize, part: usize, end: usize) -> bool {
+    fn matches_single(&self, at: usize, part: usize, end: usize) -> bool {
         let Some(byte) = self.byte(at) else { return false };
-        match self.sign(part) {
+        match self.pattern_byte(part) {
             Some(b'.') => true,
-            Some(b'%') => is_of_class(byte, self.sign(part + 1).unwrap_or_default()),
+            Some(b'%') => is_of_class(byte, self.pattern_byte(part + 1).unwrap_or_default()),
             Some(b'[') => self.is_in_set(byte, part, end - 1),
             sign => sign == Some(byte),
         }
@@ -295,12 +287,12 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
 
     /// Returns whether a byte is in the set between the brackets at `part` and `last`.
     fn is_in_set(&self, byte: u8, part: usize, last: usize) -> bool {
-        let is_negated = self.sign(part + 1) == Some(b'^');
+        let is_negated = self.pattern_byte(part + 1) == Some(b'^');
         let mut at = part + 1 + usize::from(is_negated);
         while at < last {
-            let first = self.sign(at);
-            let next = self.sign(at + 1);
-            let third = self.sign(at + 2);
+            let first = self.pattern_byte(at);
+            let next = self.pattern_byte(at + 1);
+            let third = self.pattern_byte(at + 2);
             let (is_in, length) = match (first, next, third) {
                 (Some(b'%'), Some(class), _) => (is_of_class(byte, class), 2),
                 (Some(from), Some(b'-'), Some(to)) if at + 2 < last => {

@@ -3,20 +3,19 @@
 use std::ops::{Add as _, Div as _, Mul as _, Sub as _};
 use std::rc::Rc;
 
-use super::code::{BinaryOperands, CONSTANTS, Code, OPEN, Op, Operand, Register};
+use super::code::{BinaryOperands, Code, FIRST_CONSTANT, OPEN, Op, Operand, Register};
 use super::coroutine::Frame;
 use super::error::Error;
-use super::library::Event::{self, Add, Divide, Modulo, Multiply, Power, Subtract};
-use super::value::{Captured, Function, Value};
-use super::vm::{BYTES_AT_ONCE, Outcome, Vm};
+use super::library::MetaEvent::{self, Add, Divide, Modulo, Multiply, Power, Subtract};
+use super::value::{Function, Upvalue, Value};
+use super::vm::{BYTES_PER_WORK_UNIT, Outcome, Vm};
 
 /// The next step after control leaves a function.
 enum Next {
     /// Continue with the frame that is now on top.
     Frame,
     /// The entry frame has returned, with the stack index and the number of its results.
-    // RENAME Over Finished
-    Over((usize, usize)),
+    Finished((usize, usize)),
 }
 
 /// The position of the running instruction.
@@ -31,7 +30,7 @@ struct Site<'c> {
 
 /// Returns the register or constant that an operand refers to.
 fn read<'v>(stack: &'v [Value], code: &'v Code, base: usize, operand: Operand) -> &'v Value {
-    let found = match operand.0.checked_sub(CONSTANTS) {
+    let found = match operand.0.checked_sub(FIRST_CONSTANT) {
         Some(constant) => code.constants.get(usize::from(constant)),
         None => stack.get(base + usize::from(operand.0)),
     };
@@ -46,7 +45,7 @@ impl Vm<'_> {
     /// Runs until the entry frame returns. Returns the stack index and the number of its results.
     pub(super) fn run(&mut self) -> Result<(usize, usize), Error> {
         loop {
-            if let Next::Over(results) = self.run_function()? {
+            if let Next::Finished(results) = self.run_function()? {
                 return Ok(results);
             }
         }
@@ -54,9 +53,8 @@ impl Vm<'_> {
 
     /// Saves the position of the running function, before an operation that may fail or call other
     /// functions.
-    // RENAME pause save_position
-    fn pause(&mut self, next: usize) {
-        self.is_script();
+    fn save_position(&mut self, next: usize) {
+        self.mark_in_script();
         if let Some(frame) = self.calls.frames.last_mut() {
             frame.next = next;
             self.top = frame.base + usize::from(frame.function.code.registers) + 3;
@@ -64,7 +62,7 @@ impl Vm<'_> {
     }
 
     fn run_function(&mut self) -> Result<Next, Error> {
-        let Some(frame) = self.calls.frames.last() else { return Ok(Next::Over((0, 0))) };
+        let Some(frame) = self.calls.frames.last() else { return Ok(Next::Finished((0, 0))) };
         let function = Rc::clone(&frame.function);
         let base = frame.base;
         let mut next = frame.next;
@@ -83,7 +81,7 @@ impl Vm<'_> {
                 Op::Jump(by) => {
                     next = jump(next, by);
                     if by < 0 {
-                        self.work(1)?;
+                        self.charge(1)?;
                     }
                 }
                 Op::JumpIf(from, when, by) => {
@@ -94,24 +92,24 @@ impl Vm<'_> {
                 Op::Equal(..) | Op::Less(..) | Op::LessEqual(..) => {
                     next += usize::from(!self.compares(op, code, base, next)?);
                 }
-                Op::CountNext(at, by) => {
-                    if self.counts(base + usize::from(at)) {
+                Op::NumericForNext(at, by) => {
+                    if self.step_numeric_for(base + usize::from(at)) {
                         next = jump(next, by);
-                        self.work(1)?;
+                        self.charge(1)?;
                     }
                 }
                 Op::Call(at, count, wanted) => {
-                    self.pause(next);
-                    self.work(1)?;
+                    self.save_position(next);
+                    self.charge(1)?;
                     let at = base + usize::from(at);
                     if self.call_at(at, self.count(at + 1, count), wanted)? {
                         return Ok(Next::Frame);
                     }
                 }
                 Op::TailCall(at, count) => {
-                    self.pause(next);
-                    self.work(1)?;
-                    if self.call_last(base, at, count)? {
+                    self.save_position(next);
+                    self.charge(1)?;
+                    if self.tail_call(base, at, count)? {
                         return Ok(Next::Frame);
                     }
                 }
@@ -149,7 +147,7 @@ impl Vm<'_> {
         }
         let of = of.clone();
         let key = key.clone();
-        self.pause(next);
+        self.save_position(next);
         self.index(&of, &key)
     }
 
@@ -159,8 +157,7 @@ impl Vm<'_> {
     }
 
     /// Advances a numeric `for` loop. Returns `false` if it has finished.
-    // RENAME counts step_numeric_for
-    fn counts(&mut self, at: usize) -> bool {
+    fn step_numeric_for(&mut self, at: usize) -> bool {
         let (Value::Number(number), Value::Number(limit), Value::Number(step)) =
             (self.at(at), self.at(at + 1), self.at(at + 2))
         else {
@@ -187,8 +184,8 @@ impl Vm<'_> {
         };
         let stack = &self.calls.stack;
         if let Value::Text(text) = read(stack, code, base, one) {
-            let work = text.len() / BYTES_AT_ONCE;
-            self.work(work)?;
+            let work = text.len() / BYTES_PER_WORK_UNIT;
+            self.charge(work)?;
         }
         let stack = &self.calls.stack;
         let one = read(stack, code, base, one);
@@ -196,12 +193,12 @@ impl Vm<'_> {
         let answer = match (op, one, other) {
             (Op::Less(..), Value::Number(one), Value::Number(other)) => one < other,
             (Op::LessEqual(..), Value::Number(one), Value::Number(other)) => one <= other,
-            (Op::Equal(..), one, other) if one.is(other) => true,
+            (Op::Equal(..), one, other) if one.raw_equals(other) => true,
             (Op::Equal(..), Value::Table(_), Value::Table(_))
             | (Op::Less(..) | Op::LessEqual(..), ..) => {
                 let one = one.clone();
                 let other = other.clone();
-                self.pause(next);
+                self.save_position(next);
                 match op {
                     Op::Equal(..) => self.equals(&one, &other)?,
                     Op::Less(..) => self.is_less(&one, &other)?,
@@ -215,9 +212,9 @@ impl Vm<'_> {
 
     /// Returns from a function, and moves its results to the caller's registers.
     fn leave(&mut self, at: usize, count: usize) -> Next {
-        let Some(frame) = self.calls.frames.pop() else { return Next::Over((at, 0)) };
+        let Some(frame) = self.calls.frames.pop() else { return Next::Finished((at, 0)) };
         let (to, wanted) = frame.results;
-        let wanted = if frame.is_first || wanted == OPEN { count } else { usize::from(wanted) };
+        let wanted = if frame.is_entry || wanted == OPEN { count } else { usize::from(wanted) };
         let stack = &mut self.calls.stack;
         for number in 0..wanted {
             let value = if number < count { stack.get_mut(at + number) } else { None };
@@ -232,19 +229,19 @@ impl Vm<'_> {
             left.fill(Value::Nil);
         }
         self.end = to + wanted;
-        if frame.is_first { Next::Over((to, wanted)) } else { Next::Frame }
+        if frame.is_entry { Next::Finished((to, wanted)) } else { Next::Frame }
     }
 
     /// Replaces the running frame with a tail call. Anything but a script function is called
     /// normally, and the next instruction returns its results.
-    // RENAME call_last tail_call
-    fn call_last(&mut self, base: usize, at: Register, count: u8) -> Result<bool, Error> {
+    fn tail_call(&mut self, base: usize, at: Register, count: u8) -> Result<bool, Error> {
         let at = base + usize::from(at);
         let count = self.count(at + 1, count);
         if !matches!(self.at(at), Value::Function(_)) {
             return self.call_at(at, count, OPEN);
         }
-        let Some(Frame { results: (to, wanted), is_first, .. }) = self.calls.frames.pop() else {
+        let Some(Frame { results: (to, wanted), is_entry: is_first, .. }) = self.calls.frames.pop()
+        else {
             return Ok(false);
         };
         for number in 0..=count {
@@ -253,7 +250,7 @@ impl Vm<'_> {
         }
         self.call_at(to, count, wanted)?;
         if let Some(frame) = self.calls.frames.last_mut() {
-            frame.is_first = is_first;
+            frame.is_entry = is_first;
         }
         Ok(true)
     }
@@ -265,7 +262,7 @@ impl Vm<'_> {
         &mut self,
         site: Site<'_>,
         operands: BinaryOperands,
-        event: Event,
+        event: MetaEvent,
         result: impl FnOnce(f64, f64) -> f64,
     ) -> Outcome {
         let Site { code, base, next } = site;
@@ -276,7 +273,7 @@ impl Vm<'_> {
             (one, other) => {
                 let one = one.clone();
                 let other = other.clone();
-                self.pause(next);
+                self.save_position(next);
                 self.arithmetic(event, &one, &other)?
             }
         };
@@ -290,19 +287,18 @@ impl Vm<'_> {
         if let Some(value) = globals.field(name) {
             return Ok(value);
         }
-        self.pause(next);
+        self.save_position(next);
         self.index(&globals, name)
     }
 
     /// Puts the values of `...` into the registers from `to` on.
-    // RENAME spread_rest load_varargs
-    fn spread_rest(&mut self, to: usize, wanted: u8) -> Outcome {
-        let since = self.given.len();
+    fn load_varargs(&mut self, to: usize, wanted: u8) -> Outcome {
+        let since = self.results.len();
         let most = if wanted == OPEN { usize::MAX } else { usize::from(wanted) };
         if let Some(frame) = self.calls.frames.last() {
-            self.given.extend(frame.rest.values().iter().take(most).cloned());
+            self.results.extend(frame.varargs.values().iter().take(most).cloned());
         }
-        self.work((self.given.len() - since) / 8)?;
+        self.charge((self.results.len() - since) / 8)?;
         self.place_results(to, wanted, since)
     }
 
@@ -333,12 +329,12 @@ impl Vm<'_> {
                 self.put(register(at), Value::Captured(captured));
             }
             Op::GetShared(to, from) => {
-                let value = shared(self.at(register(from)), Captured::get);
+                let value = with_upvalue(self.at(register(from)), Upvalue::get);
                 self.put(register(to), value);
             }
             Op::SetShared(to, from) => {
                 let value = self.at(register(from)).clone();
-                shared(self.at(register(to)), |it| {
+                with_upvalue(self.at(register(to)), |it| {
                     it.set(value);
                     Value::Nil
                 });
@@ -350,20 +346,20 @@ impl Vm<'_> {
             Op::SetGlobal(name, from) => {
                 let value = self.at(register(from)).clone();
                 let globals = Value::Table(Rc::clone(&self.library.globals));
-                self.pause(next);
+                self.save_position(next);
                 self.set_index(&globals, constant(name), value)?;
             }
             Op::SetIndex(table, key, value) => {
                 let of = self.at(register(table)).clone();
                 let key = read(self, key);
                 let value = read(self, value);
-                self.pause(next);
+                self.save_position(next);
                 self.set_index(&of, key, value)?;
             }
             Op::Method(to, from, name) => {
                 let of = self.at(register(from)).clone();
                 let name = read(self, name);
-                self.pause(next);
+                self.save_position(next);
                 let method = self.index(&of, &name)?;
                 self.put(register(to) + 1, of);
                 self.put(register(to), method);
@@ -397,7 +393,7 @@ impl Vm<'_> {
             }
             Op::Minus(to, from) => {
                 let value = self.at(register(from)).clone();
-                self.pause(next);
+                self.save_position(next);
                 let minus = self.minus(&value)?;
                 self.put(register(to), minus);
             }
@@ -407,41 +403,44 @@ impl Vm<'_> {
             }
             Op::Length(to, from) => {
                 let value = self.at(register(from)).clone();
-                self.pause(next);
+                self.save_position(next);
                 let length = self.length(&value)?;
                 self.put(register(to), length);
             }
             Op::Concat(to, from, count) => {
-                self.pause(next);
+                self.save_position(next);
                 let joined = self.concat(register(from), usize::from(count))?;
                 self.put(register(to), joined);
             }
-            Op::CountStart(at, by) => {
-                self.pause(next);
-                self.begin_count(register(at))?;
+            Op::NumericForStart(at, by) => {
+                self.save_position(next);
+                self.prepare_numeric_for(register(at))?;
                 return Ok(jump(next, by));
             }
-            Op::EachNext(at, count) => return self.next_of_each(register(at), count, next),
+            Op::GenericForNext(at, count) => {
+                return self.step_generic_for(register(at), count, next);
+            }
             Op::Table(to, capacity) => {
                 let table = self.table(usize::from(capacity));
                 self.put(register(to), Value::Table(table));
             }
-            Op::List(table, count, start) => self.fill(register(table), count, start as usize)?,
+            Op::List(table, count, start) => {
+                self.set_list(register(table), count, start as usize)?
+            }
             Op::Function(to, number) => {
-                let closure = self.close(function, base, number as usize);
+                let closure = self.make_closure(function, base, number as usize);
                 self.put(register(to), closure);
             }
-            Op::Rest(to, wanted) => self.spread_rest(register(to), wanted)?,
+            Op::Varargs(to, wanted) => self.load_varargs(register(to), wanted)?,
             _ => {}
         }
         Ok(next)
     }
 
     /// Moves the values in the registers after a table into its array.
-    // RENAME fill set_list
-    fn fill(&mut self, at: usize, count: u8, start: usize) -> Outcome {
+    fn set_list(&mut self, at: usize, count: u8, start: usize) -> Outcome {
         let count = self.count(at + 1, count);
-        self.work(count)?;
+        self.charge(count)?;
         let values = self.calls.stack.iter_mut().skip(at + 1).take(count);
         let values: Vec<Value> = values.map(std::mem::take).collect();
         if let Value::Table(table) = self.at(at) {
@@ -451,8 +450,7 @@ impl Vm<'_> {
     }
 
     /// Creates a closure, and captures its upvalues.
-    // RENAME close make_closure
-    fn close(&mut self, function: &Function, base: usize, number: usize) -> Value {
+    fn make_closure(&mut self, function: &Function, base: usize, number: usize) -> Value {
         let Some(code) = function.code.functions.get(number) else { return Value::Nil };
         let captured = code.captures.iter().map(|(is_local, number)| {
             let number = usize::from(*number);
@@ -461,15 +459,14 @@ impl Vm<'_> {
                 (true, _) => None,
                 (false, _) => function.captured.get(number),
             };
-            known.map_or_else(|| Captured::new(Value::Nil), Rc::clone)
+            known.map_or_else(|| Upvalue::new(Value::Nil), Rc::clone)
         });
         let captured = captured.collect();
         Value::Function(Rc::new(Function::new(Rc::clone(code), captured)))
     }
 
     /// Prepares a numeric `for` loop. Its `NumericForNext` instruction starts the first iteration.
-    // RENAME begin_count prepare_numeric_for
-    fn begin_count(&mut self, at: usize) -> Outcome {
+    fn prepare_numeric_for(&mut self, at: usize) -> Outcome {
         let mut bounds = [0.0; 3];
         for ((number, bound), name) in
             bounds.iter_mut().enumerate().zip(["initial value", "limit", "step"])
@@ -488,29 +485,28 @@ impl Vm<'_> {
 
     /// Advances a generic `for` loop by calling its iterator. Returns the index of the next
     /// instruction.
-    // RENAME next_of_each step_generic_for
-    fn next_of_each(&mut self, at: usize, count: u8, next: usize) -> Result<usize, Error> {
+    fn step_generic_for(&mut self, at: usize, count: u8, next: usize) -> Result<usize, Error> {
         let call = at + 3;
         for number in 0..3 {
             let value = self.at(at + number).clone();
             self.put(call + number, value);
         }
-        self.pause(next);
+        self.save_position(next);
         self.top = self.top.max(call + 3);
-        self.work(1)?;
+        self.charge(1)?;
         if let Value::Native(_) = self.at(call) {
             self.call_at(call, 2, count.max(1))?;
         } else {
             let arguments = [self.at(call + 1).clone(), self.at(call + 2).clone()];
             let function = self.at(call).clone();
             let can_be_called = matches!(function, Value::Function(_))
-                || !self.event(&function, Event::Call).is_nil();
+                || !self.metamethod(&function, MetaEvent::Call).is_nil();
             if !can_be_called {
-                return Err(self.fault("call", &function, 0));
+                return Err(self.type_error("call", &function, 0));
             }
-            let since = self.given.len();
+            let since = self.results.len();
             let results = self.call(&function, &arguments)?;
-            self.given.extend(results);
+            self.results.extend(results);
             self.place_results(call, count.max(1), since)?;
         }
         let first = self.at(call).clone();
@@ -522,8 +518,7 @@ impl Vm<'_> {
     }
 }
 
-// RENAME shared with_upvalue
-fn shared(value: &Value, access: impl FnOnce(&Captured) -> Value) -> Value {
+fn with_upvalue(value: &Value, access: impl FnOnce(&Upvalue) -> Value) -> Value {
     if let Value::Captured(captured) = value { access(captured) } else { Value::Nil }
 }
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::error::Error;
 use super::format;
 use super::library::Library;
-use super::pattern::{Matcher, Taken};
+use super::pattern::{Matcher, PatternCapture};
 use super::text::Text;
 use super::value::{Native, Value};
 use super::vm::{Arguments, Outcome, Vm};
@@ -14,8 +14,7 @@ use super::vm::{Arguments, Outcome, Vm};
 /// Maximum values that `byte` returns.
 const BYTES_MAX: usize = 7_990;
 /// The characters that have a special meaning in a pattern.
-// RENAME SIGNS SPECIAL_CHARACTERS
-const SIGNS: &[u8] = b"^$*+?.([%-";
+const SPECIAL_CHARACTERS: &[u8] = b"^$*+?.([%-";
 
 /// Registers the library.
 pub(super) fn add(library: &Library) {
@@ -27,19 +26,19 @@ pub(super) fn add(library: &Library) {
             ("dump", dump),
             ("find", find),
             ("format", format::format),
-            ("gfind", every),
-            ("gmatch", every),
+            ("gfind", gmatch),
+            ("gmatch", gmatch),
             ("gsub", replace),
             ("len", length),
             ("lower", lower),
-            ("match", first),
+            ("match", first_match),
             ("rep", repeat),
             ("reverse", reverse),
-            ("sub", part),
+            ("sub", substring),
             ("upper", upper),
         ],
     );
-    library.of_text.define("__index", Value::Table(Rc::clone(&table)));
+    library.string_metatable.define("__index", Value::Table(Rc::clone(&table)));
 }
 
 /// Converts inclusive Lua positions, which count from 1 or from the end, to a byte range.
@@ -62,7 +61,7 @@ fn byte(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if bytes.len() >= BYTES_MAX {
         return Err(vm.error("string slice too long"));
     }
-    vm.given.extend(bytes.iter().map(|byte| Value::Number(f64::from(*byte))));
+    vm.results.extend(bytes.iter().map(|byte| Value::Number(f64::from(*byte))));
     Ok(())
 }
 
@@ -87,41 +86,39 @@ fn length(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-// RENAME changed transform
-fn changed(vm: &mut Vm<'_>, arguments: Arguments<'_>, change: fn(&[u8]) -> Vec<u8>) -> Outcome {
+fn transform(vm: &mut Vm<'_>, arguments: Arguments<'_>, change: fn(&[u8]) -> Vec<u8>) -> Outcome {
     let text = vm.text(arguments, 0)?;
-    vm.room(text.len())?;
+    vm.reserve(text.len())?;
     vm.push_result(change(&text));
     Ok(())
 }
 
 fn lower(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    changed(vm, arguments, <[u8]>::to_ascii_lowercase)
+    transform(vm, arguments, <[u8]>::to_ascii_lowercase)
 }
 
 fn upper(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    changed(vm, arguments, <[u8]>::to_ascii_uppercase)
+    transform(vm, arguments, <[u8]>::to_ascii_uppercase)
 }
 
 fn reverse(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    changed(vm, arguments, |text| text.iter().rev().copied().collect())
+    transform(vm, arguments, |text| text.iter().rev().copied().collect())
 }
 
 fn repeat(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
     let times = usize::try_from(vm.integer(arguments, 1)?).unwrap_or(0);
-    vm.room(text.len().saturating_mul(times))?;
+    vm.reserve(text.len().saturating_mul(times))?;
     vm.push_result(text.repeat(if text.is_empty() { 0 } else { times }));
     Ok(())
 }
 
-// RENAME part substring
-fn part(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
+fn substring(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
     let from = vm.integer(arguments, 1)?;
     let to = vm.integer_or(arguments, 2, -1)?;
     let part = text.get(range(text.len(), from, to)).unwrap_or_default();
-    vm.room(part.len())?;
+    vm.reserve(part.len())?;
     vm.push_result(part);
     Ok(())
 }
@@ -129,11 +126,11 @@ fn part(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 fn find(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
     let pattern = vm.text(arguments, 1)?;
-    let is_plain =
-        vm.argument(arguments, 3).is_true() || !pattern.iter().any(|byte| SIGNS.contains(byte));
+    let is_plain = vm.argument(arguments, 3).is_true()
+        || !pattern.iter().any(|byte| SPECIAL_CHARACTERS.contains(byte));
     let from = start(vm, arguments, &text)?;
     if is_plain {
-        vm.work(text.len() / 16)?;
+        vm.charge(text.len() / 16)?;
         let rest = text.get(from..).unwrap_or_default();
         let found = memchr::memmem::find(rest, &pattern).map(|at| from + at);
         if let Some(at) = found {
@@ -150,19 +147,18 @@ fn find(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     };
     vm.push_result(found.whole.start + 1);
     vm.push_result(found.whole.end);
-    if found.says_so {
-        give_taken(vm, &text, &found.taken);
+    if found.has_explicit_captures {
+        push_captures(vm, &text, &found.captures);
     }
     Ok(())
 }
 
-// RENAME first first_match
-fn first(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
+fn first_match(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
     let pattern = vm.text(arguments, 1)?;
     let from = start(vm, arguments, &text)?;
     match search(vm, &text, &pattern, from)? {
-        Some(found) => give_taken(vm, &text, &found.taken),
+        Some(found) => push_captures(vm, &text, &found.captures),
         None => vm.push_result(Value::Nil),
     }
     Ok(())
@@ -179,10 +175,8 @@ fn start(vm: &Vm<'_>, arguments: Arguments<'_>, text: &[u8]) -> Result<usize, Er
 /// The range and the captures of a match.
 struct Match {
     whole: Range<usize>,
-    // RENAME taken captures
-    taken: Vec<Taken>,
-    // RENAME says_so has_explicit_captures
-    says_so: bool,
+    captures: Vec<PatternCapture>,
+    has_explicit_captures: bool,
 }
 
 /// Returns the match that starts at `at`, if there is one.
@@ -196,7 +190,11 @@ fn match_at(
     let Some(end) = matcher.matches(at)? else { return Ok(None) };
     let whole = at..end;
     let taken = matcher.captures(&whole)?;
-    Ok(Some(Match { whole, taken, says_so: !matcher.taken.is_empty() }))
+    Ok(Some(Match {
+        whole,
+        captures: taken,
+        has_explicit_captures: !matcher.capture_stack.is_empty(),
+    }))
 }
 
 /// Returns the first match at or after `from`.
@@ -217,30 +215,27 @@ fn search(
     Ok(None)
 }
 
-// RENAME taken_value capture_value
-fn taken_value(text: &[u8], taken: Taken) -> Value {
+fn capture_value(text: &[u8], taken: PatternCapture) -> Value {
     match taken {
-        Taken::Part(start, end) => Value::from(text.get(start..end).unwrap_or_default()),
-        Taken::Position(at) | Taken::Open(at) => Value::from(at + 1),
+        PatternCapture::Range(start, end) => Value::from(text.get(start..end).unwrap_or_default()),
+        PatternCapture::Position(at) | PatternCapture::Open(at) => Value::from(at + 1),
     }
 }
 
-// RENAME give_taken push_captures
-fn give_taken(vm: &mut Vm<'_>, text: &[u8], taken: &[Taken]) {
-    vm.given.extend(taken.iter().map(|taken| taken_value(text, *taken)));
+fn push_captures(vm: &mut Vm<'_>, text: &[u8], taken: &[PatternCapture]) {
+    vm.results.extend(taken.iter().map(|taken| capture_value(text, *taken)));
 }
 
-// RENAME every gmatch
-fn every(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
+fn gmatch(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
     let pattern = vm.text(arguments, 1)?;
     let kept = vec![Value::Text(text), Value::Text(pattern), Value::Number(0.0)];
-    vm.push_result(Value::Native(Native::keeping("gmatch", next_match, kept)));
+    vm.push_result(Value::Native(Native::with_upvalues("gmatch", next_match, kept)));
     Ok(())
 }
 
 fn next_match(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let kept = arguments.native.kept.borrow().clone();
+    let kept = arguments.native.upvalues.borrow().clone();
     let [Value::Text(text), Value::Text(pattern), Value::Number(from)] = kept.as_slice() else {
         return Ok(());
     };
@@ -253,11 +248,11 @@ fn next_match(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     // Here a `^` is a literal, not an anchor.
     for at in from..=text.len() {
         let Some(found) = match_at(vm, text, pattern, at)? else { continue };
-        give_taken(vm, text, &found.taken);
+        push_captures(vm, text, &found.captures);
         // After an empty match, the next one starts one byte later.
         let end = found.whole.end;
         let next = if end == at { end + 1 } else { end };
-        if let Some(place) = arguments.native.kept.borrow_mut().last_mut() {
+        if let Some(place) = arguments.native.upvalues.borrow_mut().last_mut() {
             *place = Value::from(next);
         }
         return Ok(());
@@ -306,7 +301,7 @@ fn replace(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         }
     }
     replaced.extend_from_slice(text.get(at..).unwrap_or_default());
-    vm.room(replaced.len())?;
+    vm.reserve(replaced.len())?;
     vm.push_result(replaced);
     #[expect(clippy::cast_precision_loss, reason = "lengths in memory are far below 2^53")]
     vm.push_result(count as f64);
@@ -317,19 +312,20 @@ fn replace(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 fn put_replacement(
     vm: &mut Vm<'_>,
     text: &[u8],
-    Match { whole, taken, .. }: &Match,
+    Match { whole, captures: taken, .. }: &Match,
     by: &Value,
     out: &mut Vec<u8>,
 ) -> Outcome {
     let original = text.get(whole.clone()).unwrap_or_default();
-    let value_of = |number: usize| taken.get(number).map(|taken| taken_value(text, *taken));
+    let value_of = |number: usize| taken.get(number).map(|taken| capture_value(text, *taken));
     let value = match by {
         Value::Text(template) => {
-            return fill(vm, template, original, value_of, out);
+            return expand_template(vm, template, original, value_of, out);
         }
         Value::Table(_) => vm.index(by, &value_of(0).unwrap_or_default())?,
         function => {
-            let passed: Vec<Value> = taken.iter().map(|taken| taken_value(text, *taken)).collect();
+            let passed: Vec<Value> =
+                taken.iter().map(|taken| capture_value(text, *taken)).collect();
             vm.call_for_one(function, &passed)?
         }
     };
@@ -338,16 +334,15 @@ fn put_replacement(
         return Ok(());
     }
     let Some(text) = value.to_text() else {
-        return Err(vm.error(&format!("invalid replacement value (a {})", value.kind())));
+        return Err(vm.error(&format!("invalid replacement value (a {})", value.type_name())));
     };
-    vm.room_behind(out.len(), text.len())?;
+    vm.reserve_append(out.len(), text.len())?;
     out.extend_from_slice(&text);
     Ok(())
 }
 
 /// Appends a template in which `%1` to `%9` stand for captures, and `%0` for the whole match.
-// RENAME fill expand_template
-fn fill(
+fn expand_template(
     vm: &mut Vm<'_>,
     template: &Text,
     original: &[u8],
@@ -355,18 +350,18 @@ fn fill(
     out: &mut Vec<u8>,
 ) -> Outcome {
     let mut bytes = template.iter().copied();
-    vm.room_behind(out.len(), template.len())?;
+    vm.reserve_append(out.len(), template.len())?;
     while let Some(byte) = bytes.next() {
         match (byte, if byte == b'%' { bytes.next() } else { None }) {
             (b'%', Some(b'0')) => {
-                vm.room_behind(out.len(), original.len())?;
+                vm.reserve_append(out.len(), original.len())?;
                 out.extend_from_slice(original);
             }
             (b'%', Some(digit @ b'1'..=b'9')) => {
                 let value = value_of(usize::from(digit - b'1'));
                 let text = value.and_then(|value| value.to_text());
                 let Some(text) = text else { return Err(vm.error("invalid capture index")) };
-                vm.room_behind(out.len(), text.len())?;
+                vm.reserve_append(out.len(), text.len())?;
                 out.extend_from_slice(&text);
             }
             (b'%', other) => out.push(other.unwrap_or(0)),

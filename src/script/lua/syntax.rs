@@ -63,12 +63,10 @@ pub(super) enum StatementKind {
     /// Conditions with their blocks, and the block of `else`.
     If(Vec<(Expression, Block)>, Block),
     /// A numeric `for`: the variable; the start, limit and step; and the body.
-    // RENAME Count NumericFor
-    Count(usize, Box<[Expression; 3]>, Block),
+    NumericFor(usize, Box<[Expression; 3]>, Block),
     /// A generic `for`: the first variable, the number of variables, the expressions after `in`,
     /// and the body.
-    // RENAME Each GenericFor
-    Each(usize, usize, Vec<Expression>, Block),
+    GenericFor(usize, usize, Vec<Expression>, Block),
     Return(Vec<Expression>),
     Break,
 }
@@ -80,8 +78,7 @@ pub(super) enum Expression {
     Number(f64),
     Text(Text),
     /// `...`
-    // RENAME Rest Varargs
-    Rest,
+    Varargs,
     Function(Box<FunctionTree>),
     Table(Vec<Field>, u32),
     Local(usize),
@@ -93,8 +90,7 @@ pub(super) enum Expression {
     /// An expression with index and call suffixes: `a.b[c](d):e()`.
     Suffixed(Box<Self>, Vec<(Suffix, u32)>),
     /// A parenthesized expression, which yields exactly one value.
-    // RENAME One Parenthesized
-    One(Box<Self>),
+    Parenthesized(Box<Self>),
 }
 
 #[derive(Debug)]
@@ -159,8 +155,7 @@ impl Binary {
     }
 
     /// Returns the operator's left and right precedence.
-    // RENAME strength precedence
-    pub(super) const fn strength(self) -> (u8, u8) {
+    pub(super) const fn precedence(self) -> (u8, u8) {
         match self {
             Self::Or => (1, 1),
             Self::And => (2, 2),
@@ -180,20 +175,18 @@ impl Binary {
 
 impl Expression {
     /// Returns whether the expression can be assigned to.
-    // RENAME can_be_set is_assignable
-    pub(super) fn can_be_set(&self) -> bool {
+    pub(super) fn is_assignable(&self) -> bool {
         match self {
             Self::Local(_) | Self::Captured(_) | Self::Global(_) => true,
-            Self::Suffixed(..) => !self.is_open(),
+            Self::Suffixed(..) => !self.is_multi_valued(),
             _ => false,
         }
     }
 
     /// Returns whether the expression can yield any number of values.
-    // RENAME is_open is_multi_valued
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn is_multi_valued(&self) -> bool {
         match self {
-            Self::Rest => true,
+            Self::Varargs => true,
             Self::Suffixed(_, suffixes) => {
                 matches!(suffixes.last(), Some((Suffix::Call(_) | Suffix::Method(..), _)))
             }

@@ -14,42 +14,37 @@ use super::text::Text;
 use super::value::Value;
 
 /// The overhead in bytes that is charged for a table.
-// RENAME HEAD TABLE_OVERHEAD
-const HEAD: usize = 176;
+const TABLE_OVERHEAD: usize = 176;
 /// The minimum number of hash entries at which removed ones are compacted away.
 const ENTRIES_MIN: usize = 8;
 
 /// A Lua table.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
-    parts: RefCell<Parts>,
+    parts: RefCell<TableData>,
     metatable: RefCell<Option<Rc<Self>>>,
     is_read_only: Cell<bool>,
 }
 
 #[derive(Default)]
-// RENAME Parts TableData
-struct Parts {
+struct TableData {
     /// The values of the keys from 1 on.
     array: Vec<Value>,
     /// All other keys with their values. A removed key has the value `nil`.
     entries: Vec<(Value, Value)>,
     /// The index of each key in `entries`.
-    // RENAME places index
-    places: HashTable<u32>,
+    index: HashTable<u32>,
     /// The number of removed entries.
     removed: usize,
     /// An upper bound of the `nil` values set in the array since it was last empty.
     holes: usize,
     /// The bytes currently charged for these allocations.
-    // RENAME counted charged
-    counted: usize,
+    charged: usize,
 }
 
 /// The reason why an assignment to a table failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Refused TableSetError
-pub(crate) enum Refused {
+pub(crate) enum TableSetError {
     /// The key is `nil`.
     NilKey,
     /// The key is NaN.
@@ -61,12 +56,12 @@ pub(crate) enum Refused {
 impl Table {
     /// Creates an empty table whose array has the given capacity.
     pub(crate) fn new(capacity: usize) -> Rc<Self> {
-        heap::take(HEAD);
+        heap::charge(TABLE_OVERHEAD);
         let table = Rc::new(Self::default());
         if capacity > 0 {
             let mut parts = table.parts.borrow_mut();
             parts.array.reserve_exact(capacity);
-            parts.count();
+            parts.update_charge();
         }
         table
     }
@@ -75,7 +70,7 @@ impl Table {
     pub(crate) fn get(&self, key: &Value) -> Value {
         let parts = self.parts.borrow();
         match key {
-            Value::Number(number) => match place_in_array(*number) {
+            Value::Number(number) => match array_index(*number) {
                 Some(at) if at < parts.array.len() => parts.at(at),
                 _ => parts.find(key),
             },
@@ -87,7 +82,7 @@ impl Table {
     pub(crate) fn get_text(&self, name: &Text) -> Value {
         let parts = self.parts.borrow();
         let is_it = |at: &u32| matches!(parts.entry(*at), Some((Value::Text(it), _)) if it == name);
-        let place = parts.places.find(name.hash(), is_it);
+        let place = parts.index.find(name.hash(), is_it);
         place.and_then(|at| parts.entry(*at)).map_or(Value::Nil, |(_, value)| value.clone())
     }
 
@@ -105,16 +100,16 @@ impl Table {
     ///
     /// # Errors
     /// The key is `nil` or NaN, or the table is read-only. The table is then unchanged.
-    pub(crate) fn set(&self, key: Value, value: Value) -> Result<(), Refused> {
+    pub(crate) fn set(&self, key: Value, value: Value) -> Result<(), TableSetError> {
         if self.is_read_only.get() {
-            return Err(Refused::ReadOnly);
+            return Err(TableSetError::ReadOnly);
         }
         let _before = match key {
-            Value::Nil => return Err(Refused::NilKey),
-            Value::Number(number) if number.is_nan() => return Err(Refused::NanKey),
+            Value::Nil => return Err(TableSetError::NilKey),
+            Value::Number(number) if number.is_nan() => return Err(TableSetError::NanKey),
             Value::Number(number) => {
                 let mut parts = self.parts.borrow_mut();
-                match place_in_array(number) {
+                match array_index(number) {
                     Some(at) if at <= parts.array.len() => parts.set_at(at, value),
                     // Adding zero turns -0 into 0.
                     _ => parts.set(Value::Number(number + 0.0), value),
@@ -138,7 +133,7 @@ impl Table {
             parts.array.resize(start, Value::Nil);
         }
         for (at, value) in (start..).zip(values) {
-            if !parts.places.is_empty() {
+            if !parts.index.is_empty() {
                 // The key may already be in the hash table.
                 parts.set(Value::from(at + 1), Value::Nil);
             }
@@ -148,8 +143,8 @@ impl Table {
             }
         }
         parts.trim();
-        parts.adopt();
-        parts.count();
+        parts.migrate_to_array();
+        parts.update_charge();
     }
 
     /// Returns the length of the array, as `#` does.
@@ -163,7 +158,7 @@ impl Table {
         let parts = self.parts.borrow();
         let from = match key {
             Value::Nil => 0,
-            key => parts.place_behind(key)?,
+            key => parts.position_after(key)?,
         };
         let in_array = parts.array.iter().enumerate().skip(from);
         if let Some((at, value)) = in_array.into_iter().find(|(_, value)| !value.is_nil()) {
@@ -198,8 +193,8 @@ impl Table {
             return Some(removed);
         };
         parts.array.insert(at, value);
-        parts.adopt();
-        parts.count();
+        parts.migrate_to_array();
+        parts.update_charge();
         Some(Value::Nil)
     }
 
@@ -229,8 +224,7 @@ impl Table {
     }
 
     /// Drops all contents, which breaks any reference cycle through this table.
-    // RENAME cut_open break_cycles
-    pub(super) fn cut_open(&self) {
+    pub(super) fn break_cycles(&self) {
         let parts = self.parts.take();
         self.set_metatable(None);
         parts.free();
@@ -239,16 +233,16 @@ impl Table {
 
 impl Drop for Table {
     fn drop(&mut self) {
-        heap::give_back(HEAD);
+        heap::release(TABLE_OVERHEAD);
         let metatable = self.metatable.get_mut().take().map(Value::Table);
         heap::free(metatable.into_iter());
         std::mem::take(self.parts.get_mut()).free();
     }
 }
 
-impl Parts {
+impl TableData {
     fn free(self) {
-        heap::give_back(self.counted);
+        heap::release(self.charged);
         heap::free(self.array.into_iter());
         heap::free(self.entries.into_iter().flat_map(|(key, value)| [key, value]));
     }
@@ -261,14 +255,13 @@ impl Parts {
         self.entries.get(at as usize)
     }
 
-    // RENAME place position
-    fn place(&self, key: &Value) -> Option<usize> {
-        let is_it = |at: &u32| self.entry(*at).is_some_and(|(it, _)| it.is(key));
-        self.places.find(hash(key), is_it).map(|at| *at as usize)
+    fn position(&self, key: &Value) -> Option<usize> {
+        let is_it = |at: &u32| self.entry(*at).is_some_and(|(it, _)| it.raw_equals(key));
+        self.index.find(hash(key), is_it).map(|at| *at as usize)
     }
 
     fn find(&self, key: &Value) -> Value {
-        let entry = self.place(key).and_then(|at| self.entries.get(at));
+        let entry = self.position(key).and_then(|at| self.entries.get(at));
         entry.map_or(Value::Nil, |(_, value)| value.clone())
     }
 
@@ -287,23 +280,23 @@ impl Parts {
             return self.set(Value::from(at + 1), value);
         }
         // The key may be in the hash table, if it was set before the lower indices.
-        let before = if self.places.is_empty() {
+        let before = if self.index.is_empty() {
             Value::Nil
         } else {
             self.set(Value::from(at + 1), Value::Nil)
         };
         let capacity = self.array.capacity();
         self.array.push(value);
-        self.adopt();
+        self.migrate_to_array();
         if self.array.capacity() != capacity {
-            self.count();
+            self.update_charge();
         }
         before
     }
 
     /// Sets a value in the hash table. Returns the previous value.
     fn set(&mut self, key: Value, value: Value) -> Value {
-        if let Some((_, stored)) = self.place(&key).and_then(|at| self.entries.get_mut(at)) {
+        if let Some((_, stored)) = self.position(&key).and_then(|at| self.entries.get_mut(at)) {
             let before = std::mem::replace(stored, value);
             match (before.is_nil(), stored.is_nil()) {
                 (false, true) => self.removed += 1,
@@ -316,40 +309,38 @@ impl Parts {
             return value;
         }
         if self.entries.len() == self.entries.capacity() {
-            self.make_room();
+            self.compact();
         }
         let at = u32::try_from(self.entries.len()).unwrap_or(u32::MAX);
         let hash_of_key = hash(&key);
         self.entries.push((key, value));
         let entries = &self.entries;
-        self.places.insert_unique(hash_of_key, at, |at| {
+        self.index.insert_unique(hash_of_key, at, |at| {
             entries.get(*at as usize).map_or(0, |(key, _)| hash(key))
         });
-        self.count();
+        self.update_charge();
         Value::Nil
     }
 
     /// Drops the removed entries if they make up at least half of all entries.
-    // RENAME make_room compact
-    fn make_room(&mut self) {
+    fn compact(&mut self) {
         if self.entries.len() < ENTRIES_MIN || self.removed < self.entries.len() / 2 {
             return;
         }
         self.entries.retain(|(_, value)| !value.is_nil());
         self.removed = 0;
-        self.places.clear();
+        self.index.clear();
         for (at, (key, _)) in self.entries.iter().enumerate() {
             let entries = &self.entries;
-            self.places.insert_unique(hash(key), u32::try_from(at).unwrap_or(u32::MAX), |at| {
+            self.index.insert_unique(hash(key), u32::try_from(at).unwrap_or(u32::MAX), |at| {
                 entries.get(*at as usize).map_or(0, |(key, _)| hash(key))
             });
         }
     }
 
     /// Moves the keys that continue the array from the hash table to the array.
-    // RENAME adopt migrate_to_array
-    fn adopt(&mut self) {
-        while !self.places.is_empty() {
+    fn migrate_to_array(&mut self) {
+        while !self.index.is_empty() {
             let next = Value::from(self.array.len() + 1);
             if self.find(&next).is_nil() {
                 return;
@@ -369,16 +360,15 @@ impl Parts {
 
     /// Returns the traversal position after `key`. Positions count the array first, then the
     /// entries.
-    // RENAME place_behind position_after
-    fn place_behind(&self, key: &Value) -> Option<usize> {
+    fn position_after(&self, key: &Value) -> Option<usize> {
         let in_array = match key {
-            Value::Number(number) => place_in_array(*number),
+            Value::Number(number) => array_index(*number),
             _ => None,
         };
         if let Some(at) = in_array.filter(|at| *at < self.array.len()) {
             return Some(at + 1);
         }
-        match self.place(key) {
+        match self.position(key) {
             Some(at) => Some(self.array.len() + at + 1),
             // The key was at the end of the array, and has been removed.
             None => in_array.map(|_| self.array.len()),
@@ -386,21 +376,20 @@ impl Parts {
     }
 
     /// Updates the memory charge to match the current capacities.
-    // RENAME count update_charge
-    fn count(&mut self) {
+    fn update_charge(&mut self) {
         let bytes = self.array.capacity() * size_of::<Value>()
             + self.entries.capacity() * size_of::<(Value, Value)>()
-            + self.places.capacity() * (size_of::<u32>() + 1);
-        if bytes > self.counted {
-            heap::take(bytes - self.counted);
+            + self.index.capacity() * (size_of::<u32>() + 1);
+        if bytes > self.charged {
+            heap::charge(bytes - self.charged);
         } else {
-            heap::give_back(self.counted - bytes);
+            heap::release(self.charged - bytes);
         }
-        self.counted = bytes;
+        self.charged = bytes;
     }
 }
 
-impl std::fmt::Debug for Parts {
+impl std::fmt::Debug for TableData {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Prints only the sizes, because a table may contain itself.
         write!(f, "{} + {}", self.array.len(), self.entries.len())
@@ -411,8 +400,7 @@ impl std::fmt::Debug for Parts {
 #[expect(clippy::float_cmp, reason = "an exact test for an integer")]
 #[expect(clippy::cast_possible_truncation, reason = "a truncated value fails the comparison")]
 #[expect(clippy::cast_precision_loss, clippy::cast_sign_loss, reason = "an exact round-trip check")]
-// RENAME place_in_array array_index
-fn place_in_array(number: f64) -> Option<usize> {
+fn array_index(number: f64) -> Option<usize> {
     let index = number as usize;
     (index >= 1 && index as f64 == number).then(|| index - 1)
 }

@@ -37,14 +37,14 @@ fn concat(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     for index in from..=to {
         let value = super::base::value_at(&table, index);
         let Some(text) = value.to_text() else {
-            let kind = value.kind();
+            let kind = value.type_name();
             let text = format!("invalid value ({kind}) at index {index} in table for 'concat'");
             return Err(vm.error(&text));
         };
         if joined.len() + text.len() + separator.len() > joined.capacity() {
-            vm.room(2 * (joined.len() + text.len() + separator.len()))?;
+            vm.reserve(2 * (joined.len() + text.len() + separator.len()))?;
         }
-        vm.work(1)?;
+        vm.charge(1)?;
         joined.extend_from_slice(&text);
         if index != to {
             joined.extend_from_slice(&separator);
@@ -101,7 +101,7 @@ fn greatest(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         if let Value::Number(number) = next {
             greatest = f64::max(greatest, number);
         }
-        vm.work(1)?;
+        vm.charge(1)?;
         key = next;
     }
     vm.push_result(greatest);
@@ -111,7 +111,7 @@ fn greatest(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 fn set(vm: &Vm<'_>, table: &Table, index: i64, value: Value) -> Outcome {
     #[expect(clippy::cast_precision_loss, reason = "table keys are floats")]
     let key = Value::Number(index as f64);
-    table.set(key, value).map_err(|refused| vm.failure(refused.text()))
+    table.set(key, value).map_err(|refused| vm.runtime_error(refused.text()))
 }
 
 fn insert(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
@@ -126,10 +126,10 @@ fn insert(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
             let at = vm.integer(arguments, 1)?;
             let value = vm.argument(arguments, 2);
             if table.is_read_only() {
-                return Err(vm.failure("Attempt to modify a readonly table"));
+                return Err(vm.runtime_error("Attempt to modify a readonly table"));
             }
             let place = usize::try_from(at.saturating_sub(1)).ok().filter(|_| at < end);
-            vm.work(usize::try_from(end.saturating_sub(at)).unwrap_or(0) / 16 + 1)?;
+            vm.charge(usize::try_from(end.saturating_sub(at)).unwrap_or(0) / 16 + 1)?;
             match place {
                 Some(place) if table.splice(place, Some(value.clone())).is_some() => Ok(()),
                 _ => set(vm, &table, at, value),
@@ -147,9 +147,9 @@ fn remove(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         return Ok(());
     }
     if table.is_read_only() {
-        return Err(vm.failure("Attempt to modify a readonly table"));
+        return Err(vm.runtime_error("Attempt to modify a readonly table"));
     }
-    vm.work(usize::try_from(last - at).unwrap_or(0) / 16 + 1)?;
+    vm.charge(usize::try_from(last - at).unwrap_or(0) / 16 + 1)?;
     let removed = usize::try_from(at - 1).ok().and_then(|place| table.splice(place, None));
     vm.push_result(removed.unwrap_or_default());
     Ok(())
@@ -162,7 +162,7 @@ fn sort(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         _ => vm.function_at(arguments, 1)?,
     };
     if table.is_read_only() {
-        return Err(vm.failure("Attempt to modify a readonly table"));
+        return Err(vm.runtime_error("Attempt to modify a readonly table"));
     }
     let mut values = table.array().to_vec();
     let sorted = Sort { order, values: &mut values }.run(vm);
@@ -199,7 +199,7 @@ impl Sort<'_> {
                 }
                 let pivot = self.at(middle);
                 self.values.swap(middle, high - 1);
-                let middle = self.part(vm, low, high, &pivot)?;
+                let middle = self.partition(vm, low, high, &pivot)?;
                 // Sorts the shorter part first, and defers the other.
                 if middle - low < high - middle {
                     open.push((middle + 1, high + 1));
@@ -234,7 +234,7 @@ impl Sort<'_> {
     }
 
     fn compare(&self, vm: &mut Vm<'_>, one: &Value, other: &Value) -> Result<bool, Error> {
-        vm.work(1)?;
+        vm.charge(1)?;
         if self.order.is_nil() {
             return vm.is_less(one, other);
         }
@@ -242,8 +242,7 @@ impl Sort<'_> {
     }
 
     /// Partitions the range around the pivot, and returns the pivot's index.
-    // RENAME part partition
-    fn part(
+    fn partition(
         &mut self,
         vm: &mut Vm<'_>,
         low: usize,

@@ -3,15 +3,14 @@
 use super::*;
 
 /// A host that allows a fixed amount of work.
-// RENAME Work WorkBudget
-struct Work(usize);
+struct WorkBudget(usize);
 
-impl Host for Work {
+impl Host for WorkBudget {
     fn may_run(&self, _: &[&[u8]]) -> Option<bool> {
         None
     }
 
-    fn look(&mut self, work: usize) -> Result<(), Stop> {
+    fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
         self.0 = self.0.checked_sub(work).ok_or(Stop::Time)?;
         Ok(())
     }
@@ -33,7 +32,7 @@ const MEMORY: usize = 16 << 20;
 /// Runs a script. Returns its first result as a string, or the reason why it failed.
 fn run(source: &str) -> String {
     let library = Library::new(1);
-    let mut work = Work(3_000_000);
+    let mut work = WorkBudget(3_000_000);
     let before = heap::used();
     let mut vm = Vm::new(&library, &mut work, MEMORY);
     let ended = load(source.as_bytes(), "test").map_err(Error::from).and_then(|function| {
@@ -84,16 +83,14 @@ fn functions_share_the_variables_around_them() {
 }
 
 #[test]
-// RENAME a_coroutine_goes_on_where_it_was_left a_coroutine_resumes_where_it_yielded
-fn a_coroutine_goes_on_where_it_was_left() {
+fn a_coroutine_resumes_where_it_yielded() {
     let source = "local next = coroutine.wrap(function(a) local b = coroutine.yield(a + 1) \
                   return b * 2 end) return next(1) .. next(10)";
     assert_eq!(run(source), "220");
 }
 
 #[test]
-// RENAME an_error_says_where_and_what an_error_names_its_line_and_cause
-fn an_error_says_where_and_what() {
+fn an_error_names_its_line_and_cause() {
     for (source, error) in [
         ("local x\nx.y = 1", "test:2: attempt to index local 'x' (a nil value)"),
         ("local t = {}\nreturn t.a.b", "test:2: attempt to index field 'a' (a nil value)"),

@@ -8,15 +8,13 @@ use std::rc::Rc;
 use super::heap;
 
 /// The overhead in bytes that is charged for a string.
-// RENAME HEAD STRING_OVERHEAD
-const HEAD: usize = 48;
+const STRING_OVERHEAD: usize = 48;
 
 /// A Lua string.
 #[derive(Clone)]
-pub(crate) struct Text(Rc<Shared>);
+pub(crate) struct Text(Rc<TextData>);
 
-// RENAME Shared TextData
-struct Shared {
+struct TextData {
     /// The cached hash; 0 until it is first computed.
     hash: Cell<u64>,
     bytes: Box<[u8]>,
@@ -26,8 +24,8 @@ impl Text {
     /// Creates a string, and charges its memory.
     pub(crate) fn new(bytes: impl Into<Box<[u8]>>) -> Self {
         let bytes = bytes.into();
-        heap::take(HEAD + bytes.len());
-        Self(Rc::new(Shared { hash: Cell::new(0), bytes }))
+        heap::charge(STRING_OVERHEAD + bytes.len());
+        Self(Rc::new(TextData { hash: Cell::new(0), bytes }))
     }
 
     pub(super) fn hash(&self) -> u64 {
@@ -41,9 +39,9 @@ impl Text {
     }
 }
 
-impl Drop for Shared {
+impl Drop for TextData {
     fn drop(&mut self) {
-        heap::give_back(HEAD + self.bytes.len());
+        heap::release(STRING_OVERHEAD + self.bytes.len());
     }
 }
 

@@ -34,42 +34,37 @@ pub(crate) enum Value {
     /// `cjson.null`, which is distinct from `nil`.
     Null,
     /// The cell of a local variable that closures capture. It is never visible to scripts.
-    Captured(Rc<Captured>),
+    Captured(Rc<Upvalue>),
 }
 
 /// A closure: a function that the script defined, with its upvalues.
 #[derive(Debug)]
 pub(crate) struct Function {
     pub(super) code: Rc<Code>,
-    pub(super) captured: Box<[Rc<Captured>]>,
+    pub(super) captured: Box<[Rc<Upvalue>]>,
 }
 
 /// The implementation of a native function. It reads its arguments, and returns results with
 /// [`Vm::push_result`].
-// RENAME Run NativeFn
-pub(crate) type Run = fn(&mut Vm<'_>, Arguments<'_>) -> Outcome;
+pub(crate) type NativeFn = fn(&mut Vm<'_>, Arguments<'_>) -> Outcome;
 
 /// A function that is implemented in Rust.
 pub(crate) struct Native {
     /// The name used in error messages.
     pub name: &'static str,
     /// The implementation.
-    pub run: Run,
+    pub run: NativeFn,
     /// The state that persists between calls.
-    // RENAME kept upvalues
-    pub kept: RefCell<Vec<Value>>,
+    pub upvalues: RefCell<Vec<Value>>,
 }
 
 /// A variable that is shared with closures.
 #[derive(Debug, Default)]
-// RENAME Captured Upvalue
-pub(crate) struct Captured(pub(super) RefCell<Value>);
+pub(crate) struct Upvalue(pub(super) RefCell<Value>);
 
 /// The overhead in bytes that is charged for a function, and for an upvalue.
-// RENAME FUNCTION FUNCTION_OVERHEAD
-const FUNCTION: usize = 64;
-// RENAME CAPTURED UPVALUE_OVERHEAD
-const CAPTURED: usize = 48;
+const FUNCTION_OVERHEAD: usize = 64;
+const UPVALUE_OVERHEAD: usize = 48;
 
 impl Value {
     /// Returns whether the value is truthy: anything but `nil` and `false`.
@@ -83,8 +78,7 @@ impl Value {
     }
 
     /// Returns the name of the value's type.
-    // RENAME kind type_name
-    pub(crate) const fn kind(&self) -> &'static str {
+    pub(crate) const fn type_name(&self) -> &'static str {
         match self {
             Self::Nil => "nil",
             Self::Boolean(_) => "boolean",
@@ -98,8 +92,7 @@ impl Value {
     }
 
     /// Returns whether two values are equal, without consulting metatables.
-    // RENAME is raw_equals
-    pub(crate) fn is(&self, other: &Self) -> bool {
+    pub(crate) fn raw_equals(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Nil, Self::Nil) | (Self::Null, Self::Null) => true,
             (Self::Boolean(one), Self::Boolean(other)) => one == other,
@@ -179,36 +172,35 @@ impl<T: Into<Text>> From<T> for Value {
 }
 
 impl Function {
-    pub(super) fn new(code: Rc<Code>, captured: Box<[Rc<Captured>]>) -> Self {
-        heap::take(FUNCTION + captured.len() * size_of::<Rc<Captured>>());
+    pub(super) fn new(code: Rc<Code>, captured: Box<[Rc<Upvalue>]>) -> Self {
+        heap::charge(FUNCTION_OVERHEAD + captured.len() * size_of::<Rc<Upvalue>>());
         Self { code, captured }
     }
 }
 
 impl Drop for Function {
     fn drop(&mut self) {
-        heap::give_back(FUNCTION + self.captured.len() * size_of::<Rc<Captured>>());
+        heap::release(FUNCTION_OVERHEAD + self.captured.len() * size_of::<Rc<Upvalue>>());
     }
 }
 
 impl Native {
     /// Creates a native function without state.
-    pub(crate) fn new(name: &'static str, run: Run) -> Rc<Self> {
-        Self::keeping(name, run, Vec::new())
+    pub(crate) fn new(name: &'static str, run: NativeFn) -> Rc<Self> {
+        Self::with_upvalues(name, run, Vec::new())
     }
 
     /// Creates a native function with initial state.
-    // RENAME keeping with_upvalues
-    pub(crate) fn keeping(name: &'static str, run: Run, kept: Vec<Value>) -> Rc<Self> {
-        heap::take(FUNCTION + kept.len() * size_of::<Value>());
-        Rc::new(Self { name, run, kept: RefCell::new(kept) })
+    pub(crate) fn with_upvalues(name: &'static str, run: NativeFn, kept: Vec<Value>) -> Rc<Self> {
+        heap::charge(FUNCTION_OVERHEAD + kept.len() * size_of::<Value>());
+        Rc::new(Self { name, run, upvalues: RefCell::new(kept) })
     }
 }
 
 impl Drop for Native {
     fn drop(&mut self) {
-        let kept = std::mem::take(self.kept.get_mut());
-        heap::give_back(FUNCTION + kept.len() * size_of::<Value>());
+        let kept = std::mem::take(self.upvalues.get_mut());
+        heap::release(FUNCTION_OVERHEAD + kept.len() * size_of::<Value>());
         heap::free(kept.into_iter());
     }
 }
@@ -219,9 +211,9 @@ impl std::fmt::Debug for Native {
     }
 }
 
-impl Captured {
+impl Upvalue {
     pub(super) fn new(value: Value) -> Rc<Self> {
-        heap::take(CAPTURED);
+        heap::charge(UPVALUE_OVERHEAD);
         Rc::new(Self(RefCell::new(value)))
     }
 
@@ -234,9 +226,9 @@ impl Captured {
     }
 }
 
-impl Drop for Captured {
+impl Drop for Upvalue {
     fn drop(&mut self) {
-        heap::give_back(CAPTURED);
+        heap::release(UPVALUE_OVERHEAD);
         heap::free(std::iter::once(self.0.take()));
     }
 }

@@ -7,12 +7,12 @@
 use std::rc::{Rc, Weak};
 
 use super::code::{Code, OPEN};
-use super::coroutine::{Calls, Coroutine, Frame, Rest};
+use super::coroutine::{CallStack, Coroutine, Frame, Varargs};
 use super::error::{Error, Stop};
 use super::heap;
 use super::library::Library;
 use super::table::Table;
-use super::value::{Captured, Function, Native, Value};
+use super::value::{Function, Native, Upvalue, Value};
 
 /// Maximum nested interpreter loops.
 const DEPTH_MAX: usize = 180;
@@ -21,17 +21,13 @@ const FRAMES_MAX: usize = 20_000;
 /// Maximum registers of all frames on one stack.
 const STACK_MAX: usize = 500_000;
 /// Work units between two checks of the time and memory limits: about ten microseconds.
-// RENAME SLICE CHECK_INTERVAL
-const SLICE: usize = 1_000;
+const CHECK_INTERVAL: usize = 1_000;
 /// Bytes that can be copied in the time of one instruction.
-// RENAME BYTES_AT_ONCE BYTES_PER_WORK_UNIT
-pub(super) const BYTES_AT_ONCE: usize = 64;
+pub(super) const BYTES_PER_WORK_UNIT: usize = 64;
 /// Values that can be copied in the time of one instruction.
-// RENAME VALUES_AT_ONCE VALUES_PER_WORK_UNIT
-const VALUES_AT_ONCE: usize = 8;
+const VALUES_PER_WORK_UNIT: usize = 8;
 /// The minimum number of tracked objects at which those already freed are removed from the list.
-// RENAME BORN_MAX SWEEP_MIN
-const BORN_MAX: usize = 1_024;
+const SWEEP_MIN: usize = 1_024;
 
 /// The outcome of a native function. Its results are passed to [`Vm::push_result`].
 pub(crate) type Outcome = Result<(), Error>;
@@ -43,8 +39,7 @@ pub(crate) trait Host {
     ///
     /// # Errors
     /// Returns the reason why the script must stop.
-    // RENAME look charge_work
-    fn look(&mut self, work: usize) -> Result<(), Stop>;
+    fn charge_work(&mut self, work: usize) -> Result<(), Stop>;
 
     /// Runs a Redis command and appends its reply.
     ///
@@ -74,12 +69,11 @@ pub(crate) struct Arguments<'n> {
 
 /// The virtual machine for one run of a script.
 pub(crate) struct Vm<'h> {
-    pub(super) calls: Calls,
+    pub(super) calls: CallStack,
     pub(super) library: &'h Library,
     host: &'h mut dyn Host,
     /// The results of native functions, until they are moved to their registers.
-    // RENAME given results
-    pub(super) given: Vec<Value>,
+    pub(super) results: Vec<Value>,
     /// The first unused stack index.
     pub(super) top: usize,
     /// The stack index after the last value of a variable-length list.
@@ -87,8 +81,7 @@ pub(crate) struct Vm<'h> {
     /// The number of nested interpreter loops.
     pub(super) depth: usize,
     /// The value of `depth` when the running coroutine was resumed. It can yield only at that depth.
-    // RENAME floor resume_depth
-    pub(super) floor: usize,
+    pub(super) resume_depth: usize,
     /// The active coroutines, each resumed by the one before it.
     pub(super) running: Vec<Rc<Coroutine>>,
     /// The values of the `yield` in progress.
@@ -103,23 +96,19 @@ pub(crate) struct Vm<'h> {
     work: usize,
     memory_max: usize,
     /// The objects whose cycles [`Self::end`] breaks.
-    // RENAME born tracked
-    born: Vec<Born>,
-    // RENAME born_max sweep_at
-    born_max: usize,
+    tracked: Vec<TrackedObject>,
+    sweep_at: usize,
 }
 
 /// A weak reference to an object that can be part of a reference cycle.
-// RENAME Born TrackedObject
-enum Born {
+enum TrackedObject {
     Table(Weak<Table>),
-    Captured(Weak<Captured>),
+    Captured(Weak<Upvalue>),
     Coroutine(Weak<Coroutine>),
 }
 
-impl Born {
-    // RENAME is_gone is_freed
-    fn is_gone(&self) -> bool {
+impl TrackedObject {
+    fn is_freed(&self) -> bool {
         match self {
             Self::Table(it) => it.strong_count() == 0,
             Self::Captured(it) => it.strong_count() == 0,
@@ -132,14 +121,14 @@ impl<'h> Vm<'h> {
     /// Creates a VM whose values may use `memory` bytes beyond the thread's current use.
     pub(crate) fn new(library: &'h Library, host: &'h mut dyn Host, memory: usize) -> Self {
         Self {
-            calls: Calls::default(),
+            calls: CallStack::default(),
             library,
             host,
-            given: Vec::new(),
+            results: Vec::new(),
             top: 0,
             end: 0,
             depth: 0,
-            floor: 0,
+            resume_depth: 0,
             running: Vec::new(),
             yielded: Vec::new(),
             failed_at: None,
@@ -147,8 +136,8 @@ impl<'h> Vm<'h> {
             is_native: true,
             work: 0,
             memory_max: heap::used().saturating_add(memory),
-            born: Vec::new(),
-            born_max: BORN_MAX,
+            tracked: Vec::new(),
+            sweep_at: SWEEP_MIN,
         }
     }
 
@@ -161,26 +150,24 @@ impl<'h> Vm<'h> {
     ///
     /// # Errors
     /// The script is stopped.
-    // RENAME work charge
-    pub(crate) fn work(&mut self, amount: usize) -> Outcome {
+    pub(crate) fn charge(&mut self, amount: usize) -> Outcome {
         self.work = self.work.saturating_add(amount);
-        if self.work < SLICE {
+        if self.work < CHECK_INTERVAL {
             return Ok(());
         }
         let work = std::mem::take(&mut self.work);
         if heap::used() > self.memory_max {
             return Err(Error::Stopped(Stop::Memory));
         }
-        self.host.look(work).map_err(Error::Stopped)
+        self.host.charge_work(work).map_err(Error::Stopped)
     }
 
     /// Checks that `bytes` more fit within the memory limit, and charges the work of writing them.
     ///
     /// # Errors
     /// The script is stopped, because it exceeds its memory or time limit.
-    // RENAME room reserve
-    pub(crate) fn room(&mut self, bytes: usize) -> Outcome {
-        self.room_behind(0, bytes)
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Outcome {
+        self.reserve_append(0, bytes)
     }
 
     /// Works like [`Self::reserve`] for appending to a buffer of `written` bytes that is not yet
@@ -188,12 +175,11 @@ impl<'h> Vm<'h> {
     ///
     /// # Errors
     /// The script is stopped, because it exceeds its memory or time limit.
-    // RENAME room_behind reserve_append
-    pub(crate) fn room_behind(&mut self, written: usize, bytes: usize) -> Outcome {
+    pub(crate) fn reserve_append(&mut self, written: usize, bytes: usize) -> Outcome {
         if heap::used().saturating_add(written).saturating_add(bytes) > self.memory_max {
             return Err(Error::Stopped(Stop::Memory));
         }
-        self.work(bytes / BYTES_AT_ONCE + 1)
+        self.charge(bytes / BYTES_PER_WORK_UNIT + 1)
     }
 
     /// Returns an argument, or `nil` if it is missing.
@@ -209,41 +195,39 @@ impl<'h> Vm<'h> {
 
     /// Appends a result of the running native function.
     pub(crate) fn push_result(&mut self, value: impl Into<Value>) {
-        self.given.push(value.into());
+        self.results.push(value.into());
     }
 
     /// Removes the last result.
-    // RENAME take_back pop_result
-    pub(crate) fn take_back(&mut self) {
-        self.given.pop();
+    pub(crate) fn pop_result(&mut self) {
+        self.results.pop();
     }
 
     /// Creates an empty table and tracks it. Any table that scripts can change may form a cycle.
     pub(crate) fn table(&mut self, capacity: usize) -> Rc<Table> {
         let table = Table::new(capacity);
-        self.note(Born::Table(Rc::downgrade(&table)));
+        self.track(TrackedObject::Table(Rc::downgrade(&table)));
         table
     }
 
-    pub(super) fn capture(&mut self, value: Value) -> Rc<Captured> {
-        let captured = Captured::new(value);
-        self.note(Born::Captured(Rc::downgrade(&captured)));
+    pub(super) fn capture(&mut self, value: Value) -> Rc<Upvalue> {
+        let captured = Upvalue::new(value);
+        self.track(TrackedObject::Captured(Rc::downgrade(&captured)));
         captured
     }
 
     pub(super) fn coroutine(&mut self, function: Value) -> Rc<Coroutine> {
         let coroutine = Coroutine::new(function);
-        self.note(Born::Coroutine(Rc::downgrade(&coroutine)));
+        self.track(TrackedObject::Coroutine(Rc::downgrade(&coroutine)));
         coroutine
     }
 
-    // RENAME note track
-    fn note(&mut self, born: Born) {
-        if self.born.len() >= self.born_max {
-            self.born.retain(|born| !born.is_gone());
-            self.born_max = BORN_MAX.max(2 * self.born.len());
+    fn track(&mut self, born: TrackedObject) {
+        if self.tracked.len() >= self.sweep_at {
+            self.tracked.retain(|born| !born.is_freed());
+            self.sweep_at = SWEEP_MIN.max(2 * self.tracked.len());
         }
-        self.born.push(born);
+        self.tracked.push(born);
     }
 
     /// Calls a function and returns all its results.
@@ -280,14 +264,14 @@ impl<'h> Vm<'h> {
         function: &Value,
         arguments: &[Value],
     ) -> Result<(usize, usize), Error> {
-        self.work(1)?;
+        self.charge(1)?;
         if self.depth >= DEPTH_MAX {
             return Err(self.error("stack overflow"));
         }
         let at = self.top;
         let frames = self.calls.frames.len();
         let runs = (self.is_direct, self.is_native);
-        self.reach(at + arguments.len() + 1)?;
+        self.ensure_stack(at + arguments.len() + 1)?;
         self.put(at, function.clone());
         for (number, argument) in arguments.iter().enumerate() {
             self.put(at + 1 + number, argument.clone());
@@ -299,7 +283,7 @@ impl<'h> Vm<'h> {
                 return Ok((at, self.end.saturating_sub(at)));
             }
             if let Some(frame) = self.calls.frames.last_mut() {
-                frame.is_first = true;
+                frame.is_entry = true;
             }
             self.run()
         });
@@ -331,17 +315,17 @@ impl<'h> Vm<'h> {
             }
             other => {
                 let other = other.clone();
-                let callee = self.event(&other, super::library::Event::Call);
+                let callee = self.metamethod(&other, super::library::MetaEvent::Call);
                 if !matches!(callee, Value::Function(_) | Value::Native(_)) {
-                    return Err(self.fault("call", &other, 0));
+                    return Err(self.type_error("call", &other, 0));
                 }
-                self.reach(at + count + 2)?;
+                self.ensure_stack(at + count + 2)?;
                 for place in (at..=at + count).rev() {
                     let value = self.at(place).clone();
                     self.put(place + 1, value);
                 }
                 self.put(at, callee);
-                self.work(1)?;
+                self.charge(1)?;
                 self.call_at(at, count + 1, wanted)
             }
         }
@@ -351,11 +335,11 @@ impl<'h> Vm<'h> {
         let code = Rc::clone(&function.code);
         let base = at + 1;
         let named = usize::from(code.parameters);
-        self.work(count / VALUES_AT_ONCE)?;
+        self.charge(count / VALUES_PER_WORK_UNIT)?;
         if self.calls.frames.len() >= FRAMES_MAX {
             return Err(self.error("stack overflow"));
         }
-        self.reach(base + count.max(usize::from(code.registers)) + 8)?;
+        self.ensure_stack(base + count.max(usize::from(code.registers)) + 8)?;
         let mut rest = Vec::new();
         for number in named..count {
             let value = self.calls.stack.get_mut(base + number).map(std::mem::take);
@@ -376,15 +360,15 @@ impl<'h> Vm<'h> {
             next: 0,
             base,
             results,
-            rest: Rest::new(rest),
-            is_first: false,
+            varargs: Varargs::new(rest),
+            is_entry: false,
         });
         Ok(())
     }
 
     fn call_native(&mut self, native: &Native, at: usize, count: usize, wanted: u8) -> Outcome {
-        let given = self.given.len();
-        self.work(count / VALUES_AT_ONCE)?;
+        let given = self.results.len();
+        self.charge(count / VALUES_PER_WORK_UNIT)?;
         self.top = at + 1 + count;
         let is_native = std::mem::replace(&mut self.is_native, true);
         let outcome = (native.run)(self, Arguments { at: at + 1, count, native });
@@ -392,9 +376,9 @@ impl<'h> Vm<'h> {
         match outcome {
             Ok(()) => self.place_results(at, wanted, given),
             Err(error) => {
-                self.given.truncate(given);
+                self.results.truncate(given);
                 if matches!(error, Error::Yielded) {
-                    self.calls.waits = Some((at, wanted));
+                    self.calls.pending_yield = Some((at, wanted));
                 }
                 Err(error)
             }
@@ -403,11 +387,11 @@ impl<'h> Vm<'h> {
 
     /// Moves the pending results from index `since` on to the stack, starting at `at`.
     pub(super) fn place_results(&mut self, at: usize, wanted: u8, since: usize) -> Outcome {
-        let count = self.given.len().saturating_sub(since);
+        let count = self.results.len().saturating_sub(since);
         self.end = at + count;
         let wanted = if wanted == OPEN { count } else { usize::from(wanted) };
-        self.reach(at + wanted)?;
-        let mut given = self.given.drain(since.min(self.given.len())..);
+        self.ensure_stack(at + wanted)?;
+        let mut given = self.results.drain(since.min(self.results.len())..);
         for place in self.calls.stack.iter_mut().skip(at).take(wanted) {
             *place = given.next().unwrap_or_default();
         }
@@ -415,15 +399,14 @@ impl<'h> Vm<'h> {
     }
 
     /// Grows the stack to at least `length`.
-    // RENAME reach ensure_stack
-    pub(super) fn reach(&mut self, length: usize) -> Outcome {
+    pub(super) fn ensure_stack(&mut self, length: usize) -> Outcome {
         if length <= self.calls.stack.len() {
             return Ok(());
         }
         if length > STACK_MAX {
             return Err(self.error("stack overflow"));
         }
-        self.calls.reach(length);
+        self.calls.grow(length);
         Ok(())
     }
 
@@ -438,8 +421,7 @@ impl<'h> Vm<'h> {
     }
 
     /// Records that script code is running again.
-    // RENAME is_script mark_in_script
-    pub(super) const fn is_script(&mut self) {
+    pub(super) const fn mark_in_script(&mut self) {
         (self.is_direct, self.is_native) = (true, false);
     }
 
@@ -458,23 +440,22 @@ impl<'h> Vm<'h> {
 
     /// Returns a source location as `name:line: `. Level 1 is the caller of the running function,
     /// and level 2 is its caller.
-    // RENAME place location
-    pub(crate) fn place(&self, level: usize) -> String {
+    pub(crate) fn location(&self, level: usize) -> String {
         let frames = &self.calls.frames;
         let above = if self.is_direct { level } else { level.saturating_sub(1) };
         let Some(at) = frames.len().checked_sub(above).filter(|at| *at < frames.len()) else {
             return String::new();
         };
         // A native function, which has no lines, may lie between the frames.
-        if frames.iter().skip(at + 1).any(|frame| frame.is_first) {
+        if frames.iter().skip(at + 1).any(|frame| frame.is_entry) {
             return String::new();
         }
-        frames.get(at).map_or_else(String::new, |frame| frame.function.code.place(frame.next))
+        frames.get(at).map_or_else(String::new, |frame| frame.function.code.location(frame.next))
     }
 
     /// Creates an error with the current source location.
     pub(crate) fn error(&self, text: &str) -> Error {
-        format!("{}{text}", self.place(1)).into()
+        format!("{}{text}", self.location(1)).into()
     }
 
     /// Returns the line at which the error that ended the script was raised.
@@ -485,13 +466,17 @@ impl<'h> Vm<'h> {
     /// Breaks all reference cycles, so that they are freed. Must be called when the script has
     /// ended.
     pub(crate) fn end(mut self) {
-        self.calls = Calls::default();
-        self.given.clear();
-        for born in std::mem::take(&mut self.born) {
+        self.calls = CallStack::default();
+        self.results.clear();
+        for born in std::mem::take(&mut self.tracked) {
             match born {
-                Born::Table(it) => it.upgrade().iter().for_each(|it| it.cut_open()),
-                Born::Captured(it) => it.upgrade().iter().for_each(|it| it.set(Value::Nil)),
-                Born::Coroutine(it) => it.upgrade().iter().for_each(|it| it.cut_open()),
+                TrackedObject::Table(it) => it.upgrade().iter().for_each(|it| it.break_cycles()),
+                TrackedObject::Captured(it) => {
+                    it.upgrade().iter().for_each(|it| it.set(Value::Nil))
+                }
+                TrackedObject::Coroutine(it) => {
+                    it.upgrade().iter().for_each(|it| it.break_cycles())
+                }
             }
         }
     }
@@ -502,6 +487,6 @@ impl<'h> Vm<'h> {
 /// # Errors
 /// Returns the message of the syntax error.
 pub(crate) fn load(source: &[u8], name: &str) -> Result<Value, String> {
-    let code = Code::of(source, name)?;
+    let code = Code::compile(source, name)?;
     Ok(Value::Function(Rc::new(Function::new(code, Box::default()))))
 }

@@ -9,10 +9,9 @@ use crate::types::text_file;
 /// The digest of a password. Comparing digests leaks neither the length of a password nor a common
 /// prefix through timing.
 #[derive(Clone, PartialEq, Eq)]
-// RENAME Hash PasswordHash
-pub(in crate::server) struct Hash([u8; SHA256_OUTPUT_LEN]);
+pub(in crate::server) struct PasswordHash([u8; SHA256_OUTPUT_LEN]);
 
-impl Hash {
+impl PasswordHash {
     /// Hashes a password as a client sends it.
     pub(in crate::server) fn of(password: &[u8]) -> Self {
         let mut hash = [0; SHA256_OUTPUT_LEN];
@@ -58,7 +57,7 @@ impl Hash {
     }
 }
 
-impl std::fmt::Debug for Hash {
+impl std::fmt::Debug for PasswordHash {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Hash(hidden)")
     }
@@ -66,7 +65,7 @@ impl std::fmt::Debug for Hash {
 
 /// The passwords of a password file. Each of them is accepted.
 #[derive(Clone, Debug)]
-pub struct Passwords(pub(in crate::server) Vec<Hash>);
+pub struct Passwords(pub(in crate::server) Vec<PasswordHash>);
 
 /// An error in a password file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -87,7 +86,8 @@ impl Passwords {
     /// line ending (LF or CRLF) is not part of it, but spaces are.
     pub fn from_lines(text: &str) -> Result<Self, PasswordsError> {
         let lines = text_file::entries(text).take(PASSWORDS_MAX + 1);
-        let passwords: Vec<Hash> = lines.map(|(_, line)| Hash::of(line.as_bytes())).collect();
+        let passwords: Vec<PasswordHash> =
+            lines.map(|(_, line)| PasswordHash::of(line.as_bytes())).collect();
         match passwords.len() {
             0 => Err(PasswordsError::Empty),
             1..=PASSWORDS_MAX => Ok(Self(passwords)),
@@ -120,19 +120,18 @@ pub(in crate::server) fn ambiguous_lines(
 mod tests {
     use super::*;
 
-    // RENAME takes accepts
-    fn takes(passwords: &Passwords, given: &[u8]) -> bool {
-        Hash::of(given).is_among(&passwords.0)
+    fn accepts(passwords: &Passwords, given: &[u8]) -> bool {
+        PasswordHash::of(given).is_among(&passwords.0)
     }
 
     #[test]
     fn every_line_of_a_file_is_a_password() {
         let one = Passwords::from_lines("secret\r\n").unwrap();
-        assert!(takes(&one, b"secret"));
-        assert!(!takes(&one, b"secre") && !takes(&one, b"") && !takes(&one, b"secret\n"));
+        assert!(accepts(&one, b"secret"));
+        assert!(!accepts(&one, b"secre") && !accepts(&one, b"") && !accepts(&one, b"secret\n"));
         let several = Passwords::from_lines("\nnew one\n\n  \nold\n").unwrap();
-        assert!(takes(&several, b"new one") && takes(&several, b"old"));
-        assert!(!takes(&several, b"new") && !takes(&several, b"") && !takes(&several, b"  "));
+        assert!(accepts(&several, b"new one") && accepts(&several, b"old"));
+        assert!(!accepts(&several, b"new") && !accepts(&several, b"") && !accepts(&several, b"  "));
         assert_eq!(Passwords::from_lines("\n\r\n").unwrap_err(), PasswordsError::Empty);
         let many = "x\n".repeat(PASSWORDS_MAX + 1);
         assert_eq!(Passwords::from_lines(&many).unwrap_err(), PasswordsError::TooMany);
@@ -141,12 +140,12 @@ mod tests {
 
     #[test]
     fn a_digest_is_written_and_read_in_hex() {
-        let hash = Hash::of(b"secret");
+        let hash = PasswordHash::of(b"secret");
         let hex = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
         assert_eq!(hash.to_hex(), hex);
-        assert_eq!(Hash::from_hex(hex), Some(hash));
+        assert_eq!(PasswordHash::from_hex(hex), Some(hash));
         for wrong in ["", &hex[1..], &hex.to_uppercase(), &format!("{hex}0"), &"é".repeat(32)] {
-            assert_eq!(Hash::from_hex(wrong), None, "{wrong}");
+            assert_eq!(PasswordHash::from_hex(wrong), None, "{wrong}");
         }
     }
 
@@ -154,7 +153,7 @@ mod tests {
     fn a_comment_or_a_byte_order_mark_is_no_password() {
         let text = "\u{feff}\r\n# the cache\n#old\n  # indented\n\u{feff}se#cret\n";
         let passwords = Passwords::from_lines(text).unwrap();
-        assert_eq!(passwords.0, [Hash::of(b"se#cret")]);
+        assert_eq!(passwords.0, [PasswordHash::of(b"se#cret")]);
         for none in ["\u{feff}", "# only this\n", "\u{feff}# only this\n"] {
             assert_eq!(Passwords::from_lines(none).unwrap_err(), PasswordsError::Empty);
         }

@@ -1,54 +1,51 @@
 //! Decides whether a connection may run a request. Almost nothing is allowed before a login;
 //! afterwards the user's rights apply.
 
-use crate::command::rights::Denied;
+use crate::command::rights::AclDenial;
 use crate::command::table::parse;
-use crate::command::{CommandError, Flags, Row, Runs, restricted_script};
+use crate::command::{CommandError, CommandSpec, Flags, Runs, restricted_script};
 use crate::resp::{Encoder, errors};
 use crate::server::Server;
 use crate::server::clients::Client;
 use crate::server::session::Session;
 
 /// The reason why a request was not started.
-// RENAME Refused Rejection
-pub(in crate::server) enum Refused {
+pub(in crate::server) enum Rejection {
     /// The command is unknown, or has the wrong number of arguments.
     Command(CommandError),
     /// A login is needed first.
     Unauthenticated,
     /// The client is subscribed and uses RESP2, which allows only pub/sub commands.
-    // RENAME Listens PubSubOnly
-    Listens(&'static Row),
+    PubSubOnly(&'static CommandSpec),
     /// The user lacks the required right.
-    Denied(&'static Row, Denied),
+    Denied(&'static CommandSpec, AclDenial),
     /// The cluster level is too low for the command. The text is the error reply.
     Level(String),
     /// A script of a user with limited rights, while some node may be unable to enforce them.
     LimitedScript,
 }
 
-impl Refused {
+impl Rejection {
     pub(in crate::server) fn encode(&self, reply: &mut Encoder<'_>) {
         match self {
             Self::Command(error) => error.encode(reply),
             Self::Unauthenticated => reply.error(errors::NOAUTH),
-            Self::Denied(row, Denied::Command) => reply.error(errors::no_permission(row.name)),
-            Self::Denied(_, Denied::Key) => reply.error(errors::NOPERM_KEY),
-            Self::Denied(_, Denied::Channel) => reply.error(errors::NOPERM_CHANNEL),
+            Self::Denied(row, AclDenial::Command) => reply.error(errors::no_permission(row.name)),
+            Self::Denied(_, AclDenial::Key) => reply.error(errors::NOPERM_KEY),
+            Self::Denied(_, AclDenial::Channel) => reply.error(errors::NOPERM_CHANNEL),
             Self::Level(error) => reply.error(error),
             Self::LimitedScript => reply.error(errors::NOPERM_SCRIPT),
-            Self::Listens(row) => reply.error(errors::only_listens(row.name)),
+            Self::PubSubOnly(row) => reply.error(errors::not_allowed_while_subscribed(row.name)),
         }
     }
 }
 
 /// Updates the session to its user's current rights. Closes the connection if the user is removed
 /// or disabled, or is no longer allowed its subscriptions.
-// RENAME renew refresh_rights
-pub(in crate::server) fn renew(session: &mut Session, server: &Server, client: &Client) {
+pub(in crate::server) fn refresh_rights(session: &mut Session, server: &Server, client: &Client) {
     let live = server.live();
     if session.is_outdated(&live)
-        && (!session.renew(&live) || !client.listening().is_allowed(&session.user))
+        && (!session.refresh_user(&live) || !client.subscriptions().is_allowed(&session.user))
     {
         client.close();
     }
@@ -57,24 +54,24 @@ pub(in crate::server) fn renew(session: &mut Session, server: &Server, client: &
 /// Returns the command of a request if this connection may run it. For an unrestricted user, the
 /// permission check costs a single test.
 pub(in crate::server) fn admit(
-    row: Option<&'static Row>,
+    row: Option<&'static CommandSpec>,
     args: &[&[u8]],
     session: &Session,
     cluster_level: impl Fn() -> u16,
-) -> Result<&'static Row, Refused> {
+) -> Result<&'static CommandSpec, Rejection> {
     let row = match row {
         Some(row) => row,
-        None => parse::resolve(args).map_err(Refused::Command)?,
+        None => parse::resolve(args).map_err(Rejection::Command)?,
     };
-    if session.only_listens() && !row.flags.has(Flags::WHILE_LISTENING) {
-        return Err(Refused::Listens(row));
+    if session.is_pubsub_only() && !row.flags.has(Flags::WHILE_LISTENING) {
+        return Err(Rejection::PubSubOnly(row));
     }
-    row.check_level(&cluster_level).map_err(Refused::Level)?;
-    if session.is_free || row.flags.has(Flags::NO_AUTH) {
+    row.check_level(&cluster_level).map_err(Rejection::Level)?;
+    if session.is_unrestricted || row.flags.has(Flags::NO_AUTH) {
         return Ok(row);
     }
     if !session.authenticated {
-        return Err(Refused::Unauthenticated);
+        return Err(Rejection::Unauthenticated);
     }
     session.check_rights(row, args, cluster_level).map(|()| row)
 }
@@ -83,16 +80,16 @@ impl Session {
     /// Checks a request against the rights of the user. `level` returns the cluster level.
     pub(in crate::server) fn check_rights(
         &self,
-        row: &'static Row,
+        row: &'static CommandSpec,
         args: &[&[u8]],
         level: impl FnOnce() -> u16,
-    ) -> Result<(), Refused> {
-        if self.is_free {
+    ) -> Result<(), Rejection> {
+        if self.is_unrestricted {
             return Ok(());
         }
-        self.user.check(row, args).map_err(|denied| Refused::Denied(row, denied))?;
+        self.user.check(row, args).map_err(|denied| Rejection::Denied(row, denied))?;
         match restricted_script::row_for(row) {
-            Some(script) if level() < script.level => Err(Refused::LimitedScript),
+            Some(script) if level() < script.level => Err(Rejection::LimitedScript),
             _ => Ok(()),
         }
     }
@@ -100,8 +97,11 @@ impl Session {
     /// Returns the command under which a script of this user runs, and the encoded rights that
     /// replace its name. Returns `None` for other commands and for an unrestricted user.
     #[inline]
-    pub(in crate::server) fn limited_script(&self, row: &Row) -> Option<(&'static Row, Vec<u8>)> {
-        if self.is_free || row.runs != Runs::Script {
+    pub(in crate::server) fn limited_script(
+        &self,
+        row: &CommandSpec,
+    ) -> Option<(&'static CommandSpec, Vec<u8>)> {
+        if self.is_unrestricted || row.runs != Runs::Script {
             return None;
         }
         let row =
@@ -116,7 +116,7 @@ mod tests {
 
     use super::*;
     use crate::config::Config;
-    use crate::server::Live;
+    use crate::server::LiveSettings;
     use crate::server::auth::acl::Users;
 
     /// A node of level 1 would run the script without a check.
@@ -128,14 +128,14 @@ mod tests {
         let mut config = Config::on_loopback("a".parse().unwrap(), folder.path().to_owned()).client;
         config.acl_file = Some(file);
         let users = Arc::new(Users::read(&config).unwrap());
-        let live = Live { config, users, users_number: 0, tls: None };
+        let live = LiveSettings { config, users, users_version: 0, tls: None };
         let mut session = Session::new(&live);
         for name in ["eval", "evalsha", "eval_ro", "evalsha_ro"] {
             let args: [&[u8]; 3] = [name.as_bytes(), b"text", b"0"];
             session.become_user(live.users.default_user(), &live);
             assert!(admit(None, &args, &session, || 1).is_ok());
             session.become_user(live.users.get("app").unwrap(), &live);
-            assert!(matches!(admit(None, &args, &session, || 1), Err(Refused::LimitedScript)));
+            assert!(matches!(admit(None, &args, &session, || 1), Err(Rejection::LimitedScript)));
             assert!(admit(None, &args, &session, || 2).is_ok());
         }
     }

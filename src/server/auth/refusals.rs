@@ -8,16 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::audit;
-use crate::limits::{CLIENT_LOGIN_TIMEOUT, GUESS_PAUSE};
-use crate::pending_connections::Source;
+use crate::limits::{AUTH_FAILURE_DELAY, CLIENT_LOGIN_TIMEOUT};
+use crate::pending_connections::RemoteHost;
 use crate::runtime::clock::sleep_until;
 use crate::runtime::tasks::{BoxFuture, Stop, lock};
 use crate::server::Server;
 use crate::server::clients::Client;
 
 /// The interval of the check for clients that have not logged in and for unlogged refusals.
-// RENAME LOOK_INTERVAL CHECK_INTERVAL
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Server {
     /// Records a failed login, and returns whether its source has failed repeatedly. An unknown
@@ -26,28 +25,26 @@ impl Server {
         self.metrics.rejected_auth.increment(1);
         let from = client.from();
         let now = self.clock.now();
-        // RENAME is_told is_logged
-        let is_told = lock(&self.refused_logins).may(now).is_some();
-        if is_told {
+        let is_logged = lock(&self.refused_logins).try_log(now).is_some();
+        if is_logged {
             let live = self.live();
             let known = str::from_utf8(user).ok().and_then(|name| live.users.get(name));
             let user = known.map_or("(unknown)", |user| user.name());
             tracing::warn!(target: audit::TARGET, %from, user, "login refused");
         }
-        lock(&self.guesses).note(Source::from(from), now, is_told)
+        lock(&self.login_throttle).record(RemoteHost::from(from), now, is_logged)
     }
 
     /// Returns the reply to a client that guesses passwords. It is delayed unless the connection
     /// must close.
-    // RENAME answer_slowly delay_reply
-    pub(in crate::server) fn answer_slowly(
+    pub(in crate::server) fn delay_reply(
         &self,
         client: &Arc<Client>,
         answer: Vec<u8>,
     ) -> BoxFuture<'static, Bytes> {
         let clock = Arc::clone(&self.clock);
         let client = Arc::clone(client);
-        let until = clock.now() + GUESS_PAUSE;
+        let until = clock.now() + AUTH_FAILURE_DELAY;
         Box::pin(async move {
             tokio::select! {
                 biased;
@@ -60,7 +57,7 @@ impl Server {
 
     /// Logs an HTTP request at a client port.
     pub(in crate::server) fn refuse_browser(&self, client: &Client) {
-        let may = lock(&self.refused_browsers).may(self.clock.now());
+        let may = lock(&self.refused_browsers).try_log(self.clock.now());
         if let Some(others) = may {
             let from = client.from();
             tracing::warn!(target: audit::TARGET, %from, others, "HTTP request received at a client port");
@@ -70,7 +67,7 @@ impl Server {
     /// Counts and logs a client without a certificate from the required authority.
     pub(in crate::server) fn refuse_certificate(&self, client: &Client, error: &io::Error) {
         self.metrics.rejected_certificate.increment(1);
-        let may = lock(&self.refused_certificates).may(self.clock.now());
+        let may = lock(&self.refused_certificates).try_log(self.clock.now());
         if let Some(others) = may {
             let from = client.from();
             tracing::warn!(target: audit::TARGET, %from, %error, others, "client without a trusted certificate refused");
@@ -79,44 +76,40 @@ impl Server {
 
     /// Closes connections that have not logged in on time, and logs the counts of suppressed log
     /// lines, until `stop` is signalled.
-    // RENAME watch_strangers watch_logins
-    pub async fn watch_strangers(self: Arc<Self>, mut stop: Stop) {
-        // RENAME tell_at report_at
-        let mut tell_at = self.clock.now();
+    pub async fn watch_logins(self: Arc<Self>, mut stop: Stop) {
+        let mut report_at = self.clock.now();
         loop {
             let now = self.clock.now();
             tokio::select! {
                 biased;
                 () = stop.stopped() => return,
-                () = sleep_until(&*self.clock, now + LOOK_INTERVAL) => {}
+                () = sleep_until(&*self.clock, now + CHECK_INTERVAL) => {}
             }
             let now = self.clock.now();
-            self.clients.close_strangers(now, CLIENT_LOGIN_TIMEOUT);
-            if now >= tell_at {
-                tell_at = now + audit::PAUSE;
-                self.tell_refused();
+            self.clients.close_unauthenticated(now, CLIENT_LOGIN_TIMEOUT);
+            if now >= report_at {
+                report_at = now + audit::INTERVAL;
+                self.log_suppressed();
             }
         }
     }
 
     /// Logs the counts of refusals that were not logged when they happened.
-    // RENAME tell_refused log_suppressed
-    fn tell_refused(&self) {
+    fn log_suppressed(&self) {
         let now = self.clock.now();
-        // RENAME untold unlogged
-        let untold = lock(&self.guesses).tell(now);
-        for (from, count) in untold.most {
+        let unlogged = lock(&self.login_throttle).take_unlogged(now);
+        for (from, count) in unlogged.most {
             tracing::warn!(target: audit::TARGET, %from, count, "more logins refused");
         }
-        if untold.others > 0 {
-            let count = untold.others;
+        if unlogged.others > 0 {
+            let count = unlogged.others;
             tracing::warn!(target: audit::TARGET, count, "more logins refused from other sources");
         }
-        let browsers = lock(&self.refused_browsers).left_out(now);
+        let browsers = lock(&self.refused_browsers).take_suppressed(now);
         if let Some(count) = browsers {
             tracing::warn!(target: audit::TARGET, count, "more HTTP requests at a client port");
         }
-        let certificates = lock(&self.refused_certificates).left_out(now);
+        let certificates = lock(&self.refused_certificates).take_suppressed(now);
         if let Some(count) = certificates {
             tracing::warn!(target: audit::TARGET, count, "more clients without a certificate");
         }

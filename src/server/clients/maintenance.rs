@@ -20,26 +20,22 @@ const SECONDS: i64 = 30;
 
 /// A client's subscription to the `MOVING` notification.
 #[derive(Debug, Default)]
-// RENAME Moving MovingNotice
-pub(in crate::server) struct Moving {
-    // RENAME to request
-    to: Mutex<Option<Asked>>,
+pub(in crate::server) struct MovingNotice {
+    request: Mutex<Option<MovingRequest>>,
     /// Whether the notification has been sent.
-    // RENAME is_told is_sent
-    is_told: AtomicBool,
+    is_sent: AtomicBool,
 }
 
-impl Moving {
+impl MovingNotice {
     /// Replaces the subscription. `None` cancels it.
-    pub(in crate::server) fn set(&self, request: Option<Asked>) {
-        *lock(&self.to) = request;
+    pub(in crate::server) fn set(&self, request: Option<MovingRequest>) {
+        *lock(&self.request) = request;
     }
 }
 
 /// The options with which a client has subscribed.
 #[derive(Clone, Debug)]
-// RENAME Asked MovingRequest
-pub(in crate::server) struct Asked {
+pub(in crate::server) struct MovingRequest {
     pub(in crate::server) mailbox: Arc<Mailbox>,
     pub(in crate::server) endpoint: Endpoint,
     /// Whether the client requested an address type. If so, it gets an address or no notification
@@ -89,27 +85,25 @@ impl Endpoint {
 
 impl Clients {
     /// Sends `MOVING` to the subscribed clients, if there is a node to move to.
-    // RENAME send_away notify_moving
-    pub fn send_away(&self, to: &[SocketAddr]) {
+    pub fn notify_moving(&self, to: &[SocketAddr]) {
         if to.is_empty() {
             return;
         }
         for (number, client) in (1..).zip(self.all()) {
-            client.send_away(number, to);
+            client.notify_moving(number, to);
         }
     }
 
     /// Returns the number of notified clients that are still connected.
     pub fn still_moving(&self) -> usize {
-        self.all().iter().filter(|it| it.moving().is_told.load(Ordering::Relaxed)).count()
+        self.all().iter().filter(|it| it.moving().is_sent.load(Ordering::Relaxed)).count()
     }
 }
 
 impl Client {
-    // RENAME send_away notify_moving
-    fn send_away(&self, number: i64, nodes: &[SocketAddr]) {
-        let asked = lock(&self.moving().to).clone();
-        let Some(Asked { mailbox, endpoint, needs_address }) = asked else { return };
+    fn notify_moving(&self, number: i64, nodes: &[SocketAddr]) {
+        let asked = lock(&self.moving().request).clone();
+        let Some(MovingRequest { mailbox, endpoint, needs_address }) = asked else { return };
         let is_allowed = |node: &&SocketAddr| endpoint.allows(self.from().ip(), node.ip());
         let allowed: Vec<_> = nodes.iter().filter(is_allowed).collect();
         let node = allowed.get(usize::try_from(self.id()).unwrap_or(0) % allowed.len().max(1));
@@ -127,7 +121,7 @@ impl Client {
             None => message.null(),
         }
         mailbox.tell(out.into());
-        self.moving().is_told.store(true, Ordering::Relaxed);
+        self.moving().is_sent.store(true, Ordering::Relaxed);
     }
 }
 

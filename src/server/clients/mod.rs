@@ -19,34 +19,32 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot};
 
-pub(super) use subscriptions::Listening;
+pub(super) use subscriptions::Subscriptions;
 
 use crate::command::table;
 use crate::limits;
-use crate::pending_connections::{Place, Places, Source};
+use crate::pending_connections::{ConnectionTicket, PendingConnections, RemoteHost};
 use crate::pubsub::Mailbox;
 use crate::resp::{Encoder, Proto, errors};
 use crate::runtime::tasks::lock;
 use crate::server::Port;
 use crate::server::auth::acl::{DEFAULT, Users};
-use crate::server::clients::maintenance::Moving;
-use crate::server::listener_kind::Entrance;
+use crate::server::clients::maintenance::MovingNotice;
+use crate::server::listener_kind::ListenerKind;
 use crate::types::{Db, Instant};
 
 /// The registry of all connected clients.
 #[derive(Debug, Default)]
 pub struct Clients {
     last_id: AtomicU64,
-    connected: Mutex<Connected>,
+    connected: Mutex<Registry>,
 }
 
 #[derive(Debug, Default)]
-// RENAME Connected Registry
-struct Connected {
+struct Registry {
     by_id: BTreeMap<u64, Arc<Client>>,
     /// The connections that were not established when they were last checked.
-    // RENAME unproven pending
-    unproven: Places<Arc<Client>>,
+    pending: PendingConnections<Arc<Client>>,
     /// The ids of displaced clients that have not closed yet.
     leaving: BTreeSet<u64>,
 }
@@ -57,45 +55,36 @@ pub(crate) struct Client {
     id: u64,
     from: SocketAddr,
     to: SocketAddr,
-    entrance: Entrance,
+    entrance: ListenerKind,
     since: Instant,
     /// The time of its last batch, in milliseconds on the node's clock.
     last_active: AtomicU64,
     /// The number of its last command in the command table; 0 before the first.
     last_command: AtomicU16,
-    // RENAME shown info
-    shown: Mutex<Shown>,
+    info: Mutex<ClientInfo>,
     /// Whether it has run a command as a user.
-    // RENAME proven established
-    proven: AtomicBool,
+    established: AtomicBool,
     closing: AtomicBool,
     close: Notify,
     /// The size of its buffers in bytes.
-    // RENAME held buffered
-    held: AtomicUsize,
+    buffered: AtomicUsize,
     /// Whether `CLIENT NO-EVICT` exempts it from being closed for the size of its buffers.
-    // RENAME spared no_evict
-    spared: AtomicBool,
-    // RENAME dropped aborted
-    dropped: AtomicBool,
-    // RENAME drop abort
-    drop: Notify,
+    no_evict: AtomicBool,
+    aborted: AtomicBool,
+    abort: Notify,
     dismissal: OnceLock<Dismissal>,
-    // RENAME listening subscriptions
-    listening: Mutex<Listening>,
+    subscriptions: Mutex<Subscriptions>,
     mailbox: OnceLock<Arc<Mailbox>>,
-    moving: Moving,
+    moving: MovingNotice,
     /// Ends its blocking command.
-    unblock: Mutex<Option<oneshot::Sender<Unblocked>>>,
+    unblock: Mutex<Option<oneshot::Sender<UnblockMode>>>,
 }
 
 /// The way in which `CLIENT UNBLOCK` ends a blocking command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Unblocked UnblockMode
-pub(super) enum Unblocked {
+pub(super) enum UnblockMode {
     /// As if it had timed out.
-    // RENAME TimeIsOver Timeout
-    TimeIsOver,
+    Timeout,
     /// With an error.
     WithError,
 }
@@ -104,8 +93,7 @@ pub(super) enum Unblocked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dismissal {
     /// A newer client displaced it at the connection limit.
-    // RENAME GaveWay Displaced
-    GaveWay,
+    Displaced,
     /// It did not log in on time.
     NoLogin,
 }
@@ -114,19 +102,19 @@ impl Dismissal {
     /// Returns the error text for the client.
     pub(super) const fn text(self) -> &'static str {
         match self {
-            Self::GaveWay => errors::MAX_CLIENTS,
+            Self::Displaced => errors::MAX_CLIENTS,
             Self::NoLogin => errors::LOGIN_TIMEOUT,
         }
     }
 }
 
-impl Unblocked {
+impl UnblockMode {
     /// Returns the reply to the unblocked command.
     pub(super) fn reply(self, proto: Proto) -> Bytes {
         let mut out = Vec::new();
         let mut reply = Encoder::new(&mut out, proto);
         match self {
-            Self::TimeIsOver => reply.null_array(),
+            Self::Timeout => reply.null_array(),
             Self::WithError => reply.error(errors::UNBLOCKED),
         }
         out.into()
@@ -135,8 +123,7 @@ impl Unblocked {
 
 /// The properties that a client has set for itself, as shown by `CLIENT LIST`.
 #[derive(Clone, Debug, Default)]
-// RENAME Shown ClientInfo
-pub(super) struct Shown {
+pub(super) struct ClientInfo {
     pub(super) name: Vec<u8>,
     pub(super) library: Vec<u8>,
     pub(super) library_version: Vec<u8>,
@@ -146,7 +133,7 @@ pub(super) struct Shown {
     pub(super) user: Option<String>,
 }
 
-impl Shown {
+impl ClientInfo {
     /// Returns the user's name.
     pub(super) fn user_name(&self) -> &str {
         self.user.as_deref().unwrap_or(DEFAULT)
@@ -155,28 +142,25 @@ impl Shown {
 
 /// A client's entry in the registry. It is removed when this is dropped.
 #[derive(Debug)]
-// RENAME Registered Registration
-pub(super) struct Registered {
+pub(super) struct Registration {
     clients: Arc<Clients>,
     pub(super) client: Arc<Client>,
-    // RENAME place ticket
-    place: Place,
+    ticket: ConnectionTicket,
 }
 
-impl Connected {
+impl Registry {
     /// Returns whether one more client fits the limit `max`. At the limit, displaces a client that
     /// is not established. That client takes a moment to close, so only a limited number may be
     /// closing at a time.
-    // RENAME has_place try_admit
-    fn has_place(&mut self, source: Source, now: Instant, max: usize) -> bool {
+    fn try_admit(&mut self, source: RemoteHost, now: Instant, max: usize) -> bool {
         if self.by_id.len() < max + self.leaving.len() {
             return true;
         }
-        while self.leaving.len() <= max / limits::LEAVING_PART {
-            let Some(client) = self.unproven.make_way(source, now, Duration::ZERO) else { break };
-            if !client.is_proven() {
+        while self.leaving.len() <= max / limits::CLOSING_CLIENTS_DIVISOR {
+            let Some(client) = self.pending.displace(source, now, Duration::ZERO) else { break };
+            if !client.is_established() {
                 self.leaving.insert(client.id);
-                client.dismiss(Dismissal::GaveWay);
+                client.dismiss(Dismissal::Displaced);
                 return true;
             }
         }
@@ -191,13 +175,13 @@ impl Clients {
         self: &Arc<Self>,
         from: SocketAddr,
         to: SocketAddr,
-        entrance: Entrance,
+        entrance: ListenerKind,
         now: Instant,
         max: usize,
-    ) -> Option<Registered> {
-        let source = Source::from(from);
+    ) -> Option<Registration> {
+        let source = RemoteHost::from(from);
         let mut connected = self.connected();
-        if !connected.has_place(source, now, max) {
+        if !connected.try_admit(source, now, max) {
             return None;
         }
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
@@ -209,41 +193,39 @@ impl Clients {
             since: now,
             last_active: AtomicU64::new(millis(now)),
             last_command: AtomicU16::new(0),
-            shown: Mutex::default(),
-            proven: AtomicBool::new(false),
+            info: Mutex::default(),
+            established: AtomicBool::new(false),
             closing: AtomicBool::new(false),
             close: Notify::new(),
-            held: AtomicUsize::new(0),
-            spared: AtomicBool::new(false),
-            dropped: AtomicBool::new(false),
-            drop: Notify::new(),
+            buffered: AtomicUsize::new(0),
+            no_evict: AtomicBool::new(false),
+            aborted: AtomicBool::new(false),
+            abort: Notify::new(),
             dismissal: OnceLock::new(),
-            listening: Mutex::default(),
+            subscriptions: Mutex::default(),
             mailbox: OnceLock::new(),
-            moving: Moving::default(),
+            moving: MovingNotice::default(),
             unblock: Mutex::default(),
         });
         connected.by_id.insert(id, Arc::clone(&client));
-        let place = connected.unproven.take(source, now, Arc::clone(&client));
+        let place = connected.pending.insert(source, now, Arc::clone(&client));
         drop(connected);
-        Some(Registered { clients: Arc::clone(self), client, place })
+        Some(Registration { clients: Arc::clone(self), client, ticket: place })
     }
 
     /// Closes the clients that have not logged in within `timeout`.
-    // RENAME close_strangers close_unauthenticated
-    // RENAME patience timeout
-    pub(super) fn close_strangers(&self, now: Instant, patience: Duration) {
-        self.connected().unproven.retain(|since, client| {
+    pub(super) fn close_unauthenticated(&self, now: Instant, timeout: Duration) {
+        self.connected().pending.retain(|since, client| {
             // If no login is needed, every client has a user from the start.
-            let is_late = now.saturating_since(since) >= patience && !client.is_user();
+            let is_late = now.saturating_since(since) >= timeout && !client.is_user();
             if is_late {
                 client.dismiss(Dismissal::NoLogin);
             }
-            !is_late && !client.is_proven()
+            !is_late && !client.is_established()
         });
     }
 
-    fn connected(&self) -> MutexGuard<'_, Connected> {
+    fn connected(&self) -> MutexGuard<'_, Registry> {
         lock(&self.connected)
     }
 
@@ -274,14 +256,13 @@ impl Clients {
 
     /// Asks each connection to close, once its current requests are answered, if its user is
     /// removed, disabled, or no longer allowed its subscriptions.
-    // RENAME close_those_of_none close_unauthorized
-    pub(super) fn close_those_of_none(&self, users: &Users) {
+    pub(super) fn close_unauthorized(&self, users: &Users) {
         let is_right = |client: &Client, name: &str| {
             let user = users.get(name).filter(|user| user.is_on());
-            user.is_some_and(|user| client.listening().is_allowed(user))
+            user.is_some_and(|user| client.subscriptions().is_allowed(user))
         };
         for client in self.all() {
-            if client.shown().user.is_some_and(|name| !is_right(&client, &name)) {
+            if client.info().user.is_some_and(|name| !is_right(&client, &name)) {
                 client.close();
             }
         }
@@ -315,7 +296,7 @@ impl Client {
     }
 
     /// Returns the client's subscription to the `MOVING` notification.
-    pub(super) const fn moving(&self) -> &Moving {
+    pub(super) const fn moving(&self) -> &MovingNotice {
         &self.moving
     }
 
@@ -325,19 +306,17 @@ impl Client {
     }
 
     /// Locks and returns the client's subscriptions.
-    // RENAME listening subscriptions
-    pub(super) fn listening(&self) -> MutexGuard<'_, Listening> {
-        lock(&self.listening)
+    pub(super) fn subscriptions(&self) -> MutexGuard<'_, Subscriptions> {
+        lock(&self.subscriptions)
     }
 
     /// Returns whether the client has any subscription.
-    // RENAME is_listening is_subscribed
-    pub(super) fn is_listening(&self) -> bool {
-        self.listening().counts() != [0; 3]
+    pub(super) fn is_subscribed(&self) -> bool {
+        self.subscriptions().counts() != [0; 3]
     }
 
     /// Marks the client as blocked until the returned receiver is notified or dropped.
-    pub(super) fn block(&self) -> oneshot::Receiver<Unblocked> {
+    pub(super) fn block(&self) -> oneshot::Receiver<UnblockMode> {
         let (sender, unblocked) = oneshot::channel();
         *lock(&self.unblock) = Some(sender);
         unblocked
@@ -349,7 +328,7 @@ impl Client {
     }
 
     /// Ends the client's blocking command. Returns `false` if there is none.
-    pub(super) fn unblock(&self, how: Unblocked) -> bool {
+    pub(super) fn unblock(&self, how: UnblockMode) -> bool {
         lock(&self.unblock).take().is_some_and(|unblock| unblock.send(how).is_ok())
     }
 
@@ -373,12 +352,11 @@ impl Client {
     }
 
     fn is_user(&self) -> bool {
-        lock(&self.shown).user.is_some()
+        lock(&self.info).user.is_some()
     }
 
-    // RENAME is_proven is_established
-    fn is_proven(&self) -> bool {
-        self.proven.load(Ordering::Relaxed)
+    fn is_established(&self) -> bool {
+        self.established.load(Ordering::Relaxed)
     }
 
     /// Waits until the connection is asked to close.
@@ -389,47 +367,40 @@ impl Client {
     }
 
     /// Records the size of the client's buffers.
-    // RENAME note_held set_buffered
-    pub(super) fn note_held(&self, bytes: usize) {
-        self.held.store(bytes, Ordering::Relaxed);
+    pub(super) fn set_buffered(&self, bytes: usize) {
+        self.buffered.store(bytes, Ordering::Relaxed);
     }
 
     /// Returns the size of the client's buffers in bytes.
-    // RENAME held buffered
-    pub(super) fn held(&self) -> usize {
-        self.held.load(Ordering::Relaxed)
+    pub(super) fn buffered(&self) -> usize {
+        self.buffered.load(Ordering::Relaxed)
     }
 
     /// Sets whether the client is exempt from being closed for the size of its buffers.
-    // RENAME spare set_no_evict
-    pub(super) fn spare(&self, spared: bool) {
-        self.spared.store(spared, Ordering::Relaxed);
+    pub(super) fn set_no_evict(&self, spared: bool) {
+        self.no_evict.store(spared, Ordering::Relaxed);
     }
 
     /// Returns whether the client is exempt from being closed for the size of its buffers.
-    // RENAME is_spared is_no_evict
-    pub(super) fn is_spared(&self) -> bool {
-        self.spared.load(Ordering::Relaxed)
+    pub(super) fn is_no_evict(&self) -> bool {
+        self.no_evict.load(Ordering::Relaxed)
     }
 
     /// Aborts the connection immediately, even with requests in flight.
-    // RENAME drop_now abort
-    pub(super) fn drop_now(&self) {
-        self.dropped.store(true, Ordering::Release);
-        self.drop.notify_one();
+    pub(super) fn abort(&self) {
+        self.aborted.store(true, Ordering::Release);
+        self.abort.notify_one();
     }
 
     /// Returns whether the connection has been aborted.
-    // RENAME is_dropped is_aborted
-    pub(super) fn is_dropped(&self) -> bool {
-        self.dropped.load(Ordering::Acquire)
+    pub(super) fn is_aborted(&self) -> bool {
+        self.aborted.load(Ordering::Acquire)
     }
 
     /// Waits until the connection is aborted.
-    // RENAME dropped aborted
-    pub(super) async fn dropped(&self) {
-        while !self.is_dropped() {
-            self.drop.notified().await;
+    pub(super) async fn aborted(&self) {
+        while !self.is_aborted() {
+            self.abort.notified().await;
         }
     }
 
@@ -439,38 +410,34 @@ impl Client {
     }
 
     /// Records the client's last command and its time.
-    // RENAME note record_command
-    pub(super) fn note(&self, now: Instant, command: u16) {
+    pub(super) fn record_command(&self, now: Instant, command: u16) {
         self.last_active.store(millis(now), Ordering::Relaxed);
         self.last_command.store(command, Ordering::Relaxed);
-        if !self.is_proven() && self.is_user() {
-            self.proven.store(true, Ordering::Relaxed);
+        if !self.is_established() && self.is_user() {
+            self.established.store(true, Ordering::Relaxed);
         }
     }
 
     /// Changes the client's properties.
-    // RENAME show update_info
-    pub(super) fn show(&self, change: impl FnOnce(&mut Shown)) {
-        change(&mut lock(&self.shown));
+    pub(super) fn update_info(&self, change: impl FnOnce(&mut ClientInfo)) {
+        change(&mut lock(&self.info));
     }
 
     /// Returns a copy of the client's properties.
-    // RENAME shown info
-    pub(super) fn shown(&self) -> Shown {
-        lock(&self.shown).clone()
+    pub(super) fn info(&self) -> ClientInfo {
+        lock(&self.info).clone()
     }
 
     /// Returns the client's line in `CLIENT LIST`, with the fields that apply here.
     pub(super) fn line(&self, now: Instant) -> String {
-        // RENAME shown info
-        let shown = self.shown();
+        let info = self.info();
         let active = self.last_active.load(Ordering::Relaxed);
         let idle = millis(now).saturating_sub(active) / 1000;
         let age = now.saturating_since(self.since).as_secs();
         let command = table::by_number(self.last_command.load(Ordering::Relaxed));
-        let [sub, psub, ssub] = self.listening().counts();
+        let [sub, psub, ssub] = self.subscriptions().counts();
         let shown_flags =
-            [(self.is_listening(), 'P'), (self.is_blocked(), 'b'), (self.is_spared(), 'e')];
+            [(self.is_subscribed(), 'P'), (self.is_blocked(), 'b'), (self.is_no_evict(), 'e')];
         let mut flags: String =
             shown_flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect();
         if flags.is_empty() {
@@ -485,26 +452,26 @@ impl Client {
             self.id,
             self.from,
             self.to,
-            text(&shown.name),
-            shown.db.get(),
+            text(&info.name),
+            info.db.get(),
             command.map_or("NULL", |row| row.name),
-            shown.user_name(),
-            shown.proto.number(),
-            text(&shown.library),
-            text(&shown.library_version),
+            info.user_name(),
+            info.proto.number(),
+            text(&info.library),
+            text(&info.library_version),
         );
         line
     }
 }
 
-impl Drop for Registered {
+impl Drop for Registration {
     fn drop(&mut self) {
         let mut connected = self.clients.connected();
         connected.by_id.remove(&self.client.id);
         connected.leaving.remove(&self.client.id);
-        connected.unproven.give_up(self.place);
+        connected.pending.remove(self.ticket);
         drop(connected);
-        *self.client.listening() = Listening::default();
+        *self.client.subscriptions() = Subscriptions::default();
     }
 }
 

@@ -10,22 +10,19 @@ use crate::server::auth::acl::User;
 use crate::types::channel::{ByKind, ChannelKind};
 
 /// The memory overhead of a subscription beyond its name, here and in [`Channels`], in bytes.
-// RENAME BESIDE SUBSCRIPTION_OVERHEAD
-const BESIDE: usize = 256;
+const SUBSCRIPTION_OVERHEAD: usize = 256;
 
 /// The subscriptions of one client. They end when this is dropped.
 #[derive(Debug, Default)]
-// RENAME Listening Subscriptions
-pub(in crate::server) struct Listening {
+pub(in crate::server) struct Subscriptions {
     /// The source and the destination of its messages; `None` until the first subscription.
-    // RENAME to delivery
-    pub(in crate::server) to: Option<(Arc<Channels>, Arc<Mailbox>)>,
+    pub(in crate::server) delivery: Option<(Arc<Channels>, Arc<Mailbox>)>,
     pub(in crate::server) names: ByKind<BTreeSet<Bytes>>,
     /// The memory used by the subscriptions, in bytes.
     bytes: usize,
 }
 
-impl Listening {
+impl Subscriptions {
     /// Returns the numbers of channels, patterns and shard channels.
     pub(in crate::server) fn counts(&self) -> [usize; 3] {
         [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard]
@@ -41,40 +38,39 @@ impl Listening {
     pub(in crate::server) fn is_allowed(&self, user: &User) -> bool {
         [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard].into_iter().all(|kind| {
             let is_pattern = kind == ChannelKind::Pattern;
-            self.names.of(kind).iter().all(|name| user.may_hear(name, is_pattern))
+            self.names.of(kind).iter().all(|name| user.may_use_channel(name, is_pattern))
         })
     }
 
     /// Returns the subscription count that a confirmation of this kind reports.
-    // RENAME told reported_count
-    pub(in crate::server) fn told(&self, kind: ChannelKind) -> usize {
+    pub(in crate::server) fn reported_count(&self, kind: ChannelKind) -> usize {
         let [plain, patterns, shard] = self.counts();
         if kind == ChannelKind::Shard { shard } else { plain + patterns }
     }
 
     pub(in crate::server) fn add(&mut self, kind: ChannelKind, name: &[u8]) {
         let name = Bytes::copy_from_slice(name);
-        if let Some((channels, mailbox)) = &self.to
+        if let Some((channels, mailbox)) = &self.delivery
             && self.names.of_mut(kind).insert(name.clone())
         {
-            self.bytes += name.len() + BESIDE;
+            self.bytes += name.len() + SUBSCRIPTION_OVERHEAD;
             channels.listen(kind, &name, mailbox);
         }
     }
 
     pub(in crate::server) fn remove(&mut self, kind: ChannelKind, name: &[u8]) {
-        if let Some((channels, mailbox)) = &self.to
+        if let Some((channels, mailbox)) = &self.delivery
             && self.names.of_mut(kind).remove(name)
         {
-            self.bytes -= name.len() + BESIDE;
+            self.bytes -= name.len() + SUBSCRIPTION_OVERHEAD;
             channels.leave(kind, name, mailbox);
         }
     }
 }
 
-impl Drop for Listening {
+impl Drop for Subscriptions {
     fn drop(&mut self) {
-        let Some((channels, mailbox)) = &self.to else { return };
+        let Some((channels, mailbox)) = &self.delivery else { return };
         for kind in [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard] {
             for name in self.names.of(kind) {
                 channels.leave(kind, name, mailbox);

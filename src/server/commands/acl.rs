@@ -3,33 +3,33 @@
 use std::fmt::Write;
 
 use crate::command::number::parse_integer;
-use crate::command::{CommandError, Id, Row, table};
+use crate::command::{CommandError, CommandSpec, Id, table};
 use crate::resp::{Encoder, errors};
 use crate::server::auth::acl::{CATEGORIES, User};
-use crate::server::auth::password::Hash;
-use crate::server::commands::context::{Context, Refusal};
+use crate::server::auth::password::PasswordHash;
+use crate::server::commands::context::{CommandContext, ErrorReply};
 use crate::server::commands::help::help;
 
-const IN_THE_FILE: Refusal = Refusal::Fixed(
+const IN_THE_FILE: ErrorReply = ErrorReply::Fixed(
     "ERR users are defined in the file of client.acl_file: change it, then ACL LOAD or a reload",
 );
-const NO_FILE: Refusal = Refusal::Fixed(
+const NO_FILE: ErrorReply = ErrorReply::Fixed(
     "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via \
      the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis configuration \
      file set) in order to store users in the Redis configuration.",
 );
-const BAD_BITS: Refusal = Refusal::Fixed(
+const BAD_BITS: ErrorReply = ErrorReply::Fixed(
     "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number \
      up to 4096",
 );
 
 /// Runs a command about users and appends its reply.
 pub(in crate::server) fn run(
-    row: &Row,
+    row: &CommandSpec,
     args: &[&[u8]],
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     reply: &mut Encoder<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), ErrorReply> {
     let live = context.server.live();
     match (row.id, args.get(2..).unwrap_or_default()) {
         (Id::AclWhoAmI, _) => reply.bulk(context.session.user.name()),
@@ -55,14 +55,14 @@ pub(in crate::server) fn run(
         (Id::AclLoad, _) if live.config.acl_file.is_none() => return Err(NO_FILE),
         (Id::AclLoad, _) => {
             let loaded = context.server.load_users();
-            loaded.map_err(|error| Refusal::Text(format!("ERR {error}").into_bytes()))?;
+            loaded.map_err(|error| ErrorReply::Text(format!("ERR {error}").into_bytes()))?;
             reply.ok();
         }
         (Id::AclSetUser | Id::AclDelUser | Id::AclSave, _) => return Err(IN_THE_FILE),
         (Id::AclHelp, _) => help("acl", reply),
         (Id::Acl, _) => {
             let sub = args.get(1).copied().unwrap_or_default();
-            return Err(Refusal::Text(errors::unknown_subcommand(row.name, sub)));
+            return Err(ErrorReply::Text(errors::unknown_subcommand(row.name, sub)));
         }
         _ => return Err(CommandError::WrongArity(row.name).into()),
     }
@@ -85,7 +85,7 @@ fn show(user: &User, reply: &mut Encoder<'_>) {
         reply.bulk(flag);
     }
     reply.bulk("passwords");
-    let hashes: Vec<String> = user.passwords.iter().map(Hash::to_hex).collect();
+    let hashes: Vec<String> = user.passwords.iter().map(PasswordHash::to_hex).collect();
     bulks(&hashes, reply);
     for (field, text) in [
         ("commands", user.commands_text()),
@@ -99,18 +99,18 @@ fn show(user: &User, reply: &mut Encoder<'_>) {
     reply.array(0);
 }
 
-fn in_category(category: &[u8]) -> Result<Vec<&'static str>, Refusal> {
+fn in_category(category: &[u8]) -> Result<Vec<&'static str>, ErrorReply> {
     let wanted = category.to_ascii_lowercase();
     if !CATEGORIES.iter().any(|known| known.as_bytes() == wanted) {
-        return Err(Refusal::Text([&b"ERR Unknown category '"[..], category, b"'"].concat()));
+        return Err(ErrorReply::Text([&b"ERR Unknown category '"[..], category, b"'"].concat()));
     }
     let rows = table::ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
-    let is_in = |row: &&Row| row.categories().any(|of| of.as_bytes() == wanted);
+    let is_in = |row: &&CommandSpec| row.categories().any(|of| of.as_bytes() == wanted);
     Ok(rows.filter(is_in).map(|row| row.name).collect())
 }
 
 /// Returns `bits` random bits (256 by default) as hex digits.
-fn generated(bits: Option<&[u8]>, context: &Context<'_>) -> Result<String, Refusal> {
+fn generated(bits: Option<&[u8]>, context: &CommandContext<'_>) -> Result<String, ErrorReply> {
     let bits = bits.map_or(Ok(256), parse_integer)?;
     let bits = usize::try_from(bits).ok().filter(|bits| (1..=4096).contains(bits));
     let digits = bits.ok_or(BAD_BITS)?.div_ceil(4);

@@ -2,20 +2,21 @@
 
 use crate::command::table::spec::Keys;
 use crate::command::table::{self, parse};
-use crate::command::{CommandError, Id, Row, glob};
+use crate::command::{CommandError, CommandSpec, Id, glob};
 use crate::limits::COMMAND_NAMES_MAX;
 use crate::resp::Encoder;
-use crate::server::commands::context::{Refusal, SYNTAX};
+use crate::server::commands::context::{ErrorReply, SYNTAX};
 use crate::server::commands::help::help;
 
-const TOO_MANY_NAMES: Refusal =
-    Refusal::Fixed("ERR these are more names than there are commands: ask for each of them once");
+const TOO_MANY_NAMES: ErrorReply = ErrorReply::Fixed(
+    "ERR these are more names than there are commands: ask for each of them once",
+);
 
 pub(in crate::server) fn run(
-    row: &Row,
+    row: &CommandSpec,
     args: &[&[u8]],
     reply: &mut Encoder<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), ErrorReply> {
     match (row.id, args.get(2..).unwrap_or_default()) {
         (Id::Command, _) | (Id::CommandInfo, []) => {
             reply.array(table::ROWS.len());
@@ -61,7 +62,7 @@ pub(in crate::server) fn run(
 }
 
 /// Looks up a command by `name` or `container|subcommand`.
-fn named(name: &[u8]) -> Option<&'static Row> {
+fn named(name: &[u8]) -> Option<&'static CommandSpec> {
     match name.iter().position(|byte| *byte == b'|') {
         None => table::lookup(name),
         Some(at) => {
@@ -81,7 +82,7 @@ fn words(words: impl Iterator<Item = impl AsRef<str>>, reply: &mut Encoder<'_>) 
 }
 
 /// Writes the ten fields of a command by which client libraries route it.
-fn describe(row: &Row, reply: &mut Encoder<'_>) {
+fn describe(row: &CommandSpec, reply: &mut Encoder<'_>) {
     reply.array(10);
     reply.bulk(row.name);
     reply.integer(i64::from(row.arity));
@@ -159,7 +160,7 @@ fn key_spec(keys: &Keys, reply: &mut Encoder<'_>) {
 }
 
 fn docs(names: &[&[u8]], reply: &mut Encoder<'_>) {
-    let rows: Vec<&Row> = if names.is_empty() {
+    let rows: Vec<&CommandSpec> = if names.is_empty() {
         table::ROWS.iter().collect()
     } else {
         names.iter().filter_map(|name| named(name)).collect()
@@ -170,7 +171,7 @@ fn docs(names: &[&[u8]], reply: &mut Encoder<'_>) {
     }
 }
 
-fn document(row: &Row, reply: &mut Encoder<'_>) {
+fn document(row: &CommandSpec, reply: &mut Encoder<'_>) {
     reply.bulk(row.name);
     let container = !row.subcommands.is_empty();
     reply.map(if container { 4 } else { 3 });
@@ -187,14 +188,17 @@ fn document(row: &Row, reply: &mut Encoder<'_>) {
     }
 }
 
-fn list(filter: &[&[u8]], reply: &mut Encoder<'_>) -> Result<(), Refusal> {
+fn list(filter: &[&[u8]], reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
     let with_subcommands =
         || table::ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
     let names: Vec<&str> = match filter {
         [] => table::ROWS.iter().map(|row| row.name).collect(),
         [by, kind, value] if by.eq_ignore_ascii_case(b"FILTERBY") => {
             let value = value.to_ascii_lowercase();
-            let wanted: Box<dyn Fn(&Row) -> bool> = match kind.to_ascii_lowercase().as_slice() {
+            let wanted: Box<dyn Fn(&CommandSpec) -> bool> = match kind
+                .to_ascii_lowercase()
+                .as_slice()
+            {
                 b"module" => Box::new(|_| false),
                 b"aclcat" => Box::new(|row| row.categories().any(|name| name.as_bytes() == value)),
                 b"pattern" => {

@@ -8,8 +8,7 @@ use crate::server::{Backend, Port, Server};
 
 /// The action of the connection after a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME After AfterCommand
-pub(in crate::server) enum After {
+pub(in crate::server) enum AfterCommand {
     /// Run the next command.
     Continue,
     /// Run the next command, and send no reply to this one.
@@ -21,21 +20,18 @@ pub(in crate::server) enum After {
 }
 
 /// The state that commands about the connection and the node can read and change.
-// RENAME Context CommandContext
-pub(in crate::server) struct Context<'a> {
+pub(in crate::server) struct CommandContext<'a> {
     pub(in crate::server) server: &'a Server,
     pub(in crate::server) backend: &'a dyn Backend,
     pub(in crate::server) client: &'a Client,
     pub(in crate::server) session: &'a mut Session,
     pub(in crate::server) port: Port,
     /// The size limit of the reply in bytes.
-    // RENAME room reply_limit
-    pub(in crate::server) room: usize,
+    pub(in crate::server) reply_limit: usize,
 }
 
 /// The error reply of a refused command.
-// RENAME Refusal ErrorReply
-pub(in crate::server) enum Refusal {
+pub(in crate::server) enum ErrorReply {
     /// A constant text.
     Fixed(&'static str),
     /// A text built at run time.
@@ -44,13 +40,13 @@ pub(in crate::server) enum Refusal {
     Guess,
 }
 
-impl From<CommandError> for Refusal {
+impl From<CommandError> for ErrorReply {
     fn from(error: CommandError) -> Self {
         Self::Text(error.to_string().into_bytes())
     }
 }
 
-impl Refusal {
+impl ErrorReply {
     pub(in crate::server) fn encode(&self, reply: &mut Encoder<'_>) {
         match self {
             Self::Fixed(text) => reply.error(text),
@@ -60,16 +56,15 @@ impl Refusal {
     }
 }
 
-pub(in crate::server) const SYNTAX: Refusal = Refusal::Fixed(errors::SYNTAX);
+pub(in crate::server) const SYNTAX: ErrorReply = ErrorReply::Fixed(errors::SYNTAX);
 
 /// Removes the reply and fails if it exceeded the size limit.
-// RENAME whole check_reply_size
-pub(in crate::server) fn whole(reply: &mut Encoder<'_>) -> Result<(), Refusal> {
+pub(in crate::server) fn check_reply_size(reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
     if reply.take_back() { Err(CommandError::ReplyTooLong.into()) } else { Ok(()) }
 }
 
 /// Parses `ON` or `OFF`.
-pub(in crate::server) fn on_or_off(switch: &[u8]) -> Result<bool, Refusal> {
+pub(in crate::server) fn on_or_off(switch: &[u8]) -> Result<bool, ErrorReply> {
     match switch.to_ascii_lowercase().as_slice() {
         b"on" => Ok(true),
         b"off" => Ok(false),

@@ -2,22 +2,21 @@
 //! which monitoring tools send.
 
 use crate::command::number::parse_integer;
-use crate::command::{CommandError, Id, Row};
+use crate::command::{CommandError, CommandSpec, Id};
 use crate::resp::Encoder;
 use crate::server::ServerFacts;
-use crate::server::commands::context::{Context, Refusal, SYNTAX};
+use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX};
 use crate::server::stats::BUCKETS;
 
 /// The number of entries that `SLOWLOG GET` returns by default.
-// RENAME SLOW_SHOWN SLOW_LOG_DEFAULT_COUNT
-const SLOW_SHOWN: usize = 10;
+const SLOW_LOG_DEFAULT_COUNT: usize = 10;
 
 pub(in crate::server) fn run(
-    row: &Row,
+    row: &CommandSpec,
     args: &[&[u8]],
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     reply: &mut Encoder<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), ErrorReply> {
     match (row.id, args) {
         (Id::SlowLogGet, [_, _, rest @ ..]) => slow_log(rest, context, reply)?,
         (Id::SlowLogLen, _) => reply.count(context.server.slow.len()),
@@ -55,12 +54,16 @@ const LATENCY_ADVICE: &str = "No events are recorded one by one. LATENCY HISTOGR
                               asked, but for scripts and commands that it passed on. `chickadee \
                               doctor` looks for what is wrong with the machine.\n";
 
-fn slow_log(args: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) -> Result<(), Refusal> {
+fn slow_log(
+    args: &[&[u8]],
+    context: &CommandContext<'_>,
+    reply: &mut Encoder<'_>,
+) -> Result<(), ErrorReply> {
     let count = match args {
-        [] => SLOW_SHOWN,
+        [] => SLOW_LOG_DEFAULT_COUNT,
         [count] => match parse_integer(count)? {
             -1 => usize::MAX,
-            count => usize::try_from(count).map_err(|_| Refusal::Fixed(COUNT_TOO_SMALL))?,
+            count => usize::try_from(count).map_err(|_| ErrorReply::Fixed(COUNT_TOO_SMALL))?,
         },
         _ => return Err(SYNTAX),
     };
@@ -81,7 +84,7 @@ fn slow_log(args: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) -> R
 }
 
 /// Writes the cumulative latency histogram of each named command.
-fn histogram(names: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) {
+fn histogram(names: &[&[u8]], context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     let is_asked = |name: &str| {
         names.is_empty() || names.iter().any(|asked| asked.eq_ignore_ascii_case(name.as_bytes()))
     };
@@ -112,7 +115,7 @@ fn histogram(names: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "parts are shown")]
-fn memory_stats(facts: &ServerFacts, context: &Context<'_>, reply: &mut Encoder<'_>) {
+fn memory_stats(facts: &ServerFacts, context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     let used = facts.memory_used.0;
     let entries = facts.memory_entries.0;
     let resident = facts.memory_resident.map_or(used, |resident| resident.0);

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::command::REDIS_VERSION;
 use crate::config::MemoryPolicy;
-use crate::server::commands::context::{Context, mode};
+use crate::server::commands::context::{CommandContext, mode};
 use crate::server::stats::{CommandCounts, quantile_micros};
 use crate::server::{CHICKADEE_VERSION, Port, ServerFacts};
 use crate::types::channel::ChannelKind;
@@ -21,7 +21,7 @@ pub(in crate::server) const fn policy(policy: MemoryPolicy) -> &'static str {
 }
 
 /// A section of `INFO`: its name and the function that writes it.
-type Section = (&'static str, fn(&Context<'_>, &ServerFacts, &mut String));
+type Section = (&'static str, fn(&CommandContext<'_>, &ServerFacts, &mut String));
 
 const SECTIONS: [Section; 12] = [
     ("Server", server_section),
@@ -41,11 +41,10 @@ const SECTIONS: [Section; 12] = [
 /// Sections that are shown only if they are requested by name, or with `all` or `everything`.
 const LONG_SECTIONS: [&str; 2] = ["Commandstats", "Latencystats"];
 
-// RENAME asked requested
-pub(in crate::server) fn info(asked: &[&[u8]], context: &Context<'_>) -> String {
+pub(in crate::server) fn info(requested: &[&[u8]], context: &CommandContext<'_>) -> String {
     let facts = context.backend.facts();
-    let is = |name: &str| asked.iter().any(|text| text.eq_ignore_ascii_case(name.as_bytes()));
-    let is_default = asked.is_empty() || is("default");
+    let is = |name: &str| requested.iter().any(|text| text.eq_ignore_ascii_case(name.as_bytes()));
+    let is_default = requested.is_empty() || is("default");
     let all = is("all") || is("everything");
     let mut text = String::new();
     for (name, write) in SECTIONS {
@@ -69,7 +68,7 @@ macro_rules! lines {
     };
 }
 
-fn server_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String) {
+fn server_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut String) {
     let seconds = facts.uptime.as_secs();
     lines!(text,
         "redis_version": REDIS_VERSION,
@@ -88,7 +87,7 @@ fn server_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String)
     );
 }
 
-fn clients_section(context: &Context<'_>, _: &ServerFacts, text: &mut String) {
+fn clients_section(context: &CommandContext<'_>, _: &ServerFacts, text: &mut String) {
     let clients = context.server.clients();
     lines!(text,
         "connected_clients": clients.count(),
@@ -102,7 +101,7 @@ fn clients_section(context: &Context<'_>, _: &ServerFacts, text: &mut String) {
 /// Writes the memory section. `used_memory` is the amount charged to the store's budget, not the
 /// allocator's total.
 #[expect(clippy::cast_precision_loss, reason = "two places are shown")]
-fn memory_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String) {
+fn memory_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut String) {
     let used = facts.memory_used.0;
     lines!(text,
         "used_memory": used,
@@ -139,7 +138,7 @@ fn memory_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String)
         "maxmemory_human": human(facts.memory_limit.0),
         "maxmemory_policy": policy(facts.memory_policy),
     );
-    at_rest(MEMORY_AT_REST, text);
+    write_constants(MEMORY_CONSTANTS, text);
 }
 
 /// Formats a size like the `_human` fields of `INFO`.
@@ -155,18 +154,15 @@ fn human(bytes: u64) -> String {
 
 /// Fields about Redis features that do not exist here. Monitoring tools expect them, so they are
 /// reported with the constant values of an idle Redis.
-// RENAME AtRest ConstantFields
-type AtRest = &'static [(&'static str, &'static str)];
+type ConstantFields = &'static [(&'static str, &'static str)];
 
-// RENAME at_rest write_constants
-fn at_rest(figures: AtRest, text: &mut String) {
+fn write_constants(figures: ConstantFields, text: &mut String) {
     for (name, value) in figures {
         let _writing_to_a_string_works = write!(text, "{name}:{value}\r\n");
     }
 }
 
-// RENAME SAVES_AT_REST PERSISTENCE_CONSTANTS
-const SAVES_AT_REST: AtRest = &[
+const PERSISTENCE_CONSTANTS: ConstantFields = &[
     ("rdb_changes_since_last_save", "0"),
     ("rdb_bgsave_in_progress", "0"),
     ("rdb_last_bgsave_status", "ok"),
@@ -184,8 +180,7 @@ const SAVES_AT_REST: AtRest = &[
     ("module_fork_last_cow_size", "0"),
 ];
 
-// RENAME MEMORY_AT_REST MEMORY_CONSTANTS
-const MEMORY_AT_REST: AtRest = &[
+const MEMORY_CONSTANTS: ConstantFields = &[
     ("used_memory_lua", "0"),
     ("used_memory_vm_eval", "0"),
     ("mem_not_counted_for_evict", "0"),
@@ -194,8 +189,7 @@ const MEMORY_AT_REST: AtRest = &[
     ("mem_aof_buffer", "0"),
 ];
 
-// RENAME WORK_AT_REST STATS_CONSTANTS
-const WORK_AT_REST: AtRest = &[
+const STATS_CONSTANTS: ConstantFields = &[
     ("sync_full", "0"),
     ("sync_partial_ok", "0"),
     ("sync_partial_err", "0"),
@@ -211,7 +205,7 @@ const WORK_AT_REST: AtRest = &[
     ("io_threaded_writes_processed", "0"),
 ];
 
-fn persistence_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String) {
+fn persistence_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut String) {
     let started = context.server.clock.wall().0 / 1_000;
     lines!(text,
         "loading": 0,
@@ -219,17 +213,17 @@ fn persistence_section(context: &Context<'_>, facts: &ServerFacts, text: &mut St
         "aof_enabled": 0,
         "rdb_last_save_time": started.saturating_sub(facts.uptime.as_secs()),
     );
-    at_rest(SAVES_AT_REST, text);
+    write_constants(PERSISTENCE_CONSTANTS, text);
 }
 
-fn stats_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String) {
+fn stats_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut String) {
     let server = context.server;
     let errors: u64 = server.stats().errors().map(|(_, count)| count).sum();
-    let before = server.stats().before();
+    let before = server.stats().baseline();
     lines!(text,
         "total_connections_received": server.clients().accepted().saturating_sub(before.accepted),
         "total_commands_processed": server.stats().total_calls(),
-        "instantaneous_ops_per_sec": facts.commands_a_second,
+        "instantaneous_ops_per_sec": facts.commands_per_second,
         "total_net_input_bytes": server.stats().bytes().0,
         "total_net_output_bytes": server.stats().bytes().1,
         "rejected_connections": server.stats().rejected(),
@@ -249,11 +243,11 @@ fn stats_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String) 
         "pubsubshard_channels": context.backend.channels().count(ChannelKind::Shard),
         "total_error_replies": errors,
     );
-    at_rest(WORK_AT_REST, text);
+    write_constants(STATS_CONSTANTS, text);
 }
 
 /// Writes the CPU time of the whole process, including background work.
-fn cpu_section(_: &Context<'_>, facts: &ServerFacts, text: &mut String) {
+fn cpu_section(_: &CommandContext<'_>, facts: &ServerFacts, text: &mut String) {
     let Some((user, system)) = facts.cpu else { return };
     lines!(text,
         "used_cpu_sys": format!("{:.6}", system.as_secs_f64()),
@@ -263,18 +257,18 @@ fn cpu_section(_: &Context<'_>, facts: &ServerFacts, text: &mut String) {
     );
 }
 
-fn errors_section(context: &Context<'_>, _: &ServerFacts, text: &mut String) {
+fn errors_section(context: &CommandContext<'_>, _: &ServerFacts, text: &mut String) {
     for (reason, count) in context.server.stats().errors().filter(|(_, count)| *count > 0) {
         let _writing_to_a_string_works = write!(text, "errorstat_{reason}:count={count}\r\n");
     }
 }
 
-fn called(context: &Context<'_>) -> impl Iterator<Item = CommandCounts> {
+fn called(context: &CommandContext<'_>) -> impl Iterator<Item = CommandCounts> {
     context.server.stats().commands().filter(|it| it.calls + it.rejected > 0)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a mean is shown")]
-fn commands_section(context: &Context<'_>, _: &ServerFacts, text: &mut String) {
+fn commands_section(context: &CommandContext<'_>, _: &ServerFacts, text: &mut String) {
     for command in called(context) {
         let CommandCounts { name, calls, failed, rejected, .. } = command;
         let micros = command.total.as_micros();
@@ -287,7 +281,7 @@ fn commands_section(context: &Context<'_>, _: &ServerFacts, text: &mut String) {
     }
 }
 
-fn latencies_section(context: &Context<'_>, _: &ServerFacts, text: &mut String) {
+fn latencies_section(context: &CommandContext<'_>, _: &ServerFacts, text: &mut String) {
     for command in called(context).filter(|command| command.calls > 0) {
         let [half, most, nearly_all] =
             [500, 990, 999].map(|part| quantile_micros(&command.buckets, part));
@@ -299,7 +293,7 @@ fn latencies_section(context: &Context<'_>, _: &ServerFacts, text: &mut String) 
     }
 }
 
-fn replication_section(_: &Context<'_>, facts: &ServerFacts, text: &mut String) {
+fn replication_section(_: &CommandContext<'_>, facts: &ServerFacts, text: &mut String) {
     lines!(text,
         "role": "master",
         "connected_slaves": 0,
@@ -313,13 +307,13 @@ fn replication_section(_: &Context<'_>, facts: &ServerFacts, text: &mut String) 
     );
 }
 
-fn cluster_section(context: &Context<'_>, _: &ServerFacts, text: &mut String) {
+fn cluster_section(context: &CommandContext<'_>, _: &ServerFacts, text: &mut String) {
     lines!(text, "cluster_enabled": u8::from(context.port == Port::Cluster));
 }
 
 /// Writes the key counts: of the whole cluster for a plain client, and of the slots that this node
 /// serves for a cluster client.
-fn keyspace_section(context: &Context<'_>, facts: &ServerFacts, text: &mut String) {
+fn keyspace_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut String) {
     let databases = match context.port {
         Port::Client => &facts.cluster_databases,
         Port::Cluster => &facts.databases,

@@ -1,17 +1,16 @@
 //! `CLIENT MAINT_NOTIFICATIONS`: subscribes to the `MOVING` notification of `clients::maintenance`.
 
 use crate::server::Port;
-use crate::server::clients::maintenance::{Asked, Endpoint};
-use crate::server::commands::context::{Context, Refusal, SYNTAX, on_or_off};
+use crate::server::clients::maintenance::{Endpoint, MovingRequest};
+use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX, on_or_off};
 use crate::server::commands::subscribe;
 
 /// Runs `CLIENT MAINT_NOTIFICATIONS`.
-// RENAME ask run
-pub(in crate::server) fn ask(
+pub(in crate::server) fn run(
     switch: &[u8],
     options: &[&[u8]],
-    context: &mut Context<'_>,
-) -> Result<(), Refusal> {
+    context: &mut CommandContext<'_>,
+) -> Result<(), ErrorReply> {
     let wanted = match options {
         [] => Endpoint::Internal,
         [name, kind] if name.eq_ignore_ascii_case(b"moving-endpoint-type") => {
@@ -23,10 +22,13 @@ pub(in crate::server) fn ask(
         if context.server.live().config.moving_address { wanted } else { Endpoint::None };
     let needs_address = options.last().is_some_and(|kind| !kind.eq_ignore_ascii_case(b"none"));
     // Cluster clients follow the slot map instead, and TLS clients would need a host name.
-    // RENAME is_told is_notified
-    let is_told = on_or_off(switch)? && context.port == Port::Client && !context.client.is_tls();
-    let asked =
-        is_told.then(|| Asked { mailbox: subscribe::mailbox(context), endpoint, needs_address });
+    let is_notified =
+        on_or_off(switch)? && context.port == Port::Client && !context.client.is_tls();
+    let asked = is_notified.then(|| MovingRequest {
+        mailbox: subscribe::mailbox(context),
+        endpoint,
+        needs_address,
+    });
     context.client.moving().set(asked);
     Ok(())
 }

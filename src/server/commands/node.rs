@@ -1,36 +1,38 @@
 //! Commands about the node. Runs `CONFIG`, `TIME` and `ROLE`, and dispatches the others.
 
 use crate::command::number::parse_integer;
-use crate::command::{CommandError, Id, Row, glob};
+use crate::command::{CommandError, CommandSpec, Id, glob};
 use crate::resp::{Encoder, errors};
-use crate::server::commands::context::{After, Context, Refusal, SYNTAX, whole};
+use crate::server::commands::context::{
+    AfterCommand, CommandContext, ErrorReply, SYNTAX, check_reply_size,
+};
 use crate::server::commands::help::help;
 use crate::server::commands::{acl, command_docs, diagnostics, info, topology};
-use crate::server::stats::Before;
+use crate::server::stats::StatsBaseline;
 use crate::server::{Port, slow_log};
 use crate::types::{Db, Notices};
 
 /// Runs a command about the node and appends its reply.
 pub(in crate::server) fn run(
-    row: &Row,
+    row: &CommandSpec,
     args: &[&[u8]],
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     out: &mut Vec<u8>,
-) -> After {
-    let mut reply = Encoder::within(out, context.session.proto, context.room);
+) -> AfterCommand {
+    let mut reply = Encoder::within(out, context.session.proto, context.reply_limit);
     let done = execute(row, args, context, &mut reply);
-    if let Err(refusal) = whole(&mut reply).and(done) {
+    if let Err(refusal) = check_reply_size(&mut reply).and(done) {
         refusal.encode(&mut reply);
     }
-    After::Continue
+    AfterCommand::Continue
 }
 
 fn execute(
-    row: &Row,
+    row: &CommandSpec,
     args: &[&[u8]],
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     reply: &mut Encoder<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), ErrorReply> {
     match (row.id, args) {
         (Id::Info, [_, sections @ ..]) => {
             reply.verbatim(*b"txt", info::info(sections, context));
@@ -48,7 +50,7 @@ fn execute(
         }
         (Id::ConfigResetStat, _) => {
             let facts = context.backend.facts();
-            context.server.stats().reset(Before {
+            context.server.stats().reset(StatsBaseline {
                 hits: facts.hits,
                 misses: facts.misses,
                 expired: facts.expired,
@@ -74,8 +76,10 @@ fn execute(
             help(row.name.split('|').next().unwrap_or_default(), reply);
             Ok(())
         }
-        (Id::Config, [_, sub, ..]) => Err(Refusal::Text(errors::unknown_subcommand(row.name, sub))),
-        _ if is_diagnosis(row) => diagnostics::run(row, args, context, reply),
+        (Id::Config, [_, sub, ..]) => {
+            Err(ErrorReply::Text(errors::unknown_subcommand(row.name, sub)))
+        }
+        _ if is_diagnostic(row) => diagnostics::run(row, args, context, reply),
         _ if row.name.starts_with("acl") => acl::run(row, args, context, reply),
         _ if row.name.starts_with("cluster") => topology::run(row, args, context, reply),
         _ if row.name.starts_with("command") => command_docs::run(row, args, reply),
@@ -84,13 +88,12 @@ fn execute(
 }
 
 /// Returns whether the command is handled by [`diagnostics`].
-// RENAME is_diagnosis is_diagnostic
-fn is_diagnosis(row: &Row) -> bool {
+fn is_diagnostic(row: &CommandSpec) -> bool {
     let families = ["slowlog", "latency", "memory", "module", "lastsave"];
     families.iter().any(|family| row.name.starts_with(family))
 }
 
-fn time(context: &Context<'_>, reply: &mut Encoder<'_>) {
+fn time(context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     let now = context.server.clock.wall().0;
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(now / 1000));
@@ -105,7 +108,7 @@ const SLOWER_THAN: &str = "slowlog-log-slower-than";
 const SLOW_ENTRIES: &str = "slowlog-max-len";
 
 /// Runs `CONFIG SET`. Setting a read-only parameter to its current value succeeds.
-fn config_set(pairs: &[&[u8]], context: &Context<'_>) -> Result<(), Refusal> {
+fn config_set(pairs: &[&[u8]], context: &CommandContext<'_>) -> Result<(), ErrorReply> {
     let known = parameters(context);
     let mut notices = None;
     let (mut above, mut entries) = context.server.slow.parameters();
@@ -114,12 +117,12 @@ fn config_set(pairs: &[&[u8]], context: &Context<'_>) -> Result<(), Refusal> {
         let found = known.iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
         let refused = |why: &str| {
             let text = "ERR CONFIG SET failed (possibly related to argument '";
-            Refusal::Text([text.as_bytes(), name, b"') - ", why.as_bytes()].concat())
+            ErrorReply::Text([text.as_bytes(), name, b"') - ", why.as_bytes()].concat())
         };
         match found {
             None => {
                 let text = "ERR Unknown option or number of arguments for CONFIG SET - '";
-                return Err(Refusal::Text([text.as_bytes(), name, b"'"].concat()));
+                return Err(ErrorReply::Text([text.as_bytes(), name, b"'"].concat()));
             }
             Some((NOTICES, _)) => {
                 let read = str::from_utf8(value).ok().and_then(Notices::parse);
@@ -139,8 +142,8 @@ fn config_set(pairs: &[&[u8]], context: &Context<'_>) -> Result<(), Refusal> {
             Some(_) => return Err(refused("it is changed in the settings of the node")),
         }
     }
-    context.server.slow.log_above(above);
-    context.server.slow.keep(entries);
+    context.server.slow.set_threshold(above);
+    context.server.slow.set_max_len(entries);
     if let Some(notices) = notices {
         context.backend.channels().set_notices(notices);
     }
@@ -148,7 +151,7 @@ fn config_set(pairs: &[&[u8]], context: &Context<'_>) -> Result<(), Refusal> {
 }
 
 /// Returns every supported parameter with its value.
-fn parameters(context: &Context<'_>) -> Vec<(&'static str, String)> {
+fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
     let facts = context.backend.facts();
     let live = context.server.live();
     let config = &live.config;
@@ -175,7 +178,7 @@ fn parameters(context: &Context<'_>) -> Vec<(&'static str, String)> {
     ]
 }
 
-fn config_get(patterns: &[&[u8]], context: &Context<'_>, reply: &mut Encoder<'_>) {
+fn config_get(patterns: &[&[u8]], context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     let patterns: Vec<Vec<u8>> = patterns.iter().map(|text| text.to_ascii_lowercase()).collect();
     let asked = |name: &str| patterns.iter().any(|text| glob::matches(text, name.as_bytes()));
     let found: Vec<(&str, String)> =

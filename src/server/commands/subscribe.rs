@@ -6,78 +6,76 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::pubsub::check_name;
-use crate::command::{CommandError, Id, Row, glob};
+use crate::command::{CommandError, CommandSpec, Id, glob};
 use crate::limits::{MAILBOX_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
 use crate::pubsub::{Mail, Mailbox};
 use crate::resp::{Encoder, errors};
-use crate::server::clients::{Client, Listening};
-use crate::server::commands::context::{Context, Refusal};
+use crate::server::clients::{Client, Subscriptions};
+use crate::server::commands::context::{CommandContext, ErrorReply};
 use crate::server::session::Session;
 use crate::server::{Port, Server};
 use crate::types::channel::ChannelKind;
 
 /// Runs a command that subscribes or unsubscribes. Each name gets its own reply.
 pub(in crate::server) fn run(
-    row: &Row,
+    row: &CommandSpec,
     names: &[&[u8]],
-    context: &mut Context<'_>,
+    context: &mut CommandContext<'_>,
     reply: &mut Encoder<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), ErrorReply> {
     let kind = match row.id {
         Id::Subscribe | Id::Unsubscribe => ChannelKind::Plain,
         Id::PSubscribe | Id::PUnsubscribe => ChannelKind::Pattern,
         _ => ChannelKind::Shard,
     };
-    // RENAME begins subscribes
-    let begins = matches!(row.id, Id::Subscribe | Id::PSubscribe | Id::SSubscribe);
+    let subscribes = matches!(row.id, Id::Subscribe | Id::PSubscribe | Id::SSubscribe);
     if kind == ChannelKind::Shard && context.port == Port::Cluster {
         let mut slots = names.iter().map(|name| context.backend.slot_of(name));
         let first = slots.next();
         if slots.any(|slot| Some(slot) != first) {
-            return Err(Refusal::Fixed(errors::CROSSSLOT));
+            return Err(ErrorReply::Fixed(errors::CROSSSLOT));
         }
     }
-    let mut listening = context.client.listening();
-    if begins {
+    let mut listening = context.client.subscriptions();
+    if subscribes {
         check(kind, names, &listening)?;
-        if listening.to.is_none() {
-            listening.to = Some((Arc::clone(context.backend.channels()), mailbox(context)));
+        if listening.delivery.is_none() {
+            listening.delivery = Some((Arc::clone(context.backend.channels()), mailbox(context)));
         }
     }
     let all: BTreeSet<Bytes> =
         if names.is_empty() { listening.names.of(kind).clone() } else { BTreeSet::new() };
     let all: Vec<&[u8]> = all.iter().map(|name| &**name).collect();
     let names = if names.is_empty() { &all } else { names };
-    // RENAME told confirmations
-    let mut told = Vec::with_capacity(names.len());
+    let mut confirmations = Vec::with_capacity(names.len());
     for name in names {
-        if begins {
+        if subscribes {
             listening.add(kind, name);
         } else {
             listening.remove(kind, name);
         }
-        told.push((Some(*name), listening.told(kind)));
+        confirmations.push((Some(*name), listening.reported_count(kind)));
     }
-    if told.is_empty() {
-        told.push((None, listening.told(kind)));
+    if confirmations.is_empty() {
+        confirmations.push((None, listening.reported_count(kind)));
     }
-    if !begins {
+    if !subscribes {
         // Clients expect no messages from a channel after the confirmation that they have left it.
-        put_mail(context.session, reply);
+        flush_messages(context.session, reply);
     }
-    for (name, count) in told {
+    for (name, count) in confirmations {
         reply.push(3);
         reply.bulk(row.name);
         reply.optional(name);
         reply.count(count);
     }
-    context.session.is_listening = listening.counts() != [0; 3];
+    context.session.is_subscribed = listening.counts() != [0; 3];
     Ok(())
 }
 
 /// Returns the client's mailbox, whose messages the connection sends from now on.
-pub(in crate::server) fn mailbox(context: &mut Context<'_>) -> Arc<Mailbox> {
-    let Context { server, client, session, .. } = context;
+pub(in crate::server) fn mailbox(context: &mut CommandContext<'_>) -> Arc<Mailbox> {
+    let CommandContext { server, client, session, .. } = context;
     let mailbox = session.mailbox.get_or_insert_with(|| {
         let mailbox = mailbox_of(client, server);
         mailbox.set_proto(session.proto);
@@ -94,8 +92,7 @@ pub(in crate::server) fn mailbox_of<'c>(client: &'c Client, server: &Server) -> 
 
 /// Writes the client's pending messages, which must precede a reply that announces a change of its
 /// subscriptions or protocol.
-// RENAME put_mail flush_messages
-pub(in crate::server) fn put_mail(session: &Session, reply: &mut Encoder<'_>) {
+pub(in crate::server) fn flush_messages(session: &Session, reply: &mut Encoder<'_>) {
     if let Some(mailbox) = &session.mailbox
         && let Mail::Messages(messages) = mailbox.take(usize::MAX)
     {
@@ -105,7 +102,7 @@ pub(in crate::server) fn put_mail(session: &Session, reply: &mut Encoder<'_>) {
     }
 }
 
-fn check(kind: ChannelKind, names: &[&[u8]], listening: &Listening) -> Result<(), Refusal> {
+fn check(kind: ChannelKind, names: &[&[u8]], listening: &Subscriptions) -> Result<(), ErrorReply> {
     for name in names {
         if kind == ChannelKind::Pattern { glob::check_length(&[name]) } else { check_name(name) }?;
     }

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-use crate::command::{CommandError, Id, Row};
+use crate::command::{CommandError, CommandSpec, Id};
 use crate::resp::{Encoder, errors};
-use crate::server::commands::context::{Context, Refusal};
+use crate::server::commands::context::{CommandContext, ErrorReply};
 use crate::server::{SlotRange, Topology, TopologyNode};
 use crate::types::{MemberState, SLOTS, Slot};
 
@@ -19,11 +19,11 @@ use crate::types::{MemberState, SLOTS, Slot};
 const AUTOMATIC: &str = "ERR slots are placed automatically; nodes join and leave by themselves";
 
 pub(in crate::server) fn run(
-    row: &Row,
+    row: &CommandSpec,
     args: &[&[u8]],
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     reply: &mut Encoder<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), ErrorReply> {
     let encode: fn(&Topology, &mut Encoder<'_>) = match row.id {
         Id::ClusterSlots => slots,
         Id::ClusterShards => shards,
@@ -39,9 +39,9 @@ pub(in crate::server) fn run(
         }
         Id::Cluster => {
             let sub = args.get(1).copied().unwrap_or_default();
-            return Err(Refusal::Text(errors::unknown_subcommand(row.name, sub)));
+            return Err(ErrorReply::Text(errors::unknown_subcommand(row.name, sub)));
         }
-        _ => return Err(Refusal::Fixed(AUTOMATIC)),
+        _ => return Err(ErrorReply::Fixed(AUTOMATIC)),
     };
     let topology = context.backend.topology();
     let proto = reply.proto();
@@ -74,20 +74,19 @@ fn my_tls_port(topology: &Topology) -> Option<SocketAddr> {
 /// itself, it is shown as the only node, at the address `here` that the client connected to.
 fn over_tls(topology: &Topology, here: SocketAddr) -> Topology {
     let mine = my_tls_port(topology);
-    // RENAME places positions
-    let mut places = Vec::with_capacity(topology.nodes.len());
+    let mut positions = Vec::with_capacity(topology.nodes.len());
     let mut nodes = Vec::new();
     let mut me = None;
     for node in &topology.nodes {
         let is_me = node.id == topology.me;
         let port = if is_me { Some(mine.unwrap_or(here)) } else { mine.and(node.cluster_tls) };
-        places.push(port.map(|_| nodes.len()));
+        positions.push(port.map(|_| nodes.len()));
         if is_me {
             me = Some(nodes.len());
         }
         nodes.extend(port.map(|cluster| TopologyNode { cluster, ..node.clone() }));
     }
-    let known = |place: &usize| places.get(*place).copied().flatten();
+    let known = |place: &usize| positions.get(*place).copied().flatten();
     let ranges = topology.ranges.iter().map(|range| {
         let mut set: Vec<usize> = range.nodes.iter().filter_map(known).collect();
         set.extend(me.filter(|me| !set.contains(me)));
@@ -98,14 +97,13 @@ fn over_tls(topology: &Topology, here: SocketAddr) -> Topology {
 }
 
 /// Consecutive slots, and the indexes of the nodes that serve them: the master, then its replicas.
-// RENAME Run SlotRun
-struct Run {
+struct SlotRun {
     first: u16,
     last: u16,
     nodes: Vec<usize>,
 }
 
-impl Run {
+impl SlotRun {
     /// Returns the index of the master.
     fn master(&self) -> usize {
         self.nodes.first().copied().unwrap_or_default()
@@ -114,16 +112,15 @@ impl Run {
 
 /// Returns the serving nodes of all slots, in ascending order: the available members of the replica
 /// set, or any available node if there is none. Adjacent slots with the same nodes form one run.
-fn runs(topology: &Topology, with_replicas: bool) -> Vec<Run> {
+fn runs(topology: &Topology, with_replicas: bool) -> Vec<SlotRun> {
     let serves = |place: &usize| topology.nodes.get(*place).is_some_and(|node| node.is_serving);
-    // RENAME there available
-    let there: Vec<usize> = (0..topology.nodes.len()).filter(serves).collect();
+    let available: Vec<usize> = (0..topology.nodes.len()).filter(serves).collect();
     let me = topology.nodes.iter().position(|node| node.id == topology.me);
-    let mut runs: Vec<Run> = Vec::new();
+    let mut runs: Vec<SlotRun> = Vec::new();
     for (number, range) in topology.ranges.iter().enumerate() {
         let mut nodes: Vec<usize> = range.nodes.iter().copied().filter(serves).collect();
         if nodes.is_empty() {
-            nodes.extend(there.iter().copied().cycle().nth(number).or(me));
+            nodes.extend(available.iter().copied().cycle().nth(number).or(me));
         }
         nodes.truncate(if with_replicas { usize::MAX } else { 1 });
         let first = range.first.get();
@@ -132,7 +129,7 @@ fn runs(topology: &Topology, with_replicas: bool) -> Vec<Run> {
             Some(run) if run.nodes == nodes && run.last.saturating_add(1) == first => {
                 run.last = last;
             }
-            _ => runs.push(Run { first, last, nodes }),
+            _ => runs.push(SlotRun { first, last, nodes }),
         }
     }
     runs
@@ -141,7 +138,7 @@ fn runs(topology: &Topology, with_replicas: bool) -> Vec<Run> {
 impl Topology {
     /// Returns the node to which clients are sent for a slot.
     pub fn master(&self, slot: Slot) -> Option<&TopologyNode> {
-        let has = |run: &Run| (run.first..=run.last).contains(&slot.get());
+        let has = |run: &SlotRun| (run.first..=run.last).contains(&slot.get());
         let run = runs(self, false).into_iter().find(has)?;
         self.nodes.get(run.master())
     }
@@ -153,7 +150,7 @@ impl Topology {
 /// comes first, without replicas.
 fn slots(topology: &Topology, reply: &mut Encoder<'_>) {
     let mut met = BTreeSet::new();
-    let (mut first_met, others): (Vec<Run>, Vec<Run>) =
+    let (mut first_met, others): (Vec<SlotRun>, Vec<SlotRun>) =
         runs(topology, true).into_iter().partition(|run| met.insert(run.master()));
     for run in &mut first_met {
         run.nodes.truncate(1);
@@ -178,12 +175,11 @@ fn slots(topology: &Topology, reply: &mut Encoder<'_>) {
 /// replicas.
 fn shards(topology: &Topology, reply: &mut Encoder<'_>) {
     let mut shards: BTreeMap<Vec<usize>, Vec<(u16, u16)>> = BTreeMap::new();
-    for Run { first, last, nodes } in runs(topology, true) {
+    for SlotRun { first, last, nodes } in runs(topology, true) {
         shards.entry(nodes).or_default().push((first, last));
     }
     reply.array(shards.len());
-    // RENAME places positions
-    for (places, runs) in shards {
+    for (positions, runs) in shards {
         reply.map(2);
         reply.bulk("slots");
         reply.array(runs.len().saturating_mul(2));
@@ -192,9 +188,9 @@ fn shards(topology: &Topology, reply: &mut Encoder<'_>) {
             reply.integer(i64::from(last));
         }
         reply.bulk("nodes");
-        reply.array(places.len());
+        reply.array(positions.len());
         let roles = std::iter::once("master").chain(std::iter::repeat("replica"));
-        for (place, role) in places.into_iter().zip(roles) {
+        for (place, role) in positions.into_iter().zip(roles) {
             if let Some(node) = topology.nodes.get(place) {
                 shard_node(node, role, reply);
             }

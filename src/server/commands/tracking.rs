@@ -7,23 +7,23 @@ use bytes::Bytes;
 
 use crate::command::number::parse_integer;
 use crate::limits::{PREFIX_MAX, PREFIXES_MAX};
-use crate::pubsub::ToldTo;
+use crate::pubsub::InvalidationTarget;
 use crate::resp::Encoder;
-use crate::server::commands::context::{Context, Refusal, SYNTAX, on_or_off};
+use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX, on_or_off};
 use crate::server::commands::subscribe;
-use crate::server::session::tracking::{Mode, Options, Redirect, Tracking};
+use crate::server::session::tracking::{Redirect, Tracking, TrackingMode, TrackingOptions};
 
-const OTHER_BROADCAST: Refusal = Refusal::Fixed(
+const OTHER_BROADCAST: ErrorReply = ErrorReply::Fixed(
     "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then \
      re-enabling it with a different mode.",
 );
-const OTHER_OPTION: Refusal = Refusal::Fixed(
+const OTHER_OPTION: ErrorReply = ErrorReply::Fixed(
     "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then \
      re-enabling it with a different mode.",
 );
 
-impl Options {
-    fn parse(mut options: &[&[u8]], context: &Context<'_>) -> Result<Self, Refusal> {
+impl TrackingOptions {
+    fn parse(mut options: &[&[u8]], context: &CommandContext<'_>) -> Result<Self, ErrorReply> {
         let mut read = Self::default();
         let mut opts_in = false;
         let mut opts_out = false;
@@ -35,7 +35,7 @@ impl Options {
                 (b"redirect", [id, rest @ ..]) => {
                     if read.redirect.is_some() {
                         let text = "ERR A client can only redirect to a single other client";
-                        return Err(Refusal::Fixed(text));
+                        return Err(ErrorReply::Fixed(text));
                     }
                     read.redirect = Some(other_client(id, context)?);
                     options = rest;
@@ -51,34 +51,37 @@ impl Options {
                 _ => return Err(SYNTAX),
             }
         }
-        let refused = |text| Err(Refusal::Fixed(text));
+        let refused = |text| Err(ErrorReply::Fixed(text));
         read.mode = match (broadcasts, opts_in, opts_out) {
             (false, ..) if !read.prefixes.is_empty() => {
                 return refused("ERR PREFIX option requires BCAST mode to be enabled");
             }
-            (true, false, false) => Mode::Broadcast,
+            (true, false, false) => TrackingMode::Broadcast,
             (true, ..) => return refused("ERR OPTIN and OPTOUT are not compatible with BCAST"),
             (false, true, true) => {
                 return refused("ERR You can't specify both OPTIN mode and OPTOUT mode");
             }
-            (false, true, false) => Mode::OptIn,
-            (false, false, true) => Mode::OptOut,
-            (false, false, false) => Mode::Reads,
+            (false, true, false) => TrackingMode::OptIn,
+            (false, false, true) => TrackingMode::OptOut,
+            (false, false, false) => TrackingMode::Reads,
         };
         Ok(read)
     }
 
     /// Checks that the options are compatible with those from `before`, and merges the prefixes.
-    fn join(&mut self, before: &Self) -> Result<(), Refusal> {
+    fn join(&mut self, before: &Self) -> Result<(), ErrorReply> {
         match (before.mode, self.mode) {
-            (Mode::Broadcast, Mode::Broadcast) => {}
-            (Mode::Broadcast, _) | (_, Mode::Broadcast) => return Err(OTHER_BROADCAST),
-            (Mode::OptIn, Mode::OptOut) | (Mode::OptOut, Mode::OptIn) => return Err(OTHER_OPTION),
+            (TrackingMode::Broadcast, TrackingMode::Broadcast) => {}
+            (TrackingMode::Broadcast, _) | (_, TrackingMode::Broadcast) => {
+                return Err(OTHER_BROADCAST);
+            }
+            (TrackingMode::OptIn, TrackingMode::OptOut)
+            | (TrackingMode::OptOut, TrackingMode::OptIn) => return Err(OTHER_OPTION),
             _ => {}
         }
         let count = self.prefixes.len() + before.prefixes.len();
         if count > PREFIXES_MAX || self.prefixes.iter().any(|prefix| prefix.len() > PREFIX_MAX) {
-            return Err(Refusal::Fixed("ERR these are too many prefixes, or one is too long"));
+            return Err(ErrorReply::Fixed("ERR these are too many prefixes, or one is too long"));
         }
         for (at, prefix) in self.prefixes.iter().enumerate() {
             let others = self.prefixes.get(at + 1..).unwrap_or_default().iter();
@@ -89,7 +92,7 @@ impl Options {
                 return Err(overlapping("another provided", prefix, other));
             }
         }
-        if self.mode == Mode::Broadcast && self.prefixes.is_empty() {
+        if self.mode == TrackingMode::Broadcast && self.prefixes.is_empty() {
             self.prefixes.push(Bytes::new());
         }
         self.prefixes.extend(before.prefixes.iter().cloned());
@@ -103,7 +106,7 @@ fn overlap(one: &[u8], other: &[u8]) -> bool {
     one.starts_with(other) || other.starts_with(one)
 }
 
-fn overlapping(what: &str, prefix: &[u8], other: &[u8]) -> Refusal {
+fn overlapping(what: &str, prefix: &[u8], other: &[u8]) -> ErrorReply {
     let parts: [&[u8]; 7] = [
         b"ERR Prefix '",
         prefix,
@@ -113,15 +116,15 @@ fn overlapping(what: &str, prefix: &[u8], other: &[u8]) -> Refusal {
         other,
         b"'. Prefixes for a single client must not overlap.",
     ];
-    Refusal::Text(parts.concat())
+    ErrorReply::Text(parts.concat())
 }
 
-fn other_client(id: &[u8], context: &Context<'_>) -> Result<Redirect, Refusal> {
+fn other_client(id: &[u8], context: &CommandContext<'_>) -> Result<Redirect, ErrorReply> {
     let id = u64::try_from(parse_integer(id)?).unwrap_or(0);
     let all = context.server.clients.all();
     let found = all.iter().find(|client| client.id() == id);
     let text = "ERR The client ID you want redirect to does not exist";
-    let found = found.ok_or(Refusal::Fixed(text))?;
+    let found = found.ok_or(ErrorReply::Fixed(text))?;
     Ok(Redirect {
         client: id,
         mailbox: Arc::downgrade(subscribe::mailbox_of(found, context.server)),
@@ -132,9 +135,9 @@ fn other_client(id: &[u8], context: &Context<'_>) -> Result<Redirect, Refusal> {
 pub(in crate::server) fn switch(
     switch: &[u8],
     options: &[&[u8]],
-    context: &mut Context<'_>,
-) -> Result<(), Refusal> {
-    let mut options = Options::parse(options, context)?;
+    context: &mut CommandContext<'_>,
+) -> Result<(), ErrorReply> {
+    let mut options = TrackingOptions::parse(options, context)?;
     if !on_or_off(switch)? {
         context.session.tracking = None;
         return Ok(());
@@ -142,15 +145,17 @@ pub(in crate::server) fn switch(
     let before = context.session.tracking.as_ref().map(|tracking| &tracking.options);
     match before {
         Some(before) => options.join(before)?,
-        None => options.join(&Options { mode: options.mode, ..Options::default() })?,
+        None => {
+            options.join(&TrackingOptions { mode: options.mode, ..TrackingOptions::default() })?
+        }
     }
     let client = context.client.id();
     let channels = Arc::clone(context.backend.channels());
     let own = subscribe::mailbox(context);
     let to = match &options.redirect {
-        None => ToldTo::Itself(own),
+        None => InvalidationTarget::Itself(own),
         Some(Redirect { client, mailbox }) => {
-            ToldTo::Other { client: *client, mailbox: Weak::clone(mailbox), own }
+            InvalidationTarget::Other { client: *client, mailbox: Weak::clone(mailbox), own }
         }
     };
     channels.track(client, to, options.prefixes.clone());
@@ -163,27 +168,29 @@ pub(in crate::server) fn switch(
 }
 
 /// Runs `CLIENT CACHING`.
-// RENAME except caching
-pub(in crate::server) fn except(answer: &[u8], context: &mut Context<'_>) -> Result<(), Refusal> {
+pub(in crate::server) fn caching(
+    answer: &[u8],
+    context: &mut CommandContext<'_>,
+) -> Result<(), ErrorReply> {
     let Some(tracking) = &mut context.session.tracking else {
-        return Err(Refusal::Fixed(
+        return Err(ErrorReply::Fixed(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN \
              or OPTOUT mode enabled",
         ));
     };
     let (mode, text) = match answer.to_ascii_lowercase().as_slice() {
         b"yes" => (
-            Mode::OptIn,
+            TrackingMode::OptIn,
             "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.",
         ),
         b"no" => (
-            Mode::OptOut,
+            TrackingMode::OptOut,
             "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
         ),
         _ => return Err(SYNTAX),
     };
     if tracking.options.mode != mode {
-        return Err(Refusal::Fixed(text));
+        return Err(ErrorReply::Fixed(text));
     }
     tracking.is_exception = true;
     Ok(())
@@ -191,14 +198,14 @@ pub(in crate::server) fn except(answer: &[u8], context: &mut Context<'_>) -> Res
 
 /// Returns the id of the client that receives the invalidations: 0 without a redirect, and -1 if
 /// tracking is off.
-pub(in crate::server) fn redirect(context: &Context<'_>) -> i64 {
+pub(in crate::server) fn redirect(context: &CommandContext<'_>) -> i64 {
     let tracking = context.session.tracking.as_ref();
     let client = |to: &Redirect| i64::try_from(to.client).unwrap_or(i64::MAX);
     tracking.map_or(-1, |it| it.options.redirect.as_ref().map_or(0, client))
 }
 
 /// Runs `CLIENT TRACKINGINFO`.
-pub(in crate::server) fn describe(context: &Context<'_>, reply: &mut Encoder<'_>) {
+pub(in crate::server) fn describe(context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     let mut flags = Vec::new();
     let mut prefixes: &[Bytes] = &[];
     match &context.session.tracking {
@@ -206,13 +213,13 @@ pub(in crate::server) fn describe(context: &Context<'_>, reply: &mut Encoder<'_>
         Some(Tracking { options, is_exception, .. }) => {
             flags.push("on");
             match options.mode {
-                Mode::Reads => {}
-                Mode::OptIn => flags.push("optin"),
-                Mode::OptOut => flags.push("optout"),
-                Mode::Broadcast => flags.push("bcast"),
+                TrackingMode::Reads => {}
+                TrackingMode::OptIn => flags.push("optin"),
+                TrackingMode::OptOut => flags.push("optout"),
+                TrackingMode::Broadcast => flags.push("bcast"),
             }
             if *is_exception {
-                let is_in = options.mode == Mode::OptIn;
+                let is_in = options.mode == TrackingMode::OptIn;
                 flags.push(if is_in { "caching-yes" } else { "caching-no" });
             }
             if options.has_noloop {

@@ -4,12 +4,12 @@
 
 use std::mem;
 
-use crate::command::{CommandError, Id, Row, Runs};
+use crate::command::{CommandError, CommandSpec, Id, Runs};
 use crate::limits::TRANSACTION_MAX;
 use crate::resp::{Encoder, errors};
 use crate::runtime::tasks::lock;
-use crate::server::Watched;
-use crate::server::auth::permission::Refused;
+use crate::server::WatchedKey;
+use crate::server::auth::permission::Rejection;
 use crate::server::clients::Client;
 use crate::server::session::Session;
 
@@ -17,10 +17,9 @@ impl Session {
     /// Queues a command of an open transaction and writes its reply. Returns `false` if the command
     /// must run at once instead.
     #[inline]
-    // RENAME keeps try_queue
-    pub(in crate::server) fn keeps(
+    pub(in crate::server) fn try_queue(
         &mut self,
-        row: &'static Row,
+        row: &'static CommandSpec,
         args: &[&[u8]],
         out: &mut Vec<u8>,
     ) -> bool {
@@ -31,28 +30,28 @@ impl Session {
             queue.push(row, args);
             reply.simple("QUEUED");
         } else {
-            queue.refuse();
+            queue.abort();
             reply.error(errors::TRANSACTION_TOO_LONG);
         }
         true
     }
 
     /// Writes the reply to a refused request, and aborts the open transaction, if any.
-    pub(in crate::server) fn refuse(&mut self, refused: &Refused, out: &mut Vec<u8>) {
+    pub(in crate::server) fn refuse(&mut self, refused: &Rejection, out: &mut Vec<u8>) {
         let mut reply = Encoder::new(out, self.proto);
-        if matches!(refused, Refused::Command(CommandError::WrongArity("exec"))) {
+        if matches!(refused, Rejection::Command(CommandError::WrongArity("exec"))) {
             self.queue = None;
             self.take_watched();
             return reply.error(errors::EXEC_WITH_ARGUMENTS);
         }
         if let Some(queue) = &mut self.queue {
-            queue.refuse();
+            queue.abort();
         }
         refused.encode(&mut reply);
     }
 
     /// Returns whether a command would be queued in a transaction.
-    pub(in crate::server) fn is_queueing(&self, row: &Row) -> bool {
+    pub(in crate::server) fn is_queueing(&self, row: &CommandSpec) -> bool {
         let runs_at_once = row.runs == Runs::Transaction && row.id != Id::Unwatch
             || matches!(row.id, Id::Quit | Id::Reset);
         self.queue.is_some() && !runs_at_once
@@ -64,7 +63,7 @@ impl Session {
     }
 
     /// Takes the watched keys, which are then no longer watched.
-    pub(in crate::server) fn take_watched(&mut self) -> Vec<Watched> {
+    pub(in crate::server) fn take_watched(&mut self) -> Vec<WatchedKey> {
         self.watched_bytes = 0;
         mem::take(&mut *lock(&self.watches))
     }
@@ -74,7 +73,7 @@ impl Session {
     pub(in crate::server) fn end_transaction(&mut self, client: &Client) {
         if let Some(db) = self.former_db.take().and_then(|mut former| former.try_recv().ok()) {
             self.db = db;
-            client.show(|shown| shown.db = db);
+            client.update_info(|shown| shown.db = db);
         }
     }
 }

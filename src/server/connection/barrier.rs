@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::table::parse::keys;
 use crate::command::table::spec::Group;
-use crate::command::{Id, Row, Runs};
+use crate::command::{CommandSpec, Id, Runs};
 use crate::server::stats::Route;
 
 /// Bytes at the end of a key or an argument that are searched for its id.
@@ -35,9 +35,8 @@ pub(super) struct Barrier {
 impl Barrier {
     /// Records that a command has started.
     #[inline]
-    // RENAME note record
-    pub(super) fn note(&mut self, row: &Row, args: &[&[u8]], route: Route) {
-        self.has_wide |= row.is_wide() || waits(row);
+    pub(super) fn record(&mut self, row: &CommandSpec, args: &[&[u8]], route: Route) {
+        self.has_wide |= row.is_wide() || is_barrier(row);
         self.has_spread_read |= matches!(row.runs, Runs::FanOut(_))
             && !row.is_write()
             && args.len() > 2
@@ -50,7 +49,11 @@ impl Barrier {
     /// Returns whether a command adds or removes a reference to a key that a write in flight
     /// changes. `args` are all its arguments, the name included.
     #[inline]
-    pub(super) fn is_reference<'a>(&self, row: &Row, args: impl Iterator<Item = &'a [u8]>) -> bool {
+    pub(super) fn is_reference<'a>(
+        &self,
+        row: &CommandSpec,
+        args: impl Iterator<Item = &'a [u8]>,
+    ) -> bool {
         let is_index = matches!(
             row.group,
             Group::List | Group::Set | Group::SortedSet | Group::Geo | Group::Stream
@@ -66,12 +69,11 @@ impl Barrier {
 
     /// Returns whether a command has to wait for the replies in flight.
     #[inline]
-    // RENAME holds blocks
-    pub(super) const fn holds(&self, row: &Row) -> bool {
+    pub(super) const fn blocks(&self, row: &CommandSpec) -> bool {
         match row.runs {
             Runs::Connection | Runs::Node => false,
             Runs::Keyspace | Runs::Nodes | Runs::Script => true,
-            Runs::Transaction => waits(row),
+            Runs::Transaction => is_barrier(row),
             Runs::Slot | Runs::FanOut(_) => {
                 self.has_wide || row.is_wide() || self.has_spread_read && row.is_write()
             }
@@ -88,8 +90,7 @@ fn hashed_id(name: &[u8]) -> u64 {
 
 /// Returns whether a transaction command waits for all earlier commands, and later ones wait for
 /// it.
-// RENAME waits is_barrier
-const fn waits(row: &Row) -> bool {
+const fn is_barrier(row: &CommandSpec) -> bool {
     matches!(row.runs, Runs::Transaction) && !matches!(row.id, Id::Multi)
 }
 
@@ -102,7 +103,7 @@ mod tests {
         let [first, second] =
             [first, second].map(|line| line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         let mut barrier = Barrier::default();
-        barrier.note(resolve(&first).unwrap(), &first, route);
+        barrier.record(resolve(&first).unwrap(), &first, route);
         barrier.is_reference(resolve(&second).unwrap(), second.iter().copied())
     }
 

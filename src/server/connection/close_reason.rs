@@ -2,15 +2,13 @@
 
 /// The reason why a connection ended.
 #[derive(Debug, PartialEq, Eq)]
-// RENAME Ended CloseReason
-pub(in crate::server) enum Ended {
+pub(in crate::server) enum CloseReason {
     /// The client closed it, or it broke.
     ByClient,
     /// The client sent `QUIT`, or an HTTP request, which Redis treats as an attack.
     Quit,
     /// The node closed it, for example for `CLIENT KILL` or because it is stopping.
-    // RENAME Told ByNode
-    Told,
+    ByNode,
     /// No input arrived for `client.idle_timeout`.
     Idle,
     /// The input was not valid RESP.
@@ -20,6 +18,5 @@ pub(in crate::server) enum Ended {
     /// The buffers of all clients exceeded their budget, and this connection had the largest.
     Memory,
     /// The node has stalled since the connection was made.
-    // RENAME StoodStill Stalled
-    StoodStill,
+    Stalled,
 }

@@ -5,21 +5,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::command::{Row, Runs};
+use crate::command::{CommandSpec, Runs};
 use crate::runtime::tasks::BoxFuture;
 use crate::server::backend::KeyPlace;
 use crate::server::clients::Client;
-use crate::server::commands::context::{After, Context};
+use crate::server::commands::context::{AfterCommand, CommandContext};
 use crate::server::commands::{connection, node};
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::Replies;
 use crate::server::session::Session;
-use crate::server::{Backend, Bundles, Port, Server, Turns};
+use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
 use crate::types::WallMillis;
 
 /// A blocking command, such as `BLPOP`, that has no reply yet.
-// RENAME Blocked BlockedCommand
-pub(super) struct Blocked {
+pub(super) struct BlockedCommand {
     pub(super) reply: BoxFuture<'static, Bytes>,
     pub(super) wanted: bool,
     /// The size of its arguments in bytes.
@@ -34,13 +33,16 @@ pub(super) struct Readings {
     /// The time at which the previous request ended and the next one starts, by the coarse clock.
     lap: Duration,
     /// The size limit of all unsent replies together, in bytes.
-    // RENAME room reply_limit
-    pub(super) room: usize,
+    pub(super) reply_limit: usize,
 }
 
 impl Readings {
     pub(super) fn of(server: &Server) -> Self {
-        Self { now: server.clock.wall(), lap: server.clock.roughly(), room: server.reply_room(0) }
+        Self {
+            now: server.clock.wall(),
+            lap: server.clock.roughly(),
+            reply_limit: server.reply_limit(0),
+        }
     }
 
     /// Marks the end of a request that was run, queued or refused, and returns its duration.
@@ -52,44 +54,40 @@ impl Readings {
 
 /// The parts of a connection that one request uses. They are borrowed separately because the
 /// request's arguments borrow the input buffer.
-// RENAME Parts RequestContext
-pub(super) struct Parts<'p, B> {
+pub(super) struct RequestContext<'p, B> {
     pub(super) server: &'p Server,
     pub(super) backend: &'p B,
     pub(super) client: &'p Arc<Client>,
     pub(super) port: Port,
     pub(super) session: &'p mut Session,
     pub(super) replies: &'p mut Replies,
-    // RENAME turns order
-    pub(super) turns: &'p Arc<Turns>,
+    pub(super) order: &'p Arc<CommandOrder>,
     pub(super) readings: &'p mut Readings,
-    // RENAME place key_position
-    pub(super) place: Option<&'p KeyPlace>,
+    pub(super) key_position: Option<&'p KeyPlace>,
     pub(super) bundles: &'p Bundles,
     pub(super) redirects: &'p mut Redirects,
     /// Whether this is the only request in the input buffer.
     pub(super) is_alone: bool,
     /// Receives the pending reply of a blocking command.
-    pub(super) blocked: &'p mut Option<Blocked>,
+    pub(super) blocked: &'p mut Option<BlockedCommand>,
 }
 
-impl<B: Backend> Parts<'_, B> {
+impl<B: Backend> RequestContext<'_, B> {
     /// Runs a command about the connection or the node.
     pub(super) fn run_local(
         &mut self,
-        row: &Row,
+        row: &CommandSpec,
         args: &[&[u8]],
-        // RENAME room reply_limit
-        room: usize,
+        reply_limit: usize,
         out: &mut Vec<u8>,
-    ) -> After {
-        let mut context = Context {
+    ) -> AfterCommand {
+        let mut context = CommandContext {
             server: self.server,
             backend: self.backend,
             client: self.client,
             session: self.session,
             port: self.port,
-            room,
+            reply_limit,
         };
         if row.runs == Runs::Connection {
             connection::run(row, args, &mut context, out)

@@ -39,33 +39,34 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::command::{Flags, Row, Runs};
+use crate::command::{CommandSpec, Flags, Runs};
 use crate::limits;
-use crate::metrics::UnderWay;
+use crate::metrics::GaugeGuard;
 use crate::pubsub::Mail;
 use crate::resp::{Args, Encoder, ProtocolError, errors, is_null};
 use crate::runtime::tasks::{self, BoxFuture};
-use crate::server::auth::permission::{admit, renew};
+use crate::server::auth::permission::{admit, refresh_rights};
 use crate::server::clients::Client;
-use crate::server::commands::context::After;
+use crate::server::commands::context::AfterCommand;
 use crate::server::connection::barrier::Barrier;
-use crate::server::connection::close_reason::Ended;
-use crate::server::connection::context::{Blocked, Parts, Readings};
-use crate::server::connection::dispatch::is_long;
-use crate::server::connection::io::Exchange;
+use crate::server::connection::close_reason::CloseReason;
+use crate::server::connection::context::{BlockedCommand, Readings, RequestContext};
+use crate::server::connection::dispatch::ends_batch;
+use crate::server::connection::io::ConnectionIo;
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::{OutputLimitExceeded, Replies};
-use crate::server::connection::requests::{Ahead, Requests, Stop, is_attack, request_limits};
-use crate::server::connection::signals::{has_mail, told};
+use crate::server::connection::requests::{
+    GroupEnd, ParsedRequest, Requests, is_http, request_limits,
+};
+use crate::server::connection::signals::{messages_arrived, unblock_requested};
 use crate::server::session::Session;
 use crate::server::stats::{BatchCounts, Route};
-use crate::server::{Awaited, Backend, Bundles, Port, Server, Turns};
+use crate::server::{Awaited, Backend, Bundles, CommandOrder, Port, Server};
 use crate::types::Instant;
 
 /// The next step after a batch.
 #[derive(Debug, PartialEq, Eq)]
-// RENAME Next NextStep
-enum Next {
+enum NextStep {
     /// Read more input: all complete requests have run.
     Read,
     /// Run the next batch.
@@ -75,23 +76,21 @@ enum Next {
     /// Wait for a blocking command.
     Wait,
     /// Write the replies, then close the connection.
-    End(Ended),
+    End(CloseReason),
 }
 
 /// The extent to which a group of requests has run.
 #[derive(Debug, PartialEq, Eq)]
-// RENAME Ran GroupProgress
-enum Ran {
+enum GroupProgress {
     /// All requests have run.
     All,
     /// The requests before this input offset have run.
     UpTo(usize),
     /// The requests before this input offset have run, and their replies must be written before the
     /// next one runs.
-    // RENAME Until WriteFirst
-    Until(usize),
+    WriteFirst(usize),
     /// The connection must close.
-    End(Ended),
+    End(CloseReason),
 }
 
 /// The client of a connection, and the port and time of its arrival.
@@ -99,8 +98,7 @@ pub(super) struct Origin {
     pub(super) client: Arc<Client>,
     pub(super) port: Port,
     /// The node's stall count from before the connection was made.
-    // RENAME stops stalls
-    pub(super) stops: u64,
+    pub(super) stalls: u64,
 }
 
 /// A client connection and all of its state.
@@ -109,58 +107,54 @@ pub(super) struct Connection<'a, B, S> {
     backend: &'a B,
     client: Arc<Client>,
     port: Port,
-    io: Exchange<'a, S>,
+    io: ConnectionIo<'a, S>,
     session: Session,
     requests: Requests,
     replies: Replies,
     /// The order of the commands on keys that are in flight.
-    // RENAME turns order
-    turns: Arc<Turns>,
+    order: Arc<CommandOrder>,
     /// The start time of the current batch.
-    // RENAME began batch_start
-    began: Instant,
+    batch_start: Instant,
     /// Commands for other nodes, which are sent when the connection awaits its replies.
     bundles: Bundles,
     barrier: Barrier,
     /// The limit of replies in flight: as many as fit the client's output buffer if they are as
     /// large as the last ones.
-    // RENAME under_way_max in_flight_max
-    under_way_max: usize,
+    in_flight_max: usize,
     /// The node's stall count from before the connection was made.
-    // RENAME stops stalls
-    stops: u64,
+    stalls: u64,
     readings: Readings,
     redirects: Redirects,
     counts: BatchCounts,
-    blocked: Option<Blocked>,
+    blocked: Option<BlockedCommand>,
 }
 
 impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     pub(super) fn new(
         server: &'a Server,
         backend: &'a B,
-        Origin { client, port, stops }: Origin,
+        Origin { client, port, stalls: stops }: Origin,
         stream: S,
     ) -> Self {
         let session = Session::new(&server.live());
         if session.authenticated {
-            client.show(|shown| shown.user = Some(session.user.name().to_owned()));
+            client.update_info(|shown| shown.user = Some(session.user.name().to_owned()));
         }
         Self {
             server,
             backend,
             port,
-            io: Exchange::new(server, &client, stream),
+            io: ConnectionIo::new(server, &client, stream),
             requests: Requests::new(request_limits(server, &session)),
             session,
             replies: Replies::default(),
             client,
-            turns: Arc::default(),
-            began: server.clock.now(),
+            order: Arc::default(),
+            batch_start: server.clock.now(),
             bundles: Bundles::default(),
             barrier: Barrier::default(),
-            under_way_max: limits::UNDER_WAY_FIRST,
-            stops,
+            in_flight_max: limits::IN_FLIGHT_INITIAL,
+            stalls: stops,
             readings: Readings::default(),
             redirects: Redirects::default(),
             counts: BatchCounts::default(),
@@ -168,122 +162,121 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
     }
 
-    pub(super) async fn run(self) -> Ended {
+    pub(super) async fn run(self) -> CloseReason {
         let client = Arc::clone(&self.client);
         tokio::select! {
             biased;
-            () = client.dropped() => Ended::Memory,
+            () = client.aborted() => CloseReason::Memory,
             ended = self.serve() => ended,
         }
     }
 
     /// Runs requests as long as the client reads their replies or the output buffer has capacity.
     /// Reading continues meanwhile, because many clients write a whole pipeline before they read.
-    async fn serve(mut self) -> Ended {
+    async fn serve(mut self) -> CloseReason {
         let client = Arc::clone(&self.client);
-        // RENAME told closed
-        let told = client.closed();
-        tokio::pin!(told);
-        let mut next = Next::Read;
+        let closed = client.closed();
+        tokio::pin!(closed);
+        let mut next = NextStep::Read;
         loop {
-            while next == Next::Run && !self.io.is_blocked() {
-                if self.send_mail().is_err() {
-                    return Ended::Output;
+            while next == NextStep::Run && !self.io.is_backlogged() {
+                if self.send_messages().is_err() {
+                    return CloseReason::Output;
                 }
-                self.server.buffers_have_room().await;
-                next = self.batch().await;
-                self.replies.leave(&mut self.io.outbox);
-                self.note_held(0);
-                if next == Next::Run {
+                self.server.wait_for_buffer_capacity().await;
+                next = self.run_batch().await;
+                self.replies.move_to(&mut self.io.outbox);
+                self.charge_buffers(0);
+                if next == NextStep::Run {
                     // Let peers and other clients run on this thread.
                     tokio::task::yield_now().await;
-                } else if next == Next::Read && self.io.outbox.len() <= limits::REPLIES_HELD_MAX {
+                } else if next == NextStep::Read && self.io.outbox.len() <= limits::REPLIES_HELD_MAX
+                {
                     // Let the other ready connections run first. Then their replies are written
                     // back to back, and a client with many connections is woken only once.
                     tasks::requeue().await;
                 }
-                if next != Next::Run && client.is_closing() {
-                    next = Next::End(Ended::Told);
+                if next != NextStep::Run && client.is_closing() {
+                    next = NextStep::End(CloseReason::ByNode);
                 }
             }
-            if let Next::End(ended) = next {
+            if let NextStep::End(ended) = next {
                 let written = self.io.finish(&ended);
                 return tokio::select! {
                     biased;
                     () = written => ended,
-                    () = &mut told => Ended::Told,
+                    () = &mut closed => CloseReason::ByNode,
                 };
             }
-            if next == Next::Wait {
-                if let Err(ended) = self.stay_blocked().await {
+            if next == NextStep::Wait {
+                if let Err(ended) = self.await_blocked_command().await {
                     return ended;
                 }
-                next = Next::Run;
+                next = NextStep::Run;
                 continue;
             }
-            if self.send_mail().is_err() {
-                return Ended::Output;
+            if self.send_messages().is_err() {
+                return CloseReason::Output;
             }
             let mailbox = self.session.mailbox.clone();
             // While the client is not reading, pause its requests and its pub/sub messages.
-            // RENAME is_blocked is_backlogged
-            let is_blocked = self.io.is_blocked();
-            let waits = next != Next::Read || is_blocked && mailbox.is_some();
-            self.io.is_patient = self.session.is_listening;
+            let is_backlogged = self.io.is_backlogged();
+            let waits = next != NextStep::Read || is_backlogged && mailbox.is_some();
+            self.io.may_idle = self.session.is_subscribed;
             let exchanged = tokio::select! {
                 biased;
-                exchanged = self.io.go_on(waits) => exchanged,
-                () = &mut told => return Ended::Told,
-                () = has_mail(mailbox.as_deref(), is_blocked) => Ok(()),
+                exchanged = self.io.wait_for_work(waits) => exchanged,
+                () = &mut closed => return CloseReason::ByNode,
+                () = messages_arrived(mailbox.as_deref(), is_backlogged) => Ok(()),
             };
             if let Err(ended) = exchanged {
                 return ended;
             }
-            if next == Next::Write || self.io.input.len() >= self.io.needed {
-                next = Next::Run;
+            if next == NextStep::Write || self.io.input.len() >= self.io.needed {
+                next = NextStep::Run;
             }
         }
     }
 
     /// Waits for the reply of a blocking command, as long as the client stays connected.
-    // RENAME stay_blocked await_blocked_command
-    async fn stay_blocked(&mut self) -> Result<(), Ended> {
-        let Some(Blocked { mut reply, wanted, bytes }) = self.blocked.take() else { return Ok(()) };
+    async fn await_blocked_command(&mut self) -> Result<(), CloseReason> {
+        let Some(BlockedCommand { mut reply, wanted, bytes }) = self.blocked.take() else {
+            return Ok(());
+        };
         let client = Arc::clone(&self.client);
         // Set once the command has found no data and starts to wait.
         let mut unblocked = None;
         let mut ended = None;
         let proto = self.session.proto;
         let reply = loop {
-            if self.send_mail().is_err() {
-                return Err(Ended::Output);
+            if self.send_messages().is_err() {
+                return Err(CloseReason::Output);
             }
-            self.note_held(bytes);
+            self.charge_buffers(bytes);
             let mailbox = self.session.mailbox.clone();
-            // RENAME is_blocked is_backlogged
-            let is_blocked = self.io.is_blocked();
+            let is_backlogged = self.io.is_backlogged();
             tokio::select! {
                 biased;
-                () = client.closed() => return Err(Ended::Told),
+                () = client.closed() => return Err(CloseReason::ByNode),
                 // Check for a disconnect first, so that the command consumes no data in vain.
-                ended = self.io.watch() => return Err(ended),
+                ended = self.io.wait_for_disconnect() => return Err(ended),
                 // Despite `CLIENT UNBLOCK`, a command that is about to get data returns it.
-                how = told(&mut unblocked), if ended.is_none() => {
+                how = unblock_requested(&mut unblocked), if ended.is_none() => {
                     ended = Some(how);
-                    self.turns.end_wait();
+                    self.order.unblock();
                 }
-                () = self.turns.wait_begun(), if unblocked.is_none() => {
-                    let counted = UnderWay::on(&self.server.metrics.clients_blocked);
+                () = self.order.until_blocked(), if unblocked.is_none() => {
+                    let counted = GaugeGuard::new(&self.server.metrics.clients_blocked);
                     unblocked = Some((client.block(), counted));
                 }
                 reply = &mut reply => break reply,
-                () = has_mail(mailbox.as_deref(), is_blocked) => {}
+                () = messages_arrived(mailbox.as_deref(), is_backlogged) => {}
             }
         };
         let ended = ended.filter(|_| is_null(&reply));
         let reply = ended.map_or(reply, |how| how.reply(proto));
         if reply.starts_with(b"-") {
-            self.server.stats.failed(&reply);
+            self.server.stats.count_error(&reply);
         }
         if wanted {
             self.io.outbox.push(reply);
@@ -292,20 +285,18 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     }
 
     /// Charges the budget for the buffers other than input and output, plus `more` bytes.
-    // RENAME note_held charge_buffers
-    fn note_held(&mut self, more: usize) {
+    fn charge_buffers(&mut self, more: usize) {
         let mail = self.session.mailbox.as_ref();
-        let mail = mail.map_or(0, |mailbox| mailbox.bytes() + self.client.listening().bytes());
+        let mail = mail.map_or(0, |mailbox| mailbox.bytes() + self.client.subscriptions().bytes());
         let queued = self.session.queued_bytes();
-        self.io.holds_beside(self.replies.ready.capacity() + queued + mail + more);
+        self.io.set_other_bytes(self.replies.ready.capacity() + queued + mail + more);
     }
 
     /// Moves pub/sub messages to the outbox unless the client is backlogged. Fails if the mailbox
     /// has overflowed.
-    // RENAME send_mail send_messages
-    fn send_mail(&mut self) -> Result<(), OutputLimitExceeded> {
+    fn send_messages(&mut self) -> Result<(), OutputLimitExceeded> {
         let Some(mailbox) = &self.session.mailbox else { return Ok(()) };
-        let most = if self.io.is_blocked() { 0 } else { limits::BATCH_REPLY_BYTES };
+        let most = if self.io.is_backlogged() { 0 } else { limits::BATCH_REPLY_BYTES };
         let Mail::Messages(messages) = mailbox.take(most) else {
             self.server.metrics.rejected_output.increment(1);
             let from = self.client.from();
@@ -313,62 +304,66 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             return Err(OutputLimitExceeded);
         };
         self.io.outbox.push_all(messages);
-        self.note_held(0);
+        self.charge_buffers(0);
         Ok(())
     }
 
     /// Runs the buffered requests, up to the limits of a batch, and waits for their replies.
-    // RENAME batch run_batch
-    async fn batch(&mut self) -> Next {
+    async fn run_batch(&mut self) -> NextStep {
         let began = self.server.clock.now();
-        self.began = began;
+        self.batch_start = began;
         let mut consumed = 0;
         let mut last = None;
-        let mut next = Next::Run;
+        let mut next = NextStep::Run;
         for _group in 0..limits::BATCH_REQUESTS_MAX / limits::READ_AHEAD_MAX {
             let db = self.session.db;
             let input = &self.io.input;
             let (end, stop) = self.requests.read(consumed, input, db, self.backend);
-            match self.run_ahead(&mut last).await {
-                Ran::All => {
+            match self.run_group(&mut last).await {
+                GroupProgress::All => {
                     consumed = end;
-                    next = self.follow(stop);
+                    next = self.next_step(stop);
                 }
-                Ran::UpTo(reached) => {
+                GroupProgress::UpTo(reached) => {
                     consumed = reached;
                     self.requests.start_over();
                 }
-                Ran::Until(reached) => {
+                GroupProgress::WriteFirst(reached) => {
                     consumed = reached;
                     self.requests.start_over();
-                    next = Next::Write;
+                    next = NextStep::Write;
                 }
-                Ran::End(Ended::Output) => return Next::End(Ended::Output),
-                Ran::End(ended) => next = Next::End(ended),
+                GroupProgress::End(CloseReason::Output) => {
+                    return NextStep::End(CloseReason::Output);
+                }
+                GroupProgress::End(ended) => next = NextStep::End(ended),
             }
             if self.blocked.is_some() {
-                next = Next::Wait;
+                next = NextStep::Wait;
             }
-            if next != Next::Run || self.is_full() || last.is_some_and(is_long) || self.is_overdue()
+            if next != NextStep::Run
+                || self.is_full()
+                || last.is_some_and(ends_batch)
+                || self.is_overdue()
             {
                 break;
             }
         }
-        self.io.forget_input(consumed);
+        self.io.consume_input(consumed);
         if self.await_replies().await.is_err() {
-            return Next::End(Ended::Output);
+            return NextStep::End(CloseReason::Output);
         }
-        self.measure_replies();
-        if self.replies.late().next().is_some() {
-            self.server.log_lock_waits(&self.turns, &self.client);
+        self.adapt_in_flight_max();
+        if self.replies.arrived().next().is_some() {
+            self.server.log_lock_waits(&self.order, &self.client);
         }
-        for failure in self.replies.late().filter(|reply| reply.first() == Some(&b'-')) {
-            self.server.stats.failed(failure);
+        for failure in self.replies.arrived().filter(|reply| reply.first() == Some(&b'-')) {
+            self.server.stats.count_error(failure);
         }
         if let Some(row) = last {
             let span = self.server.clock.now().saturating_since(began);
             self.server.stats.add(&mut self.counts, span);
-            self.client.note(began, row.id.wire());
+            self.client.record_command(began, row.id.wire());
         }
         next
     }
@@ -376,139 +371,132 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Returns whether the batch has reached its limit of replies.
     fn is_full(&self) -> bool {
         self.replies.ready.len() >= limits::BATCH_REPLY_BYTES
-            || self.replies.under_way() >= self.under_way_max
-            || self.turns.len() >= limits::BATCH_PARTS_MAX
+            || self.replies.deferred_count() >= self.in_flight_max
+            || self.order.len() >= limits::BATCH_PARTS_MAX
     }
 
     /// Returns whether the batch has occupied the thread for too long.
     fn is_overdue(&self) -> bool {
-        self.server.clock.now().saturating_since(self.began) >= limits::BATCH_TIME
+        self.server.clock.now().saturating_since(self.batch_start) >= limits::BATCH_TIME
     }
 
     /// Adapts the limit of replies in flight to the size of the awaited replies, which is not known
     /// before they arrive.
-    // RENAME measure_replies adapt_in_flight_max
-    fn measure_replies(&mut self) {
-        let Some(largest) = self.replies.late().map(Bytes::len).max() else { return };
+    fn adapt_in_flight_max(&mut self) {
+        let Some(largest) = self.replies.arrived().map(Bytes::len).max() else { return };
         let limit = self.server.live().config.output_buffer_limit.0 / 4;
         let fit = usize::try_from(limit).unwrap_or(usize::MAX) / largest.max(1);
-        self.under_way_max = (self.under_way_max * 4).min(fit).clamp(1, limits::BATCH_REQUESTS_MAX);
+        self.in_flight_max = (self.in_flight_max * 4).min(fit).clamp(1, limits::BATCH_REQUESTS_MAX);
     }
 
     /// Runs the parsed group of requests, and stores the last command that ran in `last`.
-    // RENAME run_ahead run_group
-    async fn run_ahead(&mut self, last: &mut Option<&'static Row>) -> Ran {
+    async fn run_group(&mut self, last: &mut Option<&'static CommandSpec>) -> GroupProgress {
         self.readings = Readings::of(self.server);
-        self.renew();
-        // RENAME stood_still has_stalled
-        let mut stood_still = self.has_stood_still();
-        let mut ahead = mem::take(&mut self.requests.ahead);
+        self.refresh_rights();
+        let mut has_stalled = self.has_stalled();
+        let mut ahead = mem::take(&mut self.requests.group);
         let authenticated = self.session.authenticated;
-        let mut ran = Ran::All;
-        // RENAME one request
-        for (at, one) in ahead.iter().enumerate() {
-            if ran != Ran::All {
+        let mut ran = GroupProgress::All;
+        for (at, request) in ahead.iter().enumerate() {
+            if ran != GroupProgress::All {
                 break;
             }
-            let (room, pauses) = (self.has_to_wait(one), self.has_to_pause(one));
-            let is_first = self.replies.ready.is_empty() && self.replies.all_at_once();
-            if (room.is_some() || pauses || self.may_block(one)) && !is_first {
+            let (room, pauses) = (self.wait_for_memory(request), self.is_paused(request));
+            let is_first = self.replies.ready.is_empty() && self.replies.are_all_immediate();
+            if (room.is_some() || pauses || self.may_block(request)) && !is_first {
                 // Earlier requests may hold the memory that this one needs. And their replies must
                 // not be delayed for as long as this one blocks.
-                ran = Ran::Until(one.range.start);
+                ran = GroupProgress::WriteFirst(request.range.start);
                 break;
             }
-            if room.is_some() || pauses || self.must_wait(one) {
-                if pauses && !self.pause(one).await {
-                    return Ran::End(Ended::Told);
+            if room.is_some() || pauses || self.needs_earlier_replies(request) {
+                if pauses && !self.wait_while_paused(request).await {
+                    return GroupProgress::End(CloseReason::ByNode);
                 }
                 if let Some(room) = room {
                     room.await;
                 }
                 if self.await_replies().await.is_err() {
-                    return Ran::End(Ended::Output);
+                    return GroupProgress::End(CloseReason::Output);
                 }
                 self.readings = Readings::of(self.server);
-                stood_still = self.has_stood_still();
+                has_stalled = self.has_stalled();
             }
-            if stood_still {
+            if has_stalled {
                 Encoder::new(&mut self.replies.ready, self.session.proto)
-                    .error(errors::STOOD_STILL);
-                return Ran::End(Ended::StoodStill);
+                    .error(errors::NODE_STALLED);
+                return GroupProgress::End(CloseReason::Stalled);
             }
-            let (row, after) = self.start(at, one);
+            let (row, after) = self.start_request(at, request);
             *last = row.or(*last);
             if row.is_some_and(|row| matches!(row.runs, Runs::Connection | Runs::Node)) {
                 // It may have been AUTH, or ACL LOAD.
-                self.renew();
+                self.refresh_rights();
             }
             // An authenticated client may send larger requests, so the rest is parsed again.
             let other_limits = self.session.authenticated != authenticated;
-            if after == After::Close {
-                ran = Ran::End(Ended::Quit);
+            if after == AfterCommand::Close {
+                ran = GroupProgress::End(CloseReason::Quit);
             } else if other_limits
                 || self.blocked.is_some()
                 || self.is_full()
-                || row.is_some_and(|row| is_long(row) || row.lengthens() && self.is_overdue())
+                || row.is_some_and(|row| ends_batch(row) || row.lengthens() && self.is_overdue())
             {
-                ran = Ran::UpTo(one.range.end);
+                ran = GroupProgress::UpTo(request.range.end);
             }
         }
         ahead.clear();
-        self.requests.ahead = ahead;
+        self.requests.group = ahead;
         ran
     }
 
     /// Updates the connection's rights and request limits to the current settings.
-    // RENAME renew refresh_rights
-    fn renew(&mut self) {
-        renew(&mut self.session, self.server, &self.client);
+    fn refresh_rights(&mut self) {
+        refresh_rights(&mut self.session, self.server, &self.client);
         self.requests.set_limits(request_limits(self.server, &self.session));
     }
 
     /// Returns whether the node has stalled since the connection was made. If so, its requests may
     /// have waited in the socket or the network during the stall, and the client may have given up
     /// on them.
-    // RENAME has_stood_still has_stalled
-    fn has_stood_still(&self) -> bool {
-        self.backend.wake(self.server.clock.now()) != self.stops
+    fn has_stalled(&self) -> bool {
+        self.backend.stall_count(self.server.clock.now()) != self.stalls
     }
 
     /// Returns the next step after a group has run completely.
-    // RENAME follow next_step
-    fn follow(&mut self, stop: Stop) -> Next {
+    fn next_step(&mut self, stop: GroupEnd) -> NextStep {
         match stop {
-            Stop::Full => Next::Run,
-            Stop::Incomplete(needed) => {
+            GroupEnd::Full => NextStep::Run,
+            GroupEnd::Incomplete(needed) => {
                 self.io.needed = needed;
-                Next::Read
+                NextStep::Read
             }
-            Stop::Broken(error) => self.refuse(error),
+            GroupEnd::Broken(error) => self.refuse(error),
         }
     }
 
     /// Waits for all replies. If they exceed the output buffer limit, discards them all and fails.
     async fn await_replies(&mut self) -> Result<(), OutputLimitExceeded> {
         self.barrier = Barrier::default();
-        if !self.replies.all_at_once() {
+        if !self.replies.are_all_immediate() {
             for sent in self.backend.send(&self.bundles) {
-                self.replies.wait_for_all(sent);
+                self.replies.add_bundle(sent);
             }
         }
         let limit = self.server.live().config.output_buffer_limit.0;
         let Self { replies, io, session, .. } = self;
         let queued = session.queued_bytes();
-        let all = replies.await_all(limit, |bytes| io.holds_beside(bytes + queued));
+        let all = replies.await_all(limit, |bytes| io.set_other_bytes(bytes + queued));
         // Each poll may receive large replies, so poll only while the budget has capacity.
-        let result = self.server.as_buffers_allow(all).await;
+        let result = self.server.within_buffer_budget(all).await;
         if result.is_ok() {
             let backend = self.backend;
             let stats = &self.server.stats;
             let proto = self.session.proto;
             let unknown = |awaited: &Awaited| {
-                backend.unknown_outcome(awaited, proto).inspect(|text| stats.failed(text))
+                backend.unknown_outcome(awaited, proto).inspect(|text| stats.count_error(text))
             };
-            self.replies.count(unknown).await;
+            self.replies.await_acks(unknown).await;
             self.session.end_transaction(&self.client);
         } else {
             self.server.metrics.rejected_output.increment(1);
@@ -518,106 +506,99 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         result
     }
 
-    fn refuse(&mut self, error: ProtocolError) -> Next {
+    fn refuse(&mut self, error: ProtocolError) -> NextStep {
         self.server.metrics.rejected_protocol.increment(1);
         let from = self.replies.ready.len();
         Encoder::new(&mut self.replies.ready, self.session.proto).error(error.to_string());
-        self.server.stats.failed(self.replies.ready.get(from..).unwrap_or_default());
-        Next::End(Ended::Protocol)
+        self.server.stats.count_error(self.replies.ready.get(from..).unwrap_or_default());
+        NextStep::End(CloseReason::Protocol)
     }
 
     /// Returns whether the request must wait for the replies in flight, because it could otherwise
     /// observe that an earlier request has not finished.
-    // RENAME must_wait needs_earlier_replies
-    // RENAME one request
-    fn must_wait(&self, one: &Ahead) -> bool {
+    fn needs_earlier_replies(&self, request: &ParsedRequest) -> bool {
         let is_held = |row| {
             !self.session.is_queueing(row)
-                && (self.barrier.holds(row)
-                    || self.barrier.is_reference(row, one.args(&self.io.input)))
+                && (self.barrier.blocks(row)
+                    || self.barrier.is_reference(row, request.args(&self.io.input)))
         };
-        !self.replies.all_at_once() && one.row.is_some_and(is_held)
+        !self.replies.are_all_immediate() && request.row.is_some_and(is_held)
     }
 
     /// Returns a future to await first if the request needs more transient memory than is
     /// available.
-    // RENAME has_to_wait wait_for_memory
-    // RENAME one request
-    fn has_to_wait(&self, one: &Ahead) -> Option<BoxFuture<'static, ()>> {
-        one.row.filter(|row| self.backend.is_busy() && !self.session.is_queueing(row))?;
-        self.backend.has_to_wait(&one.args(&self.io.input).collect::<Args<'_>>())
+    fn wait_for_memory(&self, request: &ParsedRequest) -> Option<BoxFuture<'static, ()>> {
+        request.row.filter(|row| self.backend.is_busy() && !self.session.is_queueing(row))?;
+        self.backend.wait_for_memory(&request.args(&self.io.input).collect::<Args<'_>>())
     }
 
     /// Returns whether the request is a blocking command that runs now, rather than being queued.
-    // RENAME one request
-    fn may_block(&self, one: &Ahead) -> bool {
-        let waits = |row: &&Row| row.flags.has(Flags::BLOCKING);
-        one.row.filter(waits).is_some_and(|row| !self.session.is_queueing(row))
+    fn may_block(&self, request: &ParsedRequest) -> bool {
+        let waits = |row: &&CommandSpec| row.flags.has(Flags::BLOCKING);
+        request.row.filter(waits).is_some_and(|row| !self.session.is_queueing(row))
     }
 
     /// Returns whether `CLIENT PAUSE` applies to the request.
-    // RENAME has_to_pause is_paused
-    // RENAME one request
-    fn has_to_pause(&self, one: &Ahead) -> bool {
-        let held = |row: &&Row| self.server.pause.holds(row, &*self.server.clock);
-        one.row.filter(held).is_some_and(|row| !self.session.is_queueing(row))
+    fn is_paused(&self, request: &ParsedRequest) -> bool {
+        let held = |row: &&CommandSpec| self.server.pause.applies_to(row, &*self.server.clock);
+        request.row.filter(held).is_some_and(|row| !self.session.is_queueing(row))
     }
 
     /// Waits until `CLIENT PAUSE` lets the request run. Returns `false` if the connection is closed
     /// first.
-    // RENAME pause wait_while_paused
-    // RENAME one request
-    async fn pause(&mut self, one: &Ahead) -> bool {
-        let Some(row) = one.row else { return true };
+    async fn wait_while_paused(&mut self, request: &ParsedRequest) -> bool {
+        let Some(row) = request.row else { return true };
         tokio::select! {
             biased;
             () = self.client.closed() => false,
-            () = self.server.pause.over(row, &*self.server.clock) => true,
+            () = self.server.pause.wait(row, &*self.server.clock) => true,
         }
     }
 
     /// Starts the request at index `at` of the group, and adds its reply to `replies`, either
     /// complete or pending.
-    // RENAME start start_request
-    // RENAME one request
-    fn start(&mut self, at: usize, one: &Ahead) -> (Option<&'static Row>, After) {
-        let answers = self.session.answers;
-        let mut wanted = self.session.answers_next();
+    fn start_request(
+        &mut self,
+        at: usize,
+        request: &ParsedRequest,
+    ) -> (Option<&'static CommandSpec>, AfterCommand) {
+        let answers = self.session.reply_mode;
+        let mut wanted = self.session.sends_next_reply();
         let from = self.replies.ready.len();
         let mut args = Args::new();
-        one.args(&self.io.input).for_each(|arg| args.push(arg));
-        if is_attack(&args) {
+        request.args(&self.io.input).for_each(|arg| args.push(arg));
+        if is_http(&args) {
             self.server.refuse_browser(&self.client);
-            return (None, After::Close);
+            return (None, AfterCommand::Close);
         }
-        let mut after = After::Continue;
-        let admitted = admit(one.row, &args, &self.session, || self.backend.level());
+        let mut after = AfterCommand::Continue;
+        let admitted = admit(request.row, &args, &self.session, || self.backend.level());
         match admitted {
-            Ok(row) if self.session.keeps(row, &args, &mut self.replies.ready) => {
+            Ok(row) if self.session.try_queue(row, &args, &mut self.replies.ready) => {
                 self.counts.count(row, Route::Local);
                 self.readings.end_lap(self.server);
             }
             Ok(row) => {
-                let mut parts = Parts {
+                let mut parts = RequestContext {
                     server: self.server,
                     backend: self.backend,
                     client: &self.client,
                     port: self.port,
                     session: &mut self.session,
                     replies: &mut self.replies,
-                    turns: &self.turns,
+                    order: &self.order,
                     readings: &mut self.readings,
-                    place: self.requests.place(at),
+                    key_position: self.requests.key_position(at),
                     bundles: &self.bundles,
                     redirects: &mut self.redirects,
-                    is_alone: one.range == (0..self.io.input.len()),
+                    is_alone: request.range == (0..self.io.input.len()),
                     blocked: &mut self.blocked,
                 };
                 let (route, followed) = parts.run(row, &args, wanted);
                 after = followed;
-                self.barrier.note(row, &args, route);
+                self.barrier.record(row, &args, route);
                 self.counts.count(row, route);
-                wanted |= self.session.resumes_answers(answers, row, &args);
+                wanted |= self.session.resumes_replies(answers, row, &args);
             }
             Err(ref refused) => {
                 self.readings.end_lap(self.server);
@@ -629,12 +610,12 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
         let reply = self.replies.ready.get(from..).unwrap_or_default();
         if reply.first() == Some(&b'-') {
-            self.server.stats.failed(reply);
-            self.server.stats.command_failed(one.row, admitted.is_err());
+            self.server.stats.count_error(reply);
+            self.server.stats.command_failed(request.row, admitted.is_err());
         }
         // Subscription confirmations count as messages, so `CLIENT REPLY` does not suppress them.
         let is_message = admitted.as_ref().is_ok_and(|row| row.flags.has(Flags::MESSAGES));
-        if !wanted && !is_message || after == After::Silent {
+        if !wanted && !is_message || after == AfterCommand::Silent {
             self.replies.hide(from);
         }
         (admitted.ok(), after)

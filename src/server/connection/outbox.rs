@@ -16,8 +16,7 @@ use crate::limits::BUFFER_KEPT_MAX;
 pub(super) struct Outbox {
     parts: VecDeque<Part>,
     /// The number of bytes of the first part that have been written.
-    // RENAME taken written
-    taken: usize,
+    written: usize,
     /// The number of unwritten bytes in all parts.
     length: usize,
     /// The total number of bytes written.
@@ -60,8 +59,7 @@ impl Outbox {
     }
 
     /// Returns the memory in use, in bytes.
-    // RENAME held memory_bytes
-    pub(super) const fn held(&self) -> usize {
+    pub(super) const fn memory_bytes(&self) -> usize {
         self.length + self.spare.capacity()
     }
 
@@ -88,7 +86,7 @@ impl Outbox {
     /// Appends messages. Short ones are joined to the preceding replies, because a client that
     /// caches values must receive the invalidation of its own write together with the reply.
     pub(super) fn push_all(&mut self, messages: Vec<Bytes>) {
-        let has_begun = self.taken > 0 && self.parts.len() == 1;
+        let has_begun = self.written > 0 && self.parts.len() == 1;
         let mut joined = match self.parts.pop_back() {
             Some(Part::Own(last)) if !has_begun && !messages.is_empty() => {
                 self.length -= last.len();
@@ -117,19 +115,19 @@ impl Outbox {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         while let Some(part) = self.parts.front() {
-            let rest = part.as_slice().get(self.taken..).unwrap_or_default();
+            let rest = part.as_slice().get(self.written..).unwrap_or_default();
             if !rest.is_empty() {
                 let count = ready!(Pin::new(&mut *stream).poll_write(context, rest))?;
                 if count == 0 {
                     return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
                 }
                 self.must_flush = true;
-                self.taken += count;
+                self.written += count;
                 self.length -= count;
                 self.sent += count as u64;
                 continue;
             }
-            self.taken = 0;
+            self.written = 0;
             if let Some(Part::Own(mut buffer)) = self.parts.pop_front()
                 && buffer.capacity() <= BUFFER_KEPT_MAX
             {

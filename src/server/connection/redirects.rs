@@ -10,40 +10,35 @@ use crate::server::stats::Route;
 use crate::types::Instant;
 
 /// The minimum time between two redirects of a connection.
-// RENAME PAUSE INTERVAL
-const PAUSE: Duration = Duration::from_secs(2);
+const INTERVAL: Duration = Duration::from_secs(2);
 /// The score from which a client is assumed to have a map. A command to the right node adds 1.
-// RENAME ENOUGH SCORE_MIN
-const ENOUGH: u8 = 16;
+const SCORE_MIN: u8 = 16;
 /// The highest score. It limits the number of misrouted commands before a client is assumed to have
 /// no map.
-// RENAME MOST SCORE_MAX
-const MOST: u8 = 64;
+const SCORE_MAX: u8 = 64;
 /// The amount by which a command to the wrong node lowers the score.
-// RENAME WRONG PENALTY
-const WRONG: u8 = 4;
+const PENALTY: u8 = 4;
 
 /// The routing accuracy of a connection, and the time of its last redirect.
 #[derive(Debug, Default)]
 pub(super) struct Redirects {
-    // RENAME right score
-    right: u8,
+    score: u8,
     last: Option<Instant>,
 }
 
 impl Redirects {
     /// Returns whether the next command may be answered with a redirect.
     pub(super) fn are_due(&self, now: Instant) -> bool {
-        self.right >= ENOUGH && self.last.is_none_or(|last| now.saturating_since(last) >= PAUSE)
+        self.score >= SCORE_MIN
+            && self.last.is_none_or(|last| now.saturating_since(last) >= INTERVAL)
     }
 
     /// Records where a command on keys ran.
-    // RENAME note record
-    pub(super) const fn note(&mut self, route: Route) {
-        self.right = match route {
-            Route::Local if self.right < MOST => self.right.saturating_add(1),
-            Route::Local => MOST,
-            Route::Proxied => self.right.saturating_sub(WRONG),
+    pub(super) const fn record(&mut self, route: Route) {
+        self.score = match route {
+            Route::Local if self.score < SCORE_MAX => self.score.saturating_add(1),
+            Route::Local => SCORE_MAX,
+            Route::Proxied => self.score.saturating_sub(PENALTY),
         };
     }
 
@@ -58,19 +53,18 @@ mod tests {
     use super::*;
 
     #[test]
-    // RENAME only_who_has_a_map_is_redirected_and_not_often only_a_client_with_a_map_is_redirected_and_rarely
-    fn only_who_has_a_map_is_redirected_and_not_often() {
+    fn only_a_client_with_a_map_is_redirected_and_rarely() {
         let (mut redirects, now) = (Redirects::default(), Instant::default());
         for number in 0..1_000 {
-            redirects.note(if number % 3 == 0 { Route::Local } else { Route::Proxied });
+            redirects.record(if number % 3 == 0 { Route::Local } else { Route::Proxied });
             assert!(!redirects.are_due(now), "the client has no map");
         }
-        (0..ENOUGH).for_each(|_| redirects.note(Route::Local));
+        (0..SCORE_MIN).for_each(|_| redirects.record(Route::Local));
         assert!(redirects.are_due(now));
         redirects.redirected(now);
-        assert!(!redirects.are_due(now + PAUSE / 2) && redirects.are_due(now + PAUSE));
-        (0..MOST).for_each(|_| redirects.note(Route::Local));
-        (0..10).for_each(|_| redirects.note(Route::Proxied));
-        assert!(redirects.are_due(now + PAUSE), "a part of the map is old");
+        assert!(!redirects.are_due(now + INTERVAL / 2) && redirects.are_due(now + INTERVAL));
+        (0..SCORE_MAX).for_each(|_| redirects.record(Route::Local));
+        (0..10).for_each(|_| redirects.record(Route::Proxied));
+        assert!(redirects.are_due(now + INTERVAL), "a part of the map is old");
     }
 }

@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use crate::limits;
 use crate::runtime::tasks::BoxFuture;
 use crate::server::connection::outbox::Outbox;
-use crate::server::{Awaited, Came, InBundle, Sent, acknowledgements};
+use crate::server::{Awaited, BundlePosition, BundleReply, SentBundle, acknowledgements};
 use bytes::Bytes;
 
 /// The error that a client has more unsent replies or messages than its limit allows.
@@ -25,61 +25,52 @@ pub(super) struct OutputLimitExceeded;
 pub(super) struct Replies {
     /// The immediate replies, concatenated.
     pub(super) ready: Vec<u8>,
-    waiting: Vec<Waiting>,
+    waiting: Vec<DeferredReply>,
     /// The bundles of commands that were sent to other nodes and are not answered yet.
-    // RENAME together bundles
-    together: Vec<Together>,
+    bundles: Vec<PendingBundle>,
     /// Writes whose replies are in `ready`, but are valid only once replicas have acknowledged
     /// them.
-    // RENAME written writes
-    written: Vec<Awaited>,
+    writes: Vec<Awaited>,
     /// The ranges of those replies in `ready`.
-    // RENAME places write_ranges
-    places: Vec<Range<usize>>,
-    parent: Arc<Parent>,
+    write_ranges: Vec<Range<usize>>,
+    parent: Arc<TaskWaker>,
 }
 
 /// A reply that was not available immediately.
-// RENAME Waiting DeferredReply
-struct Waiting {
+struct DeferredReply {
     /// Its position: before this byte of `ready`.
     at: usize,
     /// Whether it is sent to the client (see `CLIENT REPLY`).
     wanted: bool,
-    state: State,
+    state: ReplyState,
 }
 
 /// A bundle of commands whose replies arrive together.
-// RENAME Together PendingBundle
-struct Together {
-    sent: Sent,
-    // RENAME alarm waker
-    alarm: Arc<Alarm>,
+struct PendingBundle {
+    sent: SentBundle,
+    waker: Arc<ReplyWaker>,
 }
 
-// RENAME State ReplyState
-enum State {
-    Pending(BoxFuture<'static, Bytes>, Arc<Alarm>),
+enum ReplyState {
+    Pending(BoxFuture<'static, Bytes>, Arc<ReplyWaker>),
     /// The reply arrives as part of a bundle.
-    InBundle(InBundle),
+    InBundle(BundlePosition),
     Done(Bytes),
 }
 
 /// The waker of the connection's task.
 #[derive(Default)]
-// RENAME Parent TaskWaker
-struct Parent(Mutex<Option<Waker>>);
+struct TaskWaker(Mutex<Option<Waker>>);
 
 /// The waker of one future. It marks that future as woken and wakes the task.
-// RENAME Alarm ReplyWaker
-struct Alarm {
+struct ReplyWaker {
     woken: AtomicBool,
-    parent: Arc<Parent>,
+    parent: Arc<TaskWaker>,
 }
 
-impl Alarm {
+impl ReplyWaker {
     /// Creates a waker that is marked as woken, because its future has not been polled yet.
-    fn new(parent: &Arc<Parent>) -> Arc<Self> {
+    fn new(parent: &Arc<TaskWaker>) -> Arc<Self> {
         Arc::new(Self { woken: AtomicBool::new(true), parent: Arc::clone(parent) })
     }
 
@@ -93,7 +84,7 @@ impl Alarm {
     }
 }
 
-impl Wake for Alarm {
+impl Wake for ReplyWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -109,67 +100,58 @@ impl Wake for Alarm {
 
 impl Replies {
     /// Appends a reply that is in flight.
-    // RENAME wait_for push_pending
-    pub(super) fn wait_for(&mut self, reply: BoxFuture<'static, Bytes>, wanted: bool) {
-        let state = State::Pending(reply, Alarm::new(&self.parent));
-        self.waiting.push(Waiting { at: self.ready.len(), wanted, state });
+    pub(super) fn push_pending(&mut self, reply: BoxFuture<'static, Bytes>, wanted: bool) {
+        let state = ReplyState::Pending(reply, ReplyWaker::new(&self.parent));
+        self.waiting.push(DeferredReply { at: self.ready.len(), wanted, state });
     }
 
     /// Appends a reply that arrives as part of a bundle.
-    // RENAME wait_in push_bundled
-    // RENAME place position
-    pub(super) fn wait_in(&mut self, place: InBundle, wanted: bool) {
-        let state = State::InBundle(place);
-        self.waiting.push(Waiting { at: self.ready.len(), wanted, state });
+    pub(super) fn push_bundled(&mut self, position: BundlePosition, wanted: bool) {
+        let state = ReplyState::InBundle(position);
+        self.waiting.push(DeferredReply { at: self.ready.len(), wanted, state });
     }
 
     /// Adds a sent bundle whose replies must be awaited.
-    // RENAME wait_for_all add_bundle
-    pub(super) fn wait_for_all(&mut self, sent: Sent) {
-        self.together.push(Together { sent, alarm: Alarm::new(&self.parent) });
+    pub(super) fn add_bundle(&mut self, sent: SentBundle) {
+        self.bundles.push(PendingBundle { sent, waker: ReplyWaker::new(&self.parent) });
     }
 
     /// Records that the reply at offset `from` is valid only once replicas have acknowledged its
     /// write.
-    // RENAME acknowledge require_acks
-    pub(super) fn acknowledge(&mut self, awaited: Awaited, from: usize) {
-        self.written.push(awaited);
-        self.places.push(from..self.ready.len());
+    pub(super) fn require_acks(&mut self, awaited: Awaited, from: usize) {
+        self.writes.push(awaited);
+        self.write_ranges.push(from..self.ready.len());
     }
 
     /// Removes the bytes from offset `from` on, because the client has turned replies off.
     pub(super) fn hide(&mut self, from: usize) {
         self.ready.truncate(from);
-        if let Some(place) = self.places.last_mut().filter(|place| place.start >= from) {
+        if let Some(place) = self.write_ranges.last_mut().filter(|place| place.start >= from) {
             *place = from..from;
         }
     }
 
     /// Waits for the acknowledgements of all writes. If `of` returns an error reply for a write,
     /// because its outcome is unknown, that error replaces the write's reply.
-    // RENAME count await_acks
-    pub(super) async fn count(&mut self, mut of: impl FnMut(&Awaited) -> Option<Bytes>) {
-        acknowledgements(&self.written).await;
+    pub(super) async fn await_acks(&mut self, mut of: impl FnMut(&Awaited) -> Option<Bytes>) {
+        acknowledgements(&self.writes).await;
         // Go backwards, so that a replacement does not shift the remaining ranges.
-        // RENAME place range
-        for (awaited, place) in self.written.drain(..).zip(self.places.drain(..)).rev() {
-            let Some(text) = of(&awaited).filter(|_| !place.is_empty()) else { continue };
-            for behind in self.waiting.iter_mut().filter(|waiting| waiting.at >= place.end) {
-                behind.at = behind.at - place.len() + text.len();
+        for (awaited, range) in self.writes.drain(..).zip(self.write_ranges.drain(..)).rev() {
+            let Some(text) = of(&awaited).filter(|_| !range.is_empty()) else { continue };
+            for behind in self.waiting.iter_mut().filter(|waiting| waiting.at >= range.end) {
+                behind.at = behind.at - range.len() + text.len();
             }
-            self.ready.splice(place, text);
+            self.ready.splice(range, text);
         }
     }
 
     /// Returns the number of deferred replies.
-    // RENAME under_way deferred_count
-    pub(super) const fn under_way(&self) -> usize {
+    pub(super) const fn deferred_count(&self) -> usize {
         self.waiting.len()
     }
 
     /// Returns whether no reply is deferred.
-    // RENAME all_at_once are_all_immediate
-    pub(super) const fn all_at_once(&self) -> bool {
+    pub(super) const fn are_all_immediate(&self) -> bool {
         self.waiting.is_empty()
     }
 
@@ -195,17 +177,24 @@ impl Replies {
     ) -> Poll<Result<(), OutputLimitExceeded>> {
         *self.parent.0.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(context.waker().clone());
-        let Self { together, waiting, parent, .. } = self;
-        together.retain_mut(|Together { sent, alarm }| {
+        let Self { bundles: together, waiting, parent, .. } = self;
+        together.retain_mut(|PendingBundle { sent, waker: alarm }| {
             let Poll::Ready(came) = alarm.poll(&mut sent.replies) else { return true };
             let mut came = came.into_iter().enumerate();
             for waiting in &mut *waiting {
-                let State::InBundle(InBundle { bundle, at }) = waiting.state else { continue };
+                let ReplyState::InBundle(BundlePosition { bundle, index: at }) = waiting.state
+                else {
+                    continue;
+                };
                 if bundle == sent.number {
                     waiting.state = match came.find(|(nth, _)| *nth == at).map(|(_, came)| came) {
-                        Some(Came::GoesOn(reply)) => State::Pending(reply, Alarm::new(parent)),
-                        Some(Came::Reply(reply)) if waiting.wanted => State::Done(reply),
-                        _ => State::Done(Bytes::new()),
+                        Some(BundleReply::Retry(reply)) => {
+                            ReplyState::Pending(reply, ReplyWaker::new(parent))
+                        }
+                        Some(BundleReply::Reply(reply)) if waiting.wanted => {
+                            ReplyState::Done(reply)
+                        }
+                        _ => ReplyState::Done(Bytes::new()),
                     };
                 }
             }
@@ -213,10 +202,10 @@ impl Replies {
         });
         let mut pending = !together.is_empty();
         for waiting in waiting {
-            let State::Pending(future, alarm) = &mut waiting.state else { continue };
+            let ReplyState::Pending(future, alarm) = &mut waiting.state else { continue };
             match alarm.poll(future) {
-                Poll::Ready(reply) if waiting.wanted => waiting.state = State::Done(reply),
-                Poll::Ready(_) => waiting.state = State::Done(Bytes::new()),
+                Poll::Ready(reply) if waiting.wanted => waiting.state = ReplyState::Done(reply),
+                Poll::Ready(_) => waiting.state = ReplyState::Done(Bytes::new()),
                 Poll::Pending => pending = true,
             }
         }
@@ -232,22 +221,20 @@ impl Replies {
     }
 
     /// Returns the deferred replies that have arrived.
-    // RENAME late arrived
-    pub(super) fn late(&self) -> impl Iterator<Item = &Bytes> {
+    pub(super) fn arrived(&self) -> impl Iterator<Item = &Bytes> {
         self.waiting.iter().filter_map(|waiting| match &waiting.state {
-            State::Done(reply) => Some(reply),
-            State::Pending(..) | State::InBundle(_) => None,
+            ReplyState::Done(reply) => Some(reply),
+            ReplyState::Pending(..) | ReplyState::InBundle(_) => None,
         })
     }
 
     /// Returns the size of the available replies in bytes.
     pub(super) fn len(&self) -> usize {
-        self.ready.len() + self.late().map(Bytes::len).sum::<usize>()
+        self.ready.len() + self.arrived().map(Bytes::len).sum::<usize>()
     }
 
     /// Moves the replies to the outbox, joined into one buffer unless some are large.
-    // RENAME leave move_to
-    pub(super) fn leave(&mut self, outbox: &mut Outbox) {
+    pub(super) fn move_to(&mut self, outbox: &mut Outbox) {
         if self.waiting.is_empty() {
             return outbox.append(&mut self.ready);
         }
@@ -256,7 +243,7 @@ impl Replies {
         for waiting in self.waiting.drain(..) {
             joined.extend_from_slice(self.ready.get(from..waiting.at).unwrap_or_default());
             from = waiting.at;
-            let State::Done(reply) = waiting.state else { continue };
+            let ReplyState::Done(reply) = waiting.state else { continue };
             if joined.len() + reply.len() > limits::BUFFER_KEPT_MAX {
                 outbox.append(&mut joined);
                 outbox.push(reply);
@@ -274,9 +261,9 @@ impl Replies {
         self.ready.clear();
         self.ready.shrink_to(limits::BUFFER_KEPT_MAX);
         self.waiting.clear();
-        self.together.clear();
-        self.written.clear();
-        self.places.clear();
+        self.bundles.clear();
+        self.writes.clear();
+        self.write_ranges.clear();
     }
 }
 
@@ -291,17 +278,16 @@ mod tests {
     }
 
     #[tokio::test]
-    // RENAME replies_leave_in_order_whatever_comes_first replies_are_sent_in_request_order
-    async fn replies_leave_in_order_whatever_comes_first() {
+    async fn replies_are_sent_in_request_order() {
         let mut replies = Replies::default();
         let (first, first_reply) = oneshot::channel();
         let (second, second_reply) = oneshot::channel();
         let (hidden, hidden_reply) = oneshot::channel();
         replies.ready.extend_from_slice(b"a");
-        replies.wait_for(reply(first_reply), true);
+        replies.push_pending(reply(first_reply), true);
         replies.ready.extend_from_slice(b"b");
-        replies.wait_for(reply(hidden_reply), false);
-        replies.wait_for(reply(second_reply), true);
+        replies.push_pending(reply(hidden_reply), false);
+        replies.push_pending(reply(second_reply), true);
         replies.ready.extend_from_slice(b"c");
         second.send("2").unwrap();
         let late = async {
@@ -314,10 +300,10 @@ mod tests {
         assert_eq!(within, Ok(()));
         let (mut outbox, mut out) = (Outbox::default(), Vec::new());
         assert_eq!(replies.len(), 5);
-        replies.leave(&mut outbox);
+        replies.move_to(&mut outbox);
         poll_fn(|context| outbox.poll_write(&mut out, context)).await.unwrap();
         assert_eq!(out, b"a1b2c");
-        assert!(replies.all_at_once() && replies.ready.is_empty());
+        assert!(replies.are_all_immediate() && replies.ready.is_empty());
     }
 
     #[tokio::test]
@@ -325,8 +311,8 @@ mod tests {
         let mut replies = Replies::default();
         let (large, large_reply) = oneshot::channel();
         let (_never, never_reply) = oneshot::channel();
-        replies.wait_for(reply(large_reply), true);
-        replies.wait_for(reply(never_reply), true);
+        replies.push_pending(reply(large_reply), true);
+        replies.push_pending(reply(never_reply), true);
         large.send("more than that").unwrap();
         let mut held = 0;
         assert_eq!(replies.await_all(5, |bytes| held = bytes).await, Err(OutputLimitExceeded));

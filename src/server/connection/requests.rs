@@ -4,9 +4,9 @@
 use std::ops::Range;
 
 use crate::command::table::parse;
-use crate::command::{Row, Runs};
+use crate::command::{CommandSpec, Runs};
 use crate::limits;
-use crate::resp::{Parsed, ProtocolError, Request, RequestLimits, RequestParser};
+use crate::resp::{ParseOutcome, ProtocolError, Request, RequestLimits, RequestParser};
 use crate::server::backend::{Access, KeyPlace};
 use crate::server::session::Session;
 use crate::server::{Backend, Server};
@@ -14,19 +14,17 @@ use crate::types::Db;
 
 /// A request that is parsed but has not run.
 #[derive(Debug, Default)]
-// RENAME Ahead ParsedRequest
-pub(super) struct Ahead {
+pub(super) struct ParsedRequest {
     request: Request,
     /// Its range in the input buffer.
     pub(super) range: Range<usize>,
     /// Its command, if the command table has one that matches.
-    pub(super) row: Option<&'static Row>,
+    pub(super) row: Option<&'static CommandSpec>,
 }
 
 /// The reason why a group of requests ends.
 #[derive(Clone, Copy, Debug)]
-// RENAME Stop GroupEnd
-pub(super) enum Stop {
+pub(super) enum GroupEnd {
     /// The group has reached its size limit.
     Full,
     /// The next request is incomplete until the input has this many bytes.
@@ -39,14 +37,12 @@ pub(super) enum Stop {
 pub(super) struct Requests {
     parser: RequestParser,
     /// The requests that have not run.
-    // RENAME ahead group
-    pub(super) ahead: Vec<Ahead>,
+    pub(super) group: Vec<ParsedRequest>,
     /// The store position of each request's first key, if it is known.
-    // RENAME places key_positions
-    places: Vec<Option<KeyPlace>>,
+    key_positions: Vec<Option<KeyPlace>>,
 }
 
-impl Ahead {
+impl ParsedRequest {
     #[inline]
     pub(super) fn args<'a>(&'a self, input: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         self.request.each_arg(input.get(self.range.clone()).unwrap_or_default())
@@ -61,7 +57,7 @@ impl Ahead {
 
 impl Requests {
     pub(super) fn new(limits: RequestLimits) -> Self {
-        Self { parser: RequestParser::new(limits), ahead: Vec::new(), places: Vec::new() }
+        Self { parser: RequestParser::new(limits), group: Vec::new(), key_positions: Vec::new() }
     }
 
     /// Sets the size limits of the following requests.
@@ -71,13 +67,12 @@ impl Requests {
 
     /// Discards the state of a partly parsed request, because parsing resumes at an earlier one.
     pub(super) fn start_over(&mut self) {
-        self.parser.start_over();
+        self.parser.reset();
     }
 
     /// Returns the store position of the first key of the request at index `at`, if it is known.
-    // RENAME place key_position
-    pub(super) fn place(&self, at: usize) -> Option<&KeyPlace> {
-        self.places.get(at)?.as_ref()
+    pub(super) fn key_position(&self, at: usize) -> Option<&KeyPlace> {
+        self.key_positions.get(at)?.as_ref()
     }
 
     /// Parses up to one group of requests from offset `at`, and prefetches their entries. Returns
@@ -88,50 +83,49 @@ impl Requests {
         all: &[u8],
         db: Db,
         backend: &impl Backend,
-    ) -> (usize, Stop) {
-        self.ahead.clear();
-        self.places.clear();
+    ) -> (usize, GroupEnd) {
+        self.group.clear();
+        self.key_positions.clear();
         let stop = loop {
             if at == all.len() {
-                break Stop::Incomplete(1);
+                break GroupEnd::Incomplete(1);
             }
-            if self.ahead.len() >= limits::READ_AHEAD_MAX {
-                break Stop::Full;
+            if self.group.len() >= limits::READ_AHEAD_MAX {
+                break GroupEnd::Full;
             }
             let input = all.get(at..).unwrap_or_default();
-            // RENAME one parsed
-            let one = self.ahead.push_mut(Ahead::default());
-            if self.parser.usual(input, &mut one.request).is_none() {
+            let parsed = self.group.push_mut(ParsedRequest::default());
+            if self.parser.parse_fast(input, &mut parsed.request).is_none() {
                 match self.parser.next(input) {
-                    Ok(Parsed::Request(request)) => one.request = request,
-                    Ok(Parsed::Skip(length)) => {
-                        self.ahead.pop();
+                    Ok(ParseOutcome::Request(request)) => parsed.request = request,
+                    Ok(ParseOutcome::Skip(length)) => {
+                        self.group.pop();
                         at += length;
                         continue;
                     }
-                    Ok(Parsed::Incomplete(needed)) => break Stop::Incomplete(needed),
-                    Err(error) => break Stop::Broken(error),
+                    Ok(ParseOutcome::Incomplete(needed)) => break GroupEnd::Incomplete(needed),
+                    Err(error) => break GroupEnd::Broken(error),
                 }
             }
-            let mut args = one.request.each_arg(input);
+            let mut args = parsed.request.each_arg(input);
             let name = args.next().unwrap_or_default();
             let second = args.next();
             drop(args);
-            one.row = parse::look_up(name, second, one.request.len());
-            one.range = at..at + one.request.consumed();
-            at = one.range.end;
+            parsed.row = parse::look_up(name, second, parsed.request.len());
+            parsed.range = at..at + parsed.request.consumed();
+            at = parsed.range.end;
         };
         // Remove the placeholder of an incomplete request.
-        self.ahead.pop_if(|one| one.range.is_empty());
+        self.group.pop_if(|one| one.range.is_empty());
         let mut keys = [None; limits::READ_AHEAD_MAX];
         let mut writes = false;
-        for (key, one) in keys.iter_mut().zip(&self.ahead) {
+        for (key, one) in keys.iter_mut().zip(&self.group) {
             *key = one.first_key(all);
-            writes |= one.row.is_some_and(Row::is_write);
+            writes |= one.row.is_some_and(CommandSpec::is_write);
         }
-        let keys = &keys[..self.ahead.len()];
+        let keys = &keys[..self.group.len()];
         if keys.iter().any(Option::is_some) {
-            backend.warm(db, Access::of(writes), keys, &mut self.places);
+            backend.prefetch(db, Access::of(writes), keys, &mut self.key_positions);
         }
         (at, stop)
     }
@@ -149,8 +143,7 @@ pub(super) fn request_limits(server: &Server, session: &Session) -> RequestLimit
 
 /// Returns whether the request is the start of an HTTP request. A web page can make a browser send
 /// a POST to a local port, so the connection is closed at once, as in Redis.
-// RENAME is_attack is_http
-pub(super) fn is_attack(args: &[&[u8]]) -> bool {
+pub(super) fn is_http(args: &[&[u8]]) -> bool {
     args.first().is_some_and(|name| {
         name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")
     })

@@ -5,15 +5,14 @@ use std::future::pending;
 use tokio::sync::oneshot;
 
 use crate::limits;
-use crate::metrics::UnderWay;
+use crate::metrics::GaugeGuard;
 use crate::pubsub::Mailbox;
-use crate::server::clients::Unblocked;
+use crate::server::clients::UnblockMode;
 
 /// Waits until `CLIENT UNBLOCK` ends the client's blocking command.
-// RENAME told unblock_requested
-pub(super) async fn told(
-    unblocked: &mut Option<(oneshot::Receiver<Unblocked>, UnderWay)>,
-) -> Unblocked {
+pub(super) async fn unblock_requested(
+    unblocked: &mut Option<(oneshot::Receiver<UnblockMode>, GaugeGuard)>,
+) -> UnblockMode {
     if let Some((unblocked, _)) = unblocked
         && let Ok(how) = unblocked.await
     {
@@ -23,11 +22,9 @@ pub(super) async fn told(
 }
 
 /// Waits until the mailbox has messages or, if the client is backlogged, until it has many more.
-// RENAME has_mail messages_arrived
-// RENAME is_blocked is_backlogged
-pub(super) async fn has_mail(mailbox: Option<&Mailbox>, is_blocked: bool) {
+pub(super) async fn messages_arrived(mailbox: Option<&Mailbox>, is_backlogged: bool) {
     match mailbox {
-        Some(mailbox) if is_blocked => mailbox.grown(limits::BATCH_REPLY_BYTES).await,
+        Some(mailbox) if is_backlogged => mailbox.grown(limits::BATCH_REPLY_BYTES).await,
         Some(mailbox) => mailbox.grown(0).await,
         None => pending().await,
     }

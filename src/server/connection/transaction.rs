@@ -8,24 +8,24 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::command::{Id, Row, Runs};
+use crate::command::{CommandSpec, Id, Runs};
 use crate::resp::{Encoder, errors, is_null};
 use crate::runtime::tasks::lock;
-use crate::server::auth::permission::Refused;
-use crate::server::commands::context::After;
-use crate::server::connection::context::Parts;
-use crate::server::session::queue::Queue;
+use crate::server::auth::permission::Rejection;
+use crate::server::commands::context::AfterCommand;
+use crate::server::connection::context::RequestContext;
+use crate::server::session::queue::TransactionQueue;
 use crate::server::stats::Route;
-use crate::server::{Backend, Queued, Transaction, Watched};
+use crate::server::{Backend, Queued, Transaction, WatchedKey};
 
-impl<B: Backend> Parts<'_, B> {
+impl<B: Backend> RequestContext<'_, B> {
     /// Runs `MULTI`, `EXEC`, `DISCARD`, `WATCH` or `UNWATCH`.
     pub(super) fn run_transaction(
         &mut self,
-        row: &'static Row,
+        row: &'static CommandSpec,
         args: &[&[u8]],
         wanted: bool,
-    ) -> (Route, After) {
+    ) -> (Route, AfterCommand) {
         let proto = self.session.proto;
         let refused = match row.id {
             Id::Multi if self.session.queue.is_some() => errors::NESTED_MULTI,
@@ -33,20 +33,20 @@ impl<B: Backend> Parts<'_, B> {
             Id::Discard if self.session.queue.is_none() => errors::DISCARD_WITHOUT_MULTI,
             Id::Watch => {
                 self.watch(args, wanted);
-                return (Route::Proxied, After::Continue);
+                return (Route::Proxied, AfterCommand::Continue);
             }
             Id::Exec => match self.session.queue.take() {
                 None => errors::EXEC_WITHOUT_MULTI,
                 Some(queue) => {
                     let watched = self.session.take_watched();
-                    if !queue.is_broken {
-                        return self.execute(queue, watched, wanted);
+                    if !queue.is_aborted {
+                        return self.exec(queue, watched, wanted);
                     }
                     errors::EXECABORT
                 }
             },
             Id::Multi => {
-                self.session.queue = Some(Queue::default());
+                self.session.queue = Some(TransactionQueue::default());
                 ""
             }
             _ => {
@@ -61,13 +61,13 @@ impl<B: Backend> Parts<'_, B> {
         } else {
             reply.error(refused);
         }
-        (Route::Local, After::Continue)
+        (Route::Local, AfterCommand::Continue)
     }
 
     fn watch(&mut self, args: &[&[u8]], wanted: bool) {
         let names = args.iter().skip(1).map(|name| Bytes::copy_from_slice(name)).collect();
         self.session.watched_bytes +=
-            args.iter().map(|arg| arg.len() + size_of::<Watched>()).sum::<usize>();
+            args.iter().map(|arg| arg.len() + size_of::<WatchedKey>()).sum::<usize>();
         let seen = self.backend.watch(self.port, self.session.db, self.session.proto, names);
         let watches = Arc::clone(&self.session.watches);
         let noted = async move {
@@ -79,27 +79,32 @@ impl<B: Backend> Parts<'_, B> {
                 Err(reply) => reply,
             }
         };
-        self.replies.wait_for(Box::pin(noted), wanted);
+        self.replies.push_pending(Box::pin(noted), wanted);
     }
 
-    // RENAME execute exec
-    fn execute(&mut self, queue: Queue, watched: Vec<Watched>, wanted: bool) -> (Route, After) {
-        let mut after = After::Continue;
+    fn exec(
+        &mut self,
+        queue: TransactionQueue,
+        watched: Vec<WatchedKey>,
+        wanted: bool,
+    ) -> (Route, AfterCommand) {
+        let mut after = AfterCommand::Continue;
         let db = self.session.db;
-        // RENAME room reply_limit
-        let room = self.server.reply_room(self.replies.ready.len());
+        let reply_limit = self.server.reply_limit(self.replies.ready.len());
         let mut commands = Vec::with_capacity(queue.commands.len());
         for (row, mut args) in queue.commands {
             let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             // Rights may have changed since the command was queued.
             let refused = self.session.check_rights(row, &borrowed, || self.backend.level()).err();
             if let Some(tracking) = &self.session.tracking {
-                tracking.note(row, &borrowed);
+                tracking.record(row, &borrowed);
             }
             let is_local = matches!(row.runs, Runs::Connection | Runs::Node);
             commands.push(match refused {
                 Some(refused) => Queued::Done(self.refusal(&refused)),
-                None if is_local => Queued::Done(self.run_now(row, &borrowed, room, &mut after)),
+                None if is_local => {
+                    Queued::Done(self.run_now(row, &borrowed, reply_limit, &mut after))
+                }
                 // `EXEC` has already cleared the watched keys.
                 None if row.id == Id::Unwatch => Queued::Done(Bytes::from_static(b"+OK\r\n")),
                 None if let Some((row, rights)) = self.session.limited_script(row) => {
@@ -111,8 +116,8 @@ impl<B: Backend> Parts<'_, B> {
         }
         let proto = self.session.proto;
         let port = self.port;
-        let turns = Arc::clone(self.turns);
-        let transaction = Transaction { commands, watched, proto, port, room, turns };
+        let turns = Arc::clone(self.order);
+        let transaction = Transaction { commands, watched, proto, port, reply_limit, order: turns };
         let mut reply = self.backend.transact(transaction);
         if self.session.db != db {
             let (take_back, former) = oneshot::channel();
@@ -125,37 +130,42 @@ impl<B: Backend> Parts<'_, B> {
                 reply
             });
         }
-        self.replies.wait_for(reply, wanted);
+        self.replies.push_pending(reply, wanted);
         (Route::Proxied, after)
     }
 
-    fn refusal(&self, refused: &Refused) -> Bytes {
+    fn refusal(&self, refused: &Rejection) -> Bytes {
         let mut out = Vec::new();
         refused.encode(&mut Encoder::new(&mut out, self.session.proto));
         out.into()
     }
 
     /// Runs a queued command about the connection or the node, and returns its reply.
-    // RENAME room reply_limit
-    fn run_now(&mut self, row: &Row, args: &[&[u8]], room: usize, after: &mut After) -> Bytes {
+    fn run_now(
+        &mut self,
+        row: &CommandSpec,
+        args: &[&[u8]],
+        reply_limit: usize,
+        after: &mut AfterCommand,
+    ) -> Bytes {
         let mut out = Vec::new();
         // Hold back messages until after the transaction. Inside its reply they would be mistaken
         // for replies.
         let mailbox = self.session.mailbox.take();
-        let followed = self.run_local(row, args, room, &mut out);
+        let followed = self.run_local(row, args, reply_limit, &mut out);
         self.session.mailbox = self.session.mailbox.take().or(mailbox);
         if let Some(mailbox) = &self.session.mailbox {
             // It may have been HELLO.
             mailbox.set_proto(self.session.proto);
         }
         match followed {
-            After::Continue => {}
+            AfterCommand::Continue => {}
             // An element of the reply to `EXEC` cannot be omitted.
-            After::Silent => {
+            AfterCommand::Silent => {
                 out.clear();
                 Encoder::new(&mut out, self.session.proto).ok();
             }
-            After::Close | After::CloseSlowly => *after = After::Close,
+            AfterCommand::Close | AfterCommand::CloseSlowly => *after = AfterCommand::Close,
         }
         out.into()
     }

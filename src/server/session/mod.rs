@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use crate::command::{Id, Row};
+use crate::command::{CommandSpec, Id};
 use crate::pubsub::Mailbox;
 use crate::resp::Proto;
-use crate::server::Live;
+use crate::server::LiveSettings;
 use crate::server::auth::acl::User;
-use crate::server::monitor::LooksOn;
-use crate::server::session::queue::{Queue, Watches};
+use crate::server::monitor::MonitorGuard;
+use crate::server::session::queue::{TransactionQueue, Watches};
 use crate::server::session::tracking::Tracking;
 use crate::types::Db;
 
@@ -30,20 +30,17 @@ pub(super) struct Session {
     /// The connection's user; `default` before a login.
     pub(super) user: Arc<User>,
     /// The version of the node's users from which `user` was taken.
-    // RENAME users users_version
-    users: u64,
+    users_version: u64,
     /// Whether it has logged in, or did not need to.
     pub(super) authenticated: bool,
     /// Whether the user has all rights, so that permission checks can be skipped.
-    // RENAME is_free is_unrestricted
-    pub(super) is_free: bool,
+    pub(super) is_unrestricted: bool,
     /// `READONLY`: a cluster client reads from replicas too. Reads are served either way.
     pub(super) reads_replicas: bool,
     /// The mode set by `CLIENT REPLY`.
-    // RENAME answers reply_mode
-    pub(super) answers: Answers,
+    pub(super) reply_mode: ReplyMode,
     /// The commands of the transaction that `MULTI` began.
-    pub(super) queue: Option<Queue>,
+    pub(super) queue: Option<TransactionQueue>,
     /// The keys recorded by `WATCH`.
     pub(super) watches: Watches,
     /// The memory used by the watched keys, in bytes.
@@ -53,19 +50,16 @@ pub(super) struct Session {
     /// The queue of its push messages, once it can receive any.
     pub(super) mailbox: Option<Arc<Mailbox>>,
     /// Whether it has any subscription.
-    // RENAME is_listening is_subscribed
-    pub(super) is_listening: bool,
+    pub(super) is_subscribed: bool,
     /// Its client-side caching state, if `CLIENT TRACKING` is on.
     pub(super) tracking: Option<Tracking>,
     /// Its registration as a monitor, after `MONITOR`.
-    // RENAME looks_on monitor
-    pub(super) looks_on: Option<LooksOn>,
+    pub(super) monitor: Option<MonitorGuard>,
 }
 
 /// The mode set by `CLIENT REPLY`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// RENAME Answers ReplyMode
-pub(super) enum Answers {
+pub(super) enum ReplyMode {
     /// All replies are sent.
     #[default]
     On,
@@ -77,55 +71,53 @@ pub(super) enum Answers {
 
 impl Session {
     /// Creates the state of a new connection.
-    pub(super) fn new(live: &Live) -> Self {
+    pub(super) fn new(live: &LiveSettings) -> Self {
         let user = Arc::clone(live.users.default_user());
         let mut session = Self {
             proto: Proto::default(),
             db: Db::default(),
             authenticated: user.is_open(),
             user,
-            users: live.users_number,
-            is_free: false,
+            users_version: live.users_version,
+            is_unrestricted: false,
             reads_replicas: false,
-            answers: Answers::default(),
+            reply_mode: ReplyMode::default(),
             queue: None,
             watched_bytes: 0,
             former_db: None,
             watches: Watches::default(),
             mailbox: None,
-            is_listening: false,
+            is_subscribed: false,
             tracking: None,
-            looks_on: None,
+            monitor: None,
         };
-        session.weigh();
+        session.update_unrestricted();
         session
     }
 
     /// Returns whether only pub/sub commands are allowed. In RESP2, a subscribed client cannot
     /// distinguish replies from messages.
-    // RENAME only_listens is_pubsub_only
-    pub(super) fn only_listens(&self) -> bool {
-        self.is_listening && self.proto == Proto::Resp2
+    pub(super) fn is_pubsub_only(&self) -> bool {
+        self.is_subscribed && self.proto == Proto::Resp2
     }
 
     /// Switches to `user`, who has been authenticated.
-    pub(super) fn become_user(&mut self, user: &Arc<User>, live: &Live) {
+    pub(super) fn become_user(&mut self, user: &Arc<User>, live: &LiveSettings) {
         self.user = Arc::clone(user);
-        self.users = live.users_number;
+        self.users_version = live.users_version;
         self.authenticated = true;
-        self.weigh();
+        self.update_unrestricted();
     }
 
     /// Returns whether the users have been reloaded since this session's user was looked up.
-    pub(super) fn is_outdated(&self, live: &Live) -> bool {
-        self.users != live.users_number
+    pub(super) fn is_outdated(&self, live: &LiveSettings) -> bool {
+        self.users_version != live.users_version
     }
 
     /// Looks up the user again to get its current rights. Returns `false`, and logs the session
     /// out, if it was logged in as a user that is now removed or disabled.
-    // RENAME renew refresh_user
-    pub(super) fn renew(&mut self, live: &Live) -> bool {
-        self.users = live.users_number;
+    pub(super) fn refresh_user(&mut self, live: &LiveSettings) -> bool {
+        self.users_version = live.users_version;
         let found = live.users.get(self.user.name());
         if let Some(user) = found {
             self.user = Arc::clone(user);
@@ -134,22 +126,25 @@ impl Session {
         }
         let stays = !self.authenticated || found.is_some_and(|user| user.is_on());
         self.authenticated &= stays;
-        self.weigh();
+        self.update_unrestricted();
         stays
     }
 
-    // RENAME weigh update_unrestricted
-    fn weigh(&mut self) {
-        self.is_free = self.authenticated && self.user.is_free();
+    fn update_unrestricted(&mut self) {
+        self.is_unrestricted = self.authenticated && self.user.is_unrestricted();
     }
 
     /// Returns whether the request that just ran turned replies back on, given the mode `before`
     /// it. Such a request gets a reply itself.
-    // RENAME resumes_answers resumes_replies
-    pub(super) fn resumes_answers(&self, before: Answers, row: &Row, args: &[&[u8]]) -> bool {
+    pub(super) fn resumes_replies(
+        &self,
+        before: ReplyMode,
+        row: &CommandSpec,
+        args: &[&[u8]],
+    ) -> bool {
         match (before, args) {
-            (Answers::Off, _) => self.answers == Answers::On,
-            (Answers::SkipNext, [_, _, mode]) => {
+            (ReplyMode::Off, _) => self.reply_mode == ReplyMode::On,
+            (ReplyMode::SkipNext, [_, _, mode]) => {
                 row.id == Id::ClientReply && mode.eq_ignore_ascii_case(b"on")
             }
             _ => false,
@@ -157,13 +152,12 @@ impl Session {
     }
 
     /// Returns whether the reply to the next request is sent, and consumes a pending `SKIP`.
-    // RENAME answers_next sends_next_reply
-    pub(super) fn answers_next(&mut self) -> bool {
-        match self.answers {
-            Answers::On => true,
-            Answers::Off => false,
-            Answers::SkipNext => {
-                self.answers = Answers::On;
+    pub(super) fn sends_next_reply(&mut self) -> bool {
+        match self.reply_mode {
+            ReplyMode::On => true,
+            ReplyMode::Off => false,
+            ReplyMode::SkipNext => {
+                self.reply_mode = ReplyMode::On;
                 false
             }
         }

@@ -4,36 +4,32 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use crate::command::Row;
-use crate::server::Watched;
+use crate::command::CommandSpec;
+use crate::server::WatchedKey;
 
 /// The memory overhead of a queued argument, in bytes.
-// RENAME ARGUMENT ARGUMENT_OVERHEAD
-const ARGUMENT: usize = 32;
+const ARGUMENT_OVERHEAD: usize = 32;
 
 /// The keys that a connection watches. `WATCH` adds them once their primaries have answered.
-pub(in crate::server) type Watches = Arc<Mutex<Vec<Watched>>>;
+pub(in crate::server) type Watches = Arc<Mutex<Vec<WatchedKey>>>;
 
 /// The commands of a transaction, until `EXEC` or `DISCARD`.
 #[derive(Debug, Default)]
-// RENAME Queue TransactionQueue
-pub(in crate::server) struct Queue {
-    pub(in crate::server) commands: Vec<(&'static Row, Vec<Bytes>)>,
+pub(in crate::server) struct TransactionQueue {
+    pub(in crate::server) commands: Vec<(&'static CommandSpec, Vec<Bytes>)>,
     /// Whether a command was refused, in which case none runs.
-    // RENAME is_broken is_aborted
-    pub(in crate::server) is_broken: bool,
+    pub(in crate::server) is_aborted: bool,
     /// The memory used by the commands, in bytes.
     pub(in crate::server) bytes: usize,
 }
 
-impl Queue {
+impl TransactionQueue {
     /// Marks the transaction as aborted, because one of its commands was refused.
-    // RENAME refuse abort
-    pub(in crate::server) const fn refuse(&mut self) {
-        self.is_broken = true;
+    pub(in crate::server) const fn abort(&mut self) {
+        self.is_aborted = true;
     }
 
-    pub(in crate::server) fn push(&mut self, row: &'static Row, args: &[&[u8]]) {
+    pub(in crate::server) fn push(&mut self, row: &'static CommandSpec, args: &[&[u8]]) {
         let joined = Bytes::from(args.concat());
         let mut at = 0;
         let args: Vec<Bytes> = args
@@ -44,7 +40,7 @@ impl Queue {
                 joined.slice(start..at)
             })
             .collect();
-        self.bytes += joined.len() + ARGUMENT * (args.len() + 1);
+        self.bytes += joined.len() + ARGUMENT_OVERHEAD * (args.len() + 1);
         self.commands.push((row, args));
     }
 }

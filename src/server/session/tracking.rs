@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 
 use crate::command::table::parse;
-use crate::command::{Flags, Id, Row, Runs};
+use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::pubsub::{Channels, Mailbox};
 
 /// The client-side caching state of a connection. Tracking ends when this is dropped.
@@ -13,18 +13,17 @@ use crate::pubsub::{Channels, Mailbox};
 pub(in crate::server) struct Tracking {
     pub(in crate::server) client: u64,
     pub(in crate::server) channels: Arc<Channels>,
-    pub(in crate::server) options: Options,
+    pub(in crate::server) options: TrackingOptions,
     /// Whether `CLIENT CACHING` applies to the next command.
     pub(in crate::server) is_exception: bool,
 }
 
 #[derive(Debug, Default)]
-// RENAME Options TrackingOptions
-pub(in crate::server) struct Options {
+pub(in crate::server) struct TrackingOptions {
     /// The client that receives the invalidations instead.
     pub(in crate::server) redirect: Option<Redirect>,
     /// The selection of keys to track.
-    pub(in crate::server) mode: Mode,
+    pub(in crate::server) mode: TrackingMode,
     pub(in crate::server) has_noloop: bool,
     pub(in crate::server) prefixes: Vec<Bytes>,
 }
@@ -38,8 +37,7 @@ pub(in crate::server) struct Redirect {
 
 /// The selection of keys for which a client receives invalidations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// RENAME Mode TrackingMode
-pub(in crate::server) enum Mode {
+pub(in crate::server) enum TrackingMode {
     /// The keys that it reads.
     #[default]
     Reads,
@@ -54,28 +52,26 @@ pub(in crate::server) enum Mode {
 impl Tracking {
     /// Tracks the keys that a command reads, because the client will cache them, and invalidates
     /// the keys that it writes.
-    // RENAME note record
-    pub(in crate::server) fn note(&self, row: &Row, args: &[&[u8]]) {
+    pub(in crate::server) fn record(&self, row: &CommandSpec, args: &[&[u8]]) {
         if row.flags.has(Flags::WRITE) || matches!(row.id, Id::Eval | Id::EvalSha) {
             parse::keys(row, args).for_each(|name| self.channels.writes(name));
             if row.runs == Runs::Keyspace {
                 self.channels.miss_events();
             }
         }
-        // RENAME keeps is_cached
-        let keeps = match self.options.mode {
-            Mode::Reads => true,
-            Mode::OptIn => self.is_exception,
-            Mode::OptOut => !self.is_exception,
-            Mode::Broadcast => false,
+        let is_cached = match self.options.mode {
+            TrackingMode::Reads => true,
+            TrackingMode::OptIn => self.is_exception,
+            TrackingMode::OptOut => !self.is_exception,
+            TrackingMode::Broadcast => false,
         };
-        if keeps && (row.flags.has(Flags::READONLY) || row.runs == Runs::Script) {
+        if is_cached && (row.flags.has(Flags::READONLY) || row.runs == Runs::Script) {
             parse::keys(row, args).for_each(|name| self.channels.keeps(self.client, name));
         }
     }
 
     /// Ends the effect of `CLIENT CACHING` after a command, unless that was a `CLIENT` command.
-    pub(in crate::server) fn end_exception(&mut self, row: Option<&Row>) {
+    pub(in crate::server) fn end_exception(&mut self, row: Option<&CommandSpec>) {
         self.is_exception &= row.is_some_and(|row| row.name.starts_with("client"));
     }
 }

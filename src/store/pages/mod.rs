@@ -23,9 +23,9 @@ use std::sync::Arc;
 use crate::types::{BlocksMut, Kind, RecordRef, Version, WallMillis};
 
 use super::budget::Budget;
-use super::entry::{self, EntryRef, Named, Numbers, Shape, head};
+use super::entry::{self, EntryRef, Shape, SideNumbers, SideTables, head};
 use super::handle::{Handle, PAGES_MAX};
-use super::large_values::{Kept, Outside};
+use super::large_values::{OutsideValue, OutsideValues};
 use super::order::Order;
 use super::queue::{Queue, Target};
 use super::slabs::{Extent, SlabPool};
@@ -36,8 +36,7 @@ use segments::{Position, Segments};
 pub(super) use segments::Segment;
 
 /// An entry takes at most 1/N of its page; a larger value is stored outside.
-// RENAME INSIDE_PART INSIDE_DIVISOR
-const INSIDE_PART: usize = 8;
+const INSIDE_DIVISOR: usize = 8;
 /// Page numbers held back for the survivors of evictions and for records from other nodes.
 const PAGES_MARGIN: usize = 4096;
 
@@ -72,8 +71,7 @@ pub(super) struct Log {
     vacant: Vec<u16>,
     queues: [VecDeque<u16>; Queue::COUNT],
     open: [Option<u16>; Queue::COUNT],
-    // RENAME gathered compacted
-    gathered: [Option<u16>; Queue::COUNT],
+    compacted: [Option<u16>; Queue::COUNT],
     /// Bytes of live entries by queue, including their outside values.
     weight: [usize; Queue::COUNT],
     /// Live entries by queue.
@@ -84,14 +82,13 @@ pub(super) struct Log {
     dead: usize,
     in_use: usize,
     opened: u64,
-    // RENAME named side_tables
-    named: Named,
+    side_tables: SideTables,
 }
 
 impl Log {
     pub(super) fn new(budget: &Budget) -> Self {
         let pool = budget.pool();
-        let outside = Outside::new(Arc::clone(&pool));
+        let outside = OutsideValues::new(Arc::clone(&pool));
         Self {
             pool,
             order: Arc::clone(budget.order()),
@@ -99,14 +96,14 @@ impl Log {
             vacant: Vec::new(),
             queues: [const { VecDeque::new() }; Queue::COUNT],
             open: [None; Queue::COUNT],
-            gathered: [None; Queue::COUNT],
+            compacted: [None; Queue::COUNT],
             weight: [0; Queue::COUNT],
             entries: [0; Queue::COUNT],
             unreported: [0; Queue::COUNT],
             dead: 0,
             in_use: 0,
             opened: 0,
-            named: Named { outside, stamps: Stamps::default() },
+            side_tables: SideTables { outside, stamps: Stamps::default() },
         }
     }
 
@@ -117,7 +114,7 @@ impl Log {
 
     /// Returns the bytes charged for pages and outside values.
     pub(super) fn bytes(&self) -> usize {
-        self.in_use * self.page_cost() + self.named.outside.bytes()
+        self.in_use * self.page_cost() + self.side_tables.outside.bytes()
     }
 
     /// Returns the bytes of dead entries and unused tails in closed pages.
@@ -142,7 +139,7 @@ impl Log {
 
     /// Returns the bytes charged for the largest outside value, and its key.
     pub(super) fn largest(&mut self) -> Option<(usize, &[u8])> {
-        self.named.outside.largest()
+        self.side_tables.outside.largest()
     }
 
     /// Returns the number of pages in a queue.
@@ -152,7 +149,7 @@ impl Log {
 
     /// Returns whether an entry of `bytes` bytes is small enough to be stored in a page.
     pub(super) fn is_inside(&self, bytes: usize) -> bool {
-        bytes <= self.pool.page_size() / INSIDE_PART
+        bytes <= self.pool.page_size() / INSIDE_DIVISOR
     }
 
     /// Returns whether a key and a value of these lengths are stored outside, whatever the size of
@@ -169,8 +166,8 @@ impl Log {
     /// Returns the shape of a record in pages of this size.
     #[inline]
     pub(super) fn shape(&self, record: &RecordRef<'_>) -> Shape {
-        let numbered = self.named.stamps.fits(Stamp::of(record.version));
-        Shape::of(record, self.pool.page_size() / INSIDE_PART, numbered)
+        let numbered = self.side_tables.stamps.fits(Stamp::of(record.version));
+        Shape::of(record, self.pool.page_size() / INSIDE_DIVISOR, numbered)
     }
 
     /// Returns the shape of the head of an outside value, for which `outside` bytes are charged.
@@ -182,13 +179,13 @@ impl Log {
         outside: usize,
     ) -> Shape {
         let head = head(kind, version, expires_at);
-        Shape::of(&head, 0, self.named.stamps.fits(Stamp::of(version))).with_outside(outside)
+        Shape::of(&head, 0, self.side_tables.stamps.fits(Stamp::of(version))).with_outside(outside)
     }
 
     /// Returns the entry of a handle.
     #[inline]
     pub(super) fn entry(&self, handle: Handle) -> EntryRef<'_> {
-        EntryRef::new(self.bytes_from(handle), &self.named)
+        EntryRef::new(self.bytes_from(handle), &self.side_tables)
     }
 
     /// Returns the bytes from the start of an entry to the end of its page.
@@ -218,28 +215,28 @@ impl Log {
 
     /// Overwrites an entry with a record that is not longer, and counts a use.
     pub(super) fn overwrite(&mut self, handle: Handle, record: &RecordRef<'_>, shape: Shape) {
-        self.note(handle.page(), record.expires_at, record.version.clock);
+        self.lower_sweep_bounds(handle.page(), record.expires_at, record.version.clock);
         let old = entry::stamp_number(self.bytes_mut(handle));
         let stamp = Stamp::of(record.version);
-        let kept = old.filter(|number| self.named.stamps.get(*number) == stamp);
-        let number = kept.unwrap_or_else(|| self.number(stamp, shape));
+        let kept = old.filter(|number| self.side_tables.stamps.get(*number) == stamp);
+        let number = kept.unwrap_or_else(|| self.intern_stamp(stamp, shape));
         let bytes = self.bytes_mut(handle);
         let uses = entry::uses(bytes) + 1;
         let outside = entry::outside_number(bytes).unwrap_or(0);
-        shape.write(bytes, record, uses, Numbers { stamp: number, outside });
+        shape.write(bytes, record, uses, SideNumbers { stamp: number, outside });
         if let Some(old) = old.filter(|_| kept.is_none()) {
-            self.named.stamps.give_back(old);
+            self.side_tables.stamps.release(old);
         }
     }
 
     /// Returns the outside values.
-    pub(super) const fn outside(&self) -> &Outside {
-        &self.named.outside
+    pub(super) const fn outside(&self) -> &OutsideValues {
+        &self.side_tables.outside
     }
 
     /// Returns the outside values mutably, for changing one that has no entry.
-    pub(super) const fn outside_mut(&mut self) -> &mut Outside {
-        &mut self.named.outside
+    pub(super) const fn outside_mut(&mut self) -> &mut OutsideValues {
+        &mut self.side_tables.outside
     }
 
     /// Calls `change` on the blocks of an entry's outside value, and returns its result.
@@ -250,9 +247,9 @@ impl Log {
     ) -> bool {
         let Some(number) = entry::outside_number(self.bytes_from(handle)) else { return false };
         let queue = self.queue_of(handle).index();
-        let before = self.named.outside.bytes();
-        let is_changed = self.named.outside.change(number, change);
-        self.weight[queue] = self.weight[queue] + self.named.outside.bytes() - before;
+        let before = self.side_tables.outside.bytes();
+        let is_changed = self.side_tables.outside.change(number, change);
+        self.weight[queue] = self.weight[queue] + self.side_tables.outside.bytes() - before;
         is_changed
     }
 
@@ -260,21 +257,20 @@ impl Log {
     pub(super) fn shrink(&mut self, handle: Handle, record: &RecordRef<'_>, shape: Shape) {
         let left = entry::len(self.bytes_mut(handle)) - shape.len;
         self.overwrite(handle, record, shape);
-        entry::bury(&mut self.bytes_mut(handle)[shape.len..], left);
+        entry::mark_dead(&mut self.bytes_mut(handle)[shape.len..], left);
         self.weight[self.queue_of(handle).index()] -= left;
-        self.lose(handle.page(), left);
+        self.subtract_live(handle.page(), left);
     }
 
     /// Adds a reference to a stamp and returns its number; 0 if the shape stores the stamp inline.
-    // RENAME number intern_stamp
-    fn number(&mut self, stamp: Stamp, shape: Shape) -> u16 {
-        let number = if shape.is_numbered() { self.named.stamps.take(stamp) } else { Some(0) };
+    fn intern_stamp(&mut self, stamp: Stamp, shape: Shape) -> u16 {
+        let number =
+            if shape.is_numbered() { self.side_tables.stamps.take(stamp) } else { Some(0) };
         number.expect("BUG: a shape has a number that no stamp has")
     }
 
     /// Lowers a page's expiry and tombstone bounds, so that the sweeps do not miss an entry.
-    // RENAME note lower_sweep_bounds
-    fn note(&mut self, page: u16, expires_at: Option<WallMillis>, clock: u64) {
+    fn lower_sweep_bounds(&mut self, page: u16, expires_at: Option<WallMillis>, clock: u64) {
         let page = &mut self.pages[usize::from(page)];
         if let Some(WallMillis(expiry)) = expires_at {
             page.scan_from = page.scan_from.min(expiry);
@@ -287,13 +283,12 @@ impl Log {
     const fn open_page(&self, target: Target) -> Option<u16> {
         match target {
             Target::End(queue) => self.open[queue.index()],
-            Target::Gathered(queue) => self.gathered[queue.index()],
+            Target::Compacted(queue) => self.compacted[queue.index()],
         }
     }
 
     /// Returns the bytes that can be appended before a new page must be opened.
-    // RENAME room remaining
-    pub(super) fn room(&self, target: Target) -> usize {
+    pub(super) fn remaining(&self, target: Target) -> usize {
         self.open_page(target)
             .map_or(0, |page| self.pool.page_size() - self.pages[usize::from(page)].used)
     }
@@ -305,9 +300,9 @@ impl Log {
             self.free_if_empty(closed);
         }
         let queue = target.queue();
-        let position = position.filter(|_| matches!(target, Target::Gathered(_)));
+        let position = position.filter(|_| matches!(target, Target::Compacted(_)));
         let ticket = position.map_or_else(|| self.order.advance(queue, 1), |it| it.ticket);
-        let bytes = self.pool.take_page();
+        let bytes = self.pool.allocate_page();
         let page = Page {
             bytes,
             queue,
@@ -335,8 +330,8 @@ impl Log {
                 self.open[queue.index()] = Some(number);
                 order.push_back(number);
             }
-            Target::Gathered(_) => {
-                self.gathered[queue.index()] = Some(number);
+            Target::Compacted(_) => {
+                self.compacted[queue.index()] = Some(number);
                 order.insert(position.map_or(0, |it| it.index).min(order.len()), number);
             }
         }
@@ -346,7 +341,7 @@ impl Log {
     fn close(&mut self, target: Target) -> Option<u16> {
         let number = match target {
             Target::End(queue) => self.open[queue.index()].take(),
-            Target::Gathered(queue) => self.gathered[queue.index()].take(),
+            Target::Compacted(queue) => self.compacted[queue.index()].take(),
         }?;
         let page = &mut self.pages[usize::from(number)];
         page.is_open = false;
@@ -362,7 +357,7 @@ impl Log {
         shape: Shape,
         uses: u8,
     ) -> Handle {
-        let outside = if shape.is_outside() { self.named.outside.add(record) } else { 0 };
+        let outside = if shape.is_outside() { self.side_tables.outside.add(record) } else { 0 };
         self.append_with(target, record, shape, uses, outside)
     }
 
@@ -373,9 +368,9 @@ impl Log {
         head: &RecordRef<'_>,
         shape: Shape,
         uses: u8,
-        value: Kept,
+        value: OutsideValue,
     ) -> Handle {
-        let outside = self.named.outside.put(value);
+        let outside = self.side_tables.outside.put(value);
         self.append_with(target, head, shape, uses, outside)
     }
 
@@ -387,10 +382,10 @@ impl Log {
         uses: u8,
         outside: u32,
     ) -> Handle {
-        let stamp = self.number(Stamp::of(record.version), shape);
+        let stamp = self.intern_stamp(Stamp::of(record.version), shape);
         let handle = self.extend(target, shape.len, shape.charged());
-        shape.write(self.bytes_mut(handle), record, uses, Numbers { stamp, outside });
-        self.note(handle.page(), record.expires_at, record.version.clock);
+        shape.write(self.bytes_mut(handle), record, uses, SideNumbers { stamp, outside });
+        self.lower_sweep_bounds(handle.page(), record.expires_at, record.version.clock);
         handle
     }
 
@@ -403,7 +398,7 @@ impl Log {
         page.live += length;
         self.weight[target.queue().index()] += weight;
         self.entries[target.queue().index()] += 1;
-        self.date(handle, target, weight);
+        self.record_age(handle, target, weight);
         handle
     }
 
@@ -422,40 +417,39 @@ impl Log {
         entry::set_uses(bytes, uses);
         let source = &mut source.bytes[from.offset()..];
         entry::kill(source);
-        self.lose(from.page(), length);
+        self.subtract_live(from.page(), length);
         let (expires_at, clock) = {
             let entry = self.entry(to);
             (entry.expires_at(), entry.version().clock)
         };
-        self.note(to.page(), expires_at, clock);
+        self.lower_sweep_bounds(to.page(), expires_at, clock);
         to
     }
 
     /// Marks an entry dead. Its bytes are unusable until its page is freed.
     pub(super) fn kill(&mut self, handle: Handle) {
         if let Some(value) = self.take_value(handle) {
-            self.give_back(value);
+            self.free_value(value);
         }
     }
 
     /// Frees an outside value that was removed.
-    // RENAME give_back free_value
-    pub(super) fn give_back(&mut self, value: Kept) {
-        self.named.outside.give_back(value);
+    pub(super) fn free_value(&mut self, value: OutsideValue) {
+        self.side_tables.outside.deallocate(value);
     }
 
     /// Returns whether removed collections wait to be freed.
     pub(super) const fn is_freeing(&self) -> bool {
-        self.named.outside.is_freeing()
+        self.side_tables.outside.is_freeing()
     }
 
     /// Frees up to `blocks` blocks of removed collections. Returns `false` if there are none.
     pub(super) fn free_blocks(&mut self, blocks: usize) -> bool {
-        self.named.outside.free(blocks)
+        self.side_tables.outside.free(blocks)
     }
 
     /// Like [`Log::kill`], but returns the entry's outside value instead of freeing it.
-    pub(super) fn take_value(&mut self, handle: Handle) -> Option<Kept> {
+    pub(super) fn take_value(&mut self, handle: Handle) -> Option<OutsideValue> {
         self.weight[self.queue_of(handle).index()] -= self.entry(handle).charged();
         self.entries[self.queue_of(handle).index()] -= 1;
         let bytes = self.bytes_mut(handle);
@@ -464,14 +458,13 @@ impl Log {
         let length = entry::len(bytes);
         entry::kill(bytes);
         if let Some(number) = stamp {
-            self.named.stamps.give_back(number);
+            self.side_tables.stamps.release(number);
         }
-        self.lose(handle.page(), length);
-        outside.map(|number| self.named.outside.take(number))
+        self.subtract_live(handle.page(), length);
+        outside.map(|number| self.side_tables.outside.take(number))
     }
 
-    // RENAME lose subtract_live
-    fn lose(&mut self, number: u16, length: usize) {
+    fn subtract_live(&mut self, number: u16, length: usize) {
         let page = &mut self.pages[usize::from(number)];
         page.live -= length;
         if !page.is_open {
@@ -509,24 +502,23 @@ impl Log {
         self.dead -= self.pool.page_size();
         self.in_use -= 1;
         self.vacant.push(number);
-        self.pool.give_back(bytes);
+        self.pool.deallocate(bytes);
     }
 
     /// Moves about `limit` bytes of pages and outside values out of a slab.
-    // RENAME leave_slab evacuate_slab
-    pub(super) fn leave_slab(&mut self, slab: u32, limit: usize) {
+    pub(super) fn evacuate_slab(&mut self, slab: u32, limit: usize) {
         let pages = self.pages.iter_mut().map(|page| &mut page.bytes);
         let leaving =
-            pages.chain(self.named.outside.extents_mut()).filter(|extent| extent.is_of(slab));
+            pages.chain(self.side_tables.outside.extents_mut()).filter(|extent| extent.is_of(slab));
         let mut moved = 0;
         for extent in leaving {
             if moved >= limit {
                 return;
             }
             moved += extent.len();
-            let mut copy = self.pool.take(extent.len());
+            let mut copy = self.pool.allocate(extent.len());
             copy.copy_from_slice(extent);
-            self.pool.give_back(std::mem::replace(extent, copy));
+            self.pool.deallocate(std::mem::replace(extent, copy));
         }
     }
 
@@ -599,7 +591,7 @@ impl Log {
     /// Returns the extents of all pages and of all outside values, for the caller to free in steps.
     pub(super) fn into_parts(self) -> (Vec<Extent>, Vec<Extent>) {
         let pages = self.pages.into_iter().map(|page| page.bytes).filter(|page| !page.is_empty());
-        (pages.collect(), self.named.outside.into_extents())
+        (pages.collect(), self.side_tables.outside.into_extents())
     }
 }
 
@@ -637,9 +629,9 @@ mod tests {
             }
             assert_eq!(
                 (weight, dead, outside),
-                (self.weight, self.dead, self.named.outside.count())
+                (self.weight, self.dead, self.side_tables.outside.count())
             );
-            for (number, count) in self.named.stamps.counts() {
+            for (number, count) in self.side_tables.stamps.counts() {
                 assert_eq!(stamped.get(&Some(number)).copied().unwrap_or(0), count);
             }
             assert_eq!(self.entries.iter().sum::<usize>(), entries);

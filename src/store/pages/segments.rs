@@ -56,8 +56,7 @@ pub(in crate::store) struct Segment {
 
 impl Log {
     /// Records the age of an entry of `weight` bytes that was just appended.
-    // RENAME date record_age
-    pub(super) fn date(&mut self, handle: Handle, target: Target, weight: usize) {
+    pub(super) fn record_age(&mut self, handle: Handle, target: Target, weight: usize) {
         let Target::End(queue @ (Queue::Small | Queue::Main | Queue::Replica)) = target else {
             return;
         };
@@ -86,8 +85,7 @@ impl Log {
 
     /// Returns the closed page with the fewest live bytes, and those bytes. A partly evicted page
     /// is skipped: it is the next to be freed anyway.
-    // RENAME hollowest sparsest
-    pub(in crate::store) fn hollowest(&self) -> Option<(u16, usize)> {
+    pub(in crate::store) fn sparsest(&self) -> Option<(u16, usize)> {
         let numbers = self.queues.iter().flatten();
         numbers
             .map(|number| (*number, &self.pages[usize::from(*number)]))
@@ -99,7 +97,7 @@ impl Log {
     /// Closes a page and takes it out of its queue. The caller frees it or puts it back.
     pub(in crate::store) fn take_out(&mut self, number: u16) -> Segment {
         let queue = self.queue_of_page(number);
-        for target in [Target::End(queue), Target::Gathered(queue)] {
+        for target in [Target::End(queue), Target::Compacted(queue)] {
             if self.open_page(target) == Some(number) {
                 self.close(target);
             }

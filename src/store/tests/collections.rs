@@ -8,13 +8,12 @@ use crate::types::{
 use super::*;
 
 /// Records the splices applied to blocks.
-// RENAME Noted SpliceRecorder
-struct Noted<'n> {
+struct SpliceRecorder<'n> {
     blocks: &'n mut dyn BlocksMut,
     splices: Vec<u8>,
 }
 
-impl BlocksMut for Noted<'_> {
+impl BlocksMut for SpliceRecorder<'_> {
     fn view(&self) -> BlocksRef<'_> {
         self.blocks.view()
     }
@@ -68,7 +67,7 @@ proptest! {
                 let mut shard = stores[0].lock(of);
                 let place = shard.place_of(of, key.stored());
                 let mut noted = |blocks: &mut dyn BlocksMut| {
-                    let mut noted = Noted { blocks, splices: Vec::new() };
+                    let mut noted = SpliceRecorder { blocks, splices: Vec::new() };
                     change(&mut noted);
                     splices = noted.splices;
                     !splices.is_empty()
@@ -79,17 +78,17 @@ proptest! {
                 shard.change(&place, None, &mut noted, reserve, |_, _| next)
             };
             if splices.is_empty() {
-                prop_assert_eq!(edited, Edited::Done(base, base));
+                prop_assert_eq!(edited, EditOutcome::Done(base, base));
                 continue;
             }
-            prop_assert_eq!(edited, Edited::Done(base, next));
+            prop_assert_eq!(edited, EditOutcome::Done(base, next));
             clock += 1;
             let key_of = key.stored();
             let part = &splices[..];
             let change =
                 ChangeRef { key: key_of, base, version: next, expires_at: None, at: 0, part };
             let merge = || stores[1].lock(of).merge_change(of, &change);
-            prop_assert_eq!([merge(), merge()], [Merged::Applied, Merged::Equal]);
+            prop_assert_eq!([merge(), merge()], [MergeOutcome::Applied, MergeOutcome::Equal]);
             if number % 16 == 0 || number + 1 == steps.len() {
                 for store in &stores {
                     check(store, of);
@@ -171,7 +170,7 @@ fn damaged_changes_take_no_memory() {
             let part = &part[..];
             let change =
                 ChangeRef { key: key.stored(), base, version, expires_at: None, at: 0, part };
-            assert_eq!(store.lock(of).merge_change(of, &change), Merged::Lacks);
+            assert_eq!(store.lock(of).merge_change(of, &change), MergeOutcome::Lacks);
             clock += 1;
             store.lock(of).put(of, large(&key, clock, fields).as_ref());
         }

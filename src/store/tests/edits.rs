@@ -41,7 +41,7 @@ proptest! {
                 let place = shard.place_of(of, key.stored());
                 let refused = shard.edit(&place, &edit, |_, _| false, |_, _| version);
                 match refused {
-                    Edited::Short(need) => {
+                    EditOutcome::Short(need) => {
                         let found = shard.look(&place).map(EntryRef::record);
                         prop_assert_eq!(found.map(|it| it.body), Some(BodyRef::String(&model)));
                         let reserve = |shard: &mut Shard, more| {
@@ -53,14 +53,14 @@ proptest! {
                     done => done,
                 }
             };
-            prop_assert_eq!(edited, Edited::Done(base, version));
+            prop_assert_eq!(edited, EditOutcome::Done(base, version));
             if !part.is_empty() {
                 model.resize(model.len().max(at + part.len()), 0);
                 model[at..at + part.len()].copy_from_slice(&part);
             }
             let change = ChangeRef { key: key.stored(), base, version, expires_at, at, part: &part };
             let merge = || stores[1].lock(of).merge_change(of, &change);
-            prop_assert_eq!([merge(), merge()], [Merged::Applied, Merged::Equal]);
+            prop_assert_eq!([merge(), merge()], [MergeOutcome::Applied, MergeOutcome::Equal]);
             for store in &stores {
                 check(store, of);
                 let shard = store.lock(of);
@@ -84,20 +84,20 @@ fn a_change_applies_only_to_its_base() {
             ChangeRef { key: key.stored(), base, version, expires_at: None, at: 9, part: b"x" };
         store.lock(of).merge_change(of, &change)
     };
-    assert_eq!(merge(1, 2), Merged::Lacks, "there is nothing");
+    assert_eq!(merge(1, 2), MergeOutcome::Lacks, "there is nothing");
     store.lock(of).put(of, sized(&key, 5, 1_000).as_ref());
-    assert_eq!(merge(4, 6), Merged::Lacks, "there is another version");
-    assert_eq!(merge(3, 4), Merged::Older);
-    assert_eq!(merge(5, 6), Merged::Applied);
+    assert_eq!(merge(4, 6), MergeOutcome::Lacks, "there is another version");
+    assert_eq!(merge(3, 4), MergeOutcome::Older);
+    assert_eq!(merge(5, 6), MergeOutcome::Applied);
     store.lock(of).put(of, tombstone(&key, version(7)).as_ref());
-    assert_eq!(merge(7, 8), Merged::Lacks, "it was deleted");
+    assert_eq!(merge(7, 8), MergeOutcome::Lacks, "it was deleted");
     let base = version(7);
     let next = version(8);
     let expires_at = None;
     let change = ChangeRef { key: key.stored(), base, version: next, expires_at, at: 0, part: b"" };
     assert!(!store.lock(of).has_base(of, &change), "a tombstone of its version is none");
     store.lock(of).set_floor(of, None, version(9));
-    assert_eq!(merge(7, 8), Merged::Older);
+    assert_eq!(merge(7, 8), MergeOutcome::Older);
     check(&store, of);
 }
 
@@ -121,7 +121,7 @@ fn growing_a_value_does_not_evict_it() {
             true
         };
         let edited = shard.edit(&place, &edit, reserve, |_, _| version(clock));
-        assert!(matches!(edited, Edited::Done(..)), "{edited:?}");
+        assert!(matches!(edited, EditOutcome::Done(..)), "{edited:?}");
         assert_eq!(shard.look(&place).and_then(EntryRef::value).map(<[u8]>::len), Some(1_300_000));
     }
     check(&store, of);

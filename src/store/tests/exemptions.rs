@@ -44,7 +44,7 @@ fn a_key_becomes_a_victim_with_its_expiry_and_ceases_to_be_one_without() {
             let place = shard.place_of(of, record.key.stored());
             let edit = Edit { at: 0, part: &[], expires_at: expiries[1] };
             let edited = shard.edit(&place, &edit, Shard::reserve, |_, _| version(2));
-            assert_eq!(edited, Edited::Done(version(1), version(2)));
+            assert_eq!(edited, EditOutcome::Done(version(1), version(2)));
         }
     }
     expiring_writer().write(&store, 2 * LIMIT);

@@ -233,14 +233,13 @@ fn used_entries_outlive_unused_ones() {
 }
 
 /// Leaves a tombstone of every victim, all of which must be of one primary slot.
-// RENAME Burying TombstoneSink
-struct Burying {
+struct TombstoneSink {
     slot: Slot,
     victims: u32,
 }
 
-impl EvictionSink for Burying {
-    fn evicted(&mut self, gone: &Gone<'_>) -> Remains {
+impl EvictionSink for TombstoneSink {
+    fn evicted(&mut self, gone: &RemovedEntry<'_>) -> Remains {
         assert_eq!(gone.slot, self.slot);
         assert!(gone.header.copy.is_primary());
         self.victims += 1;
@@ -260,7 +259,7 @@ fn an_eviction_reports_its_victim_and_leaves_a_requested_tombstone() {
             store.lock(of).put(of, record.as_ref());
         }
     }
-    let mut sink = Burying { slot: taken, victims: 0 };
+    let mut sink = TombstoneSink { slot: taken, victims: 0 };
     assert!(store.make_room(100 << 10, &Pins::default(), &mut sink));
     assert!(sink.victims > 0);
     let shard = store.lock(taken);
@@ -276,36 +275,34 @@ fn an_eviction_reports_its_victim_and_leaves_a_requested_tombstone() {
 #[test]
 fn entries_are_evicted_by_their_current_primary() {
     let store = store(1, 1 << 20, Policy::Evict);
-    // RENAME came gained
-    let came = slot(1);
-    // RENAME went lost
-    let went = slot(2);
-    store.lock(came).header_mut(came).copy = SlotCopy::IN_SYNC;
+    let gained = slot(1);
+    let lost = slot(2);
+    store.lock(gained).header_mut(gained).copy = SlotCopy::IN_SYNC;
     let put = |of, number| {
         assert!(put_reserving(&store, of, &sized(&key_in(of, number), number + 1, 100)));
     };
     for number in 0..3_000 {
-        put(came, number);
-        put(went, number);
+        put(gained, number);
+        put(lost, number);
     }
-    store.lock(came).header_mut(came).copy = SlotCopy::PRIMARY;
-    store.lock(went).header_mut(went).copy = SlotCopy::IN_SYNC;
+    store.lock(gained).header_mut(gained).copy = SlotCopy::PRIMARY;
+    store.lock(lost).header_mut(lost).copy = SlotCopy::IN_SYNC;
     for number in 3_000..30_000 {
         if number % 100 == 0 {
             store.balance();
         }
-        put(came, number);
+        put(gained, number);
     }
-    let shard = store.lock(came);
-    assert_eq!(shard.header(went).keys(), 3_000);
-    let old = (0..3_000).filter(|it| shard.find(came, key_in(came, *it).stored()).is_some());
+    let shard = store.lock(gained);
+    assert_eq!(shard.header(lost).keys(), 3_000);
+    let old = (0..3_000).filter(|it| shard.find(gained, key_in(gained, *it).stored()).is_some());
     assert!(old.count() < 100);
-    assert!(shard.header(came).keys() > 2_000);
+    assert!(shard.header(gained).keys() > 2_000);
     drop(shard);
-    check(&store, came);
+    check(&store, gained);
     // Replicas are dropped only if that does not suffice.
     assert!(store.make_room(900 << 10, &Pins::default(), &mut ()));
-    assert!(store.lock(went).header(went).keys() < 3_000);
+    assert!(store.lock(lost).header(lost).keys() < 3_000);
 }
 
 /// The first write after a flush must not free all of it under one lock.
@@ -322,7 +319,7 @@ fn a_write_frees_a_bounded_amount_of_flushed_data() {
     let mut writes = 0;
     let mut most = 0;
     let mut last = usize::MAX;
-    while store.lock(of).garbage.waits() {
+    while store.lock(of).garbage.is_pending() {
         writes += 1;
         assert!(write(&store, of, &record(0, 400_000 + writes)));
         most = most.max(store.budget.used());

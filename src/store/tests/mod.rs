@@ -15,7 +15,7 @@ use proptest::prelude::*;
 use crate::types::{Body, BodyRef, Key, Record, RecordRef, Version, WallMillis};
 
 use super::queue::Queue;
-use super::table::Keys;
+use super::table::KeyReader;
 use super::*;
 
 impl Shard {
@@ -38,8 +38,14 @@ impl Shard {
 
 fn store(shards: usize, limit: u64, policy: Policy) -> Store {
     let limit = ByteSize(limit);
-    let options =
-        StoreOptions { shards, limit, policy, digest_seed: 11, hash_seed: 12, slot_of: home };
+    let options = StoreOptions {
+        shards,
+        limit,
+        policy,
+        digest_seed: 11,
+        hash_seed: 12,
+        slot_of: test_slot_of,
+    };
     let store = Store::new(options);
     assert_eq!(store.shards(), shards);
     for slot in Slot::all() {
@@ -49,8 +55,7 @@ fn store(shards: usize, limit: u64, policy: Policy) -> Store {
 }
 
 /// Returns the slot that a test key names as `{slot}…`; 77 for any other key.
-// RENAME home test_slot_of
-fn home(name: &[u8]) -> Slot {
+fn test_slot_of(name: &[u8]) -> Slot {
     let number = name.strip_prefix(b"{").and_then(|rest| rest.split(|byte| *byte == b'}').next());
     let number = number.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
     number.and_then(Slot::new).unwrap_or_else(|| slot(77))
@@ -134,11 +139,11 @@ fn check(store: &Store, of: Slot) {
         assert_eq!(header.expiring_in(db) as usize, expiring);
     }
     while shard.free_garbage() {}
-    let keys = Keys { log: &shard.log, seeds: shard.seeds };
+    let keys = KeyReader { log: &shard.log, seeds: shard.seeds };
     let tables = shard.slots.iter().inspect(|data| data.table.check(keys));
     assert_eq!(tables.map(|data| data.table.bytes()).sum::<usize>(), shard.table_bytes);
     let held: usize = shard.slots.iter().map(|data| data.table.len()).sum();
-    assert_eq!(shard.held, held);
+    assert_eq!(shard.entry_count, held);
     assert_eq!(shard.log.check(shard.eviction.victim()), held);
     let weights: usize = shard.slots.iter().map(|data| data.header.bytes()).sum();
     assert_eq!(Queue::VALUES.iter().map(|queue| shard.log.weight(*queue)).sum::<usize>(), weights);
@@ -190,20 +195,20 @@ impl Model {
         self.all.max(self.dbs.get(&db).copied().unwrap_or_default())
     }
 
-    fn merge(&mut self, record: Record) -> Merged {
+    fn merge(&mut self, record: Record) -> MergeOutcome {
         if record.version <= self.floor(record.key.db()) {
-            return Merged::Older;
+            return MergeOutcome::Older;
         }
         let rank = |record: &Record| (record.version, record.body == Body::Tombstone);
         if let Some(stored) = self.records.get(&record.key) {
             match rank(&record).cmp(&rank(stored)) {
-                std::cmp::Ordering::Less => return Merged::Older,
-                std::cmp::Ordering::Equal => return Merged::Equal,
+                std::cmp::Ordering::Less => return MergeOutcome::Older,
+                std::cmp::Ordering::Equal => return MergeOutcome::Equal,
                 std::cmp::Ordering::Greater => {}
             }
         }
         self.records.insert(record.key.clone(), record);
-        Merged::Applied
+        MergeOutcome::Applied
     }
 
     fn raise(&mut self, db: Option<Db>, floor: Version) {
@@ -432,7 +437,7 @@ fn a_scan_advances_past_keys_with_the_same_cursor() {
     let alike = [["22181", "374287"], ["1065729", "1096431"]];
     for pair in alike {
         let [one, other] = pair.map(|name| store.key_hash(key(0, name).stored()));
-        assert!(one != other && !Cursor::tells_apart(one, other), "{pair:?}");
+        assert!(one != other && !Cursor::distinguishes(one, other), "{pair:?}");
     }
     let others: Vec<String> = (0..2_000).map(|number| format!("other-{number}")).collect();
     let names = others.iter().map(String::as_str).chain(alike.into_iter().flatten());
@@ -479,7 +484,10 @@ fn the_cluster_state_in_a_header_outlives_its_data() {
     shard.put(of, value(&key(0, "k"), version(1), None).as_ref());
     shard.set_floor(of, None, version(5));
     assert_eq!(shard.header(of).floors().collect::<Vec<_>>(), [(None, version(5))]);
-    assert_eq!(shard.merge(of, value(&key(0, "k"), version(5), None).as_ref()), Merged::Older);
+    assert_eq!(
+        shard.merge(of, value(&key(0, "k"), version(5), None).as_ref()),
+        MergeOutcome::Older
+    );
     shard.clear_slot(of);
     let header = shard.header(of);
     assert!(header.copy.is_primary() && header.copy.is_in_sync());

@@ -154,11 +154,10 @@ fn a_value_in_use_may_take_more_than_the_main_queues_part() {
 }
 
 /// Mirrors the primary's evictions at the replica.
-// RENAME Notices ReplicaSink
-struct Notices<'a>(&'a Store);
+struct ReplicaSink<'a>(&'a Store);
 
-impl EvictionSink for Notices<'_> {
-    fn evicted(&mut self, gone: &Gone<'_>) -> Remains {
+impl EvictionSink for ReplicaSink<'_> {
+    fn evicted(&mut self, gone: &RemovedEntry<'_>) -> Remains {
         self.0.lock(gone.slot).remove(gone.slot, gone.key, gone.version);
         Remains::Nothing
     }
@@ -179,7 +178,7 @@ fn two_nodes_share_the_eviction_though_one_is_fuller() {
             if number % 200 == 0 {
                 store.balance();
             }
-            store.relieve(4, &Pins::default(), &mut Notices(other));
+            store.relieve(4, &Pins::default(), &mut ReplicaSink(other));
         }
     }
     let mut keys = [0, 0];

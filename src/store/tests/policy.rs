@@ -14,8 +14,7 @@ use super::*;
 /// Bytes of every value.
 const VALUE: usize = 200;
 /// The overhead of an entry beyond its key and value, including table and ghost.
-// RENAME BESIDE ENTRY_OVERHEAD
-const BESIDE: usize = 30;
+const ENTRY_OVERHEAD: usize = 30;
 /// Returns the tolerated loss of hit ratio, in hundredths of a percent. Three pages are always
 /// partly filled or partly emptied, which matters more in a store of few pages.
 fn loss_max(capacity: usize) -> i64 {
@@ -101,7 +100,7 @@ impl Reference {
 /// Returns the hit ratios of a store sized for `capacity` entries and of the reference, in
 /// hundredths of a percent.
 fn ratios(trace: &[u64], capacity: usize, of_reference: usize) -> (i64, i64) {
-    let beside = BESIDE + key_in(slot(10), 50_000).stored().len();
+    let beside = ENTRY_OVERHEAD + key_in(slot(10), 50_000).stored().len();
     let limit = (capacity * (VALUE + beside)) as u64;
     let store = store(1, limit, Policy::Evict);
     let mut reference = Reference::new(of_reference);

@@ -1,7 +1,7 @@
 //! Bit commands, `LCS`, the `PF*` commands and geo commands, compared with Redis.
 
 use super::types::script;
-use super::{Pair, Seeded};
+use super::{Pair, SeededRng};
 
 /// Runs the lines under both RESP2 and RESP3.
 pub(crate) fn run(lines: &str) {
@@ -146,7 +146,7 @@ fn hyperloglog() {
          pfmerge all s
          lpush l a
          pfadd l a");
-    let (Some(mut pair), mut numbers) = (Pair::start(), Seeded(11)) else { return };
+    let (Some(mut pair), mut numbers) = (Pair::start(), SeededRng(11)) else { return };
     for round in 0..300 {
         let key = format!("h{}", round % 3);
         let elements: Vec<String> =
@@ -211,7 +211,7 @@ fn geo_commands() {
 /// `GEOSEARCH` finds all nearby points, anywhere on the globe.
 #[test]
 fn geo_search_finds_all_nearby_points() {
-    let (Some(mut pair), mut numbers) = (Pair::start(), Seeded(5)) else { return };
+    let (Some(mut pair), mut numbers) = (Pair::start(), SeededRng(5)) else { return };
     let mut degree = |most: f64| {
         let part = u32::try_from(numbers.next() % 2_000_000).expect("it is small");
         (f64::from(part) / 1_000_000.0 - 1.0) * most

@@ -281,10 +281,9 @@ fn request(args: &[&[u8]]) -> Vec<u8> {
 }
 
 /// A small random number generator, so that a seed reproduces a run.
-// RENAME Seeded SeededRng
-struct Seeded(u64);
+struct SeededRng(u64);
 
-impl Seeded {
+impl SeededRng {
     fn next(&mut self) -> u64 {
         self.0 =
             self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -859,7 +858,7 @@ const COMMANDS: [&str; 35] = [
 ];
 
 /// Returns a random command whose arguments are often valid.
-fn random_request(random: &mut Seeded) -> Vec<&'static str> {
+fn random_request(random: &mut SeededRng) -> Vec<&'static str> {
     let name = random.pick(&COMMANDS);
     let mut args = vec![name, random.pick(&KEYS)];
     match name {
@@ -901,7 +900,7 @@ fn random_request(random: &mut Seeded) -> Vec<&'static str> {
 fn random_commands() {
     let Some(mut pair) = Pair::start() else { return };
     let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(20_250_801);
-    let mut random = Seeded(seed);
+    let mut random = SeededRng(seed);
     for step in 0..6000 {
         let args = random_request(&mut random);
         let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();

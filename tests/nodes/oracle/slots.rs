@@ -1,7 +1,7 @@
 //! Commands, transactions and scripts over keys of several slots, on three nodes.
 
 use super::types::{KEYS, UNORDERED, random_line, same, script};
-use super::{Pair, Seeded, words};
+use super::{Pair, SeededRng, words};
 
 /// Runs its arguments as commands, which are separated by `;`, and returns all replies.
 const RUN_ALL: &str = "local replies, command = {}, {}
@@ -36,13 +36,13 @@ const SHAPES: [&str; 20] = [
     "sort_ro k by * alpha limit 0 0",
 ];
 
-fn line(random: &mut Seeded) -> String {
+fn line(random: &mut SeededRng) -> String {
     let shapes = if random.next().is_multiple_of(4) { &SHAPES[..] } else { &super::types::SHAPES };
     random_line(random, shapes)
 }
 
 /// Returns a few commands whose replies have a defined order.
-fn lines(random: &mut Seeded) -> Vec<String> {
+fn lines(random: &mut SeededRng) -> Vec<String> {
     let count = usize::try_from(random.next() % 6).unwrap() + 1;
     let is_ordered = |line: &String| {
         !UNORDERED.iter().chain(&["ttl"]).any(|name| line.split(' ').next() == Some(name))
@@ -51,7 +51,7 @@ fn lines(random: &mut Seeded) -> Vec<String> {
 }
 
 /// Gives each key a value of more blocks than travel with a lock.
-fn fill(pair: &mut Pair, random: &mut Seeded) {
+fn fill(pair: &mut Pair, random: &mut SeededRng) {
     for key in KEYS {
         let command = random.pick(&["rpush", "sadd", "zadd", "hset"]);
         let item = |number: u32| match command {
@@ -68,7 +68,7 @@ fn fill(pair: &mut Pair, random: &mut Seeded) {
 fn random_transactions_over_untagged_keys() {
     let Some(mut pair) = Pair::with_nodes(3) else { return };
     let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let mut random = Seeded(seed);
+    let mut random = SeededRng(seed);
     for step in 0..3_000 {
         let story = format!("SEED={seed} step {step}: ");
         if step % 60 == 0 && step >= 1_200 {

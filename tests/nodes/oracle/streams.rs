@@ -3,7 +3,7 @@
 use chickadee::resp::Reply;
 
 use super::bits::run;
-use super::{Pair, Seeded, words};
+use super::{Pair, SeededRng, words};
 
 #[test]
 fn entries() {
@@ -219,8 +219,8 @@ fn timeless(command: &str, reply: &Reply) -> String {
 fn random_commands_on_groups() {
     let Some(mut pair) = Pair::start() else { return };
     for seed in 0..60 {
-        let (mut random, mut story) = (Seeded(seed), String::new());
-        let below = |random: &mut Seeded, bound: u64| random.next() % bound;
+        let (mut random, mut story) = (SeededRng(seed), String::new());
+        let below = |random: &mut SeededRng, bound: u64| random.next() % bound;
         pair.replies(&[b"flushall"]);
         for _ in 0..120 {
             let (key, group) = (random.pick(&["s", "t"]), random.pick(&["g", "h"]));

@@ -2,7 +2,7 @@
 
 use chickadee::resp::Reply;
 
-use super::{Pair, Seeded, words};
+use super::{Pair, SeededRng, words};
 
 /// Commands whose replies have no defined order.
 pub(crate) const UNORDERED: [&str; 8] =
@@ -435,8 +435,7 @@ fn whole_values() {
 pub(crate) const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "{t}1"];
 const ITEMS: [&str; 12] = ["x", "y", "z", "1", "2", "3", "10", "-5", "long-item", "''", "w", "v"];
 const SCORES: [&str; 10] = ["0", "1", "2", "2.5", "-1", "10", "0.25", "inf", "-inf", "x"];
-// RENAME PLACES INDEXES
-const PLACES: [&str; 9] = ["0", "1", "2", "-1", "-2", "5", "-100", "100", "x"];
+const INDEXES: [&str; 9] = ["0", "1", "2", "-1", "-2", "5", "-100", "100", "x"];
 
 /// Command templates: `k` is a key, `i` an item, `s` a score and `p` an index. Other words are
 /// literal.
@@ -526,7 +525,7 @@ pub(crate) const SHAPES: [&str; 78] = [
 fn random_commands_on_all_types() {
     let Some(mut pair) = Pair::start() else { return };
     let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(20_261_224);
-    let mut random = Seeded(seed);
+    let mut random = SeededRng(seed);
     for step in 0..20_000 {
         let line = random_line(&mut random, &SHAPES);
         same(&mut pair, &line, &format!("SEED={seed} step {step}: "));
@@ -534,13 +533,13 @@ fn random_commands_on_all_types() {
 }
 
 /// Returns a command of one of these shapes.
-pub(crate) fn random_line(random: &mut Seeded, shapes: &[&'static str]) -> String {
+pub(crate) fn random_line(random: &mut SeededRng, shapes: &[&'static str]) -> String {
     let shape = random.pick(shapes);
     let word = |part| match part {
         "k" => random.pick(&KEYS),
         "i" => random.pick(&ITEMS),
         "s" => random.pick(&SCORES),
-        "p" => random.pick(&PLACES),
+        "p" => random.pick(&INDEXES),
         other => other,
     };
     shape.split(' ').map(word).collect::<Vec<_>>().join(" ")

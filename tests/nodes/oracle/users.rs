@@ -17,8 +17,7 @@ const USERS: &str = "user default on nopass ~* &* +@all\n\
     user dora on >one >two %W~log:* ~own:* +@all -client +client|id\n";
 
 /// The requests of the test, in order.
-// RENAME ASKED REQUESTS
-const ASKED: &str = "acl whoami
+const REQUESTS: &str = "acl whoami
          acl users
          acl list
          acl getuser default
@@ -83,7 +82,7 @@ fn users_and_permissions() {
     let file = folder.path().join("users.acl");
     std::fs::write(&file, USERS).unwrap();
     let Some(mut pair) = Pair::with_users(&file) else { return };
-    pair.script(ASKED);
+    pair.script(REQUESTS);
     pair.replies(&words("hello 3"));
     pair.script(
         "acl getuser alice

@@ -20,12 +20,12 @@ use bytes::Bytes;
 use page::Page;
 
 use crate::cluster::view::View;
-use crate::cluster::{Cache, CommandCall, Port, Shared, Started};
+use crate::cluster::{ClusterHandle, ClusterState, CommandCall, Port, StartResult};
 use crate::command::KeyspaceCommand;
-use crate::command::glob::Search;
+use crate::command::glob::GlobMatcher;
 use crate::command::key::scan::{Scan, keys_reply};
 use crate::limits::SCAN_COUNT_MAX;
-use crate::peer::wire::message::{KeysAsked, NamesAsked, Request, Response};
+use crate::peer::wire::message::{KeyNameFilter, KeysRequest, Request, Response};
 use crate::peer::wire::raw::Raw;
 use crate::peer::{Answer, Call};
 use crate::resp::{Encoder, errors};
@@ -37,30 +37,25 @@ use super::call::error_reply;
 /// The pause before retrying after no node has made progress.
 const PAUSE: Duration = Duration::from_millis(20);
 /// The number of keys that all nodes together visit in one round of `KEYS`, however few match.
-// RENAME KEYS_LOOKED_AT KEYS_VISIT_LIMIT
-const KEYS_LOOKED_AT: u32 = 64 * 1024;
+const KEYS_VISIT_LIMIT: u32 = 64 * 1024;
 /// The number of keys that `RANDOMKEY` chooses from.
 const RANDOM_KEYS: u32 = 16;
 /// The maximum number of slots in the first round of a `SCAN` call.
 const SCAN_SLOTS_AT_FIRST: usize = 64;
 /// The maximum number of rounds in a `SCAN` call.
-// RENAME SCAN_LOOKS SCAN_ROUNDS_MAX
-const SCAN_LOOKS: usize = 3;
+const SCAN_ROUNDS_MAX: usize = 3;
 /// The number of pattern-matching steps between yields: a tenth of a millisecond.
 const MATCH_STEP: usize = 64 * 1024;
 
 /// The state of a scan over the keys of a database.
-// RENAME Walk KeyScan
-struct Walk<'a> {
-    cache: &'a Cache,
+struct KeyScan<'a> {
+    cache: &'a ClusterHandle,
     port: Port,
     db: Db,
     /// The slots that are not finished.
-    // RENAME left remaining
-    left: SlotSet,
+    remaining: SlotSet,
     /// The key hash to resume at, for each partly scanned slot.
-    // RENAME begun resume_at
-    begun: BTreeMap<Slot, u64>,
+    resume_at: BTreeMap<Slot, u64>,
     /// The remaining slots that the last node asked did not serve.
     refused: SlotSet,
     /// The number of rounds that ended with refused slots.
@@ -72,26 +67,26 @@ struct Walk<'a> {
 /// Slots, grouped by the node to ask and by whether it is to answer as a replica.
 type Routes = BTreeMap<(NodeId, bool), SlotSet>;
 
-impl Cache {
+impl ClusterHandle {
     /// Starts a command over the whole keyspace or, on the cluster port, over this node's part.
-    // RENAME start_wide start_keyspace_command
-    pub(in crate::cluster) fn start_wide(
+    pub(in crate::cluster) fn start_keyspace_command(
         &self,
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
-    ) -> Started {
+    ) -> StartResult {
         if let Err(error) = KeyspaceCommand::parse(call.row, call.args) {
             error.encode(&mut Encoder::new(out, call.proto));
-            return Started::Done;
+            return StartResult::Done;
         }
-        let (cache, CommandCall { row, db, proto, port, room, .. }) = (self.clone(), *call);
+        let (cache, CommandCall { row, db, proto, port, reply_limit: room, .. }) =
+            (self.clone(), *call);
         let args: Vec<Bytes> = call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        Started::Waiting(Box::pin(async move {
+        StartResult::Waiting(Box::pin(async move {
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             let mut out = Vec::new();
             let mut reply = Encoder::within(&mut out, proto, room);
             let done = match KeyspaceCommand::parse(row, &args) {
-                Ok(command) => cache.run_wide(&command, db, port, &mut reply).await,
+                Ok(command) => cache.run_keyspace_command(&command, db, port, &mut reply).await,
                 Err(error) => Err(error.to_string()),
             };
             match done {
@@ -103,8 +98,7 @@ impl Cache {
     }
 
     /// Runs a command over the whole keyspace. Writes the reply only on success.
-    // RENAME run_wide run_keyspace_command
-    async fn run_wide(
+    async fn run_keyspace_command(
         &self,
         command: &KeyspaceCommand<'_>,
         db: Db,
@@ -133,9 +127,9 @@ impl Cache {
     }
 
     async fn size(&self, db: Db, port: Port) -> Result<u64, String> {
-        let mut walk = Walk::new(self, db, port, SlotSet::full());
+        let mut walk = KeyScan::new(self, db, port, SlotSet::full());
         let mut total = 0;
-        while !walk.left.is_empty() {
+        while !walk.remaining.is_empty() {
             total += walk.round(None).await?.iter().map(|page| page.count).sum::<u64>();
         }
         Ok(total)
@@ -147,18 +141,19 @@ impl Cache {
         db: Db,
         pattern: &[u8],
         port: Port,
-        // RENAME room reply_limit
-        mut room: usize,
+        mut reply_limit: usize,
     ) -> Result<Vec<Vec<u8>>, String> {
-        let asked = NamesAsked { look_at: KEYS_LOOKED_AT, pattern: Raw(pattern), kind: None };
-        let mut walk = Walk::new(self, db, port, SlotSet::full());
+        let asked =
+            KeyNameFilter { visit_limit: KEYS_VISIT_LIMIT, pattern: Raw(pattern), kind: None };
+        let mut walk = KeyScan::new(self, db, port, SlotSet::full());
         let mut found = Vec::new();
         let mut steps = MATCH_STEP;
-        while !walk.left.is_empty() {
+        while !walk.remaining.is_empty() {
             let pages = walk.round(Some(asked)).await?;
             for name in pages.into_iter().flat_map(|page| page.names) {
                 if matches(pattern, &name, &mut steps).await {
-                    room = room.checked_sub(name.len()).ok_or(errors::REPLY_TOO_LONG)?;
+                    reply_limit =
+                        reply_limit.checked_sub(name.len()).ok_or(errors::REPLY_TOO_LONG)?;
                     found.push(name);
                 }
             }
@@ -169,11 +164,11 @@ impl Cache {
     /// Returns one of the first keys after a random position.
     async fn random_key(&self, db: Db, port: Port) -> Result<Option<Vec<u8>>, String> {
         let rng = &self.shared.rng;
-        let asked = NamesAsked { look_at: RANDOM_KEYS, pattern: Raw(b"*"), kind: None };
+        let asked = KeyNameFilter { visit_limit: RANDOM_KEYS, pattern: Raw(b"*"), kind: None };
         let first = Slot::from_hash((rng.next_u64() >> 48) as u16);
         for slots in [SlotSet::onward(first), SlotSet::full()] {
-            let mut walk = Walk::new(self, db, port, slots);
-            while !walk.left.is_empty() {
+            let mut walk = KeyScan::new(self, db, port, slots);
+            while !walk.remaining.is_empty() {
                 let pages = walk.round(Some(asked)).await?;
                 let mut names: Vec<_> = pages.into_iter().flat_map(|page| page.names).collect();
                 if !names.is_empty() {
@@ -202,10 +197,10 @@ impl Cache {
         let (mut looked_at, mut names) = (0, Vec::new());
         let start = Cursor::from_number(db, options.cursor);
         let mut next = start;
-        for look in 0..SCAN_LOOKS {
+        for look in 0..SCAN_ROUNDS_MAX {
             let Some((start, from)) = start.zip(next).filter(|_| looked_at < wanted) else { break };
-            let mut walk = Walk::new(self, db, port, SlotSet::onward(from.slot));
-            walk.begun.insert(from.slot, from.hash);
+            let mut walk = KeyScan::new(self, db, port, SlotSet::onward(from.slot));
+            walk.resume_at.insert(from.slot, from.hash);
             let missing = wanted - looked_at;
             let behind = if look == 0 {
                 walk.keep_first_run()
@@ -216,14 +211,15 @@ impl Cache {
             };
             let look_at = u32::try_from(missing).unwrap_or(u32::MAX);
             let (pattern, kind) = (Raw(pattern), options.kind_number());
-            let asked = Some(NamesAsked { look_at, pattern, kind });
+            let asked = Some(KeyNameFilter { visit_limit: look_at, pattern, kind });
             // Slots that briefly have no server must not delay the keys already found.
             let pages =
                 if look == 0 { walk.round(asked).await? } else { walk.try_all(asked).await };
-            next = walk.place().or(behind);
+            next = walk.position().or(behind);
             // Keys at or beyond the first unfinished position are left for a later call.
             let beyond = next.filter(|_| pages.len() > 1);
-            let is_before = |name: &Vec<u8>| beyond.is_none_or(|next| self.place(db, name) < next);
+            let is_before =
+                |name: &Vec<u8>| beyond.is_none_or(|next| self.position_of(db, name) < next);
             for page in pages {
                 looked_at += usize::try_from(page.count).unwrap_or(usize::MAX);
                 names.extend(page.names.into_iter().filter(is_before));
@@ -240,8 +236,7 @@ impl Cache {
     }
 
     /// Returns the scan position of a key.
-    // RENAME place position_of
-    fn place(&self, db: Db, name: &[u8]) -> Cursor {
+    fn position_of(&self, db: Db, name: &[u8]) -> Cursor {
         let place = self.shared.store.place(db, name);
         Cursor { slot: place.slot(), hash: place.hash() }
     }
@@ -249,9 +244,9 @@ impl Cache {
 
 /// Returns whether a name matches a pattern. Yields whenever `steps` is used up.
 async fn matches(pattern: &[u8], name: &[u8], steps: &mut usize) -> bool {
-    let mut search = Search::new(pattern, name);
+    let mut search = GlobMatcher::new(pattern, name);
     loop {
-        if let Some(matched) = search.go_on(steps) {
+        if let Some(matched) = search.resume(steps) {
             return matched;
         }
         tokio::task::yield_now().await;
@@ -259,38 +254,37 @@ async fn matches(pattern: &[u8], name: &[u8], steps: &mut usize) -> bool {
     }
 }
 
-impl<'a> Walk<'a> {
-    fn new(cache: &'a Cache, db: Db, port: Port, mut left: SlotSet) -> Self {
+impl<'a> KeyScan<'a> {
+    fn new(cache: &'a ClusterHandle, db: Db, port: Port, mut left: SlotSet) -> Self {
         if port == Port::Cluster {
             left.intersect_with(&cache.shared.own_report().primary);
         }
         let deadline = cache.shared.clock.now() + cache.shared.options.op_timeout;
         let begun = BTreeMap::new();
         let refused = SlotSet::new();
-        Self { cache, port, db, left, begun, refused, tries: 0, deadline }
+        Self { cache, port, db, remaining: left, resume_at: begun, refused, tries: 0, deadline }
     }
 
     /// Returns the first position that has not been scanned.
-    // RENAME place position
-    fn place(&self) -> Option<Cursor> {
-        let slot = self.left.iter().next()?;
+    fn position(&self) -> Option<Cursor> {
+        let slot = self.remaining.iter().next()?;
         let start = Cursor { slot, ..Cursor::start(self.db) };
-        Some(self.begun.get(&slot).map_or(start, |hash| Cursor { slot, hash: *hash }))
+        Some(self.resume_at.get(&slot).map_or(start, |hash| Cursor { slot, hash: *hash }))
     }
 
     /// Restricts the scan to the next `slots` slots. Returns the position after them.
     fn keep_next(&mut self, slots: usize) -> Option<Cursor> {
-        let end = self.left.iter().next()?.onward().nth(slots)?;
-        self.left.subtract(&SlotSet::onward(end));
+        let end = self.remaining.iter().next()?.onward().nth(slots)?;
+        self.remaining.subtract(&SlotSet::onward(end));
         Some(Cursor { slot: end, ..Cursor::start(self.db) })
     }
 
     /// Restricts the scan to the leading run of slots that one node serves. Returns the position
     /// after them.
     fn keep_first_run(&mut self) -> Option<Cursor> {
-        let first = self.left.iter().next()?;
+        let first = self.remaining.iter().next()?;
         let end = self.keep_next(SCAN_SLOTS_AT_FIRST);
-        let routes = self.routes(&self.left);
+        let routes = self.routes(&self.remaining);
         let served = routes.values().find(|slots| slots.contains(first));
         let is_served = |slot: &Slot| served.is_some_and(|served| served.contains(*slot));
         let others =
@@ -300,20 +294,19 @@ impl<'a> Walk<'a> {
 
     /// Requests a page from every node that serves remaining slots. Retries until the scan makes
     /// progress, and fails after the operation timeout.
-    async fn round(&mut self, names: Option<NamesAsked<'_>>) -> Result<Vec<Page>, String> {
+    async fn round(&mut self, names: Option<KeyNameFilter<'_>>) -> Result<Vec<Page>, String> {
         let clock = &self.cache.shared.clock;
         loop {
-            // RENAME has_gained progressed
-            let (pages, has_gained) = self.ask(&self.left.clone(), names).await;
-            if has_gained || self.left.is_empty() {
+            let (pages, progressed) = self.request_pages(&self.remaining.clone(), names).await;
+            if progressed || self.remaining.is_empty() {
                 self.deadline = clock.now() + self.cache.shared.options.op_timeout;
                 return Ok(pages);
             }
             if clock.now() >= self.deadline {
-                let slot = self.left.iter().next().map_or(0, Slot::get);
+                let slot = self.remaining.iter().next().map_or(0, Slot::get);
                 return Err(errors::try_again(&format!("no node serves slot {slot}")));
             }
-            if self.turn() == 0 {
+            if self.fallback_index() == 0 {
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -321,13 +314,13 @@ impl<'a> Walk<'a> {
 
     /// Requests a page from every node, and tries each member of the replica set for refused slots.
     /// Does not wait for a takeover of slots that no node serves.
-    async fn try_all(&mut self, names: Option<NamesAsked<'_>>) -> Vec<Page> {
+    async fn try_all(&mut self, names: Option<KeyNameFilter<'_>>) -> Vec<Page> {
         let mut pages = Vec::new();
-        let mut slots = self.left.clone();
+        let mut slots = self.remaining.clone();
         loop {
-            pages.extend(self.ask(&slots, names).await.0);
+            pages.extend(self.request_pages(&slots, names).await.0);
             slots = self.refused.clone();
-            if slots.is_empty() || self.turn() == 0 {
+            if slots.is_empty() || self.fallback_index() == 0 {
                 return pages;
             }
         }
@@ -335,23 +328,27 @@ impl<'a> Walk<'a> {
 
     /// Requests one page from each node that serves some of `slots`. Also returns whether the scan
     /// made progress.
-    // RENAME ask request_pages
-    async fn ask(&mut self, slots: &SlotSet, names: Option<NamesAsked<'_>>) -> (Vec<Page>, bool) {
+    async fn request_pages(
+        &mut self,
+        slots: &SlotSet,
+        names: Option<KeyNameFilter<'_>>,
+    ) -> (Vec<Page>, bool) {
         let shared = &self.cache.shared;
         let me = shared.options.me;
         let budget = shared.options.call_timeout;
         let routes = self.routes(slots);
         let nodes = u32::try_from(routes.len()).unwrap_or(u32::MAX).max(1);
         // Keys are spread unevenly, so allow each node more than its average share.
-        let share = |names: NamesAsked<'_>| (names.look_at / nodes * 2 + 8).min(names.look_at);
-        let names = names.map(|names| NamesAsked { look_at: share(names), ..names });
+        let share =
+            |names: KeyNameFilter<'_>| (names.visit_limit / nodes * 2 + 8).min(names.visit_limit);
+        let names = names.map(|names| KeyNameFilter { visit_limit: share(names), ..names });
         let mut own = Vec::new();
         let mut calls: Vec<(NodeId, SlotSet, Call)> = Vec::new();
         for ((node, failover), slots) in routes {
             let is_here = |(slot, _): &(&Slot, &u64)| slots.contains(**slot);
-            let begun = self.begun.iter().filter(is_here).map(|(slot, hash)| (*slot, *hash));
+            let begun = self.resume_at.iter().filter(is_here).map(|(slot, hash)| (*slot, *hash));
             let begun = begun.collect();
-            let asked = KeysAsked { db: self.db, slots, begun, failover, names };
+            let asked = KeysRequest { db: self.db, slots, resume_at: begun, failover, names };
             if node == me {
                 own.push(asked);
             } else {
@@ -361,21 +358,20 @@ impl<'a> Walk<'a> {
             }
         }
         self.refused.subtract(slots);
-        // RENAME has_gained progressed
-        let (mut pages, mut has_gained) = (Vec::new(), false);
+        let (mut pages, mut progressed) = (Vec::new(), false);
         // The peers build their pages meanwhile.
         for asked in own {
             let page = shared.keys_page(&asked).await;
-            has_gained |= self.note(me, &asked.slots, Some(&page));
+            progressed |= self.record_page(me, &asked.slots, Some(&page));
             pages.push(page);
         }
         for (node, slots, call) in calls {
             let page = self.read(node, call.await);
-            has_gained |= self.note(node, &slots, page.as_ref());
+            progressed |= self.record_page(node, &slots, page.as_ref());
             pages.extend(page);
         }
         self.tries += usize::from(!self.refused.is_empty());
-        (pages, has_gained)
+        (pages, progressed)
     }
 
     fn read(&self, node: NodeId, answer: Answer) -> Option<Page> {
@@ -388,8 +384,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Records the progress of a page, and returns whether there was any.
-    // RENAME note record_page
-    fn note(&mut self, node: NodeId, slots: &SlotSet, page: Option<&Page>) -> bool {
+    fn record_page(&mut self, node: NodeId, slots: &SlotSet, page: Option<&Page>) -> bool {
         let Some(page) = page else {
             self.refused.union_with(slots);
             return false;
@@ -398,25 +393,23 @@ impl<'a> Walk<'a> {
             self.cache.shared.ownership.hints().clear_if(slot, node);
         }
         let mut done = slots.clone();
-        // RENAME has_gained progressed
-        let mut has_gained = false;
+        let mut progressed = false;
         if let Some((slot, hash)) = page.next {
             done.subtract(&SlotSet::onward(slot));
-            has_gained = self.begun.insert(slot, hash) != Some(hash);
+            progressed = self.resume_at.insert(slot, hash) != Some(hash);
         }
         if self.port == Port::Client {
             done.subtract(&page.refused);
             self.refused.union_with(&page.refused);
         }
-        self.left.subtract(&done);
-        self.begun.retain(|slot, _| self.left.contains(*slot));
-        has_gained || !done.is_empty()
+        self.remaining.subtract(&done);
+        self.resume_at.retain(|slot, _| self.remaining.contains(*slot));
+        progressed || !done.is_empty()
     }
 
     /// Returns the node to ask for refused slots: 0 for the primary, or else the number of a member
     /// of the replica set, counted from 1.
-    // RENAME turn fallback_index
-    fn turn(&self) -> usize {
+    fn fallback_index(&self) -> usize {
         self.tries % (usize::from(self.cache.view().table.facts.replicas) + 1)
     }
 
@@ -431,9 +424,9 @@ impl<'a> Walk<'a> {
         let mut by_primary = slots.clone();
         by_primary.subtract(&self.refused);
         let mut routes = Routes::new();
-        let replica = self.turn().checked_sub(1);
+        let replica = self.fallback_index().checked_sub(1);
         for slot in self.refused.intersection(slots).iter() {
-            match replica.and_then(|nth| shared.answering(&view, slot).nth(nth)) {
+            match replica.and_then(|nth| shared.responsive_members(&view, slot).nth(nth)) {
                 Some(node) => routes.entry((node, true)).or_default().insert(slot),
                 None => by_primary.insert(slot),
             };
@@ -443,10 +436,13 @@ impl<'a> Walk<'a> {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Returns the responsive members of a slot's replica set.
-    // RENAME answering responsive_members
-    fn answering<'v>(&'v self, view: &'v View, slot: Slot) -> impl Iterator<Item = NodeId> + 'v {
+    fn responsive_members<'v>(
+        &'v self,
+        view: &'v View,
+        slot: Slot,
+    ) -> impl Iterator<Item = NodeId> + 'v {
         let answers =
             |node: &NodeId| *node == self.options.me || self.replication.is_answering(view, *node);
         view.replica_set(slot).map(|placed| placed.node).filter(answers)
@@ -470,7 +466,7 @@ impl Shared {
                 continue;
             }
             for slot in slots.iter() {
-                let next = self.answering(view, slot).next();
+                let next = self.responsive_members(view, slot).next();
                 let route = next.map_or((node, false), |next| (next, true));
                 routes.entry(route).or_default().insert(slot);
             }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::Shared;
-use crate::cluster::field_expiry::index::is_there;
-use crate::command::glob::Search;
+use crate::cluster::ClusterState;
+use crate::cluster::field_expiry::index::is_visible;
+use crate::command::glob::GlobMatcher;
 use crate::limits::KEYS_PAGE_BYTES;
-use crate::peer::Served;
-use crate::peer::wire::message::{KeysAsked, KeysPage, NamesAsked, Request, Response};
+use crate::peer::ServerAnswer;
+use crate::peer::wire::message::{KeyNameFilter, KeysPage, KeysRequest, Request, Response};
 use crate::peer::wire::raw::{Args, Raw};
 use crate::store::{Cursor, SlotHeader, Store};
 use crate::types::{Kind, Slot, SlotSet, WallMillis};
@@ -67,12 +67,12 @@ struct ScanPosition {
     from: u64,
 }
 
-impl Shared {
+impl ClusterState {
     /// Answers a peer's request for keys.
-    pub(in crate::cluster) fn serve_keys(self: &Arc<Self>, request: &[u8]) -> Served {
+    pub(in crate::cluster) fn serve_keys(self: &Arc<Self>, request: &[u8]) -> ServerAnswer {
         let shared = Arc::clone(self);
         let request = Bytes::copy_from_slice(request);
-        Served::Later(Box::pin(async move {
+        ServerAnswer::Later(Box::pin(async move {
             let Some(Request::Keys(asked)) = Request::decode(&request) else {
                 return Response::Unsupported.encode();
             };
@@ -83,19 +83,18 @@ impl Shared {
     }
 
     /// Returns the next page of the requested keys.
-    // RENAME asked request
-    pub(super) async fn keys_page(&self, asked: &KeysAsked<'_>) -> Page {
+    pub(super) async fn keys_page(&self, request: &KeysRequest<'_>) -> Page {
         let now = self.clock.wall();
         let end = self.clock.now() + PAGE_TIME;
-        let (mut page, with_keys) = self.count(asked);
-        let Some(names) = asked.names else { return page };
+        let (mut page, with_keys) = self.count(request);
+        let Some(names) = request.names else { return page };
         page.count = 0;
-        let lowest = Store::hashes_of(asked.db).0;
+        let lowest = Store::hashes_of(request.db).0;
         let mut cost = 0;
         for slot in with_keys.iter() {
-            let mut next = Some(asked.begun.get(&slot).copied().unwrap_or(lowest));
+            let mut next = Some(request.resume_at.get(&slot).copied().unwrap_or(lowest));
             while let Some(from) = next {
-                let has_enough = page.count >= u64::from(names.look_at.max(1));
+                let has_enough = page.count >= u64::from(names.visit_limit.max(1));
                 let mut is_over = has_enough || page.is_full();
                 if cost >= STEP {
                     tokio::task::yield_now().await;
@@ -106,9 +105,9 @@ impl Shared {
                     page.next = Some((slot, from));
                     return page;
                 }
-                next = look(
+                next = scan_slot(
                     &self.store,
-                    asked,
+                    request,
                     ScanPosition { slot, from },
                     now,
                     &mut page,
@@ -121,17 +120,16 @@ impl Shared {
 
     /// Counts the keys of the requested slots, and returns the slots that have any. Does not yield,
     /// because the cost does not depend on the number of keys.
-    // RENAME asked request
-    fn count(&self, asked: &KeysAsked<'_>) -> (Page, SlotSet) {
+    fn count(&self, request: &KeysRequest<'_>) -> (Page, SlotSet) {
         let mut page = Page::default();
         let mut with_keys = SlotSet::new();
-        for slots in self.store.by_shard(&asked.slots) {
+        for slots in self.store.by_shard(&request.slots) {
             let Some(first) = slots.first() else { continue };
             let shard = self.store.lock(*first);
             for slot in slots {
                 let header = shard.header(slot);
-                let keys = header.keys_in(asked.db);
-                if !serves(header, asked) {
+                let keys = header.keys_in(request.db);
+                if !serves(header, request) {
                     page.refused.insert(slot);
                 } else if keys > 0 {
                     page.count += u64::from(keys);
@@ -144,17 +142,14 @@ impl Shared {
 }
 
 /// Returns whether this node may answer the request for a slot.
-// RENAME asked request
-const fn serves(header: &SlotHeader, asked: &KeysAsked<'_>) -> bool {
-    header.copy.is_primary() || asked.failover && header.copy.is_in_sync()
+const fn serves(header: &SlotHeader, request: &KeysRequest<'_>) -> bool {
+    header.copy.is_primary() || request.failover && header.copy.is_in_sync()
 }
 
 /// Visits keys of one slot under its lock. Returns the hash to resume at, if the slot has more.
-// RENAME look scan_slot
-fn look(
+fn scan_slot(
     store: &Store,
-    // RENAME asked request
-    asked: &KeysAsked<'_>,
+    request: &KeysRequest<'_>,
     position: ScanPosition,
     now: WallMillis,
     page: &mut Page,
@@ -162,9 +157,9 @@ fn look(
 ) -> Option<u64> {
     let ScanPosition { slot, from } = position;
     *cost += 1;
-    let NamesAsked { look_at, pattern: Raw(pattern), kind } = asked.names?;
+    let KeyNameFilter { visit_limit: look_at, pattern: Raw(pattern), kind } = request.names?;
     let shard = store.lock(slot);
-    if !serves(shard.header(slot), asked) {
+    if !serves(shard.header(slot), request) {
         page.refused.insert(slot);
         return None;
     }
@@ -173,7 +168,7 @@ fn look(
     let mut last = from;
     let mut full_at = None;
     let next = shard.scan(slot, from, limit, &mut |hash, entry| {
-        if full_at.is_none() && page.is_full() && Cursor::tells_apart(last, hash) {
+        if full_at.is_none() && page.is_full() && Cursor::distinguishes(last, hash) {
             full_at = Some(hash);
         }
         if full_at.is_some() {
@@ -181,18 +176,18 @@ fn look(
         }
         (last, *cost) = (hash, *cost + 1);
         if let [db, name @ ..] = entry.key()
-            && *db == asked.db.get()
-            && is_there(entry, now)
+            && *db == request.db.get()
+            && is_visible(entry, now)
         {
             page.count += 1;
             if kind.is_some_and(|kind| kind != entry.kind().map_or(0, Kind::number)) {
                 return;
             }
             let mut steps = MATCH_STEPS;
-            if Search::new(pattern, name).go_on(&mut steps) != Some(false) {
+            if GlobMatcher::new(pattern, name).resume(&mut steps) != Some(false) {
                 page.put(name);
             }
         }
     });
-    full_at.or(next).filter(|hash| *hash <= Store::hashes_of(asked.db).1)
+    full_at.or(next).filter(|hash| *hash <= Store::hashes_of(request.db).1)
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::cluster::tests::{node, put, table_of};
 use crate::command::key::scan::Scan;
 use crate::peer::memory::MemoryNetwork;
-use crate::peer::{BulkStream, Caller, Serve, Served};
+use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::resp::{Proto, Reply};
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
@@ -18,11 +18,10 @@ use crate::types::{Key, Phase, Version};
 use super::*;
 
 /// A peer that serves only requests for keys.
-// RENAME Keys KeysServer
-struct Keys(Arc<Shared>);
+struct KeysServer(Arc<ClusterState>);
 
-impl Serve for Keys {
-    fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> Served {
+impl Serve for KeysServer {
+    fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> ServerAnswer {
         self.0.serve_keys(request)
     }
 
@@ -32,7 +31,7 @@ impl Serve for Keys {
 /// Three nodes and the names of their keys.
 struct World {
     network: MemoryNetwork,
-    caches: Vec<Cache>,
+    caches: Vec<ClusterHandle>,
     names: BTreeSet<Vec<u8>>,
 }
 
@@ -44,10 +43,10 @@ impl World {
             let table = Arc::new(table_of(NodeId(id), &members));
             let shared = node(Arc::clone(&table));
             shared.publish(table);
-            let peers = network.join(NodeId(id), Arc::new(Keys(Arc::clone(&shared))));
-            Cache::new(shared, peers)
+            let peers = network.join(NodeId(id), Arc::new(KeysServer(Arc::clone(&shared))));
+            ClusterHandle::new(shared, peers)
         };
-        let caches: Vec<Cache> = members.into_iter().map(cache).collect();
+        let caches: Vec<ClusterHandle> = members.into_iter().map(cache).collect();
         let world = Self { network, caches, names: names.map(String::into_bytes).collect() };
         world.make_primary(|_| 0);
         for name in &world.names {
@@ -60,7 +59,7 @@ impl World {
         world
     }
 
-    fn members_of(&self, slot: Slot) -> Vec<&Shared> {
+    fn members_of(&self, slot: Slot) -> Vec<&ClusterState> {
         let view = self.caches[0].view();
         let ids = view.replica_set(slot).map(|placed| usize::try_from(placed.node.0).unwrap());
         ids.map(|id| &**self.caches[id].shared()).collect()
@@ -79,7 +78,7 @@ impl World {
     }
 
     /// Asserts that `DBSIZE`, `KEYS` and `RANDOMKEY` at one node find the expected keys.
-    async fn assert_found_at(&self, cache: &Cache) {
+    async fn assert_found_at(&self, cache: &ClusterHandle) {
         let db = Db::default();
         let port = Port::Client;
         assert_eq!(cache.size(db, port).await, Ok(self.names.len() as u64));
@@ -92,7 +91,7 @@ impl World {
 }
 
 /// Runs one `SCAN` call. Returns the next cursor and the names.
-async fn step(cache: &Cache, cursor: u64, count: u64) -> (u64, Vec<Vec<u8>>) {
+async fn step(cache: &ClusterHandle, cursor: u64, count: u64) -> (u64, Vec<Vec<u8>>) {
     let mut out = Vec::new();
     let options = Scan { cursor, count, pattern: None, kind: None };
     let mut reply = Encoder::new(&mut out, Proto::Resp2);
@@ -142,9 +141,9 @@ async fn an_empty_cluster_is_walked_in_one_step() {
     assert_eq!(step(cache, 0, 10).await, (0, Vec::new()));
     assert_eq!(cache.all_keys(db, b"*", port, usize::MAX).await, Ok(Vec::new()));
     assert_eq!(cache.random_key(db, port).await, Ok(None));
-    let mut walk = Walk::new(cache, db, port, SlotSet::full());
+    let mut walk = KeyScan::new(cache, db, port, SlotSet::full());
     assert_eq!(walk.round(None).await.unwrap().len(), 3);
-    assert!(walk.left.is_empty());
+    assert!(walk.remaining.is_empty());
 }
 
 /// A node that is asked for slots that it has just handed over refuses them. The scan must then ask
@@ -204,15 +203,14 @@ async fn polled<T>(work: impl Future<Output = T>) -> (T, usize) {
 
 /// Neither many keys nor one long name may let `KEYS` block its thread.
 #[tokio::test(start_paused = true)]
-// RENAME other_work_has_its_turn_while_keys_are_walked_and_compared scanning_and_matching_yield_to_other_tasks
-async fn other_work_has_its_turn_while_keys_are_walked_and_compared() {
+async fn scanning_and_matching_yield_to_other_tasks() {
     let world = World::new((0..4_000).map(|number| format!("{{tag}}:{number}")));
     let member = world.members_of(slot_of(b"tag"))[0];
-    let names = Some(NamesAsked { look_at: u32::MAX, pattern: Raw(b"none*"), kind: None });
+    let names = Some(KeyNameFilter { visit_limit: u32::MAX, pattern: Raw(b"none*"), kind: None });
     let db = Db::default();
     let slots = SlotSet::full();
     let begun = BTreeMap::new();
-    let asked = KeysAsked { db, slots, begun, failover: false, names };
+    let asked = KeysRequest { db, slots, resume_at: begun, failover: false, names };
     let (page, polls) = polled(member.keys_page(&asked)).await;
     assert!(page.count == 4_000 && page.names.is_empty() && page.next.is_none());
     assert!((4..=10).contains(&polls), "{polls}");

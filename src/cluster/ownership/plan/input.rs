@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::ownership::reports::PeerReport;
 use crate::cluster::view::View;
 use crate::peer::wire::message::SlotReport;
@@ -11,7 +11,7 @@ use crate::types::{NodeId, SlotSet};
 
 use super::{Known, Plan, plan};
 
-impl Shared {
+impl ClusterState {
     /// What this node should do now, by these slot reports. While it loads or judges the copies
     /// that it kept over a restart it neither syncs nor promotes any. Nor does it promote one while
     /// a member of the time before may come back with a newer one.

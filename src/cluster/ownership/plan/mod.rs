@@ -117,7 +117,7 @@ impl<'a> Reported<'a> {
         };
         let all_heard = !hear_others(known.peers) && known.view.peers().all(is_heard);
         let awaits_paused = known.view.awaits_paused() && !Rule::PausedIsAwaited.is_broken();
-        let awaits_dead = known.view.misses_somebody();
+        let awaits_dead = known.view.has_dead_ring_member();
         Self { by_slot, known, all_heard, awaits_paused, awaits_dead }
     }
 

@@ -144,7 +144,7 @@ fn a_dead_member_keeps_its_slots_while_another_member_hears_it() {
     assert!(!scene.plan().takes.is_empty());
     let view = scene.view();
     let word = scene.words.get_mut(&NodeId(2)).expect("a node of the scene");
-    word.hears_more = view.lacks(&[NodeId(0)]);
+    word.hears_more = view.lacks_any_of(&[NodeId(0)]);
     assert!(scene.plan().takes.is_empty());
 }
 
@@ -156,7 +156,7 @@ fn a_slot_is_free_only_where_every_member_is_known() {
     assert!(!scene.plan().takes.is_empty());
     let view = scene.view();
     let word = scene.words.get_mut(&NodeId(2)).expect("a node of the scene");
-    word.hears_more = view.lacks(&[NodeId(9)]);
+    word.hears_more = view.lacks_any_of(&[NodeId(9)]);
     assert!(scene.plan().takes.is_empty());
 }
 
@@ -167,8 +167,8 @@ fn a_suspect_member_is_heard_and_a_dead_one_is_not() {
         .zip(states)
         .fold(Scene::new(3, &[Phase::Active; 4]), |scene, (node, state)| scene.state(node, state));
     let view = scene.view();
-    assert_eq!(view.heard(), [NodeId(0), NodeId(3)]);
-    let lacks = |node| view.lacks(&[NodeId(0), NodeId(node), NodeId(3)]);
+    assert_eq!(view.live_members(), [NodeId(0), NodeId(3)]);
+    let lacks = |node| view.lacks_any_of(&[NodeId(0), NodeId(node), NodeId(3)]);
     assert!(!lacks(0) && !lacks(2), "a member that left is not missed");
     assert!(lacks(1) && lacks(9), "one is dead, and one is not known");
 }

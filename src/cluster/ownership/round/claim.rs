@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::ownership::attempt::Attempt;
-use crate::limits::PULLS_AT_ONCE;
-use crate::peer::wire::message::{HeldCopy, Terms};
+use crate::limits::PULLS_PER_ROUND_MAX;
+use crate::peer::wire::message::{CopyDescription, Terms};
 use crate::types::{NodeId, Slot, SlotSet};
 
 use super::Act;
@@ -56,7 +56,7 @@ impl Claim {
         let slots = self.slots();
         let mut copies = Vec::new();
         for (node, said) in terms {
-            let copy = |(slot, held): (Slot, &Option<HeldCopy>)| {
+            let copy = |(slot, held): (Slot, &Option<CopyDescription>)| {
                 Some(PeerCopy { node: *node, slot, held: (*held)? })
             };
             copies.extend(slots.iter().zip(&said.held).filter_map(copy));
@@ -91,7 +91,7 @@ impl Claim {
     /// Limits the slots of one pull, because the round waits for them. Returns whether any were
     /// left to the next round.
     pub(super) fn defer_excess(&mut self, differing: &mut Vec<Slot>) -> bool {
-        let later = differing.split_off(differing.len().min(PULLS_AT_ONCE));
+        let later = differing.split_off(differing.len().min(PULLS_PER_ROUND_MAX));
         if !later.is_empty() {
             self.give_up(&later.iter().copied().collect());
         }

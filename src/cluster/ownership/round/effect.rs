@@ -9,7 +9,7 @@ use crate::cluster::ownership::reports::PeerReport;
 use crate::cluster::replication::link::ToDrive;
 use crate::membership::service::MemberTable;
 use crate::peer::Answer;
-use crate::peer::wire::message::{HeldCopy, Terms};
+use crate::peer::wire::message::{CopyDescription, Terms};
 use crate::types::{NodeId, Slot, SlotSet, WallMillis};
 
 /// A read or a change of this node's own state. It never waits.
@@ -98,7 +98,7 @@ pub(in crate::cluster) struct PlanStart {
 pub(in crate::cluster) struct PeerCopy {
     pub(in crate::cluster) node: NodeId,
     pub(in crate::cluster) slot: Slot,
-    pub(in crate::cluster) held: HeldCopy,
+    pub(in crate::cluster) held: CopyDescription,
 }
 
 /// The relation of another node's copy to this node's.

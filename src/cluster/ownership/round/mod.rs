@@ -273,7 +273,7 @@ impl Round {
             } else if let Some(witnesses) = witnesses {
                 // Of the last two each may be the one that is cut off, as long as others are
                 // missed.
-                let is_sure = witnesses.is_empty() && !self.view.misses_somebody();
+                let is_sure = witnesses.is_empty() && !self.view.has_dead_ring_member();
                 pinged.insert(node, Pinged::new(witnesses.len(), is_sure));
                 self.ask(node, About::Presence, &Request::Present, PROBE_TIMEOUT);
                 for witness in witnesses {
@@ -316,7 +316,7 @@ impl Round {
         self.step = Step::Reports(now);
         self.awaited = known.len();
         for (node, known) in known {
-            let request = Request::SlotReport { known, heard: self.view.heard_fingerprint() };
+            let request = Request::SlotReport { known, heard: self.view.live_fingerprint() };
             self.ask(node, About::Report, &request, REPORT_TIMEOUT);
         }
         self.end_step();

@@ -1,14 +1,14 @@
 //! Three nodes play their rounds against each other, without a network: what one asks is answered
 //! by the code of the others. A seed draws in which order messages arrive.
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::ownership::attempt::Attempt;
 use crate::cluster::ownership::round_effects::{
     begin_round, compare_copies, differing_slots, run_effects,
 };
 use crate::cluster::tests::{clock, node_by, table_of};
 use crate::peer::CallError;
-use crate::peer::wire::message::{HandedOver, HeldCopy};
+use crate::peer::wire::message::{CopyDescription, SlotHandover};
 use crate::runtime::rng::Randomness;
 use crate::store::SlotCopy;
 use crate::types::{MemberState, Term};
@@ -42,12 +42,12 @@ enum Letter {
         from: NodeId,
         slots: Arc<SlotSet>,
         attempt: Attempt,
-        given: Vec<HandedOver>,
+        given: Vec<SlotHandover>,
     },
 }
 
 struct Play {
-    nodes: BTreeMap<NodeId, (Arc<Shared>, Option<Round>)>,
+    nodes: BTreeMap<NodeId, (Arc<ClusterState>, Option<Round>)>,
     mail: Vec<Letter>,
     rng: Randomness,
 }
@@ -76,13 +76,14 @@ impl Play {
         play
     }
 
-    fn of(&self, node: NodeId) -> &Arc<Shared> {
+    fn of(&self, node: NodeId) -> &Arc<ClusterState> {
         &self.nodes[&node].0
     }
 
     /// The nodes that take themselves for the primary of a slot.
     fn primaries(&self, slot: Slot) -> Vec<NodeId> {
-        let is_primary = |shared: &Shared| shared.store.lock(slot).header(slot).copy.is_primary();
+        let is_primary =
+            |shared: &ClusterState| shared.store.lock(slot).header(slot).copy.is_primary();
         self.nodes.iter().filter(|(_, (it, _))| is_primary(it)).map(|(node, _)| *node).collect()
     }
 
@@ -178,7 +179,7 @@ impl Play {
 }
 
 /// What a node answers.
-fn answer(shared: &Shared, request: &[u8]) -> Bytes {
+fn answer(shared: &ClusterState, request: &[u8]) -> Bytes {
     match Request::decode(request).expect("it is understood") {
         Request::SlotReport { known, heard } => shared.answer_report(known, heard),
         Request::Terms { slots, claims } => {
@@ -279,7 +280,8 @@ fn a_copy_is_lone_only_if_no_other_equals_it() {
     let claimed: SlotSet = slots[..2].iter().copied().collect();
     let said = |digests: [u64; 2]| {
         let term = Term { counter: 2, node: 9 };
-        let held = digests.map(|digest| Some(HeldCopy { term, digest, writes: 0, is_stale: true }));
+        let held =
+            digests.map(|digest| Some(CopyDescription { term, digest, writes: 0, is_stale: true }));
         Terms { held: held.to_vec(), taken: SlotSet::new() }
     };
     let mut claim = Claim::new(shared.ownership.attempt(), claimed, SlotSet::new());

@@ -1,13 +1,13 @@
 //! Edits a collection in place, and records the edits for the replicas.
 
-use crate::cluster::field_expiry::index::is_there;
+use crate::cluster::field_expiry::index::is_visible;
 use crate::collections;
 use crate::command::CommandError;
-use crate::peer::wire::replication::Happened;
-use crate::store::{Edited, EntryRef, KeyPlace, Shard};
+use crate::peer::wire::replication::ReplicationOp;
+use crate::store::{EditOutcome, EntryRef, KeyPlace, Shard};
 use crate::types::{BLOCK, BlocksMut, BlocksRef, ChangeRef, Kind, Splice, Splices};
 
-use super::{CHANGED_MIN, LARGE, SlotKeyspace};
+use super::{DELTA_VALUE_MIN, LARGE_COLLECTION, SlotKeyspace};
 
 /// A wrapper that records the edits to a collection.
 pub(in crate::cluster) struct SpliceRecorder<'n> {
@@ -42,25 +42,25 @@ impl BlocksMut for SpliceRecorder<'_> {
 
 impl SlotKeyspace<'_> {
     /// Edits the live collection under a key.
-    // RENAME change_there edit_collection
-    pub(super) fn change_there(
+    pub(super) fn edit_collection(
         &mut self,
         place: &KeyPlace,
         kind: Kind,
         change: &mut dyn FnMut(&mut dyn BlocksMut),
-    ) -> Result<Changed, CommandError> {
-        let live = self.shard.look(place).filter(|entry| is_there(*entry, self.now));
-        let Some(entry) = live else { return Ok(Changed::Gone) };
+    ) -> Result<ChangeOutcome, CommandError> {
+        let live = self.shard.look(place).filter(|entry| is_visible(*entry, self.now));
+        let Some(entry) = live else { return Ok(ChangeOutcome::Absent) };
         if entry.kind() != Some(kind) {
             return Err(CommandError::WrongType);
         }
         let (length, expires_at) = (entry.value_len(), entry.expires_at());
-        let sends_whole = self.heard && length < LARGE && !self.is_change(length, 0);
+        let sends_whole =
+            self.is_replicated && length < LARGE_COLLECTION && !self.can_send_delta(length, 0);
         if sends_whole {
-            self.reserve_beside(length)?;
+            self.reserve_transient(length)?;
         }
         let (mut splices, mut is_empty) = (Vec::new(), false);
-        let notes = self.heard && !sends_whole;
+        let notes = self.is_replicated && !sends_whole;
         let mut noting = |blocks: &mut dyn BlocksMut| {
             let splices = notes.then_some(&mut splices);
             let mut noting = SpliceRecorder::new(blocks, splices);
@@ -69,47 +69,46 @@ impl SlotKeyspace<'_> {
             noting.is_changed
         };
         // A command that removes data, or has already written, is not refused for lack of memory.
-        let (command, may_pass) = (self.command, self.wrote || self.may_pass(false, 0));
+        let (command, may_pass) = (self.command, self.wrote || self.may_exceed_limit(false, 0));
         let takes = || !command.row().needs_memory();
         let stamp = self.stamp();
         let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass || takes();
         match self.shard.change(place, expires_at, &mut noting, make_room, stamp) {
-            Edited::Absent => return Ok(Changed::Gone),
-            Edited::Short(bytes) => return Err(self.refused(bytes)),
-            Edited::Done(base, version) if base == version => return Ok(Changed::Nothing),
-            Edited::Done(..) if is_empty => return Ok(Changed::Emptied),
-            Edited::Done(..) if !self.heard => {
+            EditOutcome::Absent => return Ok(ChangeOutcome::Absent),
+            EditOutcome::Short(bytes) => return Err(self.out_of_memory(bytes)),
+            EditOutcome::Done(base, version) if base == version => {
+                return Ok(ChangeOutcome::Unchanged);
+            }
+            EditOutcome::Done(..) if is_empty => return Ok(ChangeOutcome::Emptied),
+            EditOutcome::Done(..) if !self.is_replicated => {
                 self.wrote = true;
                 self.written += length.min(BLOCK);
             }
-            Edited::Done(base, version) => {
+            EditOutcome::Done(base, version) => {
                 let length = self.shard.look(place).map_or(0, EntryRef::value_len);
                 let is_small = splices.len() <= length / 2;
-                if notes && is_small && length >= CHANGED_MIN {
+                if notes && is_small && length >= DELTA_VALUE_MIN {
                     let (key, part) = (place.stored(), &splices[..]);
                     let change = ChangeRef { key, base, version, expires_at, at: 0, part };
-                    self.note(Happened::Changed(change), part.len());
+                    self.record_write(ReplicationOp::Changed(change), part.len());
                     self.items.changes(length);
                 } else {
-                    self.note_whole(place);
+                    self.record_full_value(place);
                 }
             }
         }
-        Ok(Changed::Done)
+        Ok(ChangeOutcome::Done)
     }
 }
 
 /// The outcome of editing a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Changed ChangeOutcome
-pub(super) enum Changed {
+pub(super) enum ChangeOutcome {
     Done,
     /// The collection is unchanged.
-    // RENAME Nothing Unchanged
-    Nothing,
+    Unchanged,
     /// No items are left.
     Emptied,
     /// The key has no live value.
-    // RENAME Gone Absent
-    Gone,
+    Absent,
 }

@@ -10,26 +10,27 @@ mod event;
 
 use std::borrow::Cow;
 
-use change::Changed;
+use change::ChangeOutcome;
 pub(in crate::cluster) use change::SpliceRecorder;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::coordinator::call::proto_of;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::field_expiry::index::is_there;
+use crate::cluster::field_expiry::index::is_visible;
 use crate::cluster::recovery::watermarks;
 use crate::cluster::replication::group::Group;
-use crate::cluster::transient_memory::Room;
+use crate::cluster::transient_memory::MemoryPermit;
 use crate::cluster::view::View;
 use crate::collections;
 use crate::command::{
-    self, CommandError, EntryView, Id, Kept, Keyspace, Row, Seen, Value, blocking,
+    self, CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, Value, WatchedState,
+    blocking,
 };
-use crate::limits::{REPLY_ROOM_MIN, SLOT_REPLY_MAX};
-use crate::peer::wire::message::Run;
-use crate::peer::wire::replication::{Happened, Item};
+use crate::limits::{REPLY_LIMIT_MIN, SLOT_REPLY_MAX};
+use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::resp::Encoder;
-use crate::store::{Edit, Edited, EntryRef, KeyPlace, Shard};
+use crate::store::{Edit, EditOutcome, EntryRef, KeyPlace, Shard};
 use crate::types::{
     BlocksMut, BlocksRef, BodyRef, ChangeRef, Db, Event, Kind, OwnBlocks, RecordRef, Slot, Term,
     Version, WallMillis,
@@ -39,31 +40,26 @@ use super::execute::{Operation, ReplyTo};
 
 /// The size of the smallest value whose edits are replicated as deltas. Smaller ones are sent
 /// whole.
-// RENAME CHANGED_MIN DELTA_VALUE_MIN
-const CHANGED_MIN: usize = 512;
+const DELTA_VALUE_MIN: usize = 512;
 /// The size from which a collection's deltas are sent even to nodes that may lack the base version.
 /// Such a node reports that, and receives the full value once.
-// RENAME LARGE LARGE_COLLECTION
-const LARGE: usize = 16 * 1024;
+const LARGE_COLLECTION: usize = 16 * 1024;
 
 /// The kind of memory that an operation lacked.
 #[derive(Clone, Copy)]
-// RENAME Short MemoryShortage
-pub(in crate::cluster) enum Short {
+pub(in crate::cluster) enum MemoryShortage {
     /// The store lacks capacity for this many more bytes.
     Store(usize),
     /// Other commands hold the transient memory.
-    // RENAME Beside Transient
-    Beside,
+    Transient,
 }
 
 /// One slot of one database under its shard lock.
 pub(in crate::cluster) struct SlotKeyspace<'a> {
-    shared: &'a Shared,
+    shared: &'a ClusterState,
     shard: &'a mut Shard,
     /// The store location of the first key, if that was already computed.
-    // RENAME known first_key
-    known: Option<&'a KeyPlace>,
+    first_key: Option<&'a KeyPlace>,
     slot: Slot,
     db: Db,
     /// The command that runs.
@@ -71,23 +67,20 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     now: WallMillis,
     term: Term,
     /// Whether writes to this slot must be sent to any other node.
-    // RENAME heard is_replicated
-    heard: bool,
+    is_replicated: bool,
     /// The view that determines those nodes.
     view: Option<&'a View>,
     /// Whether anything was written or removed.
     wrote: bool,
     /// A shortage that occurred before the first write. All further writes are then skipped, and
     /// the operation runs again.
-    // RENAME short shortage
-    pub(in crate::cluster) short: Option<Short>,
+    pub(in crate::cluster) shortage: Option<MemoryShortage>,
     /// Whether the operation may run again after eviction.
     pub(in crate::cluster) may_repeat: bool,
     /// Whether the writes belong to a committed transaction, and so cannot be refused.
     is_committed: bool,
     /// The transient memory that the records of large values occupy.
-    // RENAME room permit
-    pub(in crate::cluster) room: Option<Room>,
+    pub(in crate::cluster) permit: Option<MemoryPermit>,
     /// The total size of the values written, in bytes.
     written: usize,
     /// The writes, encoded for replication.
@@ -99,19 +92,19 @@ impl<'a> SlotKeyspace<'a> {
     /// [`Self::enable_replication`] is called.
     #[inline]
     pub(in crate::cluster) fn new(
-        shared: &'a Shared,
+        shared: &'a ClusterState,
         shard: &'a mut Shard,
         operation: Operation<'a, '_>,
     ) -> Self {
         let Operation { run, now, place, .. } = operation;
         let db = run.db;
         let command = operation.row.id;
-        Self { known: place, db, command, ..Self::of_slot(shared, shard, run.slot, now) }
+        Self { first_key: place, db, command, ..Self::of_slot(shared, shard, run.slot, now) }
     }
 
     /// Returns the slot for the writes of a transaction, at the transaction's time.
     pub(in crate::cluster) fn for_transaction(
-        shared: &'a Shared,
+        shared: &'a ClusterState,
         shard: &'a mut Shard,
         slot: Slot,
         now: WallMillis,
@@ -122,10 +115,15 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     #[inline]
-    fn of_slot(shared: &'a Shared, shard: &'a mut Shard, slot: Slot, now: WallMillis) -> Self {
+    fn of_slot(
+        shared: &'a ClusterState,
+        shard: &'a mut Shard,
+        slot: Slot,
+        now: WallMillis,
+    ) -> Self {
         Self {
             shared,
-            known: None,
+            first_key: None,
             slot,
             db: Db::default(),
             command: Id::Exec,
@@ -133,25 +131,24 @@ impl<'a> SlotKeyspace<'a> {
             term: shard.header(slot).copy.term(),
             is_committed: false,
             shard,
-            heard: false,
+            is_replicated: false,
             view: None,
             wrote: false,
-            short: None,
+            shortage: None,
             may_repeat: false,
-            room: None,
+            permit: None,
             written: 0,
             items: Group::default(),
         }
     }
 
     /// Determines whether other nodes must receive the writes, which have about `bytes` bytes.
-    // RENAME is_replicated_in enable_replication
-    pub(in crate::cluster) fn is_replicated_in(&mut self, view: &'a View, bytes: usize) {
+    pub(in crate::cluster) fn enable_replication(&mut self, view: &'a View, bytes: usize) {
         self.view = Some(view);
-        self.heard = !self.shard.header(self.slot).followers.is_empty()
+        self.is_replicated = !self.shard.header(self.slot).followers.is_empty()
             || view.table.members.len() > 1
                 && view.replica_set(self.slot).any(|placed| placed.link.is_some());
-        if self.heard {
+        if self.is_replicated {
             self.items = Group::with_room(bytes);
         }
     }
@@ -160,13 +157,13 @@ impl<'a> SlotKeyspace<'a> {
     #[inline]
     pub(in crate::cluster) fn run(
         &mut self,
-        row: &Row,
-        run: &Run<'_>,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
         ReplyTo { out, grows }: ReplyTo<'_>,
     ) {
         let max_value = self.shared.options.max_value();
-        let longest = max_value.saturating_add(REPLY_ROOM_MIN).max(SLOT_REPLY_MAX);
-        let room = usize::try_from(run.room).unwrap_or(usize::MAX).min(longest);
+        let longest = max_value.saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
+        let room = usize::try_from(run.reply_limit).unwrap_or(usize::MAX).min(longest);
         let mut reply = Encoder::within(out, proto_of(run), room);
         if let Some(grows) = grows {
             reply = reply.asking(grows);
@@ -180,37 +177,34 @@ impl<'a> SlotKeyspace<'a> {
         if self.wrote {
             self.items.end(self.shard.header_mut(self.slot).copy.count_write());
         }
-        self.items.travel_alone(self.room);
+        self.items.travel_alone(self.permit);
         self.wrote.then_some(self.items)
     }
 
     /// Records a keyspace event, and wakes clients that are blocked on the key.
-    // RENAME tell notify
-    fn tell(&self, event: Event, name: &[u8]) {
+    fn notify(&self, event: Event, name: &[u8]) {
         self.note_event(event, name);
-        self.call_waiting(name);
+        self.wake_blocked(name);
     }
 
     /// Wakes clients that are blocked on a key.
-    // RENAME call_waiting wake_blocked
-    fn call_waiting(&self, name: &[u8]) {
-        if self.shared.waits.are_any() {
+    fn wake_blocked(&self, name: &[u8]) {
+        if self.shared.waits.has_waiters() {
             let there = self.live(name).and_then(EntryRef::kind);
             // Treat the stream as gone, so that all consumers of a destroyed group wake up.
             let there = there.filter(|_| self.command != Id::XGroupDestroy);
-            let is_taken = blocking::awaited(self.command.row()).is_some();
-            self.shared.waits.happened(self.place(name).stored(), there, is_taken);
+            let is_taken = blocking::awaited_kind(self.command.row()).is_some();
+            self.shared.waits.key_changed(self.place(name).stored(), there, is_taken);
         }
     }
 
     /// Reports that the current command has written a value.
-    // RENAME tell_written notify_written
-    fn tell_written(&self, name: &[u8]) {
-        if self.shared.events.are_wanted() || self.shared.waits.are_any() {
+    fn notify_written(&self, name: &[u8]) {
+        if self.shared.events.are_wanted() || self.shared.waits.has_waiters() {
             match event::of_write(self.command) {
-                Some(event) => self.tell(event, name),
+                Some(event) => self.notify(event, name),
                 // Wake the next consumer.
-                None if self.command == Id::XReadGroup => self.call_waiting(name),
+                None if self.command == Id::XReadGroup => self.wake_blocked(name),
                 None => {}
             }
         }
@@ -218,12 +212,11 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Reports an expired value before a write replaces it. The sweep will no longer find it, and
     /// clients may still cache it.
-    // RENAME note_ended notify_if_expired
-    fn note_ended(&self, name: &[u8]) {
+    fn notify_if_expired(&self, name: &[u8]) {
         if self.shared.events.are_wanted()
             && let Some(entry) = self.look(name)
             && !entry.is_tombstone()
-            && !is_there(entry, self.now)
+            && !is_visible(entry, self.now)
         {
             match entry.expires_at().filter(|_| entry.is_expired(self.now)) {
                 Some(at) => self.shared.events.note_expired(self.slot, entry.key(), at),
@@ -250,7 +243,7 @@ impl<'a> SlotKeyspace<'a> {
     /// Returns the store location of a key of this slot.
     #[inline]
     fn place(&self, name: &[u8]) -> Cow<'a, KeyPlace> {
-        match self.known.filter(|place| place.is_of(self.db, name)) {
+        match self.first_key.filter(|place| place.is_of(self.db, name)) {
             Some(place) => Cow::Borrowed(place),
             None => Cow::Owned(self.shard.place(self.slot, self.db, name)),
         }
@@ -261,14 +254,14 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     fn live(&self, name: &[u8]) -> Option<EntryRef<'_>> {
-        self.look(name).filter(|entry| is_there(*entry, self.now))
+        self.look(name).filter(|entry| is_visible(*entry, self.now))
     }
 
     fn write(&mut self, name: &[u8], body: BodyRef<'_>, expires_at: Option<WallMillis>) {
-        if self.short.is_some() {
+        if self.shortage.is_some() {
             return;
         }
-        self.note_ended(name);
+        self.notify_if_expired(name);
         let place = self.place(name);
         let stamp = self.stamp();
         // The memory reserved before the command covers this write. A command that is never refused
@@ -278,7 +271,7 @@ impl<'a> SlotKeyspace<'a> {
         };
         let version = self.shard.write(&place, (body, expires_at), make_room, stamp);
         let record = RecordRef { key: place.stored(), version, expires_at, body };
-        self.note(Happened::Record(record), body.len());
+        self.record_write(ReplicationOp::Record(record), body.len());
     }
 
     /// Replaces the slot's ledger; `None` removes it. It always leaves a tombstone, whose version
@@ -293,7 +286,7 @@ impl<'a> SlotKeyspace<'a> {
         let stamp = self.stamp();
         let version = self.shard.write(&place, (body, None), reserve, stamp);
         let record = RecordRef { key: place.stored(), version, expires_at: None, body };
-        self.note(Happened::Record(record), body.len());
+        self.record_write(ReplicationOp::Record(record), body.len());
     }
 
     /// Returns a function that stamps a write with a version above every known version of the key
@@ -316,12 +309,11 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     /// Records a write for replication, and counts its `bytes` of values.
-    // RENAME note record_write
-    fn note(&mut self, happened: Happened<'_>, bytes: usize) {
+    fn record_write(&mut self, happened: ReplicationOp<'_>, bytes: usize) {
         self.wrote = true;
         self.written += bytes;
-        if self.heard {
-            self.items.put(&Item { slot: self.slot, term: self.term, happened });
+        if self.is_replicated {
+            self.items.put(&Item { slot: self.slot, term: self.term, op: happened });
         }
     }
 
@@ -329,38 +321,37 @@ impl<'a> SlotKeyspace<'a> {
     /// that `has_begun` is never refused.
     fn edit(&mut self, name: &[u8], edit: &Edit<'_>, has_begun: bool) -> Result<(), CommandError> {
         let place = self.place(name);
-        let Some(entry) = self.shard.look(&place).filter(|_| self.short.is_none()) else {
+        let Some(entry) = self.shard.look(&place).filter(|_| self.shortage.is_none()) else {
             return Ok(());
         };
         let had_expiry = entry.expires_at().is_some();
         let length = edit.length(entry.body().len());
-        let is_change = self.heard && self.is_change(length, edit.part.len());
-        if self.heard && !is_change && !has_begun {
-            self.reserve_beside(length)?;
+        let is_change = self.is_replicated && self.can_send_delta(length, edit.part.len());
+        if self.is_replicated && !is_change && !has_begun {
+            self.reserve_transient(length)?;
         }
         // A new expiry is refused only where nothing may be evicted.
         let is_light = edit.part.is_empty() && (had_expiry || edit.expires_at.is_none());
-        let may_pass = has_begun || is_light || self.may_pass(edit.part.is_empty(), length);
+        let may_pass = has_begun || is_light || self.may_exceed_limit(edit.part.is_empty(), length);
         let stamp = self.stamp();
         let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass;
         match self.shard.edit(&place, edit, make_room, stamp) {
-            Edited::Done(base, version) if is_change => {
+            EditOutcome::Done(base, version) if is_change => {
                 let (Edit { at, part, expires_at }, key) = (*edit, place.stored());
                 let change = ChangeRef { key, base, version, expires_at, at, part };
-                self.note(Happened::Changed(change), part.len());
+                self.record_write(ReplicationOp::Changed(change), part.len());
                 self.items.changes(length);
             }
-            Edited::Done(..) => self.note_whole(&place),
-            Edited::Absent => {}
-            Edited::Short(bytes) => return Err(self.refused(bytes)),
+            EditOutcome::Done(..) => self.record_full_value(&place),
+            EditOutcome::Absent => {}
+            EditOutcome::Short(bytes) => return Err(self.out_of_memory(bytes)),
         }
         Ok(())
     }
 
     /// Returns whether the store may briefly exceed its limit. With eviction enabled, that is
     /// better than refusing an operation that cannot run again.
-    // RENAME may_pass may_exceed_limit
-    fn may_pass(&self, is_light: bool, bytes: usize) -> bool {
+    fn may_exceed_limit(&self, is_light: bool, bytes: usize) -> bool {
         let store = &self.shared.store;
         // These remove their source under the same lock, so they take no memory in the end.
         let only_moves = matches!(self.command, Id::Rename | Id::RenameNx | Id::Move);
@@ -373,14 +364,17 @@ impl<'a> SlotKeyspace<'a> {
     /// Reserves memory in the store.
     fn reserve(&mut self, bytes: usize) -> Result<(), CommandError> {
         let has_room = self.shard.reserve(bytes);
-        if has_room || self.may_pass(false, bytes) { Ok(()) } else { Err(self.refused(bytes)) }
+        if has_room || self.may_exceed_limit(false, bytes) {
+            Ok(())
+        } else {
+            Err(self.out_of_memory(bytes))
+        }
     }
 
     /// Records that the store lacks capacity for `bytes`, and returns the error.
-    // RENAME refused out_of_memory
-    fn refused(&mut self, bytes: usize) -> CommandError {
+    fn out_of_memory(&mut self, bytes: usize) -> CommandError {
         if self.may_repeat && !self.wrote {
-            self.short = Some(Short::Store(bytes));
+            self.shortage = Some(MemoryShortage::Store(bytes));
         } else {
             self.shared.metrics.store.refused.increment(1);
         }
@@ -388,41 +382,38 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     /// Reserves the transient memory that a large record needs until it is replicated.
-    // RENAME reserve_beside reserve_transient
-    fn reserve_beside(&mut self, bytes: usize) -> Result<(), CommandError> {
+    fn reserve_transient(&mut self, bytes: usize) -> Result<(), CommandError> {
         let workspace = &self.shared.workspace;
-        let has_room = match &mut self.room {
+        let has_room = match &mut self.permit {
             Some(room) => room.grow(bytes),
-            room => workspace.take_if_large(bytes).map(|taken| *room = taken).is_ok(),
+            room => workspace.reserve_if_large(bytes).map(|taken| *room = taken).is_ok(),
         };
         if !has_room && (self.wrote || self.is_committed) {
             // The operation has begun to write, so it must complete.
-            self.room = self.room.take().or_else(|| workspace.charge(bytes));
+            self.permit = self.permit.take().or_else(|| workspace.charge(bytes));
         } else if !has_room {
-            self.short = Some(Short::Beside);
+            self.shortage = Some(MemoryShortage::Transient);
             return Err(CommandError::OutOfMemory);
         }
         Ok(())
     }
 
     /// Records the full current value of a key for replication.
-    // RENAME note_whole record_full_value
-    fn note_whole(&mut self, place: &KeyPlace) {
+    fn record_full_value(&mut self, place: &KeyPlace) {
         let Self { shard, items, .. } = self;
         let Some(entry) = shard.look(place) else { return };
         self.wrote = true;
         self.written += entry.body().len();
-        if self.heard {
-            let happened = Happened::Record(entry.record());
-            items.put(&Item { slot: self.slot, term: self.term, happened });
+        if self.is_replicated {
+            let happened = ReplicationOp::Record(entry.record());
+            items.put(&Item { slot: self.slot, term: self.term, op: happened });
         }
     }
 
     /// Returns whether a delta may be replicated instead of the value: most of the value is
     /// unchanged, and every receiver is in sync.
-    // RENAME is_change can_send_delta
-    fn is_change(&self, value: usize, part: usize) -> bool {
-        let Some(view) = self.view.filter(|_| value >= CHANGED_MIN && part <= value / 2) else {
+    fn can_send_delta(&self, value: usize, part: usize) -> bool {
+        let Some(view) = self.view.filter(|_| value >= DELTA_VALUE_MIN && part <= value / 2) else {
             return false;
         };
         let replicas = view.links(self.slot);
@@ -463,15 +454,15 @@ impl Keyspace for SlotKeyspace<'_> {
         self.written > self.shared.workspace.limit()
     }
 
-    fn seen(&self, name: &[u8]) -> Seen {
+    fn seen(&self, name: &[u8]) -> WatchedState {
         let entry = self.look(name);
         let version = entry.map_or(Version::ZERO, EntryRef::version);
-        Seen { version, is_live: entry.is_some_and(|entry| is_there(entry, self.now)) }
+        WatchedState { version, is_live: entry.is_some_and(|entry| is_visible(entry, self.now)) }
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
         let place = self.place(name);
-        let found = self.shard.get(&place, self.now).filter(|entry| is_there(*entry, self.now));
+        let found = self.shard.get(&place, self.now).filter(|entry| is_visible(*entry, self.now));
         found.and_then(entry_view)
     }
 
@@ -479,10 +470,10 @@ impl Keyspace for SlotKeyspace<'_> {
         self.live(name).and_then(entry_view)
     }
 
-    fn kept(&mut self, name: &[u8]) -> Option<Kept> {
+    fn kept(&mut self, name: &[u8]) -> Option<EntryStats> {
         let entry = self.live(name)?;
         let bytes = entry.charged() + self.shard.table_share(self.slot);
-        Some(Kept { uses: entry.uses(), bytes })
+        Some(EntryStats { uses: entry.uses(), bytes })
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {
@@ -491,10 +482,10 @@ impl Keyspace for SlotKeyspace<'_> {
             && expires_at.is_some()
             && self.live(name).and_then(EntryRef::expires_at) != expires_at;
         self.write(name, BodyRef::String(value), expires_at);
-        if self.short.is_none() {
-            self.tell_written(name);
+        if self.shortage.is_none() {
+            self.notify_written(name);
             if is_new_expiry {
-                self.tell(Event::Expire, name);
+                self.notify(Event::Expire, name);
             }
         }
     }
@@ -506,12 +497,12 @@ impl Keyspace for SlotKeyspace<'_> {
         expires_at: Option<WallMillis>,
     ) -> Result<(), CommandError> {
         let length = blocks.bytes();
-        if self.heard {
-            self.reserve_beside(length)?;
+        if self.is_replicated {
+            self.reserve_transient(length)?;
         }
         self.reserve(self.shard.room_for_bytes(name.len() + length))?;
         self.write(name, BodyRef::Collection(kind, blocks), expires_at);
-        self.tell_written(name);
+        self.notify_written(name);
         Ok(())
     }
 
@@ -521,13 +512,13 @@ impl Keyspace for SlotKeyspace<'_> {
         kind: Kind,
         change: &mut dyn FnMut(&mut dyn BlocksMut),
     ) -> Result<(), CommandError> {
-        if self.short.is_some() {
+        if self.shortage.is_some() {
             return Err(CommandError::OutOfMemory);
         }
-        match self.change_there(&self.place(name), kind, change)? {
-            Changed::Nothing => {}
-            Changed::Done => self.tell_written(name),
-            Changed::Emptied => {
+        match self.edit_collection(&self.place(name), kind, change)? {
+            ChangeOutcome::Unchanged => {}
+            ChangeOutcome::Done => self.notify_written(name),
+            ChangeOutcome::Emptied => {
                 // Wake no blocked client: the collection is empty, and its removal is reported
                 // next.
                 if let Some(event) = event::of_write(self.command) {
@@ -535,7 +526,7 @@ impl Keyspace for SlotKeyspace<'_> {
                 }
                 self.remove(name)?;
             }
-            Changed::Gone => {
+            ChangeOutcome::Absent => {
                 let mut blocks = OwnBlocks::default();
                 change(&mut blocks);
                 if !collections::is_empty(blocks.view()) {
@@ -547,7 +538,7 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn ends_in_part(&mut self, name: &[u8], at: WallMillis) {
-        self.shared.ends.note(self.place(name).stored(), at);
+        self.shared.ends.schedule(self.place(name).stored(), at);
     }
 
     fn seed(&self) -> u64 {
@@ -568,22 +559,22 @@ impl Keyspace for SlotKeyspace<'_> {
         let edit = Edit { at, part, expires_at };
         if self.live(name).is_some() {
             self.edit(name, &edit, false)?;
-            self.tell_written(name);
+            self.notify_written(name);
             return Ok(());
         }
         let length = edit.length(0);
-        if length < CHANGED_MIN || at < part.len() {
+        if length < DELTA_VALUE_MIN || at < part.len() {
             self.set(name, &[&vec![0; at], part].concat(), expires_at);
             return Ok(());
         }
         // Create the value empty and extend it in place, to avoid copying the zero padding.
-        if self.heard && !self.is_change(length, part.len()) {
-            self.reserve_beside(length)?;
+        if self.is_replicated && !self.can_send_delta(length, part.len()) {
+            self.reserve_transient(length)?;
         }
         self.reserve(self.shard.room_for_bytes(name.len() + length))?;
         self.write(name, BodyRef::String(&[]), expires_at);
         self.edit(name, &edit, true)?;
-        self.tell_written(name);
+        self.notify_written(name);
         Ok(())
     }
 
@@ -595,15 +586,15 @@ impl Keyspace for SlotKeyspace<'_> {
         let is_live = self.live(name).is_some();
         if is_live {
             self.edit(name, &Edit { at: 0, part: &[], expires_at }, false)?;
-            self.tell(if expires_at.is_some() { Event::Expire } else { Event::Persist }, name);
+            self.notify(if expires_at.is_some() { Event::Expire } else { Event::Persist }, name);
         }
         Ok(is_live)
     }
 
     fn remove(&mut self, name: &[u8]) -> Result<bool, CommandError> {
-        let found = self.look(name).filter(|_| self.short.is_none());
+        let found = self.look(name).filter(|_| self.shortage.is_none());
         let is_kept = found.is_some_and(|entry| entry.is_live(self.now));
-        let was_live = found.is_some_and(|entry| is_there(entry, self.now));
+        let was_live = found.is_some_and(|entry| is_visible(entry, self.now));
         if self.leaves_tombstones() {
             if found.is_none() && !self.shared.store.has_room_for_tombstones() {
                 self.shared.metrics.store.refused.increment(1);
@@ -611,13 +602,13 @@ impl Keyspace for SlotKeyspace<'_> {
             }
             self.write(name, BodyRef::Tombstone, None);
         } else if is_kept {
-            self.note_ended(name);
+            self.notify_if_expired(name);
             let place = self.place(name);
             self.shard.remove(self.slot, place.stored(), Version::MAX);
             self.wrote = true;
         }
         if was_live {
-            self.tell(event::of_removal(self.command), name);
+            self.notify(event::of_removal(self.command), name);
         }
         Ok(was_live)
     }

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::cluster::Shared;
+use crate::cluster::ClusterState;
 use crate::cluster::ownership::reports::PeerReport;
 use crate::hlc;
 use crate::limits::{FORMER_MEMBERS_WAIT_MAX, TOMBSTONE_AGE_MIN};
@@ -95,7 +95,7 @@ impl Evidence<'_> {
     }
 }
 
-impl Shared {
+impl ClusterState {
     /// Judges an outdated snapshot by the last round; `None` if that cannot be done yet.
     pub fn judge_outdated(&self, snapshot: OutdatedSnapshot) -> Option<SnapshotFate> {
         let view = self.view();

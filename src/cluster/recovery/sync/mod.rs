@@ -32,11 +32,11 @@ use tokio::sync::mpsc;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::replication::group::{Group, is_large};
 use crate::cluster::replication::link::Link;
-use crate::cluster::{Cache, Shared};
+use crate::cluster::{ClusterHandle, ClusterState};
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
-use crate::metrics::UnderWay;
-use crate::peer::wire::message::{Applied, PrimaryHint};
-use crate::peer::wire::replication::{self, Happened, Item, put_item};
+use crate::metrics::GaugeGuard;
+use crate::peer::wire::message::{ApplyOutcome, PrimaryHint};
+use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
 use crate::peer::{BulkMessage, BulkStream, CallError, Caller};
 use crate::runtime::tasks::{self, BoxFuture};
 use crate::store::SlotHeader;
@@ -98,12 +98,12 @@ enum Part {
     Tombstones(u64),
 }
 
-impl Cache {
+impl ClusterHandle {
     /// Syncs `slots` from `source`. Returns when each slot is in sync, declined or given up.
     pub(in crate::cluster) async fn sync_from(&self, source: NodeId, slots: SlotSet) {
         let mut left = self.shared.recovery.syncs.begin(&slots);
         let metrics = &self.shared.metrics.cluster;
-        let under_way = UnderWay::on(&metrics.sync_receiving);
+        let under_way = GaugeGuard::new(&metrics.sync_receiving);
         match self.receive(source, &mut left).await {
             Ok(()) => metrics.sync_received.increment(1),
             Err(error) => {
@@ -129,7 +129,7 @@ impl Cache {
                 return Ok(());
             }
             shared.receive_sync(source, &message, left, &mut refusals)?;
-            self.make_room_for_copies();
+            self.evict_after_replication();
         }
         if !refusals.is_empty() {
             self.tell_source(&stream, &refusals).await?;
@@ -148,7 +148,7 @@ impl Cache {
         let cache = self.clone();
         tasks::spawn("sync source", async move {
             let metrics = &cache.shared.metrics.cluster;
-            let _under_way = UnderWay::on(&metrics.sync_sending);
+            let _under_way = GaugeGuard::new(&metrics.sync_sending);
             match cache.send_slots(from.node, stream).await {
                 Ok(()) => metrics.sync_sent.increment(1),
                 Err(error) => {
@@ -200,14 +200,14 @@ impl Cache {
             let losses = link.losses();
             link.missed().clear(slot);
             for (db, version) in header.floors() {
-                let happened = Happened::Floor { db, version };
-                put_item(&mut sender.buffer, &Item { slot, term, happened });
+                let happened = ReplicationOp::Floor { db, version };
+                put_item(&mut sender.buffer, &Item { slot, term, op: happened });
             }
             let part = match had {
                 None => Part::All,
                 Some(Had::Something { as_of }) => Part::Repaired(*as_of),
                 Some(Had::Nearly { digest, as_of })
-                    if *digest == header.digest() || Rule::KeptIsProved.is_broken() =>
+                    if *digest == header.digest() || Rule::RestoredIsVerified.is_broken() =>
                 {
                     let has_tombstones = header.tombstones() > 0;
                     if has_tombstones { Part::Tombstones(*as_of) } else { Part::Nothing }
@@ -254,8 +254,8 @@ impl Cache {
             watermarks::raise(header, target, as_of);
         }
         let (forgotten, writes) = (header.forgotten, header.copy.writes());
-        let happened = Happened::Synced { as_of, forgotten, writes };
-        let synced = Group::of(&Item { slot, term, happened });
+        let happened = ReplicationOp::Synced { as_of, forgotten, writes };
+        let synced = Group::of(&Item { slot, term, op: happened });
         let ends = link.ends(&[shared.store.shard_index(slot)]);
         let shared = Arc::clone(shared);
         Some(Box::pin(async move {
@@ -271,12 +271,12 @@ fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, CallError> {
 }
 
 fn declined(slot: Slot, term: Term) -> Group {
-    Group::of(&Item { slot, term, happened: Happened::Declined })
+    Group::of(&Item { slot, term, op: ReplicationOp::Declined })
 }
 
 /// Collects items into messages and sends them at the configured pace.
 struct Sender<'a> {
-    cache: &'a Cache,
+    cache: &'a ClusterHandle,
     outgoing: mpsc::Sender<BulkMessage>,
     /// When the first of what is in the buffer was read.
     read_at: Instant,
@@ -288,7 +288,7 @@ struct Sender<'a> {
 }
 
 impl<'a> Sender<'a> {
-    fn new(cache: &'a Cache, outgoing: mpsc::Sender<BulkMessage>) -> Self {
+    fn new(cache: &'a ClusterHandle, outgoing: mpsc::Sender<BulkMessage>) -> Self {
         let read_at = cache.shared.clock.now();
         Self {
             cache,
@@ -396,7 +396,7 @@ struct WalkPosition {
     part: Part,
 }
 
-impl Shared {
+impl ClusterState {
     /// Whether this node still sends `target` the slot's writes, under that term. The target may
     /// have said meanwhile, of an older copy, that it has none. Then it was sent nothing since.
     fn is_source(&self, header: &SlotHeader, slot: Slot, term: Term, target: NodeId) -> bool {
@@ -452,7 +452,7 @@ impl Shared {
             if is_large(entry.body()) {
                 large.push(entry.record().key.to_vec());
             } else {
-                put_item(buffer, &Item { slot, term, happened: Happened::Record(entry.record()) });
+                put_item(buffer, &Item { slot, term, op: ReplicationOp::Record(entry.record()) });
             }
             keys += 1;
             buffer.len() < SYNC_MESSAGE_BYTES
@@ -472,20 +472,20 @@ impl Shared {
         let mut keys = 0;
         for group in replication::groups(message) {
             let group = group.map_err(|_| CallError::not_understood())?;
-            let Some(&Item { slot, happened, .. }) = group.items.first() else { continue };
+            let Some(&Item { slot, op: happened, .. }) = group.items.first() else { continue };
             if !left.contains(slot) {
                 continue;
             }
-            keys += u64::from(matches!(happened, Happened::Record(_)));
-            let mut outcome = Applied::InSync;
+            keys += u64::from(matches!(happened, ReplicationOp::Record(_)));
+            let mut outcome = ApplyOutcome::InSync;
             self.apply(source, self.clock.wall(), &group, &mut |applied| outcome = applied);
             let is_synced = match (happened, outcome) {
-                (Happened::Declined, _) => false,
-                (_, Applied::Deposed { term, primary }) => {
+                (ReplicationOp::Declined, _) => false,
+                (_, ApplyOutcome::Deposed { term, primary }) => {
                     refusals.insert(slot, (term, primary));
                     false
                 }
-                (Happened::Synced { .. }, _) => true,
+                (ReplicationOp::Synced { .. }, _) => true,
                 _ => continue,
             };
             left.remove(slot);

@@ -4,7 +4,7 @@ use crate::cluster::recovery::active_syncs::TRIES_MAX;
 use crate::cluster::replication::link::Outgoing;
 use crate::cluster::tests::{cache_beside, clock, node, node_by, put, table, table_of};
 use crate::peer::memory::MemoryNetwork;
-use crate::peer::{Serve, Served};
+use crate::peer::{Serve, ServerAnswer};
 use crate::runtime::clock::within;
 use crate::store::SlotCopy;
 use crate::types::{Phase, Version};
@@ -16,10 +16,10 @@ const TARGET: NodeId = NodeId(1);
 const SLOT: Slot = Slot::from_hash(0);
 const TERM: Term = Term { counter: 3, node: 0 };
 
-struct Source(Cache);
+struct Source(ClusterHandle);
 
 impl Serve for Source {
-    fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> Served {
+    fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> ServerAnswer {
         unreachable!("a sync makes no calls")
     }
 
@@ -29,7 +29,7 @@ impl Serve for Source {
 }
 
 /// The primary of a slot with one entry, and a node that is out of sync.
-fn source_and_target() -> (Arc<Shared>, Cache) {
+fn source_and_target() -> (Arc<ClusterState>, ClusterHandle) {
     let [source, target] = [SOURCE, TARGET].map(|me| {
         let members = Arc::new(table_of(me, &[(0, Phase::Active), (1, Phase::Active)]));
         let shared = node(Arc::clone(&members));
@@ -41,10 +41,10 @@ fn source_and_target() -> (Arc<Shared>, Cache) {
     let network = MemoryNetwork::new();
     let serve = Arc::new(Source(cache_beside(Arc::clone(&source), &network)));
     network.join(SOURCE, serve.clone());
-    (source, Cache::new(target, network.join(TARGET, serve)))
+    (source, ClusterHandle::new(target, network.join(TARGET, serve)))
 }
 
-fn copy(at: &Shared) -> SlotCopy {
+fn copy(at: &ClusterState) -> SlotCopy {
     at.store.lock(SLOT).header(SLOT).copy.clone()
 }
 
@@ -53,7 +53,7 @@ async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
     for (has_arrived, is_fenced) in [(true, false), (false, false), (true, true)] {
         let (source, target) = source_and_target();
         let link = source.replication.link(TARGET).unwrap();
-        let group = Group::of(&Item { slot: SLOT, term: TERM, happened: Happened::Primary });
+        let group = Group::of(&Item { slot: SLOT, term: TERM, op: ReplicationOp::Primary });
         let queue = source.store.shard_index(SLOT);
         link.push(queue, Outgoing::untallied(SLOT, &group));
         let mut sync = Box::pin(target.sync_from(SOURCE, [SLOT].into_iter().collect()));

@@ -167,8 +167,7 @@ fn a_healed_partition_is_one_cluster_again_without_a_death() {
 }
 
 #[test]
-// RENAME two_nodes_split_from_each_other_find_together two_partitioned_nodes_reunite
-fn two_nodes_split_from_each_other_find_together() {
+fn two_partitioned_nodes_reunite() {
     for seed in 0..10 {
         let healed = split_and_heal(2, seed);
         assert!(healed <= 10.0, "seed {seed}: {healed:.1} s");
@@ -273,8 +272,7 @@ fn a_member_that_returns_within_the_grace_keeps_its_place() {
 }
 
 #[test]
-// RENAME a_held_up_node_accuses_nobody a_stalled_node_accuses_nobody
-fn a_held_up_node_accuses_nobody() {
+fn a_stalled_node_accuses_nobody() {
     for held in [2, 5, 10] {
         let mut net = Network::cluster(10, 51);
         // As in a stopped process, the node handles neither timers nor packets.

@@ -10,8 +10,7 @@ fn fingerprint(core: &Membership) -> (Vec<MemberRecord>, Option<Instant>) {
     (core.records(), core.poll_timeout())
 }
 
-// RENAME stays_unmoved assert_ignored
-fn stays_unmoved(net: &mut Network, datagram: &[u8]) {
+fn assert_ignored(net: &mut Network, datagram: &[u8]) {
     let now = net.now;
     let core = net.hosts[0].core.as_mut().unwrap();
     let before = fingerprint(core);
@@ -30,7 +29,7 @@ fn garbage_changes_nothing() {
             if let Some(first) = bytes.first_mut() {
                 *first = version;
             }
-            stays_unmoved(&mut net, &bytes);
+            assert_ignored(&mut net, &bytes);
         }
     }
 }
@@ -40,7 +39,7 @@ fn recorded(net: &mut Network) -> Vec<Vec<u8>> {
     let mut heard = Vec::new();
     let end = net.now + Duration::from_secs(3);
     loop {
-        if let Some(((at, _), Happening::Datagram { to: 0, from, bytes })) =
+        if let Some(((at, _), SimEvent::Datagram { to: 0, from, bytes })) =
             net.queue.first_key_value()
             && *at <= end
             && index_of(*from) == 1
@@ -59,11 +58,11 @@ fn a_replayed_or_altered_datagram_changes_nothing() {
     let heard = recorded(&mut net);
     assert!(!heard.is_empty());
     for datagram in heard {
-        stays_unmoved(&mut net, &datagram);
+        assert_ignored(&mut net, &datagram);
         for at in 0..datagram.len() {
             let mut altered = datagram.clone();
             altered[at] ^= 1;
-            stays_unmoved(&mut net, &altered);
+            assert_ignored(&mut net, &altered);
         }
     }
 }
@@ -88,7 +87,7 @@ fn a_stranger_with_another_key_or_cluster_is_not_heard() {
         let mut stranger = Membership::new(options, ring, 1, metrics, net.now);
         stranger.announce(net.now, victim.clone());
         let datagram = stranger.poll_transmit().unwrap();
-        stays_unmoved(&mut net, &datagram.bytes);
+        assert_ignored(&mut net, &datagram.bytes);
     }
 }
 
@@ -98,6 +97,6 @@ fn a_datagram_that_opens_but_makes_no_sense_is_counted_and_dropped() {
     let mut insider = seal::Sealer::new(key_ring(), 4711);
     for length in [0, 1, 40, 300] {
         let packet: Vec<u8> = (0..length).map(|_| net.rng.random()).collect();
-        stays_unmoved(&mut net, &insider.seal(&packet));
+        assert_ignored(&mut net, &insider.seal(&packet));
     }
 }

@@ -28,8 +28,7 @@ const PUSH_PULL_DEAD: Duration = Duration::from_secs(10);
 /// The size of the IP and UDP headers, which counts towards the traffic.
 const DATAGRAM_HEADERS: usize = 28;
 
-// RENAME Happening SimEvent
-enum Happening {
+enum SimEvent {
     Datagram { to: usize, from: SocketAddr, bytes: Vec<u8> },
     Wake { node: usize, life: u32 },
     Ping { from: usize, to: usize, token: u64, suspected: Option<(Generation, u16)> },
@@ -66,7 +65,7 @@ struct Sighting {
 struct Network {
     now: Instant,
     queued: u64,
-    queue: BTreeMap<(Instant, u64), Happening>,
+    queue: BTreeMap<(Instant, u64), SimEvent>,
     hosts: Vec<Host>,
     rng: StdRng,
     loss: f64,
@@ -168,7 +167,7 @@ impl Network {
         let life = host.life;
         for (with_dead, every) in [(false, PUSH_PULL_ALIVE), (true, PUSH_PULL_DEAD)] {
             let after = every.mul_f64(self.rng.random_range(0.0..1.0));
-            self.queue_in(after, Happening::PushPull { node, life, with_dead });
+            self.queue_in(after, SimEvent::PushPull { node, life, with_dead });
         }
         self.drain_core(node);
     }
@@ -196,7 +195,7 @@ impl Network {
         result
     }
 
-    fn queue_in(&mut self, after: Duration, event: Happening) {
+    fn queue_in(&mut self, after: Duration, event: SimEvent) {
         self.queued += 1;
         self.queue.insert((self.now + after, self.queued), event);
     }
@@ -235,7 +234,7 @@ impl Network {
             let heard = self.hosts.get(to).is_some_and(|host| host.side == side);
             if heard && !self.rng.random_bool(self.loss) {
                 let after = self.latency();
-                self.queue_in(after, Happening::Datagram { to, from: own_addr, bytes });
+                self.queue_in(after, SimEvent::Datagram { to, from: own_addr, bytes });
             }
         }
         while let Some(event) = core.poll_event() {
@@ -249,7 +248,7 @@ impl Network {
         {
             host.wake = Some(next);
             let life = host.life;
-            self.queue_in(next.saturating_since(self.now), Happening::Wake { node, life });
+            self.queue_in(next.saturating_since(self.now), SimEvent::Wake { node, life });
         }
     }
 
@@ -280,7 +279,7 @@ impl Network {
                 if self.quic {
                     let after = self.reliable_latency();
                     let to = index(node);
-                    let ping = Happening::Ping { from: observer, to, token, suspected };
+                    let ping = SimEvent::Ping { from: observer, to, token, suspected };
                     self.queue_in(after, ping);
                 }
             }
@@ -288,7 +287,7 @@ impl Network {
                 if self.quic {
                     let to = index(node);
                     let suspected = Some((generation, incarnation));
-                    let ping = Happening::Ping { from: observer, to, token: 0, suspected };
+                    let ping = SimEvent::Ping { from: observer, to, token: 0, suspected };
                     let after = self.reliable_latency();
                     self.queue_in(after, ping);
                 }
@@ -297,7 +296,7 @@ impl Network {
                 let to = index(node);
                 if self.quic && self.hosts[to].side == self.hosts[observer].side {
                     let after = self.reliable_latency();
-                    self.queue_in(after, Happening::Notice { to, above });
+                    self.queue_in(after, SimEvent::Notice { to, above });
                 }
             }
             Event::Left => self.left.push(observer),
@@ -313,55 +312,54 @@ impl Network {
         }
         let event = entry.remove();
         self.now = at;
-        self.happen(event);
+        self.dispatch(event);
         true
     }
 
-    // RENAME happen dispatch
-    fn happen(&mut self, event: Happening) {
+    fn dispatch(&mut self, event: SimEvent) {
         match event {
-            Happening::Datagram { to, from, mut bytes } => {
+            SimEvent::Datagram { to, from, mut bytes } => {
                 if self.hosts[to].core.is_some() {
                     self.with(to, |core, now| core.handle_packet(now, from, &mut bytes));
                 }
             }
-            Happening::Wake { node, life } => {
+            SimEvent::Wake { node, life } => {
                 let host = &mut self.hosts[node];
                 if host.core.is_some() && host.life == life {
                     host.wake = None;
                     self.with(node, Membership::handle_timeout);
                 }
             }
-            Happening::Ping { from, to, token, suspected } => {
+            SimEvent::Ping { from, to, token, suspected } => {
                 if self.reaches(from, to) {
                     let pong = self.with(to, |core, now| core.handle_ping(now, suspected));
                     let after = self.reliable_latency();
-                    self.queue_in(after, Happening::Pong { to: from, token, pong });
+                    self.queue_in(after, SimEvent::Pong { to: from, token, pong });
                 }
             }
-            Happening::Pong { to, token, pong } => {
+            SimEvent::Pong { to, token, pong } => {
                 if self.hosts[to].core.is_some() {
                     self.with(to, |core, now| core.handle_ping_answer(now, token, pong));
                 }
             }
-            Happening::PushPull { node, life, with_dead } => {
+            SimEvent::PushPull { node, life, with_dead } => {
                 if self.hosts[node].core.is_some() && self.hosts[node].life == life {
                     self.push_pull(node, life, with_dead);
                 }
             }
-            Happening::Records { from, to, records, answer } => {
+            SimEvent::Records { from, to, records, answer } => {
                 if self.reaches(from, to) {
                     let own = self.core(to).records();
                     self.with(to, |core, now| core.apply_records(now, &records));
                     if answer {
                         let after = self.reliable_latency();
                         let back =
-                            Happening::Records { from: to, to: from, records: own, answer: false };
+                            SimEvent::Records { from: to, to: from, records: own, answer: false };
                         self.queue_in(after, back);
                     }
                 }
             }
-            Happening::Notice { to, above } => {
+            SimEvent::Notice { to, above } => {
                 if self.hosts[to].core.is_some() {
                     self.with(to, |core, now| core.renew(now, above));
                 }
@@ -371,7 +369,7 @@ impl Network {
 
     fn push_pull(&mut self, node: usize, life: u32, with_dead: bool) {
         let every = if with_dead { PUSH_PULL_DEAD } else { PUSH_PULL_ALIVE };
-        self.queue_in(every, Happening::PushPull { node, life, with_dead });
+        self.queue_in(every, SimEvent::PushPull { node, life, with_dead });
         let wanted = |state| match state {
             MemberState::Alive | MemberState::Suspect => !with_dead,
             MemberState::Dead => with_dead,
@@ -389,7 +387,7 @@ impl Network {
         let to = partners[self.rng.random_range(0..partners.len())];
         let records = self.core(node).records();
         let after = self.reliable_latency();
-        self.queue_in(after, Happening::Records { from: node, to, records, answer: true });
+        self.queue_in(after, SimEvent::Records { from: node, to, records, answer: true });
     }
 
     fn run(&mut self, span: Duration) {

@@ -9,11 +9,11 @@ use crate::peer::quic::freshness::stamp;
 use crate::peer::quic::stream::{self, ReadError};
 use crate::peer::wire::frame::FrameHeader;
 
-use super::{Lane, Waiting, unsent};
+use super::{Lane, QueuedCall, unsent};
 
 impl Lane {
     /// Makes a call on a dedicated stream.
-    pub(super) async fn large_call(self: Arc<Self>, connection: Connection, call: Waiting) {
+    pub(super) async fn large_call(self: Arc<Self>, connection: Connection, call: QueuedCall) {
         let budget = call.deadline.saturating_since(self.context.clock.now());
         let sent = stamp(self.context.clock.now());
         let exchange = async {

@@ -35,7 +35,7 @@ use crate::runtime::clock::sleep_until;
 use crate::types::{Instant, NodeId};
 
 use super::Context;
-use super::endpoint::{DIAL_TIMEOUT, Dialer, Dialled, Target, close};
+use super::endpoint::{DIAL_TIMEOUT, Dialer, OutgoingConnection, Target, close};
 use super::freshness::stamp;
 use super::in_flight::{InFlight, Waiter};
 use super::stream::ReadError;
@@ -44,12 +44,10 @@ use super::stream::ReadError;
 const IDLE: Duration = Duration::from_mins(1);
 
 /// The first backoff after a failed dial. It doubles with each consecutive failure.
-// RENAME REST_MIN BACKOFF_MIN
-const REST_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
 /// The longest backoff after a failed dial.
-// RENAME REST_MAX BACKOFF_MAX
-const REST_MAX: Duration = Duration::from_secs(2);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// The shortest interval between two sweeps for expired calls.
 const SWEEP_MIN: Duration = Duration::from_millis(1);
@@ -59,12 +57,10 @@ const SWEEP_NEVER: Duration = Duration::from_hours(1);
 
 /// The extra budget that a call gets for each call pending before it. A busy peer answers late, but
 /// must not be treated as unresponsive.
-// RENAME TURN BUDGET_PER_PENDING_CALL
-pub(super) const TURN: Duration = Duration::from_micros(50);
+pub(super) const BUDGET_PER_PENDING_CALL: Duration = Duration::from_micros(50);
 
 /// The minimum free space in the read buffer, so that few reads split a frame.
-// RENAME READ_ROOM READ_SPACE_MIN
-const READ_ROOM: usize = 16 * 1024;
+const READ_SPACE_MIN: usize = 16 * 1024;
 
 /// The maximum number of yields while collecting calls for one packet.
 const GATHER_TURNS: usize = 8;
@@ -86,7 +82,7 @@ pub(super) struct Lane {
 
 struct State {
     phase: Phase,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedCall>,
     /// The queued payload bytes, excluding large calls.
     waiting_bytes: usize,
     in_flight: InFlight,
@@ -107,15 +103,13 @@ enum Phase {
     Dialling,
     Up,
     /// No dial before `until`. Calls with an earlier deadline fail at once with `error`.
-    // RENAME Resting Backoff
-    Resting {
+    Backoff {
         until: Instant,
         error: CallError,
     },
 }
 
-// RENAME Waiting QueuedCall
-struct Waiting {
+struct QueuedCall {
     payload: Bytes,
     deadline: Instant,
     waiter: Waiter,
@@ -152,25 +146,26 @@ impl Lane {
         }
         let (waiter, receiver) = oneshot::channel();
         let now = self.context.clock.now();
-        let waiting = Waiting { payload, deadline: now + budget, waiter };
+        let waiting = QueuedCall { payload, deadline: now + budget, waiter };
         match self.enqueue(waiting, now) {
             Ok(()) => Call::new(receiver),
             Err(error) => Call::ready(Err(error)),
         }
     }
 
-    fn enqueue(self: &Arc<Self>, mut call: Waiting, now: Instant) -> Result<(), CallError> {
+    fn enqueue(self: &Arc<Self>, mut call: QueuedCall, now: Instant) -> Result<(), CallError> {
         let mut state = self.lock();
-        call.deadline += TURN * u32::try_from(state.pending()).unwrap_or(u32::MAX);
+        call.deadline +=
+            BUDGET_PER_PENDING_CALL * u32::try_from(state.pending()).unwrap_or(u32::MAX);
         if let Err(busy) = state.admit(&call) {
             self.context.metrics.busy.increment(1);
             return Err(busy);
         }
         let start = match &state.phase {
-            Phase::Resting { until, error } if *until >= call.deadline => {
+            Phase::Backoff { until, error } if *until >= call.deadline => {
                 return Err(error.clone());
             }
-            Phase::Up | Phase::Dialling | Phase::Resting { .. } => false,
+            Phase::Up | Phase::Dialling | Phase::Backoff { .. } => false,
             Phase::Idle => {
                 if self.context.closed.is_open() {
                     return Err(stopping());
@@ -225,7 +220,7 @@ impl Lane {
 
     /// Runs the lane's task.
     async fn run(self: Arc<Self>) {
-        let mut ended = Aborted { lane: &self, armed: true };
+        let mut ended = AbortGuard { lane: &self, armed: true };
         tokio::select! {
             biased;
             () = self.context.closed.opened() => {}
@@ -251,23 +246,23 @@ impl Lane {
                     connection.close(close::DONE, b"");
                     drop(dialled.registered);
                 }
-                Err(error) => self.rest(error, first).await,
+                Err(error) => self.back_off(error, first).await,
             }
-            if self.goes_idle() {
+            if self.reset_after_disconnect() {
                 return;
             }
         }
     }
 
-    async fn dial(&self) -> Result<Dialled, CallError> {
+    async fn dial(&self) -> Result<OutgoingConnection, CallError> {
         let address = self.context.directory.locate(self.node).ok_or_else(unknown)?;
         self.dialer.dial(address, Target::Node(self.node), Purpose::Lane, DIAL_TIMEOUT).await
     }
 
     /// Dials again once the peer has dialled this node. A dial that began while the peer was down
     /// retransmits ever more slowly, while writes are already waiting for the peer.
-    async fn dial_back(&self, first: u64) -> Result<Dialled, CallError> {
-        tokio::time::sleep(REST_MIN).await;
+    async fn dial_back(&self, first: u64) -> Result<OutgoingConnection, CallError> {
+        tokio::time::sleep(BACKOFF_MIN).await;
         self.context.connections.arrival(self.node, first).await;
         self.dial().await
     }
@@ -281,17 +276,16 @@ impl Lane {
 
     /// Fails the queued calls and backs off. The backoff ends early if the peer dials this node
     /// with a connection numbered `first` or higher.
-    // RENAME rest back_off
-    async fn rest(&self, error: CallError, first: u64) {
+    async fn back_off(&self, error: CallError, first: u64) {
         let now = self.context.clock.now();
         let (waiting, until) = {
             let mut state = self.lock();
-            let doubled = REST_MIN.saturating_mul(1 << state.failures.min(6)).min(REST_MAX);
+            let doubled = BACKOFF_MIN.saturating_mul(1 << state.failures.min(6)).min(BACKOFF_MAX);
             state.failures = state.failures.saturating_add(1);
             let half = doubled / 2;
             let jitter = self.context.rng.below(u64::try_from(half.as_micros()).unwrap_or(0));
             let until = now + half + Duration::from_micros(jitter);
-            state.phase = Phase::Resting { until, error: error.clone() };
+            state.phase = Phase::Backoff { until, error: error.clone() };
             (state.take_waiting(), until)
         };
         tracing::debug!(node = %self.node, %error, "lane could not be dialled");
@@ -308,8 +302,7 @@ impl Lane {
 
     /// Fails the calls in flight as lost. Returns `true` and becomes idle if no call is queued;
     /// otherwise the lane is dialled again.
-    // RENAME goes_idle reset_after_disconnect
-    fn goes_idle(&self) -> bool {
+    fn reset_after_disconnect(&self) -> bool {
         let (lost, idle) = {
             let mut state = self.lock();
             let idle = state.waiting.is_empty();
@@ -329,7 +322,7 @@ impl Lane {
             error = self.read_answers(recv) => error,
             error = self.write_calls(connection, send) => error,
             error = self.accept_large_answers(connection) => error,
-            () = self.quiet() => return,
+            () = self.idle_timeout() => return,
         };
         tracing::debug!(node = %self.node, %error, "lane was lost");
     }
@@ -338,7 +331,7 @@ impl Lane {
         let mut buffer = BytesMut::with_capacity(LANE_READ_BUFFER);
         let mut answers: Vec<(u64, Bytes)> = Vec::new();
         loop {
-            if buffer.capacity() - buffer.len() < READ_ROOM {
+            if buffer.capacity() - buffer.len() < READ_SPACE_MIN {
                 buffer.reserve(LANE_READ_BUFFER);
             }
             match recv.read_buf(&mut buffer).await {
@@ -474,8 +467,7 @@ impl Lane {
     }
 
     /// Returns once the lane has had no call for [`IDLE`].
-    // RENAME quiet idle_timeout
-    async fn quiet(&self) {
+    async fn idle_timeout(&self) {
         loop {
             let until = {
                 let state = self.lock();
@@ -495,14 +487,17 @@ impl Lane {
 
 impl State {
     /// Checks that the lane has capacity for a call.
-    fn admit(&self, call: &Waiting) -> Result<(), CallError> {
-        // RENAME room has_capacity
-        let room = if call.is_large() {
+    fn admit(&self, call: &QueuedCall) -> Result<(), CallError> {
+        let has_capacity = if call.is_large() {
             self.large < LARGE_CALLS_MAX
         } else {
             self.waiting_bytes + call.payload.len() <= LANE_QUEUED_MAX
         };
-        if room && self.pending() < LANE_IN_FLIGHT_MAX { Ok(()) } else { Err(CallError::Busy) }
+        if has_capacity && self.pending() < LANE_IN_FLIGHT_MAX {
+            Ok(())
+        } else {
+            Err(CallError::Busy)
+        }
     }
 
     /// Returns the number of unfinished calls. A queued large call counts twice, which is rare
@@ -511,7 +506,7 @@ impl State {
         self.waiting.len() + self.in_flight.len() + self.large + self.arriving
     }
 
-    fn push(&mut self, call: Waiting) {
+    fn push(&mut self, call: QueuedCall) {
         if call.is_large() {
             self.large += 1;
         } else {
@@ -521,7 +516,7 @@ impl State {
     }
 
     /// Dequeues the next call to write. A large call stays counted in `large`.
-    fn pop(&mut self) -> Option<Waiting> {
+    fn pop(&mut self) -> Option<QueuedCall> {
         let call = self.waiting.pop_front()?;
         if !call.is_large() {
             self.waiting_bytes -= call.payload.len();
@@ -530,19 +525,19 @@ impl State {
     }
 
     /// Takes every call that was not written.
-    fn take_waiting(&mut self) -> VecDeque<Waiting> {
+    fn take_waiting(&mut self) -> VecDeque<QueuedCall> {
         let waiting = std::mem::take(&mut self.waiting);
         self.waiting_bytes = 0;
         self.large -= waiting.iter().filter(|call| call.is_large()).count();
         waiting
     }
 
-    fn take_all(&mut self) -> (VecDeque<Waiting>, Vec<Waiter>) {
+    fn take_all(&mut self) -> (VecDeque<QueuedCall>, Vec<Waiter>) {
         (self.take_waiting(), self.in_flight.drain())
     }
 
     /// Takes the calls that were not written by their deadline.
-    fn take_expired(&mut self, now: Instant) -> Vec<Waiting> {
+    fn take_expired(&mut self, now: Instant) -> Vec<QueuedCall> {
         if self.waiting.iter().all(|call| call.deadline > now) {
             return Vec::new();
         }
@@ -555,20 +550,19 @@ impl State {
     }
 }
 
-impl Waiting {
+impl QueuedCall {
     const fn is_large(&self) -> bool {
         self.payload.len() > LANE_PAYLOAD_MAX
     }
 }
 
 /// A guard that fails the remaining calls when the lane's task is aborted or the node stops.
-// RENAME Aborted AbortGuard
-struct Aborted<'a> {
+struct AbortGuard<'a> {
     lane: &'a Lane,
     armed: bool,
 }
 
-impl Drop for Aborted<'_> {
+impl Drop for AbortGuard<'_> {
     fn drop(&mut self) {
         if self.armed {
             let (waiting, in_flight) = {
@@ -585,7 +579,7 @@ fn end(waiter: Waiter, error: CallError) {
     let _caller_may_have_gone = waiter.send(Err(error));
 }
 
-fn end_all(waiting: VecDeque<Waiting>, in_flight: Vec<Waiter>, unsent: &CallError) {
+fn end_all(waiting: VecDeque<QueuedCall>, in_flight: Vec<Waiter>, unsent: &CallError) {
     for call in waiting {
         end(call.waiter, unsent.clone());
     }

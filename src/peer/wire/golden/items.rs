@@ -8,8 +8,8 @@ use bytes::BytesMut;
 use crate::golden::{Golden, SampleNames};
 use crate::peer::wire::bundle;
 use crate::peer::wire::frame::{FrameError, FrameHeader, HEADER_LEN, encode_frame};
-use crate::peer::wire::message::Run;
-use crate::peer::wire::replication::{self, Happened, Item, put_item};
+use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
 use crate::peer::wire::snapshot::{DecodeError, Reader, put_record};
 use crate::types::{
     BlocksRef, BodyRef, ChangeRef, Kind, PartRef, RecordRef, Splice, Splices, Version, WallMillis,
@@ -25,8 +25,8 @@ fn record(body: BodyRef<'static>, expires_at: Option<WallMillis>) -> RecordRef<'
     RecordRef { key: b"\x03key", version: VERSION, expires_at, body }
 }
 
-fn item(op: Happened<'static>) -> Item<'static> {
-    Item { slot: slot(0x1112), term: TERM, happened: op }
+fn item(op: ReplicationOp<'static>) -> Item<'static> {
+    Item { slot: slot(0x1112), term: TERM, op }
 }
 
 /// Returns a buffer of `length` zeros with `kind` at the offset `at`.
@@ -61,7 +61,7 @@ fn frames_and_bundles_keep_their_bytes() {
         bundle::put(&mut bytes, |out| run.put(out));
     }
     let pinned = golden.check("Bundle", &bytes).leak();
-    assert_eq!(bundle::parts(pinned).map(Run::read).collect::<Vec<_>>(), runs.map(Some));
+    assert_eq!(bundle::parts(pinned).map(SlotOperation::read).collect::<Vec<_>>(), runs.map(Some));
     golden.finish();
 }
 
@@ -90,8 +90,7 @@ fn records_keep_their_bytes() {
     golden.finish();
 }
 
-// RENAME happenings operations
-fn happenings() -> Vec<Happened<'static>> {
+fn operations() -> Vec<ReplicationOp<'static>> {
     let change = ChangeRef {
         key: b"\x03key",
         base: Version { term: 0x0151, clock: 0x5253_5455_5657, origin: 0x5859_5a5b },
@@ -102,20 +101,20 @@ fn happenings() -> Vec<Happened<'static>> {
     };
     let large = record(BodyRef::Collection(Kind::List, BLOCKS), EXPIRY);
     vec![
-        Happened::Record(record(BodyRef::String(b"value"), EXPIRY)),
-        Happened::Changed(change),
-        Happened::Changed(ChangeRef { expires_at: None, ..change }),
-        Happened::Part(PartRef { record: large, first: 0x6263_6465, is_last: false }),
-        Happened::Part(PartRef::naming(RecordRef { expires_at: None, ..large })),
-        Happened::Evicted { key: b"\x04gone", version: VERSION },
-        Happened::Absent { hash: 0x7172_7374_7576_7778, version: VERSION },
-        Happened::Floor { db: Some(db(9)), version: VERSION },
-        Happened::Floor { db: None, version: VERSION },
-        Happened::Synced { as_of: 0x0181_8283_8485, forgotten: 300, writes: 70_000 },
-        Happened::Declined,
-        Happened::Primary,
-        Happened::Equal,
-        Happened::Dismissed,
+        ReplicationOp::Record(record(BodyRef::String(b"value"), EXPIRY)),
+        ReplicationOp::Changed(change),
+        ReplicationOp::Changed(ChangeRef { expires_at: None, ..change }),
+        ReplicationOp::Part(PartRef { record: large, first: 0x6263_6465, is_last: false }),
+        ReplicationOp::Part(PartRef::naming(RecordRef { expires_at: None, ..large })),
+        ReplicationOp::Evicted { key: b"\x04gone", version: VERSION },
+        ReplicationOp::Absent { hash: 0x7172_7374_7576_7778, version: VERSION },
+        ReplicationOp::Floor { db: Some(db(9)), version: VERSION },
+        ReplicationOp::Floor { db: None, version: VERSION },
+        ReplicationOp::Synced { as_of: 0x0181_8283_8485, forgotten: 300, writes: 70_000 },
+        ReplicationOp::Declined,
+        ReplicationOp::Primary,
+        ReplicationOp::Equal,
+        ReplicationOp::Dismissed,
     ]
 }
 
@@ -124,7 +123,7 @@ fn replication_items_keep_their_bytes() {
     let mut golden = Golden::open("replication");
     let mut names = SampleNames::new("Item");
     let mut sampled = BTreeSet::new();
-    for op in happenings() {
+    for op in operations() {
         let mut bytes = Vec::new();
         put_item(&mut bytes, &item(op));
         let pinned = golden.check(&names.next(&op), &bytes);
@@ -138,7 +137,7 @@ fn replication_items_keep_their_bytes() {
     assert_eq!(sampled, (0..0x40).filter(is_known).collect(), "a kind has no sample");
 
     let items = [BodyRef::String(b"value"), BodyRef::Tombstone]
-        .map(|body| item(Happened::Record(record(body, None))));
+        .map(|body| item(ReplicationOp::Record(record(body, None))));
     let [first, last] = items;
     let mut bytes = Vec::new();
     put_item(&mut bytes, &first);

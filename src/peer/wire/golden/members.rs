@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::golden::Golden;
 use crate::peer::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
-use crate::peer::wire::member::{ClusterState, Refusal};
+use crate::peer::wire::member::{JoinRefusal, MembershipState};
 use crate::types::{
     ClusterFacts, Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase,
     Trailer, Weight,
@@ -34,7 +34,7 @@ fn the_hello_and_its_acknowledgement_keep_their_bytes() {
     golden.finish();
 }
 
-fn state() -> ClusterState {
+fn state() -> MembershipState {
     let address = |text: &str| text.parse().unwrap();
     let identity = Identity {
         node: NODE,
@@ -71,24 +71,29 @@ fn state() -> ClusterState {
     let meta = Some(meta);
     let record = MemberRecord { identity, incarnation: 322, state, removed: true, meta };
     let bare = MemberRecord { meta: None, ..record.clone() };
-    ClusterState { records: vec![record, bare], facts, levels: Trailer(None) }
+    MembershipState { records: vec![record, bare], facts, levels: Trailer(None) }
 }
 
 #[test]
-// RENAME what_members_say_of_each_other_keeps_its_bytes membership_messages_keep_their_bytes
-fn what_members_say_of_each_other_keeps_its_bytes() {
+fn membership_messages_keep_their_bytes() {
     let mut golden = Golden::open("members");
     let holder = "10.0.0.1:7401".parse().unwrap();
     let yours = "10.0.0.2:7402".parse().unwrap();
     let refusals = [
-        Refusal::OtherCluster { theirs: "one".parse().unwrap(), yours: "other".parse().unwrap() },
-        Refusal::OtherProtocol { theirs: 300, yours: 301 },
-        Refusal::NameTaken { name: "ada".parse().unwrap(), holder, yours },
-        Refusal::IdInUse { node: NODE, holder, yours },
-        Refusal::ZoneClash { theirs: "north".parse().unwrap(), yours: "south".parse().unwrap() },
-        Refusal::Leaving,
-        Refusal::ReleaseTooOld { level: 303, node: NodeId(5), newest: 302 },
-        Refusal::ReleaseTooNew { level: 304, node: NodeId(5), oldest: 305 },
+        JoinRefusal::OtherCluster {
+            theirs: "one".parse().unwrap(),
+            yours: "other".parse().unwrap(),
+        },
+        JoinRefusal::OtherProtocol { theirs: 300, yours: 301 },
+        JoinRefusal::NameTaken { name: "ada".parse().unwrap(), holder, yours },
+        JoinRefusal::IdInUse { node: NODE, holder, yours },
+        JoinRefusal::ZoneClash {
+            theirs: "north".parse().unwrap(),
+            yours: "south".parse().unwrap(),
+        },
+        JoinRefusal::Leaving,
+        JoinRefusal::ReleaseTooOld { level: 303, node: NodeId(5), newest: 302 },
+        JoinRefusal::ReleaseTooNew { level: 304, node: NodeId(5), oldest: 305 },
     ];
     golden.check_enum("Refusal", &refusals);
     let phases = [Phase::Joining, Phase::Returning, Phase::Active, Phase::Paused, Phase::Leaving];

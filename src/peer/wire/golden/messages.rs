@@ -13,15 +13,15 @@ use crate::types::{Figures, Generation, SlotSet, Span, Trailer, WallMillis};
 use super::transactions::{ID, lock_request};
 use super::{NODE, OTHER_NODE, TERM, VERSION, db, slot, slots};
 
-pub(super) fn run(resp3: bool) -> Run<'static> {
-    Run {
+pub(super) fn run(resp3: bool) -> SlotOperation<'static> {
+    SlotOperation {
         command: 400,
         db: db(5),
         resp3,
         failover: !resp3,
         term: 259,
         slot: slot(12_182),
-        room: 70_000,
+        reply_limit: 70_000,
         args: Args::Borrowed(&[b"HSET", b"key", b"", b"value"]),
     }
 }
@@ -29,10 +29,10 @@ pub(super) fn run(resp3: bool) -> Run<'static> {
 const TICKET: Ticket = Ticket { since: WallMillis(1_795_000_000_001), node: NODE, number: 301 };
 
 fn requests_of_clients() -> Vec<Request<'static>> {
-    let keys = |names| KeysAsked {
+    let keys = |names| KeysRequest {
         db: db(6),
         slots: slots(10),
-        begun: BTreeMap::from([(slot(11), 302), (slot(310), u64::MAX)]),
+        resume_at: BTreeMap::from([(slot(11), 302), (slot(310), u64::MAX)]),
         failover: true,
         names,
     };
@@ -40,7 +40,11 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::Run(run(true)),
         Request::Run(run(false)),
         Request::RunAll(Raw(b"bundle")),
-        Request::Keys(keys(Some(NamesAsked { look_at: 303, pattern: Raw(b"a*"), kind: Some(4) }))),
+        Request::Keys(keys(Some(KeyNameFilter {
+            visit_limit: 303,
+            pattern: Raw(b"a*"),
+            kind: Some(4),
+        }))),
         Request::Keys(keys(None)),
         Request::Flush { db: Some(db(7)), slots: slots(20) },
         Request::Flush { db: None, slots: SlotSet::full() },
@@ -54,8 +58,8 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::FindScript { sha: *b"twenty bytes of hash" },
         Request::FlushScripts,
         Request::KillScripts,
-        Request::Events(EventsFrom { log: 305, place: 306 }),
-        Request::Await(AwaitedKeys {
+        Request::Events(EventCursor { log: 305, position: 306 }),
+        Request::Await(WaitRequest {
             ticket: TICKET,
             slot: slot(307),
             kind: 5,
@@ -107,22 +111,21 @@ fn hint(peer: Option<&str>) -> PrimaryHint {
     PrimaryHint { node: NODE, term: 320, peer: peer.map(|peer| peer.parse().unwrap()) }
 }
 
-fn outcomes() -> Vec<Applied> {
+fn outcomes() -> Vec<ApplyOutcome> {
     vec![
-        Applied::InSync,
-        Applied::OutOfSync,
-        Applied::Superseded { same_origin: true },
-        Applied::Deposed { term: TERM, primary: Some(hint(Some("10.1.2.3:7401"))) },
-        Applied::Deposed { term: TERM, primary: None },
-        Applied::Unwanted,
-        Applied::Lacks,
-        Applied::Gap,
-        Applied::Partial,
+        ApplyOutcome::InSync,
+        ApplyOutcome::OutOfSync,
+        ApplyOutcome::Superseded { same_origin: true },
+        ApplyOutcome::Deposed { term: TERM, primary: Some(hint(Some("10.1.2.3:7401"))) },
+        ApplyOutcome::Deposed { term: TERM, primary: None },
+        ApplyOutcome::Unwanted,
+        ApplyOutcome::MissingBase,
+        ApplyOutcome::Gap,
+        ApplyOutcome::Partial,
     ]
 }
 
-// RENAME aside report_extras
-fn aside() -> Aside {
+fn report_extras() -> ReportExtras {
     let last = Span {
         number: 330,
         commands: 331,
@@ -144,7 +147,7 @@ fn aside() -> Aside {
         last,
         more: Trailer(None),
     };
-    Aside {
+    ReportExtras {
         wall: WallMillis(1_795_000_000_002),
         lead: -350,
         heard: vec![NODE, OTHER_NODE],
@@ -155,7 +158,7 @@ fn aside() -> Aside {
 
 fn responses_to_clients() -> Vec<Response<'static>> {
     let names = || Args::Borrowed(&[b"one", b"three"]);
-    let next = EventsFrom { log: 360, place: 361 };
+    let next = EventCursor { log: 360, position: 361 };
     let page = |next| KeysPage { names: names(), count: 362, next, refused: slots(70) };
     let expires_at = Some(WallMillis(1_795_000_000_003));
     vec![
@@ -165,7 +168,7 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::NotPrimary(Some(hint(Some("[2001:db8::7]:7401")))),
         Response::NotPrimary(Some(hint(None))),
         Response::NotPrimary(None),
-        Response::Crowded,
+        Response::MemoryBusy,
         Response::Keys(page(Some((slot(364), 365)))),
         Response::Keys(page(None)),
         Response::Flushed(slots(80)),
@@ -199,20 +202,20 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         kept_slots: slots(130),
         placement: 373,
     };
-    let handed_over = HandedOver {
+    let handed_over = SlotHandover {
         slot: slot(374),
         term: TERM,
         clock: 375,
         watermarks: vec![(NODE, 376)],
         followers: vec![(OTHER_NODE, true), (NODE, false)],
     };
-    let held = HeldCopy { term: TERM, digest: 377, writes: 378, is_stale: true };
+    let held = CopyDescription { term: TERM, digest: 377, writes: 378, is_stale: true };
     let floors = vec![(None, VERSION), (Some(db(8)), VERSION)];
     vec![
         Response::Replicated(outcomes()),
         Response::Replicated(Vec::new()),
-        Response::SlotReport(report, aside()),
-        Response::Unchanged(aside()),
+        Response::SlotReport(report, report_extras()),
+        Response::Unchanged(report_extras()),
         Response::HandedOver(vec![handed_over]),
         Response::Digests(vec![(slot(379), u64::MAX - 2, TERM)]),
         Response::Listed(vec![(380, VERSION, true), (381, VERSION, false)], Some(382), floors, 383),

@@ -10,8 +10,7 @@ use crate::script::lua::value::Value;
 use super::{Compiler, Jumps, Result, compile};
 
 /// The number of items that a table constructor stores with one instruction.
-// RENAME LIST_AT_ONCE LIST_BATCH
-const LIST_AT_ONCE: u8 = 50;
+const LIST_BATCH: u8 = 50;
 /// The longest operator chain that is compiled recursively into jumps.
 const JUMPS_MAX: usize = 32;
 
@@ -29,13 +28,13 @@ impl Compiler<'_> {
             }
             Expression::Number(number) => self.load(Value::Number(*number), to),
             Expression::Text(text) => self.load(Value::Text(text.clone()), to),
-            Expression::Rest => {
-                self.emit(Op::Rest(to, 1));
+            Expression::Varargs => {
+                self.emit(Op::Varargs(to, 1));
             }
             Expression::Function(function) => self.function(function, to)?,
             Expression::Table(fields, line) => self.table(fields, *line, to)?,
             Expression::Local(number) => {
-                let from = self.place(*number);
+                let from = self.local_register(*number);
                 if self.is_shared(*number) {
                     self.emit(Op::GetShared(to, from));
                 } else if from != to {
@@ -57,11 +56,11 @@ impl Compiler<'_> {
                     Unary::Not => Op::Not(to, from),
                     Unary::Length => Op::Length(to, from),
                 });
-                self.note(at, 0, name_of(self.tree, operand));
+                self.record_name(at, 0, name_of(self.tree, operand));
             }
             Expression::Chain(first, rest) => self.chain(first, rest, to)?,
             Expression::Suffixed(first, suffixes) => self.suffixed(first, suffixes, to, 1)?,
-            Expression::One(inner) => self.value(inner, to)?,
+            Expression::Parenthesized(inner) => self.value(inner, to)?,
         }
         self.free = free;
         Ok(())
@@ -76,7 +75,7 @@ impl Compiler<'_> {
         let code = compile(tree, &Rc::clone(&self.code.script))?;
         let captures = tree.captures.iter().map(|capture| {
             let number = if capture.is_local {
-                self.place(capture.number)
+                self.local_register(capture.number)
             } else {
                 u8::try_from(capture.number).unwrap_or(0)
             };
@@ -105,7 +104,7 @@ impl Compiler<'_> {
                     self.emit(Op::SetIndex(table, key, value));
                     self.free = free;
                 }
-                Field::Item(value) if number + 1 == fields.len() && value.is_open() => {
+                Field::Item(value) if number + 1 == fields.len() && value.is_multi_valued() => {
                     let register = self.reserve()?;
                     self.results(value, register, OPEN)?;
                     waiting = OPEN;
@@ -114,7 +113,7 @@ impl Compiler<'_> {
                     let register = self.reserve()?;
                     self.value(value, register)?;
                     waiting += 1;
-                    if waiting == LIST_AT_ONCE {
+                    if waiting == LIST_BATCH {
                         self.emit(Op::List(table, waiting, done));
                         done += u32::from(waiting);
                         (waiting, self.free) = (0, table + 1);
@@ -152,7 +151,7 @@ impl Compiler<'_> {
                 }
                 let skip = self.emit(Op::JumpIf(to, *operator == Binary::Or, 0));
                 self.value(right, to)?;
-                self.land(vec![skip]);
+                self.patch_to_here(vec![skip]);
             } else if *operator == Binary::Concat {
                 // All operands of a concatenation go into consecutive registers.
                 let from = self.reserve()?;
@@ -165,12 +164,12 @@ impl Compiler<'_> {
                 let mut names = vec![name.take()];
                 let mut next = Some(right);
                 while let Some(right) = next {
-                    next = self.joined(right, &mut names)?;
+                    next = self.concat_operand(right, &mut names)?;
                 }
                 self.line = *line;
                 let at = self.emit(Op::Concat(to, from, self.free - from));
                 for (operand, name) in (0..).zip(names) {
-                    self.note(at, operand, name);
+                    self.record_name(at, operand, name);
                 }
             } else {
                 let one = match left.take() {
@@ -181,16 +180,16 @@ impl Compiler<'_> {
                 self.line = *line;
                 if let Some(op) = arithmetic(*operator, to, one, other) {
                     let at = self.emit(op);
-                    self.note(at, 0, name.take());
-                    self.note(at, 1, name_of(self.tree, right));
+                    self.record_name(at, 0, name.take());
+                    self.record_name(at, 1, name_of(self.tree, right));
                 } else {
                     self.compare(*operator, true, one, other);
                     let is_true = self.emit(Op::Jump(0));
                     self.emit(Op::Boolean(to, false));
                     let end = self.emit(Op::Jump(0));
-                    self.land(vec![is_true]);
+                    self.patch_to_here(vec![is_true]);
                     self.emit(Op::Boolean(to, true));
-                    self.land(vec![end]);
+                    self.patch_to_here(vec![end]);
                 }
             }
             name = None;
@@ -202,8 +201,7 @@ impl Compiler<'_> {
 
     /// Evaluates the next operand of a concatenation into a new register. If it is itself a
     /// concatenation, evaluates only its left operand and returns the right one.
-    // RENAME joined concat_operand
-    fn joined<'e>(
+    fn concat_operand<'e>(
         &mut self,
         value: &'e Expression,
         names: &mut Vec<Option<(&'static str, Text)>>,
@@ -240,7 +238,7 @@ impl Compiler<'_> {
         let jumps = match expression {
             Expression::Boolean(value) if *value != when => Jumps::new(),
             Expression::Unary(Unary::Not, inner, _) => self.branch(inner, !when)?,
-            Expression::One(inner) => self.branch(inner, when)?,
+            Expression::Parenthesized(inner) => self.branch(inner, when)?,
             Expression::Chain(first, rest) if rest.len() <= JUMPS_MAX => {
                 self.branch_chain(first, rest, when)?
             }
@@ -272,7 +270,7 @@ impl Compiler<'_> {
                     return Ok(jumps);
                 }
                 let taken = self.branch(right, when)?;
-                self.land(jumps);
+                self.patch_to_here(jumps);
                 Ok(taken)
             }
             Binary::Less
@@ -308,7 +306,7 @@ impl Compiler<'_> {
         if let Expression::Suffixed(first, suffixes) = expression {
             return self.suffixed(first, suffixes, to, wanted);
         }
-        self.emit(Op::Rest(to, wanted));
+        self.emit(Op::Varargs(to, wanted));
         Ok(())
     }
 
@@ -321,7 +319,7 @@ impl Compiler<'_> {
         wanted: u8,
     ) -> Result<()> {
         let free = self.free;
-        let mut at = if let Some(register) = self.own(first) {
+        let mut at = if let Some(register) = self.unshared_register(first) {
             register
         } else {
             // The suffixes need the registers after this one.
@@ -332,13 +330,13 @@ impl Compiler<'_> {
         let mut name = name_of(self.tree, first);
         for (number, (suffix, line)) in suffixes.iter().enumerate() {
             let results = if number + 1 == suffixes.len() { wanted } else { 1 };
-            let register = if self.free == to + 1 { to } else { self.next(free)? };
+            let register = if self.free == to + 1 { to } else { self.reserve_again(free)? };
             let arguments = match suffix {
                 Suffix::Index(key) => {
                     let key_operand = self.operand(key)?;
                     self.line = *line;
                     let op = self.emit(Op::Index(register, at, key_operand));
-                    self.note(op, 0, name.take());
+                    self.record_name(op, 0, name.take());
                     name = name_of_key(key);
                     (at, self.free) = (register, register + 1);
                     continue;
@@ -353,7 +351,7 @@ impl Compiler<'_> {
                     let key = self.operand(&Expression::Text(method.clone()))?;
                     self.line = *line;
                     let op = self.emit(Op::Method(register, at, key));
-                    self.note(op, 0, name.take());
+                    self.record_name(op, 0, name.take());
                     name = Some(("method", method.clone()));
                     self.reserve()?;
                     arguments
@@ -366,7 +364,7 @@ impl Compiler<'_> {
             };
             self.line = *line;
             let op = self.emit(Op::Call(register, count, results));
-            self.note(op, 0, name.take());
+            self.record_name(op, 0, name.take());
             (at, self.free) = (register, register + 1);
         }
         if at != to {
@@ -378,8 +376,7 @@ impl Compiler<'_> {
 
     /// Reserves the register `free` again. It holds the intermediate result, unless that is a
     /// variable.
-    // RENAME next reserve_again
-    fn next(&mut self, free: Register) -> Result<Register> {
+    fn reserve_again(&mut self, free: Register) -> Result<Register> {
         self.free = free;
         self.reserve()
     }

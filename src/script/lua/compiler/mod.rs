@@ -8,7 +8,7 @@ mod expressions;
 
 use std::rc::Rc;
 
-use super::code::{CONSTANTS, Code, Name, OPEN, Op, Operand, Register};
+use super::code::{Code, FIRST_CONSTANT, OPEN, Op, Operand, OperandName, Register};
 use super::lexer::SyntaxError;
 use super::syntax::{Block, Expression, FunctionTree, Statement, StatementKind, Suffix};
 use super::text::Text;
@@ -28,8 +28,7 @@ struct Compiler<'t> {
     tree: &'t FunctionTree,
     code: Code,
     /// The register of each declared variable.
-    // RENAME places local_registers
-    places: Vec<Register>,
+    local_registers: Vec<Register>,
     /// The first free register.
     free: Register,
     line: u32,
@@ -54,7 +53,7 @@ pub(super) fn compile(tree: &FunctionTree, script: &Rc<str>) -> Result<Code> {
             names: Vec::new(),
             script: Rc::clone(script),
         },
-        places: vec![0; tree.locals.len()],
+        local_registers: vec![0; tree.locals.len()],
         free: 0,
         line: tree.line,
         breaks: Vec::new(),
@@ -62,7 +61,7 @@ pub(super) fn compile(tree: &FunctionTree, script: &Rc<str>) -> Result<Code> {
     compiler.code.parameters = u8::try_from(tree.parameters).unwrap_or(REGISTERS_MAX);
     for number in (0..tree.parameters).chain(tree.arg) {
         let register = compiler.reserve()?;
-        compiler.begin(number, register);
+        compiler.bind_local(number, register);
         if tree.arg == Some(number) {
             compiler.code.arg = Some(register);
         }
@@ -116,15 +115,17 @@ impl Compiler<'_> {
     fn set_jump(&mut self, at: usize, to: usize) {
         let offset = distance(at, to);
         if let Some(
-            Op::Jump(by) | Op::JumpIf(_, _, by) | Op::CountStart(_, by) | Op::CountNext(_, by),
+            Op::Jump(by)
+            | Op::JumpIf(_, _, by)
+            | Op::NumericForStart(_, by)
+            | Op::NumericForNext(_, by),
         ) = self.code.ops.get_mut(at)
         {
             *by = offset;
         }
     }
 
-    // RENAME land patch_to_here
-    fn land(&mut self, jumps: Jumps) {
+    fn patch_to_here(&mut self, jumps: Jumps) {
         let here = self.here();
         for jump in jumps {
             self.set_jump(jump, here);
@@ -137,9 +138,8 @@ impl Compiler<'_> {
     }
 
     /// Binds a variable to the register that holds its initial value.
-    // RENAME begin bind_local
-    fn begin(&mut self, number: usize, register: Register) {
-        if let Some(place) = self.places.get_mut(number) {
+    fn bind_local(&mut self, number: usize, register: Register) {
+        if let Some(place) = self.local_registers.get_mut(number) {
             *place = register;
         }
         if self.is_shared(number) {
@@ -151,16 +151,16 @@ impl Compiler<'_> {
         self.tree.locals.get(number).is_some_and(|local| local.is_captured)
     }
 
-    // RENAME place local_register
-    fn place(&self, number: usize) -> Register {
-        self.places.get(number).copied().unwrap_or_default()
+    fn local_register(&self, number: usize) -> Register {
+        self.local_registers.get(number).copied().unwrap_or_default()
     }
 
     /// Returns the register of an expression that is a local variable which no closure captures.
-    // RENAME own unshared_register
-    fn own(&self, expression: &Expression) -> Option<Register> {
+    fn unshared_register(&self, expression: &Expression) -> Option<Register> {
         match expression {
-            Expression::Local(number) if !self.is_shared(*number) => Some(self.place(*number)),
+            Expression::Local(number) if !self.is_shared(*number) => {
+                Some(self.local_register(*number))
+            }
             _ => None,
         }
     }
@@ -185,13 +185,13 @@ impl Compiler<'_> {
                 let register = self.reserve()?;
                 if self.is_shared(*variable) {
                     self.emit(Op::Nil(register, 1));
-                    self.begin(*variable, register);
+                    self.bind_local(*variable, register);
                     let closure = self.reserve()?;
                     self.function(function, closure)?;
                     self.emit(Op::SetShared(register, closure));
                     self.free = closure;
                 } else {
-                    self.begin(*variable, register);
+                    self.bind_local(*variable, register);
                     self.function(function, register)?;
                 }
                 return Ok(());
@@ -208,12 +208,14 @@ impl Compiler<'_> {
                 self.loop_body(body, out, |it| it.jump_to(start))?;
             }
             StatementKind::Repeat(body, condition) => self.repeat(body, condition)?,
-            StatementKind::If(parts, otherwise) => self.conditions(parts, otherwise)?,
-            StatementKind::Count(variable, bounds, body) => self.count(*variable, bounds, body)?,
-            StatementKind::Each(first, count, values, body) => {
-                self.each(*first, *count, values, body)?;
+            StatementKind::If(parts, otherwise) => self.if_statement(parts, otherwise)?,
+            StatementKind::NumericFor(variable, bounds, body) => {
+                self.numeric_for(*variable, bounds, body)?
             }
-            StatementKind::Return(values) => self.give_back(values)?,
+            StatementKind::GenericFor(first, count, values, body) => {
+                self.generic_for(*first, *count, values, body)?;
+            }
+            StatementKind::Return(values) => self.return_statement(values)?,
             StatementKind::Break => {
                 let jump = self.emit(Op::Jump(0));
                 if let Some(breaks) = self.breaks.last_mut() {
@@ -237,7 +239,7 @@ impl Compiler<'_> {
         self.block(body)?;
         continuation(self);
         let out = self.breaks.pop().unwrap_or_default();
-        self.land(out);
+        self.patch_to_here(out);
         Ok(())
     }
 
@@ -253,12 +255,11 @@ impl Compiler<'_> {
         }
         self.free = free;
         let out = self.breaks.pop().unwrap_or_default();
-        self.land(out);
+        self.patch_to_here(out);
         Ok(())
     }
 
-    // RENAME conditions if_statement
-    fn conditions(&mut self, parts: &[(Expression, Block)], otherwise: &Block) -> Result<()> {
+    fn if_statement(&mut self, parts: &[(Expression, Block)], otherwise: &Block) -> Result<()> {
         let mut ends = Jumps::new();
         for (number, (condition, block)) in parts.iter().enumerate() {
             let next = self.branch(condition, false)?;
@@ -266,34 +267,37 @@ impl Compiler<'_> {
             if number + 1 < parts.len() || !otherwise.is_empty() {
                 ends.push(self.emit(Op::Jump(0)));
             }
-            self.land(next);
+            self.patch_to_here(next);
         }
         self.block(otherwise)?;
-        self.land(ends);
+        self.patch_to_here(ends);
         Ok(())
     }
 
-    // RENAME count numeric_for
-    fn count(&mut self, variable: usize, bounds: &[Expression; 3], body: &Block) -> Result<()> {
+    fn numeric_for(
+        &mut self,
+        variable: usize,
+        bounds: &[Expression; 3],
+        body: &Block,
+    ) -> Result<()> {
         let at = self.free;
         for bound in bounds {
             let register = self.reserve()?;
             self.value(bound, register)?;
         }
         let register = self.reserve()?;
-        let start = self.emit(Op::CountStart(at, 0));
+        let start = self.emit(Op::NumericForStart(at, 0));
         let first = self.here();
-        self.begin(variable, register);
+        self.bind_local(variable, register);
         self.loop_body(body, Jumps::new(), |it| {
             let here = it.here();
             it.set_jump(start, here);
-            let next = it.emit(Op::CountNext(at, 0));
+            let next = it.emit(Op::NumericForNext(at, 0));
             it.set_jump(next, first);
         })
     }
 
-    // RENAME each generic_for
-    fn each(
+    fn generic_for(
         &mut self,
         first: usize,
         count: usize,
@@ -306,7 +310,7 @@ impl Compiler<'_> {
         let again = self.here();
         for number in first..first + count {
             let register = self.reserve()?;
-            self.begin(number, register);
+            self.bind_local(number, register);
         }
         // Makes sure that the frame has three more registers for the iterator call.
         for _ in 0..3 {
@@ -317,20 +321,19 @@ impl Compiler<'_> {
         self.loop_body(body, Jumps::new(), |it| {
             let here = it.here();
             it.set_jump(start, here);
-            it.emit(Op::EachNext(at, count));
+            it.emit(Op::GenericForNext(at, count));
             it.jump_to(again);
         })
     }
 
-    // RENAME give_back return_statement
-    fn give_back(&mut self, values: &[Expression]) -> Result<()> {
+    fn return_statement(&mut self, values: &[Expression]) -> Result<()> {
         let at = self.free;
         if let [only] = values {
-            if let Some(register) = self.own(only) {
+            if let Some(register) = self.unshared_register(only) {
                 self.emit(Op::Return(register, 1));
                 return Ok(());
             }
-            if only.is_open() {
+            if only.is_multi_valued() {
                 self.reserve()?;
                 self.results(only, at, OPEN)?;
                 if let Some(Op::Call(function, count, _)) = self.code.ops.last().copied() {
@@ -353,7 +356,7 @@ impl Compiler<'_> {
         let at = self.free;
         self.values(values, count)?;
         for (number, register) in (first..first + count).zip(at..) {
-            self.begin(number, register);
+            self.bind_local(number, register);
         }
         Ok(())
     }
@@ -365,7 +368,7 @@ impl Compiler<'_> {
         for (number, value) in values.iter().enumerate() {
             let register = self.reserve()?;
             let is_last = number + 1 == values.len();
-            if is_last && value.is_open() && count > number + 1 {
+            if is_last && value.is_multi_valued() && count > number + 1 {
                 let wanted = u8::try_from(count - number).unwrap_or(REGISTERS_MAX);
                 self.results(value, register, wanted)?;
                 for _ in 1..wanted {
@@ -396,7 +399,7 @@ impl Compiler<'_> {
     fn list(&mut self, values: &[Expression]) -> Result<u8> {
         for (number, value) in values.iter().enumerate() {
             let register = self.reserve()?;
-            if number + 1 == values.len() && value.is_open() {
+            if number + 1 == values.len() && value.is_multi_valued() {
                 self.results(value, register, OPEN)?;
                 return Ok(OPEN);
             }
@@ -407,13 +410,13 @@ impl Compiler<'_> {
 
     fn assign(&mut self, targets: &[Expression], values: &[Expression]) -> Result<()> {
         if let ([target], [value]) = (targets, values) {
-            if let (Some(register), true) = (self.own(target), reads_first(value)) {
+            if let (Some(register), true) = (self.unshared_register(target), reads_first(value)) {
                 return self.value(value, register);
             }
             let place = self.target(target, false)?;
             let value = match place {
-                Place::Index(..) => self.operand(value)?,
-                Place::Variable => Operand(u16::from(self.register(value)?)),
+                AssignTarget::Index(..) => self.operand(value)?,
+                AssignTarget::Variable => Operand(u16::from(self.register(value)?)),
             };
             self.store(target, place, value);
             return Ok(());
@@ -431,10 +434,12 @@ impl Compiler<'_> {
 
     /// Evaluates the target of an assignment. In a multiple assignment its table and key are
     /// copied, so that the other assignments cannot change them.
-    fn target(&mut self, target: &Expression, is_multiple: bool) -> Result<Place> {
-        let Expression::Suffixed(first, suffixes) = target else { return Ok(Place::Variable) };
+    fn target(&mut self, target: &Expression, is_multiple: bool) -> Result<AssignTarget> {
+        let Expression::Suffixed(first, suffixes) = target else {
+            return Ok(AssignTarget::Variable);
+        };
         let Some(((Suffix::Index(key), line), before)) = suffixes.split_last() else {
-            return Ok(Place::Variable);
+            return Ok(AssignTarget::Variable);
         };
         let table = if is_multiple || !before.is_empty() {
             let register = self.reserve()?;
@@ -443,7 +448,7 @@ impl Compiler<'_> {
         } else {
             self.register(first)?
         };
-        let key_operand = if is_multiple && self.own(key).is_some() {
+        let key_operand = if is_multiple && self.unshared_register(key).is_some() {
             let register = self.reserve()?;
             self.value(key, register)?;
             Operand(u16::from(register))
@@ -451,19 +456,19 @@ impl Compiler<'_> {
             self.operand(key)?
         };
         let name = if before.is_empty() { name_of(self.tree, first) } else { name_of_last(before) };
-        Ok(Place::Index(table, key_operand, *line, name))
+        Ok(AssignTarget::Index(table, key_operand, *line, name))
     }
 
-    fn store(&mut self, target: &Expression, place: Place, value: Operand) {
+    fn store(&mut self, target: &Expression, place: AssignTarget, value: Operand) {
         let from = Register::try_from(value.0).unwrap_or_default();
         match (target, place) {
-            (_, Place::Index(table, key, line, name)) => {
+            (_, AssignTarget::Index(table, key, line, name)) => {
                 self.line = line;
                 let at = self.emit(Op::SetIndex(table, key, value));
-                self.note(at, 0, name);
+                self.record_name(at, 0, name);
             }
             (Expression::Local(number), _) => {
-                let to = self.place(*number);
+                let to = self.local_register(*number);
                 let is_shared = self.is_shared(*number);
                 self.emit(if is_shared { Op::SetShared(to, from) } else { Op::Move(to, from) });
             }
@@ -478,16 +483,15 @@ impl Compiler<'_> {
         }
     }
 
-    // RENAME note record_name
-    fn note(&mut self, at: usize, operand: u8, name: Option<(&'static str, Text)>) {
+    fn record_name(&mut self, at: usize, operand: u8, name: Option<(&'static str, Text)>) {
         if let Some((kind, text)) = name {
-            self.code.names.push(Name { at, operand, kind, text });
+            self.code.names.push(OperandName { at, operand, kind, text });
         }
     }
 
     /// Returns a register with the expression's value: the variable's own, or a new one.
     fn register(&mut self, expression: &Expression) -> Result<Register> {
-        if let Some(register) = self.own(expression) {
+        if let Some(register) = self.unshared_register(expression) {
             return Ok(register);
         }
         let register = self.reserve()?;
@@ -503,7 +507,8 @@ impl Compiler<'_> {
         };
         if let Some(constant) = constant {
             let place = self.constant(constant);
-            let place = u16::try_from(place).ok().and_then(|place| place.checked_add(CONSTANTS));
+            let place =
+                u16::try_from(place).ok().and_then(|place| place.checked_add(FIRST_CONSTANT));
             if let Some(place) = place {
                 return Ok(Operand(place));
             }
@@ -513,8 +518,7 @@ impl Compiler<'_> {
 }
 
 /// The target of an assignment.
-// RENAME Place AssignTarget
-enum Place {
+enum AssignTarget {
     Variable,
     Index(Register, Operand, u32, Option<(&'static str, Text)>),
 }

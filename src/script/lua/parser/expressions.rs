@@ -6,8 +6,7 @@ use crate::script::lua::syntax::{Binary, Expression, Field, Suffix, Unary};
 use super::{Parser, Result};
 
 /// The precedence of `not`, `#` and unary `-`.
-// RENAME UNARY_STRENGTH UNARY_PRECEDENCE
-const UNARY_STRENGTH: u8 = 8;
+const UNARY_PRECEDENCE: u8 = 8;
 
 impl Parser<'_> {
     pub(super) fn expressions(&mut self) -> Result<Vec<Expression>> {
@@ -19,24 +18,23 @@ impl Parser<'_> {
     }
 
     pub(super) fn expression(&mut self) -> Result<Expression> {
-        self.operands(0)
+        self.subexpression(0)
     }
 
     /// Parses an expression whose operators have a higher precedence than `limit`.
-    // RENAME operands subexpression
-    fn operands(&mut self, limit: u8) -> Result<Expression> {
+    fn subexpression(&mut self, limit: u8) -> Result<Expression> {
         self.enter()?;
         let line = self.lexer.line();
         let unary = match self.token {
-            Token::Word("not") => Some(Unary::Not),
-            Token::Sign("-") => Some(Unary::Minus),
-            Token::Sign("#") => Some(Unary::Length),
+            Token::Keyword("not") => Some(Unary::Not),
+            Token::Symbol("-") => Some(Unary::Minus),
+            Token::Symbol("#") => Some(Unary::Length),
             _ => None,
         };
         let first = match unary {
             Some(operator) => {
                 self.advance()?;
-                let operand = self.operands(UNARY_STRENGTH)?;
+                let operand = self.subexpression(UNARY_PRECEDENCE)?;
                 match (operator, &operand) {
                     (Unary::Minus, Expression::Number(number)) => Expression::Number(-number),
                     _ => Expression::Unary(operator, Box::new(operand), line),
@@ -45,13 +43,13 @@ impl Parser<'_> {
             None => self.simple()?,
         };
         let mut rest = Vec::new();
-        while let Token::Word(sign) | Token::Sign(sign) = self.token
+        while let Token::Keyword(sign) | Token::Symbol(sign) = self.token
             && let Some(operator) = Binary::of(sign)
-            && operator.strength().0 > limit
+            && operator.precedence().0 > limit
         {
             let line = self.lexer.line();
             self.advance()?;
-            rest.push((operator, self.operands(operator.strength().1)?, line));
+            rest.push((operator, self.subexpression(operator.precedence().1)?, line));
         }
         self.levels -= 1;
         Ok(if rest.is_empty() { first } else { Expression::Chain(Box::new(first), rest) })
@@ -62,18 +60,18 @@ impl Parser<'_> {
         let value = match &self.token {
             Token::Number(number) => Expression::Number(*number),
             Token::Text(text) => Expression::Text(text.clone()),
-            Token::Word("nil") => Expression::Nil,
-            Token::Word("true") => Expression::Boolean(true),
-            Token::Word("false") => Expression::Boolean(false),
-            Token::Sign("...") => {
+            Token::Keyword("nil") => Expression::Nil,
+            Token::Keyword("true") => Expression::Boolean(true),
+            Token::Keyword("false") => Expression::Boolean(false),
+            Token::Symbol("...") => {
                 if self.functions.last().is_none_or(|function| !function.tree.is_variadic) {
                     let text = "cannot use '...' outside a vararg function";
                     return Err(self.lexer.error(text));
                 }
-                Expression::Rest
+                Expression::Varargs
             }
-            Token::Sign("{") => return self.table(),
-            Token::Word("function") => {
+            Token::Symbol("{") => return self.table(),
+            Token::Keyword("function") => {
                 self.advance()?;
                 return Ok(Expression::Function(Box::new(self.function_body(false, line)?)));
             }
@@ -106,7 +104,7 @@ impl Parser<'_> {
         }
         if let Token::Name(name) = &self.token {
             let mut ahead = self.lexer.clone();
-            if ahead.next()? == Token::Sign("=") {
+            if ahead.next()? == Token::Symbol("=") {
                 let name = name.clone();
                 self.advance()?;
                 self.advance()?;
@@ -122,7 +120,7 @@ impl Parser<'_> {
         let first = if self.take("(")? {
             let inner = self.expression()?;
             self.close(")", "(", line)?;
-            Expression::One(Box::new(inner))
+            Expression::Parenthesized(Box::new(inner))
         } else if matches!(self.token, Token::Name(_)) {
             let name = self.name()?;
             self.resolve(name)?
@@ -133,22 +131,22 @@ impl Parser<'_> {
         loop {
             let line = self.lexer.line();
             let suffix = match &self.token {
-                Token::Sign(".") => {
+                Token::Symbol(".") => {
                     self.advance()?;
                     Suffix::Index(Expression::Text(self.name()?))
                 }
-                Token::Sign("[") => {
+                Token::Symbol("[") => {
                     self.advance()?;
                     let key = self.expression()?;
                     self.expect("]")?;
                     Suffix::Index(key)
                 }
-                Token::Sign(":") => {
+                Token::Symbol(":") => {
                     self.advance()?;
                     let name = self.name()?;
                     Suffix::Method(name, self.arguments()?)
                 }
-                Token::Sign("(" | "{") | Token::Text(_) => Suffix::Call(self.arguments()?),
+                Token::Symbol("(" | "{") | Token::Text(_) => Suffix::Call(self.arguments()?),
                 _ => break,
             };
             suffixes.push((suffix, line));
@@ -168,8 +166,8 @@ impl Parser<'_> {
                 self.advance()?;
                 Ok(vec![Expression::Text(text)])
             }
-            Token::Sign("{") => Ok(vec![self.table()?]),
-            Token::Sign("(") => {
+            Token::Symbol("{") => Ok(vec![self.table()?]),
+            Token::Symbol("(") => {
                 if line != self.last_line {
                     let text = "ambiguous syntax (function call x new statement)";
                     return Err(self.lexer.error(text));

@@ -25,14 +25,13 @@ struct Parser<'s> {
     /// The line of the previous token.
     last_line: u32,
     /// The functions being parsed, innermost last.
-    functions: Vec<Open>,
+    functions: Vec<FunctionScope>,
     levels: usize,
 }
 
 /// A function that is being parsed.
 #[derive(Default)]
-// RENAME Open FunctionScope
-struct Open {
+struct FunctionScope {
     tree: FunctionTree,
     /// The variables in scope. Later ones shadow earlier ones.
     visible: Vec<(Text, usize)>,
@@ -43,9 +42,9 @@ struct Open {
 pub(super) fn parse(source: &[u8]) -> Result<FunctionTree> {
     let mut lexer = Lexer::new(source);
     let token = lexer.next()?;
-    let main = Open {
+    let main = FunctionScope {
         tree: FunctionTree { is_variadic: true, ..FunctionTree::default() },
-        ..Open::default()
+        ..FunctionScope::default()
     };
     let mut parser = Parser { lexer, token, last_line: 1, functions: vec![main], levels: 0 };
     let body = parser.block()?;
@@ -66,7 +65,7 @@ impl Parser<'_> {
     }
 
     fn is(&self, token: &str) -> bool {
-        matches!(self.token, Token::Word(it) | Token::Sign(it) if it == token)
+        matches!(self.token, Token::Keyword(it) | Token::Symbol(it) if it == token)
     }
 
     fn take(&mut self, token: &str) -> Result<bool> {
@@ -116,7 +115,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn function(&mut self) -> Option<&mut Open> {
+    fn function(&mut self) -> Option<&mut FunctionScope> {
         self.functions.last_mut()
     }
 
@@ -128,8 +127,7 @@ impl Parser<'_> {
     }
 
     /// Brings the variables from `first` on into scope.
-    // RENAME show bring_into_scope
-    fn show(&mut self, first: usize) -> Result<()> {
+    fn bring_into_scope(&mut self, first: usize) -> Result<()> {
         let Some(function) = self.function() else { return Ok(()) };
         let new = function.tree.locals.iter().enumerate().skip(first);
         let new: Vec<_> = new.map(|(number, local)| (local.name.clone(), number)).collect();
@@ -211,12 +209,11 @@ impl Parser<'_> {
     fn block(&mut self) -> Result<Block> {
         let seen = self.function().map_or(0, |function| function.visible.len());
         let block = self.statements()?;
-        self.hide(seen);
+        self.truncate_scope(seen);
         Ok(block)
     }
 
-    // RENAME hide truncate_scope
-    fn hide(&mut self, seen: usize) {
+    fn truncate_scope(&mut self, seen: usize) {
         if let Some(function) = self.function() {
             function.visible.truncate(seen);
         }
@@ -241,9 +238,9 @@ impl Parser<'_> {
 
     fn statement(&mut self) -> Result<StatementKind> {
         let line = self.lexer.line();
-        let Token::Word(word) = self.token else { return self.plain_statement() };
+        let Token::Keyword(word) = self.token else { return self.plain_statement() };
         match word {
-            "if" => self.conditions(line),
+            "if" => self.if_statement(line),
             "while" => {
                 self.advance()?;
                 let condition = self.expression()?;
@@ -284,8 +281,8 @@ impl Parser<'_> {
         let first = self.suffixed()?;
         if !self.is("=") && !self.is(",") {
             return match first {
-                first if first.is_open() => Ok(StatementKind::Call(first)),
-                first if first.can_be_set() => Err(self.expected("=")),
+                first if first.is_multi_valued() => Ok(StatementKind::Call(first)),
+                first if first.is_assignable() => Err(self.expected("=")),
                 _ => Err(self.lexer.error("syntax error")),
             };
         }
@@ -296,15 +293,14 @@ impl Parser<'_> {
                 return Err(self.lexer.error("too many variables in assignment"));
             }
         }
-        if !targets.iter().all(Expression::can_be_set) {
+        if !targets.iter().all(Expression::is_assignable) {
             return Err(self.lexer.error("syntax error"));
         }
         self.expect("=")?;
         Ok(StatementKind::Assign(targets, self.expressions()?))
     }
 
-    // RENAME conditions if_statement
-    fn conditions(&mut self, line: u32) -> Result<StatementKind> {
+    fn if_statement(&mut self, line: u32) -> Result<StatementKind> {
         let mut parts = Vec::new();
         loop {
             self.advance()?;
@@ -341,7 +337,7 @@ impl Parser<'_> {
         self.change_loops(-1);
         self.close("until", "repeat", line)?;
         let condition = self.expression()?;
-        self.hide(seen);
+        self.truncate_scope(seen);
         Ok(StatementKind::Repeat(body, condition))
     }
 
@@ -356,8 +352,8 @@ impl Parser<'_> {
             let step = if self.take(",")? { self.expression()? } else { Expression::Number(1.0) };
             self.expect("do")?;
             let variable = self.declare(first_name);
-            self.show(variable)?;
-            StatementKind::Count(variable, Box::new([start, limit, step]), self.loop_body()?)
+            self.bring_into_scope(variable)?;
+            StatementKind::NumericFor(variable, Box::new([start, limit, step]), self.loop_body()?)
         } else if self.is(",") || self.is("in") {
             let mut names = vec![first_name];
             while self.take(",")? {
@@ -369,12 +365,12 @@ impl Parser<'_> {
             let count = names.len();
             let numbers: Vec<usize> = names.into_iter().map(|name| self.declare(name)).collect();
             let first = numbers.first().copied().unwrap_or_default();
-            self.show(first)?;
-            StatementKind::Each(first, count, values, self.loop_body()?)
+            self.bring_into_scope(first)?;
+            StatementKind::GenericFor(first, count, values, self.loop_body()?)
         } else {
             return Err(self.lexer.error("'=' or 'in' expected"));
         };
-        self.hide(seen);
+        self.truncate_scope(seen);
         self.close("end", "for", line)?;
         Ok(kind)
     }
@@ -406,7 +402,7 @@ impl Parser<'_> {
             let line = self.lexer.line();
             let name = self.name()?;
             let variable = self.declare(name);
-            self.show(variable)?;
+            self.bring_into_scope(variable)?;
             let function = self.function_body(false, line)?;
             return Ok(StatementKind::LocalFunction(variable, Box::new(function)));
         }
@@ -418,14 +414,14 @@ impl Parser<'_> {
         let count = names.len();
         let numbers: Vec<usize> = names.into_iter().map(|name| self.declare(name)).collect();
         let first = numbers.first().copied().unwrap_or_default();
-        self.show(first)?;
+        self.bring_into_scope(first)?;
         Ok(StatementKind::Local(first, count, values))
     }
 
     /// Parses the parameters and the body of a function.
     fn function_body(&mut self, is_method: bool, line: u32) -> Result<FunctionTree> {
         let tree = FunctionTree { line, ..FunctionTree::default() };
-        self.functions.push(Open { tree, ..Open::default() });
+        self.functions.push(FunctionScope { tree, ..FunctionScope::default() });
         if is_method {
             self.declare("self".into());
         }
@@ -453,7 +449,7 @@ impl Parser<'_> {
             function.tree.is_variadic = is_variadic;
             function.tree.parameters = function.tree.locals.len();
         }
-        self.show(0)?;
+        self.bring_into_scope(0)?;
         let body = self.block()?;
         let end_line = self.lexer.line();
         self.close("end", "function", line)?;

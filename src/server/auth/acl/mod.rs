@@ -19,7 +19,7 @@ pub use file::UsersError;
 pub(crate) use user::User;
 pub(in crate::server) use user::{CATEGORIES, DEFAULT};
 
-use crate::server::auth::password::{Hash, Passwords};
+use crate::server::auth::password::{PasswordHash, Passwords};
 
 /// All users, by name. The user `default` always exists.
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ impl Users {
     /// Returns the user that these credentials authenticate. An unknown user, a disabled user and a
     /// wrong password take the same time and cannot be distinguished.
     pub(in crate::server) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<&Arc<User>> {
-        let given = Hash::of(password);
+        let given = PasswordHash::of(password);
         let user = str::from_utf8(name).ok().and_then(|name| self.by_name.get(name));
         let known = user.map_or(&self.default.passwords, |user| &user.passwords);
         let is_right = given.is_among(known);

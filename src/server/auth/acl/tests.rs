@@ -1,6 +1,6 @@
 //! Tests of users: rules, files, rights.
 
-use crate::command::rights::Denied;
+use crate::command::rights::AclDenial;
 use crate::command::table::parse::resolve;
 
 use super::file::parse;
@@ -10,7 +10,7 @@ fn users(text: &str) -> Users {
     Users::of(parse(text).unwrap(), None)
 }
 
-fn may(user: &User, request: &str) -> Result<(), Denied> {
+fn may(user: &User, request: &str) -> Result<(), AclDenial> {
     let args: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
     user.check(resolve(&args).unwrap(), &args)
 }
@@ -23,7 +23,7 @@ fn user(rules: &str) -> Arc<User> {
 fn a_user_without_rules_may_run_nothing() {
     let nobody = user("");
     assert_eq!(nobody.line(), "user u off resetchannels -@all");
-    assert_eq!(may(&nobody, "get a"), Err(Denied::Command));
+    assert_eq!(may(&nobody, "get a"), Err(AclDenial::Command));
     assert!(users("user u >x ~* +@all").log_in(b"u", b"x").is_none(), "it is off");
     assert!(users("user u on ~* +@all").log_in(b"u", b"").is_none(), "it has no password");
 }
@@ -36,25 +36,24 @@ fn commands_are_allowed_by_name_category_and_subcommand_in_order() {
         assert_eq!(may(&reader, allowed), Ok(()), "{allowed}");
     }
     for denied in ["set a b", "keys *", "client kill x", "flushall", "config get x", "ping"] {
-        assert_eq!(may(&reader, denied), Err(Denied::Command), "{denied}");
+        assert_eq!(may(&reader, denied), Err(AclDenial::Command), "{denied}");
     }
     let rules = "-@all +@read -keys +client -client|kill";
     assert_eq!(reader.line(), format!("user u on ~* resetchannels {rules}"));
     let most = user("ON nopass allkeys AllCommands -@dangerous +INFO");
     assert_eq!(may(&most, "info"), Ok(()));
-    assert_eq!(may(&most, "flushall"), Err(Denied::Command));
+    assert_eq!(may(&most, "flushall"), Err(AclDenial::Command));
     assert!(
-        !most.is_free()
-            && !user("+@all").is_free()
-            && user("+@all ~* &*").is_free()
-            && !user("+@all ~*").is_free()
+        !most.is_unrestricted()
+            && !user("+@all").is_unrestricted()
+            && user("+@all ~* &*").is_unrestricted()
+            && !user("+@all ~*").is_unrestricted()
     );
-    assert!(user("~* &* +@all -get +get").is_free());
+    assert!(user("~* &* +@all -get +get").is_unrestricted());
 }
 
 #[test]
-// RENAME keys_are_checked_each_by_what_happens_to_it each_key_is_checked_for_its_own_access_mode
-fn keys_are_checked_each_by_what_happens_to_it() {
+fn each_key_is_checked_for_its_own_access_mode() {
     let some = user("+@all ~own:* %R~shared:* %W~log:*");
     for allowed in [
         "set own:a 1",
@@ -93,13 +92,13 @@ fn keys_are_checked_each_by_what_happens_to_it() {
         "sort own:a store store",
         "georadius own:a 0 0 1 m store store",
     ] {
-        assert_eq!(may(&some, denied), Err(Denied::Key), "{denied}");
+        assert_eq!(may(&some, denied), Err(AclDenial::Key), "{denied}");
     }
 }
 
 #[test]
 fn any_password_of_a_user_lets_it_in_and_no_other() {
-    let hash = Hash::of(b"three").to_hex();
+    let hash = PasswordHash::of(b"three").to_hex();
     let users = users(&format!(
         "user a on >one >two #{hash} <two\nuser b on nopass\nuser c on >x resetpass\n"
     ));
@@ -112,12 +111,11 @@ fn any_password_of_a_user_lets_it_in_and_no_other() {
     for (name, password) in [("a", "two"), ("a", ""), ("c", "x"), ("c", ""), ("d", "one")] {
         assert_eq!(in_as(name, password), None, "{name} {password}");
     }
-    assert!(users.default_user().is_open() && users.default_user().is_free());
+    assert!(users.default_user().is_open() && users.default_user().is_unrestricted());
 }
 
 #[test]
-// RENAME what_is_wrong_in_a_file_is_told_with_its_line_and_without_passwords an_error_in_a_file_is_reported_with_its_line_and_without_passwords
-fn what_is_wrong_in_a_file_is_told_with_its_line_and_without_passwords() {
+fn an_error_in_a_file_is_reported_with_its_line_and_without_passwords() {
     let wrong = |text: &str| parse(text).unwrap_err();
     assert!(parse("# a remark\n\n  user a on\n").is_ok());
     let hash = "0".repeat(63);
@@ -170,5 +168,5 @@ fn a_line_of_the_list_makes_the_same_user() {
 fn a_file_that_was_written_for_redis_is_read() {
     let users = users("\u{feff}user u on >x ~* &* alldbs +@all -flushall -shutdown -replicaof\r\n");
     let user = users.log_in(b"u", b"x").unwrap();
-    assert_eq!((may(user, "get a"), may(user, "flushall")), (Ok(()), Err(Denied::Command)));
+    assert_eq!((may(user, "get a"), may(user, "flushall")), (Ok(()), Err(AclDenial::Command)));
 }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::command::rights::{CommandSet, Denied, KeyPattern, Rights};
-use crate::command::{Row, table};
+use crate::command::rights::{AclDenial, CommandSet, KeyPattern, Rights};
+use crate::command::{CommandSpec, table};
 use crate::limits::{PASSWORDS_MAX, PATTERN_MAX};
-use crate::server::auth::password::{Hash, Passwords};
+use crate::server::auth::password::{PasswordHash, Passwords};
 
 /// The user of a connection that has not logged in as another.
 pub(in crate::server) const DEFAULT: &str = "default";
@@ -66,7 +66,7 @@ pub(crate) struct User {
     pub(super) is_on: bool,
     /// Whether any password is accepted.
     pub(super) needs_no_password: bool,
-    pub(in crate::server) passwords: Vec<Hash>,
+    pub(in crate::server) passwords: Vec<PasswordHash>,
     rights: Rights,
     /// Whether the command rules start from `+@all`.
     all_commands: bool,
@@ -95,7 +95,7 @@ impl User {
             is_on: true,
             needs_no_password: passwords.is_none(),
             passwords: passwords.map(|known| known.0).unwrap_or_default(),
-            rights: Rights::whole(),
+            rights: Rights::unrestricted(),
             all_commands: true,
             ..Self::nobody(DEFAULT)
         }
@@ -112,9 +112,8 @@ impl User {
     }
 
     /// Returns whether the user has all rights.
-    // RENAME is_free is_unrestricted
-    pub(in crate::server) fn is_free(&self) -> bool {
-        self.rights.are_whole()
+    pub(in crate::server) fn is_unrestricted(&self) -> bool {
+        self.rights.are_unrestricted()
     }
 
     /// Returns the user's name.
@@ -123,14 +122,17 @@ impl User {
     }
 
     /// Checks whether the user may run a request.
-    pub(in crate::server) fn check(&self, row: &Row, args: &[&[u8]]) -> Result<(), Denied> {
+    pub(in crate::server) fn check(
+        &self,
+        row: &CommandSpec,
+        args: &[&[u8]],
+    ) -> Result<(), AclDenial> {
         self.rights.check(row, args)
     }
 
     /// Returns whether the user may subscribe or publish to a channel. A pattern must equal one of
     /// the user's own patterns.
-    // RENAME may_hear may_use_channel
-    pub(in crate::server) fn may_hear(&self, name: &[u8], is_pattern: bool) -> bool {
+    pub(in crate::server) fn may_use_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         self.rights.allows_channel(name, is_pattern)
     }
 
@@ -227,10 +229,10 @@ impl User {
         let sign = letters.next().unwrap_or(' ');
         let value = letters.as_str();
         match sign {
-            '>' => self.add_password(Hash::of(value.as_bytes())),
-            '<' => self.remove_password(&Hash::of(value.as_bytes())),
-            '#' => self.add_password(Hash::from_hex(value).ok_or(BAD_HASH)?),
-            '!' => self.remove_password(&Hash::from_hex(value).ok_or(BAD_HASH)?),
+            '>' => self.add_password(PasswordHash::of(value.as_bytes())),
+            '<' => self.remove_password(&PasswordHash::of(value.as_bytes())),
+            '#' => self.add_password(PasswordHash::from_hex(value).ok_or(BAD_HASH)?),
+            '!' => self.remove_password(&PasswordHash::from_hex(value).ok_or(BAD_HASH)?),
             '~' => self.add_keys(true, true, value),
             '%' => {
                 let (access, pattern) = value.split_once('~').ok_or(BAD_ACCESS)?;
@@ -256,7 +258,7 @@ impl User {
         }
     }
 
-    fn add_password(&mut self, hash: Hash) -> Result<(), String> {
+    fn add_password(&mut self, hash: PasswordHash) -> Result<(), String> {
         self.needs_no_password = false;
         if !self.passwords.contains(&hash) {
             self.passwords.push(hash);
@@ -267,7 +269,7 @@ impl User {
         Ok(())
     }
 
-    fn remove_password(&mut self, hash: &Hash) -> Result<(), String> {
+    fn remove_password(&mut self, hash: &PasswordHash) -> Result<(), String> {
         let at = self.passwords.iter().position(|known| known == hash);
         let at = at.ok_or("removes a password that the user does not have")?;
         self.passwords.remove(at);
@@ -301,7 +303,7 @@ impl User {
                 return Err("names a category that does not exist".to_owned());
             }
             for row in table::ROWS {
-                let is_in = |row: &Row| row.categories().any(|of| of == category);
+                let is_in = |row: &CommandSpec| row.categories().any(|of| of == category);
                 std::iter::once(row)
                     .chain(row.subcommands)
                     .filter(|row| is_in(row))
@@ -327,7 +329,7 @@ impl User {
 }
 
 /// Looks up the command or subcommand that a rule names.
-fn find(name: &str) -> Result<&'static Row, String> {
+fn find(name: &str) -> Result<&'static CommandSpec, String> {
     let (command, sub) = match name.split_once('|') {
         Some((command, sub)) => (command, Some(sub)),
         None => (name, None),
