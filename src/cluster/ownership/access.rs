@@ -45,7 +45,7 @@ impl Ownership {
         self.viewed.subscribe()
     }
 
-    /// Keeps other threads from publishing a view while the guard lives.
+    /// Prevents other threads from publishing a view while the guard lives.
     pub(in crate::cluster) fn lock_view(&self) -> MutexGuard<'_, ()> {
         lock(&self.publishing)
     }
@@ -60,7 +60,7 @@ impl Ownership {
         self.taken_over.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of slots that began empty here because no copy was left.
+    /// Returns the number of slots that started empty on this node because no copy was left.
     pub(in crate::cluster) fn slots_lost(&self) -> usize {
         self.lost.load(Ordering::Relaxed)
     }

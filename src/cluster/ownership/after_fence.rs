@@ -1,8 +1,8 @@
-//! After a fence: this node finds out which of its copies still count.
+//! Lifts a fence, after finding out which of this node's copies are still valid.
 //!
-//! It asks all others for their terms. Where most copies follow another term, others went on
-//! without this node: its copy is stale, and has to be synced. Slots that have no primary it takes
-//! back like any other.
+//! The node asks all other members for their terms. If most copies of a slot follow another term,
+//! the cluster continued without this node: its copy is stale and must be synced. Slots without a
+//! primary are then claimed in the usual way.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +15,11 @@ use crate::types::{NodeId, Slot, SlotSet, Term};
 use super::terms::overruling;
 
 impl ClusterState {
-    /// The others have said which copies they have of the slots that were in sync here at the fence
-    /// of that number. If they could be asked, the fence ends. The next round takes the slots that
-    /// are free.
+    /// Lifts fence number `count`, given the other members' copies of the slots that were in sync
+    /// here at the fence.
+    ///
+    /// The fence stays if no member answered though some should have, or if there was another fence
+    /// since. The next round takes the slots that have no primary.
     pub(super) fn lift_fence(
         &self,
         view: &View,
@@ -25,7 +27,8 @@ impl ClusterState {
         slots: &SlotSet,
         terms: &BTreeMap<NodeId, Terms>,
     ) {
-        // A node that hears others and has an answer from none of them is the one that is cut off.
+        // If other members are alive and none of them answered, this node is the isolated one.
+        // RENAME is_unheard is_isolated
         let is_unheard = terms.is_empty() && view.expects_answers();
         if is_unheard || self.ownership.fence.count() != count {
             return;
@@ -43,8 +46,7 @@ impl ClusterState {
     }
 }
 
-/// Judges this node's copy of a slot by the terms that the others follow. Tells whether it is
-/// stale.
+/// Ends the fence of one slot's copy, given the other copies. Returns whether the copy is stale.
 fn end_fence_of(
     store: &Store,
     slot: Slot,
@@ -52,7 +54,7 @@ fn end_fence_of(
 ) -> bool {
     let mut shard = store.lock(slot);
     let copy = &mut shard.header_mut(slot).copy;
-    // The same primary may have begun a new term: who has all of its writes lacks nothing.
+    // The same primary may have started a new term. A copy with all its writes is not stale.
     let same = |other: &CopyDescription| copy.goes_on_as(other.term, other.writes);
     let term_of = |other: CopyDescription| if same(&other) { copy.term() } else { other.term };
     let in_sync = others.filter(|other| !other.is_stale);
@@ -69,6 +71,7 @@ mod tests {
     use crate::types::Phase;
 
     #[test]
+    // RENAME a_copy_that_lacks_nothing_still_hears_of_a_renewed_term an_up_to_date_copy_still_learns_a_renewed_term
     fn a_copy_that_lacks_nothing_still_hears_of_a_renewed_term() {
         let (shared, slot) = (node(table(&[(0, Phase::Active)])), Slot::from_hash(7));
         let [old, term] = [3, 4].map(|counter| Term { counter, node: 9 });

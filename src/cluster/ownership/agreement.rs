@@ -1,7 +1,7 @@
-//! Whether all members are well, each by its own word of this moment.
+//! Checks the health of all members, using a fresh slot report from each.
 //!
-//! Members are asked over the connections between nodes, where no node can answer in another's
-//! place. At other addresses it could: the asking host may know itself by the same address.
+//! The requests use the peer connections, where no node can answer for another. Other addresses are
+//! ambiguous: on the asking host, another member's address may refer to the host itself.
 
 use std::collections::BTreeMap;
 
@@ -11,27 +11,30 @@ use crate::limits::REPORT_TIMEOUT;
 use crate::peer::wire::message::{Request, Response, SlotReport};
 use crate::types::{NodeId, Phase, Slot, SlotSet};
 
-/// What is wrong with a member that is not gone.
+/// A problem of a member that is neither dead nor has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Lack MemberProblem
 pub enum Lack {
-    /// It does not answer, or is suspect.
+    /// The member does not answer, or is suspect.
     Unreachable,
-    /// It is joining, coming back, or going.
+    /// The member is not active: it is joining, returning, paused or leaving.
     Phase(Phase),
-    /// It is fenced.
+    /// The member is fenced.
     Fenced,
-    /// It has another placement than this node.
+    /// The member's placement differs from this node's.
     OtherPlacement,
-    /// So many slots of its replica sets are out of sync.
+    /// This many of the member's slots are out of sync.
     OutOfSync(usize),
 }
 
-/// What all members said, taken together.
+/// The summary of all members' slot reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Agreement {
-    /// Members that are not as they should be.
+    /// The members that have a problem.
+    // RENAME lacks problems
     pub lacks: Vec<(NodeId, Lack)>,
-    /// Slots that have fewer copies in sync than the cluster wants, or one that misses writes.
+    /// The number of slots with fewer in-sync copies than configured, or with a copy that missed
+    /// writes.
     pub under_replicated: usize,
 }
 
@@ -57,8 +60,9 @@ impl ClusterHandle {
     }
 }
 
-/// What is wrong by these reports; `None` stands for a member that did not answer. A copy of each
-/// `lagging` slot misses writes.
+/// Summarizes the slot reports. `None` stands for a member that did not answer, and `lagging` has
+/// the slots with a copy that missed writes.
+// RENAME taken_together summarize
 fn taken_together(
     view: &View,
     words: &BTreeMap<NodeId, Option<SlotReport>>,
@@ -86,6 +90,7 @@ fn taken_together(
     agreement
 }
 
+// RENAME lack_of problem_of
 fn lack_of(view: &View, node: NodeId, word: Option<&SlotReport>, missing: usize) -> Option<Lack> {
     let Some(word) = word.filter(|_| view.standing(node) == Standing::Alive) else {
         return Some(Lack::Unreachable);
@@ -108,7 +113,8 @@ mod tests {
     use crate::cluster::tests::table_of;
     use crate::types::MemberState;
 
-    /// What three members say when all is well, as the first of them sees it.
+    /// Returns the reports of three healthy members.
+    // RENAME all_well healthy_reports
     fn all_well(view: &View) -> BTreeMap<NodeId, Option<SlotReport>> {
         let placement = view.placement.id().get();
         let in_sync = |node| Slot::all().filter(|slot| view.placement.holds(node, *slot)).collect();
@@ -122,6 +128,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME each_member_is_held_to_its_own_word each_member_is_judged_by_its_own_report
     fn each_member_is_held_to_its_own_word() {
         let table = table_of(NodeId(0), &[0, 1, 2].map(|node| (node, Phase::Active)));
         let view = View::build(table.clone().into(), &BTreeMap::new(), None);
@@ -147,8 +154,8 @@ mod tests {
         unreachable.insert(NodeId(2), None);
         assert_eq!(taken_together(&view, &unreachable, &none).lacks, lack(Lack::Unreachable));
 
-        // A dead member keeps its place for a while. Nothing is wrong with the others, but copies
-        // are missing.
+        // A dead member stays on the ring for a while. The others are healthy, but copies are
+        // missing.
         let mut table = table;
         table.members[2].state = MemberState::Dead;
         let view = View::build(table.into(), &BTreeMap::new(), None);

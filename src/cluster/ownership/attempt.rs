@@ -1,8 +1,8 @@
-//! An attempt of this node to get the primary's role of slots.
+//! An attempt by this node to become the primary of some slots.
 //!
-//! Two nodes may try to take one slot at the same time. So each *claims* it first: it asks all
-//! others, and whoever is asked gives up its own attempt (`terms`). The node that claimed last
-//! takes the slot, or none does and both try again.
+//! Two nodes may try to take a slot at the same time, so each *claims* it first: it asks all other
+//! members, and each of them abandons its own attempt (see `terms`). Either the last claimant takes
+//! the slot, or neither does and both retry.
 
 use super::Ownership;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -10,35 +10,36 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use crate::cluster::replication::link::ToDrive;
 use crate::store::Moment;
 
-/// When an attempt began. Nothing comes of it where another node claimed the slot since, or if this
-/// node was fenced since.
+/// The start of an attempt. The attempt fails for a slot that another node has claimed since, and
+/// for all slots if this node was fenced since.
 #[derive(Debug)]
 pub(in crate::cluster) struct Attempt {
     pub(super) since: Moment,
     fences: u64,
-    /// The queues in which its new terms wait for the replicas. Whoever began it has them sent.
+    /// The replication queues that hold the new terms. The attempt's owner must start sending them.
     pub(super) to_drive: ToDrive,
 }
 
-/// Counts the claims that this node has heard of.
+/// The number of `Terms` requests, claims included, that this node has received.
 #[derive(Debug, Default)]
+// RENAME HeardClaims ClaimCounter
 pub(in crate::cluster) struct HeardClaims(AtomicU32);
 
 impl HeardClaims {
-    /// Another node claims slots now.
+    /// Counts a request, and returns its moment.
     pub(super) fn next(&self) -> Moment {
         Moment(self.0.fetch_add(1, Ordering::SeqCst) + 1)
     }
 }
 
 impl Ownership {
-    /// Begins an attempt: before the first node is asked for anything.
+    /// Starts an attempt. Must be called before any node is asked.
     pub(in crate::cluster) fn attempt(&self) -> Attempt {
         let since = Moment(self.claims.0.load(Ordering::SeqCst));
         Attempt { since, fences: self.fence.count(), to_drive: ToDrive::new() }
     }
 
-    /// Whether this node is fenced, or was since an attempt began.
+    /// Returns whether this node is fenced, or has been since the attempt started.
     pub(super) fn is_fenced_since(&self, attempt: &Attempt) -> bool {
         self.fence.reason().is_some() || self.fence.count() != attempt.fences
     }

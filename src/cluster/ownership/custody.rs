@@ -1,11 +1,11 @@
-//! Custody: a node that stays holds the slots whose replica sets have all stopped.
+//! Custody: a running node holds the slots whose replica sets have stopped entirely.
 //!
 //! When every member of a replica set is paused or dead, the view adds one active node to the set,
 //! the *custodian*. It syncs the slot from the stopping primary and asks for the role, as any new
 //! member of a set does. When a member of the set returns, the custodian is a former replica.
 //!
-//! A custodian evicts nothing for this. When its memory runs short it declines the remaining slots
-//! and says so in its figures, so that the stopping node does not wait for it.
+//! A custodian never evicts to make space for these slots. When its memory runs short, it declines
+//! the remaining slots and reports that in its figures, so that the stopping node does not wait.
 
 use super::Ownership;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::view::View;
 use crate::types::{FigureId, NodeId, SlotSet};
 
-/// How many bytes of memory a byte of a sync message may take, with tables and headers.
+/// The memory that one byte of a sync message may need, including tables and headers.
 const MEMORY_PER_BYTE: u64 = 3;
 
 /// The id of the placement under which this node had no memory left for custody; 0 for none.
@@ -22,7 +22,7 @@ const MEMORY_PER_BYTE: u64 = 3;
 pub(in crate::cluster) struct CustodyDeclined(AtomicU64);
 
 impl CustodyDeclined {
-    /// Forgets the placement. The same placement may come again when there is memory.
+    /// Clears the refusal. The same placement may recur when memory is available.
     pub(super) fn reset(&self) {
         self.0.store(0, Ordering::Relaxed);
     }
@@ -40,7 +40,7 @@ impl ClusterState {
     }
 
     /// Declines custody if a sync message of `bytes` might not fit into memory. The slots in
-    /// custody are then taken out of `syncing`, and what has arrived of them is dropped.
+    /// custody are then removed from `syncing`, and their partial copies are dropped.
     pub(in crate::cluster) fn guard_custody(&self, bytes: usize, syncing: &mut SlotSet) {
         let view = self.view();
         let needed = (bytes as u64).saturating_mul(MEMORY_PER_BYTE);

@@ -1,4 +1,4 @@
-//! The exchange of slot reports: each round a node asks all others for theirs.
+//! The exchange of slot reports: in each round a node requests the reports of all other members.
 
 use crate::cluster::ClusterState;
 use crate::cluster::view::View;
@@ -7,8 +7,9 @@ use crate::peer::wire::message::{ReportExtras, Response};
 use crate::types::{Generation, NodeId, SlotSet, WallMillis};
 
 impl ClusterState {
-    /// Takes in the slot report of a peer that was asked at that time. The last report of a member
-    /// that does not answer stays.
+    /// Stores a peer's answer to the request sent at `asked_at`. If the peer did not answer, its
+    /// previous report is kept.
+    // RENAME hear_report store_report
     pub(super) fn hear_report(
         &self,
         view: &View,
@@ -31,7 +32,7 @@ impl ClusterState {
         self.ownership.reports.heard(node, word, view.lacks_any_of(&aside.heard));
     }
 
-    /// The slot report for a peer, with what is told beside it.
+    /// Answers a peer's request for this node's slot report, including the extras.
     pub(in crate::cluster) fn answer_report(
         &self,
         known: Option<(Generation, u64)>,
@@ -56,9 +57,10 @@ mod tests {
     use crate::cluster::tests::{node, table};
     use crate::types::Phase::Active;
 
-    /// The primary went on taking a leaving node for one of another placement, and never dismissed
-    /// it (seed 405657).
+    /// Otherwise the primary would keep seeing an old placement in a leaving node's report, and
+    /// never dismiss that node.
     #[test]
+    // RENAME a_report_is_told_anew_when_only_the_placement_has_changed a_report_is_resent_when_only_the_placement_has_changed
     fn a_report_is_told_anew_when_only_the_placement_has_changed() {
         let shared = node(table(&[(0, Active), (1, Active)]));
         let before = shared.own_report();

@@ -1,12 +1,11 @@
-//! Failover, as a client's write sees it: it waits until its slot has a primary again. `plan`
+//! Failover from the perspective of a write, which waits until its slot has a primary again. `plan`
 //! decides which node that is.
 //!
-//! 1. The coordinator finds the primary suspect, or gets no answer from it. It sends the write to
-//!    the next member of the replica set, and asks for a failover.
-//! 2. That replica counts the primary as unresponsive from then on. So the next round of the
-//!    reconciler pings the primary.
-//! 3. The replica waits for the result. Either it becomes the primary, or the primary is well and
-//!    the coordinator is told so.
+//! 1. The coordinator suspects the primary, or gets no answer from it. It sends the write to the
+//!    next member of the replica set, and requests a failover.
+//! 2. That replica marks the primary as unresponsive, so the reconciler's next round pings it.
+//! 3. The replica waits for the result. Either it becomes the primary, or the primary is healthy
+//!    and the coordinator is redirected to it.
 //!
 //! A primary that answers *busy* never causes a failover.
 
@@ -18,8 +17,8 @@ use crate::runtime::clock::within;
 use crate::types::{NodeId, Slot};
 
 impl ClusterHandle {
-    /// Waits until this node is the slot's primary, or it is clear that it will not be. Waits at
-    /// most `patience`.
+    /// Waits until this node is the slot's primary or clearly will not be, for at most `timeout`.
+    // RENAME patience timeout
     pub(in crate::cluster) async fn failover(&self, slot: Slot, patience: Duration) {
         let shared = &self.shared;
         let mut rounds = shared.ownership.completed_rounds();
@@ -32,14 +31,14 @@ impl ClusterHandle {
         }
         let decided =
             async { while !shared.is_decided(slot, primary) && rounds.changed().await.is_ok() {} };
-        // The result shows in the slot's header.
+        // The caller reads the result from the slot's header.
         let _decided_or_late = within(patience.min(FAILOVER_TIMEOUT), decided).await;
     }
 }
 
 impl ClusterState {
-    /// Whether there is nothing to wait for any more: this node is the primary, this node is out of
-    /// sync, or the old primary answers.
+    /// Returns whether the wait is over: this node is the primary or is out of sync, or the old
+    /// primary answers.
     fn is_decided(&self, slot: Slot, primary: NodeId) -> bool {
         let shard = self.store.lock(slot);
         let copy = &shard.header(slot).copy;

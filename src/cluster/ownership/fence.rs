@@ -1,16 +1,16 @@
-//! The fence: a node that may have been away without knowing it drops all its primary roles.
+//! The fence: a node that may have been absent without noticing drops all its primary roles.
 //!
 //! A node is fenced in three cases:
 //!
 //! - it refuted a suspicion of itself;
-//! - it was alone;
-//! - it finds its own last tick more than a second old.
+//! - it was alone, and sees other members again;
+//! - its last tick is more than a second old.
 //!
-//! It drops its roles before it executes anything else, and gives up every attempt to get others.
-//! It cannot tell what becomes of the writes that it has under way: others may take the slots over
-//! before those arrive. A node that starts has nothing to drop.
+//! It drops its roles before it executes anything else, and abandons all attempts to take new ones.
+//! The outcome of its writes in flight is unknown, because other nodes may take the slots over
+//! before the writes arrive. A starting node has no roles to drop.
 //!
-//! `after_fence` finds out what is still this node's own.
+//! `after_fence` then determines which copies are still valid.
 
 use std::fmt;
 use std::sync::Mutex;
@@ -28,17 +28,17 @@ use crate::types::{Instant, Slot};
 
 use super::Ownership;
 
-/// How often a node ticks.
+/// The interval between ticks.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Why a node is fenced.
+/// The reason for a fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceReason {
-    /// Others suspected it, so they may have taken over by failover.
+    /// Other members suspected this node, so they may have failed over.
     Suspected,
-    /// Nobody else was there for a while.
+    /// This node saw no other member for a while.
     Alone,
-    /// Its own last tick was late: the process or the machine stood still.
+    /// This node's tick was late: the process or the machine stalled.
     Late,
 }
 
@@ -52,27 +52,31 @@ impl fmt::Display for FenceReason {
     }
 }
 
-/// Whether the node is fenced, and when it last ticked.
+/// The fence state of this node, and its stall detection.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Fence {
     state: Mutex<State>,
-    /// Milliseconds of the monotonic clock.
+    /// The time of the last tick, in milliseconds of the monotonic clock.
     last_tick: AtomicU64,
-    /// How often the node stood still for as long as a client's command may take.
+    /// The number of stalls that lasted `client.op_timeout` or longer.
+    // RENAME stops stalls
     stops: AtomicU64,
-    /// Told of each such stop.
+    /// Notified of each such stall.
+    // RENAME stopped stalled
     stopped: Notify,
-    /// Held while a node that finds itself late is fenced, by the first thread that finds it.
+    /// Held by the first thread that detects a late tick, while it fences the node.
     waking: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
+// RENAME State FenceState
 struct State {
-    /// Why the node is fenced, if it is.
+    /// The reason for the current fence, if any.
     reason: Option<FenceReason>,
-    /// Fences so far; a question asked before the last one lifts nothing.
+    /// The number of fences so far. Answers to requests from before the latest fence cannot lift
+    /// it.
     count: u64,
-    /// Threads that are dropping roles. No fence ends before all are done.
+    /// The number of threads that are dropping roles. No fence is lifted before all are done.
     dropping: usize,
 }
 
@@ -85,12 +89,12 @@ fn span(span: Duration) -> u64 {
 }
 
 impl Fence {
-    /// A node that ticks from `now` on.
+    /// Creates the state of an unfenced node whose first tick is `now`.
     pub(in crate::cluster) fn new(now: Instant) -> Self {
         Self { last_tick: AtomicU64::new(millis(now)), ..Self::default() }
     }
 
-    /// How many fences there were.
+    /// Returns the number of fences so far.
     pub(in crate::cluster) fn count(&self) -> u64 {
         lock(&self.state).count
     }
@@ -107,20 +111,21 @@ impl Fence {
         state.dropping += 1;
     }
 
-    /// A thread that set a fence has dropped all roles.
+    /// Records that a thread that set a fence has dropped all roles.
+    // RENAME has_dropped finish_dropping
     fn has_dropped(&self) {
         let mut state = lock(&self.state);
         debug_assert!(state.dropping > 0, "each fence drops its roles once");
         state.dropping -= 1;
     }
 
-    /// The number of the last fence, once its roles are dropped.
+    /// Returns the number of the latest fence, once all roles are dropped.
     pub(super) fn dropped(&self) -> Option<u64> {
         let state = lock(&self.state);
         (state.dropping == 0).then_some(state.count)
     }
 
-    /// Ends the fence of that number; `false` if there was another meanwhile.
+    /// Lifts fence number `count`. Returns `false` if there was another fence since.
     pub(super) fn lift(&self, count: u64) -> bool {
         let mut state = lock(&self.state);
         debug_assert!(count <= state.count, "the number of fences only grows");
@@ -133,16 +138,16 @@ impl Fence {
 }
 
 impl ClusterState {
-    /// Why this node is fenced; `None` if it is not.
+    /// Returns why this node is fenced, or `None` if it is not.
     pub fn fenced(&self) -> Option<FenceReason> {
         self.ownership.fence.reason()
     }
 
-    /// Fences the node if its last tick is too old. Called by a timer, and before a batch of
-    /// commands or requests is executed: nothing may run under roles that the node had before.
+    /// Fences the node if its last tick is too old. Called by a timer and before each batch of
+    /// commands or requests, so that nothing runs under roles from before a stall.
     ///
-    /// Gives how often the node stood still for as long as a client's command may take, or longer.
-    /// What was sent to it before its last such stop may have been given up by its client.
+    /// Returns the number of stalls that lasted `client.op_timeout` or longer. Clients may have
+    /// abandoned the requests that they sent before the latest one.
     pub fn wake(&self, now: Instant) -> u64 {
         let now = millis(now);
         if now.saturating_sub(self.ownership.fence.last_tick.load(Ordering::SeqCst))
@@ -165,28 +170,28 @@ impl ClusterState {
             self.ownership.fence.stops.fetch_add(1, Ordering::SeqCst);
             self.ownership.fence.stopped.notify_one();
         }
-        // After the roles are dropped: a thread that sees the tick must see that as well.
+        // Must follow the fence: a thread that sees the new tick must also see the dropped roles.
         self.ownership.fence.last_tick.fetch_max(now, Ordering::SeqCst);
     }
 
-    /// Waits until the node has stood still for as long as a client's command may take.
+    /// Waits for a stall that lasted `client.op_timeout` or longer.
     pub async fn has_stood_still(&self) {
         self.ownership.fence.stopped.notified().await;
     }
 
-    /// The node's timer runs as it should.
+    /// Records a tick of the node's timer, after fencing the node if the tick is late.
     pub(in crate::cluster) fn tick(&self, now: Instant) {
         let _stops_are_for_clients = self.wake(now);
         self.ownership.fence.last_tick.fetch_max(millis(now), Ordering::SeqCst);
         self.waits.expire_wakeups();
     }
 
-    /// Drops every primary role, until the others have said who has them.
+    /// Fences the node: drops all primary roles until the other members have reported their terms.
     pub(in crate::cluster) fn fence_off(&self, why: FenceReason) {
         if Rule::Fence.is_broken() {
             return;
         }
-        // Before the roles are dropped: a thread that takes one later sees it under the shard lock.
+        // Set first, so that a thread that takes a role later sees the fence under the shard lock.
         self.ownership.fence.set(why);
         let mut dropped = 0;
         self.store.each_header(|slot, header| {
@@ -197,7 +202,7 @@ impl ClusterState {
             debug_assert!(!header.copy.is_primary(), "a fence leaves no primary role");
         });
         self.ownership.fence.has_dropped();
-        // A write that was queued under a role is in its queue by the time the role is dropped.
+        // Once a role is dropped, every write made under it is already in its queue.
         self.replication.disown_queued_writes();
         self.waits.wake_for_lost_slots(Slot::FIRST..=Slot::LAST);
         self.metrics.cluster.fences.increment(1);

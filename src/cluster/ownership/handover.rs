@@ -1,4 +1,4 @@
-//! Handover: the next primary of a slot asks the present one for the role.
+//! Handover: the next primary of a slot asks the current one for the role.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,14 +14,15 @@ use crate::types::{NodeId, Phase, Slot, SlotSet};
 
 use super::attempt::Attempt;
 
-/// How long a handover may wait for the queue of writes before it.
+/// The time that a handover waits for earlier writes to reach the requester.
 const HANDOVER_DRAIN: Duration = Duration::from_secs(1);
-/// How long a handover may wait for the queues to nodes that only follow the slots. The next
-/// primary repairs those that are late.
+/// The time that a handover waits for earlier writes to reach the other copies. The next primary
+/// repairs the copies that are late.
 const FOLLOWERS_DRAIN: Duration = Duration::from_millis(100);
 
 impl ClusterHandle {
-    /// Asks `primary` for the role of `slots`. Repairs first those of which `both` are primary.
+    /// Asks `primary` to hand over `slots`. First repairs the slots in `both`, for which both nodes
+    /// act as the primary.
     pub(super) async fn ask_handover(&self, primary: NodeId, slots: &Arc<SlotSet>, both: &SlotSet) {
         let shared = &self.shared;
         if let Some(link) = shared.replication.link(primary) {
@@ -49,7 +50,7 @@ impl ClusterHandle {
         }
     }
 
-    /// Answers a node that asks for the role of `slots`.
+    /// Answers a node's request to hand over `slots`.
     pub(in crate::cluster) fn serve_handover(
         &self,
         asker: NodeId,
@@ -72,8 +73,8 @@ impl ClusterHandle {
             if drained {
                 shared.drain_followers(&mut handed_over, &queues).await;
             }
-            // A slot of which the asker missed something since, or which is being repaired, has not
-            // fully arrived.
+            // A slot is incomplete at the requester if it has become dirty since, or is being
+            // repaired.
             let has_all = |given: &SlotHandover| drained && !link.missed().contains(given.slot);
             let (mut given, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
             shared.take_back(&kept, asker, &mut attempt);
@@ -85,12 +86,12 @@ impl ClusterHandle {
 }
 
 impl ClusterState {
-    /// Hands the primary role of `slots` to `asker`, where all of this is true:
+    /// Hands the primary role to `asker`, for each of `slots` that meets all these conditions:
     ///
     /// - this node has the role;
-    /// - the asker comes before it by this node's view, and has missed nothing.
+    /// - the requester precedes this node in this node's view, and has missed nothing.
     ///
-    /// The same request gets the same answer again.
+    /// A repeated request gets the same answer.
     pub(in crate::cluster) fn hand_over(
         &self,
         view: &View,
@@ -125,8 +126,8 @@ impl ClusterState {
         handed_over
     }
 
-    /// Whether a slot that was handed to `asker` is still the asker's. It is not if this node took
-    /// it back meanwhile, because an earlier request of the same asker came to nothing.
+    /// Returns whether a slot that was handed to `asker` is still handed over. This node may have
+    /// taken it back, because an earlier request from the same node failed.
     pub(in crate::cluster) fn is_given(&self, given: &SlotHandover, asker: NodeId) -> bool {
         let shard = self.store.lock(given.slot);
         let copy = &shard.header(given.slot).copy;
@@ -141,17 +142,17 @@ impl ClusterState {
         attempt: &mut Attempt,
     ) {
         for given in handed_over.iter().filter(|given| self.is_given(given, asker)) {
-            // This node was not the primary when a placement told who is new in the set.
+            // This node was not the primary when new members of the set were last marked dirty.
             self.take_and_repair(given.slot, attempt, |_| true);
         }
     }
 
-    /// Takes the primary role of the slots that `from` handed over.
+    /// Takes the primary role of the slots that `from` handed over, and returns their number.
     ///
-    /// If this node followed the term of `from`, it has every write of it, and both copies are
-    /// proved equal. Otherwise the copies are repaired: after a partition, or when nothing was
-    /// written under that term. Whoever followed `from` follows this node from its first write on.
-    /// So no member that is in sync misses a write.
+    /// If this node followed the term of `from`, it has every write of that term, which proves the
+    /// copies equal. Otherwise they are repaired; that happens after a partition, or if nothing was
+    /// written under the term. The followers of `from` follow this node from its first write on, so
+    /// no in-sync member misses a write.
     pub(in crate::cluster) fn accept(
         &self,
         from: NodeId,
@@ -176,7 +177,7 @@ impl ClusterState {
                 if !header.copy.is_primary() {
                     header.followers.clear();
                 }
-                // A node that is not known here cannot be sent anything: it is repaired later.
+                // An unknown node has no link to send on. It is repaired later.
                 let can_follow = |node: &NodeId| self.replication.link(*node).is_some();
                 for node in given.followers.iter().map(|(node, _)| *node).filter(can_follow) {
                     header.add_follower(node);
@@ -189,7 +190,8 @@ impl ClusterState {
                 }
             }
             if in_sync {
-                // In this node's placement the set may have members to which `from` did not send.
+                // In this node's placement, the set may have members that `from` did not replicate
+                // to.
                 let is_follower = |node| given.followers.iter().any(|(known, _)| *known == node);
                 let lacks = |node| node != from && !is_follower(node);
                 self.take_and_repair(given.slot, attempt, lacks);
@@ -200,8 +202,8 @@ impl ClusterState {
         taken
     }
 
-    /// Waits until what was queued for the followers of handed-over slots has arrived. It carries
-    /// the old term, and the followers would refuse it once they hear of the next one.
+    /// Waits until the queued writes have reached the followers of handed-over slots. These writes
+    /// carry the old term, which the followers refuse once they know the next one.
     pub(in crate::cluster) async fn drain_followers(
         &self,
         handed_over: &mut [SlotHandover],
@@ -232,18 +234,18 @@ impl ClusterState {
     }
 }
 
-/// The nodes, but for `asker`, to which the next primary must send the slot's writes: those to
-/// which this node sends them, and this node until it has dropped its copy. Whether the others have
-/// everything is not known yet.
+/// Returns the nodes other than `asker` to which the next primary must replicate the slot: this
+/// node's replicas and followers, and this node until it has dropped its copy.
+///
+/// The flag says whether a node has all writes. So far that is known only for this node.
 fn followers(view: &View, slot: Slot, followers: &[NodeId], asker: NodeId) -> Vec<(NodeId, bool)> {
     let set = view.replica_set(slot).map(|placed| placed.node);
     let nodes: BTreeSet<NodeId> = set.chain(followers.iter().copied()).chain([view.me]).collect();
     nodes.into_iter().filter(|node| *node != asker).map(|node| (node, node == view.me)).collect()
 }
 
-/// Whether the primary role is the asker's, by this node's own view. It is if the asker comes
-/// before this node in the replica set. A paused node gives up all roles: any member of the set may
-/// have it.
+/// Returns whether `asker` is entitled to the role in this node's view: it precedes this node in
+/// the replica set. A paused node gives its roles to any member of the set.
 fn comes_before(view: &View, asker: NodeId, slot: Slot) -> bool {
     let mut set = view.replica_set(slot);
     match set.find(|placed| placed.node == asker || placed.node == view.me) {

@@ -1,4 +1,4 @@
-//! The primary of each slot, as this node last heard: a hint for routing, never a right.
+//! The last known primary of each slot. A hint is used for routing only, and grants no role.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,18 +7,18 @@ use arc_swap::ArcSwap;
 
 use crate::types::{NodeId, SLOTS, Slot, SlotSet};
 
-/// The last known primary of each slot, and its term; one atomic read.
+/// The last known primary of each slot and its term, readable with one atomic load.
 #[derive(Debug)]
 pub(in crate::cluster) struct Hints {
-    /// Index + 1 into `nodes` in the upper half, 0 for unknown; the counter of the term in the
-    /// lower one, 0 for unknown.
+    /// For each slot, the index into `nodes` plus 1 in the upper half, and the term's counter in
+    /// the lower half. In both, 0 means unknown.
     slots: Box<[AtomicU32]>,
-    /// This node, then every other that was ever named as a primary; only grows.
+    /// This node, followed by every other node that was ever named as a primary. Only grows.
     nodes: ArcSwap<Vec<NodeId>>,
 }
 
 impl Hints {
-    /// Nothing known yet to the node `me`.
+    /// Creates empty hints for the node `me`.
     pub(in crate::cluster) fn new(me: NodeId) -> Self {
         Self {
             slots: (0..SLOTS).map(|_| AtomicU32::new(0)).collect(),
@@ -26,8 +26,7 @@ impl Hints {
         }
     }
 
-    /// The node that was last heard to be the primary, and the counter of its term; 0 if that is
-    /// not known.
+    /// Returns the last known primary and the counter of its term, which is 0 if unknown.
     pub(in crate::cluster) fn get(&self, slot: Slot) -> Option<(NodeId, u16)> {
         let [high, low, term @ ..] = self.slots[slot.index()].load(Ordering::Relaxed).to_be_bytes();
         let index = u16::from_be_bytes([high, low]).checked_sub(1)?;
@@ -35,18 +34,17 @@ impl Hints {
         Some((node, u16::from_be_bytes(term)))
     }
 
-    /// Whether this node itself was last heard to be the primary.
+    /// Returns whether this node is the last known primary.
     pub(in crate::cluster) fn is_own(&self, slot: Slot) -> bool {
         self.slots[slot.index()].load(Ordering::Relaxed) >> 16 == 1
     }
 
-    /// The node that was last heard to be the primary.
+    /// Returns the last known primary.
     pub(in crate::cluster) fn node(&self, slot: Slot) -> Option<NodeId> {
         self.get(slot).map(|(node, _)| node)
     }
 
-    /// Slots by the node that was last heard to be their primary, and the slots without such a
-    /// node.
+    /// Groups `slots` by their last known primary. Also returns the slots without a hint.
     pub(in crate::cluster) fn by_node(
         &self,
         slots: &SlotSet,
@@ -56,7 +54,7 @@ impl Hints {
         for slot in slots.iter() {
             let hint = self.slots[slot.index()].load(Ordering::Relaxed);
             let index = usize::try_from(hint >> 16).unwrap_or_default().checked_sub(1);
-            // A node that was named a moment ago may not be among them yet.
+            // A node that was added concurrently may not be in `nodes` yet.
             match index.and_then(|index| known.get_mut(index)) {
                 Some(set) => set.get_or_insert_with(SlotSet::new).insert(slot),
                 None => unknown.insert(slot),
@@ -66,7 +64,7 @@ impl Hints {
         (known.filter_map(|(node, set)| Some((node, set?))).collect(), unknown)
     }
 
-    /// Notes that `node` is the primary, under a term with this counter; 0 if that is not known.
+    /// Records `node` as the primary. `term` is the counter of its term, or 0 if unknown.
     pub(in crate::cluster) fn set(&self, slot: Slot, node: NodeId, term: u16) {
         if let Some(index) = self.index_of(node) {
             let hint = u32::from(index) << 16 | u32::from(term);
@@ -74,14 +72,15 @@ impl Hints {
         }
     }
 
-    /// Forgets the primary of a slot, if that was `node`.
+    /// Clears the hint of a slot if it names `node`.
     pub(in crate::cluster) fn clear_if(&self, slot: Slot, node: NodeId) {
         if self.node(slot) == Some(node) {
             self.slots[slot.index()].store(0, Ordering::Relaxed);
         }
     }
 
-    /// The node's index + 1; `None` once 65,534 different nodes were named.
+    /// Returns the node's index plus 1, adding the node if needed. Returns `None` for a new node
+    /// once 65,534 other nodes were added.
     fn index_of(&self, node: NodeId) -> Option<u16> {
         let position = || {
             let index = self.nodes.load().iter().position(|known| *known == node)?;
@@ -102,6 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
+    // RENAME a_hint_is_what_was_last_heard the_latest_hint_wins
     fn a_hint_is_what_was_last_heard() {
         let hints = Hints::new(NodeId(99));
         let slot = Slot::new(5).unwrap();

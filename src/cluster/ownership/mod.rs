@@ -1,33 +1,44 @@
-//! Ownership: which node is the primary of a slot.
+//! Ownership: decides which node is the primary of each slot.
 //!
-//! The rules are those of the manual's page on the protocol. A slot's copy changes its state by the
-//! functions of `store::SlotCopy` alone.
+//! The rules are in the manual's `protocol.md`. A slot's copy changes state only through the
+//! methods of `store::SlotCopy`.
 //!
 //! ```text
-//!  table ─► view                    who should hold a slot
-//!  exchange ─► reports ─┐           who does, by their own words
-//!  pings ───────────────┴─► plan    which node is to take a slot over; a pure function
+//!  table ─► view                    the nodes that should hold a slot
+//!  exchange ─► reports ─┐           the nodes that report holding it
+//!  pings ───────────────┴─► plan    the next moves; a pure function
 //!                            │
-//!                            └─► reconcile ─► handover          the primary is there
-//!                                        ├──► terms ─► take     there is none
+//!                            └─► reconcile ─► handover          the slot has a primary
+//!                                        ├──► terms ─► take     it has none
 //!                                        └──► sync · drop
-//!  fence ─► after_fence             a node that was away
+//!  fence ─► after_fence             this node may have been absent
 //! ```
+//!
+//! In reading order:
+//!
+//! - `table`, `reachability`: the members, and whether they answer.
+//! - `reports`, `exchange`, `hints`, `role`: slot reports, and the believed primary of each slot.
+//! - `plan`, `round`, `round_effects`, `reconcile`: the decisions of a round, and their execution.
+//! - `attempt`, `terms`, `take`, `failover`: taking a slot that has no primary.
+//! - `handover`, `pending_handovers`: taking a slot from its primary.
+//! - `fence`, `after_fence`: dropping all roles, and validating the copies afterwards.
+//! - `custody`: holding the slots of stopped replica sets.
+//! - `progress`, `agreement`, `access`: status and accessors.
 
 mod access;
 
-// Who is there, and who answers.
+// Membership and reachability.
 pub(super) mod reachability;
 pub(super) mod table;
 
-// What the nodes say of their slots.
+// Slot reports and hints.
 pub(super) mod agreement;
 pub(super) mod custody;
 pub(super) mod exchange;
 pub(super) mod hints;
 pub(super) mod reports;
 
-// How the role moves.
+// Moving the primary role.
 pub(super) mod attempt;
 pub(super) mod failover;
 pub(super) mod handover;
@@ -41,7 +52,7 @@ mod round_effects;
 pub(super) mod take;
 pub(super) mod terms;
 
-// A node that may have been away.
+// Fencing.
 pub(super) mod after_fence;
 pub(super) mod fence;
 
@@ -69,11 +80,13 @@ pub(super) struct Ownership {
     reports: SlotReports,
     fence: Fence,
     /// Slots whose handover was requested and not answered yet.
+    // RENAME asked pending_handovers
     asked: Asked,
     claims: HeardClaims,
     /// Whether this node has memory for the slots of stopping nodes.
     custody_declined: CustodyDeclined,
     /// The placement under which the terms of this node's roles began, or an older one.
+    // RENAME placed term_placement
     placed: Mutex<Arc<Placement>>,
     /// The result of the reconciler's last round.
     progress: Mutex<Progress>,
@@ -82,6 +95,7 @@ pub(super) struct Ownership {
     /// The number of rounds that have ended.
     rounds: watch::Sender<u64>,
     /// The number of views that were published.
+    // RENAME viewed views
     viewed: watch::Sender<u64>,
     /// Held while a view is built and published.
     publishing: Mutex<()>,
@@ -89,7 +103,7 @@ pub(super) struct Ownership {
     roles_lost: AtomicUsize,
     /// Slots without a primary that this node took over.
     taken_over: AtomicUsize,
-    /// Slots that began empty here because no copy was left.
+    /// Slots that started empty on this node because no copy was left.
     lost: AtomicUsize,
 }
 

@@ -1,4 +1,4 @@
-//! Slots whose role this node asked others for, and has no answer yet.
+//! The handovers that this node has requested and that are still unanswered.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -6,41 +6,43 @@ use std::sync::{Arc, Mutex};
 use crate::runtime::tasks::lock;
 use crate::types::{NodeId, SlotSet};
 
-/// Requests for handover under way, each with the node that was asked.
+/// The handover requests in flight, each with the node that was asked.
 #[derive(Debug, Default)]
+// RENAME Asked PendingHandovers
 pub(in crate::cluster) struct Asked(Mutex<Vec<(NodeId, Arc<SlotSet>)>>);
 
 impl Asked {
-    /// Notes a request.
+    /// Registers a request. The returned `Arc` identifies it.
     pub(in crate::cluster) fn begin(&self, node: NodeId, slots: SlotSet) -> Arc<SlotSet> {
         let slots = Arc::new(slots);
         lock(&self.0).push((node, Arc::clone(&slots)));
         slots
     }
 
-    /// Ends a request: it was answered, and the roles were taken.
+    /// Removes a request that has failed, or whose roles were taken.
     pub(in crate::cluster) fn end(&self, slots: &Arc<SlotSet>) {
         lock(&self.0).retain(|(_, known)| !Arc::ptr_eq(known, slots));
     }
 
-    /// Gives up waiting for these nodes: their slots are free, and a late answer comes to nothing.
+    /// Abandons the requests to these nodes. Their slots can be claimed, and late answers are
+    /// ignored.
     pub(in crate::cluster) fn give_up(&self, nodes: &BTreeSet<NodeId>) {
         lock(&self.0).retain(|(node, _)| !nodes.contains(node));
     }
 
-    /// Whether the answer to a request still counts.
+    /// Returns whether a request is still pending, so that its answer is valid.
     pub(in crate::cluster) fn contains(&self, slots: &Arc<SlotSet>) -> bool {
         lock(&self.0).iter().any(|(_, known)| Arc::ptr_eq(known, slots))
     }
 
-    /// All slots whose handover was asked for.
+    /// Returns the slots of all pending requests.
     pub(in crate::cluster) fn slots(&self) -> SlotSet {
         let mut all = SlotSet::new();
         lock(&self.0).iter().for_each(|(_, slots)| all.union_with(slots));
         all
     }
 
-    /// Whether no answer is waited for.
+    /// Returns whether no request is pending.
     pub(in crate::cluster) fn is_empty(&self) -> bool {
         lock(&self.0).is_empty()
     }
@@ -51,8 +53,7 @@ mod tests {
     use super::*;
     use crate::types::Slot;
 
-    /// A node had just come back and was killed. It kept its slots from the others for two seconds,
-    /// because they waited for its answer.
+    /// Otherwise a killed primary's slots could not be claimed until the request timed out.
     #[test]
     fn slots_asked_of_an_unreachable_node_are_free() {
         let asked = Asked::default();

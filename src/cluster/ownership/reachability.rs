@@ -1,15 +1,15 @@
-//! Members that do not answer: noticed by calls that fail, judged by this node's own pings.
+//! Detects members that do not answer: failed calls raise the suspicion, and pings confirm it.
 //!
-//! A member is *unresponsive* when a call to it has no answer, or when membership suspects it. Any
-//! answer ends that. Routes skip an unresponsive member, and this node pings it at once, directly
-//! and through others. If there is no sign of life either the member is *unreachable*: nobody waits
-//! for its acknowledgements, and the next in-sync members take over its primary roles.
+//! A member is *unresponsive* when a call to it gets no answer, or when membership suspects it. Any
+//! answer ends that state. Routing skips an unresponsive member, and this node pings it at once,
+//! directly and through others. If the pings fail too, the member is *unreachable*: no write waits
+//! for its acknowledgement, and the next in-sync members take over its primary roles.
 //!
-//! In two cases a node calls no other unreachable, because it may itself be cut off:
+//! In two cases a node declares no member unreachable, because it may itself be isolated:
 //!
 //! - The other members do not answer it either.
-//! - It is one of the last two, while others are dead and keep their places. It waits until
-//!   membership declares the other dead.
+//! - Only two nodes are left, and dead members are still on the ring. The node then waits until
+//!   membership declares the other one dead.
 
 use crate::cluster::replication::link::Link;
 use crate::cluster::view::View;
@@ -20,8 +20,8 @@ use crate::peer::{Answer, CallError, ServerAnswer};
 use crate::types::{NodeId, Phase};
 
 impl ClusterState {
-    /// Notes whether a peer answered. A refusal, or a request that never left, says nothing.
-    /// But a peer of an incompatible release will never answer.
+    /// Records whether a peer answered. A refusal or an unsent request proves nothing, but a peer
+    /// of an incompatible release will never answer.
     pub(in crate::cluster) fn note_answer(&self, node: NodeId, answer: &Answer) {
         let links = self.replication.links();
         let Some(link) = links.get(&node) else { return };
@@ -39,7 +39,7 @@ impl ClusterState {
         }
     }
 
-    /// A peer did not answer: it is pinged in a round that begins soon.
+    /// Marks a peer as unresponsive, and requests a round to ping it.
     pub(in crate::cluster) fn note_unresponsive(&self, link: &Link) {
         if link.regard.set_unresponsive() {
             tracing::debug!(node = %self.name(link.node), "member does not answer");
@@ -47,13 +47,14 @@ impl ClusterState {
         }
     }
 
-    /// Whether clients are sent to a node: it is active by its own last word, and answers.
+    /// Returns whether clients may be directed to a node: it last announced itself as active, and
+    /// it answers.
     pub fn is_serving(&self, view: &View, node: NodeId) -> bool {
         view.phase_of(node) == Some(Phase::Active)
             && (node == self.options.me || self.replication.is_answering(view, node))
     }
 
-    /// The members through which one that does not answer is pinged: some of those that answer.
+    /// Picks random members through which to ping `node`, preferring those that answer.
     pub(super) fn witnesses(&self, view: &View, node: NodeId) -> Vec<NodeId> {
         let mut witnesses: Vec<NodeId> = view.peers().filter(|other| *other != node).collect();
         if !witnesses.is_empty() {

@@ -1,7 +1,7 @@
-//! Runs the rounds of this node, one after the other: it carries out what a `Round` asks for, and
-//! decides nothing.
+//! The reconciler: runs this node's rounds one at a time. It performs the actions of a `Round`, and
+//! makes no decisions itself.
 //!
-//! A round runs whenever something changed, and once a second.
+//! A round runs after every change, and at least once a second.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,9 +19,9 @@ use crate::types::{NodeId, Phase, SlotSet};
 use super::round::{About, Act};
 use super::round_effects::{begin_round, run_effects};
 
-/// The least time between two rounds, so that a burst of changes costs one.
+/// The minimum time between rounds, so that a burst of changes causes only one.
 const SETTLE: Duration = Duration::from_millis(10);
-/// The time to the next round while something is to be moved.
+/// The interval between rounds while slots need to move.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reconciles until the group stops.
@@ -55,14 +55,15 @@ pub(in crate::cluster) async fn run(
     }
 }
 
-/// What a round waits for.
+/// A completed operation that a round was waiting for.
+// RENAME Heard RoundInput
 enum Heard {
     Answer(NodeId, About, Answer),
     Pulled(NodeId, SlotSet, Result<(), CallError>),
 }
 
 impl ClusterHandle {
-    /// Runs one round; tells whether nothing is left to do.
+    /// Runs one round. Returns whether nothing is left to do.
     async fn round(&self, members: &dyn MemberPort, tasks: &TaskGroup) -> bool {
         let shared = &self.shared;
         let mut round = begin_round(shared);
@@ -83,7 +84,7 @@ impl ClusterHandle {
                     }
                     Act::Activate => members.announce(Phase::Active).await,
                     Act::Send(queues) => self.drive(queues),
-                    // Syncs and handovers go on beside the rounds.
+                    // Syncs and handovers run concurrently with later rounds.
                     Act::Sync(source, slots) => {
                         let cache = self.clone();
                         tasks.spawn("sync", async move { cache.sync_from(source, slots).await });

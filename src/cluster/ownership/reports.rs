@@ -1,4 +1,4 @@
-//! Slot reports: which slots each node is the primary of or has in sync, by its own word.
+//! Slot reports, in which each node lists its primary roles and its in-sync copies.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -13,22 +13,26 @@ use crate::types::{Generation, NodeId, Slot, SlotSet};
 /// A peer's last report.
 #[derive(Clone, Debug)]
 pub(in crate::cluster) struct PeerReport {
-    /// What the peer said.
+    /// The report itself.
     pub(in crate::cluster) report: SlotReport,
-    /// Whether it said so in this round.
+    /// Whether the peer sent or confirmed the report in this round.
     pub(in crate::cluster) fresh: bool,
-    /// Whether it hears a member that this node does not.
+    /// Whether the peer sees a live member that is dead or unknown here.
+    // RENAME hears_more sees_more_members
     pub(in crate::cluster) hears_more: bool,
 }
 
 impl PeerReport {
-    /// Whether what the peer says of its copies counts.
+    /// Returns whether the report is reliable: the peer is not fenced.
+    // RENAME is_sure is_reliable
     pub(in crate::cluster) const fn is_sure(&self) -> bool {
         !self.report.fenced
     }
 }
 
-/// Whether a peer that reported in this round hears a member that is dead or not known here.
+/// Returns whether a peer that reported in this round sees a live member that is dead or unknown
+/// here.
+// RENAME hear_others any_sees_more_members
 pub(super) fn hear_others(peers: &BTreeMap<NodeId, PeerReport>) -> bool {
     peers.values().any(|word| word.fresh && word.hears_more)
 }
@@ -44,7 +48,7 @@ pub(in crate::cluster) struct SlotReports {
 }
 
 impl SlotReports {
-    /// A book without any report.
+    /// Creates an empty set of reports.
     pub(in crate::cluster) fn new(generation: Generation) -> Self {
         Self {
             generation,
@@ -54,27 +58,28 @@ impl SlotReports {
         }
     }
 
-    /// A role or an in-sync mark of a slot header changed.
+    /// Raises the revision. Called when a role or an in-sync mark in a slot header changes.
     pub(in crate::cluster) fn changed(&self) {
         self.revision.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// The present revision.
+    /// Returns the current revision.
     pub(in crate::cluster) fn revision(&self) -> u64 {
         self.revision.load(Ordering::SeqCst)
     }
 
-    /// Whether `known` is this node's present report.
+    /// Returns whether `known` identifies this node's current report.
     pub(in crate::cluster) fn is_current(&self, known: Option<(Generation, u64)>) -> bool {
         known == Some((self.generation, self.revision()))
     }
 
-    /// This node's report, read from its slot headers when something changed. Facts about the node
-    /// as a whole are left blank.
+    /// Returns this node's report, rebuilding it from the slot headers after a change. The fields
+    /// about the node as a whole are left blank.
     ///
-    /// If the node `keeps` copies over a restart the report names them, also those that have no
-    /// entries left: an older copy must not win against a flush or an expiry. A copy that a sync
-    /// only began has no clock, and is not named.
+    /// If `has_kept` is set, the report lists the copies kept over a restart. That includes empty
+    /// ones, because an older copy must not undo a flush or an expiry. A partly synced copy has no
+    /// clock, and is not listed.
+    // RENAME keeps has_kept
     pub(in crate::cluster) fn own(&self, store: &Store, keeps: bool) -> SlotReport {
         let mut cached = lock(&self.own);
         // Read before the headers: a change in between is seen by the next call.
@@ -99,19 +104,19 @@ impl SlotReports {
         cached.insert(own).clone()
     }
 
-    /// The last reports of the peers.
+    /// Returns the peers' last reports.
     pub(in crate::cluster) fn peers(&self) -> BTreeMap<NodeId, PeerReport> {
         lock(&self.peers).clone()
     }
 
-    /// The revision of a peer's last report.
+    /// Returns the generation and revision of a peer's last report.
     pub(in crate::cluster) fn known(&self, node: NodeId) -> Option<(Generation, u64)> {
         let peers = lock(&self.peers);
         let known = &peers.get(&node)?.report;
         Some((known.generation, known.revision))
     }
 
-    /// Begins a round: no report is fresh, and peers that are not `present` are forgotten.
+    /// Starts a round: marks all reports as not fresh, and removes those of peers not in `present`.
     pub(in crate::cluster) fn begin_round(&self, present: &[NodeId]) {
         let mut peers = lock(&self.peers);
         peers.retain(|node, _| present.contains(node));
@@ -120,8 +125,9 @@ impl SlotReports {
         }
     }
 
-    /// Notes a peer's report; `None` if the peer said that its last one is still true. `more` is
-    /// [`PeerReport::hears_more`].
+    /// Stores a peer's report. `None` means that the peer confirmed its previous one. `more` is
+    /// [`PeerReport::sees_more_members`].
+    // RENAME heard record
     pub(in crate::cluster) fn heard(&self, node: NodeId, word: Option<SlotReport>, more: bool) {
         let mut peers = lock(&self.peers);
         if let Some(report) = word {
@@ -132,25 +138,26 @@ impl SlotReports {
         }
     }
 
-    /// Whether a peer is sure of its copies, by its last report.
+    /// Returns whether a peer's last report shows neither a fence nor a restart in progress.
+    // RENAME is_sure is_settled
     pub(in crate::cluster) fn is_sure(&self, node: NodeId) -> bool {
         let peers = lock(&self.peers);
         peers.get(&node).is_some_and(|it| it.is_sure() && it.report.kept == 0)
     }
 
-    /// The slots of which a peer was the primary, by its last report.
+    /// Returns the slots of which a peer last reported being the primary.
     pub(in crate::cluster) fn last_primary(&self, node: NodeId) -> SlotSet {
         let peers = lock(&self.peers);
         peers.get(&node).map_or_else(SlotSet::new, |word| word.report.primary.clone())
     }
 
-    /// A peer that says that it is the primary of a slot.
+    /// Returns a peer that reports being the primary of a slot.
     pub(in crate::cluster) fn primary_peer(&self, slot: Slot) -> Option<NodeId> {
         let peers = lock(&self.peers);
         peers.iter().find(|(_, word)| word.report.primary.contains(slot)).map(|(node, _)| *node)
     }
 
-    /// Moves the slots of which peers say that they are the primary from `slots` to those peers.
+    /// Moves each slot that has a reported primary from `slots` to that peer's entry in `by_node`.
     pub(in crate::cluster) fn split_by_primary(
         &self,
         slots: &mut SlotSet,
@@ -165,14 +172,14 @@ impl SlotReports {
         }
     }
 
-    /// Whether a peer said that it is in sync for a slot.
+    /// Returns whether a peer last reported a slot as in sync.
     pub(in crate::cluster) fn is_in_sync(&self, node: NodeId, slot: Slot) -> bool {
         lock(&self.peers).get(&node).is_some_and(|known| known.report.in_sync.contains(slot))
     }
 }
 
 impl ClusterState {
-    /// This node's slot report as of now.
+    /// Returns this node's current slot report.
     pub(in crate::cluster) fn own_report(&self) -> SlotReport {
         let mut own = self.ownership.reports.own(&self.store, self.recovery.kept().until() != 0);
         own.placement = self.view.load().placement.id().get();
@@ -188,7 +195,7 @@ mod tests {
     use crate::store::{Policy, SlotCopy, StoreOptions};
     use crate::types::{BodyRef, ByteSize, RecordRef, Version};
 
-    /// What a sync had begun passed for a copy kept over a restart, and could be declared in sync.
+    /// A partly synced copy must not pass for a kept one, or it could be declared in sync.
     #[test]
     fn only_copies_kept_over_a_restart_are_reported_as_kept() {
         let slot_of = crate::ring::slot_of;
@@ -205,6 +212,7 @@ mod tests {
         }
         store.lock(kept).header_mut(kept).copy.keep_from_before(7);
         store.lock(in_sync).header_mut(in_sync).copy = SlotCopy::IN_SYNC;
+        // RENAME book reports
         let book = SlotReports::new(Generation(1));
         assert!(book.own(&store, false).kept_slots.is_empty());
         book.changed();

@@ -1,6 +1,6 @@
-//! Who is believed to be the primary of a slot, and how this node loses the role.
+//! Looks up the believed primary of a slot, and ends this node's role.
 //!
-//! Where a node hears of a higher term than its own, another node is the primary.
+//! A node that learns of a higher term than its own is no longer the primary.
 
 use super::Ownership;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use crate::store::Shard;
 use crate::types::{NodeId, Slot, Term};
 
 impl ClusterState {
-    /// The node that is believed to be the primary of a slot.
+    /// Returns the believed primary of a slot.
     pub(in crate::cluster) fn primary_of(&self, slot: Slot) -> Option<NodeId> {
         let me = self.options.me;
         if self.store.lock(slot).header(slot).copy.is_primary() {
@@ -22,9 +22,9 @@ impl ClusterState {
         hint.or_else(|| self.believed_primary(&self.view.load(), slot))
     }
 
-    /// The believed primary of a slot of which there is no hint. It is this node if it has the
-    /// role, else the peer whose last report says so. If there is neither, it is the first member
-    /// of the replica set that is not gone.
+    /// Returns the believed primary of a slot that has no hint: this node if it has the role, else
+    /// the peer that last reported the role, else the first member of the replica set that is not
+    /// gone.
     pub(in crate::cluster) fn believed_primary(&self, view: &View, slot: Slot) -> Option<NodeId> {
         if self.store.lock(slot).header(slot).copy.is_primary() {
             return Some(self.options.me);
@@ -36,8 +36,8 @@ impl ClusterState {
         })
     }
 
-    /// A peer knows a higher term for the slot. This node is not the primary any more, and its copy
-    /// must be proved equal before it is in sync again.
+    /// Handles a term that a peer knows for the slot. If it is higher, this node is no longer the
+    /// primary, and its copy must be proved equal before it is in sync again.
     pub(in crate::cluster) fn deposed(&self, slot: Slot, term: Term, primary: Option<PrimaryHint>) {
         {
             let mut shard = self.store.lock(slot);
@@ -45,13 +45,14 @@ impl ClusterState {
             if term <= header.copy.term() {
                 return;
             }
+            // RENAME heir successor
             let heir = primary.filter(|hint| {
                 hint.node != self.options.me
                     && self.view.load().standing(hint.node) != Standing::Gone
             });
             if header.copy.is_primary() && header.copy.term().is_hollow() && heir.is_none() {
-                // The higher term belongs to a node that is gone for good. This node goes above it.
-                // A repair tells the new term to the nodes that were synced under the hollow one.
+                // The higher term's primary is gone, so this node takes a term above it. A repair
+                // sends the new term to the nodes that were synced under the hollow one.
                 header.copy.go_above(term, self.options.me);
                 let view = self.view.load();
                 let set = view.replica_set(slot).map(|placed| placed.node);
@@ -72,7 +73,7 @@ impl ClusterState {
         self.lost_role(slot);
     }
 
-    /// A slot's primary role went to a higher term. The next round tells how many did.
+    /// Records that a primary role was lost to a higher term. The next round logs the count.
     pub(in crate::cluster) fn lost_role(&self, slot: Slot) {
         self.waits.wake_for_lost_slots(slot..=slot);
         self.ownership.roles_lost.fetch_add(1, Ordering::Relaxed);
@@ -82,7 +83,7 @@ impl ClusterState {
 }
 
 impl Ownership {
-    /// This node gives up its copy of the slot, under the slot's lock.
+    /// Drops this node's copy of the slot. Called under the slot's lock.
     pub(in crate::cluster) fn drop_copy(&self, shard: &mut Shard, slot: Slot) {
         let header = shard.header_mut(slot);
         if header.copy.drop_copy() {

@@ -1,4 +1,4 @@
-//! Carries out the effects of a [`Round`] on this node, and hands their results back to it.
+//! Runs the effects of a [`Round`] on this node, and passes their results back to it.
 
 use std::sync::Arc;
 
@@ -133,7 +133,7 @@ fn start_plan(
     }
 }
 
-/// Compares copies of other nodes with this node's, which learn of their terms.
+/// Compares other nodes' copies with this node's, and records their terms.
 pub(super) fn compare_copies(shared: &ClusterState, copies: &[PeerCopy]) -> Vec<CopyComparison> {
     let me = shared.options.me.tag();
     let compare = |&copy: &PeerCopy| {

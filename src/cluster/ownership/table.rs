@@ -1,4 +1,4 @@
-//! How this node follows the membership: from a table of members to links and a view.
+//! Follows the membership: derives the links and the view from the member table.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use crate::types::{NodeId, Slot};
 use super::fence::FenceReason;
 
 impl ClusterState {
-    /// Takes in a new member table: makes and publishes the view, and lets replication follow.
+    /// Applies a new member table: updates the replication links, then builds and publishes the
+    /// view.
     pub fn publish(&self, table: Arc<MemberTable>) {
         let _one_at_a_time = self.ownership.lock_view();
         let links = self.follow_links(&table);
@@ -45,7 +46,9 @@ impl ClusterState {
         self.ownership.request_round();
     }
 
-    /// Makes one link for each member, and keeps old ones. Tells those of members that are gone.
+    /// Ensures one link for each other member, reusing existing ones, and updates their liveness.
+    /// The links of removed members are marked as gone.
+    // RENAME follow_links update_links
     fn follow_links(&self, table: &MemberTable) -> Arc<BTreeMap<NodeId, Arc<Link>>> {
         let known = self.replication.links();
         let (mut links, mut strangers) = (BTreeMap::new(), Vec::new());
@@ -75,8 +78,8 @@ impl ClusterState {
                 link.set_standing(Standing::Gone);
             }
         }
-        // What was sent to a member without a link went nowhere. It follows a slot again from its
-        // next sync on.
+        // A member without a link received no writes, so it stops being a follower until its next
+        // sync.
         if !strangers.is_empty() {
             self.forget_followers(|node, _| strangers.contains(&node));
         }
@@ -86,7 +89,9 @@ impl ClusterState {
     }
 }
 
-/// Whether other members may have taken this node for dead, or did so while it saw nobody.
+/// Returns a reason to fence if other members may have declared this node dead: they suspected it,
+/// or it was alone.
+// RENAME was_away fence_reason
 fn was_away(last: &View, view: &View) -> Option<FenceReason> {
     if !last.table.formed {
         return None;
@@ -97,8 +102,9 @@ fn was_away(last: &View, view: &View) -> Option<FenceReason> {
     (last.is_alone() && !view.is_alone()).then_some(FenceReason::Alone)
 }
 
-/// Marks the slots of this primary as dirty for members that are new in their replica sets and
-/// did not follow them so far. So they are repaired before anything is handed to them.
+/// Marks this primary's slots as dirty for members that are new in the replica set and were not
+/// followers. They are then repaired before any handover to them.
+// RENAME suspect_newcomers mark_dirty_for_new_replicas
 fn suspect_newcomers(store: &Store, last: &View, view: &View) {
     store.each_header(|slot, header| {
         view.links(slot)

@@ -1,8 +1,8 @@
-//! Takes the primary role of slots that have no primary: this node's copy is in sync, or goes
-//! furthest.
+//! Takes the primary role of slots without a primary, when this node's copy is in sync or is the
+//! newest.
 //!
-//! `plan` decides for which slots that is due, and `round` has this node catch up before. Every
-//! change happens under the slot's shard lock and raises the revision of the slot report.
+//! `plan` selects the slots, and `round` first merges the other copies. Every change happens under
+//! the slot's shard lock, and raises the revision of the slot report.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,9 +20,10 @@ use crate::types::{MemberState, NodeId, Slot, SlotSet, Term};
 use super::attempt::Attempt;
 
 impl ClusterState {
-    /// Makes this node the primary under a new term, if it is in sync and its attempt still counts.
+    /// Makes this node the primary under a new term, if it is in sync and its attempt is still
+    /// valid.
     ///
-    /// The replicas are told of the term at once. The next failover must go above it, even if
+    /// The term is sent to the replicas at once, because the next failover must exceed it even if
     /// nothing was written under it.
     fn take(&self, slot: Slot, attempt: &mut Attempt) {
         let mut shard = self.store.lock(slot);
@@ -33,14 +34,14 @@ impl ClusterState {
             // The counter saturates, so it need not grow.
             debug_assert!(header.copy.term().counter >= previous.counter, "terms only grow");
             debug_assert_eq!(header.copy.term().node, me.tag(), "a primary has its own term");
-            // Nobody has told what happened to its keys before.
+            // This node's event log has none of the slot's earlier key events.
             self.events.note_taken(slot, self.wall());
             self.announce_term(&shard, slot, &mut attempt.to_drive);
             self.ownership.reports.changed();
         }
     }
 
-    /// Tells the replicas of a slot, and this node's routes, the term that it has begun.
+    /// Sends a slot's new term to its replicas, and updates this node's hint.
     fn announce_term(&self, shard: &Shard, slot: Slot, to_drive: &mut ToDrive) {
         debug_assert!(shard.header(slot).copy.is_primary(), "only a primary announces a term");
         let group = Group::of_primary(slot, shard.header(slot), ReplicationOp::Primary);
@@ -48,8 +49,8 @@ impl ClusterState {
         self.ownership.hints.set(slot, self.options.me, shard.header(slot).copy.term().counter);
     }
 
-    /// Begins a new term of this primary where a node left the replica set. Should that node come
-    /// back, its copy is behind by its term alone.
+    /// Starts a new term for each of this primary's slots whose replica set lost a node. If that
+    /// node returns, its older term shows that its copy is behind.
     pub(super) fn renew_terms(&self, view: &View, to_drive: &mut ToDrive) {
         let last =
             std::mem::replace(&mut *lock(&self.ownership.placed), Arc::clone(&view.placement));
@@ -68,14 +69,13 @@ impl ClusterState {
         }
     }
 
-    /// Takes the primary role of a slot that nobody handed over.
+    /// Takes the primary role of a slot without a handover.
     ///
-    /// This node does not know who followed the last primary. So nodes that were being synced ask
-    /// again, and the copies of the replica set are repaired. One round later, copies outside the
-    /// set are repaired too.
+    /// The last primary's followers are unknown. So sync targets must ask again, and the copies in
+    /// the replica set are repaired. Copies outside the set are repaired one round later.
     ///
-    /// It goes two terms up. The last primary may have handed the role to a node that is cut off
-    /// now, and that took it under the next term.
+    /// The term advances by two: the last primary may have handed the role to a node that took the
+    /// next term and is now isolated.
     pub(in crate::cluster) fn take_free(&self, slot: Slot, attempt: &mut Attempt) {
         {
             let mut shard = self.store.lock(slot);
@@ -86,8 +86,8 @@ impl ClusterState {
         self.take_and_repair(slot, attempt, |_| true);
     }
 
-    /// Takes the primary role. `lacks` tells which members of the replica set may not have
-    /// everything: they are repaired before the role is handed to them.
+    /// Takes the primary role. `lacks` selects the members of the replica set that may lack writes.
+    /// They are repaired before any handover to them.
     pub(super) fn take_and_repair(
         &self,
         slot: Slot,
@@ -100,19 +100,19 @@ impl ClusterState {
         let view = self.view();
         mark_dirty(&view);
         self.take(slot, attempt);
-        // When a view is published only primaries look for new members. This node was none.
+        // Publishing a view marks new members dirty only on primaries, and this node was not one.
         let later = self.view();
         if !Arc::ptr_eq(&view, &later) {
             mark_dirty(&later);
         }
     }
 
-    /// Declares this node's copy in sync, because no other is, and makes this node the primary.
+    /// Declares this node's copy in sync because no other is, and makes this node the primary.
     ///
-    /// Where this node has no data and members are dead, it may be the one that is cut off. The
-    /// dead members may be serving the slot with all their data. So it takes a *hollow* term, which
-    /// every other term beats: when they meet again, the side with data wins. Tells whether the
-    /// slot begins in this way.
+    /// If this node has no data and members are dead, it may be the isolated one, while those
+    /// members still serve the slot with all its data. So it takes a *hollow* term, which every
+    /// other term beats: when the sides meet again, the one with data wins. Returns whether the
+    /// slot starts under a hollow term.
     pub(in crate::cluster) fn promote(
         &self,
         view: &View,

@@ -1,18 +1,17 @@
-//! What this node tells others of its copies, and how their terms weigh against its own.
+//! Describes this node's copies to other nodes, and weighs their terms against its own.
 //!
-//! Two kinds of nodes ask for terms: a node that was fenced, and a node that claims slots without a
-//! primary.
+//! A node requests terms after a fence, and when it claims slots without a primary.
 
 use crate::cluster::ClusterState;
 use crate::peer::wire::message::{CopyDescription, Terms};
 use crate::types::{SlotSet, Term};
 
 impl ClusterState {
-    /// The copies of `slots` that this node has, and the terms that they follow.
+    /// Returns this node's copies of `slots`, with their terms.
     ///
-    /// Where the asker `claims` a slot without a primary this node gives up its own attempt to get
-    /// it. So of two nodes that claim a slot at the same time one at most takes it. A claim names
-    /// the tags of all nodes that are asked.
+    /// If the request is a claim, this node abandons its own attempt to take the slots. So at most
+    /// one of two concurrent claimants takes a slot. `claims` has the tags of all nodes that were
+    /// asked.
     pub(in crate::cluster) fn terms(&self, slots: &SlotSet, claims: Option<&[u32]>) -> Terms {
         let (awaited, now) = (self.ownership.asked.slots(), self.ownership.claims.next());
         let (mut held, mut taken) = (Vec::with_capacity(slots.len()), SlotSet::new());
@@ -38,12 +37,12 @@ impl ClusterState {
     }
 }
 
-/// The term that overrules the own one, by what the other in-sync members know. It is the term that
-/// most of them know, this node included. If two are known to as many, it is the higher one.
+/// Returns the term that overrules `own`, if any, given the terms of the other in-sync copies. The
+/// term with the most copies wins, counting this node's. In a tie the higher term wins.
 ///
-/// A write that a majority acknowledged has shown them its term. So a partition's side with most of
-/// the copies is not overruled by a lonely replica that took over from it. Where a stopped primary
-/// meets the one replica that took over by failover, the replica's term is the higher.
+/// A majority that acknowledged a write knows its term. So in a partition, the side with most
+/// copies is not overruled by a single replica that failed over. If a stalled primary meets the one
+/// replica that failed over, the replica's term is higher and wins.
 pub(in crate::cluster) fn overruling(own: Term, known: &[Term]) -> Option<Term> {
     // A copy that began with no data counts for nothing.
     let known = || known.iter().copied().filter(|term| !term.is_hollow());
@@ -69,9 +68,8 @@ mod tests {
         assert_eq!(overruling(term(3, 1), &[]), None);
     }
 
-    /// Two nodes had acknowledged INCRs, which were lost to a third that was cut off from them. The
-    /// third had taken the slot over, with a term as high as theirs or higher, and had acknowledged
-    /// nothing.
+    /// Two nodes acknowledged writes while an isolated third one took the slot over, with an equal
+    /// or higher counter. The third one acknowledged nothing, and must lose.
     #[test]
     fn of_two_sides_the_larger_one_wins() {
         for lonely in [term(3, 9), term(4, 1), term(7, 1)] {

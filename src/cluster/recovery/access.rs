@@ -15,6 +15,7 @@ impl Recovery {
     }
 
     /// Returns the state of the copies that this node kept over a restart.
+    // RENAME kept warm_restart
     pub(in crate::cluster) const fn kept(&self) -> &Kept {
         &self.kept
     }

@@ -1,4 +1,4 @@
-//! Which slots are being synced to this node.
+//! Tracks the slots that are being synced to this node.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -6,35 +6,39 @@ use std::sync::Mutex;
 use crate::runtime::tasks::lock;
 use crate::types::{Slot, SlotSet};
 
-/// How often a sync tries to prove an existing copy equal, before the slot is sent whole.
+/// The number of attempts to prove an existing copy equal, before the whole slot is sent.
 pub(in crate::cluster) const TRIES_MAX: u8 = 2;
 
 /// The slots that are being synced to this node, each by one sync.
 #[derive(Debug, Default)]
+// RENAME Syncs ActiveSyncs
 pub(in crate::cluster) struct Syncs {
     slots: Mutex<SlotSet>,
-    /// How often a sync tried to prove an existing copy of this node equal.
+    /// For each slot, the number of attempts to prove this node's existing copy equal.
     tries: Mutex<BTreeMap<Slot, u8>>,
 }
 
 impl Syncs {
-    /// Slots under way.
+    /// Returns the slots that are being synced.
+    // RENAME under_way in_progress
     pub(in crate::cluster) fn under_way(&self) -> SlotSet {
         lock(&self.slots).clone()
     }
 
-    /// Whether a slot is under way.
+    /// Returns whether a slot is being synced.
+    // RENAME is_under_way is_in_progress
     pub(in crate::cluster) fn is_under_way(&self, slot: Slot) -> bool {
         lock(&self.slots).contains(slot)
     }
 
-    /// Begins those of `slots` that are not under way, and gives them.
+    /// Registers and returns those of `slots` that are not being synced already.
     pub(in crate::cluster) fn begin(&self, slots: &SlotSet) -> SlotSet {
+        // RENAME under_way in_progress
         let mut under_way = lock(&self.slots);
         slots.iter().filter(|slot| under_way.insert(*slot)).collect()
     }
 
-    /// Ends the sync of a slot. One that is not synced is asked for again.
+    /// Ends the sync of a slot. If it failed, a later round requests the slot again.
     pub(in crate::cluster) fn end(&self, slot: Slot, is_synced: bool) {
         if is_synced {
             lock(&self.tries).remove(&slot);
@@ -42,7 +46,7 @@ impl Syncs {
         lock(&self.slots).remove(slot);
     }
 
-    /// Whether to try once more to prove the copy of a slot equal.
+    /// Counts an attempt to prove a slot's copy equal. Returns `false` if no attempt is left.
     pub(in crate::cluster) fn may_try(&self, slot: Slot) -> bool {
         let mut tries = lock(&self.tries);
         let tried = tries.entry(slot).or_default();

@@ -13,26 +13,30 @@ use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::runtime::tasks::lock;
 use crate::types::{Slot, Term};
 
-/// Such writes, in their order.
+/// The queue of waiting writes.
 #[derive(Debug, Default)]
+// RENAME Unfinished ChunkWaiters
 pub(in crate::cluster) struct Unfinished {
     writes: Mutex<VecDeque<Write>>,
+    // RENAME came added
     came: Notify,
 }
 
-/// One of them.
+/// A write that waits for the transfer of large values to one replica.
 #[derive(Debug)]
+// RENAME Write WaitingWrite
 pub(in crate::cluster) struct Write {
     pub(in crate::cluster) link: Arc<Link>,
     pub(in crate::cluster) slot: Slot,
     pub(in crate::cluster) term: Term,
     /// The stored keys of the values that it changed.
     pub(in crate::cluster) keys: Vec<Vec<u8>>,
+    // RENAME tally acks
     pub(in crate::cluster) tally: Arc<Tally>,
 }
 
 impl Unfinished {
-    /// Waits for the next one.
+    /// Waits for a write, and removes it from the queue.
     pub(in crate::cluster) async fn next_write(&self) -> Write {
         loop {
             let first = lock(&self.writes).pop_front();
@@ -45,12 +49,14 @@ impl Unfinished {
 }
 
 impl ClusterState {
-    /// A replica has only parts of what a write changed. If it is in sync it may be the next
-    /// primary, so the write waits. One that finds no room here ends with an unknown outcome.
+    /// Handles a write whose replica has only parts of the changed values. An in-sync replica may
+    /// become the next primary, so the write waits for the transfer. If the queue is full, the
+    /// write ends with an unknown outcome.
     pub(in crate::cluster) fn await_parts(
         &self,
         link: &Arc<Link>,
         items: &[Item<'_>],
+        // RENAME tally acks
         tally: Arc<Tally>,
     ) {
         let counts = |it: &&Item<'_>| {

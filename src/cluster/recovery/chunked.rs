@@ -1,8 +1,8 @@
 //! Sends a large collection to a copy that lacks it, in parts.
 //!
-//! Each part is read under a short lock, and takes its place in the replication queue between the
-//! changes of the collection. So clients go on writing. The next part leaves when the replica has
-//! accepted this one.
+//! Each part is read under a short lock, and is ordered among the collection's changes in the
+//! replication queue, so clients can keep writing. The next part is sent once the replica has
+//! accepted the previous one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,40 +18,45 @@ use crate::types::{BlocksRef, BodyRef, PartRef, RecordRef, Slot, put_block};
 
 use super::chunk_waiters::Write;
 
-/// Why values are sent.
+/// The purpose of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]
+// RENAME SentFor TransferPurpose
 pub(in crate::cluster) enum SentFor {
-    /// They keep to `peer.sync_rate`.
+    /// A sync, which is limited to `peer.sync_rate`.
     Sync,
-    /// Writes may wait for them.
+    /// A repair, which is not rate-limited because writes may wait for it.
     Repair,
 }
 
-/// What a transfer sends next.
+/// The next step of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]
+// RENAME Next TransferStep
 enum Next {
-    /// The version alone: the replica may have it already.
+    /// Send only the version, which the replica may already have.
     Version,
-    /// The part that begins with the `first` block. The value had `length` bytes at the last part.
+    /// Send the part that starts at block `first`. The value had `length` bytes when the previous
+    /// part was read.
     Part {
         first: usize,
         length: usize,
     },
+    // RENAME Nothing Done
     Nothing,
 }
 
 impl ClusterHandle {
-    /// Sends the values of these stored keys. Gives `false` if one has not arrived.
+    /// Sends the values of these stored keys. Returns `false` if one did not arrive.
     pub(in crate::cluster) async fn send_large(
         &self,
         link: &Arc<Link>,
         slot: Slot,
         keys: Vec<Vec<u8>>,
+        // RENAME sent_for purpose
         sent_for: SentFor,
     ) -> bool {
         let mut have_arrived = true;
         for key in keys {
-            // The second transfer of a value only finds that it is there.
+            // In sequence, a second transfer of the same value only finds that it has arrived.
             let _one_at_a_time = match sent_for {
                 SentFor::Repair => link.transfers.acquire().await.ok(),
                 SentFor::Sync => None,
@@ -62,7 +67,7 @@ impl ClusterHandle {
         have_arrived
     }
 
-    /// Sends the values for which writes wait, for ever.
+    /// Sends the values that writes are waiting for. Never returns.
     pub(in crate::cluster) async fn finish_writes(&self) {
         loop {
             let Write { link, slot, term, keys, tally } =
@@ -73,7 +78,7 @@ impl ClusterHandle {
             if !copy.is_primary() || copy.term() != term {
                 tally.disowned();
             } else if have_arrived {
-                // The answer to this tells whether the replica is in sync.
+                // The answer shows whether the replica is in sync.
                 let group = Group::of(&Item { slot, term, op: ReplicationOp::Primary });
                 self.tell_one(&link, Outgoing { slot, group: &group, tally: Some(&tally) });
             } else {
@@ -82,6 +87,7 @@ impl ClusterHandle {
         }
     }
 
+    // RENAME sent_for purpose
     async fn transfer(&self, link: &Arc<Link>, slot: Slot, key: &[u8], sent_for: SentFor) -> bool {
         let mut next = Next::Version;
         while next != Next::Nothing {
@@ -103,8 +109,8 @@ impl ClusterHandle {
         true
     }
 
-    /// Queues what is next, and tells what follows it. `None` if this node is not the primary, or
-    /// has evicted the value.
+    /// Queues the step `next`, and returns its pending write and the following step. Returns `None`
+    /// if this node is not the primary, or has evicted the value.
     fn queue_part(
         &self,
         link: &Arc<Link>,
@@ -118,7 +124,7 @@ impl ClusterHandle {
         let (happened, behind) = match (record.body, next) {
             (body, _) if !is_large(body) => (ReplicationOp::Record(record), Next::Nothing),
             (BodyRef::Collection(kind, blocks), Next::Part { first, length }) => {
-                // The parts must gain on a value that grows.
+                // The transfer must outpace a growing value.
                 let most = CHUNK_BYTES + 2 * blocks.bytes().saturating_sub(length);
                 let mut end = first;
                 while end < blocks.count() && bytes.len() < most {
@@ -140,7 +146,7 @@ impl ClusterHandle {
         Some((Awaited::new(tally, self.shared.op_timeout_for(group.bytes())), behind))
     }
 
-    /// Counts bytes that were sent, and waits as long as they take at `peer.sync_rate`.
+    /// Counts sent bytes, and sleeps for the time that they take at `peer.sync_rate`.
     pub(in crate::cluster) async fn pace(&self, bytes: usize) {
         let (bytes, rate) = (bytes as u64, self.shared.recovery.sync_rate.load(Ordering::Relaxed));
         self.shared.metrics.cluster.sync_bytes_sent.increment(bytes);

@@ -1,4 +1,13 @@
 //! Recovery of copies that lack records: sync, repair and warm restart.
+//!
+//! In reading order:
+//!
+//! - `sync`, `active_syncs`: bring a slot in sync on a node.
+//! - `repair`, `watermarks`: compare in-sync copies, and resolve their differences.
+//! - `pull`: merges other copies before this node takes a slot.
+//! - `chunked`, `chunk_waiters`: transfer large collections in parts.
+//! - `warm_restart`, `outdated`: write and load snapshots, and decide whether an old one is usable.
+//! - `access`: accessors.
 
 mod access;
 pub(super) mod active_syncs;
@@ -27,7 +36,9 @@ pub(super) struct Recovery {
     syncs: Syncs,
     /// The number of slots that were synced to this node.
     synced: AtomicUsize,
+    // RENAME unfinished chunk_waiters
     unfinished: Unfinished,
+    // RENAME kept warm_restart
     kept: Kept,
 }
 

@@ -1,9 +1,10 @@
-//! Takes in what other members have of slots without a primary, before this node takes them over.
-//! It is a repair in one direction, for which a round of the reconciler waits.
+//! Merges other members' copies of slots without a primary, before this node takes them over. This
+//! is a one-way repair, and the reconciler's round waits for it.
 //!
-//! Deletions come as tombstones, but these go after a time. If the member has forgotten something
-//! newer than this copy's last write, this node drops what the member lacks, as a replica would.
-//! It does so only with a *lone* copy: what two copies have may have been acknowledged.
+//! Deletions arrive as tombstones, but those expire. If the member's eviction watermark is newer
+//! than this copy's last write, this node drops the entries that the member lacks, as a replica
+//! would. It does so only for a *lone* copy, because an entry on two copies may have been
+//! acknowledged.
 
 use futures_util::{StreamExt, stream};
 
@@ -14,13 +15,16 @@ use crate::types::{NodeId, Slot, SlotSet};
 
 use super::repair::differ;
 
-/// Slots that are taken in from one member at a time: as many answers to `Fetch` are in memory.
+/// The number of concurrent pulls from one member, which bounds the `Fetch` answers in memory.
+// RENAME PULLS_UNDER_WAY PULLS_IN_FLIGHT
 const PULLS_UNDER_WAY: usize = 16;
 
 impl ClusterHandle {
-    /// Takes in what a member has of some slots, and this node lacks or has older. Many go at a
-    /// time, since others wait for them. Gives the slots for which that was done, and why the
-    /// others failed. Of the `lone` slots no other node has a copy that equals this node's.
+    /// Fetches a member's records of `slots` that are missing or older here. The slots are pulled
+    /// concurrently, because clients wait for them. Returns the completed slots, and an error if
+    /// others failed.
+    ///
+    /// `lone` has the slots of which no other node has a copy equal to this node's.
     pub(in crate::cluster) async fn pull_slots(
         &self,
         node: NodeId,
@@ -36,7 +40,7 @@ impl ClusterHandle {
                 Ok(()) => {
                     done.insert(slot);
                 }
-                // A round waits for it: a member that stopped answering is not asked again.
+                // The round is waiting, so do not call a member again that stopped answering.
                 Err(CallError::TimedOut | CallError::Lost | CallError::Unreachable(_)) => {
                     return (done, pulled);
                 }

@@ -1,19 +1,20 @@
-//! Repair: the primary of a slot finds out where a replica differs, and mends it.
+//! Repair: the primary of a slot finds and resolves the differences between its copy and a
+//! replica's.
 //!
-//! 1. The primary compares digests. Where they are equal the slot is done, and the watermark moves
-//!    to the clock read before.
-//! 2. The replica lists (key hash, version). Entries of the last second are left alone, because
-//!    they may still be in a replication queue. In a *dirty* slot they are compared too, because
-//!    they may be in no queue.
-//! 3. What the replica lacks or has older goes out through the replication queue. What the primary
-//!    has older is fetched. An entry that the primary lacks is fetched if it is newer than the
-//!    replica's watermark. At or below the watermark the primary had it once, and the replica drops
-//!    it.
+//! 1. The primary compares digests. If they are equal, the slot is done, and the watermark advances
+//!    to the clock that was read beforehand.
+//! 2. The replica lists its key hashes and versions. Entries from the last second are skipped,
+//!    because they may still be in a replication queue. In a *dirty* slot they are compared too,
+//!    because they may have been dropped.
+//! 3. Entries that are missing or older on the replica are sent through the replication queue.
+//!    Entries that are older on the primary are fetched. An entry that the primary lacks is fetched
+//!    if it is newer than the replica's watermark. Otherwise the primary once had it, and the
+//!    replica drops it.
 //!
-//! A slot is *dirty* when a replica missed something of it. Dirty slots are repaired at once. All
-//! slots are repaired every `cluster.repair_interval`, and when a member is gone or has restarted.
-//! Such a member may have taken slots over and told only one of their replicas. The former primary
-//! then goes on under a term that another replica does not follow any more.
+//! A slot is *dirty* when a replica missed one of its writes. Dirty slots are repaired within a
+//! second. All slots are repaired every `cluster.repair_interval`, and when a member is gone or has
+//! restarted. Such a member may have taken slots over and informed only one of their replicas. The
+//! former primary would then continue under a term that another replica no longer follows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,25 +43,26 @@ use crate::types::{Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version, 
 use super::chunked::SentFor;
 use super::watermarks;
 
-/// How often dirty slots are looked for.
+/// The interval between checks for dirty slots.
 const DIRTY_INTERVAL: Duration = Duration::from_secs(1);
-/// How old an entry must be to be compared, in milliseconds.
+/// The minimum age of an entry for comparison, in milliseconds.
 const ARRIVED_MILLIS: u64 = 1_000;
-/// Slots of one `Digests` call.
+/// The number of slots in one `Digests` call.
 pub(in crate::cluster) const DIGESTS_AT_ONCE: usize = 1_024;
-/// Slots that are mended at the same time: each takes several calls, one after the other.
+/// The number of slots that are repaired concurrently. Each needs several sequential calls.
+// RENAME MENDS_AT_ONCE REPAIRS_AT_ONCE
 const MENDS_AT_ONCE: usize = 16;
-/// Records of one `Fetch` call.
+/// The number of records in one `Fetch` call.
 const FETCH_AT_ONCE: usize = 64;
 
-/// Where a replica differs from the primary.
+/// The differences between a replica and the primary.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::cluster) struct Difference {
-    /// Hashes that the replica lacks or has older.
+    /// Hashes that are missing or older on the replica.
     send: Vec<u64>,
-    /// Hashes that the primary has older, or lacks and may never have had.
+    /// Hashes that are older on the primary, or that it lacks and may never have had.
     pub(in crate::cluster) fetch: Vec<u64>,
-    /// Entries that the primary had once and has no more: the replica drops them.
+    /// Entries that the primary has removed. The replica drops them.
     pub(in crate::cluster) absent: Vec<(u64, Version)>,
 }
 
@@ -90,14 +92,15 @@ async fn run_rounds(cache: &ClusterHandle, mut stop: Stop) {
     }
 }
 
-/// The members that are not gone, and their generations.
+/// Returns the generations of the other members that are not gone.
+// RENAME lives_in generations_in
 fn lives_in(view: &View) -> BTreeMap<NodeId, Generation> {
     view.others().map(|member| (member.identity.node, member.identity.generation)).collect()
 }
 
 impl ClusterHandle {
-    /// Repairs with every peer that is alive: all slots, or those that are dirty for the peer.
-    /// Gives how many were not equal; `None` if a peer did not answer to the end.
+    /// Repairs the copies of every live peer: all slots if `full`, else only the dirty ones.
+    /// Returns the number of copies that differed, or `None` if a peer's repair failed.
     async fn repair_round(&self, full: bool) -> Option<usize> {
         let view = self.view();
         let mut divergent = Some(0);
@@ -119,7 +122,7 @@ impl ClusterHandle {
     }
 
     /// Repairs those of `slots` of which this node is the primary and for which `node` is in sync.
-    /// Gives how many were not equal.
+    /// Returns the number that differed.
     pub(in crate::cluster) async fn repair_with(
         &self,
         node: NodeId,
@@ -136,7 +139,7 @@ impl ClusterHandle {
             .collect();
         let mut divergent = 0;
         for chunk in due.chunks(DIGESTS_AT_ONCE) {
-            // Before the slots are read: a write missed from here on makes them dirty again.
+            // Before the slots are read, so that a write missed from now on makes them dirty again.
             let dirty = link.missed().begin_repair(chunk);
             let mut left = dirty.clone();
             let outcome = self.repair_chunk(&link, chunk, &mut left).await;
@@ -146,8 +149,8 @@ impl ClusterHandle {
         Ok(divergent)
     }
 
-    /// Repairs some slots, which ascend, and takes those that are done out of `dirty`. Gives how
-    /// many differed.
+    /// Repairs the slots in `chunk`, which must be sorted, and removes the finished ones from
+    /// `dirty`. Returns the number that differed.
     async fn repair_chunk(
         &self,
         link: &Arc<Link>,
@@ -156,6 +159,7 @@ impl ClusterHandle {
     ) -> Result<usize, CallError> {
         let shared = &self.shared;
         let fetching = &Semaphore::new(1);
+        // RENAME mends repairs
         let (mut divergent, mut mends, mut failed) = (0, FuturesUnordered::new(), None);
         let (as_of, was_dirty) = (shared.arrived_clock(), dirty.clone());
         let request = Request::Digests { slots: chunk.iter().copied().collect() };
@@ -190,7 +194,7 @@ impl ClusterHandle {
                     if was_dirty.contains(slot) { u64::MAX } else { shared.arrived_clock() };
                 mends.push(async move { (slot, self.mend(link, slot, up_to, fetching).await) });
             }
-            // After an error those that have begun come to their end.
+            // After an error, the repairs in flight still run to completion.
             match mends.next().await {
                 Some((slot, Ok(true))) => equal(slot),
                 Some((_, Ok(false))) => {}
@@ -200,11 +204,12 @@ impl ClusterHandle {
         }
     }
 
-    /// Tells the present term to a replica that follows a lower one. Gives the digest of the slot
-    /// if this node is its primary.
+    /// Sends the current term to a replica that follows a lower one. Returns the slot's digest if
+    /// this node is its primary.
     ///
-    /// Where both terms have the same counter this node takes the next term, and tells all
-    /// replicas. Of two such terms no replica follows the other before something is written.
+    /// If both terms have the same counter, this node takes the next term and sends it to all
+    /// replicas, unless the replica acts as the primary too. A replica does not switch between
+    /// terms with the same counter until something is written.
     fn assert_term(&self, link: &Arc<Link>, slot: Slot, theirs: Term) -> Option<u64> {
         let acts_too = self.shared.ownership.reports().last_primary(link.node).contains(slot);
         let mut shard = self.shared.store.lock(slot);
@@ -226,9 +231,12 @@ impl ClusterHandle {
         self.peers.call(node, request.encode(), self.shared.options.op_timeout).await
     }
 
-    /// Makes the two copies equal, up to a clock reading. Gives `false` if this node is not the
-    /// primary any more. Until it is done the peer does not count as having everything, so the slot
-    /// is not handed to it as such. Records are fetched for one slot at a time: they may be large.
+    /// Makes the two copies of a slot equal, up to the clock `up_to`. Returns `false` if the repair
+    /// is incomplete, for example because this node is no longer the primary.
+    ///
+    /// The slot counts as dirty meanwhile, so it is not handed over to the peer. Records are
+    /// fetched for one slot at a time, because they may be large.
+    // RENAME mend repair_slot
     async fn mend(
         &self,
         link: &Arc<Link>,
@@ -237,6 +245,7 @@ impl ClusterHandle {
         fetching: &Semaphore,
     ) -> Result<bool, CallError> {
         let begun = link.missed().begin_mend(slot);
+        // RENAME mended result
         let mended = async {
             let (theirs, _) = self.list_at(link.node, slot).await?;
             let (ours, watermark) = self.shared.list_whole(slot, link.node);
@@ -257,6 +266,7 @@ impl ClusterHandle {
                 && (ledger.send.is_empty() || self.send_to(link, slot, &ledger, &mut Vec::new()));
             Ok((has_sent, is_whole))
         };
+        // RENAME mended result
         let mended = mended.await;
         let mut missed = link.missed();
         if !matches!(mended, Ok((_, true))) {
@@ -266,7 +276,7 @@ impl ClusterHandle {
         mended.map(|(_, whole)| whole)
     }
 
-    /// The entries that a member has of a slot, and its eviction watermark.
+    /// Returns a member's entries of a slot, and its eviction watermark.
     pub(in crate::cluster) async fn list_at(
         &self,
         node: NodeId,
@@ -288,7 +298,8 @@ impl ClusterHandle {
         }
     }
 
-    /// Takes in the flushes that a replica heard of. A primary tells the other replicas.
+    /// Merges a replica's floors, which record flushes. A primary forwards new ones to all
+    /// replicas.
     fn merge_floors(&self, slot: Slot, floors: &[(Option<Db>, Version)]) {
         for (db, version) in floors.iter().copied() {
             let mut shard = self.shared.store.lock(slot);
@@ -300,14 +311,13 @@ impl ClusterHandle {
         }
     }
 
-    /// Tells all replicas what this primary has learned from one of them.
+    /// Sends all replicas an operation that this primary learned from one of them.
     fn pass_on(&self, shard: &Shard, slot: Slot, happened: ReplicationOp<'_>) {
         let term = shard.header(slot).copy.term();
         self.tell_all(shard, slot, &Group::of(&Item { slot, term, op: happened }));
     }
 
-    /// Fetches records and merges them here. If this node is the primary it sends the other
-    /// replicas what was new.
+    /// Fetches records and merges them. A primary forwards the new ones to all replicas.
     pub(in crate::cluster) async fn fetch_from(
         &self,
         node: NodeId,
@@ -322,15 +332,16 @@ impl ClusterHandle {
                 return Err(CallError::not_understood());
             };
             let last = self.merge_fetched(slot, records)?;
-            // An answer ends early where its values are large. If it brought nothing, none of the
-            // hashes may exist any more.
+            // An answer ends early if its values are large. If it is empty, none of the hashes
+            // exists any more.
+            // RENAME came last_index
             let came = last.and_then(|last| chunk.iter().position(|hash| *hash == last));
             left = &left[came.map_or(chunk.len(), |last| last + 1)..];
         }
         Ok(())
     }
 
-    /// Merges fetched records; gives the hash of the last one.
+    /// Merges fetched records, and returns the hash of the last one.
     fn merge_fetched(&self, slot: Slot, records: &[u8]) -> Result<Option<u64>, CallError> {
         let (shared, mut reader) = (&self.shared, Reader::new(records));
         let (wall, mut last) = (shared.clock.wall(), None);
@@ -353,13 +364,14 @@ impl ClusterHandle {
         Ok(last)
     }
 
-    /// Sends a replica what it lacks, through the queue that its writes take. The floors go first:
-    /// the replica may have missed a flush. Of `large` values it only notes the keys.
+    /// Sends a replica the differences, through its replication queue. The floors go first, because
+    /// the replica may have missed a flush. Large values are not sent: their keys are added to
+    /// `large`.
     ///
-    /// Gives `false` if that is to be done again, for one of two reasons:
+    /// Returns `false` if the repair must be repeated, for one of two reasons:
     ///
     /// - this node handed the slot over meanwhile, and the replica would refuse the old term;
-    /// - other commands have the memory that a large value takes.
+    /// - other commands hold the memory that a large value needs.
     fn send_to(
         &self,
         link: &Arc<Link>,
@@ -368,6 +380,7 @@ impl ClusterHandle {
         large: &mut Vec<Vec<u8>>,
     ) -> bool {
         let shared = &self.shared;
+        // RENAME what build
         let send = |what: &mut dyn FnMut(&Shard, Term) -> Group| {
             let shard = shared.store.lock(slot);
             let copy = &shard.header(slot).copy;
@@ -375,7 +388,7 @@ impl ClusterHandle {
                 return false;
             }
             let mut group = what(&shard, copy.term());
-            // The slot stays dirty: the next round, in a second, goes on.
+            // The slot stays dirty, and the next round continues in a second.
             let Ok(room) = shared.workspace.reserve_if_large(group.bytes()) else { return false };
             group.travel_alone(room);
             if !group.is_empty() {
@@ -409,8 +422,8 @@ impl ClusterHandle {
     }
 }
 
-/// Where the replica's list differs from the primary's. Entries stamped after `up_to` are left
-/// alone on both sides.
+/// Compares the primary's list with a replica's. Entries newer than `up_to` are skipped on both
+/// sides.
 pub(in crate::cluster) fn differ(
     ours: &[ListedEntry],
     theirs: &[ListedEntry],
@@ -439,7 +452,7 @@ pub(in crate::cluster) fn differ(
 }
 
 impl ClusterState {
-    /// Shows how a round over all slots ended.
+    /// Updates the metrics after a round over all slots.
     fn note_round(&self, divergent: Option<usize>) {
         let metrics = &self.metrics.cluster;
         let Some(divergent) = divergent else { return metrics.rounds_failed.increment(1) };
@@ -448,13 +461,13 @@ impl ClusterState {
         metrics.full_pass.set(Duration::from_millis(self.clock.wall().0).as_secs_f64());
     }
 
-    /// The highest clock reading whose writes have left the replication queues by now.
+    /// Returns the highest clock whose writes should have left the replication queues by now.
     fn arrived_clock(&self) -> u64 {
         let wall = self.clock.wall();
         hlc::reading_at(crate::types::WallMillis(wall.0.saturating_sub(ARRIVED_MILLIS)))
     }
 
-    /// The digests of those of `slots` that are in sync here, and the terms they follow.
+    /// Returns the digests and terms of those of `slots` that are in sync here.
     pub(in crate::cluster) fn digests(&self, slots: &SlotSet) -> Vec<(Slot, u64, Term)> {
         let digest = |slot| {
             let shard = self.store.lock(slot);
@@ -464,19 +477,20 @@ impl ClusterState {
         slots.iter().filter_map(digest).collect()
     }
 
-    /// The answer to `List`.
+    /// Answers a `List` request.
     pub(in crate::cluster) fn answer_list(&self, slot: Slot, from: u64) -> Response<'static> {
         let (listed, next) = list(&self.store, slot, from);
         let forgotten = self.store.lock(slot).header(slot).forgotten;
         Response::Listed(listed, next, self.floors(slot), forgotten)
     }
 
-    /// The versions at or below which nothing exists in a slot.
+    /// Returns a slot's floors: the versions at or below which no entry exists.
     pub(in crate::cluster) fn floors(&self, slot: Slot) -> Vec<(Option<Db>, Version)> {
         self.store.lock(slot).header(slot).floors().collect()
     }
 
-    /// This node's entries of a slot, and the clock up to which it dropped what else `replica` has.
+    /// Returns all of this node's entries of a slot, and the clock up to which an entry that only
+    /// `replica` has counts as removed.
     pub(in crate::cluster) fn list_whole(
         &self,
         slot: Slot,
@@ -492,7 +506,7 @@ impl ClusterState {
         (ours, watermarks::dropped_up_to(self.store.lock(slot).header(slot), replica))
     }
 
-    /// The records of some hashes, encoded: as many as fit a message of a sync.
+    /// Encodes the records with these hashes, until they fill a sync message.
     pub(in crate::cluster) fn fetch(&self, slot: Slot, hashes: &[u64]) -> Vec<u8> {
         let mut out = Vec::new();
         for hash in hashes.iter().take(WALK_STEP) {
@@ -506,7 +520,7 @@ impl ClusterState {
     }
 }
 
-/// Hashes and versions of a slot from a hash on.
+/// Lists a slot's hashes and versions, starting at the hash `from`. Also returns the next hash.
 fn list(store: &Store, slot: Slot, from: u64) -> (Vec<ListedEntry>, Option<u64>) {
     let mut listed = Vec::new();
     let next = store.lock(slot).scan(slot, from, LIST_MAX, &mut |hash, entry| {
@@ -533,6 +547,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME below_the_watermark_what_the_primary_lacks_is_dropped below_the_watermark_entries_missing_on_the_primary_are_dropped
     fn below_the_watermark_what_the_primary_lacks_is_dropped() {
         let theirs = [(4, at(40), false), (5, at(60), false), (6, at(30), true)];
         let found = differ(&[], &theirs, 50, 100);
@@ -540,6 +555,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME what_may_still_be_on_its_way_is_left_alone entries_that_may_be_in_flight_are_skipped
     fn what_may_still_be_on_its_way_is_left_alone() {
         let found = differ(&[(1, at(200), false)], &[(2, at(200), false)], 0, 100);
         assert_eq!(found, Difference::default());

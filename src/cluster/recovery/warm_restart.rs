@@ -1,6 +1,6 @@
-//! Copies that a node kept over a restart. They are written to its snapshot file slot by slot, and
-//! loaded as *unconfirmed*: out of sync, so that no client is served from them. A sync proves them
-//! equal by their digests, and brings what is missing.
+//! Warm restart: the copies that a node keeps over a restart. They are written to the snapshot file
+//! slot by slot, and loaded as *unconfirmed*: out of sync, so that they serve no client. A sync
+//! then proves them equal by their digests, and transfers the missing records.
 //!
 //! ```text
 //! slot u16 | as_of u64 | floors u8 | { database u8 (255: all) | version 12 } … | records …
@@ -21,19 +21,21 @@ use crate::peer::wire::snapshot::{DecodeError, Reader, put_record};
 use crate::runtime::tasks::lock;
 use crate::types::{Db, Instant, NodeId, SLOTS, Slot, SlotSet, WallMillis};
 
-/// A snapshot is loaded until the store is over its soft limit by this part of the budget.
+/// Loading stops when the store exceeds its soft limit by the budget divided by this number.
+// RENAME SNAPSHOT_EXCESS_PART SNAPSHOT_EXCESS_DIVISOR
 const SNAPSHOT_EXCESS_PART: u64 = 25;
 
-/// How long before a snapshot a write may have been stamped and not have arrived yet: longer than a
-/// replication queue keeps it.
+/// The maximum age of a write that has not arrived when a snapshot is taken. It exceeds the time
+/// that a write can stay in a replication queue.
 const ARRIVES_WITHIN_MILLIS: u64 = 10_000;
-/// Told while this node is loading, so that no other node takes its own copies for the newest.
+/// The clock reported during loading, so that no other node considers its own copies the newest.
 pub(in crate::cluster) const LOADING: u64 = u64::MAX;
-/// Stands for the clock of copies that every other copy is to count as newer than.
+/// The clock of copies that must count as older than every other copy.
 pub(crate) const UNKNOWN_CLOCK: u64 = 1;
 
 /// Whether the kept copies are from an outdated snapshot (see `outdated`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Outdated OutdatedState
 enum Outdated {
     No,
     /// It is not decided yet whether they may be used.
@@ -41,8 +43,9 @@ enum Outdated {
     Accepted,
 }
 
-/// How new the unconfirmed copies of this node are, and which members may have newer ones.
+/// The age of this node's unconfirmed copies, and the members that may have newer ones.
 #[derive(Debug)]
+// RENAME Kept WarmRestart
 pub(in crate::cluster) struct Kept {
     until: AtomicU64,
     /// The clock of this node's last run, until every slot has a primary; then 0.
@@ -50,15 +53,16 @@ pub(in crate::cluster) struct Kept {
     outdated: Mutex<Outdated>,
     /// The members when this node stopped.
     former: BTreeSet<NodeId>,
-    /// Those of them that were not seen yet, until they have had their time.
+    /// The former members that were not seen yet. Cleared when the wait for them ends.
     unseen: Mutex<BTreeSet<NodeId>>,
     started: Instant,
-    /// Whether this node's clock was ahead: its copies may lack what had not expired.
+    /// Whether this node's clock was ahead, so that its copies may lack entries that expired too
+    /// early.
     clock_was_ahead: AtomicBool,
 }
 
 impl Kept {
-    /// Nothing yet, at a node that starts now.
+    /// Creates the state of a starting node, before any snapshot is loaded.
     pub(in crate::cluster) fn new(former: BTreeSet<NodeId>, started: Instant) -> Self {
         Self {
             until: AtomicU64::new(0),
@@ -71,7 +75,7 @@ impl Kept {
         }
     }
 
-    /// Whether a former member may be about to come back. A cluster that was stopped as a whole
+    /// Returns whether a former member may be about to return. A cluster that was stopped entirely
     /// starts node by node, and the first node may have the oldest copies.
     pub(in crate::cluster) fn awaits_others(&self, view: &View, now: Instant) -> bool {
         let mut unseen = lock(&self.unseen);
@@ -82,7 +86,8 @@ impl Kept {
         !unseen.is_empty()
     }
 
-    /// Whether this node has run for as long as an absent member keeps its place.
+    /// Returns whether this node has run for `ring_grace`, the time that an absent member stays on
+    /// the ring.
     pub(in crate::cluster) fn has_waited(&self, view: &View, now: Instant) -> bool {
         self.has_run_for(view.table.facts.ring_grace, now)
     }
@@ -104,12 +109,12 @@ impl Kept {
         }
     }
 
-    /// Tells whether the copies are from an outdated snapshot that is not judged yet.
+    /// Returns whether the copies are from an outdated snapshot that is not judged yet.
     pub(in crate::cluster) fn is_pending(&self) -> bool {
         *lock(&self.outdated) == Outdated::Pending
     }
 
-    /// Tells whether the copies that are not proved yet are from an outdated snapshot.
+    /// Returns whether the unconfirmed copies are from an outdated snapshot.
     pub(in crate::cluster) fn is_outdated(&self) -> bool {
         *lock(&self.outdated) != Outdated::No
     }
@@ -118,45 +123,46 @@ impl Kept {
         *lock(&self.outdated) = Outdated::Accepted;
     }
 
-    /// Notes that the copies of the outdated snapshot were dropped.
+    /// Records that the copies of the outdated snapshot were dropped.
     pub(in crate::cluster) fn reject_outdated(&self) {
         self.until.store(0, Ordering::SeqCst);
         *lock(&self.outdated) = Outdated::No;
     }
 
-    /// The hybrid clock of the snapshot that was loaded; 0 for none.
+    /// Returns the hybrid clock of the loaded snapshot; 0 for none.
     pub(in crate::cluster) fn until(&self) -> u64 {
         self.until.load(Ordering::SeqCst)
     }
 
-    /// This node's clock was ahead: more had expired by it than should have. Any other copy counts
-    /// as newer.
+    /// Records that this node's clock was ahead, so that entries expired too early. Every other
+    /// copy then counts as newer.
+    // RENAME prove_again note_clock_was_ahead
     pub(in crate::cluster) fn prove_again(&self) {
         self.clock_was_ahead.store(true, Ordering::SeqCst);
         let is_clock = |until| (until != 0 && until != LOADING).then_some(UNKNOWN_CLOCK);
-        // An error says that no copy was kept.
+        // An error means that there is no snapshot clock to replace.
         let _none_kept = self.until.fetch_update(Ordering::SeqCst, Ordering::SeqCst, is_clock);
     }
 
-    /// Whether a snapshot is being loaded.
+    /// Returns whether a snapshot is being loaded.
     pub(in crate::cluster) fn is_loading(&self) -> bool {
         self.until() == LOADING
     }
 }
 
-/// What became of the records of a snapshot.
+/// The record counts from loading a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loaded {
-    /// Taken in.
+    /// Records that were loaded.
     pub keys: u64,
-    /// Expired meanwhile.
+    /// Records that had expired.
     pub expired: u64,
-    /// Skipped, because they are of a type that a later release added.
+    /// Records that were skipped, because their type is from a later release.
     pub unknown: u64,
 }
 
 impl Loaded {
-    /// Adds the records of another piece.
+    /// Adds the counts of another piece.
     pub const fn add(&mut self, other: Self) {
         self.keys += other.keys;
         self.expired += other.expired;
@@ -165,23 +171,23 @@ impl Loaded {
 }
 
 impl ClusterState {
-    /// The hybrid clock up to which a snapshot taken now goes; `None` while one is being loaded or
+    /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded or
     /// judged.
     pub fn snapshot_clock(&self) -> Option<u64> {
         match self.recovery.kept.until() {
             _ if self.recovery.kept.is_pending() => None,
             LOADING => None,
-            // Copies that are not proved yet are no newer than when they were written.
+            // Unconfirmed copies are no newer than the snapshot that they came from.
             kept @ 1.. => Some(kept),
             0 => Some(hlc::reading_at(self.clock.wall())),
         }
     }
 
-    /// Encodes the next entries of this node's copy of a slot, from a key hash on. Gives how many
-    /// there are, and the hash to go on from.
+    /// Encodes the next entries of this node's copy of a slot, starting at the key hash `from`.
+    /// Returns their number, and the hash at which to continue.
     ///
-    /// Nothing is written of an empty slot, nor of a copy that is neither in sync nor kept over a
-    /// restart: what a cut-off sync left must not pass for a new copy.
+    /// Writes nothing for an empty slot, or for a copy that is neither in sync nor kept over a
+    /// restart: the remains of an interrupted sync must not pass for a recent copy.
     pub fn snapshot_piece(&self, slot: Slot, from: u64, body: &mut Vec<u8>) -> (u64, Option<u64>) {
         let wall = self.clock.wall();
         let shard = self.store.lock(slot);
@@ -202,7 +208,7 @@ impl ClusterState {
         }
         let (mut entries, mut last, mut left_out) = (0, None, None);
         let next = shard.scan(slot, from, WALK_STEP, &mut |hash, entry| {
-            // One value may be as large as all others together. Those of one hash stay together.
+            // Limit the bytes too, as one value can be huge. Entries of one hash stay together.
             if left_out.is_some() || body.len() >= SYNC_MESSAGE_BYTES && last != Some(hash) {
                 left_out.get_or_insert(hash);
                 return;
@@ -214,7 +220,8 @@ impl ClusterState {
         (entries, left_out.or(next))
     }
 
-    /// Notes that this node is sure of its copies again.
+    /// Records that this node's copies are confirmed, unless an outdated snapshot is not judged
+    /// yet.
     pub(in crate::cluster) fn confirm_kept(&self) {
         if self.recovery.kept.is_pending() {
             return;
@@ -225,7 +232,7 @@ impl ClusterState {
         }
     }
 
-    /// Notes that this node ran before. No write of that run had a clock above `last_write`.
+    /// Records that this node ran before. No write of that run had a clock above `last_write`.
     pub fn note_restart(&self, last_write: u64) {
         self.recovery.kept.last_run.store(last_write.max(UNKNOWN_CLOCK + 1), Ordering::SeqCst);
     }
@@ -247,8 +254,8 @@ impl ClusterState {
         }
     }
 
-    /// Returns the former members while this node has copies that are not proved. The node file
-    /// must keep them: after another restart the node has to wait for them again.
+    /// Returns the former members while this node has unconfirmed copies. The node file must keep
+    /// them, because the node has to wait for them again after another restart.
     pub fn members_to_remember(&self) -> BTreeSet<NodeId> {
         if self.has_unproved_copies() { self.recovery.kept.former.clone() } else { BTreeSet::new() }
     }
@@ -269,8 +276,8 @@ impl ClusterState {
         }
     }
 
-    /// Notes that the snapshot which is about to be loaded is outdated: nothing is synced or
-    /// promoted before [`settle_outdated`](Self::settle_outdated).
+    /// Records that the snapshot about to be loaded is outdated. Nothing is synced or promoted
+    /// before [`settle_outdated`](Self::settle_outdated).
     pub fn begin_loading_outdated(&self) {
         *lock(&self.recovery.kept.outdated) = Outdated::Pending;
         // The clock was corrected before anything expired by it, and the others need the true time
@@ -278,13 +285,14 @@ impl ClusterState {
         self.recovery.kept.clock_was_ahead.store(false, Ordering::SeqCst);
     }
 
-    /// A snapshot is about to be loaded: nothing is synced or promoted before
+    /// Records that a snapshot is about to be loaded. Nothing is synced or promoted before
     /// [`loaded`](Self::loaded).
     pub fn begin_loading(&self) {
         self.recovery.kept.until.store(LOADING, Ordering::SeqCst);
     }
 
-    /// The snapshot of that clock was loaded, as far as it was good; 0 if there was none.
+    /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
+    /// if there was none.
     pub fn loaded(&self, clock: u64) {
         let was_ahead = self.recovery.kept.clock_was_ahead.load(Ordering::SeqCst);
         let furthest = if was_ahead { UNKNOWN_CLOCK } else { LOADING - 1 };
@@ -296,11 +304,11 @@ impl ClusterState {
         self.ownership.request_round();
     }
 
-    /// Takes in a piece of a snapshot. Records of an unknown type are skipped and counted.
+    /// Loads a piece of a snapshot. Records of an unknown type are skipped and counted.
     ///
     /// # Errors
     ///
-    /// The piece is damaged; what stands before the damage was taken in.
+    /// Fails if the piece is corrupt. The records before the corruption stay loaded.
     pub fn load_piece(&self, piece: &[u8]) -> Result<Loaded, DecodeError> {
         let wall = self.clock.wall();
         let mut reader = Reader::new(piece);
@@ -335,8 +343,8 @@ impl ClusterState {
         Ok(loaded)
     }
 
-    /// Whether the store has room for more of a snapshot. That of a full node may take a little
-    /// more than the budget when it is loaded.
+    /// Returns whether the store has capacity for more of a snapshot. The snapshot of a full node
+    /// may need slightly more than the budget when it is loaded.
     pub fn has_room(&self) -> bool {
         !self.store.evicts() || self.store.excess() <= self.store.limit() / SNAPSHOT_EXCESS_PART
     }

@@ -4,7 +4,7 @@
 use crate::store::SlotHeader;
 use crate::types::NodeId;
 
-/// The watermark of a replica; 0 if none was proved.
+/// Returns the watermark of a replica; 0 if it was never proved equal.
 pub(in crate::cluster) fn get(header: &SlotHeader, replica: NodeId) -> u64 {
     among(&header.watermarks, replica)
 }
@@ -13,14 +13,16 @@ fn among(watermarks: &[(NodeId, u64)], replica: NodeId) -> u64 {
     watermarks.iter().find(|(node, _)| *node == replica).map_or(0, |(_, watermark)| *watermark)
 }
 
-/// The clock up to which an entry that only the replica has is dropped: this node had it and has it
-/// no more. It is the replica's watermark. It is higher where tombstones are gone that the replica
-/// may not have seen.
+/// Returns the clock up to which an entry that only the replica has is dropped, because this node
+/// had it and removed it.
+///
+/// This is the replica's watermark, or the eviction watermark if that is higher: tombstones may be
+/// gone that the replica never saw.
 pub(in crate::cluster) fn dropped_up_to(header: &SlotHeader, replica: NodeId) -> u64 {
     get(header, replica).max(header.forgotten)
 }
 
-/// Notes that a sync or repair proved the replica equal up to `clock`.
+/// Records that a sync or repair proved the replica equal up to `clock`.
 pub(in crate::cluster) fn raise(header: &mut SlotHeader, replica: NodeId, clock: u64) {
     if let Some((_, watermark)) = header.watermarks.iter_mut().find(|(node, _)| *node == replica) {
         *watermark = (*watermark).max(clock);
@@ -30,7 +32,9 @@ pub(in crate::cluster) fn raise(header: &mut SlotHeader, replica: NodeId, clock:
     }
 }
 
-/// A new primary takes for each replica the lower of its own watermark and the one it was told.
+/// Merges the previous primary's watermarks. For each replica the lower one is kept, unless this
+/// node has no watermarks at all.
+// RENAME told inherited
 pub(in crate::cluster) fn inherit(header: &mut SlotHeader, told: &[(NodeId, u64)]) {
     if header.watermarks.is_empty() {
         header.watermarks.extend_from_slice(told);
@@ -42,7 +46,7 @@ pub(in crate::cluster) fn inherit(header: &mut SlotHeader, told: &[(NodeId, u64)
     });
 }
 
-/// The highest watermark: the primary stamps above it.
+/// Returns the highest watermark. The primary's new versions must exceed it.
 pub(in crate::cluster) fn highest(header: &SlotHeader) -> u64 {
     header.watermarks.iter().map(|(_, watermark)| *watermark).max().unwrap_or(0)
 }

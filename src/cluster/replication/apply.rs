@@ -1,4 +1,4 @@
-//! Applies what the primary of a slot replicated, at a replica.
+//! Applies replicated operations on a replica.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis};
 use super::group::is_large;
 
 impl ClusterState {
-    /// Fetches the memory that these items will need, for all of them together.
+    /// Prefetches the memory that these items will access, in one pass.
+    // RENAME warm prefetch
     fn warm<'i, 'b: 'i>(&self, items: impl Iterator<Item = &'i Item<'b>>) {
         let keys = items.filter_map(|item| match item.op {
             ReplicationOp::Record(record) => Some((item.slot, record.key)),
@@ -25,8 +26,8 @@ impl ClusterState {
         self.store.warm(keys.map(|(slot, key)| (slot, self.store.key_hash(key))), Access::Write);
     }
 
-    /// Applies a batch of `from`, group by group. An empty answer says that all were applied, by a
-    /// replica in sync. Nothing of a damaged batch is acknowledged.
+    /// Applies a batch from the primary `from`, group by group. An empty answer means that all
+    /// items were applied to in-sync copies. No part of a corrupt batch is acknowledged.
     pub(in crate::cluster) fn apply_batch(&self, from: NodeId, batch: &[u8]) -> Response<'static> {
         let (mut outcomes, mut count, mut records) = (Vec::new(), 0, 0);
         let (mut groups, wall) = (replication::groups(batch), self.clock.wall());
@@ -68,8 +69,9 @@ impl ClusterState {
         Response::Replicated(outcomes)
     }
 
-    /// Applies a group of the primary `from` under one lock, unless a higher term is known: nobody
-    /// sees half of an operation here. Tells the outcome of each item.
+    /// Applies a group from the primary `from`, unless a higher term is known, and reports each
+    /// item's outcome. The whole group is applied under one lock, so no reader sees half of an
+    /// operation.
     pub(in crate::cluster) fn apply(
         &self,
         from: NodeId,
@@ -94,8 +96,8 @@ impl ClusterState {
         if !header.copy.is_in_sync() && !self.is_wanted(slot) {
             return all(ApplyOutcome::Unwanted);
         }
-        // Two nodes took the role under the same counter. The node's tag decides, but only once
-        // something was written: the slot report of one of them may be from before its fence.
+        // Two nodes took the role under the same counter. The node's tag breaks the tie, but only
+        // on a write: the slot report of one of them may predate its fence.
         let is_tie =
             item.term.counter == header.copy.term().counter && item.term > header.copy.term();
         let is_write = !matches!(
@@ -106,9 +108,9 @@ impl ClusterState {
             let is_in_sync = header.copy.is_in_sync();
             return all(if is_in_sync { ApplyOutcome::InSync } else { ApplyOutcome::OutOfSync });
         }
-        // After a sync or a repair it has what was missing.
+        // These operations may end a sync or a repair, which has filled any gap.
         let is_mended = !is_write || matches!(item.op, ReplicationOp::Synced { .. });
-        // A write is numbered itself; other things tell how many there were.
+        // A write carries its own number. Other operations carry the number of the last write.
         let before = number.map(|number| number.wrapping_sub(u32::from(!is_mended)));
         let previous = header.copy.term();
         let lost = header.copy.follow(item.term, Some(from), before);
@@ -120,7 +122,7 @@ impl ClusterState {
             (false, _) => ApplyOutcome::OutOfSync,
         };
         if !Rule::Bases.is_broken() && lacks(&shard, slot, items) {
-            // The primary sends all of it whole, but for large values.
+            // The primary resends the group as full values, except for large ones.
             self.change_large(&mut shard, wall, items);
             all(ApplyOutcome::MissingBase);
         } else {
@@ -136,8 +138,9 @@ impl ClusterState {
         }
     }
 
-    /// Makes those changes of a group that are of large values. Else two values that always change
-    /// together would never both arrive.
+    /// Applies only a group's changes to large values. Otherwise two large values that always
+    /// change together could never both finish their transfers.
+    // RENAME change_large apply_large_changes
     fn change_large(&self, shard: &mut Shard, wall: WallMillis, items: &[Item<'_>]) {
         for Item { slot, op: happened, .. } in items {
             let is_of_large = match happened {
@@ -154,7 +157,7 @@ impl ClusterState {
         }
     }
 
-    /// Whether a slot that is out of sync here is to be synced, or is being synced.
+    /// Returns whether this node should hold the slot, or is syncing it.
     fn is_wanted(&self, slot: Slot) -> bool {
         let view = self.view.load();
         let is_declined = view.has_custody(slot) && self.declines_custody(&view, view.me);
@@ -196,7 +199,9 @@ impl ClusterState {
         }
     }
 
-    /// `Some` where a newer version is there already.
+    /// Applies one operation. Returns an outcome only if it was not fully applied: a newer version
+    /// exists, or the base version or some parts are missing.
+    // RENAME apply_happened apply_op
     fn apply_happened(
         &self,
         shard: &mut Shard,
@@ -251,8 +256,9 @@ impl ClusterState {
     }
 }
 
-/// Whether a group changes a version of a value that is neither here nor comes before it in the
-/// group.
+/// Returns whether a group has a change whose base version is neither stored nor produced earlier
+/// in the group.
+// RENAME lacks is_base_missing
 fn lacks(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
     let mut changes = group.iter().filter(|item| matches!(item.op, ReplicationOp::Changed(_)));
     let Some(last) = changes.next_back() else { return false };
@@ -276,7 +282,7 @@ fn lacks(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
     })
 }
 
-/// Drops the entry of a hash, up to a version.
+/// Removes the entry with this key hash, unless it is newer than `version`.
 pub(in crate::cluster) fn drop_hash(shard: &mut Shard, slot: Slot, hash: u64, version: Version) {
     let mut found = None;
     shard.each_of_hash(slot, hash, |entry| found = Some(entry.record().key.to_vec()));

@@ -1,7 +1,7 @@
-//! Sends replicas what is queued for them.
+//! Sends the contents of the replication queues to the replicas.
 //!
-//! The writes that a thread runs in one go are sent together, whatever their slots: one message to
-//! each replica, and one answer.
+//! The writes that a thread executes in one go are sent together, regardless of their slots: one
+//! message to each replica, and one answer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,26 +21,29 @@ use super::group::{Group, is_large};
 use super::link::{Link, Message, Outgoing, ToDrive};
 use super::quorum::Lacking;
 
-/// The longest pause before a message is sent again.
+/// The maximum delay before a message is resent.
+// RENAME PAUSE_MAX RETRY_DELAY_MAX
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 impl ClusterHandle {
-    /// Sends one replica what happened to a slot. Called under the slot's shard lock.
+    /// Sends a group to one replica. Called under the slot's shard lock.
+    // RENAME tell_one replicate_to
     pub(in crate::cluster) fn tell_one(&self, link: &Arc<Link>, outgoing: Outgoing<'_>) {
         let mut to_drive = ToDrive::new();
         self.shared.queue_for(link, outgoing, &mut to_drive);
         self.drive(to_drive);
     }
 
-    /// The same for all its replicas and followers.
+    /// Sends a group to all replicas and followers of a slot. Called under the slot's shard lock.
+    // RENAME tell_all replicate_to_all
     pub(in crate::cluster) fn tell_all(&self, shard: &Shard, slot: Slot, group: &Group) {
         let mut to_drive = ToDrive::new();
         self.shared.queue(&self.view(), shard, slot, group, &mut to_drive);
         self.drive(to_drive);
     }
 
-    /// Starts sending these queues, together with those of all commands that this thread runs until
-    /// the sending task begins.
+    /// Starts sending these queues, together with those of all commands that this thread executes
+    /// before the sending task runs.
     pub(in crate::cluster) fn drive(&self, queues: ToDrive) {
         if queues.is_empty() {
             return;
@@ -57,6 +60,7 @@ impl ClusterHandle {
         }
     }
 
+    // RENAME send_gathered send_pending
     async fn send_gathered(&self) {
         let mut gathered = std::mem::take(&mut *lock(&self.pending_queues));
         while let Some((link, index)) = gathered.pop() {
@@ -71,11 +75,12 @@ impl ClusterHandle {
         }
     }
 
+    // RENAME send_beside spawn_send
     fn send_beside(&self, link: Arc<Link>, queues: Vec<usize>) {
         tasks::spawn("replicate", self.send(link, queues));
     }
 
-    /// Sends what is in these queues of a link until they are empty.
+    /// Sends the contents of these queues of a link until they are empty.
     fn send(&self, link: Arc<Link>, mut queues: Vec<usize>) -> BoxFuture<'static, ()> {
         let cache = self.clone();
         Box::pin(async move {
@@ -91,8 +96,8 @@ impl ClusterHandle {
 
     async fn deliver(&self, link: &Arc<Link>, message: &Message) {
         let (shared, timeout) = (&self.shared, self.shared.options.call_timeout);
-        // A paused peer without a connection has ended. That must be found out while the
-        // coordinators of these writes still wait.
+        // A paused peer without a connection has exited. That must be detected while the
+        // coordinators of these writes are still waiting.
         let is_paused = || shared.view.load().phase_of(link.node) == Some(Phase::Paused);
         let mut budget = if is_paused() { timeout / 4 } else { timeout };
         let started = shared.clock.now();
@@ -124,8 +129,8 @@ impl ClusterHandle {
             if link.regard.is_gone() || left.is_zero() {
                 break;
             }
-            // On a slow way each try waits behind the ones before it. With the same budget none
-            // would ever come in time.
+            // On a slow network each attempt queues behind the earlier ones. With a fixed budget,
+            // none would finish in time.
             budget = (budget * 2).min(left).max(timeout);
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -135,7 +140,9 @@ impl ClusterHandle {
         shared.ownership.request_round();
     }
 
-    /// Sends a replica whole what it lacked for changes. Whoever waits for a change waits for this.
+    /// Resends full values to a replica that lacks the base version of a change. A write that
+    /// waited for the change now waits for the full value.
+    // RENAME send_whole resend_full_values
     fn send_whole(&self, link: &Arc<Link>, items: &[u8], lacking: Vec<Lacking>) {
         if lacking.is_empty() {
             return;
@@ -159,7 +166,7 @@ impl ClusterHandle {
             }
             let mut group = whole(&shard, slot, changed, &mut sent);
             let Ok(room) = shared.workspace.reserve_if_large(group.bytes()) else {
-                // A repair brings it.
+                // A repair will send the value.
                 link.set_dirty(slot);
                 tally.inspect(|tally| tally.given_up());
                 continue;
@@ -170,8 +177,9 @@ impl ClusterHandle {
     }
 }
 
-/// What the keys of these items have now, as one group. Of a value that was `sent` already only the
-/// version is named: whoever did not get the value lacks it again.
+/// Returns the current values of the items' keys as one group. For a value already in `sent`, the
+/// group only names the version: a replica that did not get the value reports a missing base again.
+// RENAME whole full_values
 fn whole<'i>(
     shard: &Shard,
     slot: Slot,
@@ -191,7 +199,7 @@ fn whole<'i>(
         let happened = match shard.find(slot, key).map(EntryRef::record) {
             // It was evicted since.
             None => ReplicationOp::Evicted { key, version },
-            // It follows in parts, if it is this one that the replica lacks.
+            // The value follows in parts, if the replica lacks this version.
             Some(record) if is_large(record.body) => ReplicationOp::Part(PartRef::naming(record)),
             Some(RecordRef { version, expires_at, body, .. })
                 if !is_new && !body.is_tombstone() =>
@@ -207,12 +215,12 @@ fn whole<'i>(
 }
 
 impl ClusterState {
-    /// Notes what a replica said of each item; it says nothing where all is well. `missed` is how
-    /// often it had missed something, or was repaired, when it was first asked.
+    /// Handles a replica's outcome for each item. `outcomes` is empty if all were applied in sync.
+    /// `missed` is the change count of the link's dirty slots when the message was first sent.
     fn note_outcomes(&self, link: &Link, missed: u64, items: &[u8], outcomes: &[ApplyOutcome]) {
         let (metrics, node) = (&self.metrics.cluster, link.node);
-        // What a repair ends with: it may come in the same message, behind a write that was missing
-        // one.
+        // The `Equal` that ends a repair may follow the write with the gap in the same message.
+        // RENAME is_mended is_repaired
         let is_mended = |slot: Slot, behind: usize| {
             let mut rest = replication::items(items).flatten().skip(behind);
             rest.any(|item| item.slot == slot && item.op == ReplicationOp::Equal)
@@ -227,7 +235,8 @@ impl ClusterState {
                 ApplyOutcome::Unwanted => self.forget_follower(node, item.slot),
                 ApplyOutcome::MissingBase => metrics.replicated_lacking.increment(1),
                 ApplyOutcome::Gap if !link.missed().contains(item.slot) => {
-                    // A repair that was under way has sent it since, or will.
+                    // The gap is expected if the dirty slots changed meanwhile, or a repair ends
+                    // here.
                     if link.missed().changes() == missed && !is_mended(item.slot, at) {
                         tracing::warn!(%node, slot = %item.slot, "a replica has not got a write");
                         metrics.replicated_gaps.increment(1);
@@ -283,6 +292,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME who_lacks_what_was_changed_is_sent_the_whole_group a_replica_without_the_base_is_sent_full_values
     fn who_lacks_what_was_changed_is_sent_the_whole_group() {
         let [replica, primary] = [0, 1].map(|_| {
             let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
@@ -302,7 +312,7 @@ mod tests {
             shared.store.lock(slot).find(slot, key).and_then(EntryRef::value).map(<[u8]>::to_vec)
         };
         assert_eq!(hear(&[record(b"\0a", 5, b"a")]), []);
-        // The second change is one of what the first leaves.
+        // The second change is based on the result of the first.
         assert_eq!(hear(&[append(b"\0a", 6, 1), append(b"\0a", 7, 2)]), []);
         assert_eq!(value(&replica, b"\0a").as_deref(), Some(&b"a++"[..]));
 
@@ -323,7 +333,7 @@ mod tests {
         let evicted = ReplicationOp::Evicted { key: b"\0c", version: version(8) };
         assert_eq!(sent.items(), group(slot, &[evicted, record(b"\0b", 10, b"b++")]));
         drop(shard);
-        // The value was dropped on its way: what comes behind it acknowledges nothing.
+        // The value was lost in transit, so the group after it must not be acknowledged.
         let ask = || replica.apply_batch(NodeId(1), again.items());
         assert_eq!(ask(), Response::Replicated(vec![ApplyOutcome::MissingBase; 2]));
         let response = replica.apply_batch(NodeId(1), sent.items());
@@ -333,6 +343,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_replica_notices_that_it_has_not_got_a_write a_replica_detects_a_missed_write
     fn a_replica_notices_that_it_has_not_got_a_write() {
         let members = table(&[(0, Phase::Active), (1, Phase::Active)]);
         let [replica, primary] = [0, 1].map(|_| node(Arc::clone(&members)));

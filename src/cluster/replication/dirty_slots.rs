@@ -1,24 +1,26 @@
-//! What a peer may have missed of this node's slots: one bit a slot, the whole of hinted handoff.
+//! The slots in which a peer may have missed writes. One bit per slot replaces hinted handoff.
 //!
-//! A slot is *dirty* from the moment at which something for the peer was dropped until a repair has
-//! mended it. While the repair runs the bit is put aside. A drop meanwhile sets it anew, and the
-//! slot does not count as clean before the repair has ended.
+//! A slot is *dirty* from the moment an operation for the peer is dropped until it is repaired.
+//! During the repair, the bit moves to a second set, so that another drop can set it again. The
+//! slot does not count as clean until the repair has ended.
 
 use crate::cluster::fault_injection::Rule;
 use crate::types::{Slot, SlotSet};
 
-/// The bits of one peer.
+/// The dirty slots of one peer.
 #[derive(Debug, Default)]
+// RENAME Missed DirtySlots
 pub(in crate::cluster) struct Missed {
     dirty: SlotSet,
     repairing: SlotSet,
-    /// Those of them of which nothing is missing, as far as is known, but what is on its way.
+    /// The dirty or repairing slots whose missing data, as far as is known, is all in flight.
+    // RENAME on_its_way in_flight
     on_its_way: SlotSet,
     changes: u64,
 }
 
 impl Missed {
-    /// Notes that the peer missed something of a slot.
+    /// Marks a slot as dirty.
     pub(in crate::cluster) fn set(&mut self, slot: Slot) {
         if !Rule::DirtyBits.is_broken() {
             self.dirty.insert(slot);
@@ -27,7 +29,9 @@ impl Missed {
         }
     }
 
-    /// Notes that the peer lacked a value of a slot, which is sent to it whole.
+    /// Marks a slot as dirty because the peer lacked a base version. The full value is being
+    /// resent.
+    // RENAME set_sent_again set_resending
     pub(in crate::cluster) fn set_sent_again(&mut self, slot: Slot) {
         let lacks_more = self.contains(slot) && !self.on_its_way.contains(slot);
         self.set(slot);
@@ -36,48 +40,50 @@ impl Missed {
         }
     }
 
-    /// Clears a slot that is sent anew from its beginning.
+    /// Clears the dirty bit of a slot whose sync is starting.
     pub(in crate::cluster) fn clear(&mut self, slot: Slot) {
         self.dirty.remove(slot);
         self.on_its_way.remove(slot);
     }
 
-    /// The slots to be repaired.
+    /// Returns the slots that wait for a repair.
     pub(in crate::cluster) fn dirty(&self) -> SlotSet {
         self.dirty.clone()
     }
 
-    /// Slots that are dirty or being repaired for that.
+    /// Returns the slots that are dirty or being repaired.
     pub(in crate::cluster) fn all(&self) -> SlotSet {
         let mut all = self.dirty.clone();
         all.union_with(&self.repairing);
         all
     }
 
-    /// Slots of which something is missing that is not on its way.
+    /// Returns the slots with missing data that is not in flight.
     pub(in crate::cluster) fn lacking(&self) -> SlotSet {
         let mut lacking = self.all();
         lacking.subtract(&self.on_its_way);
         lacking
     }
 
-    /// Whether a slot is dirty or being repaired for that.
+    /// Returns whether a slot is dirty or being repaired.
     pub(in crate::cluster) fn contains(&self, slot: Slot) -> bool {
         self.dirty.contains(slot) || self.repairing.contains(slot)
     }
 
-    /// How often something was missed, or mended: the records that mend it may still be queued.
+    /// Returns a counter that grows with each miss and each repair. Repairs count because their
+    /// records may still be queued.
     pub(in crate::cluster) const fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Whether the peer has everything.
+    /// Returns whether no slot is dirty or being repaired.
     pub(in crate::cluster) fn is_empty(&self) -> bool {
         self.dirty.is_empty() && self.repairing.is_empty()
     }
 
-    /// Begins to mend a slot that differs: it does not count as clean before that has ended. Tells
-    /// whether it was not being repaired as a dirty slot already.
+    /// Starts repairing a slot whose digests differ. The slot does not count as clean until the
+    /// repair ends. Returns `false` if it was already being repaired as a dirty slot.
+    // RENAME begin_mend begin_slot_repair
     pub(in crate::cluster) fn begin_mend(&mut self, slot: Slot) -> bool {
         let begun = self.repairing.insert(slot);
         if begun && !self.dirty.contains(slot) {
@@ -86,8 +92,9 @@ impl Missed {
         begun
     }
 
-    /// Ends the mending of a slot. Its records are queued, if any had to be sent. `begun` is what
-    /// `begin_mend` gave.
+    /// Ends the repair of one slot, after any records were queued. `begun` is the result of
+    /// `begin_slot_repair`.
+    // RENAME end_mend end_slot_repair
     pub(in crate::cluster) fn end_mend(&mut self, slot: Slot, begun: bool, has_sent: bool) {
         self.changes += u64::from(has_sent);
         if begun {
@@ -96,7 +103,7 @@ impl Missed {
         }
     }
 
-    /// Begins a repair of these slots; gives those that were dirty.
+    /// Starts a repair of these slots, and returns those that were dirty.
     pub(in crate::cluster) fn begin_repair(&mut self, slots: &[Slot]) -> SlotSet {
         let begun: SlotSet =
             slots.iter().copied().filter(|slot| self.dirty.contains(*slot)).collect();
@@ -105,7 +112,8 @@ impl Missed {
         begun
     }
 
-    /// Ends the repair of slots that were dirty; `left` were not mended.
+    /// Ends the repair of the dirty slots `begun`. The slots in `left` were not repaired, and
+    /// become dirty again.
     pub(in crate::cluster) fn end_repair(&mut self, begun: &SlotSet, left: &SlotSet) {
         self.changes += u64::from(!begun.is_empty());
         self.repairing.subtract(begun);
@@ -136,6 +144,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME what_is_on_its_way_is_not_lacking data_in_flight_is_not_lacking
     fn what_is_on_its_way_is_not_lacking() {
         let slots: Vec<Slot> = Slot::all().take(2).collect();
         let mut missed = Missed::default();

@@ -1,9 +1,9 @@
-//! Nodes that get every write of a slot though they are not of its replica set: targets of a sync,
+//! Followers: nodes outside a slot's replica set that receive all its writes. They are sync targets
 //! and former replicas.
 //!
-//! A former replica may have acknowledged a write that is still on its way to a new one. So it
-//! keeps its copy, and gets every write, until the primary dismisses it: the nodes of the replica
-//! set have everything then.
+//! A former replica may have acknowledged a write that is still in flight to a new replica. So it
+//! keeps its copy and receives every write until the replica set has all data. The primary then
+//! dismisses it.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ use super::group::Group;
 use super::link::{Outgoing, ToDrive};
 
 impl ClusterState {
-    /// Lets the replicas of the `last` placement follow the slots that they lose by the `next` one.
-    /// Called before any write can see the next one.
+    /// Makes the replicas in the `last` placement followers of the slots that they lose in the
+    /// `next` one. Must be called before any write can see `next`.
     pub(in crate::cluster) fn keep_former_replicas(&self, last: &View, next: &View) {
         self.store.each_header(|slot, header| {
             for link in last.links(slot).filter(|link| !next.placement.holds(link.node, slot)) {
@@ -30,8 +30,9 @@ impl ClusterState {
         });
     }
 
-    /// Sends this primary's writes also to former replicas, and dismisses those that are not needed
-    /// any more. Tells whether others are about to be.
+    /// Makes former replicas followers of this primary's slots, and dismisses those that are no
+    /// longer needed. Returns whether further dismissals only wait for queued writes or repairs.
+    // RENAME mind_former_replicas update_former_replicas
     pub(in crate::cluster) fn mind_former_replicas(
         &self,
         view: &View,
@@ -47,7 +48,7 @@ impl ClusterState {
                 continue;
             }
             held.iter().for_each(|slot| self.follow_former_replica(*node, slot));
-            // A node with another placement may take itself for a member of the set.
+            // A node with another placement may consider itself a member of the set.
             if word.report.placement != view.placement.id().get() {
                 continue;
             }
@@ -61,7 +62,7 @@ impl ClusterState {
         is_waiting
     }
 
-    /// The next node that takes the slot over may ask the former replica what it has.
+    /// Keeps a former replica up to date, because the slot's next claimant may merge its copy.
     fn follow_former_replica(&self, node: NodeId, slot: Slot) {
         let Some(link) = self.replication.link(node) else { return };
         let mut shard = self.store.lock(slot);
@@ -71,7 +72,7 @@ impl ClusterState {
         }
     }
 
-    /// Has a former replica drop its copy.
+    /// Tells a former replica to drop its copy.
     fn dismiss(&self, node: NodeId, slot: Slot, to_drive: &mut ToDrive) {
         let Some(link) = self.replication.link(node) else { return };
         let shard = self.store.lock(slot);
@@ -81,8 +82,8 @@ impl ClusterState {
         }
     }
 
-    /// Those of `slots` of which the replica set and a former replica have everything that was
-    /// queued for them while the former replica's copy may have counted for a write.
+    /// Returns those of `slots` for which the replica set and the `former` replica have received
+    /// everything that was queued while the former replica could still acknowledge writes.
     pub(in crate::cluster) fn arrived_everywhere(
         &self,
         view: &View,
@@ -93,7 +94,7 @@ impl ClusterState {
             return SlotSet::new();
         }
         let indexes = 0..self.store.shards();
-        // A write that began under the last placement is queued by the time its lock is free.
+        // A write that started under the previous placement is queued once its lock is released.
         indexes.clone().for_each(|index| drop(self.store.lock_shard(index)));
         let links = self.replication.links.load();
         let mut known: BTreeMap<NodeId, (Vec<bool>, SlotSet)> = BTreeMap::new();
@@ -107,23 +108,22 @@ impl ClusterState {
         };
         let mut lacks_nothing = |slot: &Slot| {
             let set = view.replica_set(*slot).map(|it| it.node).filter(|node| *node != view.me);
-            // All are asked, even after one that lacks something: a first question notes where the
-            // queue to that node ends.
+            // Do not short-circuit: the first call for a node records the end of its queue.
             set.chain([former]).map(|node| has_all(node, *slot)).filter(|has| !has).count() == 0
         };
         slots.iter().filter(|slot| lacks_nothing(slot)).collect()
     }
 
-    /// A follower said that it does not hold the slot: it gets no more of it.
+    /// Removes a follower that reported that it does not hold the slot.
     pub(in crate::cluster) fn forget_follower(&self, node: NodeId, slot: Slot) {
         let mut shard = self.store.lock(slot);
         shard.header_mut(slot).followers.retain(|follower| *follower != node);
     }
 
-    /// Removes followers that are done. Those that are members of the replica set by now get the
-    /// writes as such; those that are gone get none.
+    /// Removes the followers that have joined the replica set, and so get the writes as replicas,
+    /// and those that are gone.
     pub(in crate::cluster) fn forget_done_followers(&self) {
-        // By an older view a former replica would still be a member of the set.
+        // In an older view, a former replica would still be a member of the set.
         let _view_stays = self.ownership.lock_view();
         let view = self.view();
         self.forget_followers(|node, slot| {
@@ -131,14 +131,15 @@ impl ClusterState {
         });
     }
 
-    /// Removes the followers that `goes` names, from all slots.
+    /// Removes the followers that match `should_remove`, from all slots.
+    // RENAME goes should_remove
     pub(in crate::cluster) fn forget_followers(&self, goes: impl Fn(NodeId, Slot) -> bool) {
         self.store.each_header(|slot, header| header.followers.retain(|node| !goes(*node, slot)));
     }
 }
 
-/// Whether every member of the replica set said in this round that it is in sync. While one is dead
-/// the former replica's copy may be the only one beside the primary's.
+/// Returns whether every other member of the replica set reported the slot as in sync in this
+/// round. While one is dead, the former replica may have the only copy besides the primary's.
 fn is_held_by_set(view: &View, peers: &BTreeMap<NodeId, PeerReport>, slot: Slot) -> bool {
     view.replica_set(slot).map(|it| it.node).filter(|node| *node != view.me).all(|node| {
         let word = peers.get(&node).filter(|word| word.fresh && word.is_sure());

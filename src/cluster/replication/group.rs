@@ -1,4 +1,4 @@
-//! What one operation did to a slot, as its replicas are told: they apply all of it or nothing.
+//! Groups: the changes that one operation made to a slot. A replica applies a group atomically.
 
 use bytes::Bytes;
 
@@ -9,34 +9,35 @@ use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
 use crate::store::SlotHeader;
 use crate::types::{BodyRef, Slot};
 
-/// Whether a copy that lacks this value gets it in parts, and not in one group.
+/// Returns whether a value is sent in parts, rather than in one group, to a copy that lacks it.
 pub(in crate::cluster) fn is_large(body: BodyRef<'_>) -> bool {
     body.kind().is_some() && body.len() > UNCHUNKED_MAX
 }
 
-/// Encoded items about one slot.
+/// The encoded items of one operation on one slot.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Group {
-    /// Behind free bytes, for [`Request::replicate_in_place`].
+    /// The items, after space for the header that [`Request::replicate_in_place`] writes.
     bytes: Vec<u8>,
-    /// Where its last item begins in them.
+    /// The offset of the last item in `bytes`.
     last: usize,
     pub(in crate::cluster) count: usize,
-    /// Bytes of the values that it changes.
+    /// The total size of the changed values, which a replica may need in full.
+    // RENAME lacking changed_bytes
     lacking: usize,
     pub(in crate::cluster) alone: Option<Box<Batch>>,
 }
 
 impl Group {
-    /// A group of one item.
+    /// Creates a group of one item.
     pub(in crate::cluster) fn of(item: &Item<'_>) -> Self {
         let mut group = Self::default();
         group.put(item);
         group
     }
 
-    /// Something that is no write, by this node as the primary of a slot. Says which write was the
-    /// last.
+    /// Creates a group for an operation of the slot's primary that is not a write. It carries the
+    /// number of the last write.
     pub(in crate::cluster) fn of_primary(
         slot: Slot,
         header: &SlotHeader,
@@ -47,7 +48,8 @@ impl Group {
         group
     }
 
-    /// An empty group for items of about so many bytes.
+    /// Creates an empty group with capacity for `bytes` bytes.
+    // RENAME with_room with_capacity
     pub(in crate::cluster) fn with_room(bytes: usize) -> Self {
         Self { bytes: Vec::with_capacity(bytes), ..Self::default() }
     }
@@ -66,35 +68,37 @@ impl Group {
         self.count += 1;
     }
 
-    /// Ends it with its number among the writes of the slot.
+    /// Finishes the group with its number in the slot's sequence of writes.
     pub(in crate::cluster) fn end(&mut self, number: u32) {
         if self.count > 0 {
             replication::put_number(&mut self.bytes, self.last, number);
         }
     }
 
-    /// Notes that it changes a value of so many bytes, all of which a replica may lack.
+    /// Records that the group changes a value of `value` bytes, which a replica may need in full.
+    // RENAME changes add_changed_bytes
     pub(in crate::cluster) const fn changes(&mut self, value: usize) {
         self.lacking = self.lacking.saturating_add(value);
     }
 
-    /// How many bytes a replica may be sent at most.
+    /// Returns the maximum number of bytes that a replica may be sent for this group.
+    // RENAME most_bytes max_bytes
     pub(in crate::cluster) fn most_bytes(&self) -> usize {
         self.bytes().saturating_add(self.lacking)
     }
 
-    /// How long it is, in bytes.
+    /// Returns the encoded size in bytes.
     pub(in crate::cluster) fn bytes(&self) -> usize {
         self.alone.as_ref().map_or_else(|| self.items().len(), |batch| batch.items.len())
     }
 
-    /// Its items.
+    /// Returns the encoded items.
     pub(in crate::cluster) fn items(&self) -> &[u8] {
         self.bytes.get(HEAD_MAX..).unwrap_or_default()
     }
 
-    /// Makes a large group a batch of its own. All peers are sent the same bytes, which keep their
-    /// room until the last peer has them.
+    /// Turns a large group into a message of its own. All peers share its bytes, which hold the
+    /// memory permit until the last peer has received them.
     pub(in crate::cluster) fn travel_alone(&mut self, room: Option<MemoryPermit>) {
         if let Some(room) = room.filter(|_| self.bytes() > REPLICATION_BATCH_MAX) {
             let mut bytes = std::mem::take(&mut self.bytes);
@@ -105,7 +109,7 @@ impl Group {
         }
     }
 
-    /// Whether there is nothing to say.
+    /// Returns whether the group has no items.
     pub(in crate::cluster) const fn is_empty(&self) -> bool {
         self.count == 0
     }

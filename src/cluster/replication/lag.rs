@@ -1,4 +1,4 @@
-//! What the replicas of this primary's slots still have to get.
+//! Finds out whether the replicas of this primary's slots lack any writes.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use crate::types::{MemberState, NodeId, Phase, Slot, SlotSet};
 use super::link::Link;
 
 impl ClusterState {
-    /// Slots of which this node is the primary, and of which a node of the replica set still misses
-    /// something.
+    /// Returns the slots of which this node is the primary and a member of the replica set lacks
+    /// writes.
     pub(in crate::cluster) fn lagging(&self, view: &View) -> SlotSet {
         let (mut lagging, primary) = (SlotSet::new(), self.own_report().primary);
         for link in self.replication.links.load().values().filter(|link| !link.regard.is_gone()) {
@@ -25,8 +25,9 @@ impl ClusterState {
         lagging
     }
 
-    /// A replica that was fenced may have missed writes, or follow an older term. It says of which
-    /// copies that is true.
+    /// Marks the copies that replicas report as doubtful for repair. A replica that was fenced may
+    /// have missed writes, or follow an older term.
+    // RENAME mind_doubts mark_doubtful_dirty
     pub(in crate::cluster) fn mind_doubts(&self, peers: &BTreeMap<NodeId, PeerReport>) {
         let primary = self.own_report().primary;
         for (node, word) in peers.iter().filter(|(_, word)| word.fresh && word.is_sure()) {
@@ -39,9 +40,10 @@ impl ClusterState {
         }
     }
 
-    /// Whether every member is alive and active and missed nothing, and nothing is being synced.
-    /// Dead members count even when their place was given up: they may come back with what they
-    /// had.
+    /// Returns whether every member is alive, active and up to date, and no sync is running here. A
+    /// dead member counts even after its removal from the ring, because it may return with old
+    /// data.
+    // RENAME is_whole is_fully_replicated
     pub(in crate::cluster) fn is_whole(&self) -> bool {
         let view = self.view.load();
         let links = self.replication.links.load();
@@ -55,8 +57,8 @@ impl ClusterState {
             && self.are_all_in_sync(&view)
     }
 
-    /// Waits until the replicas have everything that this node has written so far. Gives `false`
-    /// if one has missed something, or does not answer.
+    /// Waits until the replicas have all of this node's writes so far. Returns `false` if one has
+    /// missed a write, or does not answer.
     pub(in crate::cluster) async fn has_all_arrived(&self) -> bool {
         let queues: Vec<usize> = (0..self.store.shards()).collect();
         for link in self.replication.links.load_full().values() {
@@ -72,8 +74,8 @@ impl ClusterState {
         true
     }
 
-    /// Whether every other member said last that it has all slots in sync that it is to hold. This
-    /// node may be the next primary of any of them.
+    /// Returns whether every other member last reported all its assigned slots as in sync, and none
+    /// as doubtful. This node may become the primary of any of them.
     fn are_all_in_sync(&self, view: &View) -> bool {
         let peers = self.ownership.reports().peers();
         view.peers().all(|node| {
@@ -85,8 +87,9 @@ impl ClusterState {
         })
     }
 
-    /// Whether a peer missed something of a slot of which this node is the primary, and which the
-    /// peer holds or is to hold.
+    /// Returns whether a peer missed a write to a slot of this primary that the peer holds or
+    /// should hold.
+    // RENAME is_owed is_behind
     fn is_owed(&self, view: &View, link: &Link) -> bool {
         let mut missed = link.missed().all();
         missed.intersect_with(&self.own_report().primary);
@@ -106,6 +109,7 @@ mod tests {
     use crate::store::SlotCopy;
 
     #[test]
+    // RENAME a_slot_lags_until_its_replica_has_what_it_missed a_slot_lags_until_its_replica_is_repaired
     fn a_slot_lags_until_its_replica_has_what_it_missed() {
         let members = table(&[(0, Phase::Active), (1, Phase::Active)]);
         let shared = node(Arc::clone(&members));

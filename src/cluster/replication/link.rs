@@ -1,9 +1,9 @@
 //! Replication queues: one for each store shard and peer. They are filled under the shard lock, so
-//! that what happened to a slot arrives in the order in which it happened.
+//! a slot's operations arrive in order.
 //!
-//! A queue has one message under way at a time; meanwhile the next one gathers. What cannot be
-//! delivered is dropped as a whole, and its slots become *dirty*. One bit for each slot and peer is
-//! the whole of our hinted handoff: a repair mends the slot.
+//! A queue has one message in flight at a time, while the next one accumulates. A message that
+//! cannot be delivered is dropped entirely, and its slots become *dirty*. There is no other hinted
+//! handoff than this bit per slot and peer: a repair restores the slot.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -24,32 +24,36 @@ use super::group::{Batch, Group};
 use super::peer_health::{Regard, Standing};
 use super::quorum::{Lacking, Tally, outcome};
 
-/// Bytes of a message above which no other queue joins it: a replica answers when it has applied
-/// all, and meanwhile the next message is on its way.
+/// The message size above which no further queue is added. A replica answers only after applying a
+/// whole message, and meanwhile the next message can be in flight.
 const JOINED_MAX: usize = 8 * 1024;
 
-/// Bytes that an empty queue keeps.
+/// The capacity in bytes that an empty queue retains.
+// RENAME QUEUE_KEPT QUEUE_RETAINED_BYTES
 const QUEUE_KEPT: usize = 4 * 1024;
 
-/// Queues that somebody must drive: [`Link::push`] said so.
+/// The queues that the caller must start sending, because [`Link::push`] returned `true`.
 pub(in crate::cluster) type ToDrive = smallvec::SmallVec<[(Arc<Link>, usize); 2]>;
 
-/// Everything that this node sends one peer about its slots.
+/// The replication queues and state for one peer.
 #[derive(Debug)]
 pub(in crate::cluster) struct Link {
     /// The peer.
     pub(in crate::cluster) node: NodeId,
     queues: Box<[Mutex<Queue>]>,
-    /// Slots of which the peer missed something.
+    /// The slots in which the peer missed writes.
+    // RENAME missed dirty_slots
     missed: Mutex<Missed>,
-    /// Whether the peer is sent to, and waited for.
+    /// The peer's health, which decides whether writes are sent to it and wait for it.
+    // RENAME regard health
     pub(in crate::cluster) regard: Regard,
     queued_bytes: AtomicUsize,
-    /// Counts drops, so that whoever waits for a queue can tell whether one came between.
+    /// The number of drops, so that a task waiting for a queue can detect one.
     drops: AtomicU64,
-    /// Counts the messages of which the peer lacked something.
+    /// The number of messages for which the peer lacked a base version.
+    // RENAME lacks missing_bases
     lacks: AtomicU64,
-    /// The turn to repair a large value.
+    /// Limits repairs to one transfer of a large value at a time.
     pub(in crate::cluster) transfers: Semaphore,
     drained: Notify,
 }
@@ -59,50 +63,54 @@ struct Queue {
     waiting: Vec<u8>,
     /// The groups in `waiting`, in order.
     groups: VecDeque<Queued>,
-    /// The groups of the batch that is under way.
+    /// The groups of the message in flight.
     sent: VecDeque<Queued>,
     sending: bool,
-    /// Groups ever queued, and how many of them were answered or given up.
+    /// The number of groups ever queued, and of those that were answered or dropped.
     queued: u64,
     ended: u64,
-    /// Where the queue ended when it was first asked about in this state of affairs.
+    /// The value of `queued` at the first call of `has_arrived` in this epoch.
+    // RENAME first_asked checkpoint
     first_asked: Option<(Affairs, u64)>,
 }
 
-/// The state of affairs. Two questions about a queue are about the same only if it did not change.
+/// The counters whose change invalidates a queue's checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Affairs LinkEpoch
 struct Affairs {
-    /// How often the placement had changed.
+    /// The number of placement changes.
     placements: u64,
-    /// How often something had been dropped.
+    /// The number of drops.
     drops: u64,
-    /// How often something had been missed or mended.
+    /// The change count of the dirty slots.
     missed: u64,
 }
 
-/// The items that one operation left for a replica of its slot.
+/// A group in a replication queue.
 #[derive(Debug)]
+// RENAME Queued QueuedGroup
 struct Queued {
-    /// Where the group ends in `waiting`.
+    /// The offset of the group's end in `waiting`.
     end: usize,
-    /// The group itself, if it travels alone.
+    /// The group itself, if it is sent as a message of its own.
     alone: Option<Box<Batch>>,
-    /// How many items it has.
+    /// The number of its items.
     count: usize,
-    /// The tally that waits for its outcome.
+    /// The counter that waits for its outcome.
+    // RENAME tally acks
     tally: Option<Arc<Tally>>,
 }
 
-/// What one call takes to a replica: groups of one queue or of several.
+/// The payload of one call to a replica: groups from one or more queues.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Message {
-    /// Where it is put together, behind free bytes; empty in the end.
+    /// The buffer in which the message is built, after space for the header. Empty once complete.
     bytes: Vec<u8>,
-    /// The queues that its groups are from, in their order.
+    /// The indexes of the queues that its groups came from, in order.
     parts: Vec<usize>,
     /// The items of its groups.
     pub(in crate::cluster) items: Bytes,
-    /// The request that carries them. Once it is there, nothing joins the message.
+    /// The request that carries the items. Once it is set, no group can be added.
     pub(in crate::cluster) request: Bytes,
 }
 
@@ -117,26 +125,29 @@ impl Message {
     }
 }
 
-/// A group on its way to the replicas.
+/// A group to be queued for the replicas.
 #[derive(Clone, Copy, Debug)]
+// RENAME Outgoing OutgoingGroup
 pub(in crate::cluster) struct Outgoing<'a> {
-    /// The slot it is about.
+    /// The group's slot.
     pub(in crate::cluster) slot: Slot,
-    /// What happened.
+    /// The encoded operations.
     pub(in crate::cluster) group: &'a Group,
-    /// The tally that waits for the replicas' answers.
+    /// The counter that waits for the replicas' answers.
+    // RENAME tally acks
     pub(in crate::cluster) tally: Option<&'a Arc<Tally>>,
 }
 
 impl<'a> Outgoing<'a> {
-    /// A group for whose outcome nobody waits.
+    /// Creates an outgoing group whose outcome is not awaited.
+    // RENAME untallied unawaited
     pub(in crate::cluster) const fn untallied(slot: Slot, group: &'a Group) -> Self {
         Self { slot, group, tally: None }
     }
 }
 
 impl Link {
-    /// A link with one queue for each of `shards` store shards.
+    /// Creates a link with one queue for each of `shards` store shards.
     pub(in crate::cluster) fn new(node: NodeId, shards: usize) -> Self {
         Self {
             node,
@@ -151,12 +162,12 @@ impl Link {
         }
     }
 
-    /// Bytes that wait or are under way.
+    /// Returns the number of bytes that are queued or in flight.
     pub(in crate::cluster) fn queued_bytes(&self) -> usize {
         self.queued_bytes.load(Ordering::Relaxed)
     }
 
-    /// Notes that the peer did not answer pings: what is sent to it is not waited for.
+    /// Marks the peer as unreachable, and stops waiting for its acknowledgements.
     pub(in crate::cluster) fn set_unreachable(&self) {
         self.regard.set_unreachable();
         self.give_up_waiting();
@@ -168,28 +179,31 @@ impl Link {
         }
     }
 
-    /// How often a queue to this peer was dropped.
+    /// Returns the drop counter, which grows whenever groups for this peer are dropped.
     pub(in crate::cluster) fn drops(&self) -> u64 {
         self.drops.load(Ordering::SeqCst)
     }
 
-    /// How often the peer did not get something: a sync that it saw between does not count.
+    /// Returns a counter of drops and missing bases. A sync fails if it changes meanwhile.
     pub(in crate::cluster) fn losses(&self) -> u64 {
         self.drops() + self.lacks.load(Ordering::SeqCst)
     }
 
-    /// Slots of which the peer missed something.
+    /// Locks and returns the slots in which the peer missed writes.
+    // RENAME missed dirty_slots
     pub(in crate::cluster) fn missed(&self) -> MutexGuard<'_, Missed> {
         lock(&self.missed)
     }
 
-    /// Notes that the peer missed something of a slot.
+    /// Marks a slot as dirty for the peer.
     pub(in crate::cluster) fn set_dirty(&self, slot: Slot) {
         self.missed().set(slot);
     }
 
-    /// Notes the peer's standing. A peer that is not alive is not waited for. For a peer that is
-    /// gone everything queued is dropped.
+    /// Records the peer's liveness. Writes do not wait for a peer that is not alive, and the queues
+    /// of a peer that is gone are dropped.
+    // RENAME set_standing set_liveness
+    // RENAME standing liveness
     pub(in crate::cluster) fn set_standing(&self, standing: Standing) {
         self.regard.set_standing(standing);
         if standing != Standing::Alive {
@@ -202,8 +216,8 @@ impl Link {
         }
     }
 
-    /// Queues what happened to a slot. Called under the slot's shard lock. Tells whether the caller
-    /// must drive the queue.
+    /// Queues a group. Called under the slot's shard lock. Returns whether the caller must start
+    /// sending the queue.
     pub(in crate::cluster) fn push(&self, index: usize, outgoing: Outgoing<'_>) -> bool {
         let Outgoing { slot, group, tally } = outgoing;
         let tally = tally.filter(|tally| {
@@ -236,38 +250,41 @@ impl Link {
         !std::mem::replace(&mut queue.sending, true)
     }
 
-    /// Whether everything that was queued for a store shard has arrived. It counts what was queued
-    /// before the first question under the present placement, the one after so many changes. A drop
-    /// or a repair meanwhile begins the question anew.
+    /// Returns whether a store shard's queue was delivered up to its checkpoint.
+    ///
+    /// The first call sets the checkpoint to the queue's end, and returns `false`. So does the
+    /// first call after a drop, a repair, or a change of `placements`, the number of placement
+    /// changes.
     pub(in crate::cluster) fn has_arrived(&self, index: usize, placements: u64) -> bool {
         let missed = self.missed().changes();
+        // RENAME affairs epoch
         let affairs = Affairs { placements, drops: self.drops(), missed };
         let has_arrived = {
             let mut queue = lock(&self.queues[index]);
             let known = queue.first_asked.filter(|(known, _)| *known == affairs);
             if known.is_none() {
-                // A write that began under another placement may still be queued in this moment.
+                // A write that started under another placement may be entering the queue right now.
                 queue.first_asked = Some((affairs, queue.queued));
             }
             known.is_some_and(|(_, end)| queue.ended >= end)
         };
-        // What is dropped counts as ended after it counts as dropped.
+        // Check the drops last: a dropped group counts as dropped before it counts as ended.
         has_arrived && self.drops() == affairs.drops
     }
 
-    /// Where the queues of these store shards end now.
+    /// Returns the current end positions of these store shards' queues.
     pub(in crate::cluster) fn ends(&self, indexes: &[usize]) -> Vec<(usize, u64)> {
         indexes.iter().map(|index| (*index, lock(&self.queues[*index]).queued)).collect()
     }
 
-    /// Waits until everything up to these ends was answered, whatever is queued behind it. Gives
-    /// `false` if a queue was dropped.
+    /// Waits until all groups up to `ends` were answered, regardless of later ones. Returns `false`
+    /// if a queue was dropped.
     pub(in crate::cluster) async fn drain(&self, ends: &[(usize, u64)], since_drops: u64) -> bool {
         loop {
-            // Before the queues are looked at: it hears `notify_waiters` from now on.
+            // Created before the queues are checked, so that no `notify_waiters` is missed.
             let notified = self.drained.notified();
             let has_ended = ends.iter().all(|(at, end)| lock(&self.queues[*at]).ended >= *end);
-            // In this order: what is dropped counts as ended after it counts as dropped.
+            // Check the drops last: a dropped group counts as dropped before it counts as ended.
             let is_whole = self.drops() == since_drops;
             if has_ended || !is_whole {
                 return is_whole;
@@ -276,8 +293,8 @@ impl Link {
         }
     }
 
-    /// Makes a message of what waits in these queues. Empty ones leave `queues`: nobody needs to
-    /// drive them any more. Those whose groups do not fit into the message move to `rest`.
+    /// Builds a message from the waiting groups of these queues. Empty queues are removed from
+    /// `queues`, and need no sender any more. Queues whose groups do not fit move to `rest`.
     pub(in crate::cluster) fn take(
         &self,
         queues: &mut Vec<usize>,
@@ -300,7 +317,7 @@ impl Link {
         (!message.parts.is_empty()).then(|| message.complete())
     }
 
-    /// Gives up everything that waits in a queue: its slots are dirty.
+    /// Drops all waiting groups of a queue, and marks their slots as dirty.
     fn drop_queue(&self, index: usize) {
         // Before the groups count as ended: a task that waits for them must see the drop.
         self.drops.fetch_add(1, Ordering::SeqCst);
@@ -318,7 +335,7 @@ impl Link {
         }
     }
 
-    /// This node is fenced: it cannot tell what becomes of the writes that it has under way.
+    /// Marks the outcome of all queued writes as unknown, because this node is fenced.
     pub(in crate::cluster) fn disown(&self) {
         for queue in &self.queues {
             lock(queue).tallies().for_each(|tally| tally.disowned());
@@ -336,8 +353,8 @@ impl Link {
         self.drained.notify_waiters();
     }
 
-    /// Ends a message: it has its answer, or is given up for good (`None`). Returns the number
-    /// of its items, and the groups whose tallies still wait.
+    /// Finishes a message that was answered, or abandoned (`None`). Returns the number of its
+    /// items, and the groups that the replica could not apply, whose counters still wait.
     pub(in crate::cluster) fn end(
         &self,
         message: &Message,
@@ -388,7 +405,7 @@ impl Drop for Queue {
 }
 
 impl Queue {
-    /// Appends encoded items. A queue that grows takes no more memory than it may hold.
+    /// Appends encoded items. The buffer grows beyond the queue's limit only as far as they need.
     fn append(&mut self, items: &[u8]) {
         let (length, capacity) = (self.waiting.len() + items.len(), self.waiting.capacity());
         if length > capacity {
@@ -398,8 +415,7 @@ impl Queue {
         self.waiting.extend_from_slice(items);
     }
 
-    /// Moves groups from waiting to under way: as many as the message has room for. Gives `false`
-    /// if that is none.
+    /// Moves as many waiting groups into the message as fit. Returns `false` if none does.
     fn take_batch(&mut self, message: &mut Message) -> bool {
         if !message.request.is_empty() {
             return false;
@@ -410,6 +426,7 @@ impl Queue {
             self.sent.extend(self.groups.pop_front());
             return true;
         }
+        // RENAME room capacity
         let room = if is_first { REPLICATION_BATCH_MAX } else { JOINED_MAX }
             .saturating_sub(message.bytes.len());
         let mut cut = 0;
@@ -444,7 +461,8 @@ impl Queue {
         (std::mem::take(&mut self.waiting), groups)
     }
 
-    /// Takes the tallies of all groups. They get their outcome from elsewhere.
+    /// Removes and returns the counters of all groups. The caller must give them an outcome.
+    // RENAME tallies take_counters
     fn tallies(&mut self) -> impl Iterator<Item = Arc<Tally>> {
         let groups = self.groups.iter_mut().chain(&mut self.sent);
         groups.filter_map(|group| group.tally.take())

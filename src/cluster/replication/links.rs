@@ -39,13 +39,13 @@ impl Replication {
         }
     }
 
-    /// Whether a node may be expected to answer.
+    /// Returns whether a node can be expected to answer.
     pub(in crate::cluster) fn is_answering(&self, view: &View, node: NodeId) -> bool {
         view.standing(node) == Standing::Alive
             && self.links.load().get(&node).is_none_or(|link| !link.regard.is_unresponsive())
     }
 
-    /// The members that are unresponsive now.
+    /// Returns the links to the members that are unresponsive.
     pub(in crate::cluster) fn unresponsive(&self, view: &View) -> Vec<Arc<Link>> {
         let links = view.peers().filter_map(|node| self.link(node));
         links.filter(|link| link.regard.is_unresponsive()).collect()

@@ -1,16 +1,23 @@
-//! Copies: how what happened at a slot's primary reaches the other copies, and what is done where
-//! it did not.
+//! Replication: carries the writes of a slot's primary to the other copies. `recovery` restores the
+//! copies that missed some.
 //!
 //! ```text
 //!  primary                                                        replica
 //!  group ─► queue (under the slot's lock) ─► link ─► deliver ═══► apply
-//!                        │                                   │
-//!                        └─ not delivered ─► missed ─► repair: compare, fetch, send
-//!
-//!  a new copy: sync           a copy from before a restart: kept, then sync
+//!                                             │
+//!                                             └─ not delivered ─► dirty_slots ─► recovery::repair
 //! ```
+//!
+//! In reading order:
+//!
+//! - `group`, `queue`: encode an operation's changes, and queue them for each copy.
+//! - `link`, `links`, `peer_health`: the queues and the health of each peer.
+//! - `deliver`, `apply`: send the queues, and apply them on the replica.
+//! - `quorum`: counts a write's acknowledgements.
+//! - `followers`: copies outside the replica set.
+//! - `dirty_slots`, `lag`: track the writes that a peer missed.
 
-// What happened, on its way.
+// Delivery of writes.
 pub(super) mod apply;
 pub(super) mod deliver;
 pub(super) mod followers;
@@ -21,7 +28,7 @@ pub(super) mod peer_health;
 pub(super) mod queue;
 pub(super) mod quorum;
 
-// What is missing, and how it comes.
+// Tracking of missed writes.
 pub(super) mod dirty_slots;
 pub(super) mod lag;
 

@@ -1,6 +1,6 @@
-//! What this node thinks of a peer: whether it sends the peer writes, and waits for it.
+//! The health of a peer, which decides whether writes are sent to it and wait for it.
 //!
-//! It goes by two things. Membership says how the peer stands. This node's own calls say whether
+//! It has two parts. Membership provides the peer's liveness. This node's own calls show whether
 //! the peer answers:
 //!
 //! ```text
@@ -12,71 +12,80 @@
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 
-/// How a member stands, as far as routing and replication care.
+/// The liveness of a member, as routing and replication see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Standing Liveness
 pub enum Standing {
     /// Alive, or this node itself.
     Alive,
-    /// Suspect: sent to, not waited for, not read from first.
+    /// Suspect: receives writes, but is not waited for, and is not the first choice for reads.
     Suspect,
     /// Dead or left.
     Gone,
 }
 
-/// How a peer answers, from the best to the worst.
+/// The reachability of a peer, from best to worst.
+// RENAME Reach Reachability
 enum Reach {
     Answering,
     Unresponsive,
     Unreachable,
 }
 
-/// What this node thinks of one peer. At first the peer is alive and answering.
+/// The health of one peer. Initially the peer is alive and answering.
 #[derive(Debug, Default)]
+// RENAME Regard PeerHealth
 pub(in crate::cluster) struct Regard {
+    // RENAME standing liveness
     standing: AtomicU8,
     reach: AtomicU8,
     answers: AtomicU64,
 }
 
 impl Regard {
-    /// Whether the peer is gone: it is sent nothing.
+    /// Returns whether the peer is gone, so that nothing is sent to it.
     pub(in crate::cluster) fn is_gone(&self) -> bool {
         self.standing.load(Relaxed) == Standing::Gone as u8
     }
 
-    /// Whether the peer's acknowledgements are worth waiting for.
+    /// Returns whether writes wait for the peer's acknowledgements.
     pub(in crate::cluster) fn is_waited_for(&self) -> bool {
         self.standing.load(Relaxed) == Standing::Alive as u8
             && self.reach.load(Relaxed) != Reach::Unreachable as u8
     }
 
-    /// Whether the peer did not answer a call, and nothing since.
+    /// Returns whether the peer failed to answer a call, and has not answered since.
     pub(in crate::cluster) fn is_unresponsive(&self) -> bool {
         self.reach.load(Relaxed) != Reach::Answering as u8
     }
 
-    /// How often the peer answered. So a call can tell whether any answer came while it waited.
+    /// Returns the number of the peer's answers, so that a caller can detect any answer during its
+    /// wait.
     pub(in crate::cluster) fn answers(&self) -> u64 {
         self.answers.load(Relaxed)
     }
 
-    /// The peer answered.
+    /// Records an answer from the peer.
+    // RENAME answered record_answer
     pub(in crate::cluster) fn answered(&self) {
         self.answers.fetch_add(1, Relaxed);
         self.reach.store(Reach::Answering as u8, Relaxed);
     }
 
-    /// The peer did not answer a call. Tells whether that is news.
+    /// Records an unanswered call. Returns whether the peer was answering until now.
     pub(in crate::cluster) fn set_unresponsive(&self) -> bool {
         self.reach.fetch_max(Reach::Unresponsive as u8, Relaxed) == Reach::Answering as u8
     }
 
-    /// The peer did not answer pings either. Only its link says so: writes stop waiting then.
+    /// Records that pings failed too. Only the peer's link may call this, because it must also
+    /// release the waiting writes.
     pub(in crate::cluster) fn set_unreachable(&self) {
         self.reach.store(Reach::Unreachable as u8, Relaxed);
     }
 
-    /// Notes how the peer stands. Only its link says so, for the same reason.
+    /// Records the peer's liveness. Only the peer's link may call this, for the same reason.
+    // RENAME set_standing set_liveness
+    // RENAME standing liveness
     pub(in crate::cluster) fn set_standing(&self, standing: Standing) {
         self.standing.store(standing as u8, Relaxed);
     }
@@ -102,7 +111,7 @@ mod tests {
         assert!(!regard.is_waited_for() && regard.is_gone());
     }
 
-    /// Only unresponsive peers are pinged: nothing else might ever ask this one again.
+    /// Only unresponsive peers are pinged, and nothing else might ever call this one again.
     #[test]
     fn a_peer_that_answered_just_before_it_was_given_up_is_pinged_again() {
         let regard = Regard::default();

@@ -1,4 +1,4 @@
-//! Queues what happened to a slot for its replicas, under the slot's lock.
+//! Queues a slot's operations for its replicas, under the slot's lock.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use super::link::{Link, Outgoing, ToDrive};
 use super::quorum::{Awaited, Tally};
 
 impl ClusterState {
-    /// Why a write is refused before it is executed: too few copies where that is an error.
+    /// Returns the error that refuses a write before execution, if too few copies are available and
+    /// `cluster.acks_shortfall` forbids that.
     pub(in crate::cluster) fn refusal(&self, slot: Slot) -> Option<&'static str> {
         if self.options.acks_shortfall == AcksShortfall::Accept {
             return None;
@@ -33,8 +34,8 @@ impl ClusterState {
         (replicas + 1 < needed).then_some(errors::NOREPLICAS)
     }
 
-    /// Queues what a write did for every replica of the slot. Gives the tally of their answers, if
-    /// the client has to wait for them.
+    /// Queues a write's changes for every replica and follower of the slot. Returns the pending
+    /// write if the client must wait for acknowledgements.
     pub(in crate::cluster) fn queue_write(
         &self,
         view: &View,
@@ -76,8 +77,8 @@ impl ClusterState {
         Some(Awaited::new(tally, self.op_timeout_for(items.most_bytes())))
     }
 
-    /// Queues what happened to a slot for its replicas and other followers. Nobody waits for
-    /// their answers. Called under the slot's shard lock.
+    /// Queues a group for the slot's replicas and followers, without waiting for their answers.
+    /// Called under the slot's shard lock.
     pub(in crate::cluster) fn queue(
         &self,
         view: &View,
@@ -95,10 +96,11 @@ impl ClusterState {
         }
     }
 
-    /// The same for one of them.
+    /// Queues a group for one peer.
     pub(in crate::cluster) fn queue_for(
         &self,
         link: &Arc<Link>,
+        // RENAME what outgoing
         what: Outgoing<'_>,
         to_drive: &mut ToDrive,
     ) {
@@ -110,7 +112,7 @@ impl ClusterState {
 }
 
 impl Replication {
-    /// The links to the followers of a slot that are outside its replica set.
+    /// Returns the links to the slot's followers that are outside its replica set.
     fn followers(&self, view: &View, shard: &Shard, slot: Slot) -> impl Iterator<Item = Arc<Link>> {
         let all = shard.header(slot).followers.iter().copied();
         all.filter(move |node| !view.placement.holds(*node, slot)).filter_map(|it| self.link(it))
@@ -128,7 +130,7 @@ mod tests {
     use crate::types::Phase::{Active, Leaving, Paused};
     use crate::types::{NodeId, Phase};
 
-    /// Node 0 writes to a slot whose replica, node 1, has just come into `phase`.
+    /// Writes on node 0 to a slot whose replica, node 1, has just entered `phase`.
     fn write_beside(phase: Phase) -> (Arc<ClusterState>, Awaited) {
         let members = |phase| table(&[(0, Active), (1, phase), (2, Active)]);
         let shared = node(members(Active));
@@ -162,7 +164,7 @@ mod tests {
         assert_eq!(awaited.verdict(), Some(Verdict::Enough));
     }
 
-    /// When the replica had ended, the primary waited longer than a coordinator does.
+    /// Once the replica has exited, the primary must stop waiting before the coordinator times out.
     #[tokio::test(start_paused = true)]
     async fn a_paused_replica_is_waited_for_until_it_has_ended() {
         let (shared, awaited) = write_beside(Paused);

@@ -1,4 +1,4 @@
-//! Counts the acknowledgements of one write, and decides when there are enough. A core: no I/O.
+//! Counts the acknowledgements of a write, and decides when there are enough. Does no I/O.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -10,65 +10,78 @@ use crate::peer::wire::message::ApplyOutcome;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::lock;
 
-/// What came of waiting for a write's acknowledgements.
+/// The result of waiting for a write's acknowledgements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Verdict {
-    /// As many copies as asked for have applied it.
+    /// The required number of copies have applied the write.
     Enough,
-    /// Every replica has answered or is given up, and too few applied it.
+    /// Every replica has answered or was given up on, and too few applied the write.
     Short,
-    /// A replica knows a higher term: whether the write survives is not known.
+    /// A replica knows a higher term, or this node was fenced. The write may or may not survive.
     Deposed,
 }
 
-/// The tally of one write. Shared by the queues to the replicas that it was sent to.
+/// The acknowledgement counter of one write, shared by the queues to its replicas.
 #[derive(Debug)]
+// RENAME Tally AckCounter
 pub(in crate::cluster) struct Tally(Mutex<State>);
 
 #[derive(Debug, Default)]
+// RENAME State AckState
 struct State {
     /// Acknowledgements still needed.
     needed: u8,
-    /// Replicas that may still give one.
+    /// Replicas that may still acknowledge.
     waiting: u8,
     /// Whether a copy that is out of sync counts too.
+    // RENAME is_of_any accepts_any_copy
     is_of_any: bool,
     verdict: Option<Verdict>,
     waker: Option<Waker>,
-    /// The tally of the replicas, if this is the one of the followers.
+    /// The replicas' counter, if this one counts the followers.
+    // RENAME of_replicas parent
     of_replicas: Option<Arc<Tally>>,
 }
 
-/// A write that was executed here. Its reply counts once enough copies have acknowledged it.
+/// A write that was executed on this node. Its reply is valid once enough copies have acknowledged
+/// it.
 #[derive(Debug)]
+// RENAME Awaited PendingWrite
 pub struct Awaited {
+    // RENAME tally acks
     tally: Arc<Tally>,
-    /// How long it may take: a large value takes longer to arrive.
+    /// The time to wait for acknowledgements, which is longer for a large value.
+    // RENAME patience timeout
     patience: Duration,
 }
 
 impl Awaited {
+    // RENAME tally acks
+    // RENAME patience timeout
     pub(in crate::cluster) const fn new(tally: Arc<Tally>, patience: Duration) -> Self {
         Self { tally, patience }
     }
 
-    /// The same, with another patience.
+    /// Replaces the timeout.
+    // RENAME within with_timeout
+    // RENAME patience timeout
     pub(in crate::cluster) fn within(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
 
-    /// What came of it; `None` if that is not known yet.
+    /// Returns the verdict, or `None` if there is none yet.
     pub(in crate::cluster) fn verdict(&self) -> Option<Verdict> {
         lock(&self.tally.0).verdict
     }
 
-    /// How long it may take.
+    /// Returns the time to wait for acknowledgements.
+    // RENAME patience timeout
     pub(in crate::cluster) const fn patience(&self) -> Duration {
         self.patience
     }
 
-    /// Waits until it is known what came of it, or it is late. It is asked anew now and then by
-    /// whoever waits for many: it has no timer of its own.
+    /// Waits until there is a verdict or `is_late` returns `true`. The future has no timer: the
+    /// caller, which waits for many writes, must poll it periodically.
     pub(in crate::cluster) async fn decided(&self, is_late: impl Fn() -> bool) {
         poll_fn(|context| match self.poll(context) {
             Poll::Pending if !is_late() => Poll::Pending,
@@ -87,8 +100,9 @@ impl Awaited {
     }
 }
 
-/// Waits until it is known of all these writes what came of them, or the longest patience is over.
+/// Waits until all these writes have a verdict, or the longest of their timeouts has passed.
 pub(crate) async fn acknowledgements(of: &[Awaited]) {
+    // RENAME patience timeout
     let Some(patience) = of.iter().map(|awaited| awaited.patience).max() else { return };
     let mut known = 0;
     let all = poll_fn(|context| {
@@ -98,22 +112,27 @@ pub(crate) async fn acknowledgements(of: &[Awaited]) {
         }
         Poll::Ready(())
     });
+    // RENAME _who_has_no_verdict_is_late _timed_out
     let _who_has_no_verdict_is_late = within(patience, all).await;
 }
 
-/// A group that a replica did not apply: it has not what was changed.
+/// A group that a replica could not apply, because it lacks the changed values.
+// RENAME Lacking UnappliedGroup
 pub(in crate::cluster) struct Lacking {
-    /// Which items of the message it has.
+    /// The group's items, as indexes into the message.
     pub(in crate::cluster) items: Range<usize>,
-    /// Whether it lacks only parts of large values, and has applied the rest.
+    /// Whether the replica lacks only parts of large values, and has applied the rest.
     pub(in crate::cluster) is_partial: bool,
-    /// The tally that waits for its outcome.
+    /// The counter that waits for the group's outcome.
+    // RENAME tally acks
     pub(in crate::cluster) tally: Option<Arc<Tally>>,
 }
 
-/// What became of a group, by that of its items. No list says that all were applied by a replica in
-/// sync. The last item speaks for the others, because a refusal of one is a refusal of those behind
-/// it; but who lacks any of it is sent all.
+/// Derives a group's outcome from those of its items. No list means that an in-sync replica applied
+/// them all.
+///
+/// The last item decides, because a refusal of one item also refuses the later ones. But a missing
+/// base or part in any item takes precedence, because the whole group is then resent.
 pub(in crate::cluster) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcome {
     let Some(items @ [.., last]) = items else { return ApplyOutcome::InSync };
     [ApplyOutcome::MissingBase, ApplyOutcome::Partial]
@@ -123,28 +142,31 @@ pub(in crate::cluster) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcom
 }
 
 impl Tally {
-    /// A tally that needs `needed` acknowledgements out of `waiting` replicas.
+    /// Creates a counter that needs `needed` acknowledgements from `waiting` replicas.
     pub(in crate::cluster) fn new(needed: u8, waiting: u8) -> Arc<Self> {
         let mut state = State { needed, waiting, ..State::default() };
         state.conclude();
         Arc::new(Self(Mutex::new(state)))
     }
 
-    /// A tally that needs the answer of one copy, in sync or not.
+    /// Creates a counter that needs the answer of one copy, in sync or not.
+    // RENAME of_any_copy for_any_copy
     pub(in crate::cluster) fn of_any_copy() -> Arc<Self> {
         let tally = Self::new(1, 1);
         lock(&tally.0).is_of_any = true;
         tally
     }
 
-    /// Whether it is such a tally.
+    /// Returns whether the answer of an out-of-sync copy counts.
+    // RENAME is_of_any accepts_any_copy
     pub(in crate::cluster) fn is_of_any(&self) -> bool {
         lock(&self.0).is_of_any
     }
 
-    /// A tally for so many followers, for which this one waits as for a replica. Their answers are
-    /// no acknowledgements. But a write with too few of those waits for them: the copy of a former
-    /// replica may be the only other one in sync.
+    /// Creates a counter for the followers, which this counter waits for like one replica.
+    ///
+    /// The followers' answers are not acknowledgements. But a write with too few acknowledgements
+    /// waits for them, because a former replica may have the only other in-sync copy.
     pub(in crate::cluster) fn for_followers(self: &Arc<Self>, followers: u8) -> Arc<Self> {
         let tally = Self::new(followers, followers);
         lock(&tally.0).of_replicas = Some(Arc::clone(self));
@@ -172,12 +194,14 @@ impl Tally {
         state.conclude();
     }
 
-    /// This node may have lost its role: whether the write survives is not known.
+    /// Marks the write's outcome as unknown, because this node may have lost its role.
+    // RENAME disowned disown
     pub(in crate::cluster) fn disowned(&self) {
         lock(&self.0).decide(Verdict::Deposed);
     }
 
-    /// A replica is not waited for any more.
+    /// Stops waiting for one replica.
+    // RENAME given_up give_up_one
     pub(in crate::cluster) fn given_up(&self) {
         let mut state = lock(&self.0);
         state.waiting = state.waiting.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! Gathers what a plan is made from.
+//! Collects the input of a plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +12,10 @@ use crate::types::{NodeId, SlotSet};
 use super::{Known, Plan, plan};
 
 impl ClusterState {
-    /// What this node should do now, by these slot reports. While it loads or judges the copies
-    /// that it kept over a restart it neither syncs nor promotes any. Nor does it promote one while
-    /// a member of the time before may come back with a newer one.
+    /// Plans this node's next moves from these slot reports.
+    ///
+    /// The node neither syncs nor promotes while it loads or judges a snapshot. It also does not
+    /// promote while a member from before the restart may return with a newer copy.
     pub(in crate::cluster) fn plan(
         &self,
         view: &View,

@@ -1,6 +1,6 @@
-//! What must move, decided slot by slot from what is known. A core: no I/O, no clock.
+//! Plans the syncs and role changes of this node, slot by slot. Does no I/O and reads no clock.
 //!
-//! Each plan is made anew from the present view and the nodes' slot reports. So a lost message
+//! Each plan is made from scratch, from the current view and the slot reports. So a lost message
 //! costs a round, never a slot.
 
 mod input;
@@ -16,7 +16,8 @@ use crate::types::{NodeId, Phase, SLOTS, Slot, SlotSet};
 use super::progress::Progress;
 use super::reports::{PeerReport, hear_others};
 
-/// What a plan is made from.
+/// The input of a plan.
+// RENAME Known PlanInput
 pub(in crate::cluster) struct Known<'a> {
     /// Members and placement.
     pub(in crate::cluster) view: &'a View,
@@ -24,37 +25,37 @@ pub(in crate::cluster) struct Known<'a> {
     pub(in crate::cluster) own: &'a SlotReport,
     /// The slot reports of the others.
     pub(in crate::cluster) peers: &'a BTreeMap<NodeId, PeerReport>,
-    /// Members that answer nobody's pings: others take over from them by failover.
+    /// Members that answered no node's pings. Their slots fail over.
     pub(in crate::cluster) unreachable: &'a BTreeSet<NodeId>,
-    /// Slots whose handover was asked for.
+    /// Slots with a pending handover request.
     pub(in crate::cluster) asking: &'a SlotSet,
     /// Slots that are being synced already.
     pub(in crate::cluster) syncing: &'a SlotSet,
     /// Slots of which this node has entries, or a copy that it kept over a restart.
     pub(in crate::cluster) synced: &'a SlotSet,
-    /// Slots of which this node is the primary, and a replica still misses writes.
+    /// Slots of which this node is the primary and a replica still lacks writes.
     pub(in crate::cluster) lagging: &'a SlotSet,
 }
 
-/// What this node should do now.
+/// The next moves of this node.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Plan {
     /// Slots to sync, by source.
     pub(in crate::cluster) syncs: BTreeMap<NodeId, SlotSet>,
-    /// Slots whose primary role to ask for, by present primary.
+    /// Slots whose handover to request, by current primary.
     pub(in crate::cluster) handovers: BTreeMap<NodeId, SlotSet>,
-    /// Slots without a primary that are this node's to take.
+    /// Slots without a primary that this node should take.
     pub(in crate::cluster) takes: SlotSet,
-    /// Slots without any copy in sync, of which this node declares its own in sync.
+    /// Slots without any in-sync copy, for which this node declares its own copy in sync.
     pub(in crate::cluster) promotes: SlotSet,
-    /// Slots that are not this node's, and of which it has a copy that is out of sync.
+    /// Slots that are not assigned to this node, and of which it has an out-of-sync copy.
     pub(in crate::cluster) drops: SlotSet,
-    /// How far this node is with its slots.
+    /// The sync progress of this node's slots.
     pub(in crate::cluster) progress: Progress,
 }
 
 impl Plan {
-    /// Whether nothing needs to move.
+    /// Returns whether nothing needs to move.
     pub(in crate::cluster) fn is_idle(&self) -> bool {
         self.syncs.is_empty()
             && self.handovers.is_empty()
@@ -64,21 +65,23 @@ impl Plan {
     }
 }
 
-/// What the members say of the slots, taken together.
+/// The combined slot reports of all members.
+// RENAME Reported ReportSummary
 struct Reported<'a> {
-    /// The peer that says that it is the primary of each slot.
+    /// For each slot, the peer that reports being its primary.
     by_slot: Vec<Option<NodeId>>,
     known: &'a Known<'a>,
-    /// Whether every member that is not gone gave its report in this round, and none of them hears
-    /// a member that is dead or not known here.
+    /// Whether every member that is not gone, paused or unreachable has reported in this round
+    /// without being fenced, and none of them sees a live member that is dead or unknown here.
+    // RENAME all_heard all_reported
     all_heard: bool,
     /// Whether a paused member may return with newer copies.
     awaits_paused: bool,
-    /// Whether a dead member keeps its place. It may have been a custodian.
+    /// Whether a dead member is still on the ring. It may have been a custodian.
     awaits_dead: bool,
 }
 
-/// Decides what this node should do now.
+/// Plans this node's next moves.
 pub(in crate::cluster) fn plan(known: &Known<'_>) -> Plan {
     let said = Reported::new(known);
     let mut plan = Plan::default();
@@ -89,7 +92,8 @@ pub(in crate::cluster) fn plan(known: &Known<'_>) -> Plan {
 }
 
 impl Known<'_> {
-    /// Whether a member can be a primary now: it is not gone, and it is reachable.
+    /// Returns whether a member can be a primary now: it is not gone, and it is reachable.
+    // RENAME is_heard_of is_available
     fn is_heard_of(&self, node: NodeId) -> bool {
         self.view.standing(node) != Standing::Gone && !self.unreachable.contains(&node)
     }
@@ -107,9 +111,10 @@ impl<'a> Reported<'a> {
                 by_slot[slot.index()] = Some(*node);
             }
         }
-        // The generation that the view knows does not matter. A report of this round comes from a
-        // running process, and a node that was taken for dead raises its generation without a
-        // restart. A paused node that does not answer has stopped: it handed over what it had.
+        // The generation in the view is irrelevant: a report of this round comes from a running
+        // process, and a node that was declared dead raises its generation without a restart. A
+        // paused node that does not answer has stopped, after handing over its slots.
+        // RENAME is_heard has_reported
         let is_heard = |node: NodeId| {
             known.view.phase_of(node) == Some(Phase::Paused)
                 || known.unreachable.contains(&node)
@@ -121,7 +126,7 @@ impl<'a> Reported<'a> {
         Self { by_slot, known, all_heard, awaits_paused, awaits_dead }
     }
 
-    /// Whether every member was heard, and none said that it is the slot's primary.
+    /// Returns whether all members have reported, and none as the slot's primary.
     fn is_free(&self, slot: Slot) -> bool {
         self.all_heard && self.primary_peer(slot).is_none()
     }
@@ -130,8 +135,8 @@ impl<'a> Reported<'a> {
         self.by_slot[slot.index()]
     }
 
-    /// Whether a node said that it is in sync for the slot; `None` if it has not reported yet, or
-    /// is not sure itself.
+    /// Returns whether a node reports the slot as in sync; `None` if it has not reported yet, or is
+    /// fenced.
     fn is_in_sync(&self, node: NodeId, slot: Slot) -> Option<bool> {
         if node == self.known.view.me {
             return Some(self.known.own.in_sync.contains(slot));
@@ -140,8 +145,10 @@ impl<'a> Reported<'a> {
         word.is_sure().then(|| word.report.in_sync.contains(slot))
     }
 
-    /// The member of the replica set that should be the primary: the first that is active,
-    /// reachable and in sync. `None` where that depends on a member that has not reported.
+    /// Returns the member of the replica set that should be the primary: the first that is active,
+    /// reachable and in sync. Returns `None` if there is none, or if the result depends on a member
+    /// that has not reported.
+    // RENAME rightful next_primary
     fn rightful(&self, slot: Slot) -> Option<NodeId> {
         for &Placed { node, .. } in self.known.view.replica_set(slot) {
             let active = self.known.view.phase_of(node) == Some(Phase::Active);
@@ -152,14 +159,14 @@ impl<'a> Reported<'a> {
         None
     }
 
-    /// Whether this node is to declare its copy in sync because there is no better one. All of this
-    /// must be true:
+    /// Returns whether this node should declare its copy in sync because there is no better one.
+    /// All of these must hold:
     ///
     /// - the slot has no primary, and no copy is in sync;
     /// - no dead or paused member may still have a copy;
-    /// - of the copies kept over a restart this node's is the newest, in the replica set or not.
+    /// - this node has the newest of the copies kept over a restart, even outside the replica set.
     ///
-    /// Where no copy was kept the first of the set begins.
+    /// If no copy was kept, the first member of the set is chosen.
     fn is_last_copy(&self, slot: Slot) -> bool {
         let view = self.known.view;
         let mut set = view.replica_set(slot);
@@ -176,8 +183,9 @@ impl<'a> Reported<'a> {
             && !self.known.peers.values().any(|word| word.report.in_sync.contains(slot))
     }
 
-    /// The node whose copy of the slot is the newest, of those that were kept over a restart. While
-    /// a node loads its copies it may be that node.
+    /// Returns the node with the newest of the slot's copies that were kept over a restart. A node
+    /// that is still loading its snapshot counts as the newest.
+    // RENAME last_kept newest_kept
     fn last_kept(&self, slot: Slot) -> Option<NodeId> {
         let peers = self.known.peers.iter().map(|(node, word)| (*node, &word.report));
         let words = peers.chain(std::iter::once((self.known.view.me, self.known.own)));
@@ -185,9 +193,9 @@ impl<'a> Reported<'a> {
         kept.max_by_key(|(node, word)| (word.kept, *node)).map(|(node, _)| node)
     }
 
-    /// Whether this node, which left the slot's replica set, is to take the slot because its copy
-    /// is the only one. The slot has no primary, no member of the set is in sync, and this node is
-    /// the first of those that still have it. The set is then synced from here.
+    /// Returns whether this node should take a slot although it has left the replica set. That is
+    /// so if the slot has no primary, no member of the set is in sync, and this node has the lowest
+    /// id among those with an in-sync copy. The set then syncs from this node.
     fn is_only_stray_copy(&self, slot: Slot) -> bool {
         let Known { view, peers, .. } = *self.known;
         self.is_free(slot)
@@ -211,7 +219,7 @@ fn plan_slot(said: &Reported<'_>, slot: Slot, plan: &mut Plan) {
     plan.progress.in_sync += usize::from(is_own && in_sync);
     plan.progress.under_replicated += usize::from(is_primary && is_under_replicated(said, slot));
     if !in_sync {
-        // Left by a sync that came to nothing, or kept over a restart and not wanted.
+        // The remains of a failed sync, or an unneeded copy from before a restart.
         let is_left_over = !assigned && synced.contains(slot) && !syncing.contains(slot);
         match said.primary_peer(slot) {
             Some(source) if assigned && !syncing.contains(slot) => {

@@ -1,4 +1,4 @@
-//! What is planned in situations that are easily got wrong, on made-up clusters.
+//! Tests of plans for tricky situations, on synthetic clusters.
 
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use super::*;
 const GENERATION: Generation = Generation(1);
 
 /// A cluster of up to five nodes as node `me` sees it, with two copies of each slot.
+// RENAME Scene Fixture
 struct Scene {
     table: MemberTable,
     words: BTreeMap<NodeId, PeerReport>,
@@ -22,6 +23,7 @@ struct Scene {
     lagging: SlotSet,
 }
 
+// RENAME nothing empty_report
 fn nothing() -> SlotReport {
     SlotReport { generation: GENERATION, revision: 1, ..SlotReport::default() }
 }
@@ -65,7 +67,8 @@ impl Scene {
         View::build(Arc::new(self.table.clone()), &BTreeMap::new(), None)
     }
 
-    /// Every slot is in sync at its replica set, and the first member is the primary.
+    /// Puts every slot in sync on its replica set, with the first member as the primary.
+    // RENAME in_order settled
     fn in_order(mut self) -> Self {
         let placement = Arc::clone(&self.view().placement);
         for slot in Slot::all() {
@@ -96,6 +99,7 @@ impl Scene {
 const ACTIVE: [Phase; 3] = [Phase::Active; 3];
 
 #[test]
+// RENAME nothing_moves_where_everything_is_in_order nothing_moves_in_a_settled_cluster
 fn nothing_moves_where_everything_is_in_order() {
     let plan = Scene::new(0, &ACTIVE).in_order().plan();
     assert!(plan.is_idle() && plan.progress.is_in_sync());
@@ -103,6 +107,7 @@ fn nothing_moves_where_everything_is_in_order() {
 }
 
 #[test]
+// RENAME a_slot_of_which_a_copy_misses_writes_lacks_a_copy a_lagging_slot_is_under_replicated
 fn a_slot_of_which_a_copy_misses_writes_lacks_a_copy() {
     let mut scene = Scene::new(0, &ACTIVE).in_order();
     scene.lagging = scene.own.primary.iter().take(3).collect();
@@ -136,8 +141,7 @@ fn a_dead_primarys_slots_are_taken_by_the_next_in_sync_member_once_all_were_hear
     assert!(unheard.plan().takes.is_empty(), "a member did not report");
 }
 
-/// A node that had been cut off declared a member dead, and took slots over from it. Another member
-/// heard that one all the time.
+/// An isolated node may declare a member dead that the others still see alive.
 #[test]
 fn a_dead_member_keeps_its_slots_while_another_member_hears_it() {
     let mut scene = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Dead);
@@ -148,8 +152,8 @@ fn a_dead_member_keeps_its_slots_while_another_member_hears_it() {
     assert!(scene.plan().takes.is_empty());
 }
 
-/// A node that had been cut off took slots of which no member that it knew was the primary. The
-/// primary had joined meanwhile, and the INCRs that it had acknowledged were lost (seed 13996).
+/// The primary may have joined while this node was isolated. Taking its slots would lose the writes
+/// that it acknowledged.
 #[test]
 fn a_slot_is_free_only_where_every_member_is_known() {
     let mut scene = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Dead);
@@ -203,6 +207,7 @@ fn the_next_in_sync_member_takes_over_from_an_unreachable_primary() {
 }
 
 #[test]
+// RENAME an_unreachable_copy_is_a_copy an_unreachable_copy_prevents_promotion
 fn an_unreachable_copy_is_a_copy() {
     let mut scene = Scene::new(0, &[Phase::Returning; 3]);
     let free = scene.plan().promotes.len();

@@ -1,8 +1,8 @@
-//! Slots without a primary, from the claim until this node has taken them.
+//! The claim of slots without a primary, up to the moment at which this node takes them.
 //!
-//! The word of a copy in sync may have counted for a write that was still on its way to another.
-//! And after a split nobody can tell which copy has what was acknowledged. So the node takes in
-//! what all other copies have, and of each key the newer record stays.
+//! One in-sync copy may have acknowledged a write that was still in flight to another. And after a
+//! partition, no node can tell which copy has the acknowledged writes. So the claimant merges all
+//! other copies into its own, keeping the newer record of each key.
 
 use std::collections::BTreeMap;
 
@@ -18,15 +18,15 @@ use super::effect::{ClaimedRoles, CopyComparison, PeerCopy};
 #[derive(Debug)]
 pub(super) struct Claim {
     attempt: Attempt,
-    /// Those of which it has a copy in sync.
+    /// The slots of which this node has an in-sync copy.
     takes: SlotSet,
-    /// Those of which no copy is in sync.
+    /// The slots of which no copy is in sync.
     promotes: SlotSet,
-    /// The copies that others have, with their digests.
+    /// The other nodes' copies that remain to be merged, with their digests.
     copies: BTreeMap<NodeId, Vec<(Slot, u64)>>,
     /// The slots of which no other node has an equal copy.
     lone: SlotSet,
-    /// What is being taken in.
+    /// The slots of the pull in flight.
     pulling: SlotSet,
 }
 
@@ -38,7 +38,7 @@ impl Claim {
         Self { attempt, takes, promotes, copies, lone, pulling }
     }
 
-    /// All of them.
+    /// Returns all claimed slots.
     pub(super) fn slots(&self) -> SlotSet {
         let mut slots = self.takes.clone();
         slots.union_with(&self.promotes);
@@ -72,8 +72,8 @@ impl Claim {
             if is_equal {
                 self.lone.remove(slot);
             }
-            // A copy that began with no data has nothing to give. Nor has a copy of this node's own
-            // term: nobody else wrote under it.
+            // Skip a copy that started empty. Also skip a copy of this node's own term: no other
+            // node wrote under it.
             if held.is_stale || !held.term.is_hollow() && !is_own_term {
                 self.copies.entry(node).or_default().push((slot, held.digest));
             }
@@ -109,7 +109,7 @@ impl Claim {
         ClaimedRoles { attempt: self.attempt, takes: self.takes, promotes: self.promotes }
     }
 
-    /// What the last node has of these slots was taken in.
+    /// Handles the end of a pull, and gives up its slots that are not in `done`.
     pub(super) fn handle_pulled(&mut self, done: &SlotSet) {
         let mut missing = std::mem::take(&mut self.pulling);
         missing.subtract(done);

@@ -59,7 +59,7 @@ pub(in crate::cluster) struct Epoch {
     pub(in crate::cluster) fences: u64,
 }
 
-/// A member that is unresponsive when a round begins.
+/// A member that is unresponsive at the start of a round.
 #[derive(Debug)]
 pub(in crate::cluster) struct SilentMember {
     pub(in crate::cluster) node: NodeId,

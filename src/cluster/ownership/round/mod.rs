@@ -1,21 +1,22 @@
-//! A round of a node's work on its slots, as a state machine without I/O.
+//! One round of the reconciler, as a state machine without I/O.
 //!
-//! 1. Members that do not answer are pinged, directly and through others.
-//! 2. All others say which slots they have. From that `plan` decides what must move.
-//! 3. Where slots have no primary this node claims them: the others say what copies they have. It
-//!    asks the same after a fence, to find out which of its own copies still count.
-//! 4. The node takes in what other copies have, and becomes the primary.
+//! 1. The node pings unresponsive members, directly and through others.
+//! 2. It collects the slot reports of all members, from which `plan` decides the next moves.
+//! 3. It claims slots without a primary, and the other members describe their copies. After a fence
+//!    it requests the same descriptions, to find out which of its own copies are still valid.
+//! 4. It merges the other copies into its own, and becomes the primary.
 //!
-//! A round reads no clock and takes no lock. It hands out two kinds of work:
+//! A round reads no clock and takes no lock. It emits two kinds of work:
 //!
-//! - An [`Effect`] reads or changes this node's own state. The driver carries out all effects after
-//!   each input, without waiting, and hands their results back (`round_effects`).
-//! - An [`Act`] involves other nodes or tasks. The driver starts them once no effect is left, and
-//!   then hands in the next answer, until the round [is over](Round::is_over) (`reconcile`).
+//! - An [`Effect`] reads or changes this node's own state. The driver runs all effects after each
+//!   input, without waiting, and passes their results back (`round_effects`).
+//! - An [`Action`] involves other nodes or tasks. The driver starts the actions once no effect is
+//!   left, and then passes in the next answer, until the round [is over](Round::is_over)
+//!   (`reconcile`).
 //!
-//! The round is given up if the members changed while it waited for answers: a slot may seem free
-//! though its primary has come back meanwhile. The next round begins anew. So a lost message costs
-//! a round, never a slot.
+//! The round is abandoned if the members change while it waits for answers: a slot may look free
+//! although its primary has returned. The next round starts from scratch, so a lost message costs a
+//! round, never a slot.
 
 mod claim;
 pub(super) mod effect;
@@ -40,87 +41,94 @@ use claim::Claim;
 use effect::{CopyComparison, Effect, Epoch, PlanStart, RoundPlan, SilentMember};
 use ping::Pinged;
 
-/// What the driver of a round is to do.
+/// An action for the driver of a round.
 #[derive(Debug)]
+// RENAME Act Action
 pub(in crate::cluster) enum Act {
-    /// Ask a node. Its answer goes to [`Round::handle_answer`].
+    /// Send a request to a node. The answer goes to [`Round::handle_answer`].
     Ask {
-        /// The node.
+        /// The node to ask.
+        // RENAME of node
         of: NodeId,
-        /// What its answer is for.
+        /// The subject of the request.
         about: About,
-        /// The request.
+        /// The encoded request.
         request: Bytes,
-        /// How long the answer may take.
+        /// The timeout of the call.
+        // RENAME patience timeout
         patience: Duration,
     },
-    /// Take in what a node has of slots. What came of it goes to [`Round::handle_pulled`].
+    /// Merge a node's copies of slots into this node's. The result goes to
+    /// [`Round::handle_pulled`].
     Pull {
-        /// The node.
+        /// The node to pull from.
         from: NodeId,
-        /// The slots.
+        /// The slots to pull.
         slots: Vec<Slot>,
         /// Slots of which no other node has a copy that equals this node's.
         lone: SlotSet,
     },
-    /// Send what is in these queues to the replicas.
+    /// Send the contents of these queues to the replicas.
     Send(ToDrive),
     /// Sync slots from their primary.
     Sync(NodeId, SlotSet),
-    /// Ask a primary for its role.
+    /// Ask a primary to hand over slots.
     AskHandover {
-        /// The primary.
+        /// The current primary.
         of: NodeId,
-        /// The slots.
+        /// The requested slots.
         slots: Arc<SlotSet>,
-        /// Those of them of which this node is the primary too.
+        /// The requested slots of which this node is the primary too.
         both: SlotSet,
     },
     /// Announce that this node is active.
     Activate,
 }
 
-/// What an answer is for.
+/// The subject of a request, which routes its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME About Subject
 pub(in crate::cluster) enum About {
-    /// Whether the node itself is there.
+    /// A direct ping.
     Presence,
-    /// Whether another one answers it.
+    /// An indirect ping of this member.
     PresenceOf(NodeId),
-    /// Its slot report.
+    /// The node's slot report.
     Report,
-    /// What copies it has.
+    /// The node's copies and their terms.
     Terms,
 }
 
-/// For what a round waits.
+/// The step that a round is in.
 #[derive(Debug)]
 enum Step {
-    /// For signs of life of these members.
+    /// Waiting for the pings of these members.
     Pings(BTreeMap<NodeId, Pinged>),
-    /// For slot reports, since this time.
+    /// Waiting for the slot reports requested at this time.
     Reports(WallMillis),
-    /// For what the others know of the slots that were in sync here at the fence of this number.
+    /// Waiting for the terms of the slots that were in sync here at the fence with this number.
     Fence(u64, SlotSet),
-    /// For what they know of slots that this node is about to take, and then for records.
+    /// Waiting for the terms of the claimed slots, and then for their records.
     Claim(Claim),
     Over,
 }
 
-/// A round that is under way.
+/// A round in progress.
 #[derive(Debug)]
 pub(in crate::cluster) struct Round {
     view: Arc<View>,
     fences: u64,
     step: Step,
     effects: VecDeque<Effect>,
+    // RENAME acts actions
     acts: VecDeque<Act>,
-    /// Answers of this step that are still to come, but for pings.
+    /// The number of outstanding answers in this step, not counting pings.
+    // RENAME awaited outstanding
     awaited: usize,
     terms: BTreeMap<NodeId, Terms>,
-    /// How many answers the members had given when they were pinged.
+    /// The members' answer counts at the time of their pings.
     answers: BTreeMap<NodeId, u64>,
-    /// Members that answer nobody's pings.
+    /// Members that answered no node's pings.
     unreachable: BTreeSet<NodeId>,
     is_idle: bool,
 }
@@ -155,12 +163,12 @@ impl Round {
         self.acts.pop_front()
     }
 
-    /// Whether the round waits for nothing any more.
+    /// Returns whether the round has finished.
     pub(in crate::cluster) fn is_over(&self) -> bool {
         self.acts.is_empty() && matches!(self.step, Step::Over)
     }
 
-    /// Whether nothing was left to do.
+    /// Returns whether nothing was left to do.
     pub(in crate::cluster) const fn is_idle(&self) -> bool {
         self.is_idle
     }
@@ -170,7 +178,7 @@ impl Round {
         &self.view
     }
 
-    /// Returns the members that answered nobody's pings.
+    /// Returns the members that answered no node's pings.
     pub(super) const fn unreachable(&self) -> &BTreeSet<NodeId> {
         &self.unreachable
     }
@@ -210,7 +218,7 @@ impl Round {
         }
     }
 
-    /// Goes on with the plan or the claim, unless the round is outdated.
+    /// Continues with the plan or the claim, unless the round is outdated.
     pub(super) fn handle_epoch(&mut self, epoch: &Epoch) {
         if self.is_outdated(epoch) {
             self.is_idle = false;
@@ -223,11 +231,12 @@ impl Round {
         }
     }
 
+    // RENAME patience timeout
     fn ask(&mut self, of: NodeId, about: About, request: &Request<'_>, patience: Duration) {
         self.acts.push_back(Act::Ask { of, about, request: request.encode(), patience });
     }
 
-    /// Goes on if all that were asked for their reports or terms have answered.
+    /// Advances to the next step once all requested reports or terms have arrived.
     fn end_step(&mut self) {
         if self.awaited > 0 {
             return;
@@ -256,7 +265,7 @@ impl Round {
         epoch.fences != self.fences || !Arc::ptr_eq(&epoch.table, &self.view.table)
     }
 
-    /// The members that are to answer.
+    /// Returns the members that must answer.
     fn reachable(&self) -> Vec<NodeId> {
         self.view.peers().filter(|node| !self.unreachable.contains(node)).collect()
     }
@@ -271,8 +280,8 @@ impl Round {
             if Rule::FailoverPings.is_broken() {
                 pinged.insert(node, Pinged::UNREACHABLE);
             } else if let Some(witnesses) = witnesses {
-                // Of the last two each may be the one that is cut off, as long as others are
-                // missed.
+                // With two nodes left and others dead, this node may be the isolated one. It must
+                // not fail over.
                 let is_sure = witnesses.is_empty() && !self.view.has_dead_ring_member();
                 pinged.insert(node, Pinged::new(witnesses.len(), is_sure));
                 self.ask(node, About::Presence, &Request::Present, PROBE_TIMEOUT);
@@ -281,7 +290,7 @@ impl Round {
                     self.ask(witness, About::PresenceOf(node), &probe, PROBE_TIMEOUT);
                 }
             }
-            // A member that cannot be asked did not fail to answer.
+            // A member whose address is unknown cannot be pinged, so it is not unreachable.
         }
         self.step = Step::Pings(pinged);
         self.end_pings();
@@ -322,13 +331,13 @@ impl Round {
         self.end_step();
     }
 
-    /// Goes on to the plan or, if this node is fenced, to the end of the fence.
+    /// Continues with the plan or, if this node is fenced, with lifting the fence.
     pub(super) fn handle_reports(&mut self, peers: BTreeMap<NodeId, PeerReport>, is_fenced: bool) {
         if !is_fenced {
             self.effects.push_back(Effect::MakePlan(peers));
         } else if hear_others(&peers) {
-            // A member that only others hear may be the primary of this node's former slots. So
-            // every node hears that the fence is over before anything is taken.
+            // A member that only others see alive may be the primary of this node's former slots,
+            // so the fence stays.
             self.end();
         } else {
             self.effects.push_back(Effect::ListFencedSlots);
@@ -380,7 +389,9 @@ impl Round {
         }
     }
 
-    /// All must answer, but for a paused member: it has stopped, and handed over what it had.
+    /// Handles an answer to `Terms`. Every member must answer, except a paused one: it has stopped,
+    /// after handing over its slots.
+    // RENAME hear_terms handle_terms
     fn hear_terms(&mut self, node: NodeId, answer: &Answer) {
         self.awaited -= 1;
         match answer.as_deref().map(Response::decode) {
@@ -408,7 +419,7 @@ impl Round {
         self.next_source();
     }
 
-    /// Pulls the slots in which a node's copy differs, or goes on to the next node.
+    /// Pulls the slots in which a node's copy differs, or continues with the next node.
     pub(super) fn handle_differing_slots(&mut self, node: NodeId, mut differing: Vec<Slot>) {
         let Step::Claim(claim) = &mut self.step else { return };
         if claim.defer_excess(&mut differing) {

@@ -1,35 +1,39 @@
-//! What is known of a member that is pinged, directly and through others.
+//! The results of pinging one member, directly and through others.
 
-/// A member that did not answer.
+/// The state of the pings of one unresponsive member.
 #[derive(Clone, Copy, Debug)]
+// RENAME Pinged PingState
 pub(super) struct Pinged {
-    /// Whether it answered this node; `None` if that is not known yet.
+    /// Whether the member answered the direct ping; `None` while that is in flight.
     own: Option<bool>,
-    /// Witnesses that have not answered yet.
+    /// The number of witnesses that have not answered yet.
     left: usize,
-    /// Whether a witness has its answer.
+    /// Whether the member answered a witness.
+    // RENAME is_heard answered_witness
     is_heard: bool,
-    /// Whether silence is enough to judge: a witness has no answer either, or there can be none.
+    /// Whether silence is conclusive: a witness got no answer either, or there can be no witness.
+    // RENAME is_sure is_conclusive
     is_sure: bool,
 }
 
 impl Pinged {
-    /// It answers nobody.
+    /// The state of a member that answered no ping.
     pub(super) const UNREACHABLE: Self =
         Self { own: Some(false), left: 0, is_heard: false, is_sure: true };
 
-    /// A member that is being pinged, through so many witnesses. `is_sure` tells whether its
-    /// silence is enough.
+    /// Creates the state for pings through `witnesses` other members. `is_conclusive` says whether
+    /// a failed direct ping suffices.
+    // RENAME is_sure is_conclusive
     pub(super) const fn new(witnesses: usize, is_sure: bool) -> Self {
         Self { own: None, left: witnesses, is_heard: false, is_sure }
     }
 
-    /// It answered this node, or did not.
+    /// Records the result of the direct ping.
     pub(super) const fn handle_own(&mut self, answered: bool) {
         self.own = Some(answered);
     }
 
-    /// A witness says whether the member answered it; `None` if the witness itself does not answer.
+    /// Records whether the member answered a witness; `None` if the witness itself did not answer.
     pub(super) const fn handle_witness(&mut self, answered: Option<bool>) {
         self.left = self.left.saturating_sub(1);
         match answered {
@@ -39,7 +43,8 @@ impl Pinged {
         }
     }
 
-    /// Whether there is nothing to wait for.
+    /// Returns whether the result is final.
+    // RENAME is_known is_final
     pub(super) fn is_known(&self) -> bool {
         match self.own {
             None => false,
@@ -48,7 +53,7 @@ impl Pinged {
         }
     }
 
-    /// Whether no node had a sign of life, and this node is not the one that is cut off.
+    /// Returns whether the member answered no ping, and this node is not the isolated one.
     pub(super) fn is_unreachable(&self) -> bool {
         self.own == Some(false) && !self.is_heard && self.is_sure
     }
@@ -58,7 +63,8 @@ impl Pinged {
 mod tests {
     use super::*;
 
-    /// What is found of a member that does not answer this node, by what witnesses say.
+    /// Returns whether a member that fails the direct ping is unreachable, given these witnesses.
+    // RENAME found is_unreachable
     fn found(is_sure: bool, witnesses: &[Option<bool>]) -> bool {
         let mut pinged = Pinged::new(witnesses.len(), is_sure);
         for said in witnesses {
@@ -80,6 +86,7 @@ mod tests {
     }
 
     #[test]
+    // RENAME a_member_that_answers_is_well_whatever_others_say a_direct_answer_overrides_the_witnesses
     fn a_member_that_answers_is_well_whatever_others_say() {
         let mut pinged = Pinged::new(1, false);
         pinged.handle_own(true);

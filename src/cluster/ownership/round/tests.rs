@@ -1,5 +1,5 @@
-//! Three nodes play their rounds against each other, without a network: what one asks is answered
-//! by the code of the others. A seed draws in which order messages arrive.
+//! Runs the rounds of three nodes against each other, without a network. The other nodes' real code
+//! answers each request, and a seed determines the order of delivery.
 
 use crate::cluster::ClusterState;
 use crate::cluster::ownership::attempt::Attempt;
@@ -17,7 +17,8 @@ use super::*;
 
 const NODES: u128 = 3;
 
-/// Something on its way from one node to another.
+/// A message in flight between two nodes.
+// RENAME Letter Message
 enum Letter {
     Question {
         of: NodeId,
@@ -46,14 +47,16 @@ enum Letter {
     },
 }
 
+// RENAME Play Simulation
 struct Play {
     nodes: BTreeMap<NodeId, (Arc<ClusterState>, Option<Round>)>,
+    // RENAME mail in_flight
     mail: Vec<Letter>,
     rng: Randomness,
 }
 
 impl Play {
-    /// Three nodes with two copies of each slot. All copies are in sync, and no slot has a primary.
+    /// Creates three nodes with two in-sync copies of each slot, and no primaries.
     fn new(seed: u64) -> Self {
         let clock = clock();
         let node = |node| {
@@ -80,14 +83,14 @@ impl Play {
         &self.nodes[&node].0
     }
 
-    /// The nodes that take themselves for the primary of a slot.
+    /// Returns the nodes that consider themselves the primary of a slot.
     fn primaries(&self, slot: Slot) -> Vec<NodeId> {
         let is_primary =
             |shared: &ClusterState| shared.store.lock(slot).header(slot).copy.is_primary();
         self.nodes.iter().filter(|(_, (it, _))| is_primary(it)).map(|(node, _)| *node).collect()
     }
 
-    /// A node begins a round, or does the next thing of one.
+    /// Starts a round on a node, or performs the round's next action.
     fn advance(&mut self, node: NodeId) {
         let (shared, round) = self.nodes.get_mut(&node).expect("it runs");
         let act = match round {
@@ -121,7 +124,7 @@ impl Play {
         }
     }
 
-    /// A letter arrives. What is sent to a node that has died has no answer.
+    /// Delivers a message. A request to a dead node gets no answer.
     fn deliver(&mut self, letter: Letter) {
         match letter {
             Letter::Question { of, from, about, request } => {
@@ -137,7 +140,7 @@ impl Play {
             }
             Letter::AskHandover { of, from, slots, attempt } => {
                 let Some((shared, _)) = self.nodes.get(&of) else { return };
-                // Nobody repairs anything here.
+                // This test runs no repair.
                 let link = shared.replication.link(from).expect("it is known");
                 slots.iter().for_each(|slot| link.missed().clear(slot));
                 let given = shared.hand_over(&shared.view(), from, &slots);
@@ -153,7 +156,7 @@ impl Play {
         }
     }
 
-    /// Something happens, somewhere.
+    /// Advances a random node, or delivers a random message.
     fn step(&mut self) {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         let drawn =
@@ -166,7 +169,7 @@ impl Play {
         }
     }
 
-    /// A node dies, and the others have heard of it.
+    /// Removes a node, and marks it as dead on the others.
     fn kill(&mut self, dead: NodeId) {
         self.nodes.remove(&dead);
         for (node, (shared, _)) in &self.nodes {
@@ -178,7 +181,7 @@ impl Play {
     }
 }
 
-/// What a node answers.
+/// Returns a node's answer to a request.
 fn answer(shared: &ClusterState, request: &[u8]) -> Bytes {
     match Request::decode(request).expect("it is understood") {
         Request::SlotReport { known, heard } => shared.answer_report(known, heard),
@@ -190,15 +193,15 @@ fn answer(shared: &ClusterState, request: &[u8]) -> Bytes {
     .encode()
 }
 
-/// Some slots with this replica set.
+/// Returns some slots with this replica set.
 fn slots_of(play: &Play, set: [u128; 2]) -> Vec<Slot> {
     let view = play.of(NodeId(0)).view();
     let is_its = |slot: &Slot| view.placement.replica_set(*slot).eq(set.map(NodeId));
     Slot::all().filter(is_its).take(20).collect()
 }
 
-/// One copy got in sync while another node was about to take the slot. Both became the primary, and
-/// an acknowledged write was lost.
+/// One copy gets in sync while another node is about to take the slot. If both became the primary,
+/// an acknowledged write could be lost.
 #[test]
 fn one_node_at_most_takes_a_slot_that_has_no_primary() {
     for seed in 0..20 {
@@ -224,8 +227,7 @@ fn one_node_at_most_takes_a_slot_that_has_no_primary() {
     }
 }
 
-/// A node that had just got slots handed them on to one that died. For three seconds nobody took
-/// them: the first node still said that they were on their way.
+/// A handover to a node that dies must not keep its slots from being claimed.
 #[test]
 fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
     for seed in 0..10 {
@@ -253,7 +255,7 @@ fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
     }
 }
 
-/// The ping waited behind the ends of a sync, and a living primary lost its slots (seed 2165).
+/// A ping may wait behind other calls on its lane. That must not cost a live primary its slots.
 #[test]
 fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
     for has_answered in [false, true] {
@@ -272,7 +274,7 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
     }
 }
 
-/// Else an eviction at a node that was cut off would take away what two others had acknowledged.
+/// Otherwise an eviction on an isolated node would remove writes that two others acknowledged.
 #[test]
 fn a_copy_is_lone_only_if_no_other_equals_it() {
     let play = Play::new(0);

@@ -1,9 +1,9 @@
 //! Decides whether an *outdated* snapshot may be used: one that is older than `tombstone_grace`, or
 //! from the future.
 //!
-//! No node need remember what was deleted since such a snapshot. So it is safe only if the cluster
-//! has not served since. The evidence is in the slot reports: a restarted node reports the clock of
-//! its last run (`kept`) until every slot has a primary again.
+//! The tombstones of later deletions may be gone everywhere, so such a snapshot is safe only if the
+//! cluster has not served since. The evidence is in the slot reports: a restarted node reports the
+//! clock of its last run (`kept`) until every slot has a primary again.
 //!
 //! While the decision is pending, the node neither syncs nor promotes a copy. The other nodes wait
 //! for the slots of which it reports the newest copy.
@@ -20,10 +20,10 @@ use crate::types::{NodeId, Slot, WallMillis};
 
 use super::warm_restart::{LOADING, UNKNOWN_CLOCK};
 
-/// When an outdated snapshot was taken.
+/// The timing of an outdated snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct OutdatedSnapshot {
-    /// The hybrid clock up to which it goes.
+    /// The hybrid clock up to which the snapshot has all writes.
     pub clock: u64,
     /// `snapshot.interval`: after a crash the nodes' snapshots can be this far apart.
     pub interval: Duration,
@@ -32,26 +32,26 @@ pub struct OutdatedSnapshot {
 /// The decision on an outdated snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotFate {
-    /// All former members are back, and none of them ran on after the snapshot.
+    /// All former members are back, and none of them kept running after the snapshot.
     Usable,
-    /// The cluster went on without this node, and other nodes have its later state.
+    /// The cluster continued without this node, and other nodes have the later state.
     Superseded,
-    /// The cluster may have gone on, and no node has its later state: a former member is missing,
+    /// The cluster may have continued, and no node has the later state: a former member is missing,
     /// or has no snapshot.
     Unproved,
 }
 
-/// What the decision is made from.
+/// The input of the decision.
 struct Evidence<'a> {
     /// The time of the snapshot.
     taken_at: WallMillis,
     now: WallMillis,
-    /// How much longer another node may have run. Within this time its snapshot has the tombstones
-    /// of all deletions, and no slot of this node was placed anew.
+    /// The time that another node may have kept running. Within it, that node's snapshot has the
+    /// tombstones of all deletions, and no slot of this node was reassigned.
     tolerance: Duration,
     /// The members when this node stopped.
     former: &'a BTreeSet<NodeId>,
-    /// The members now.
+    /// The current members.
     present: &'a BTreeSet<NodeId>,
     peers: &'a BTreeMap<NodeId, PeerReport>,
     /// Whether the wait for missing members is over.
@@ -83,8 +83,9 @@ impl Evidence<'_> {
         self.peers.get(&node).filter(|peer| peer.fresh).map(|peer| &peer.report)
     }
 
-    /// Tells whether a node's last run ended well after the snapshot. If the clock was set back
-    /// since the snapshot, a run by the present clock is later, though its time is lower.
+    /// Returns whether a node's last run ended more than the tolerance after the snapshot. If the
+    /// clock was set back since the snapshot, a run under the current clock is later despite its
+    /// lower time.
     fn ran_later(&self, report: &SlotReport) -> bool {
         if report.kept <= UNKNOWN_CLOCK || report.kept == LOADING {
             return false;
@@ -96,7 +97,8 @@ impl Evidence<'_> {
 }
 
 impl ClusterState {
-    /// Judges an outdated snapshot by the last round; `None` if that cannot be done yet.
+    /// Judges an outdated snapshot from the last round's reports; `None` if that is not possible
+    /// yet.
     pub fn judge_outdated(&self, snapshot: OutdatedSnapshot) -> Option<SnapshotFate> {
         let view = self.view();
         let facts = &view.table.facts;

@@ -1,4 +1,4 @@
-//! The decision on an outdated snapshot, from made-up slot reports.
+//! Tests of the decision on an outdated snapshot, with synthetic slot reports.
 
 use crate::types::SlotSet;
 
@@ -12,7 +12,7 @@ fn at(seconds_later: i64) -> WallMillis {
     WallMillis(TAKEN_AT.checked_add_signed(seconds_later).unwrap() * 1_000)
 }
 
-/// The report of a node without a snapshot, whose last write was so much later.
+/// Returns the report of a node without a snapshot, whose last write was `seconds_later`.
 fn crashed(seconds_later: i64) -> SlotReport {
     SlotReport { kept: hlc::reading_at(at(seconds_later)), ..SlotReport::default() }
 }
@@ -25,7 +25,7 @@ fn serving(report: SlotReport) -> SlotReport {
     SlotReport { in_sync: SlotSet::full(), kept_slots: SlotSet::new(), ..report }
 }
 
-/// Judges at a node with two former members, of which the first ones have reported.
+/// Decides on a node with two former members, given the reports that have arrived.
 fn fate_at(now: WallMillis, reports: &[SlotReport], is_overdue: bool) -> Option<SnapshotFate> {
     let peer =
         |report: &SlotReport| PeerReport { report: report.clone(), fresh: true, hears_more: false };

@@ -1,4 +1,5 @@
-//! Pins what the target of a sync sends (see `crate::golden`). The source sends replication items.
+//! Pins the encoding of a sync target's messages (see `crate::golden`). The source sends
+//! replication items.
 
 use crate::golden::Golden;
 

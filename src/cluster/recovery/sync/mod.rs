@@ -1,22 +1,23 @@
-//! Sync: how a slot's records reach a node that lacks them.
+//! Sync: transfers a slot's records to a node that lacks them.
 //!
 //! 1. The target opens a bulk stream to the primary, which is the source, and names the slots.
-//! 2. For each slot the source notes the target as a follower, under the shard lock. From then on
-//!    every write of the slot goes to the target too. Then the cursor starts.
-//! 3. When the cursor has ended and the target has answered those writes, the source sends `Synced`
-//!    on the stream. The target is in sync then, and the watermark is `as_of`.
+//! 2. For each slot the source registers the target as a follower, under the shard lock. From then
+//!    on the target also gets every write to the slot. The source then scans the slot.
+//! 3. When the scan has ended and the target has answered those writes, the source sends `Synced`
+//!    on the stream. The target is then in sync, and its watermark is `as_of`.
 //!
-//! A source that is not the primary, or has dropped a write, sends `Declined`. When a stream is cut
-//! off, the target keeps what has arrived. The next round of the reconciler asks again. A target
-//! that knows higher terms tells them at the end, and they depose the source.
+//! A source that is not the primary, or has dropped a write, sends `Declined`. If the stream
+//! breaks, the target keeps the records that have arrived, and the reconciler's next round asks
+//! again. A target that knows higher terms sends them at the end, which deposes the source.
 //!
-//! The target may have entries of a slot already. Then it tells their digest, and the clock up to
-//! which it should have everything:
+//! If the target already has entries of a slot, it sends their digest, and the clock up to which it
+//! should have every write:
 //!
-//! - If the digests are equal the source sends no values, only floors, tombstones and `Synced`.
-//! - Else the source sends what is younger than that clock, and says `Declined`. The target asks
-//!   again, and now the digests should be equal.
-//! - If they still differ after two tries the source sends the whole slot, and a repair follows.
+//! - If the digests are equal, the source sends no values, only floors, tombstones and `Synced`.
+//! - Otherwise the source sends the entries newer than that clock, and `Declined`. The target asks
+//!   again, and the digests should now be equal.
+//! - If they still differ after two attempts, the source sends the whole slot, and a repair
+//!   follows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,56 +46,61 @@ use crate::types::{Instant, NodeId, Slot, SlotSet, Term};
 use super::chunked::SentFor;
 use super::watermarks;
 
-/// The age of what was read first at which a message is closed, full or not. The target gives up a
-/// stream whose messages seem to have lain somewhere.
+/// The age of a message's oldest data at which the message is sent, even if it is not full. The
+/// target abandons a stream whose messages appear to have been delayed.
 const MESSAGE_AGE_MAX: Duration = Duration::from_millis(100);
 
-/// Steps over entries between two turns for other tasks: together they take less than a
-/// millisecond.
+/// The number of scan steps between two yields. Together they take less than a millisecond.
 const STEPS_AT_ONCE: u32 = 32;
 
 /// The first message of a sync's stream, from the target.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SyncRequest {
     slots: SlotSet,
-    /// Those of which the target has entries: it was the primary under a lower term, or came back.
+    /// The slots of which the target already has entries, because it was the primary under a lower
+    /// term, or has returned.
+    // RENAME had existing
     had: BTreeMap<Slot, Had>,
 }
 
 /// The slots for which the target knows a higher term. It sends them at the end, if there are any.
 type Refusals = BTreeMap<Slot, (Term, Option<PrimaryHint>)>;
 
-/// What a target has of a slot.
+/// The target's existing copy of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// RENAME Had ExistingCopy
 enum Had {
-    /// About the same as the source.
+    /// A copy that may equal the source's, apart from recent writes.
     Nearly {
-        /// The digest of what it has.
+        /// The digest of the copy.
         digest: u64,
-        /// The clock up to which it should have everything.
+        /// The clock up to which the copy should have every write.
         as_of: u64,
     },
-    /// Something else. A sync does not bring the source what only the target has: a repair does.
+    /// A copy that could not be proved equal. The source gets the entries that only the target has
+    /// from a repair, not from the sync.
     Something {
-        /// The clock up to which the target had everything. What the source lacks of that was
-        /// deleted or evicted.
+        /// The clock up to which the target had every write. Entries up to it that the source lacks
+        /// were deleted or evicted.
         as_of: u64,
     },
 }
 
-/// What is to be sent of a slot.
+/// The entries of a slot that a sync sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME Part SyncScope
 enum Part {
-    /// Everything.
+    /// All entries.
     All,
-    /// Everything, and a repair follows. What the target had up to that clock and the source lacks
-    /// was deleted or evicted meanwhile.
+    /// All entries, followed by a repair. The target's entries up to this clock that the source
+    /// lacks were deleted or evicted meanwhile.
+    // RENAME Repaired AllThenRepair
     Repaired(u64),
-    /// What was written after that clock; then the target asks again.
+    /// The entries written since this clock. The target then asks again.
     Since(u64),
-    /// Nothing: the target has it.
+    /// No entries: the target has them all.
     Nothing,
-    /// The tombstones since that clock: the target has all values.
+    /// The tombstones since this clock: the target has all values.
     Tombstones(u64),
 }
 
@@ -116,7 +122,7 @@ impl ClusterHandle {
         self.shared.ownership.request_round();
     }
 
-    /// Takes each slot out of `left` when its sync has ended.
+    /// Receives a sync, and removes each slot from `left` when its sync has ended.
     async fn receive(&self, source: NodeId, left: &mut SlotSet) -> Result<(), CallError> {
         let (shared, mut refusals) = (&self.shared, Refusals::new());
         let mut stream = self.peers.open_bulk(source, shared.options.op_timeout).await?;
@@ -137,6 +143,8 @@ impl ClusterHandle {
         if left.is_empty() { Ok(()) } else { Err(CallError::Lost) }
     }
 
+    // RENAME tell_source send_to_source
+    // RENAME what payload
     async fn tell_source(&self, on: &BulkStream, what: &impl Serialize) -> Result<(), CallError> {
         let bytes = postcard::to_stdvec(what).map_err(|_| CallError::not_understood())?.into();
         let message = BulkMessage { read_at: self.shared.clock.now(), bytes };
@@ -177,7 +185,7 @@ impl ClusterHandle {
         Ok(())
     }
 
-    /// Sends one slot: notes the target as a follower, and walks the slot.
+    /// Sends one slot: registers the target as a follower, and scans the slot.
     async fn send_slot(
         &self,
         target: NodeId,
@@ -226,8 +234,9 @@ impl ClusterHandle {
         Ok(())
     }
 
-    /// The last item of a walked slot, ready when the writes that were queued meanwhile have ended.
-    /// `None` if one was lost already, or if this node has lost the primary role or taken it anew.
+    /// Returns a future for the final item of a scanned slot, which is ready once the writes queued
+    /// meanwhile have ended. Returns `None` if one of them was already lost, or if this node has
+    /// lost or retaken the primary role.
     fn close_slot(
         &self,
         link: Arc<Link>,
@@ -247,7 +256,7 @@ impl ClusterHandle {
         if let Part::Repaired(until) = part {
             link.set_dirty(slot);
             if !term.is_hollow() {
-                // A target whose clock was wrong must not pull the stamps of the slot with it.
+                // A target whose clock was wrong must not push the slot's future versions ahead.
                 watermarks::raise(header, target, until.min(as_of));
             }
         } else {
@@ -275,15 +284,16 @@ fn declined(slot: Slot, term: Term) -> Group {
 }
 
 /// Collects items into messages and sends them at the configured pace.
+// RENAME Sender SyncSender
 struct Sender<'a> {
     cache: &'a ClusterHandle,
     outgoing: mpsc::Sender<BulkMessage>,
-    /// When the first of what is in the buffer was read.
+    /// The time at which the oldest data in the buffer was read.
     read_at: Instant,
     buffer: Vec<u8>,
-    /// Steps since other tasks had their turn.
+    /// The number of steps since the last yield.
     steps: u32,
-    /// The last items of the slots that are walked, as far as they are not sent.
+    /// The unsent final items of the scanned slots.
     ends: FuturesUnordered<BoxFuture<'static, Group>>,
 }
 
@@ -313,7 +323,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Sends the buffer, and the end of each walked slot as soon as it is ready.
+    /// Sends the buffer, and each scanned slot's final item as soon as it is ready.
     async fn send_all_ends(&mut self) -> Result<(), CallError> {
         loop {
             self.put_ready_ends();
@@ -323,7 +333,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Sends the entries of a slot. Gives `false` if a large one has not arrived.
+    /// Sends the entries of a slot. Returns `false` if a large value did not arrive.
     async fn walk(
         &mut self,
         link: &Arc<Link>,
@@ -350,14 +360,14 @@ impl<'a> Sender<'a> {
         Ok(has_arrived)
     }
 
+    // RENAME is_about_to_read mark_read_time
     fn is_about_to_read(&mut self) {
         if self.buffer.is_empty() {
             self.read_at = self.cache.shared.clock.now();
         }
     }
 
-    /// Sends the buffer if it is full or old. Else it yields after some steps, so that other tasks
-    /// have their turn.
+    /// Sends the buffer if it is full or old. Otherwise yields to other tasks every few steps.
     async fn end_step(&mut self) -> Result<(), CallError> {
         self.put_ready_ends();
         let age = self.cache.shared.clock.now().saturating_since(self.read_at);
@@ -387,7 +397,7 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// The place at which the walk over a slot continues.
+/// The position at which the scan of a slot continues.
 #[derive(Clone, Copy)]
 struct WalkPosition {
     slot: Slot,
@@ -397,15 +407,17 @@ struct WalkPosition {
 }
 
 impl ClusterState {
-    /// Whether this node still sends `target` the slot's writes, under that term. The target may
-    /// have said meanwhile, of an older copy, that it has none. Then it was sent nothing since.
+    /// Returns whether this node still replicates the slot to `target` under `term`. The target may
+    /// have answered meanwhile, about an older copy, that it does not hold the slot. It was then
+    /// sent no further writes.
     fn is_source(&self, header: &SlotHeader, slot: Slot, term: Term, target: NodeId) -> bool {
         let follows =
             header.followers.contains(&target) || self.view.load().placement.holds(target, slot);
         follows && header.copy.is_primary() && header.copy.term() == term
     }
 
-    /// What this node has already of the slots that it asks for.
+    /// Describes this node's existing copies of the slots that it requests.
+    // RENAME had existing_copies
     fn had(&self, slots: &SlotSet) -> BTreeMap<Slot, Had> {
         let synced = self.store.slots_where(SlotHeader::has_entries).intersection(slots);
         let had = synced.iter().filter_map(|slot| {
@@ -424,14 +436,15 @@ impl ClusterState {
                 self.ownership.drop_copy(&mut shard, slot);
                 return None;
             }
-            // Only a stale copy has news. One from before a restart had it all from a primary.
+            // Only a stale copy can have writes that the source never saw. A copy from before a
+            // restart got all its writes from a primary.
             Some((slot, Had::Something { as_of: u64::MAX }))
         });
         had.collect()
     }
 
-    /// Encodes the next entries of a slot under one hold of its lock. Of `large` ones it notes
-    /// the keys.
+    /// Encodes the next entries of a slot under one acquisition of its lock, and returns the next
+    /// hash. The keys of large values are added to `large` instead.
     fn walk_step(
         &self,
         WalkPosition { slot, from, part }: WalkPosition,

@@ -1,4 +1,4 @@
-//! One sync between two nodes, and its parts.
+//! Tests of a sync between two nodes, and of its steps.
 
 use crate::cluster::recovery::active_syncs::TRIES_MAX;
 use crate::cluster::replication::link::Outgoing;
@@ -28,7 +28,7 @@ impl Serve for Source {
     }
 }
 
-/// The primary of a slot with one entry, and a node that is out of sync.
+/// Returns the primary of a slot with one entry, and a node that is out of sync.
 fn source_and_target() -> (Arc<ClusterState>, ClusterHandle) {
     let [source, target] = [SOURCE, TARGET].map(|me| {
         let members = Arc::new(table_of(me, &[(0, Phase::Active), (1, Phase::Active)]));
@@ -72,7 +72,7 @@ async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
     }
 }
 
-/// Else a slot that nobody writes would be asked for and refused for ever.
+/// Otherwise a slot without writes would be requested and refused forever.
 #[tokio::test(start_paused = true)]
 async fn a_target_that_knows_a_higher_term_deposes_the_source() {
     let (source, target) = source_and_target();
@@ -85,9 +85,10 @@ async fn a_target_that_knows_a_higher_term_deposes_the_source() {
     assert!(copy(&source).is_stale() && copy(&source).term() == higher);
 }
 
-/// A value had expired everywhere. The one before it came back with a node that was started
-/// again from an older snapshot.
+/// Otherwise a node that restarts from an old snapshot could restore an earlier value of a key that
+/// has expired everywhere.
 #[test]
+// RENAME a_copy_from_before_a_restart_brings_no_news a_copy_from_before_a_restart_has_no_unseen_writes
 fn a_copy_from_before_a_restart_brings_no_news() {
     let shared = node(table(&[(0, Phase::Active)]));
     let slots: Vec<Slot> = Slot::all().take(2).collect();
@@ -107,8 +108,9 @@ fn a_copy_from_before_a_restart_brings_no_news() {
     assert!(matches!(had[&stale], Had::Something { as_of: 5 }), "what it had up to then");
 }
 
-/// Where a source was slow a message filled up for seconds, and the target gave the sync up.
+/// Otherwise a slow source would fill a message for seconds, and the target would abandon the sync.
 #[tokio::test(start_paused = true)]
+// RENAME a_message_leaves_before_its_target_takes_it_for_old a_message_is_sent_before_it_is_too_old
 async fn a_message_leaves_before_its_target_takes_it_for_old() {
     let clock = clock();
     let shared = node_by(Arc::clone(&clock), table(&[(0, Phase::Active)]));
