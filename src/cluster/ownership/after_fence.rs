@@ -35,7 +35,8 @@ impl ClusterState {
         }
         let mut lost = 0;
         for (index, slot) in slots.iter().enumerate() {
-            let others = terms.values().filter_map(|said| said.held.get(index).copied().flatten());
+            let others =
+                terms.values().filter_map(|answer| answer.held.get(index).copied().flatten());
             lost += usize::from(end_fence_of(&self.store, slot, others));
         }
         if self.ownership.fence.lift(count) {
@@ -73,7 +74,8 @@ mod tests {
     #[test]
     // RENAME a_copy_that_lacks_nothing_still_hears_of_a_renewed_term an_up_to_date_copy_still_learns_a_renewed_term
     fn a_copy_that_lacks_nothing_still_hears_of_a_renewed_term() {
-        let (shared, slot) = (node(table(&[(0, Phase::Active)])), Slot::from_hash(7));
+        let shared = node(table(&[(0, Phase::Active)]));
+        let slot = Slot::from_hash(7);
         let [old, term] = [3, 4].map(|counter| Term { counter, node: 9 });
         let mut copy = SlotCopy::IN_SYNC.under(old);
         copy.fence();

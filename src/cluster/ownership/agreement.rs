@@ -41,22 +41,23 @@ pub struct Agreement {
 impl ClusterHandle {
     /// Asks every member that is not gone for its slot report, this node included.
     pub async fn agreement(&self) -> Agreement {
-        let (shared, view) = (&self.shared, self.view());
+        let shared = &self.shared;
+        let view = self.view();
         let request = Request::SlotReport { known: None, heard: view.live_fingerprint() };
         let calls = self.call_each(view.peers(), &request.encode(), REPORT_TIMEOUT);
-        let mut words = BTreeMap::from([(view.me, Some(shared.own_report()))]);
+        let mut reports = BTreeMap::from([(view.me, Some(shared.own_report()))]);
         let mut lagging = shared.lagging(&view);
         for (node, call) in calls {
-            let word = call.await.ok().and_then(|answer| match Response::decode(&answer) {
-                Some(Response::SlotReport(word, aside)) => {
+            let report = call.await.ok().and_then(|answer| match Response::decode(&answer) {
+                Some(Response::SlotReport(report, aside)) => {
                     lagging.union_with(&aside.lagging);
-                    Some(word)
+                    Some(report)
                 }
                 _ => None,
             });
-            words.insert(node, word);
+            reports.insert(node, report);
         }
-        taken_together(&view, &words, &lagging)
+        taken_together(&view, &reports, &lagging)
     }
 }
 
@@ -65,7 +66,7 @@ impl ClusterHandle {
 // RENAME taken_together summarize
 fn taken_together(
     view: &View,
-    words: &BTreeMap<NodeId, Option<SlotReport>>,
+    reports: &BTreeMap<NodeId, Option<SlotReport>>,
     lagging: &SlotSet,
 ) -> Agreement {
     let mut out_of_sync: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -73,8 +74,8 @@ fn taken_together(
     for slot in Slot::all() {
         let mut copies = 0;
         for placed in view.replica_set(slot) {
-            match words.get(&placed.node) {
-                Some(Some(word)) if word.in_sync.contains(slot) => copies += 1,
+            match reports.get(&placed.node) {
+                Some(Some(report)) if report.in_sync.contains(slot) => copies += 1,
                 Some(_) => *out_of_sync.entry(placed.node).or_default() += 1,
                 None => {}
             }
@@ -82,25 +83,25 @@ fn taken_together(
         let is_short = copies < usize::from(view.table.facts.replicas) || lagging.contains(slot);
         agreement.under_replicated += usize::from(is_short);
     }
-    for (node, word) in words {
+    for (node, report) in reports {
         let missing = out_of_sync.get(node).copied().unwrap_or(0);
-        let lack = lack_of(view, *node, word.as_ref(), missing);
+        let lack = lack_of(view, *node, report.as_ref(), missing);
         agreement.lacks.extend(lack.map(|lack| (*node, lack)));
     }
     agreement
 }
 
 // RENAME lack_of problem_of
-fn lack_of(view: &View, node: NodeId, word: Option<&SlotReport>, missing: usize) -> Option<Lack> {
-    let Some(word) = word.filter(|_| view.standing(node) == Standing::Alive) else {
+fn lack_of(view: &View, node: NodeId, report: Option<&SlotReport>, missing: usize) -> Option<Lack> {
+    let Some(report) = report.filter(|_| view.standing(node) == Standing::Alive) else {
         return Some(Lack::Unreachable);
     };
     let phase = view.phase_of(node).unwrap_or(Phase::Joining);
     if phase != Phase::Active {
         Some(Lack::Phase(phase))
-    } else if word.fenced {
+    } else if report.fenced {
         Some(Lack::Fenced)
-    } else if word.placement != view.placement.id().get() {
+    } else if report.placement != view.placement.id().get() {
         Some(Lack::OtherPlacement)
     } else {
         (missing > 0).then_some(Lack::OutOfSync(missing))
@@ -132,25 +133,25 @@ mod tests {
     fn each_member_is_held_to_its_own_word() {
         let table = table_of(NodeId(0), &[0, 1, 2].map(|node| (node, Phase::Active)));
         let view = View::build(table.clone().into(), &BTreeMap::new(), None);
-        let words = all_well(&view);
+        let reports = all_well(&view);
         let none = SlotSet::new();
-        assert_eq!(taken_together(&view, &words, &none), Agreement::default());
+        assert_eq!(taken_together(&view, &reports, &none), Agreement::default());
         let one = Slot::all().take(1).collect();
-        assert_eq!(taken_together(&view, &words, &one).under_replicated, 1);
+        assert_eq!(taken_together(&view, &reports, &one).under_replicated, 1);
 
         let change = |change: &dyn Fn(&mut SlotReport)| {
-            let mut words = words.clone();
-            change(words.get_mut(&NodeId(2)).unwrap().as_mut().unwrap());
-            taken_together(&view, &words, &none)
+            let mut reports = reports.clone();
+            change(reports.get_mut(&NodeId(2)).unwrap().as_mut().unwrap());
+            taken_together(&view, &reports, &none)
         };
         let lack = |lack| vec![(NodeId(2), lack)];
-        assert_eq!(change(&|word| word.fenced = true).lacks, lack(Lack::Fenced));
-        assert_eq!(change(&|word| word.placement += 1).lacks, lack(Lack::OtherPlacement));
-        let emptied = change(&|word| word.in_sync = SlotSet::new());
+        assert_eq!(change(&|report| report.fenced = true).lacks, lack(Lack::Fenced));
+        assert_eq!(change(&|report| report.placement += 1).lacks, lack(Lack::OtherPlacement));
+        let emptied = change(&|report| report.in_sync = SlotSet::new());
         let missing = emptied.under_replicated;
         assert!(missing > 0 && emptied.lacks == lack(Lack::OutOfSync(missing)), "{emptied:?}");
 
-        let mut unreachable = words.clone();
+        let mut unreachable = reports.clone();
         unreachable.insert(NodeId(2), None);
         assert_eq!(taken_together(&view, &unreachable, &none).lacks, lack(Lack::Unreachable));
 
@@ -159,7 +160,7 @@ mod tests {
         let mut table = table;
         table.members[2].state = MemberState::Dead;
         let view = View::build(table.into(), &BTreeMap::new(), None);
-        let mut left = words;
+        let mut left = reports;
         left.remove(&NodeId(2));
         let agreement = taken_together(&view, &left, &none);
         assert!(agreement.lacks.is_empty() && agreement.under_replicated == missing);

@@ -19,17 +19,17 @@ impl ClusterState {
     ) {
         self.note_answer(node, answer);
         let Ok(answer) = answer else { return };
-        let (word, aside) = match Response::decode(answer) {
-            Some(Response::SlotReport(report, aside)) => (Some(report), aside),
-            Some(Response::Unchanged(aside)) => (None, aside),
+        let (report, extras) = match Response::decode(answer) {
+            Some(Response::SlotReport(report, extras)) => (Some(report), extras),
+            Some(Response::Unchanged(extras)) => (None, extras),
             _ => {
                 tracing::warn!(%node, "peer did not understand a request for its slot report");
                 return;
             }
         };
-        self.clocks.record_sample(node, aside.wall, aside.lead, asked_at, self.clock.wall());
-        self.figures.record(node, aside.figures);
-        self.ownership.reports.heard(node, word, view.lacks_any_of(&aside.heard));
+        self.clocks.record_sample(node, extras.wall, extras.lead, asked_at, self.clock.wall());
+        self.figures.record(node, extras.figures);
+        self.ownership.reports.heard(node, report, view.lacks_any_of(&extras.heard));
     }
 
     /// Answers a peer's request for this node's slot report, including the extras.
@@ -41,13 +41,14 @@ impl ClusterState {
         let view = self.view.load();
         let is_same = view.live_fingerprint() == heard;
         let heard = if is_same { Vec::new() } else { view.live_members() };
-        let (wall, lead) = (self.clock.wall(), self.clocks.lead());
+        let wall = self.clock.wall();
+        let lead = self.clocks.lead();
         let lagging = if known.is_none() { self.lagging(&view) } else { SlotSet::new() };
-        let aside = ReportExtras { wall, lead, heard, lagging, figures: self.own_figures() };
+        let extras = ReportExtras { wall, lead, heard, lagging, figures: self.own_figures() };
         if self.ownership.reports.is_current(known) {
-            return Response::Unchanged(aside);
+            return Response::Unchanged(extras);
         }
-        Response::SlotReport(self.own_report(), aside)
+        Response::SlotReport(self.own_report(), extras)
     }
 }
 

@@ -31,7 +31,7 @@ impl ClusterHandle {
         if !both.is_empty()
             && let Err(error) = self.repair_with(primary, both).await
         {
-            tracing::info!(node = %shared.name(primary), %error, "repair before a handover was cut off");
+            tracing::info!(node = %shared.name(primary), %error, "repair before a handover failed");
             return;
         }
         let mut attempt = shared.ownership.attempt();
@@ -61,7 +61,8 @@ impl ClusterHandle {
             return ServerAnswer::Now(Response::HandedOver(Vec::new()).encode());
         };
         let cache = self.clone();
-        let (drops, mut attempt) = (link.drops(), shared.ownership.attempt());
+        let drops = link.drops();
+        let mut attempt = shared.ownership.attempt();
         let mut handed_over = shared.hand_over(&shared.view(), asker, slots);
         let mut queues: Vec<usize> =
             handed_over.iter().map(|given| shared.store.shard_index(given.slot)).collect();
@@ -98,7 +99,8 @@ impl ClusterState {
         asker: NodeId,
         slots: &SlotSet,
     ) -> Vec<SlotHandover> {
-        let (wall, link) = (self.clock.wall(), self.replication.link(asker));
+        let wall = self.clock.wall();
+        let link = self.replication.link(asker);
         let missed = link.map_or_else(SlotSet::new, |link| link.missed().all());
         let may_have = |slot: &Slot| comes_before(view, asker, *slot) && !missed.contains(*slot);
         let mut handed_over = Vec::new();
@@ -110,7 +112,8 @@ impl ClusterState {
                 continue;
             }
             debug_assert!(!header.copy.is_primary(), "the role ends before it is handed over");
-            let (term, watermarks) = (header.copy.term(), header.watermarks.to_vec());
+            let term = header.copy.term();
+            let watermarks = header.watermarks.to_vec();
             let followers = followers(view, slot, &header.followers, asker);
             drop(shard);
             self.ownership.hints.set(slot, asker, 0);
@@ -128,6 +131,7 @@ impl ClusterState {
 
     /// Returns whether a slot that was handed to `asker` is still handed over. This node may have
     /// taken it back, because an earlier request from the same node failed.
+    // RENAME is_given is_handed_over
     pub(in crate::cluster) fn is_given(&self, given: &SlotHandover, asker: NodeId) -> bool {
         let shard = self.store.lock(given.slot);
         let copy = &shard.header(given.slot).copy;

@@ -50,7 +50,8 @@ impl Hints {
         slots: &SlotSet,
     ) -> (BTreeMap<NodeId, SlotSet>, SlotSet) {
         let nodes = self.nodes.load();
-        let (mut known, mut unknown) = (vec![None; nodes.len()], SlotSet::new());
+        let mut known = vec![None; nodes.len()];
+        let mut unknown = SlotSet::new();
         for slot in slots.iter() {
             let hint = self.slots[slot.index()].load(Ordering::Relaxed);
             let index = usize::try_from(hint >> 16).unwrap_or_default().checked_sub(1);

@@ -58,7 +58,8 @@ mod tests {
     fn slots_asked_of_an_unreachable_node_are_free() {
         let asked = Asked::default();
         let of = |slots: &[u16]| slots.iter().filter_map(|slot| Slot::new(*slot)).collect();
-        let (dead, well) = (asked.begin(NodeId(1), of(&[1, 2])), asked.begin(NodeId(2), of(&[3])));
+        let dead = asked.begin(NodeId(1), of(&[1, 2]));
+        let well = asked.begin(NodeId(2), of(&[3]));
         asked.give_up(&BTreeSet::from([NodeId(1)]));
         assert_eq!(asked.slots(), of(&[3]));
         assert!(!asked.contains(&dead) && asked.contains(&well), "a late answer does not count");

@@ -108,7 +108,7 @@ impl ClusterHandle {
                 Some(Heard::Pulled(node, done, ended)) => {
                     if let Err(error) = ended {
                         let node = shared.name(node);
-                        tracing::info!(%node, %error, "not taken over: cannot catch up");
+                        tracing::info!(%node, %error, "slots not taken over: cannot fetch a peer's copies");
                     }
                     round.handle_pulled(&done);
                 }

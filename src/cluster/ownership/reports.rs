@@ -34,7 +34,7 @@ impl PeerReport {
 /// here.
 // RENAME hear_others any_sees_more_members
 pub(super) fn hear_others(peers: &BTreeMap<NodeId, PeerReport>) -> bool {
-    peers.values().any(|word| word.fresh && word.hears_more)
+    peers.values().any(|peer| peer.fresh && peer.hears_more)
 }
 
 /// The slot reports of this node and its peers.
@@ -128,9 +128,9 @@ impl SlotReports {
     /// Stores a peer's report. `None` means that the peer confirmed its previous one. `more` is
     /// [`PeerReport::sees_more_members`].
     // RENAME heard record
-    pub(in crate::cluster) fn heard(&self, node: NodeId, word: Option<SlotReport>, more: bool) {
+    pub(in crate::cluster) fn heard(&self, node: NodeId, report: Option<SlotReport>, more: bool) {
         let mut peers = lock(&self.peers);
-        if let Some(report) = word {
+        if let Some(report) = report {
             peers.insert(node, PeerReport { report, fresh: true, hears_more: more });
         } else if let Some(known) = peers.get_mut(&node) {
             known.fresh = true;
@@ -148,13 +148,13 @@ impl SlotReports {
     /// Returns the slots of which a peer last reported being the primary.
     pub(in crate::cluster) fn last_primary(&self, node: NodeId) -> SlotSet {
         let peers = lock(&self.peers);
-        peers.get(&node).map_or_else(SlotSet::new, |word| word.report.primary.clone())
+        peers.get(&node).map_or_else(SlotSet::new, |peer| peer.report.primary.clone())
     }
 
     /// Returns a peer that reports being the primary of a slot.
     pub(in crate::cluster) fn primary_peer(&self, slot: Slot) -> Option<NodeId> {
         let peers = lock(&self.peers);
-        peers.iter().find(|(_, word)| word.report.primary.contains(slot)).map(|(node, _)| *node)
+        peers.iter().find(|(_, peer)| peer.report.primary.contains(slot)).map(|(node, _)| *node)
     }
 
     /// Moves each slot that has a reported primary from `slots` to that peer's entry in `by_node`.
@@ -163,8 +163,8 @@ impl SlotReports {
         slots: &mut SlotSet,
         by_node: &mut BTreeMap<NodeId, SlotSet>,
     ) {
-        for (node, word) in lock(&self.peers).iter() {
-            let its = word.report.primary.intersection(slots);
+        for (node, peer) in lock(&self.peers).iter() {
+            let its = peer.report.primary.intersection(slots);
             if !its.is_empty() {
                 slots.subtract(&its);
                 by_node.entry(*node).or_default().union_with(&its);
@@ -199,7 +199,8 @@ mod tests {
     #[test]
     fn only_copies_kept_over_a_restart_are_reported_as_kept() {
         let slot_of = crate::ring::slot_of;
-        let (limit, policy) = (ByteSize(1 << 20), Policy::Refuse);
+        let limit = ByteSize(1 << 20);
+        let policy = Policy::Refuse;
         let options =
             StoreOptions { shards: 2, limit, policy, digest_seed: 1, hash_seed: 2, slot_of };
         let store = Store::new(options);

@@ -110,7 +110,7 @@ fn start_plan(
     let is_settling = shared.mind_former_replicas(view, peers, &mut to_drive);
     shared.renew_terms(view, &mut to_drive);
     if !plan.drops.is_empty() {
-        tracing::info!(slots = plan.drops.len(), "slots dropped that others hold now");
+        tracing::info!(slots = plan.drops.len(), "dropped slots that other nodes now hold");
         for slot in plan.drops.iter() {
             shared.ownership.drop_copy(&mut shared.store.lock(slot), slot);
         }

@@ -51,7 +51,8 @@ impl ClusterState {
     // RENAME follow_links update_links
     fn follow_links(&self, table: &MemberTable) -> Arc<BTreeMap<NodeId, Arc<Link>>> {
         let known = self.replication.links();
-        let (mut links, mut strangers) = (BTreeMap::new(), Vec::new());
+        let mut links = BTreeMap::new();
+        let mut strangers = Vec::new();
         for member in &table.members {
             let node = member.identity.node;
             if node == self.options.me {

@@ -28,7 +28,8 @@ impl ClusterState {
     fn take(&self, slot: Slot, attempt: &mut Attempt) {
         let mut shard = self.store.lock(slot);
         let header = shard.header_mut(slot);
-        let (me, newest) = (self.options.me, header.newest_term());
+        let me = self.options.me;
+        let newest = header.newest_term();
         let previous = header.copy.term();
         if !self.ownership.is_fenced_since(attempt) && header.copy.take(me, newest, attempt.since) {
             // The counter saturates, so it need not grow.
@@ -168,7 +169,8 @@ impl ClusterState {
         if takes.is_empty() {
             return;
         }
-        let (slots, mut orphans) = (takes.len(), SlotSet::new());
+        let slots = takes.len();
+        let mut orphans = SlotSet::new();
         for node in unreachable {
             orphans.union_with(&self.ownership.reports.last_primary(*node));
         }

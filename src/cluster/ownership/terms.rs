@@ -13,8 +13,10 @@ impl ClusterState {
     /// one of two concurrent claimants takes a slot. `claims` has the tags of all nodes that were
     /// asked.
     pub(in crate::cluster) fn terms(&self, slots: &SlotSet, claims: Option<&[u32]>) -> Terms {
-        let (awaited, now) = (self.ownership.asked.slots(), self.ownership.claims.next());
-        let (mut held, mut taken) = (Vec::with_capacity(slots.len()), SlotSet::new());
+        let awaited = self.ownership.asked.slots();
+        let now = self.ownership.claims.next();
+        let mut held = Vec::with_capacity(slots.len());
+        let mut taken = SlotSet::new();
         for slot in slots.iter() {
             let mut shard = self.store.lock(slot);
             let header = shard.header_mut(slot);

@@ -73,7 +73,8 @@ impl ClusterState {
         self.metrics.cluster.replicated_lacking.increment(1);
         let mut writes = lock(&self.recovery.unfinished.writes);
         if writes.len() < CHUNK_WAITERS_MAX {
-            let (link, keys) = (Arc::clone(link), keys.collect());
+            let link = Arc::clone(link);
+            let keys = keys.collect();
             writes.push_back(Write { link, slot, term, keys, tally });
             self.recovery.unfinished.came.notify_one();
         }

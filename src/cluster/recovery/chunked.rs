@@ -119,7 +119,8 @@ impl ClusterHandle {
         next: Next,
     ) -> Option<(Awaited, Next)> {
         let shard = self.shared.store.lock(slot);
-        let (copy, mut bytes) = (&shard.header(slot).copy, Vec::new());
+        let copy = &shard.header(slot).copy;
+        let mut bytes = Vec::new();
         let record = shard.find(slot, key).filter(|_| copy.is_primary())?.record();
         let (happened, behind) = match (record.body, next) {
             (body, _) if !is_large(body) => (ReplicationOp::Record(record), Next::Nothing),
@@ -132,7 +133,8 @@ impl ClusterHandle {
                     end += 1;
                 }
                 let body = BodyRef::Collection(kind, BlocksRef::Encoded(&bytes));
-                let (first, is_last) = (u32::try_from(first).ok()?, end >= blocks.count());
+                let first = u32::try_from(first).ok()?;
+                let is_last = end >= blocks.count();
                 let part = PartRef { record: RecordRef { body, ..record }, first, is_last };
                 let behind = Next::Part { first: end, length: blocks.bytes() };
                 (ReplicationOp::Part(part), if is_last { Next::Nothing } else { behind })
@@ -148,7 +150,8 @@ impl ClusterHandle {
 
     /// Counts sent bytes, and sleeps for the time that they take at `peer.sync_rate`.
     pub(in crate::cluster) async fn pace(&self, bytes: usize) {
-        let (bytes, rate) = (bytes as u64, self.shared.recovery.sync_rate.load(Ordering::Relaxed));
+        let bytes = bytes as u64;
+        let rate = self.shared.recovery.sync_rate.load(Ordering::Relaxed);
         self.shared.metrics.cluster.sync_bytes_sent.increment(bytes);
         match bytes.saturating_mul(1_000_000).checked_div(rate) {
             Some(micros) => tokio::time::sleep(Duration::from_micros(micros)).await,

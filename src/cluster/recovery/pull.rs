@@ -34,7 +34,8 @@ impl ClusterHandle {
         let pull =
             |slot| async move { (slot, self.pull_slot(node, slot, lone.contains(slot)).await) };
         let mut pulls = stream::iter(slots.to_vec()).map(pull).buffer_unordered(PULLS_UNDER_WAY);
-        let (mut done, mut ended) = (SlotSet::new(), Ok(()));
+        let mut done = SlotSet::new();
+        let mut ended = Ok(());
         while let Some((slot, pulled)) = pulls.next().await {
             match pulled {
                 Ok(()) => {

@@ -282,7 +282,8 @@ impl ClusterHandle {
         node: NodeId,
         slot: Slot,
     ) -> Result<(Vec<ListedEntry>, u64), CallError> {
-        let (mut theirs, mut from) = (Vec::new(), 0);
+        let mut theirs = Vec::new();
+        let mut from = 0;
         loop {
             let answer = self.ask(node, &Request::List { slot, from }).await?;
             let Some(Response::Listed(listed, next, floors, forgotten)) = Response::decode(&answer)
@@ -312,6 +313,7 @@ impl ClusterHandle {
     }
 
     /// Sends all replicas an operation that this primary learned from one of them.
+    // RENAME pass_on forward_to_replicas
     fn pass_on(&self, shard: &Shard, slot: Slot, happened: ReplicationOp<'_>) {
         let term = shard.header(slot).copy.term();
         self.tell_all(shard, slot, &Group::of(&Item { slot, term, op: happened }));
@@ -343,8 +345,10 @@ impl ClusterHandle {
 
     /// Merges fetched records, and returns the hash of the last one.
     fn merge_fetched(&self, slot: Slot, records: &[u8]) -> Result<Option<u64>, CallError> {
-        let (shared, mut reader) = (&self.shared, Reader::new(records));
-        let (wall, mut last) = (shared.clock.wall(), None);
+        let shared = &self.shared;
+        let mut reader = Reader::new(records);
+        let wall = shared.clock.wall();
+        let mut last = None;
         while !reader.is_empty() {
             let record = reader.record().map_err(|_| CallError::not_understood())?;
             last = Some(shared.store.key_hash(record.key));
@@ -389,6 +393,7 @@ impl ClusterHandle {
             }
             let mut group = what(&shard, copy.term());
             // The slot stays dirty, and the next round continues in a second.
+            // RENAME room permit
             let Ok(room) = shared.workspace.reserve_if_large(group.bytes()) else { return false };
             group.travel_alone(room);
             if !group.is_empty() {
@@ -413,7 +418,8 @@ impl ClusterHandle {
                 group
             })
         };
-        let (floors, absent) = (shared.floors(slot), &difference.absent);
+        let floors = shared.floors(slot);
+        let absent = &difference.absent;
         floors.into_iter().all(|(db, version)| send_item(ReplicationOp::Floor { db, version }))
             && difference.send.iter().all(send_records)
             && absent
@@ -491,6 +497,7 @@ impl ClusterState {
 
     /// Returns all of this node's entries of a slot, and the clock up to which an entry that only
     /// `replica` has counts as removed.
+    // RENAME list_whole list_all
     pub(in crate::cluster) fn list_whole(
         &self,
         slot: Slot,

@@ -206,7 +206,9 @@ impl ClusterState {
             body.put_u8(db.map_or(u8::MAX, Db::get));
             body.put_slice(&version.to_bytes());
         }
-        let (mut entries, mut last, mut left_out) = (0, None, None);
+        let mut entries = 0;
+        let mut last = None;
+        let mut left_out = None;
         let next = shard.scan(slot, from, WALK_STEP, &mut |hash, entry| {
             // Limit the bytes too, as one value can be huge. Entries of one hash stay together.
             if left_out.is_some() || body.len() >= SYNC_MESSAGE_BYTES && last != Some(hash) {

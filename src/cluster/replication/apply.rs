@@ -109,6 +109,7 @@ impl ClusterState {
             return all(if is_in_sync { ApplyOutcome::InSync } else { ApplyOutcome::OutOfSync });
         }
         // These operations may end a sync or a repair, which has filled any gap.
+        // RENAME is_mended is_repaired
         let is_mended = !is_write || matches!(item.op, ReplicationOp::Synced { .. });
         // A write carries its own number. Other operations carry the number of the last write.
         let before = number.map(|number| number.wrapping_sub(u32::from(!is_mended)));

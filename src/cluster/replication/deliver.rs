@@ -148,7 +148,8 @@ impl ClusterHandle {
             return;
         }
         let items: Vec<Item<'_>> = replication::items(items).flatten().collect();
-        let (shared, mut sent) = (&self.shared, BTreeSet::new());
+        let shared = &self.shared;
+        let mut sent = BTreeSet::new();
         for Lacking { items: range, is_partial, tally } in lacking {
             let changed = items.get(range).unwrap_or_default();
             if is_partial {
@@ -204,7 +205,9 @@ fn whole<'i>(
             Some(RecordRef { version, expires_at, body, .. })
                 if !is_new && !body.is_tombstone() =>
             {
-                let (base, at, part) = (version, 0, &[][..]);
+                let base = version;
+                let at = 0;
+                let part = &[][..];
                 ReplicationOp::Changed(ChangeRef { key, base, version, expires_at, at, part })
             }
             Some(record) => ReplicationOp::Record(record),
@@ -238,7 +241,7 @@ impl ClusterState {
                     // The gap is expected if the dirty slots changed meanwhile, or a repair ends
                     // here.
                     if link.missed().changes() == missed && !is_mended(item.slot, at) {
-                        tracing::warn!(%node, slot = %item.slot, "a replica has not got a write");
+                        tracing::warn!(%node, slot = %item.slot, "a replica missed a write");
                         metrics.replicated_gaps.increment(1);
                         self.replication.gaps.fetch_add(1, Ordering::Relaxed);
                     }
@@ -275,12 +278,14 @@ mod tests {
     }
 
     fn append(key: &'static [u8], clock: u64, at: usize) -> ReplicationOp<'static> {
-        let (base, version) = (version(clock - 1), version(clock));
+        let base = version(clock - 1);
+        let version = version(clock);
         ReplicationOp::Changed(ChangeRef { key, base, version, expires_at: None, at, part: b"+" })
     }
 
     fn group(slot: Slot, happened: &[ReplicationOp<'_>]) -> Vec<u8> {
-        let (mut batch, mut last) = (Vec::new(), None);
+        let mut batch = Vec::new();
+        let mut last = None;
         for happened in happened {
             if let Some(last) = last {
                 join(&mut batch, last);
@@ -318,7 +323,7 @@ mod tests {
 
         let half = [record(b"\0c", 8, b"c"), append(b"\0b", 9, 1), append(b"\0b", 10, 2)];
         assert_eq!(hear(&half), [ApplyOutcome::MissingBase; 3]);
-        assert_eq!(value(&replica, b"\0c"), None, "nobody sees half of a group");
+        assert_eq!(value(&replica, b"\0c"), None, "a group is applied atomically");
 
         let items: Vec<Item<'_>> =
             half.iter().map(|it| Item { slot, term: TERM, op: *it }).collect();

@@ -39,9 +39,10 @@ impl ClusterState {
         peers: &BTreeMap<NodeId, PeerReport>,
         to_drive: &mut ToDrive,
     ) -> bool {
-        let (primary, mut is_waiting) = (self.own_report().primary, false);
-        for (node, word) in peers.iter().filter(|(_, word)| word.fresh && word.is_sure()) {
-            let held = word.report.in_sync.intersection(&primary);
+        let primary = self.own_report().primary;
+        let mut is_waiting = false;
+        for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_sure()) {
+            let held = peer.report.in_sync.intersection(&primary);
             let is_outside = |slot: &Slot| !view.placement.holds(*node, *slot);
             let held: SlotSet = held.iter().filter(is_outside).collect();
             if held.is_empty() {
@@ -49,7 +50,7 @@ impl ClusterState {
             }
             held.iter().for_each(|slot| self.follow_former_replica(*node, slot));
             // A node with another placement may consider itself a member of the set.
-            if word.report.placement != view.placement.id().get() {
+            if peer.report.placement != view.placement.id().get() {
                 continue;
             }
             let is_spare = |slot: &Slot| is_held_by_set(view, peers, *slot);
@@ -142,7 +143,7 @@ impl ClusterState {
 /// round. While one is dead, the former replica may have the only copy besides the primary's.
 fn is_held_by_set(view: &View, peers: &BTreeMap<NodeId, PeerReport>, slot: Slot) -> bool {
     view.replica_set(slot).map(|it| it.node).filter(|node| *node != view.me).all(|node| {
-        let word = peers.get(&node).filter(|word| word.fresh && word.is_sure());
-        word.is_some_and(|word| word.report.in_sync.contains(slot))
+        let peer = peers.get(&node).filter(|peer| peer.fresh && peer.is_sure());
+        peer.is_some_and(|peer| peer.report.in_sync.contains(slot))
     })
 }

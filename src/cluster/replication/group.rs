@@ -99,12 +99,15 @@ impl Group {
 
     /// Turns a large group into a message of its own. All peers share its bytes, which hold the
     /// memory permit until the last peer has received them.
+    // RENAME travel_alone make_standalone
+    // RENAME room permit
     pub(in crate::cluster) fn travel_alone(&mut self, room: Option<MemoryPermit>) {
         if let Some(room) = room.filter(|_| self.bytes() > REPLICATION_BATCH_MAX) {
             let mut bytes = std::mem::take(&mut self.bytes);
             let start = Request::replicate_in_place(&mut bytes);
             let bytes = room.hold(bytes);
-            let (items, request) = (bytes.slice(HEAD_MAX..), bytes.slice(start..));
+            let items = bytes.slice(HEAD_MAX..);
+            let request = bytes.slice(start..);
             self.alone = Some(Box::new(Batch { items, request }));
         }
     }

@@ -13,7 +13,8 @@ impl ClusterState {
     /// Returns the slots of which this node is the primary and a member of the replica set lacks
     /// writes.
     pub(in crate::cluster) fn lagging(&self, view: &View) -> SlotSet {
-        let (mut lagging, primary) = (SlotSet::new(), self.own_report().primary);
+        let mut lagging = SlotSet::new();
+        let primary = self.own_report().primary;
         for link in self.replication.links.load().values().filter(|link| !link.regard.is_gone()) {
             let lacking = link.missed().lacking().intersection(&primary);
             let is_replica = |slot: &Slot| {
@@ -30,8 +31,8 @@ impl ClusterState {
     // RENAME mind_doubts mark_doubtful_dirty
     pub(in crate::cluster) fn mind_doubts(&self, peers: &BTreeMap<NodeId, PeerReport>) {
         let primary = self.own_report().primary;
-        for (node, word) in peers.iter().filter(|(_, word)| word.fresh && word.is_sure()) {
-            let mut doubtful = word.report.doubtful.intersection(&primary);
+        for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_sure()) {
+            let mut doubtful = peer.report.doubtful.intersection(&primary);
             if let Some(link) = self.replication.link(*node).filter(|_| !doubtful.is_empty()) {
                 let mut missed = link.missed();
                 doubtful.subtract(&missed.all());
@@ -62,7 +63,8 @@ impl ClusterState {
     pub(in crate::cluster) async fn has_all_arrived(&self) -> bool {
         let queues: Vec<usize> = (0..self.store.shards()).collect();
         for link in self.replication.links.load_full().values() {
-            let (losses, drops) = (link.losses(), link.drops());
+            let losses = link.losses();
+            let drops = link.drops();
             if link.regard.is_unresponsive() && !link.regard.is_gone()
                 || self.is_owed(&self.view(), link)
                 || !link.drain(&link.ends(&queues), drops).await
@@ -79,10 +81,10 @@ impl ClusterState {
     fn are_all_in_sync(&self, view: &View) -> bool {
         let peers = self.ownership.reports().peers();
         view.peers().all(|node| {
-            let word = peers.get(&node).filter(|word| word.is_sure()).map(|word| &word.report);
-            word.is_some_and(|word| {
-                let has = |slot| !view.placement.holds(node, slot) || word.in_sync.contains(slot);
-                word.doubtful.is_empty() && Slot::all().all(has)
+            let peer = peers.get(&node).filter(|peer| peer.is_sure()).map(|peer| &peer.report);
+            peer.is_some_and(|peer| {
+                let has = |slot| !view.placement.holds(node, slot) || peer.in_sync.contains(slot);
+                peer.doubtful.is_empty() && Slot::all().all(has)
             })
         })
     }

@@ -243,7 +243,8 @@ impl Link {
             return false;
         }
         queue.append(group.items());
-        let (end, alone) = (queue.waiting.len(), group.alone.clone());
+        let end = queue.waiting.len();
+        let alone = group.alone.clone();
         queue.queued += 1;
         queue.groups.push_back(Queued { end, alone, count: group.count, tally: tally.cloned() });
         self.queued_bytes.fetch_add(group.bytes(), Ordering::Relaxed);
@@ -380,7 +381,8 @@ impl Link {
         }
         self.drained.notify_waiters();
         self.queued_bytes.fetch_sub(message.items.len(), Ordering::Relaxed);
-        let (mut items, mut lacking) = (0, Vec::new());
+        let mut items = 0;
+        let mut lacking = Vec::new();
         for Queued { count, tally, .. } in ended {
             items += count;
             let outcome = outcomes.map(|all| outcome(all.get(items - count..items)));
@@ -407,7 +409,8 @@ impl Drop for Queue {
 impl Queue {
     /// Appends encoded items. The buffer grows beyond the queue's limit only as far as they need.
     fn append(&mut self, items: &[u8]) {
-        let (length, capacity) = (self.waiting.len() + items.len(), self.waiting.capacity());
+        let length = self.waiting.len() + items.len();
+        let capacity = self.waiting.capacity();
         if length > capacity {
             let wanted = (capacity * 2).min(REPLICATION_QUEUE_MAX).max(length);
             self.waiting.reserve_exact(wanted - self.waiting.len());
@@ -479,7 +482,8 @@ mod tests {
 
     #[test]
     fn a_queue_takes_no_more_memory_than_it_may_hold() {
-        let (mut queue, items) = (Queue::default(), [0; 1000]);
+        let mut queue = Queue::default();
+        let items = [0; 1000];
         while queue.waiting.len() + items.len() <= REPLICATION_QUEUE_MAX {
             queue.append(&items);
             assert!(queue.waiting.capacity() <= REPLICATION_QUEUE_MAX);

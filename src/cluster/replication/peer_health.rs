@@ -97,27 +97,27 @@ mod tests {
 
     #[test]
     fn a_peer_is_waited_for_while_it_is_alive_and_can_be_reached() {
-        let regard = Regard::default();
-        assert!(regard.is_waited_for() && !regard.is_unresponsive());
-        assert!(regard.set_unresponsive() && !regard.set_unresponsive());
-        assert!(regard.is_waited_for(), "one call may have been lost");
-        regard.set_unreachable();
-        assert!(!regard.set_unresponsive() && !regard.is_waited_for());
-        regard.answered();
-        assert!(regard.is_waited_for() && !regard.is_unresponsive());
-        regard.set_standing(Standing::Suspect);
-        assert!(!regard.is_waited_for() && !regard.is_gone());
-        regard.set_standing(Standing::Gone);
-        assert!(!regard.is_waited_for() && regard.is_gone());
+        let health = Regard::default();
+        assert!(health.is_waited_for() && !health.is_unresponsive());
+        assert!(health.set_unresponsive() && !health.set_unresponsive());
+        assert!(health.is_waited_for(), "one call may have been lost");
+        health.set_unreachable();
+        assert!(!health.set_unresponsive() && !health.is_waited_for());
+        health.answered();
+        assert!(health.is_waited_for() && !health.is_unresponsive());
+        health.set_standing(Standing::Suspect);
+        assert!(!health.is_waited_for() && !health.is_gone());
+        health.set_standing(Standing::Gone);
+        assert!(!health.is_waited_for() && health.is_gone());
     }
 
     /// Only unresponsive peers are pinged, and nothing else might ever call this one again.
     #[test]
     fn a_peer_that_answered_just_before_it_was_given_up_is_pinged_again() {
-        let regard = Regard::default();
-        regard.set_unresponsive();
-        regard.answered();
-        regard.set_unreachable();
-        assert!(regard.is_unresponsive());
+        let health = Regard::default();
+        health.set_unresponsive();
+        health.answered();
+        health.set_unreachable();
+        assert!(health.is_unresponsive());
     }
 }

@@ -131,6 +131,7 @@ mod tests {
     use crate::types::{NodeId, Phase};
 
     /// Writes on node 0 to a slot whose replica, node 1, has just entered `phase`.
+    // RENAME write_beside write_with_replica_in
     fn write_beside(phase: Phase) -> (Arc<ClusterState>, Awaited) {
         let members = |phase| table(&[(0, Active), (1, phase), (2, Active)]);
         let shared = node(members(Active));

@@ -174,6 +174,7 @@ impl Tally {
     }
 
     /// Counts a replica's answer.
+    // RENAME answered record_answer
     pub(in crate::cluster) fn answered(&self, applied: ApplyOutcome) {
         let mut state = lock(&self.0);
         state.waiting = state.waiting.saturating_sub(1);

@@ -83,10 +83,10 @@ struct Reported<'a> {
 
 /// Plans this node's next moves.
 pub(in crate::cluster) fn plan(known: &Known<'_>) -> Plan {
-    let said = Reported::new(known);
+    let summary = Reported::new(known);
     let mut plan = Plan::default();
     for slot in Slot::all() {
-        plan_slot(&said, slot, &mut plan);
+        plan_slot(&summary, slot, &mut plan);
     }
     plan
 }
@@ -102,12 +102,12 @@ impl Known<'_> {
 impl<'a> Reported<'a> {
     fn new(known: &'a Known<'a>) -> Self {
         let mut by_slot = vec![None; usize::from(SLOTS)];
-        for (node, word) in known.peers {
-            let stopped = known.view.phase_of(*node) == Some(Phase::Paused) && !word.fresh;
+        for (node, peer) in known.peers {
+            let stopped = known.view.phase_of(*node) == Some(Phase::Paused) && !peer.fresh;
             if stopped || !known.is_heard_of(*node) {
                 continue;
             }
-            for slot in word.report.primary.iter() {
+            for slot in peer.report.primary.iter() {
                 by_slot[slot.index()] = Some(*node);
             }
         }
@@ -118,7 +118,7 @@ impl<'a> Reported<'a> {
         let is_heard = |node: NodeId| {
             known.view.phase_of(node) == Some(Phase::Paused)
                 || known.unreachable.contains(&node)
-                || known.peers.get(&node).is_some_and(|word| word.fresh && word.is_sure())
+                || known.peers.get(&node).is_some_and(|peer| peer.fresh && peer.is_sure())
         };
         let all_heard = !hear_others(known.peers) && known.view.peers().all(is_heard);
         let awaits_paused = known.view.awaits_paused() && !Rule::PausedIsAwaited.is_broken();
@@ -141,8 +141,8 @@ impl<'a> Reported<'a> {
         if node == self.known.view.me {
             return Some(self.known.own.in_sync.contains(slot));
         }
-        let word = self.known.peers.get(&node)?;
-        word.is_sure().then(|| word.report.in_sync.contains(slot))
+        let peer = self.known.peers.get(&node)?;
+        peer.is_sure().then(|| peer.report.in_sync.contains(slot))
     }
 
     /// Returns the member of the replica set that should be the primary: the first that is active,
@@ -180,17 +180,18 @@ impl<'a> Reported<'a> {
             && set.all(|placed| placed.standing != Standing::Gone)
             && first() == Some(view.me)
             && !(self.awaits_dead && self.last_kept(slot).is_some())
-            && !self.known.peers.values().any(|word| word.report.in_sync.contains(slot))
+            && !self.known.peers.values().any(|peer| peer.report.in_sync.contains(slot))
     }
 
     /// Returns the node with the newest of the slot's copies that were kept over a restart. A node
     /// that is still loading its snapshot counts as the newest.
     // RENAME last_kept newest_kept
     fn last_kept(&self, slot: Slot) -> Option<NodeId> {
-        let peers = self.known.peers.iter().map(|(node, word)| (*node, &word.report));
-        let words = peers.chain(std::iter::once((self.known.view.me, self.known.own)));
-        let kept = words.filter(|(_, word)| word.kept == LOADING || word.kept_slots.contains(slot));
-        kept.max_by_key(|(node, word)| (word.kept, *node)).map(|(node, _)| node)
+        let peers = self.known.peers.iter().map(|(node, peer)| (*node, &peer.report));
+        let reports = peers.chain(std::iter::once((self.known.view.me, self.known.own)));
+        let kept =
+            reports.filter(|(_, peer)| peer.kept == LOADING || peer.kept_slots.contains(slot));
+        kept.max_by_key(|(node, peer)| (peer.kept, *node)).map(|(node, _)| node)
     }
 
     /// Returns whether this node should take a slot although it has left the replica set. That is
@@ -203,13 +204,13 @@ impl<'a> Reported<'a> {
                 placed.standing == Standing::Gone
                     || self.is_in_sync(placed.node, slot) == Some(false)
             })
-            && !peers.range(..view.me).any(|(_, word)| word.report.in_sync.contains(slot))
+            && !peers.range(..view.me).any(|(_, peer)| peer.report.in_sync.contains(slot))
     }
 }
 
 /// Decides for one slot whether this node syncs it, asks for it, takes it or drops it.
-fn plan_slot(said: &Reported<'_>, slot: Slot, plan: &mut Plan) {
-    let Known { view, own, asking, syncing, synced, .. } = *said.known;
+fn plan_slot(summary: &Reported<'_>, slot: Slot, plan: &mut Plan) {
+    let Known { view, own, asking, syncing, synced, .. } = *summary.known;
     let is_primary = own.primary.contains(slot);
     let in_sync = own.in_sync.contains(slot);
     let assigned = view.target.holds(view.me, slot);
@@ -217,24 +218,24 @@ fn plan_slot(said: &Reported<'_>, slot: Slot, plan: &mut Plan) {
     let is_own = assigned && !view.has_custody(slot);
     plan.progress.assigned += usize::from(is_own);
     plan.progress.in_sync += usize::from(is_own && in_sync);
-    plan.progress.under_replicated += usize::from(is_primary && is_under_replicated(said, slot));
+    plan.progress.under_replicated += usize::from(is_primary && is_under_replicated(summary, slot));
     if !in_sync {
         // The remains of a failed sync, or an unneeded copy from before a restart.
         let is_left_over = !assigned && synced.contains(slot) && !syncing.contains(slot);
-        match said.primary_peer(slot) {
+        match summary.primary_peer(slot) {
             Some(source) if assigned && !syncing.contains(slot) => {
                 plan.syncs.entry(source).or_default().insert(slot);
             }
             Some(_) if is_left_over => {
                 plan.drops.insert(slot);
             }
-            None if (assigned || is_left_over) && said.is_last_copy(slot) => {
+            None if (assigned || is_left_over) && summary.is_last_copy(slot) => {
                 plan.promotes.insert(slot);
             }
             _ => {}
         }
-    } else if assigned && view.phase == Phase::Active && said.rightful(slot) == Some(view.me) {
-        match said.primary_peer(slot) {
+    } else if assigned && view.phase == Phase::Active && summary.rightful(slot) == Some(view.me) {
+        match summary.primary_peer(slot) {
             Some(_) if Rule::Handover.is_broken() && !is_primary => {
                 plan.takes.insert(slot);
             }
@@ -242,25 +243,25 @@ fn plan_slot(said: &Reported<'_>, slot: Slot, plan: &mut Plan) {
             Some(other) => {
                 plan.handovers.entry(other).or_default().insert(slot);
             }
-            None if !is_primary && said.is_free(slot) => {
+            None if !is_primary && summary.is_free(slot) => {
                 plan.takes.insert(slot);
             }
             None => {}
         }
-    } else if !assigned && !is_primary && said.is_only_stray_copy(slot) {
+    } else if !assigned && !is_primary && summary.is_only_stray_copy(slot) {
         plan.takes.insert(slot);
     }
 }
 
-fn is_under_replicated(said: &Reported<'_>, slot: Slot) -> bool {
-    let Known { view, lagging, .. } = *said.known;
+fn is_under_replicated(summary: &Reported<'_>, slot: Slot) -> bool {
+    let Known { view, lagging, .. } = *summary.known;
     if lagging.contains(slot) {
         return true;
     }
     let copies = view
         .replica_set(slot)
         .filter(|placed| placed.standing != Standing::Gone)
-        .filter(|placed| said.is_in_sync(placed.node, slot) == Some(true))
+        .filter(|placed| summary.is_in_sync(placed.node, slot) == Some(true))
         .count();
     copies < usize::from(view.table.facts.replicas)
 }

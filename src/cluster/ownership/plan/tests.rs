@@ -112,7 +112,10 @@ fn a_slot_of_which_a_copy_misses_writes_lacks_a_copy() {
     let mut scene = Scene::new(0, &ACTIVE).in_order();
     scene.lagging = scene.own.primary.iter().take(3).collect();
     let plan = scene.plan();
-    assert!(plan.is_idle() && plan.progress.under_replicated == 3, "a repair mends it, no plan");
+    assert!(
+        plan.is_idle() && plan.progress.under_replicated == 3,
+        "this needs a repair, not a plan"
+    );
 }
 
 #[test]
@@ -196,14 +199,14 @@ fn the_next_in_sync_member_takes_over_from_an_unreachable_primary() {
     let mut scene = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Suspect);
     let its_slots = scene.words[&NodeId(0)].report.primary.clone();
     scene.words.get_mut(&NodeId(0)).expect("a peer").fresh = false;
-    assert!(scene.plan().takes.is_empty(), "it may be well");
+    assert!(scene.plan().takes.is_empty(), "it may be healthy");
     scene.unreachable.insert(NodeId(0));
     let taken = scene.plan().takes;
     assert!(!taken.is_empty() && taken.iter().all(|slot| its_slots.contains(slot)));
     let other = scene.words[&NodeId(2)].report.in_sync.clone();
     assert!(its_slots.iter().all(|slot| taken.contains(slot) != other.contains(slot)));
     scene.asking = taken.iter().take(10).collect();
-    assert_eq!(scene.plan().takes.len() + 10, taken.len(), "a handover of those is under way");
+    assert_eq!(scene.plan().takes.len() + 10, taken.len(), "their handover is in flight");
 }
 
 #[test]

@@ -34,7 +34,9 @@ impl Claim {
     /// Claims slots: `takes`, of which this node has a copy in sync, and `promotes`, of which no
     /// node has one.
     pub(super) fn new(attempt: Attempt, takes: SlotSet, promotes: SlotSet) -> Self {
-        let (copies, lone, pulling) = (BTreeMap::new(), SlotSet::full(), SlotSet::new());
+        let copies = BTreeMap::new();
+        let lone = SlotSet::full();
+        let pulling = SlotSet::new();
         Self { attempt, takes, promotes, copies, lone, pulling }
     }
 
@@ -55,12 +57,12 @@ impl Claim {
     pub(super) fn handle_terms(&mut self, terms: &BTreeMap<NodeId, Terms>) -> Vec<PeerCopy> {
         let slots = self.slots();
         let mut copies = Vec::new();
-        for (node, said) in terms {
+        for (node, answer) in terms {
             let copy = |(slot, held): (Slot, &Option<CopyDescription>)| {
                 Some(PeerCopy { node: *node, slot, held: (*held)? })
             };
-            copies.extend(slots.iter().zip(&said.held).filter_map(copy));
-            self.give_up(&said.taken);
+            copies.extend(slots.iter().zip(&answer.held).filter_map(copy));
+            self.give_up(&answer.taken);
         }
         copies
     }

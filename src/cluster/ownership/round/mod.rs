@@ -282,6 +282,7 @@ impl Round {
             } else if let Some(witnesses) = witnesses {
                 // With two nodes left and others dead, this node may be the isolated one. It must
                 // not fail over.
+                // RENAME is_sure is_conclusive
                 let is_sure = witnesses.is_empty() && !self.view.has_dead_ring_member();
                 pinged.insert(node, Pinged::new(witnesses.len(), is_sure));
                 self.ask(node, About::Presence, &Request::Present, PROBE_TIMEOUT);

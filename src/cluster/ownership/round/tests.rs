@@ -65,18 +65,18 @@ impl Play {
             shared.publish(table.into());
             (NodeId(node), (shared, None))
         };
-        let play = Self {
+        let sim = Self {
             nodes: (0..NODES).map(node).collect(),
             mail: Vec::new(),
             rng: Randomness::from_seed(seed),
         };
-        for (node, (shared, _)) in &play.nodes {
+        for (node, (shared, _)) in &sim.nodes {
             let view = shared.view();
             let held = Slot::all().filter(|slot| view.placement.holds(*node, *slot));
             held.for_each(|slot| shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC);
             shared.ownership.reports.changed();
         }
-        play
+        sim
     }
 
     fn of(&self, node: NodeId) -> &Arc<ClusterState> {
@@ -106,7 +106,8 @@ impl Play {
             }
             Some(Act::Pull { slots, .. }) => {
                 // There is no data.
-                let (shared, slots) = (Arc::clone(shared), slots.into_iter().collect());
+                let shared = Arc::clone(shared);
+                let slots = slots.into_iter().collect();
                 let round = round.as_mut().expect("it is under way");
                 round.handle_pulled(&slots);
                 run_effects(&shared, round);
@@ -125,8 +126,8 @@ impl Play {
     }
 
     /// Delivers a message. A request to a dead node gets no answer.
-    fn deliver(&mut self, letter: Letter) {
-        match letter {
+    fn deliver(&mut self, message: Letter) {
+        match message {
             Letter::Question { of, from, about, request } => {
                 let answer = self.nodes.get(&of).map(|(shared, _)| answer(shared, &request));
                 let answer = answer.ok_or(CallError::TimedOut);
@@ -164,8 +165,8 @@ impl Play {
         if let Some(node) = nodes.get(drawn) {
             self.advance(*node);
         } else {
-            let letter = self.mail.swap_remove(drawn - nodes.len());
-            self.deliver(letter);
+            let message = self.mail.swap_remove(drawn - nodes.len());
+            self.deliver(message);
         }
     }
 
@@ -194,8 +195,8 @@ fn answer(shared: &ClusterState, request: &[u8]) -> Bytes {
 }
 
 /// Returns some slots with this replica set.
-fn slots_of(play: &Play, set: [u128; 2]) -> Vec<Slot> {
-    let view = play.of(NodeId(0)).view();
+fn slots_of(sim: &Play, set: [u128; 2]) -> Vec<Slot> {
+    let view = sim.of(NodeId(0)).view();
     let is_its = |slot: &Slot| view.placement.replica_set(*slot).eq(set.map(NodeId));
     Slot::all().filter(is_its).take(20).collect()
 }
@@ -205,25 +206,25 @@ fn slots_of(play: &Play, set: [u128; 2]) -> Vec<Slot> {
 #[test]
 fn one_node_at_most_takes_a_slot_that_has_no_primary() {
     for seed in 0..20 {
-        let mut play = Play::new(seed);
-        let slots = slots_of(&play, [0, 1]);
-        let set = |play: &Play, copy: SlotCopy| {
-            let shared = play.of(NodeId(0));
+        let mut sim = Play::new(seed);
+        let slots = slots_of(&sim, [0, 1]);
+        let set = |sim: &Play, copy: SlotCopy| {
+            let shared = sim.of(NodeId(0));
             for slot in &slots {
                 shared.store.lock(*slot).header_mut(*slot).copy = copy.clone();
             }
             shared.ownership.reports.changed();
         };
-        set(&play, SlotCopy::default());
+        set(&sim, SlotCopy::default());
         for step in 0..600 {
             if step == 20 + 3 * seed {
-                set(&play, SlotCopy::IN_SYNC);
+                set(&sim, SlotCopy::IN_SYNC);
             }
-            play.step();
-            let two = slots.iter().find(|slot| play.primaries(**slot).len() > 1);
+            sim.step();
+            let two = slots.iter().find(|slot| sim.primaries(**slot).len() > 1);
             assert_eq!(two, None, "seed {seed}, step {step}");
         }
-        assert!(slots.iter().all(|slot| play.primaries(*slot) == [NodeId(0)]), "seed {seed}");
+        assert!(slots.iter().all(|slot| sim.primaries(*slot) == [NodeId(0)]), "seed {seed}");
     }
 }
 
@@ -231,27 +232,27 @@ fn one_node_at_most_takes_a_slot_that_has_no_primary() {
 #[test]
 fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
     for seed in 0..10 {
-        let mut play = Play::new(seed);
-        let slots = slots_of(&play, [0, 1]);
+        let mut sim = Play::new(seed);
+        let slots = slots_of(&sim, [0, 1]);
         // The second of the set has the role, and the first one asks for it.
         for slot in &slots {
-            play.of(NodeId(1)).store.lock(*slot).header_mut(*slot).copy = SlotCopy::PRIMARY;
+            sim.of(NodeId(1)).store.lock(*slot).header_mut(*slot).copy = SlotCopy::PRIMARY;
         }
-        play.of(NodeId(1)).ownership.reports.changed();
-        let is_given = |play: &Play| {
-            play.mail.iter().any(
-                |letter| matches!(letter, Letter::HandedOver { given, .. } if !given.is_empty()),
+        sim.of(NodeId(1)).ownership.reports.changed();
+        let is_given = |sim: &Play| {
+            sim.mail.iter().any(
+                |message| matches!(message, Letter::HandedOver { given, .. } if !given.is_empty()),
             )
         };
-        while !is_given(&play) {
-            play.step();
+        while !is_given(&sim) {
+            sim.step();
         }
-        assert!(slots.iter().all(|slot| play.primaries(*slot).is_empty()), "nobody has them now");
-        play.kill(NodeId(0));
+        assert!(slots.iter().all(|slot| sim.primaries(*slot).is_empty()), "nobody has them now");
+        sim.kill(NodeId(0));
         for _ in 0..200 {
-            play.step();
+            sim.step();
         }
-        assert!(slots.iter().all(|slot| play.primaries(*slot) == [NodeId(1)]), "seed {seed}");
+        assert!(slots.iter().all(|slot| sim.primaries(*slot) == [NodeId(1)]), "seed {seed}");
     }
 }
 
@@ -259,8 +260,9 @@ fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
 #[test]
 fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
     for has_answered in [false, true] {
-        let (play, other) = (Play::new(0), NodeId(1));
-        let shared = play.of(NodeId(0));
+        let sim = Play::new(0);
+        let other = NodeId(1);
+        let shared = sim.of(NodeId(0));
         let (link, mut round) =
             (shared.replication.link(other).expect("it is known"), begin_round(shared));
         round.answers.insert(other, link.regard.answers());
@@ -277,8 +279,9 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
 /// Otherwise an eviction on an isolated node would remove writes that two others acknowledged.
 #[test]
 fn a_copy_is_lone_only_if_no_other_equals_it() {
-    let play = Play::new(0);
-    let (shared, slots) = (play.of(NodeId(0)), slots_of(&play, [0, 1]));
+    let sim = Play::new(0);
+    let shared = sim.of(NodeId(0));
+    let slots = slots_of(&sim, [0, 1]);
     let claimed: SlotSet = slots[..2].iter().copied().collect();
     let said = |digests: [u64; 2]| {
         let term = Term { counter: 2, node: 9 };

@@ -109,12 +109,13 @@ impl ClusterHandle {
     pub(in crate::cluster) async fn sync_from(&self, source: NodeId, slots: SlotSet) {
         let mut left = self.shared.recovery.syncs.begin(&slots);
         let metrics = &self.shared.metrics.cluster;
+        // RENAME under_way in_flight
         let under_way = GaugeGuard::new(&metrics.sync_receiving);
         match self.receive(source, &mut left).await {
             Ok(()) => metrics.sync_received.increment(1),
             Err(error) => {
                 metrics.sync_received_failed.increment(1);
-                tracing::warn!(node = %self.shared.name(source), slots = left.len(), %error, "sync was cut off");
+                tracing::warn!(node = %self.shared.name(source), slots = left.len(), %error, "sync was interrupted");
             }
         }
         drop(under_way);
@@ -124,12 +125,14 @@ impl ClusterHandle {
 
     /// Receives a sync, and removes each slot from `left` when its sync has ended.
     async fn receive(&self, source: NodeId, left: &mut SlotSet) -> Result<(), CallError> {
-        let (shared, mut refusals) = (&self.shared, Refusals::new());
+        let shared = &self.shared;
+        let mut refusals = Refusals::new();
         let mut stream = self.peers.open_bulk(source, shared.options.op_timeout).await?;
         self.tell_source(&stream, &SyncRequest { slots: left.clone(), had: shared.had(left) })
             .await?;
         while let Some(message) = stream.incoming.recv().await {
-            let (message, had_slots) = (message?, !left.is_empty());
+            let message = message?;
+            let had_slots = !left.is_empty();
             shared.guard_custody(message.len(), left);
             if had_slots && left.is_empty() {
                 return Ok(());
@@ -156,12 +159,13 @@ impl ClusterHandle {
         let cache = self.clone();
         tasks::spawn("sync source", async move {
             let metrics = &cache.shared.metrics.cluster;
+            // RENAME _under_way _in_flight
             let _under_way = GaugeGuard::new(&metrics.sync_sending);
             match cache.send_slots(from.node, stream).await {
                 Ok(()) => metrics.sync_sent.increment(1),
                 Err(error) => {
                     metrics.sync_sent_failed.increment(1);
-                    tracing::warn!(node = %cache.shared.name(from.node), %error, "sync of a peer was cut off");
+                    tracing::warn!(node = %cache.shared.name(from.node), %error, "sync to a peer was interrupted");
                 }
             }
         });
@@ -245,7 +249,9 @@ impl ClusterHandle {
         term: Term,
         losses: u64,
     ) -> Option<BoxFuture<'static, Group>> {
-        let (shared, target, drops) = (&self.shared, link.node, link.drops());
+        let shared = &self.shared;
+        let target = link.node;
+        let drops = link.drops();
         let wall = shared.clock.wall();
         let mut shard = shared.store.lock(slot);
         let as_of = shard.clock_mut().last(wall);
@@ -262,7 +268,8 @@ impl ClusterHandle {
         } else {
             watermarks::raise(header, target, as_of);
         }
-        let (forgotten, writes) = (header.forgotten, header.copy.writes());
+        let forgotten = header.forgotten;
+        let writes = header.copy.writes();
         let happened = ReplicationOp::Synced { as_of, forgotten, writes };
         let synced = Group::of(&Item { slot, term, op: happened });
         let ends = link.ends(&[shared.store.shard_index(slot)]);
@@ -341,7 +348,8 @@ impl<'a> Sender<'a> {
         part: Part,
         term: Term,
     ) -> Result<bool, CallError> {
-        let (mut from, mut large) = ((part != Part::Nothing).then_some(0), Vec::new());
+        let mut from = (part != Part::Nothing).then_some(0);
+        let mut large = Vec::new();
         while let Some(hash) = from {
             self.is_about_to_read();
             from = self.cache.shared.walk_step(
@@ -424,7 +432,8 @@ impl ClusterState {
             let may_try = self.recovery.syncs.may_try(slot);
             let mut shard = self.store.lock(slot);
             let header = shard.header(slot);
-            let (digest, as_of) = (header.digest(), header.copy.as_of());
+            let digest = header.digest();
+            let as_of = header.copy.as_of();
             if may_try {
                 return Some((slot, Had::Nearly { digest, as_of }));
             }

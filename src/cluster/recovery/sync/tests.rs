@@ -95,7 +95,8 @@ fn a_copy_from_before_a_restart_brings_no_news() {
     for slot in &slots {
         put(&shared, *slot, b"\0key", Version { term: 1, clock: 9, origin: 1 });
     }
-    let (kept, stale) = (slots[0], slots[1]);
+    let kept = slots[0];
+    let stale = slots[1];
     shared.store.lock(kept).header_mut(kept).copy.keep_from_before(5);
     let mut copy = SlotCopy::PRIMARY;
     copy.synced(5);
@@ -105,7 +106,7 @@ fn a_copy_from_before_a_restart_brings_no_news() {
     let tries: Vec<_> = (0..=TRIES_MAX).map(|_| shared.had(&slots)).collect();
     let had = tries.last().expect("there are some");
     assert!(matches!(had[&kept], Had::Something { as_of: u64::MAX }));
-    assert!(matches!(had[&stale], Had::Something { as_of: 5 }), "what it had up to then");
+    assert!(matches!(had[&stale], Had::Something { as_of: 5 }), "its clock when it became stale");
 }
 
 /// Otherwise a slow source would fill a message for seconds, and the target would abandon the sync.
